@@ -1,0 +1,38 @@
+#nullable enable
+using System;
+using System.Security.Cryptography.X509Certificates;
+
+namespace Headcount
+{
+    /// <summary>The settings of a <see cref="HeadcountClient"/>, which copies them.</summary>
+    public sealed class ClientOptions
+    {
+        /// <summary>The user for <see cref="Password"/>.</summary>
+        public string User { get; set; } = "default";
+
+        /// <summary>The password, if the nodes need one.</summary>
+        public string? Password { get; set; }
+
+        /// <summary>Whether to use TLS. A node's certificate must name the host in its address.</summary>
+        public bool UseTls { get; set; }
+
+        /// <summary>A root or self-signed certificate to trust instead of the system's. It enables TLS.</summary>
+        public X509Certificate2? TrustedCertificate { get; set; }
+
+        /// <summary>How long a node may be silent. Keep it well below the nodes' <c>client_grace</c>.</summary>
+        public TimeSpan NodeTimeout { get; set; } = TimeSpan.FromSeconds(1);
+
+        /// <summary>How long a command waits to be sent, and then how long for its reply.</summary>
+        public TimeSpan CommandTimeout { get; set; } = TimeSpan.FromSeconds(15);
+
+        internal ClientOptions CheckedCopy()
+        {
+            foreach (var timeout in new[] { NodeTimeout, CommandTimeout })
+            {
+                if (timeout.TotalMilliseconds < 1 || timeout.TotalMinutes > 30)
+                    throw new ArgumentException($"A timeout must be between 1 ms and 30 minutes, but is {timeout}.");
+            }
+            return (ClientOptions)MemberwiseClone();
+        }
+    }
+}

@@ -1,0 +1,34 @@
+#nullable enable
+using System;
+using System.Collections.Concurrent;
+using System.Threading.Tasks;
+
+namespace Headcount
+{
+    /// <summary>Passes callbacks and results from the network threads to the thread that polls.</summary>
+    internal sealed class EventQueue
+    {
+        private readonly ConcurrentQueue<Action> queue = new();
+        private readonly Action<HeadcountException> onError;
+
+        public EventQueue(Action<HeadcountException> onError) => this.onError = onError;
+
+        public void Post(Action action) => queue.Enqueue(action);
+
+        public void Report(HeadcountException error) => Post(() => onError(error));
+
+        /// <summary>Also reports the error, because the task may never be awaited.</summary>
+        public void Fail<T>(TaskCompletionSource<T> result, HeadcountException error)
+        {
+            Report(error);
+            Post(() => result.SetException(error));
+        }
+
+        /// <summary>Events that arrive meanwhile wait for the next call, so that the frame ends.</summary>
+        public void Deliver()
+        {
+            for (var left = queue.Count; left > 0 && queue.TryDequeue(out var action); left--)
+                action();
+        }
+    }
+}

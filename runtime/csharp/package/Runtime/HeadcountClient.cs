@@ -1,0 +1,164 @@
+#nullable enable
+using System;
+using System.Collections.Generic;
+using System.Diagnostics;
+using System.Linq;
+using System.Threading.Tasks;
+
+namespace Headcount
+{
+    /// <summary>
+    /// A dedicated server's client of a headcount cluster. When its node fails, it restores its presences, entries,
+    /// subscriptions and offers on another.
+    /// </summary>
+    /// <remarks>
+    /// Any thread may call its methods, and only <see cref="Dispose"/> waits for the network. Handlers run and tasks
+    /// complete in <see cref="Poll"/>, so the loop that polls must never wait for a task.
+    /// </remarks>
+    public sealed class HeadcountClient : IDisposable
+    {
+        private static readonly TimeSpan DisposeTimeout = TimeSpan.FromSeconds(5);
+
+        private readonly EventQueue events;
+        private readonly Failover failover;
+        private readonly Entries entries;
+        private readonly Commands commands;
+        private readonly Subscriptions subscriptions;
+        private readonly object gate = new();
+        private volatile Worker[] workers;
+        private bool isDisposed;
+
+        /// <summary>Starts to connect in the background.</summary>
+        /// <param name="nodes">The Redis ports as <c>host:port</c>, in the order in which to try them.</param>
+        /// <param name="options">The password, TLS and timeouts.</param>
+        public HeadcountClient(IEnumerable<string> nodes, ClientOptions? options = null)
+        {
+            events = new EventQueue(error => (Error ?? PrintError)(error));
+            failover = new Failover(nodes, (options ?? new ClientOptions()).CheckedCopy(), events);
+            entries = new Entries(failover, events, (topic, player) => (PresenceLost ?? ReportLoss)(topic, player));
+            commands = new Commands(failover, events);
+            subscriptions = new Subscriptions(failover, events, channel => Subscribed?.Invoke(channel));
+            workers = new Worker[] { entries, commands, subscriptions };
+        }
+
+        /// <summary>Reports every failure, also that of a task. Without a handler, it goes to standard error.</summary>
+        public event Action<HeadcountException>? Error;
+
+        /// <summary>
+        /// Gives the topic and the player of a presence that a failover found with another server's metadata. Call
+        /// <see cref="Track"/> again if the player is still connected here. Without a handler, it is an error.
+        /// </summary>
+        public event Action<string, string>? PresenceLost;
+
+        /// <summary>Gives a channel whose messages now arrive. After a failover, some may have been missed.</summary>
+        public event Action<string>? Subscribed;
+
+        /// <summary>The <c>ip:port</c> of the node in use, or null while there is none.</summary>
+        public string? Node => failover.Current?.Address.ToString();
+
+        /// <summary>Runs handlers and completes tasks. If a handler throws, the rest wait for the next call.</summary>
+        public void Poll()
+        {
+            foreach (var worker in workers)
+                worker.Expire();
+            events.Deliver();
+        }
+
+        /// <summary>Marks a player as present, or replaces the metadata, which must identify this server.</summary>
+        public void Track(string topic, string player, string meta) =>
+            entries.Set(new Slot(SlotType.Presence, topic, player), meta);
+
+        /// <summary>Ends a presence, unless another server has taken it over.</summary>
+        public void Untrack(string topic, string player) => entries.Remove(new Slot(SlotType.Presence, topic, player));
+
+        /// <summary>Sets a string that disappears with this client. No other process should write it.</summary>
+        public void OwnString(string key, string value) => entries.Set(new Slot(SlotType.String, key), value);
+
+        /// <summary>Like <see cref="OwnString"/>, for a field of a hash.</summary>
+        public void OwnField(string key, string field, string value) =>
+            entries.Set(new Slot(SlotType.Field, key, field), value);
+
+        /// <summary>Like <see cref="OwnString"/>, for a member of a sorted set.</summary>
+        public void OwnScore(string key, string member, double score) =>
+            entries.Set(new Slot(SlotType.Score, key, member), Json.Write(score));
+
+        /// <summary>Adds a member to a set, where it stays while it has any owner.</summary>
+        public void OwnMember(string key, string member) => entries.Set(new Slot(SlotType.Member, key, member), "");
+
+        /// <summary>Removes a string that this client owns.</summary>
+        public void Disown(string key) => entries.Remove(new Slot(SlotType.String, key));
+
+        /// <summary>Removes a field or member that this client owns.</summary>
+        public void Disown(string key, string name)
+        {
+            foreach (var type in new[] { SlotType.Field, SlotType.Member, SlotType.Score })
+                entries.Remove(new Slot(type, key, name));
+        }
+
+        /// <summary>Offers this server to the matchmaking queues of a kind.</summary>
+        /// <param name="kind">The kind for which players queue.</param>
+        /// <param name="address">Tells players where to connect. It must be unique.</param>
+        /// <param name="onAssignment">Accepts or rejects each assignment, at once or in a later frame.</param>
+        /// <param name="capacity">The number of simultaneous matches.</param>
+        /// <param name="attributes">Restricts the server to matches with these values, or with one in a list.</param>
+        public GameServer Serve(
+            string kind, string address, Action<Assignment> onAssignment, int capacity = 1,
+            Dictionary<string, object>? attributes = null)
+        {
+            var offers = new Offers(failover, events, kind, address, attributes, onAssignment);
+            lock (gate)
+            {
+                if (isDisposed)
+                    throw new ObjectDisposedException(nameof(HeadcountClient));
+                offers.SetCapacity(capacity);
+                workers = workers.Append(offers).ToArray();
+            }
+            return new GameServer(offers);
+        }
+
+        /// <summary>Receives a channel's messages. A channel has at most one handler.</summary>
+        public void Subscribe(string channel, Action<Reply> onMessage) => subscriptions.Add(channel, onMessage);
+
+        /// <summary>Removes a channel's handler.</summary>
+        public void Unsubscribe(string channel) => subscriptions.Remove(channel);
+
+        /// <summary>Publishes a string or a byte[], at most once.</summary>
+        public Task Publish(string channel, object message) => Send("PUBLISH", channel, message);
+
+        /// <summary>Sends a command of strings, numbers and byte arrays, at most once.</summary>
+        /// <returns>The reply. The task fails with a <see cref="HeadcountException"/>.</returns>
+        /// <exception cref="ArgumentException">The command would change its connection, as MULTI does.</exception>
+        public Task<Reply> Send(params object[] command) => commands.Send(command);
+
+        /// <summary>
+        /// Sends waiting commands, ends running matches and removes this client's entries, for up to five seconds.
+        /// Then it completes all tasks, so call it on the thread that polls.
+        /// </summary>
+        public void Dispose()
+        {
+            lock (gate)
+            {
+                if (isDisposed)
+                    return;
+                isDisposed = true;
+            }
+            var closing = Stopwatch.StartNew();
+            foreach (var worker in workers)
+                worker.Close();
+            foreach (var worker in workers)
+                worker.Join(DisposeTimeout - closing.Elapsed);
+            failover.Stop();
+            foreach (var worker in workers)
+            {
+                worker.Join(DisposeTimeout); // Its socket is closed, so it stops at once.
+                worker.Abandon();
+            }
+            events.Deliver();
+        }
+
+        private void ReportLoss(string topic, string player) => events.Report(new HeadcountException(
+            ErrorKind.Refused, $"Another server now tracks \"{player}\" in \"{topic}\". Handle PresenceLost."));
+
+        private static void PrintError(HeadcountException error) => Console.Error.WriteLine($"headcount: {error.Message}");
+    }
+}

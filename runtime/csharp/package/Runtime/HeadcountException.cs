@@ -1,0 +1,34 @@
+#nullable enable
+using System;
+
+namespace Headcount
+{
+    /// <summary>A failure of a command or of a connection.</summary>
+    public sealed class HeadcountException : Exception
+    {
+        internal HeadcountException(ErrorKind kind, string message, string? code = null) : base(message)
+        {
+            Kind = kind;
+            Code = code;
+        }
+
+        /// <summary>What has failed.</summary>
+        public ErrorKind Kind { get; }
+
+        /// <summary>The first word of the node's error, such as <c>WRONGTYPE</c>, if it has sent one.</summary>
+        public string? Code { get; }
+    }
+
+    /// <summary>The kinds of <see cref="HeadcountException"/>.</summary>
+    public enum ErrorKind
+    {
+        /// <summary>A node cannot be used. The client tries the next by itself.</summary>
+        Connection,
+        /// <summary>The node has replied with an error.</summary>
+        Refused,
+        /// <summary>The command was not sent, so it had no effect.</summary>
+        NotSent,
+        /// <summary>The command may have been executed.</summary>
+        OutcomeUnknown,
+    }
+}

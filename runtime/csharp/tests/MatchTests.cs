@@ -1,0 +1,108 @@
+using System.Text.Json;
+using System.Text.Json.Nodes;
+
+static class MatchTests
+{
+    public static void AMatchGetsItsTicketsAndReturnsReservationsAndAResult(Fixture test)
+    {
+        const string player = "\"é\\n, 🎲\": ]";
+        var game = new Game(test, test.Node());
+        var attributes = new { extra = new object?[] { "\0\b\n/", -1.5e-9, long.MaxValue, ulong.MaxValue, true, null } };
+        var status = game.Queue(player, attributes);
+        var assignment = game.Next();
+        Equal(assignment.Pool, "solo");
+        Equal(assignment.Teams, [[player]]);
+        Equal(assignment.Tickets.Single().Rating, 1500);
+        Equal<object>(assignment.Tickets[0].Attributes, attributes);
+        var match = test.Wait(assignment.Accept(name => $"token\n{name}"))!;
+        Equal((string?)test.Wait(status)["reservations"]![player], $"token\n{player}");
+        test.Wait(match.Finish("[3]"));
+        Equal(test.Call(game.Lobby, $"MATCH RESULT arena {match.Id}"), "[3]");
+        Equal(test.Fails(match.Finish("[4]")).Kind, ErrorKind.Refused);
+    }
+
+    public static void RejectedExpiredAndWithdrawnAssignmentsFreeTheirRoom(Fixture test)
+    {
+        var game = new Game(test, test.Node());
+        var status = game.Queue("ann");
+        game.Next().Reject("the map is loading");
+        var ignored = game.Next();
+        test.UntilError("has expired");
+        Equal(test.Wait(ignored.Accept()), null);
+        var withdrawn = game.Next();
+        test.Call(game.Lobby, $"MATCH REJECT arena {withdrawn.MatchId} elsewhere");
+        Equal(test.Wait(withdrawn.Accept()), null);
+        Equal(test.Wait(game.Next().Accept())!.Id, (string?)test.Wait(status)["id"]);
+    }
+
+    public static void AFullServerGetsOnlyBackfillUntilItsCapacityGrows(Fixture test)
+    {
+        var game = new Game(test, test.Node()) { Seats = 2 };
+        _ = game.Queue("ann");
+        _ = game.Queue("bob");
+        var match = test.Wait(game.Next().Accept())!;
+        foreach (var player in new[] { "cat", "dan", "eve" })
+            _ = game.Queue(player);
+        test.Wait(match.RemovePlayer("ann"));
+        match.SetBackfill(true);
+        var replacement = game.Next();
+        Equal(replacement.IsBackfill, true);
+        Equal(test.Wait(replacement.Accept()) == match, true);
+        game.Server.SetCapacity(2);
+        Equal(game.Next().IsBackfill, false);
+        game.Client.Dispose();
+        test.UntilReply(game.Lobby, "MATCH STATUS arena bob", ".*idle.*");
+    }
+
+    public static void AResultSurvivesAFrozenNode(Fixture test)
+    {
+        var first = test.Node();
+        var game = new Game(test, first, test.Node($"SEEDS={first.ClusterAddress}"));
+        var status = game.Queue("ann");
+        var match = test.Wait(game.Next().Accept())!;
+        test.Wait(status);
+        first.Freeze();
+        test.Wait(match.Finish("[3]"));
+        Equal(test.Call(game.Lobby, $"MATCH RESULT arena {match.Id}"), "[3]");
+    }
+
+    /// <summary>A server with room for one match, and a lobby on the last node.</summary>
+    private sealed class Game
+    {
+        private readonly Fixture test;
+        private readonly Queue<Assignment> assignments = new();
+
+        public Game(Fixture test, params Node[] nodes)
+        {
+            this.test = test;
+            Lobby = test.Client(nodes[^1]);
+            Client = test.Client(new() { NodeTimeout = TimeSpan.FromSeconds(3) }, nodes);
+            Server = Client.Serve("arena", "s1", assignments.Enqueue);
+        }
+
+        public HeadcountClient Lobby { get; }
+        public HeadcountClient Client { get; }
+        public GameServer Server { get; }
+        public int Seats { get; init; } = 1;
+
+        public async Task<JsonNode> Queue(string player, object? attributes = null)
+        {
+            attributes ??= new();
+            var pool = JsonSerializer.Serialize(new { name = "solo", seats = Seats });
+            var ticket = JsonSerializer.Serialize(new { players = new[] { player }, rating = 1500, attributes });
+            while (true)
+            {
+                var status = JsonNode.Parse((await Lobby.Send("MATCH", "QUEUE", "arena", "id", pool, ticket)).Text!)!;
+                if ((string?)status["state"] is "matched" or "failed")
+                    return status;
+                await Task.Delay(100);
+            }
+        }
+
+        public Assignment Next()
+        {
+            test.Until(() => assignments.Count > 0);
+            return assignments.Dequeue();
+        }
+    }
+}
