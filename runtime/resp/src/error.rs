@@ -15,6 +15,8 @@ pub(super) enum Cause {
     Other,
     /// A limit that Redis does not have, so that no client expects the error.
     Limit,
+    /// Clients send the command routinely to detect a feature, and expect the error.
+    Probe,
 }
 
 impl ErrorReply {
@@ -27,6 +29,15 @@ impl ErrorReply {
     /// The error for a limit of headcount's own. It rolls back a script or transaction.
     pub(super) fn limit(message: impl Into<Cow<'static, str>>) -> Self {
         Self(message.into(), Cause::Limit)
+    }
+
+    /// Marks the reply to a probe, which is neither logged nor counted as a refusal.
+    pub(super) fn into_probe(self) -> Self {
+        Self(self.0, Cause::Probe)
+    }
+
+    pub(super) fn is_probe(&self) -> bool {
+        self.1 == Cause::Probe
     }
 
     pub(super) fn is_limit(&self) -> bool {

@@ -1016,7 +1016,7 @@ impl ServerState {
     /// and so is not logged.
     #[cold]
     pub(super) fn record_error(&self, client: &Client, command: &[u8], error: &ErrorReply) {
-        if client.id == CONSOLE_ID {
+        if client.id == CONSOLE_ID || error.is_probe() {
             return;
         }
         self.handle.refused.fetch_add(1, Ordering::Relaxed);

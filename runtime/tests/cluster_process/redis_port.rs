@@ -136,6 +136,26 @@ fn each_kind_of_refusal_is_logged_once_with_the_clients_name_and_all_are_counted
 }
 
 #[test]
+fn routine_probes_get_their_error_without_a_warning() {
+    let (mut node, port) = spawn(&[]);
+    node.ready();
+    let mut client = Client::connect(port);
+    let probes = [
+        "CLUSTER NODES",
+        "cluster slots",
+        "COMMAND DOCS",
+        "CLIENT MAINT_NOTIFICATIONS ON",
+    ];
+    for command in probes.into_iter().chain(["COMMAND MISTAKE"]) {
+        assert!(client.call(command).starts_with("-ERR"), "{command}");
+    }
+    node.logs("MISTAKE");
+    let lines = node.log_lines("a Redis command was refused");
+    assert_eq!(lines.len(), 1, "{lines:#?}");
+    assert!(node.ask("STATS").contains(&"resp_refused:1".to_owned()));
+}
+
+#[test]
 fn setting_the_backend_password_logs_a_hint_about_resp_password() {
     let (node, _) = spawn(&[("HEADCOUNT_REDIS_PASSWORD", "secret")]);
     node.logs("`resp.password`");

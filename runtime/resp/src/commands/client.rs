@@ -43,12 +43,8 @@ fn client(session: &mut Session, args: Args<'_>) -> RespResult {
         },
         // A node evicts neither clients nor keys.
         ("no-evict" | "no-touch", [_]) => out.put(()),
-        // Some libraries try this on every connection, and expect the error. It is therefore neither
-        // logged nor counted as a refusal.
-        ("maint_notifications", _) => {
-            out.error(&unknown_subcommand(args[0]));
-            Ok(())
-        }
+        // Some libraries try this on every connection.
+        ("maint_notifications", _) => Err(unknown_subcommand(args[0]).into_probe()),
         ("reply", [mode]) => out.put(
             *reply_mode = match (Lowercase::new(mode).as_str(), *reply_mode) {
                 ("on", _) => ReplyMode::On,

@@ -38,13 +38,14 @@ fn command(session: &mut Session, args: Args<'_>) -> RespResult {
             }
             out.put(keys)
         }
-        // redis-cli then falls back to its built-in help.
-        _ => Err(ErrorReply::unknown_subcommand(
-            "COMMAND",
-            subcommand,
-            "COUNT, LIST, INFO and GETKEYS",
-        )),
+        // redis-cli sends this when it starts, and then falls back to its built-in help.
+        ("docs", _) => Err(unknown_subcommand(subcommand).into_probe()),
+        _ => Err(unknown_subcommand(subcommand)),
     }
+}
+
+fn unknown_subcommand(name: &[u8]) -> ErrorReply {
+    ErrorReply::unknown_subcommand("COMMAND", name, "COUNT, LIST, INFO and GETKEYS")
 }
 
 impl ToResp for &CommandSpec {

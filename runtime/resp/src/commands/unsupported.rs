@@ -81,9 +81,12 @@ pub(crate) fn advice_for(name: &[u8]) -> Option<&'static str> {
 pub(crate) fn unknown_command(name: &[u8], args: Args<'_>) -> ErrorReply {
     let lower = excerpt(name).to_ascii_lowercase();
     if matches!(&*lower, "cluster" | "asking") {
-        return "ERR This instance has cluster support disabled. Every node has all keys, so use \
-                a plain client"
-            .into();
+        // StackExchange.Redis asks each node whether it is part of a Redis Cluster.
+        return ErrorReply::new(
+            "ERR This instance has cluster support disabled. Every node has all keys, so use a \
+             plain client",
+        )
+        .into_probe();
     }
     // Clients recognize this prefix and fall back to working without the command.
     let mut message = format!("ERR unknown command '{}'", excerpt(name));
