@@ -4,6 +4,7 @@ demo.py PATH_OF_HEADCOUNT
 """
 
 import json
+import os
 import re
 import signal
 import subprocess
@@ -58,11 +59,12 @@ class Node:
 
 
 class Server:
-    """A `server.py` process, which tries the nodes in the given order."""
+    """A process of `server.py`, or of the program `GAME_SERVER`, which tries the nodes in the given order."""
 
     def __init__(self, stack: ExitStack, name: str, nodes: list[Node]) -> None:
-        command = [sys.executable, str(Path(__file__).with_name("server.py")), name]
-        command += [str(node.port) for node in nodes]
+        program = os.environ.get("GAME_SERVER")
+        command = [program] if program else [sys.executable, str(Path(__file__).with_name("server.py"))]
+        command += [name, *(str(node.port) for node in nodes)]
         self.log = stack.enter_context(tempfile.NamedTemporaryFile())  # noqa: SIM115
         self.process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=self.log, text=True))
         stack.callback(self.process.kill)
