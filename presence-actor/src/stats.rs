@@ -100,6 +100,10 @@ pub struct Stats {
     /// Counter: compared entries that the peer lacked or stored differently, although both had
     /// applied the same writes.
     pub differing_rows: u64,
+    /// Counter: Raft elections in which this node was a candidate.
+    pub elections: u64,
+    /// Counter: new Raft leaders, or with `any` new primaries, that this node has seen after its first.
+    pub leader_changes: u64,
 }
 
 /// Serializes only the total, because origin numbers are meaningless outside the process.

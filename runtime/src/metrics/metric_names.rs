@@ -114,5 +114,8 @@ pub(crate) fn entries(NodeStats { presence, cluster }: &NodeStats) -> Vec<StatEn
             "Entries compared with a peer's in the background.",
         differing_rows = presence.differing_rows => headcount_differing_rows_total
             "Compared entries that the peer lacked or stored differently, although both had applied the same writes.",
+        elections = presence.elections => headcount_elections_total "Raft elections in which this node was a candidate.",
+        leader_changes = presence.leader_changes => headcount_leader_changes_total
+            "New Raft leaders, or without Raft new primaries, that this node has seen after its first.",
     }
 }

@@ -114,6 +114,9 @@ impl State {
         let [latest, _] = self.atomic.primary.recent;
         if primary.is_some() && primary != latest {
             self.atomic.primary.recent = [primary, latest];
+            if latest.is_some() && !self.requires_majority() {
+                self.stats.leader_changes += 1;
+            }
             let name = self.primary().map_or("", NodeId::whole);
             tracing::info!(node = %self.name(), "the primary is now {name}");
         }

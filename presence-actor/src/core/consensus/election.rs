@@ -405,6 +405,10 @@ impl State {
                 election.not_before,
                 election.attempts,
             ) = (None, 0, 0);
+            let previous = self.replica.leader.as_ref();
+            if previous.is_some_and(|(term, _)| *term != leader.writes_as) {
+                self.stats.leader_changes += 1;
+            }
             self.consensus.has_had_leader = true;
             let node = self.author(leader.node).node;
             self.replica.leader = node.clone().map(|node| (leader.writes_as, node));
@@ -426,6 +430,7 @@ impl State {
             && self.consensus.storage.is_saved()
         {
             self.consensus.raft.campaign();
+            self.stats.elections += 1;
             self.defer_campaign();
             self.consensus.needs_review = true;
         }
