@@ -6,6 +6,8 @@ use std::sync::atomic::AtomicU64;
 #[derive(Debug, Default)]
 pub(crate) struct KindCounters {
     pub(crate) actors: AtomicU64,
+    /// Sleeping actors in the whole cluster, while this node hosts the kind.
+    pub(crate) asleep: AtomicU64,
     /// Actors whose snapshot this node could not read.
     pub(crate) unreadable: AtomicU64,
     /// Calls in all mailboxes.

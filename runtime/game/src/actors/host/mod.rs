@@ -279,6 +279,7 @@ pub(super) async fn start_host<A: Hosted>(
         }
         host.cells.unreadable.lock().clear();
         host.kind.counters().unreadable.store(0, Ordering::Relaxed);
+        host.kind.counters().asleep.store(0, Ordering::Relaxed);
         drop((hosting, drained));
     });
     Ok(())
@@ -444,10 +445,13 @@ impl<A: Hosted> ActorHost<A> {
     fn mark_pending(&self, event: Option<WatchEvent>, claims: &mut Watch, ids: &mut PendingIds) {
         let mut mark = |id: Arc<str>| _ = ids.entry(id).or_insert_with(Instant::now);
         let changes = if let Some(WatchEvent::Change(change)) = event {
+            self.count_sleeper(&change);
             vec![change]
         } else {
             self.cells.by_id.read().keys().cloned().for_each(&mut mark);
-            claims.current().unwrap_or_default()
+            let all = claims.current().unwrap_or_default();
+            self.recount_sleepers(&all);
+            all
         };
         let prefix = self.kind.key("actor", "").len();
         changes

@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use headcount_cluster::WallMs;
-use headcount_presence::HomeRequires;
+use headcount_presence::{Change, HomeRequires};
 use tokio::time::Instant;
 
 use super::placement::{HEAL_WINDOW, ReconcileResult};
@@ -55,6 +56,22 @@ impl Sleepers {
 }
 
 impl<A: Hosted> ActorHost<A> {
+    /// Updates the number of sleeping actors after a claim has changed.
+    pub(super) fn count_sleeper(&self, change: &Change) {
+        let [old, new] = [&change.old, &change.new].map(|it| u64::from(is_asleep(it.as_deref())));
+        let asleep = &self.kind.counters().asleep;
+        asleep.store((asleep.load(Relaxed) + new).saturating_sub(old), Relaxed);
+    }
+
+    /// Sets that number from all claims.
+    pub(super) fn recount_sleepers(&self, claims: &[Change]) {
+        let count = claims
+            .iter()
+            .filter(|it| is_asleep(it.new.as_deref()))
+            .count();
+        self.kind.counters().asleep.store(count as u64, Relaxed);
+    }
+
     /// Asks the actors that have been idle for their timeout to sleep.
     pub(super) fn passivate_idle_actors(&self) {
         let Some(timeout) = A::IDLE_TIMEOUT else {
@@ -133,4 +150,10 @@ impl<A: Hosted> ActorHost<A> {
         }
         self.take_over(id, claim, PanicCounts::default()).await
     }
+}
+
+fn is_asleep(claim: Option<&[u8]>) -> bool {
+    claim
+        .and_then(PlacementClaim::parse)
+        .is_some_and(|it| it.is_asleep())
 }
