@@ -8,12 +8,14 @@ use serde::Serialize;
 
 use super::failed;
 use super::kind::unescape;
+pub use super::matchmaking::ServerStats;
 use crate::lease::NodeServices;
 
-/// The values of one kind on this node, except that `failed` counts the whole cluster.
+/// The values of one kind on this node, except that `asleep` and `failed` count the whole cluster.
 #[derive(Debug, Default, Serialize)]
 pub struct KindStats {
     pub actors: u64,
+    pub asleep: u64,
     pub unreadable: u64,
     pub queued: u64,
     pub restarts: u64,
@@ -28,6 +30,7 @@ pub fn by_kind(services: &Arc<NodeServices>) -> BTreeMap<String, KindStats> {
     for (name, counters) in services.kind_counters.lock().iter() {
         let stats = KindStats {
             actors: counters.actors.load(Relaxed),
+            asleep: counters.asleep.load(Relaxed),
             unreadable: counters.unreadable.load(Relaxed),
             queued: counters.queued.load(Relaxed),
             restarts: counters.restarts.load(Relaxed),

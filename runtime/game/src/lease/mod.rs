@@ -16,7 +16,7 @@ pub(crate) mod topology;
 pub(crate) mod watchdog;
 
 use std::any::{Any, TypeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -63,6 +63,8 @@ pub struct NodeServices {
     pub(crate) handover_timeout: Mutex<Duration>,
     /// By escaped kind name.
     pub(crate) kind_counters: Mutex<BTreeMap<String, Arc<KindCounters>>>,
+    /// The escaped kinds of which this node has offered game servers.
+    pub(crate) offered_kinds: Mutex<BTreeSet<String>>,
     pub actor_count: AtomicUsize,
     pub snapshot_bytes: AtomicU64,
     /// The snapshots that this node stores as a backup node.
@@ -100,6 +102,7 @@ impl NodeServices {
             forwarding_ended: CancellationToken::new(),
             handover_timeout: Mutex::default(),
             kind_counters: Mutex::default(),
+            offered_kinds: Mutex::default(),
             actor_count: AtomicUsize::new(0),
             snapshot_bytes: AtomicU64::new(0),
             initial_origin: me.origin(),

@@ -37,6 +37,7 @@ pub use self::handle::Matchmaking;
 pub(super) use self::matchmaker::Matchmaker;
 pub use self::pool::Pool;
 pub use self::rules::Rules;
+pub use self::servers::ServerStats;
 pub use self::servers::{Assignment, GameServer, ServerInbox, ServerMatch, ServerOptions};
 pub use self::stats::QueueStats;
 pub use self::status::{MatchStatus, MatchStatuses};

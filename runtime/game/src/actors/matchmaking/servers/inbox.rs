@@ -37,7 +37,7 @@ pub(in crate::actors) struct ServerOffer {
     pub(in crate::actors) backfill: BTreeSet<String>,
     /// Whether its capacity is zero.
     pub(in crate::actors) is_draining: bool,
-    node: NodeId,
+    pub(super) node: NodeId,
 }
 
 /// What a server says of itself.
@@ -70,7 +70,7 @@ pub(super) struct Delivery<'a> {
     session: ClusterPresence,
 }
 
-fn offers_key(kind: &ActorKind) -> String {
+pub(super) fn offers_key(kind: &ActorKind) -> String {
     ["headcount:servers:1:", &kind.name].concat()
 }
 
@@ -168,6 +168,7 @@ impl ServerInbox {
     }
 
     fn publish(&self, state: &ServerState) -> Result<(), Error> {
+        super::ServerStats::register(&self.kind);
         let offer = ServerOffer {
             address: state.address.clone(),
             attributes: state.attributes.clone(),

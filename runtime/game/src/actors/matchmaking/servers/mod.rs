@@ -8,14 +8,17 @@
 //! - `proposal`: the atomic decision whether an assignment is accepted
 //! - `record`: the players of a running match
 //! - `game_server`: the Rust API
+//! - `stats`: the free servers, for the metrics
 
 mod game_server;
 mod inbox;
 mod proposal;
 mod record;
+mod stats;
 
 pub use self::game_server::{Assignment, GameServer, ServerMatch, ServerOptions};
 pub use self::inbox::ServerInbox;
 pub(super) use self::inbox::ServerOffer;
 pub(super) use self::proposal::{PROPOSAL_TTL, Proposal};
 pub(super) use self::record::{MATCH_TTL, MatchRecord};
+pub use self::stats::ServerStats;
