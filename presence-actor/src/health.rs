@@ -3,6 +3,8 @@
 //! Readiness probes, Sentinel's replies, metrics, the dashboard and `headcount doctor` all report
 //! this value, so they cannot disagree.
 
+use std::fmt;
+
 /// The conditions that currently affect a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Health {
@@ -14,8 +16,8 @@ pub struct Health {
     pub may_block_startup: bool,
 }
 
-/// A problem of a node or its cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A problem of a node or its cluster. Worse ones come first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)] // `description` says it
 pub enum Condition {
     Leaving,
@@ -29,6 +31,26 @@ pub enum Condition {
     DiskFailing,
     MixedModes,
     NodesMissing,
+    RefusingClients,
+    CertificateInvalid,
+    DiskSlow,
+    CredentialsNotLoaded,
+    CertificateExpiring,
+}
+
+/// A condition that a shell has found, because the core cannot see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Symptom {
+    /// What is wrong.
+    pub condition: Condition,
+    /// The measurement or the error.
+    pub detail: String,
+}
+
+impl fmt::Display for Symptom {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.condition.description(), self.detail)
+    }
 }
 
 /// How much room the files of a node with a Raft log have.
@@ -55,7 +77,12 @@ impl Health {
             | Condition::DiskFull
             | Condition::DiskFailing
             | Condition::MixedModes
-            | Condition::NodesMissing => false,
+            | Condition::NodesMissing
+            | Condition::RefusingClients
+            | Condition::CertificateInvalid
+            | Condition::DiskSlow
+            | Condition::CredentialsNotLoaded
+            | Condition::CertificateExpiring => false,
         })
     }
 
@@ -75,7 +102,7 @@ impl Health {
 
 impl Condition {
     /// Worst first.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 16] = [
         Self::Leaving,
         Self::Joining,
         Self::NoMajority,
@@ -87,7 +114,20 @@ impl Condition {
         Self::DiskFailing,
         Self::MixedModes,
         Self::NodesMissing,
+        Self::RefusingClients,
+        Self::CertificateInvalid,
+        Self::DiskSlow,
+        Self::CredentialsNotLoaded,
+        Self::CertificateExpiring,
     ];
+
+    /// This condition, with its evidence.
+    pub fn because(self, detail: impl Into<String>) -> Symptom {
+        Symptom {
+            condition: self,
+            detail: detail.into(),
+        }
+    }
 
     /// Its name in metrics and JSON. A released name never changes.
     pub fn name(self) -> &'static str {
@@ -103,6 +143,11 @@ impl Condition {
             Self::DiskFailing => "disk_failing",
             Self::MixedModes => "mixed_modes",
             Self::NodesMissing => "nodes_missing",
+            Self::RefusingClients => "refusing_clients",
+            Self::CertificateInvalid => "certificate_invalid",
+            Self::DiskSlow => "disk_slow",
+            Self::CredentialsNotLoaded => "credentials_not_loaded",
+            Self::CertificateExpiring => "certificate_expiring",
         }
     }
 
@@ -128,6 +173,15 @@ impl Condition {
                 "some Redis ports are in local mode and bypass the primary, so two clients can take the same job or lock"
             }
             Self::NodesMissing => "nodes are missing",
+            Self::RefusingClients => "the node turns new clients away",
+            Self::CertificateInvalid => "clients reject the TLS certificate of the Redis port",
+            Self::DiskSlow => {
+                "the disk is slow, which delays saves, and with `majority` can delay every write"
+            }
+            Self::CredentialsNotLoaded => {
+                "the Redis port does not use its current ACL or TLS files"
+            }
+            Self::CertificateExpiring => "the TLS certificate of the Redis port expires soon",
         }
     }
 
@@ -165,6 +219,19 @@ impl Condition {
             Self::NodesMissing => {
                 "Start or reconnect them. Replace a lost voter with a new node of the same name. Remove another lost node with FORGET, and lower `cluster_size`."
             }
+            Self::RefusingClients => {
+                "At a limit, close unused connections (`CLIENT LIST` shows them), spread the clients over more nodes, or raise `resp.max_connections` and the open file limit. If clients reject the certificate, check its names and its issuer."
+            }
+            Self::CertificateInvalid => {
+                "Renew `resp.tls_certificate` and send SIGHUP, or correct this machine's clock."
+            }
+            Self::DiskSlow => {
+                "Move `data_dir` to a faster or dedicated disk. If this node is the leader, restart it, so that another voter leads meanwhile."
+            }
+            Self::CredentialsNotLoaded => {
+                "Correct the file if it is invalid, because the node would not start with it. Then send SIGHUP."
+            }
+            Self::CertificateExpiring => "Renew `resp.tls_certificate` and send SIGHUP.",
         }
     }
 }

@@ -11,7 +11,7 @@
 //!   write acknowledgement levels; `score`: scores of sorted sets
 //! - `home_requires`, [`limits`], `batch_sizes`: settings, limits and batch sizes; [`stats`]:
 //!   metrics; `uptime`: the node's running time; `session_numbers`: allocation of session numbers
-//! - `work`: a count of visited entries, for tests
+//! - `work`: a count of visited entries, for tests; `histogram`: latency histograms
 //! - `borrowed_bytes`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and
 //!   collections
 //! - `hot_names`: the most frequently used names; `health`: the conditions that affect a node
@@ -57,6 +57,7 @@ mod encoding;
 pub mod error;
 pub mod handle;
 mod health;
+mod histogram;
 mod history;
 mod home_requires;
 mod hot_names;
@@ -114,7 +115,8 @@ pub mod internal {
     pub use crate::element::{ElementKey, End};
     pub use crate::encoding::award_record;
     pub use crate::encoding::stream::{StreamEntry, StreamTotals};
-    pub use crate::health::{Condition, DiskSpace, Health};
+    pub use crate::health::{Condition, DiskSpace, Health, Symptom};
+    pub use crate::histogram::{Histogram, HistogramTotals};
     pub use crate::hot_names::READS_PER_SAMPLE;
     pub use crate::message_id::StreamId;
     pub use crate::notification_flags::NotificationFlags;

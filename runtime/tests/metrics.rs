@@ -73,4 +73,19 @@ async fn the_facade_receives_metrics_and_the_departure_of_a_member() {
             .is_some_and(|up| up.is_nan())
     })
     .await;
+
+    let directory = tempfile::tempdir().unwrap();
+    let third = Node::builder("third").listen("127.0.0.1:0");
+    let _third = third.data_dir(directory.path()).start().await.unwrap();
+    until("the facade receives a histogram", async || {
+        let now = current_metrics(&snapshotter);
+        [
+            "bucket{node=third,le=+Inf}",
+            "count{node=third}",
+            "sum{node=third}",
+        ]
+        .iter()
+        .all(|it| now.get(&format!("headcount_disk_sync_duration_seconds_{it}")) > Some(&0.0))
+    })
+    .await;
 }

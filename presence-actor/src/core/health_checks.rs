@@ -41,6 +41,12 @@ impl State {
                 let up = self.peers.up_count();
                 up < self.limits.fleet_size || !self.missing_nodes().is_empty()
             }
+            // The shell adds these.
+            Condition::RefusingClients
+            | Condition::CertificateInvalid
+            | Condition::DiskSlow
+            | Condition::CredentialsNotLoaded
+            | Condition::CertificateExpiring => false,
         };
         Health {
             conditions: Condition::ALL.into_iter().filter(holds).collect(),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::channel::oneshot;
 use headcount_cluster::{WallMs, executor};
+use tokio::time::Instant;
 
 use super::{ClusterPresence, Shared};
 use crate::atomic::{AtomicCommand, AtomicReply};
@@ -104,7 +105,10 @@ impl ClusterPresence {
             CallStart::Executed(executed) => executed,
             CallStart::Pending { number, outcome } => {
                 let call = self.guard_call(number, pop_source.clone(), outcome);
-                call.wait(wait).await?
+                let started_at = Instant::now();
+                let outcome = call.wait(wait).await;
+                shared.atomic_waits.record(started_at.elapsed(), 1);
+                outcome?
             }
         };
         if wanted == 0 {

@@ -21,6 +21,7 @@ use tokio::sync::{Notify, watch};
 use super::loop_priority::LoopPriority;
 use crate::blob::Blob;
 use crate::core::State;
+use crate::histogram::Histogram;
 use crate::message_id::MessageId;
 
 /// How many times a writer tries the lock before it blocks.
@@ -52,6 +53,8 @@ pub struct Shared {
     pub(crate) history_branches: Mutex<BTreeMap<(Blob, MessageId), MessageId>>,
     /// The services that the runtime builds on this state, so that any handle leads to them.
     pub services: OnceLock<Weak<dyn Any + Send + Sync>>,
+    /// How long atomic commands waited, unless this node could execute them at once.
+    pub atomic_waits: Histogram,
 }
 
 impl Shared {
@@ -77,6 +80,7 @@ impl Shared {
             progress: watch::Sender::new(()),
             history_branches: Mutex::default(),
             services: OnceLock::new(),
+            atomic_waits: Histogram::default(),
         })
     }
 

@@ -24,6 +24,7 @@ use tokio_util::io::poll_read_buf;
 
 use super::CLIENT_TIMEOUT;
 use super::clients::{ClientGuard, DisconnectReason};
+use super::latency::LatencyTimer;
 use super::output::LARGE_BYTES;
 use super::parser::RequestParser;
 use super::session::Session;
@@ -52,6 +53,7 @@ struct Connection<'a> {
     /// When a command was last executed, or the client last accepted output.
     last_active: Instant,
     timer: Option<Pin<Box<Sleep>>>,
+    latency: LatencyTimer,
 }
 
 /// Why a connection is closed before all requests are answered.
@@ -75,6 +77,7 @@ pub(super) async fn serve(stream: Box<dyn Stream>, guard: ClientGuard) {
         needs_flush: false,
         last_active: Instant::now(),
         timer: None,
+        latency: guard.server.handle.latency.timer(),
     };
     connection.session.ownership.stream = Rc::downgrade(&stream);
     let result = poll_fn(|context| connection.poll(context)).await;
@@ -116,11 +119,16 @@ impl Connection<'_> {
             if has_read || has_progressed {
                 self.session.ownership.record_activity();
             }
-            if has_progressed | self.write(context, was_held) {
+            let is_active = has_progressed | self.write(context, was_held);
+            if is_active {
                 self.last_active = Instant::now();
-            } else if self.is_done() {
+            }
+            self.latency
+                .update(&self.session, &self.parser, self.last_active);
+            if !is_active && self.is_done() {
                 return Poll::Ready(Ok(()));
-            } else if !has_read {
+            }
+            if !is_active && !has_read {
                 return self.poll_deadline(context);
             }
         }
@@ -200,6 +208,7 @@ impl Connection<'_> {
         if self.needs_input || !self.session.can_execute() {
             return false;
         }
+        self.latency.start();
         let has_executed = self.session.execute(&mut self.parser);
         self.needs_input =
             !has_executed || !self.parser.has_request() && self.parser.backlog() == 0;

@@ -16,6 +16,7 @@
 //! - `outage`: sending clients to other nodes; `flush`: `FLUSHALL` and its safeguards
 //! - `blocking`: blocking commands other than list pops
 //! - `notifications`: keyspace notifications; `command_stats`, `slowlog`: execution times
+//! - `latency`: response times; `port_health`: whether new clients are turned away
 //! - `commands/`: one file for each family of commands; `context`: what a command's handler gets
 //! - `scripting/`: Lua scripts
 //! - `ownership`: a connection's ephemeral entries; `presence_channels`: joins and leaves
@@ -35,6 +36,7 @@ mod error;
 mod error_log;
 mod failover_events;
 mod flush;
+mod latency;
 mod listener;
 mod node;
 mod notifications;
@@ -42,6 +44,7 @@ mod outage;
 mod output;
 mod ownership;
 mod parser;
+mod port_health;
 mod presence_channels;
 mod primary;
 mod replies;
@@ -102,6 +105,8 @@ struct ServerState {
     requests: Requests,
     settings: Settings,
     access: AccessList,
+    /// The settings of the last reload, even if that has failed.
+    wanted_users: parking_lot::Mutex<UserSettings>,
     clients: ClientRegistry,
     /// What Sentinel clients were last told. Lock it before the store.
     topology: parking_lot::Mutex<failover_events::Topology>,
@@ -135,6 +140,7 @@ impl ServerState {
             presence: node.presence(),
             requests: node.requests(),
             access: AccessList::new(Users::load(settings.users.clone())?),
+            wanted_users: settings.users.clone().into(),
             outage: parking_lot::Mutex::default(),
             clients: ClientRegistry::default(),
             topology: parking_lot::Mutex::default(),
@@ -163,6 +169,10 @@ impl ServerState {
     /// Counts a connection that the node rejected or closed, and logs it if the count is a power of
     /// two.
     fn record_dropped(&self, client: &str, reason: &str) {
+        self.handle
+            .health
+            .disconnect
+            .set(format!("{client} {reason}"));
         let count = self.handle.dropped.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_power_of_two() {
             tracing::warn!(node = %self.node.me().node, count, "a Redis client was disconnected: {client} {reason}");
@@ -170,6 +180,7 @@ impl ServerState {
     }
 
     fn record_failed_login(&self, client: &str) {
+        self.handle.health.failed_login.set(client);
         let count = self.handle.wrong_logins.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_power_of_two() {
             let node = self.node.me().node;
@@ -199,6 +210,9 @@ impl RespServer {
         if !state.settings.tcp_addrs.is_empty() || state.settings.unix_socket.is_some() {
             let listener = RespListener::bind(Arc::clone(state), shutdown.clone())?;
             server.tasks.spawn_local(listener.run());
+            server
+                .tasks
+                .spawn_local(port_health::watch_files(Arc::clone(state)));
             let state = Arc::clone(state);
             server
                 .tasks

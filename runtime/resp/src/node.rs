@@ -14,8 +14,10 @@ use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 
 use crate::console::ConsoleCommand;
+use crate::latency::CommandLatency;
 use crate::listener::tls::Tls;
-use crate::store::{ClusterPresence, Health, Limits, Stats};
+use crate::port_health::PortHealth;
+use crate::store::{ClusterPresence, Health, HistogramTotals, Limits, Stats, Symptom};
 use crate::{ServerState, UserSettings, Users};
 
 /// The node that a server belongs to.
@@ -87,10 +89,11 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Reads the files that the settings name, as a starting server does.
-    pub fn check(&self, node: &NodeId) -> Result<Users, SettingError> {
-        Tls::load(node, self)?;
-        Users::load(self.users.clone())
+    /// Reads the files that the settings name, as a starting server does. Returns the users, and
+    /// what is wrong with the certificate's dates.
+    pub fn check(&self, node: &NodeId) -> Result<(Users, Option<Symptom>), SettingError> {
+        let symptom = Tls::load(node, self)?.and_then(|it| it.validity().symptom());
+        Ok((Users::load(self.users.clone())?, symptom))
     }
 }
 
@@ -109,6 +112,8 @@ pub struct ServerHandle {
     pub(crate) address: OnceLock<SocketAddr>,
     pub(crate) server: OnceLock<Weak<ServerState>>,
     pub(crate) tls: OnceLock<Tls>,
+    pub(crate) health: PortHealth,
+    pub(crate) latency: CommandLatency,
     /// The queue of console commands. It is never set on a simulated node.
     pub(crate) console: OnceLock<mpsc::UnboundedSender<ConsoleCommand>>,
     /// The queue of in-memory connections. It is set only on a simulated node.
@@ -143,6 +148,11 @@ impl ServerHandle {
         stats.calls_to_try_again += self.unavailable.load(Ordering::Relaxed);
     }
 
+    /// The response times of commands.
+    pub fn latency(&self) -> HistogramTotals {
+        self.latency.totals()
+    }
+
     /// The users, while the server runs.
     pub fn users(&self) -> Option<Arc<Users>> {
         Some(self.server.get()?.upgrade()?.access.users())
@@ -154,12 +164,16 @@ impl ServerHandle {
             return Ok(());
         };
         users.is_exposed = server.settings.users.is_exposed;
-        server.reload_users(users)
+        server.wanted_users.lock().clone_from(&users);
+        server
+            .reload_users(users)
+            .inspect_err(|_| self.health.reloaded.notify_one())
     }
 
     /// Reads the certificate and its key again. Returns `false` if the server uses no TLS.
     pub fn reload_tls(&self, me: &Member) -> Result<bool, SettingError> {
         let reloaded = self.tls.get().map(|tls| tls.reload(&me.node));
+        self.health.reloaded.notify_one();
         Ok(reloaded.transpose()?.is_some())
     }
 }

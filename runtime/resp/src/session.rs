@@ -289,6 +289,13 @@ impl Session {
         self.deferred.is_some() || self.pending_step.is_some() || self.is_subscribe_pending()
     }
 
+    /// Whether a command such as `BLPOP` waits for another client, and not for a replica or a disk.
+    pub(super) fn is_blocked_for_data(&self) -> bool {
+        let awaits_copies =
+            || self.deferred.is_some() && matches!(self.command, "wait" | "waitaof");
+        self.client.is_blocked() && !awaits_copies()
+    }
+
     pub(super) fn can_execute(&self) -> bool {
         self.can_continue() && !self.is_subscribe_pending()
     }

@@ -27,6 +27,7 @@ pub(crate) use headcount_presence::internal::{
     StreamEntry, StreamId, StreamTrim, StreamView, SubscriptionId, Table, TrimThreshold,
     WriteCondition, WriteMark, client_presence_location, matches,
 };
+pub(crate) use headcount_presence::internal::{Histogram, HistogramTotals, Symptom};
 pub(crate) use headcount_presence::limits::SLICE_ENTRIES;
 pub(crate) use headcount_presence::pubsub::SubscriptionKind;
 pub(crate) use headcount_presence::{

@@ -21,6 +21,8 @@ const LINK_SETUP: Duration = Duration::from_secs(2);
 pub(super) fn check(node: &Node) -> Vec<Finding> {
     let conditions = node.health().conditions.into_iter();
     let mut findings: Vec<Finding> = conditions.map(|it| describe(node, it)).collect();
+    #[cfg(feature = "resp")]
+    findings.extend(client_notes(&node.resp));
     for peer in node.member_details() {
         findings.extend(check_link(&peer));
         if let Some(ms) = peer
@@ -79,6 +81,24 @@ pub(super) fn check(node: &Node) -> Vec<Finding> {
     findings
 }
 
+/// Anyone who can reach the port can cause these, so they are no problems of the node.
+#[cfg(feature = "resp")]
+fn client_notes(server: &headcount_resp::ServerHandle) -> impl Iterator<Item = Finding> {
+    let login = server.recent_failed_login().map(|client| {
+        Finding::note(
+            format!("a Redis client failed to log in within the last 30 s: {client}"),
+            "Check its user and password.",
+        )
+    });
+    let disconnect = server.recent_disconnect().map(|reason| {
+        Finding::note(
+            format!("a Redis client was disconnected within the last 30 s: {reason}"),
+            "Correct the client, or raise the named setting.",
+        )
+    });
+    login.into_iter().chain(disconnect)
+}
+
 fn describe(node: &Node, condition: Condition) -> Finding {
     let list = |nodes: Vec<&NodeId>| {
         nodes
@@ -87,6 +107,13 @@ fn describe(node: &Node, condition: Condition) -> Finding {
             .collect::<Vec<_>>()
             .join(", ")
     };
+    let symptoms = node
+        .symptoms()
+        .into_iter()
+        .filter(|it| it.condition == condition);
+    let evidence = symptoms
+        .map(|it| it.detail)
+        .reduce(|all, next| format!("{all}; {next}"));
     let detail = node.shared.read(|state, _| match condition {
         Condition::Joining => state.quorum_shortfall().map(|it| format!("it {it}")),
         Condition::NoMajority => state.check_majority().err().map(|it| it.to_string()),
@@ -103,6 +130,11 @@ fn describe(node: &Node, condition: Condition) -> Finding {
         | Condition::MemoryFull
         | Condition::DiskFull
         | Condition::DiskFailing => None,
+        Condition::RefusingClients
+        | Condition::CertificateInvalid
+        | Condition::DiskSlow
+        | Condition::CredentialsNotLoaded
+        | Condition::CertificateExpiring => evidence,
     });
     let detail = detail.map(|it| format!(": {it}")).unwrap_or_default();
     let remedy = super::majority::remedy(node).filter(|_| condition == Condition::NoMajority);

@@ -31,12 +31,13 @@ fn check(config: &Config) -> Result<Vec<Finding>, NodeError> {
     let mut findings = port_conflicts(config);
     findings.extend(unsafe_choices(config, is_exposed));
     #[cfg(feature = "resp")]
-    findings.extend(check_users(
-        config,
-        &config
-            .resp_settings(config.resp_addrs()?)
-            .check(&cluster.node)?,
-    ));
+    {
+        let settings = config.resp_settings(config.resp_addrs()?);
+        let (users, certificate) = settings.check(&cluster.node)?;
+        findings.extend(check_users(config, &users));
+        findings
+            .extend(certificate.map(|it| Finding::problem(it.to_string(), it.condition.remedy())));
+    }
     match &config.data_dir {
         None => findings.push(no_persistence()),
         Some(path) if path.ancestors().any(std::path::Path::is_file) => {

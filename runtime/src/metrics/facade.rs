@@ -7,6 +7,7 @@ use metrics::{counter, describe_counter, describe_gauge, gauge};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::latency::{Latency, buckets};
 use super::snapshot::{self, Labels};
 use crate::Node;
 
@@ -18,7 +19,7 @@ const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) fn spawn_publisher(node: Node) -> JoinSet<()> {
     let mut task = JoinSet::new();
     task.spawn_local(async move {
-        for (name, help, _) in snapshot::SYSTEM_GAUGES {
+        for (name, help, _) in snapshot::OPTIONAL_GAUGES {
             // They may have no value yet.
             describe_gauge!(*name, *help);
         }
@@ -29,6 +30,11 @@ pub(crate) fn spawn_publisher(node: Node) -> JoinSet<()> {
                 describe_gauge!(metric.name, metric.help);
             }
         }
+        for (name, help, _) in Latency::of(&node).into_metrics() {
+            describe_counter!(format!("{name}_bucket"), help);
+            describe_counter!(format!("{name}_count"), help);
+            describe_gauge!(format!("{name}_sum"), help);
+        }
         let name = node.me().node.whole().to_owned();
         let mut series = BTreeSet::new();
         let mut ticks = interval(PUBLISH_INTERVAL);
@@ -36,6 +42,7 @@ pub(crate) fn spawn_publisher(node: Node) -> JoinSet<()> {
         loop {
             ticks.tick().await;
             series = publish(&node, &name, &series);
+            publish_histograms(&node, &name);
         }
     });
     task
@@ -63,4 +70,21 @@ fn publish(node: &Node, me: &str, before: &LabelledSeries) -> LabelledSeries {
         gauge!(*name, labels).set(f64::NAN);
     }
     series
+}
+
+/// The facade's histograms take single samples, so the buckets are published as counters, under the
+/// names that Prometheus expects. The sum is a gauge, because the facade's counters are integers.
+fn publish_histograms(node: &Node, me: &str) {
+    for (name, _, totals) in Latency::of(node).into_metrics() {
+        if totals.count == 0 {
+            continue;
+        }
+        for (bound, count) in buckets(&totals) {
+            let labels = [("node", me.to_owned()), ("le", bound)];
+            counter!(format!("{name}_bucket"), &labels).absolute(count);
+        }
+        let labels = [("node", me.to_owned())];
+        counter!(format!("{name}_count"), &labels).absolute(totals.count);
+        gauge!(format!("{name}_sum"), &labels).set(totals.sum_seconds);
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::latency::{Latency, buckets};
 use super::snapshot;
 use crate::Node;
 
@@ -27,6 +28,14 @@ pub(crate) fn render(node: &Node) -> String {
                 writeln!(text, "{name}{{{}}} {value}", labels.join(","))
             };
         }
+    }
+    for (name, help, totals) in Latency::of(node).into_metrics() {
+        let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} histogram");
+        for (bound, count) in buckets(&totals) {
+            let _ = writeln!(text, "{name}_bucket{{le=\"{bound}\"}} {count}");
+        }
+        let _ = writeln!(text, "{name}_sum {}", totals.sum_seconds);
+        let _ = writeln!(text, "{name}_count {}", totals.count);
     }
     text
 }

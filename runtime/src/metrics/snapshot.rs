@@ -10,13 +10,12 @@ use headcount_presence::internal::Condition;
 use super::metric_names;
 use crate::{Node, VERSION};
 use headcount_game::actors::QueueStats;
-use headcount_game::actors::stats::{self, KindStats};
+use headcount_game::actors::stats::{self, KindStats, ServerStats};
 
-type ReadSystem = fn(&Node) -> Option<u64>;
+type ReadOptional = fn(&Node) -> Option<u64>;
 
-/// Gauges that the operating system reports. One that is not known is left out, because zero would
-/// raise an alert.
-pub(super) const SYSTEM_GAUGES: &[(&str, &str, ReadSystem)] = &[
+/// Gauges that are left out if they are not known, because zero would raise an alert.
+pub(super) const OPTIONAL_GAUGES: &[(&str, &str, ReadOptional)] = &[
     (
         "headcount_resident_memory_bytes",
         "The resident set size of the whole process.",
@@ -26,6 +25,12 @@ pub(super) const SYSTEM_GAUGES: &[(&str, &str, ReadSystem)] = &[
         "headcount_disk_free_bytes",
         "The free space on the volume of data_dir.",
         |node| node.disk.as_ref()?.status.lock().free_bytes,
+    ),
+    #[cfg(feature = "resp")]
+    (
+        "headcount_resp_certificate_expiry_time_seconds",
+        "When the TLS certificate of the Redis port expires, in Unix time.",
+        |node| node.resp.certificate_expiry(),
     ),
 ];
 
@@ -67,6 +72,11 @@ const KIND_METRICS: &[(&str, &str, ReadKind)] = &[
         "headcount_actors_running",
         "Actors of the kind on this node.",
         |stats| stats.actors,
+    ),
+    (
+        "headcount_actors_asleep",
+        "Sleeping actors of the kind in the whole cluster, if this node hosts the kind.",
+        |stats| stats.asleep,
     ),
     (
         "headcount_actors_failed",
@@ -123,6 +133,22 @@ const QUEUE_GAUGES: &[(&str, &str, ReadQueue)] = &[
         "headcount_queue_average_wait_seconds",
         "How long the last 100 matched tickets had waited on average.",
         |stats| stats.average_wait.as_secs_f64(),
+    ),
+];
+
+type ReadServers = fn(&ServerStats) -> usize;
+
+/// The gauges of each kind of dedicated server.
+const SERVER_GAUGES: &[(&str, &str, ReadServers)] = &[
+    (
+        "headcount_servers_free",
+        "Dedicated servers of the kind, in the whole cluster, that have room for a match.",
+        |stats| stats.free_servers,
+    ),
+    (
+        "headcount_servers_free_matches",
+        "How many more matches those servers take.",
+        |stats| stats.free_matches,
     ),
 ];
 
@@ -185,7 +211,17 @@ pub(crate) fn collect(node: &Node) -> Vec<Metric> {
         "Always 1. The label `version` is this node's version of headcount.",
         vec![(vec![("version", VERSION.to_owned())], 1.0)],
     );
-    for (name, help, read) in SYSTEM_GAUGES {
+    add(
+        "headcount_cluster_info",
+        "Always 1. The label `cluster_name` is this node's setting `cluster`.",
+        vec![(vec![("cluster_name", node.cluster_name.to_string())], 1.0)],
+    );
+    add(
+        "headcount_start_time_seconds",
+        "When this node started, in Unix time.",
+        vec![(Labels::new(), node.started_at.0 as f64 / 1000.0)],
+    );
+    for (name, help, read) in OPTIONAL_GAUGES {
         if let Some(value) = read(node) {
             add(name, help, single(value));
         }
@@ -203,6 +239,13 @@ pub(crate) fn collect(node: &Node) -> Vec<Metric> {
     let kinds = stats::by_kind(&node.services);
     for (name, help, read) in KIND_METRICS {
         let series = kinds
+            .iter()
+            .map(|(kind, it)| (vec![("kind", kind.clone())], read(it) as f64));
+        add(name, help, series.collect());
+    }
+    let servers = ServerStats::by_kind(&node.services);
+    for (name, help, read) in SERVER_GAUGES {
+        let series = servers
             .iter()
             .map(|(kind, it)| (vec![("kind", kind.clone())], read(it) as f64));
         add(name, help, series.collect());

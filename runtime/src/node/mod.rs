@@ -17,11 +17,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headcount_cluster::executor::{self, timeout};
+use headcount_cluster::limits::MAX_CLIENTS;
 use headcount_cluster::sync_stream::SyncStream;
-use headcount_cluster::{ClusterStats, Member, MemberDetails, NodeId, Origin};
+use headcount_cluster::{ClusterStats, Member, MemberDetails, NodeId, Origin, WallMs};
 use headcount_presence::core::QuorumShortfall;
 use headcount_presence::handle::Shared;
-use headcount_presence::internal::Health;
+use headcount_presence::internal::{Condition, Health, Symptom};
 pub use headcount_presence::{ClusterPresence, ReadyBy};
 use headcount_presence::{Error, ForgetError, ImmediatePresence, Stats};
 use tokio::runtime::Handle;
@@ -36,7 +37,7 @@ pub use self::lifecycle_results::{LeaveReport, NodeError, Ready, SaveError, Stop
 pub(crate) use self::members::MembershipCache;
 pub use self::members::{MemberEvent, Members};
 use crate::config::Config;
-use crate::persistence::DiskHandle;
+use crate::persistence::{DiskHandle, SyncTimes};
 use headcount_game::actors::durable_rooms::DurableRooms;
 use headcount_game::actors::{Actors, Hosted, Matchmaking};
 use headcount_game::leaderboard::Leaderboard;
@@ -99,6 +100,12 @@ pub struct Node {
     #[cfg(feature = "resp")]
     pub(crate) resp: Arc<headcount_resp::ServerHandle>,
     pub(crate) disk: Option<DiskHandle>,
+    /// `None` without a real disk.
+    pub(crate) sync_times: Option<Arc<SyncTimes>>,
+    #[cfg_attr(not(any(feature = "http", feature = "metrics")), allow(dead_code))]
+    pub(crate) cluster_name: Arc<str>,
+    #[cfg_attr(not(any(feature = "http", feature = "metrics")), allow(dead_code))]
+    pub(crate) started_at: WallMs,
     pub(crate) commands: mpsc::Sender<NodeCommand>,
     pub(crate) ready: watch::Receiver<Option<ReadyBy>>,
     pub(crate) stopped: watch::Receiver<Option<StopReason>>,
@@ -298,8 +305,28 @@ impl Node {
     /// Whether the node can serve, and what is wrong with it.
     pub(crate) fn health(&self) -> Health {
         let (is_ready, is_leaving) = (self.is_ready(), self.services.is_leaving());
-        self.shared
-            .read(|state, _| state.health(is_ready, is_leaving))
+        let mut health = self
+            .shared
+            .read(|state, _| state.health(is_ready, is_leaving));
+        health
+            .conditions
+            .extend(self.symptoms().iter().map(|it| it.condition));
+        health.conditions.sort();
+        health.conditions.dedup();
+        health
+    }
+
+    /// The conditions of its disk and its listeners.
+    pub(crate) fn symptoms(&self) -> Vec<Symptom> {
+        let mut symptoms = Vec::from_iter(self.sync_times.as_ref().and_then(|it| it.symptom()));
+        if self.member_cache.cluster.lock().clients >= MAX_CLIENTS {
+            symptoms.push(Condition::RefusingClients.because(format!(
+                "the cluster port has reached its limit of {MAX_CLIENTS} emitters and consoles"
+            )));
+        }
+        #[cfg(feature = "resp")]
+        symptoms.extend(self.resp.symptoms());
+        symptoms
     }
 
     /// The primary, unless this node cannot use one.

@@ -18,6 +18,7 @@ use tracing::warn;
 
 use super::error::DiskError;
 use super::storage::{DiskStorage, FileKind, StorageOp};
+use super::sync_times::SyncTimes;
 
 const CURRENT_FILE: &str = "data";
 const COPIES_FILE: &str = "copies";
@@ -33,6 +34,7 @@ pub(crate) struct FileStorage {
     file_name: &'static str,
     /// Held until the last step has finished.
     lock: Arc<Mutex<File>>,
+    pub(crate) sync_times: Arc<SyncTimes>,
 }
 
 impl FileStorage {
@@ -64,6 +66,7 @@ impl FileStorage {
             path,
             file_name: CURRENT_FILE,
             lock: Arc::new(Mutex::new(lock)),
+            sync_times: Arc::new(SyncTimes::new(node.clone())),
         })
     }
 
@@ -112,15 +115,15 @@ impl FileStorage {
                 .write(true)
                 .open(self.file_path(FileKind::Current))?
                 .set_len(length),
-            StorageOp::Sync(kind) => owner_only()
-                .write(true)
-                .open(self.file_path(kind))?
-                .sync_data(),
+            StorageOp::Sync(kind) => {
+                let file = owner_only().write(true).open(self.file_path(kind))?;
+                self.sync_times.measure(|| file.sync_data())
+            }
             StorageOp::Replace => fs::rename(
                 self.file_path(FileKind::Next),
                 self.file_path(FileKind::Current),
             ),
-            StorageOp::SyncDir => sync_dir(&self.path),
+            StorageOp::SyncDir => self.sync_times.measure(|| sync_dir(&self.path)),
             StorageOp::Discard => {
                 ignore_not_found(fs::remove_file(self.file_path(FileKind::Next))).map(drop)
             }

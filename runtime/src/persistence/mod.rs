@@ -5,6 +5,7 @@
 //! they reach the disk and whether a file is valid.
 //!
 //! - `storage`: the storage interface; `file_storage`: its file system implementation
+//! - `sync_times`: the latency of syncs, and the detection of a slow disk
 //! - `format`: version, blocks and checksums; `error`: startup errors
 //! - `load`: loading at startup; `writer`: appending and rewriting; `free_space`: the free space
 //!   reserve; `flush_copies`: copies from before a `FLUSHALL`
@@ -21,6 +22,7 @@ pub(crate) mod format;
 mod free_space;
 mod load;
 mod storage;
+mod sync_times;
 mod writer;
 
 pub(crate) use self::consensus_file::ConsensusFile;
@@ -29,4 +31,5 @@ pub use self::error::DiskError;
 pub(crate) use self::file_storage::{FileStorage, write_atomically_via};
 pub(crate) use self::load::read;
 pub use self::storage::{DiskStorage, FileKind, StorageOp};
+pub(crate) use self::sync_times::SyncTimes;
 pub(crate) use self::writer::{DataFile, DiskHandle, DiskWriter};

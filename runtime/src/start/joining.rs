@@ -13,7 +13,9 @@ use tokio::sync::mpsc;
 use crate::HomeRequires;
 use crate::config::Config;
 use crate::node::NodeError;
-use crate::persistence::{self, ConsensusFile, CopiesFile, DataFile, DiskStorage, FileStorage};
+use crate::persistence::{
+    self, ConsensusFile, CopiesFile, DataFile, DiskStorage, FileStorage, SyncTimes,
+};
 use headcount_game::lease::renewal::LeaseTiming;
 
 /// Validated settings.
@@ -30,6 +32,8 @@ pub(super) struct Joined {
     pub(super) file: Option<DataFile>,
     pub(super) copies: Option<CopiesFile>,
     pub(super) consensus: Option<ConsensusFile>,
+    pub(super) sync_times: Option<Arc<SyncTimes>>,
+    pub(super) cluster_name: Arc<str>,
     pub(super) zone: Option<String>,
     pub(super) lease_timing: LeaseTiming,
 }
@@ -60,6 +64,7 @@ impl JoinConfig {
         // port of the range.
         let name = self.cluster.node.clone();
         let zone = self.cluster.zone.clone();
+        let cluster_name = self.cluster.cluster.as_str().into();
         let modified_at =
             |port| FileStorage::modified_at(self.data_dir.as_deref()?, &format!("{name}:{port}"));
         let bound = Cluster::bind(self.cluster, world, |port| Reverse(modified_at(port))).await?;
@@ -73,13 +78,19 @@ impl JoinConfig {
                 file: None,
                 copies: None,
                 consensus: None,
+                sync_times: None,
+                cluster_name,
                 zone,
                 lease_timing,
             });
         };
-        let storage = match simulated {
-            Some(storage) => storage,
-            None => Box::new(FileStorage::open(&data_dir, &bound.config.node).await?),
+        let mut sync_times = None;
+        let storage = if let Some(storage) = simulated {
+            storage
+        } else {
+            let files = FileStorage::open(&data_dir, &bound.config.node).await?;
+            sync_times = Some(Arc::clone(&files.sync_times));
+            Box::new(files)
         };
         let uses_raft = self.limits.home_requires == HomeRequires::Majority;
         let mut restore = Restore::new(bound.config.node.clone(), self.limits, now, seed);
@@ -98,6 +109,8 @@ impl JoinConfig {
             events,
             file: Some(file),
             copies: Some(copies),
+            sync_times,
+            cluster_name,
             zone,
             lease_timing,
         })

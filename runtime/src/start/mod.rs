@@ -175,6 +175,8 @@ async fn run(
         file,
         copies,
         consensus,
+        sync_times,
+        cluster_name,
         zone,
         lease_timing,
     } = match starting {
@@ -234,9 +236,12 @@ async fn run(
     let _writing_copies = start_services(&services, &me, copies);
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {
+        started_at: shared.now(),
+        cluster_name,
         shared,
         dispatcher,
         disk,
+        sync_times,
         services,
         namespaces: Arc::default(),
         #[cfg(feature = "resp")]

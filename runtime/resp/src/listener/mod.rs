@@ -21,10 +21,12 @@ use super::connection::serve;
 use super::stream::Stream;
 use super::{CLIENT_TIMEOUT, ServerState};
 use crate::SettingError;
+use crate::port_health::{AT_LIMIT, PortHealth};
 use headcount_cluster::spawner::Spawner;
 
 pub(super) mod tls;
 mod unix;
+mod validity;
 
 /// The idle time before TCP keepalive probes begin. They detect a dead client machine, ending its
 /// subscriptions.
@@ -100,11 +102,17 @@ impl RespListener {
         }
         let workers =
             (std::thread::available_parallelism().map_or(1, NonZeroUsize::get) / 2).max(1);
+        let permits = Arc::new(Semaphore::new(max_clients));
+        server
+            .handle
+            .health
+            .permits
+            .get_or_init(|| Arc::clone(&permits));
         Ok(Self {
             server,
             tcp,
             unix,
-            permits: Arc::new(Semaphore::new(max_clients)),
+            permits,
             workers: vec![None; workers],
             shutdown,
         })
@@ -119,6 +127,10 @@ impl RespListener {
             {
                 self.server
                     .record_dropped("a client", &format!("could not be accepted: {error}"));
+                if error.kind() != io::ErrorKind::ConnectionAborted {
+                    let reason = format!("the Redis port cannot accept connections: {error}");
+                    self.server.handle.health.refusal.set(reason);
+                }
                 // If file descriptors have run out, an immediate retry would fail too.
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
@@ -148,6 +160,7 @@ impl RespListener {
         );
         let tls = self.server.handle.tls.get().map(Tls::acceptor);
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
+            self.server.handle.health.refusal.set(AT_LIMIT);
             self.server.record_dropped(
                 &client.peer_addr(),
                 "exceeded the connection limit (resp.max_connections)",
@@ -170,7 +183,7 @@ impl RespListener {
         let server = Arc::clone(&self.server);
         let guard = super::clients::ClientGuard::new(&server, client);
         worker.spawn(async move || {
-            match accepted.into_stream(tls).await {
+            match accepted.into_stream(tls, &server.handle.health).await {
                 Ok(stream) => serve(stream, guard).await,
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {} // a probe of the port
                 Err(error) => server.record_dropped(
@@ -185,7 +198,11 @@ impl RespListener {
 }
 
 impl Accepted {
-    async fn into_stream(self, tls: Option<TlsAcceptor>) -> io::Result<Box<dyn Stream>> {
+    async fn into_stream(
+        self,
+        tls: Option<TlsAcceptor>,
+        health: &PortHealth,
+    ) -> io::Result<Box<dyn Stream>> {
         let stream = match self {
             Self::Tcp(stream) => tokio::net::TcpStream::from_std(stream)?,
             Self::Unix(stream) => return unix::into_stream(stream),
@@ -200,6 +217,14 @@ impl Accepted {
             return Ok(Box::new(stream));
         };
         let stream = tokio::time::timeout(CLIENT_TIMEOUT, Box::pin(tls.accept(stream))).await?;
+        match stream.as_ref().map_err(|it| it.get_ref()?.downcast_ref()) {
+            Ok(_) => health.tls_alert.clear(),
+            Err(Some(rustls::Error::AlertReceived(alert))) => {
+                let reason = format!("clients end the TLS handshake with {alert:?}");
+                health.tls_alert.set(reason);
+            }
+            Err(_) => {}
+        }
         Ok(Box::new(stream.map_err(|error| {
             io::Error::new(
                 error.kind(),

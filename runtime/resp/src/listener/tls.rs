@@ -10,20 +10,27 @@ use std::sync::Arc;
 
 use headcount_cluster::NodeId;
 use parking_lot::RwLock;
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::ServerConfig;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
+use super::validity::Validity;
+use crate::store::Condition;
 use crate::{SettingError, Settings};
 
 #[derive(Debug)]
 pub(crate) struct Tls {
     files: PemFiles,
-    config: RwLock<Arc<ServerConfig>>,
+    loaded: RwLock<Loaded>,
+}
+
+#[derive(Debug)]
+struct Loaded {
+    config: Arc<ServerConfig>,
+    validity: Validity,
 }
 
 #[derive(Debug)]
@@ -43,26 +50,49 @@ impl Tls {
             key: key.clone(),
         };
         Ok(Some(Self {
-            config: RwLock::new(files.read(node)?),
+            loaded: RwLock::new(files.load(node)?),
             files,
         }))
     }
 
     /// Reads the files again. After an error, the present certificate stays in use.
     pub(crate) fn reload(&self, node: &NodeId) -> Result<(), SettingError> {
-        let config = self.files.read(node)?;
-        *self.config.write() = config;
+        let loaded = self.files.load(node)?;
+        *self.loaded.write() = loaded;
         Ok(())
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        Arc::clone(&self.config.read()).into()
+        Arc::clone(&self.loaded.read().config).into()
+    }
+
+    /// That of the certificate in use.
+    pub(crate) fn validity(&self) -> Validity {
+        self.loaded.read().validity
+    }
+
+    /// Fails if a reload or a restart would fail.
+    pub(crate) fn check_files(&self) -> Result<(), SettingError> {
+        self.files.read().map(drop)
     }
 }
 
 impl PemFiles {
-    fn read(&self, node: &NodeId) -> Result<Arc<ServerConfig>, SettingError> {
-        let chain = self.read_chain(node)?;
+    /// Accepts an expired certificate, because some clients do not check the dates.
+    fn load(&self, node: &NodeId) -> Result<Loaded, SettingError> {
+        let loaded = self.read()?;
+        if let Some(symptom) = loaded.validity.symptom()
+            && symptom.condition == Condition::CertificateInvalid
+        {
+            tracing::warn!(%node, "the certificate in `resp.tls_certificate` is not valid at this time, so clients will reject it: {}. \
+                Renew {}, or correct this machine's clock", symptom.detail, self.chain.display());
+        }
+        Ok(loaded)
+    }
+
+    fn read(&self) -> Result<Loaded, SettingError> {
+        let chain = self.read_chain()?;
+        let validity = Validity::of(&chain);
         let bad_key = |problem: &str, why: &dyn Display| {
             setting_error("resp.tls_key", &self.key, problem, why)
         };
@@ -76,7 +106,7 @@ impl PemFiles {
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .and_then(|config| config.with_no_client_auth().with_single_cert(chain, key));
-        config.map(Arc::new).map_err(|why| {
+        let config = config.map(Arc::new).map_err(|why| {
             let problem = if let rustls::Error::InconsistentKeys(_) = why {
                 "is not the key of the first certificate in `resp.tls_certificate`; use the \
                  matching key, and put this node's own certificate first"
@@ -85,10 +115,11 @@ impl PemFiles {
                  P-384, or Ed25519"
             };
             bad_key(problem, &why)
-        })
+        })?;
+        Ok(Loaded { config, validity })
     }
 
-    fn read_chain(&self, node: &NodeId) -> Result<Vec<CertificateDer<'static>>, SettingError> {
+    fn read_chain(&self) -> Result<Vec<CertificateDer<'static>>, SettingError> {
         const NO_PEM: &str = "must be a readable file with certificates in PEM format";
         let bad_chain = |problem: &str, why: &dyn Display| {
             setting_error("resp.tls_certificate", &self.chain, problem, why)
@@ -99,29 +130,12 @@ impl PemFiles {
         let first = chain
             .first()
             .ok_or_else(|| bad_chain(NO_PEM, &"it contains none"))?;
-        let first = ParsedCertificate::try_from(first).map_err(|why| {
+        ParsedCertificate::try_from(first).map_err(|why| {
             let problem = "must begin with a valid X.509 version 3 certificate. `openssl x509 \
                            -req` creates version 1 unless it is given an extension: reissue the \
                            certificate with a subjectAltName (`-extfile`)";
             bad_chain(problem, &why)
         })?;
-        // The dates are checked before the issuer, so no root is needed. Some clients do not check
-        // them at all.
-        let verified = verify_server_cert_signed_by_trust_anchor(
-            &first,
-            &RootCertStore::empty(),
-            &[],
-            UnixTime::now(),
-            &[],
-        );
-        if let Err(rustls::Error::InvalidCertificate(
-            why @ (CertificateError::ExpiredContext { .. }
-            | CertificateError::NotValidYetContext { .. }),
-        )) = verified
-        {
-            tracing::warn!(%node, "the certificate in `resp.tls_certificate` is not valid at this time, so clients will reject it: {why}. \
-                Renew {}, or correct this machine's clock", self.chain.display());
-        }
         Ok(chain)
     }
 }

@@ -98,6 +98,7 @@ impl HttpHandler {
             "/page.css" => return static_file("text/css", include_str!("dashboard/page.css")),
             "/page.js" => return static_file(JAVASCRIPT, include_str!("dashboard/page.js")),
             "/nodes.js" => return static_file(JAVASCRIPT, include_str!("dashboard/nodes.js")),
+            "/latency.js" => return static_file(JAVASCRIPT, include_str!("dashboard/latency.js")),
             "/ring.js" => return static_file(JAVASCRIPT, include_str!("dashboard/ring.js")),
             "/states.js" => return static_file(JAVASCRIPT, include_str!("dashboard/states.js")),
             "/key.js" => return static_file(JAVASCRIPT, include_str!("dashboard/key.js")),

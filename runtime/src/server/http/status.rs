@@ -11,9 +11,10 @@ use serde::Serialize;
 
 use super::key_preview::{self, KeyPreview};
 use super::{members, warnings};
+use crate::metrics::latency::Latency;
 use crate::{Node, NodeStats};
 use headcount_game::actors::failed::{self, FailedActor};
-use headcount_game::actors::stats::{self, KindStats};
+use headcount_game::actors::stats::{self, KindStats, ServerStats};
 
 /// The number of busiest keys and topics reported.
 const MAX_HOT_NAMES: usize = 10;
@@ -51,6 +52,7 @@ struct Overview {
     /// The time since the node last rejected a connection because of its key, name or settings.
     refused_seconds_ago: Option<u64>,
     stats: NodeStats,
+    latency: Latency,
     /// The peers with link problems, and each one's problem.
     troubles: BTreeMap<String, &'static str>,
     busiest_keys: Vec<HotName>,
@@ -60,6 +62,8 @@ struct Overview {
     /// By kind.
     actors: BTreeMap<String, KindStats>,
     failed_actors: Vec<FailedActor>,
+    /// By kind.
+    servers: BTreeMap<String, ServerStats>,
     warnings: Vec<warnings::Warning>,
 }
 
@@ -141,12 +145,14 @@ fn overview(node: &Node) -> Bytes {
             .lock()
             .map(|at| at.elapsed().as_secs()),
         stats: node.stats(),
+        latency: Latency::of(node),
         troubles: troubles.collect(),
         busiest_keys,
         most_read_keys,
         busiest_topics,
         actors: stats::by_kind(&node.services),
         failed_actors,
+        servers: ServerStats::by_kind(&node.services),
         warnings: warnings::recent(me.node.whole(), MAX_WARNINGS),
     })
 }

@@ -1,4 +1,5 @@
 // The cluster tables: members, links, load, actors and warnings.
+import { latencyRows } from "./latency.js";
 import { bytes, element, number, row, time } from "./render.js";
 import { drawRing } from "./ring.js";
 import { hasFailingDisk, headline, withStates, worstFirst } from "./states.js";
@@ -66,11 +67,11 @@ function loadRows(answers) {
 function actorRows(answers) {
   const hosted = answers.flatMap(([name, answer]) => Object.entries(answer.actors ?? {}).map(([kind, stats]) => ({ kind, name, stats })));
   // Every node reports the failed actors of the cluster, and has a matchmaker kind for each kind that it hosts.
-  const isShown = ({ kind, stats }) => stats.actors + stats.restarts + stats.dropped + stats.unreadable > 0 || !(stats.failed || kind.endsWith("%pools"));
+  const isShown = ({ kind, stats }) => stats.actors + (stats.asleep ?? 0) + stats.restarts + stats.dropped + stats.unreadable > 0 || !(stats.failed || kind.endsWith("%pools"));
   return hosted.filter(isShown).sort((a, b) => a.kind.localeCompare(b.kind)).map(({ kind, name, stats }) => row(
     element("td", kind, "text"),
     element("td", name),
-    ...[stats.actors, stats.queued].map((count) => element("td", number(count), "number")),
+    ...[stats.actors, stats.asleep ?? 0, stats.queued].map((count) => element("td", number(count), "number")),
     ...[stats.dropped, stats.slow_handlers, stats.restarts, stats.unreadable].map((count) => element("td", number(count), count ? "bad number" : "number")),
   ));
 }
@@ -87,6 +88,16 @@ function showActors(answers, own) {
     element("td", id, "text"),
     element("td", node),
     element("td", reason, "bad text"),
+  )));
+}
+
+/** Each node that uses a kind reports the servers of the whole cluster. */
+function showServers(answers) {
+  const kinds = new Map(answers.flatMap(([, answer]) => Object.entries(answer.servers ?? {})));
+  byId("servers-section").hidden = !kinds.size;
+  updateTable("servers", [...kinds].sort(([a], [b]) => a.localeCompare(b)).map(([kind, stats]) => row(
+    element("td", kind, "text"),
+    ...[stats.free_servers, stats.free_matches].map((count) => element("td", number(count), count ? "number" : "bad number")),
   )));
 }
 
@@ -159,6 +170,8 @@ export function showNodes(members, responses, search) {
   drawRing(byId("ring"), nodes, (a, b) => Boolean(troubles[a]?.[b] || troubles[b]?.[a]));
   const unresponsive = sorted.filter(({ name }) => !responses[name]?.answer).map(({ name }) => row(element("td", name), element("td", "not responding", "bad")));
   updateTable("load", [...unresponsive, ...loadRows(answers)]);
+  updateTable("latency", latencyRows(answers));
+  showServers(answers);
   showActors(answers, responses[me.name]?.answer);
   for (const [id, which] of [["keys", "busiest_keys"], ["reads", "most_read_keys"]]) {
     updateTable(id, busiest(answers, which).map(keyRow));
