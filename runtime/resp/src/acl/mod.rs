@@ -54,6 +54,7 @@ impl ServerState {
         let new = Arc::new(Users::load(settings)?);
         let old = std::mem::replace(&mut *self.access.users.lock(), Arc::clone(&new));
         self.access.version.fetch_add(1, Ordering::Release);
+        self.handle.health.reloaded.notify_one();
         for client in self.clients.all() {
             let info = client.info.lock().clone();
             let is_revoked = match [&old, &new].map(|it| it.permissions(&info.user)) {
