@@ -3,11 +3,15 @@ groups:
   - name: headcount
     rules:
       - alert: HeadcountNoNodes
-        expr: absent(headcount_ready)
+        # A cluster that was scraped within the last day has disappeared, or there is none at all.
+        expr: >-
+          group by (job, namespace, cluster, cluster_name) (last_over_time(headcount_cluster_info[1d]))
+          unless group by (job, namespace, cluster, cluster_name) (headcount_cluster_info)
+          or on () absent(headcount_ready)
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "No node can be scraped."
+          summary: "No node of a cluster can be scraped."
           description: "Check the processes, and the targets in Prometheus."
       - alert: HeadcountNotReady
         expr: headcount_condition{condition="joining"} == 1
@@ -122,7 +126,8 @@ groups:
           summary: "Subscribers or peers read too slowly."
           description: "If queued_bytes in STATS is above zero, it is a peer."
       - alert: HeadcountAtomicCommandsFailing
-        expr: rate(headcount_calls_to_try_again_total[5m]) > 0
+        # The range is under half of `for`, so that two short bursts do not add up to an alert.
+        expr: increase(headcount_calls_to_try_again_total[2m]) > 5
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -142,3 +147,80 @@ groups:
         annotations:
           summary: "A process sends gossip with another key, or none."
           description: "Compare the keys of all nodes."
+      - alert: HeadcountRefusingClients
+        expr: headcount_condition{condition="refusing_clients"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The node turns new clients away."
+          description: "headcount doctor names the cause, such as resp.max_connections."
+      - alert: HeadcountCertificateInvalid
+        expr: headcount_condition{condition="certificate_invalid"} == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "The TLS certificate of the Redis port has expired, or is not valid yet."
+          description: "Renew it and send SIGHUP, or correct the clock."
+      - alert: HeadcountCertificateExpiring
+        expr: headcount_condition{condition="certificate_expiring"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The TLS certificate of the Redis port expires soon."
+          description: "Renew it and send SIGHUP."
+      - alert: HeadcountCredentialsNotLoaded
+        expr: headcount_condition{condition="credentials_not_loaded"} == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "An ACL or TLS file is invalid, or the ACL file was changed without a reload."
+          description: "Correct the file that headcount doctor names, and send SIGHUP. The node would not start with an invalid file."
+      - alert: HeadcountCommandsSlow
+        expr: >-
+          histogram_quantile(0.99, rate(headcount_resp_command_duration_seconds_bucket[2m])) > 0.5
+          or histogram_quantile(0.99, rate(headcount_atomic_wait_duration_seconds_bucket[2m])) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 1 % of Redis commands or atomic commands take more than 500 ms."
+          description: "Check the leader's disk, the round trips between nodes, and SLOWLOG GET on the primary."
+      - alert: HeadcountDiskSlow
+        expr: >-
+          max without (condition) (headcount_condition{condition="disk_slow"} == 1)
+          or histogram_quantile(0.99, rate(headcount_disk_sync_duration_seconds_bucket[2m])) > 0.5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Disk syncs are slow. On the leader, they delay every write."
+          description: "Move data_dir to a faster disk. If this node leads, restart it, so that another voter leads meanwhile."
+      - alert: HeadcountFrequentElections
+        # Leader changes would not do: a rolling restart can cause one for each node.
+        expr: increase(headcount_elections_total[15m]) > 5
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster keeps electing a leader, and writes wait each time."
+          description: "Check the voters' disks, processor load and network."
+      - alert: HeadcountRestarting
+        # A deploy and its rollback are two restarts.
+        expr: changes(headcount_start_time_seconds[30m]) > 2
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The node has restarted three times or more in 30 minutes."
+          description: "Read the end of its previous log, and check whether it was killed for lack of memory."
+      - alert: HeadcountDiskSpaceLow
+        expr: headcount_disk_free_bytes < headcount_disk_bytes + 256 * 1024 * 1024
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The volume of data_dir will soon have no room to compact the data file."
+          description: "Remove keys or other files, or enlarge the volume."
+      - alert: HeadcountResidentMemoryHigh
+        # This assumes that the process may use four times max_memory_bytes, as in kubernetes.yaml.
+        expr: headcount_resident_memory_bytes > 3 * headcount_memory_limit_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The process uses over three times max_memory_bytes, and may be killed."
+          description: "Check the clients with CLIENT LIST, and queued_bytes in STATS, or give the process more memory."

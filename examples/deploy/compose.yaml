@@ -14,8 +14,8 @@ x-node: &node
   # On SIGTERM a node finishes its open calls and leaves gracefully.
   stop_grace_period: 30s
   healthcheck:
-    # A command on data fails until the node is ready.
-    test: [CMD, headcount, ask, "127.0.0.1:7946", EXISTS, healthcheck]
+    # A pop fails unless the node is ready and has a majority. This list never exists, so no data changes.
+    test: [CMD, headcount, ask, "127.0.0.1:7946", LPOP, "headcount:healthcheck"]
     interval: 5s
     start_period: 5m
 

@@ -7,7 +7,7 @@
 #     --from-literal=users.acl="$(sed "s|local-game-password|$(headcount keygen)|" examples/deploy/users.acl)"
 #   kubectl apply -f examples/deploy/kubernetes.yaml
 #
-# Without a local CLI, `docker run --rm headcount:0.1.5 keygen` makes the secrets.
+# Without a local CLI, `docker run --rm headcount:0.1.5 keygen` makes the secrets. prometheus.yaml has the scrape settings.
 apiVersion: v1
 kind: Service
 metadata:
@@ -160,3 +160,67 @@ spec:
   selector:
     matchLabels:
       app: headcount
+---
+# A daily backup, named after its weekday, so the last seven are kept. Copy them to storage outside this cluster too.
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: headcount-backup
+spec:
+  schedule: "17 3 * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      activeDeadlineSeconds: 3600
+      template:
+        metadata:
+          labels:
+            # The services and the disruption budget must not select this pod.
+            app: headcount-backup
+        spec:
+          restartPolicy: Never
+          enableServiceLinks: false
+          securityContext:
+            runAsNonRoot: true
+            fsGroup: 7946
+          containers:
+            - name: backup
+              image: headcount:0.1.5
+              command: ["/bin/sh", "-c", "exec /usr/local/bin/headcount backup --replace /backups/`date +%A`.backup"]
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: { drop: [ALL] }
+              # The command joins the cluster as a temporary node, so these are the same as above.
+              env:
+                - { name: HEADCOUNT_FLEET_SIZE, value: "3" }
+                - { name: HEADCOUNT_SEEDS, value: "headcount:7946" }
+                - { name: HEADCOUNT_KEYS_FILE, value: /etc/headcount/keys }
+                - { name: HEADCOUNT_HOME_REQUIRES, value: majority }
+                - { name: HEADCOUNT_VOTERS, value: "headcount-0,headcount-1,headcount-2" }
+              resources:
+                requests: { cpu: 250m, memory: 2Gi }
+                limits: { memory: 2Gi }
+              volumeMounts:
+                - { name: secret, mountPath: /etc/headcount, readOnly: true }
+                - { name: backups, mountPath: /backups }
+          volumes:
+            - name: secret
+              secret:
+                secretName: headcount
+                defaultMode: 0440
+                items:
+                  - { key: keys, path: keys }
+            - name: backups
+              persistentVolumeClaim: { claimName: headcount-backups }
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: headcount-backups
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    # Seven backups, and the one that is being written.
+    requests: { storage: 5Gi }

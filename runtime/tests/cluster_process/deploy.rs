@@ -2,6 +2,7 @@
 //! substituted.
 
 use std::collections::HashMap;
+use std::path::Path;
 use std::process::Command;
 
 use rustix::process::Signal;
@@ -11,12 +12,14 @@ use serde_yaml_ng::{Deserializer, Value};
 use crate::http::get;
 use crate::keys::keygen;
 use crate::process::{Node, Plan, free_address, program};
+use crate::wait::blocking_until;
 
 const SETTINGS: &str = include_str!("../../../examples/deploy/headcount.toml");
 const UNIT: &str = include_str!("../../../examples/deploy/headcount.service");
 const MANIFEST: &str = include_str!("../../../examples/deploy/kubernetes.yaml");
 const COMPOSE: &str = include_str!("../../../examples/deploy/compose.yaml");
 const ALERTS: &str = include_str!("../../../examples/deploy/alerts.yaml");
+const SCRAPING: &str = include_str!("../../../examples/deploy/prometheus.yaml");
 const USERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/deploy/users.acl");
 const DOCKERFILE: &str = include_str!("../../../Dockerfile");
 
@@ -69,7 +72,7 @@ fn the_unit_reaches_its_start_limit_if_the_node_name_stays_taken() {
     assert!(start * number("StartLimitBurst=") < number("StartLimitIntervalSec="));
 }
 
-fn manifest() -> [Value; 4] {
+fn manifest() -> [Value; 6] {
     let documents =
         Deserializer::from_str(MANIFEST).map(|document| Value::deserialize(document).unwrap());
     documents.collect::<Vec<_>>().try_into().unwrap()
@@ -77,7 +80,7 @@ fn manifest() -> [Value; 4] {
 
 #[test]
 fn the_manifest_uses_the_current_image_and_enough_memory_and_storage() {
-    let [_, _, set, _] = manifest();
+    let [_, _, set, ..] = manifest();
     let container = &set["spec"]["template"]["spec"]["containers"][0];
     let image = format!("headcount:{}", headcount::VERSION);
     assert_eq!(container["image"], *image);
@@ -106,7 +109,7 @@ fn the_manifest_uses_the_current_image_and_enough_memory_and_storage() {
 }
 
 #[test]
-fn the_services_of_the_compose_file_form_a_cluster_and_pass_their_health_check() {
+fn the_services_of_the_compose_file_are_healthy_only_with_a_majority() {
     let mut compose: Value = serde_yaml_ng::from_str(COMPOSE).unwrap();
     compose.apply_merge().unwrap();
     let directory = tempfile::tempdir().unwrap();
@@ -171,15 +174,23 @@ fn the_services_of_the_compose_file_form_a_cluster_and_pass_their_health_check()
     nodes.extend(plans[1..].iter().map(start));
     for node in &mut nodes {
         assert!(node.ready().contains(" resp="));
-        assert!(is_healthy(&node.plan));
+        blocking_until("it is healthy", || is_healthy(&node.plan));
     }
-    nodes.iter_mut().for_each(assert_leaves);
+    assert_leaves(&mut nodes[2]);
+    blocking_until("two nodes are healthy", || is_healthy(&plans[0]));
+    nodes[1].signal(Signal::KILL);
+    nodes[1].exit();
+    assert!(!is_healthy(&plans[0]), "one voter of three is no majority");
 }
 
 #[test]
 fn each_alert_uses_metrics_that_a_node_exports() {
     let address = free_address();
-    let _node = Plan::new("a").flags(&["--http", &address]).start();
+    let directory = tempfile::tempdir().unwrap();
+    let data_dir = directory.path().to_str().unwrap();
+    let _node = Plan::new("a")
+        .flags(&["--http", &address, "--data-dir", data_dir])
+        .start();
     let metrics = get(&address, "/metrics", "").1;
     let alerts: Value = serde_yaml_ng::from_str(ALERTS).unwrap();
     let rules = alerts["groups"][0]["rules"].as_sequence().unwrap();
@@ -188,6 +199,7 @@ fn each_alert_uses_metrics_that_a_node_exports() {
         let parts = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let names: Vec<_> = parts
             .filter(|word| word.starts_with("headcount_"))
+            .map(|name| name.trim_end_matches("_bucket"))
             .collect();
         let is_exported = |name: &&str| metrics.contains(&format!("# TYPE {name} "));
         assert!(
@@ -243,7 +255,7 @@ fn start_pod(
 
 #[test]
 fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
-    let [service, redis_service, set, budget] = manifest();
+    let [service, redis_service, set, budget, ..] = manifest();
     assert_eq!(
         redis_service["spec"]["selector"],
         service["spec"]["selector"]
@@ -277,7 +289,7 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
         .unwrap();
     let token = keygen().trim().to_owned();
     let first = Plan::new("headcount-0");
-    let mut pods = ["headcount-0", "headcount-1"].map(|pod| {
+    let mut pods = ["headcount-0", "headcount-1", "headcount-2"].map(|pod| {
         let plan = if pod == first.name {
             first.clone()
         } else {
@@ -328,6 +340,7 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
             ["+OK"; 2]
         );
         assert!(client.call("FLUSHALL").starts_with("-NOPERM"));
+        blocking_until("it serves", || client.call("SET gold 7") == "+OK");
         for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
             let path = container[probe]["httpGet"]["path"].as_str().unwrap();
             assert_eq!(get(&pod.http_address, path, "").0, 200, "{path}");
@@ -351,6 +364,7 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
         members.contains("headcount-0") && members.contains("headcount-1"),
         "{members}"
     );
+    assert_backup_job_succeeds(&first.address, &keys);
     for pod in &mut pods {
         assert_leaves(&mut pod.node);
         assert!(
@@ -361,4 +375,59 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
                 .exists()
         );
     }
+}
+
+fn assert_backup_job_succeeds(seed: &str, keys: &Path) {
+    let [_, _, set, _, job, claim] = manifest();
+    let pod = &job["spec"]["jobTemplate"]["spec"]["template"]["spec"];
+    let [container, node] = [pod, &set["spec"]["template"]["spec"]].map(|it| &it["containers"][0]);
+    assert_eq!(container["image"], node["image"]);
+    assert_eq!(
+        pod["volumes"][1]["persistentVolumeClaim"]["claimName"],
+        claim["metadata"]["name"]
+    );
+    let volume = tempfile::tempdir().unwrap();
+    let mount = container["volumeMounts"][1]["mountPath"].as_str().unwrap();
+    let substitute = |text: &Value| {
+        text.as_str()
+            .unwrap()
+            .replace(mount, volume.path().to_str().unwrap())
+            .replace("/usr/local/bin/headcount", env!("CARGO_BIN_EXE_headcount"))
+            .replace("/etc/headcount/keys", keys.to_str().unwrap())
+            .replace("headcount:7946", seed)
+    };
+    let mut words = container["command"]
+        .as_sequence()
+        .unwrap()
+        .iter()
+        .map(substitute);
+    let mut command = Command::new(words.next().unwrap());
+    command.args(words).env_clear();
+    for variable in container["env"].as_sequence().unwrap() {
+        assert!(node["env"].as_sequence().unwrap().contains(variable));
+        command.env(
+            variable["name"].as_str().unwrap(),
+            substitute(&variable["value"]),
+        );
+    }
+    let output = command.output().unwrap();
+    let summary = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success() && summary.contains("day.backup: 1 key"),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn the_scrape_settings_select_the_http_port_of_the_pods() {
+    let [_, _, set, ..] = manifest();
+    let pod = &set["spec"]["template"];
+    let settings: Value = serde_yaml_ng::from_str(SCRAPING).unwrap();
+    let selector = &settings["scrape_configs"][0]["relabel_configs"][0]["regex"];
+    let (app, port) = selector.as_str().unwrap().split_once(';').unwrap();
+    assert_eq!(pod["metadata"]["labels"]["app"], app);
+    assert_eq!(
+        pod["spec"]["containers"][0]["readinessProbe"]["httpGet"]["port"],
+        port
+    );
 }

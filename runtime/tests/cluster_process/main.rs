@@ -23,7 +23,8 @@
 //! - `log`: logging of dead nodes
 //! - `restarts`: rolling restarts under load
 //! - `full_shutdown`: full cluster shutdown and recovery from disk
-//! - `http`: probes and metrics
+//! - `http`: probes and routes; `metrics`: latency, sleeping actors and free servers
+//! - `port_health`: nodes that turn clients away
 //! - `deploy`: the files for systemd, Compose and Kubernetes
 //! - `import`: copying a Redis into a cluster
 //! - `port_ranges`: port ranges, for processes with identical settings on one machine
@@ -71,9 +72,13 @@ mod large_data;
 #[cfg(all(feature = "resp", target_os = "linux"))]
 mod linearizable;
 mod log;
+#[cfg(all(feature = "http", feature = "resp"))]
+mod metrics;
 mod mixed_hosts;
 #[cfg(target_os = "linux")]
 mod namespaces;
+#[cfg(all(feature = "http", feature = "resp"))]
+mod port_health;
 mod port_ranges;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;

@@ -101,6 +101,11 @@ impl Plan {
 
     /// Starts the process and does not wait for anything.
     pub(crate) fn spawn(&self) -> Node {
+        Node::spawn(self.clone(), self.command())
+    }
+
+    /// The command that starts the process.
+    pub(crate) fn command(&self) -> Command {
         let mut command = self
             .binary
             .as_ref()
@@ -114,7 +119,7 @@ impl Plan {
             command.args(["--seeds", &self.seeds.join(",")]);
         }
         command.args(&self.flags);
-        Node::spawn(self.clone(), command)
+        command
     }
 
     /// Starts the process and waits until it is ready.

@@ -92,6 +92,21 @@ impl Server {
         blocking_until(line, || self.get("/metrics").1.lines().any(|it| it == line));
     }
 
+    /// The value of a series that is a whole number.
+    pub(crate) fn metric(&self, series: &str) -> u64 {
+        value_of(series, &self.get("/metrics").1)
+    }
+
+    /// How many durations in a histogram exceed the bound of a bucket.
+    pub(crate) fn slower_than(&self, histogram: &str, seconds: &str) -> u64 {
+        let text = self.get("/metrics").1;
+        let [all, faster] = ["+Inf", seconds].map(|bound| {
+            let series = format!("headcount_{histogram}_duration_seconds_bucket{{le={bound:?}}}");
+            value_of(&series, &text)
+        });
+        all - faster
+    }
+
     /// Runs the CLI with this node's configuration file. Returns whether it succeeded, and all output.
     pub(crate) fn try_tool(&self, line: &str) -> (bool, String) {
         let mut command = program();
@@ -134,4 +149,14 @@ impl Server {
             last.1
         );
     }
+}
+
+fn value_of(series: &str, metrics: &str) -> u64 {
+    let value = metrics
+        .lines()
+        .find_map(|it| it.strip_prefix(series)?.strip_prefix(' '));
+    value
+        .unwrap_or_else(|| panic!("{series} in {metrics}"))
+        .parse()
+        .unwrap()
 }

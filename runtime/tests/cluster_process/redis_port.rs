@@ -165,11 +165,11 @@ fn setting_the_backend_password_logs_a_hint_about_resp_password() {
     );
 }
 
-/// A client that trusts only this certificate. The handshake must succeed.
-fn connect_with_tls(
+/// A client that trusts only this certificate, if the handshake succeeds.
+pub(crate) fn connect_with_tls(
     port: SocketAddr,
     trusted: &rcgen::Certificate,
-) -> Client<impl Read + Write + use<>> {
+) -> Option<Client<impl Read + Write + use<>>> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(trusted.der().clone()).unwrap();
     let config = rustls::ClientConfig::builder_with_provider(Arc::new(
@@ -180,8 +180,10 @@ fn connect_with_tls(
     let mut tls =
         rustls::ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     let mut stream = TcpStream::connect(port).unwrap();
-    tls.complete_io(&mut stream).unwrap();
-    Client(BufReader::new(rustls::StreamOwned::new(tls, stream)))
+    tls.complete_io(&mut stream).ok()?;
+    Some(Client(BufReader::new(rustls::StreamOwned::new(
+        tls, stream,
+    ))))
 }
 
 #[test]
@@ -198,18 +200,24 @@ fn sighup_reloads_a_usable_certificate_and_open_connections_continue() {
         ("HEADCOUNT_RESP_TLS_KEY", &key),
     ]);
     node.ready();
-    let mut first = connect_with_tls(port, &old.cert);
+    let mut first = connect_with_tls(port, &old.cert).unwrap();
     assert_eq!(first.call("INCR n"), ":1");
 
     std::fs::write(&certificate, new.cert.pem()).unwrap();
     node.signal(Signal::HUP);
     node.logs("keeps its current TLS certificate: setting `resp.tls_key`");
-    assert_eq!(connect_with_tls(port, &old.cert).call("INCR n"), ":2");
+    assert_eq!(
+        connect_with_tls(port, &old.cert).unwrap().call("INCR n"),
+        ":2"
+    );
 
     std::fs::write(&key, new.signing_key.serialize_pem()).unwrap();
     node.signal(Signal::HUP);
     node.logs("the TLS certificate was reloaded");
-    assert_eq!(connect_with_tls(port, &new.cert).call("INCR n"), ":3");
+    assert_eq!(
+        connect_with_tls(port, &new.cert).unwrap().call("INCR n"),
+        ":3"
+    );
     assert_eq!(first.call("INCR n"), ":4");
     assert!(!node.log().contains("is not valid at this time"));
 

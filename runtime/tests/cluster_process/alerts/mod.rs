@@ -1,70 +1,23 @@
 //! The alerting rules, evaluated by `promtool` on metrics that are recorded during real faults.
 //!
-//! Two scrapes are extended to twenty minutes: a gauge keeps its value, and a counter its rate.
+//! - `promtool`: the harness; this file: outages
+//! - `clients`: nodes that turn clients away; `resources`: disks and memory; `restarts`: restarts
+//!   and elections
 
-use std::collections::BTreeMap;
+mod clients;
+mod promtool;
+mod resources;
+mod restarts;
+
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use serde_json::json;
-
+use self::promtool::{RULES, Recording, Scrape, fires, firing, scrape};
 use crate::keys::keygen;
 use crate::process::Plan;
 use crate::redis_cluster::{MAJORITY, PRIMARY, Server, servers};
 use crate::wait::blocking_until;
-
-const RULES: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../examples/deploy/alerts.yaml"
-);
-
-type Scrape = BTreeMap<String, f64>;
-
-fn scrape(server: &Server) -> Scrape {
-    let text = server.get("/metrics").1;
-    let samples = text
-        .lines()
-        .filter(|it| it.starts_with("headcount_"))
-        .filter_map(|it| it.rsplit_once(' '));
-    samples
-        .map(|(series, value)| (series.to_owned(), value.parse().unwrap()))
-        .collect()
-}
-
-/// Whether an alert fires whose name, without its prefix, matches the regular expression.
-fn fires(alert: &str, before: &Scrape, after: &Scrape) -> bool {
-    let series = after
-        .iter()
-        .filter(|it| it.1.is_finite())
-        .map(|(series, value)| {
-            let earlier = before
-                .get(series)
-                .filter(|_| series.contains("_total"))
-                .unwrap_or(value);
-            json!({ "series": series, "values": format!("{value}+{}x20", value - earlier) })
-        });
-    let query = format!(r#"ALERTS{{alertstate="firing", alertname=~"Headcount{alert}"}}"#);
-    let case = json!({
-        "interval": "1m",
-        "input_series": series.collect::<Vec<_>>(),
-        "promql_expr_test": [{ "expr": query, "eval_time": "20m", "exp_samples": [] }],
-    });
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(
-        &file,
-        json!({ "rule_files": [RULES], "tests": [case] }).to_string(),
-    )
-    .unwrap();
-    let output = Command::new("promtool")
-        .args(["test", "rules"])
-        .arg(file.path())
-        .output()
-        .unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(output.status.success() || text.contains("got: {"), "{text}");
-    !output.status.success()
-}
 
 #[track_caller]
 fn until_fires_under_load(server: &Server, alert: &str, mut load: impl FnMut()) {
@@ -117,16 +70,19 @@ fn in_namespaces(test: impl FnOnce()) {
 
 #[test]
 fn each_rule_has_a_test() {
+    let tests = [
+        include_str!("mod.rs"),
+        include_str!("clients.rs"),
+        include_str!("resources.rs"),
+        include_str!("restarts.rs"),
+    ]
+    .concat();
     for name in fs::read_to_string(RULES)
         .unwrap()
         .lines()
         .filter_map(|it| it.split_once("alert: Headcount"))
     {
-        assert!(
-            include_str!("alerts.rs").contains(&format!("\"{}\"", name.1)),
-            "{}",
-            name.1
-        );
+        assert!(tests.contains(&format!("\"{}\"", name.1)), "{}", name.1);
     }
 }
 
@@ -137,14 +93,27 @@ fn a_healthy_cluster_is_quiet_and_each_crash_is_reported() {
     a.until_diagnosed("no problems");
     let healthy = scrape(&a);
     a.tool_succeeds("backup copy", "verified");
-    blocking_until("no alert fires", || !fires(".*", &healthy, &scrape(&a)));
+    blocking_until("no alert fires", || {
+        firing(&healthy, &scrape(&a)).is_empty()
+    });
     c.crash();
     until_reported(&a, &["MemberDown", "NodesMissing"], "nodes are missing: c");
     b.crash();
     until_reported(&a, &["NoMajority", "Alone"], "no majority");
-    until_fires_under_load(&a, "AtomicCommandsFailing", || {
-        drop(crate::ask::ask(&a.node, &["HOMED", "INCR", "n"]));
-    });
+    let fail = |count| {
+        for _ in 0..count {
+            assert!(a.call("INCR n").starts_with("-TRYAGAIN"));
+        }
+    };
+    until_fires_under_load(&a, "AtomicCommandsFailing", || fail(3));
+    for (count, minutes_apart) in [(1, 4), (20, 2)] {
+        let mut recording = Recording::default();
+        for minutes in [minutes_apart, minutes_apart, 10] {
+            recording.hold(60 * minutes, &[&a]);
+            fail(count);
+        }
+        assert!(!recording.fired().contains("AtomicCommandsFailing"));
+    }
     a.crash();
     assert!(fires("NoNodes", &healthy, &Scrape::new()));
     a.node = a.node.plan.spawn();
@@ -262,4 +231,33 @@ fn a_voter_with_a_full_disk_is_reported_and_not_ready() {
         blocking_until("it is ready", || a.get("/ready").0 == 200);
         shell(&format!("umount --lazy '{volume}'"));
     });
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn the_loss_of_one_of_two_clusters_is_reported() {
+    let [a] = servers([""]);
+    let mut other = Server::spawn(Plan::new("b").cluster("other"), "");
+    let mut recording = Recording::default();
+    recording.hold(300, &[&a, &other]);
+    assert!(!recording.fired().contains("NoNodes"));
+    other.crash();
+    recording.hold(120, &[&a]);
+    assert!(recording.fired().contains("NoNodes"));
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn the_scrape_settings_are_valid() {
+    let text = fs::read_to_string(RULES.replace("alerts.yaml", "prometheus.yaml")).unwrap();
+    let mut settings: serde_yaml_ng::Value = serde_yaml_ng::from_str(&text).unwrap();
+    // Debian builds Prometheus without it.
+    let job = settings["scrape_configs"][0].as_mapping_mut().unwrap();
+    job.remove("kubernetes_sd_configs").unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    serde_yaml_ng::to_writer(&file, &settings).unwrap();
+    shell(&format!(
+        "promtool check config --syntax-only '{}'",
+        file.path().display()
+    ));
 }
