@@ -149,6 +149,47 @@ fn a_script_has_the_permissions_of_its_caller() {
 }
 
 #[test]
+fn only_a_user_with_dangerous_writes_the_keys_that_the_cluster_depends_on() {
+    let file = acl_file(&format!(
+        "{USERS}
+        user app on >secret ~* &* +@all -@dangerous +info
+        user writer on >secret ~* +@write"
+    ));
+    let manual = include_str!("../../../docs/guides/access-control.md");
+    let (_, table) = manual.split_once("| purpose | names |").unwrap();
+    let (table, _) = table.split_once("##").unwrap();
+    for node in &primary_and_other(&file) {
+        let mut app = log_in(node, "app");
+        for name in table.split('`').skip(1).step_by(2) {
+            // The second command would join the batch of the first.
+            app.send(format!("SET a 1\r\nSET headcount:{name}:x 1\r\n"));
+            assert_eq!(app.read_reply(), "+OK");
+            assert!(app.read_reply().ends_with("needs @dangerous"), "{name}");
+        }
+        if cfg!(feature = "lua") {
+            let reply = app.call("EVAL redis.call('del','headcount:disks') 0");
+            assert!(reply.contains("needs @dangerous"), "{reply}");
+        }
+        assert_replies(
+            &mut app,
+            "HLEN headcount:disks -> :0
+            SET headcount:disks-sold 1 -> +OK
+            DEL a headcount:disks -> -NOPERM..
+            RENAME a headcount:disks -> -NOPERM..
+            OWNED HSET headcount:disks a 1 -> -NOPERM..
+            SELECT 1 -> +OK
+            COPY a headcount:disks DB 0 -> -NOPERM..
+            MOVE headcount:disks 0 -> -NOPERM..",
+        );
+        assert_replies(
+            &mut log_in(node, "writer"),
+            "DEL headcount:disks -> -NOPERM..",
+        );
+        assert_replies(&mut log_in(node, "admin"), "DEL headcount:disks -> :0");
+    }
+}
+
+#[test]
 fn a_reload_applies_to_open_connections() {
     let file = acl_file(&format!("{USERS}\nuser bot on >secret +@all"));
     let node = start_with_users(&file);
@@ -198,7 +239,8 @@ fn an_unsupported_rule_is_refused_at_startup_without_showing_a_password() {
         ("user a on >secret %W~a", "write-only"),
         ("user a on >secret +@all -flushal", "no command `flushal`"),
         ("user a on >secret +@all -@danger", "no category"),
-        ("user a on >secret +select|0", "no subcommand"),
+        ("user a on >secret -select|0", "no subcommand"),
+        ("user a on >secret -config|sett", "no subcommand"),
         ("user a on >secret ~* ~a:*", "restricts nothing"),
         ("user a on >secret\nuser a on", "already defined"),
         ("user a >secret", "no user is `on`"),

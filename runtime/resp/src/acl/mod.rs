@@ -4,8 +4,11 @@
 //! checks those of a script, by the rules that are forwarded with it.
 //!
 //! - `permissions`: what one user may do; `users`: the logins; this file: sessions and `ACL`
+//! - `redis_names`: commands that only Redis has; `protected_keys`: keys that need `@dangerous`
 
 mod permissions;
+mod protected_keys;
+mod redis_names;
 mod users;
 
 use std::sync::Arc;
@@ -24,7 +27,7 @@ use crate::{ServerState, SettingError};
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
-    unlocked("acl", -2, &[CONNECTION], acl).with(SETUP).secret_after(1)
+    unlocked("acl", -2, &[], acl).with(SETUP).secret_after(1)
         .subcommands("whoami cat", "users load dryrun"),
 ];
 
@@ -155,10 +158,7 @@ fn acl(session: &mut Session, args: Args<'_>) -> RespResult {
         (b"cat", [name]) => {
             let category = Categories::parse(&format!("@{}", excerpt(name)))
                 .ok_or_else(|| format!("ERR Unknown category '{}'", excerpt(name)))?;
-            let members = commands::all()
-                .iter()
-                .filter(|it| it.categories().intersects(category));
-            out.put(members.map(|it| it.name).collect::<Vec<_>>())
+            out.put(names_in(category))
         }
         (b"load", []) if users.settings.acl_file.is_none() => {
             Err("ERR this node has no ACL file; set resp.acl_file".into())
@@ -187,4 +187,20 @@ fn acl(session: &mut Session, args: Args<'_>) -> RespResult {
             "WHOAMI, USERS, CAT, DRYRUN and LOAD; define users in the file resp.acl_file",
         )),
     }
+}
+
+/// The commands and subcommands in a category.
+fn names_in(category: Categories) -> Vec<String> {
+    let mut names = Vec::new();
+    for command in commands::all() {
+        if command.categories().intersects(category) {
+            names.push(command.name.to_owned());
+        }
+        for (subcommand, categories) in command.all_subcommands() {
+            if categories.intersects(category) {
+                names.push(format!("{}|{subcommand}", command.name));
+            }
+        }
+    }
+    names
 }

@@ -1,5 +1,7 @@
 //! One user's permissions: commands, key patterns and channel patterns.
 
+use super::protected_keys::is_protected;
+use super::redis_names;
 use crate::commands::{self, prelude::*};
 use crate::error::excerpt;
 use crate::store::matches;
@@ -8,6 +10,8 @@ use crate::store::matches;
 #[derive(Clone, Copy)]
 pub(crate) enum Resource {
     Keys,
+    /// Its keys, which it only reads although it is not in `@read`.
+    ReadKeys,
     /// The argument at this index, which is not a stored key but is matched like one.
     Name(usize),
     /// Those of the command that is given as the arguments.
@@ -27,6 +31,10 @@ pub(crate) struct Permissions {
     rules: String,
     /// By the command's index. All bits are set if the whole command is allowed.
     commands: Vec<u32>,
+    /// The commands that are allowed with one first argument, as in `+select|0`, by their index.
+    first_args: Vec<(usize, String)>,
+    /// Whether the last rule for `@dangerous` or `@all` allows it.
+    has_dangerous: bool,
     readable_keys: Patterns,
     writable_keys: Patterns,
     channels: Patterns,
@@ -36,6 +44,7 @@ enum Denial<'a> {
     Command(&'static str),
     Subcommand(&'static str, &'static str),
     Key(&'a [u8]),
+    ProtectedKey(&'a [u8]),
     Channel(&'a [u8]),
 }
 
@@ -53,6 +62,8 @@ impl Permissions {
             user: user.to_owned(),
             rules: String::new(),
             commands: vec![0; commands::all().len()],
+            first_args: Vec::new(),
+            has_dangerous: false,
             readable_keys: Patterns::default(),
             writable_keys: Patterns::default(),
             channels: Patterns::default(),
@@ -85,6 +96,7 @@ impl Permissions {
             "allchannels" => self.channels.add("*")?,
             "resetkeys" => (self.readable_keys, self.writable_keys) = Default::default(),
             "resetchannels" => self.channels = Patterns::default(),
+            "clearselectors" => {}
             lower if lower.starts_with(['+', '-']) => {
                 self.set_commands(&lower[1..], lower.starts_with('+'))?;
             }
@@ -118,57 +130,69 @@ impl Permissions {
         }
     }
 
-    fn set_commands(&mut self, name: &str, is_allowed: bool) -> Result<(), String> {
-        let mut set = |command: &CommandSpec, bits: u32| {
-            let allowed = &mut self.commands[command.index];
-            *allowed = if is_allowed {
-                *allowed | bits
-            } else {
-                *allowed & !bits
-            };
-        };
-        if name.starts_with('@') {
-            let category = Categories::parse(name)
-                .ok_or_else(|| format!("there is no category `{name}`; ACL CAT lists them"))?;
-            for command in commands::all() {
-                if command.categories().intersects(category) {
-                    set(command, u32::MAX);
-                } else if category.intersects(ADMIN) || category.intersects(DANGEROUS) {
-                    set(
-                        command,
-                        (1 << command.admin_subcommands.split_whitespace().count()) - 1,
-                    );
-                }
-            }
+    fn set_commands(&mut self, rule: &str, is_allowed: bool) -> Result<(), String> {
+        if rule.starts_with('@') {
+            let category = Categories::parse(rule)
+                .ok_or_else(|| format!("there is no category `{rule}`; ACL CAT lists them"))?;
+            self.set_category(category, is_allowed);
             return Ok(());
         }
-        let (name, subcommand) = name
+        let (name, subcommand) = rule
             .split_once('|')
-            .map_or((name, None), |(name, it)| (name, Some(it)));
-        match (commands::find(name.as_bytes()), subcommand) {
-            (Some(command), None) => set(command, u32::MAX),
-            (Some(command), Some(subcommand)) => {
-                let (bit, _) =
-                    find_subcommand(command, subcommand.as_bytes()).ok_or_else(|| {
-                        format!(
-                            "headcount has no subcommand `{name}|{subcommand}`; remove the rule"
-                        )
-                    })?;
-                set(command, bit);
+            .map_or((rule, None), |(name, it)| (name, Some(it)));
+        let ignore_if_known = |kind| {
+            if redis_names::is_known(name, subcommand) {
+                return Ok(());
             }
-            // No user can execute it.
-            (None, _) if commands::advice_for(name.as_bytes()).is_some() => {}
-            (None, _) => {
-                return Err(format!(
-                    "headcount has no command `{name}`; correct or remove the rule"
-                ));
+            Err(format!(
+                "there is no {kind} `{rule}` in headcount or Redis 7; correct or remove the rule"
+            ))
+        };
+        let Some(command) = commands::find(name.as_bytes()) else {
+            return ignore_if_known("command");
+        };
+        match subcommand {
+            None => self.set_bits(command, u32::MAX, is_allowed),
+            Some(arg) if is_allowed && command.all_subcommands().next().is_none() => {
+                self.first_args.push((command.index, arg.to_owned()));
             }
+            Some(subcommand) => match find_subcommand(command, subcommand.as_bytes()) {
+                Some((bit, _)) => self.set_bits(command, bit, is_allowed),
+                None => ignore_if_known("subcommand")?,
+            },
         }
         Ok(())
     }
 
+    fn set_category(&mut self, category: Categories, is_allowed: bool) {
+        if category.intersects(DANGEROUS) {
+            self.has_dangerous = is_allowed;
+        }
+        for command in commands::all() {
+            if command.categories().intersects(category) {
+                self.set_bits(command, u32::MAX, is_allowed);
+                continue;
+            }
+            for (index, (_, categories)) in command.all_subcommands().enumerate() {
+                if categories.intersects(category) {
+                    self.set_bits(command, 1 << index, is_allowed);
+                }
+            }
+        }
+    }
+
+    fn set_bits(&mut self, command: &CommandSpec, bits: u32, is_allowed: bool) {
+        self.first_args.retain(|(index, _)| *index != command.index);
+        if is_allowed {
+            self.commands[command.index] |= bits;
+        } else {
+            self.commands[command.index] &= !bits;
+        }
+    }
+
     pub(super) fn is_unrestricted(&self) -> bool {
-        self.writable_keys.matches_all
+        self.has_dangerous
+            && self.writable_keys.matches_all
             && self.channels.matches_all
             && self.commands.iter().all(|it| *it == u32::MAX)
     }
@@ -183,12 +207,9 @@ impl Permissions {
     #[inline]
     pub(super) fn allows(&self, command: &CommandSpec, args: Args<'_>) -> bool {
         if self.commands[command.index] == u32::MAX && command.has_only_first_key() {
-            let keys = if command.is_read_only() {
-                &self.readable_keys
-            } else {
-                &self.writable_keys
-            };
-            return args.first().is_none_or(|key| keys.matches(key));
+            return args
+                .first()
+                .is_none_or(|key| self.key_denial(key, command.is_read_only()).is_none());
         }
         self.denial(command, args).is_none()
     }
@@ -201,6 +222,10 @@ impl Permissions {
                 format!("run the '{name}|{subcommand}' command")
             }
             Some(Denial::Key(key)) => format!("access the '{}' key", excerpt(key)),
+            Some(Denial::ProtectedKey(key)) => format!(
+                "write the '{}' key, which the cluster depends on; that needs @dangerous",
+                excerpt(key)
+            ),
             Some(Denial::Channel(channel)) => format!("access the '{}' channel", excerpt(channel)),
         };
         Err(format!("User {} has no permissions to {action}", self.user))
@@ -213,27 +238,21 @@ impl Permissions {
                 Some((bit, name)) if allowed & bit == 0 => {
                     return Some(Denial::Subcommand(command.name, name));
                 }
-                None if allowed & OTHER_USES == 0 => return Some(Denial::Command(command.name)),
+                None if allowed & OTHER_USES == 0 && !self.allows_first_arg(command, args) => {
+                    return Some(Denial::Command(command.name));
+                }
                 Some(_) | None => {}
             }
         }
-        let is_read = command.is_watch() || command.categories().intersects(READ);
-        let keys = if is_read {
-            &self.readable_keys
-        } else {
-            &self.writable_keys
-        };
+        let is_read = command.is_watch()
+            || command.categories().intersects(READ)
+            || matches!(command.resource, Resource::ReadKeys);
         let mut names = args.iter().copied();
         match command.resource {
-            Resource::Keys => command
+            Resource::Keys | Resource::ReadKeys => command
                 .key_indexes(args)
-                .map(|it| args[it])
-                .find(|it| !keys.matches(it))
-                .map(Denial::Key),
-            Resource::Name(index) => names
-                .nth(index)
-                .filter(|it| !keys.matches(it))
-                .map(Denial::Key),
+                .find_map(|it| self.key_denial(args[it], is_read)),
+            Resource::Name(index) => self.key_denial(names.nth(index)?, is_read),
             // The handler refuses an unknown command, and a second prefix.
             Resource::Wrapped => {
                 let wrapped = commands::find(names.next()?)
@@ -249,16 +268,34 @@ impl Permissions {
                 .map(Denial::Channel),
         }
     }
+
+    fn allows_first_arg(&self, command: &CommandSpec, args: Args<'_>) -> bool {
+        args.first().is_some_and(|first| {
+            let mut allowed = self.first_args.iter().filter(|it| it.0 == command.index);
+            allowed.any(|(_, arg)| first.eq_ignore_ascii_case(arg.as_bytes()))
+        })
+    }
+
+    #[inline]
+    fn key_denial<'a>(&self, key: &'a [u8], is_read: bool) -> Option<Denial<'a>> {
+        let patterns = if is_read {
+            &self.readable_keys
+        } else {
+            &self.writable_keys
+        };
+        if !patterns.matches(key) {
+            return Some(Denial::Key(key));
+        }
+        (!is_read && !self.has_dangerous && is_protected(key)).then_some(Denial::ProtectedKey(key))
+    }
 }
 
-/// A subcommand's bit and name. Administrative subcommands have the lowest bits.
+/// A subcommand's bit and name.
 fn find_subcommand(command: &CommandSpec, name: &[u8]) -> Option<(u32, &'static str)> {
-    let names = [command.admin_subcommands, command.subcommands]
-        .into_iter()
-        .flat_map(str::split_whitespace);
-    let (index, name) = names
+    let (index, (name, _)) = command
+        .all_subcommands()
         .enumerate()
-        .find(|(_, it)| it.as_bytes().eq_ignore_ascii_case(name))?;
+        .find(|(_, (it, _))| it.as_bytes().eq_ignore_ascii_case(name))?;
     Some((1 << index, name))
 }
 

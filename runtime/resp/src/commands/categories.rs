@@ -18,7 +18,8 @@ macro_rules! categories {
 // In the order in which Redis lists them.
 categories! {
     KEYSPACE "@keyspace", READ "@read", WRITE "@write", SET "@set", SORTEDSET "@sortedset",
-    LIST "@list", HASH "@hash", STRING "@string", BITMAP "@bitmap", STREAM "@stream",
+    LIST "@list", HASH "@hash", STRING "@string", BITMAP "@bitmap",
+    HYPERLOGLOG "@hyperloglog", GEO "@geo", STREAM "@stream",
     PUBSUB "@pubsub", ADMIN "@admin", FAST "@fast", SLOW "@slow", BLOCKING "@blocking",
     DANGEROUS "@dangerous", CONNECTION "@connection", TRANSACTION "@transaction",
     SCRIPTING "@scripting"
@@ -34,8 +35,6 @@ impl Categories {
     pub(crate) fn parse(name: &str) -> Option<Self> {
         match name.to_ascii_lowercase().as_str() {
             "@all" => Some(Self::ALL),
-            // headcount has none of their commands.
-            "@geo" | "@hyperloglog" => Some(Self(0)),
             name => NAMES.iter().find(|it| it.1 == name).map(|it| it.0),
         }
     }

@@ -29,9 +29,9 @@ pub(crate) struct CommandSpec {
     /// What ACL patterns apply to.
     pub(crate) resource: Resource,
     /// The names that ACL rules can use, separated by spaces.
-    pub(crate) subcommands: &'static str,
+    subcommands: &'static str,
     /// Further ones, which are also in `@admin` and `@dangerous`.
-    pub(crate) admin_subcommands: &'static str,
+    admin_subcommands: &'static str,
     flags: Flags,
     pub(crate) handler: Handler,
     /// Replaces a handler that blocks or takes the lock, inside a transaction or script.
@@ -341,6 +341,16 @@ impl CommandSpec {
         !matches!(self.handler, Handler::Unlocked(_))
             && !self.has(flags::WHILE_LOADING)
             && !self.has(flags::ANY_DATABASE)
+    }
+
+    /// Its subcommands, each with its ACL categories.
+    pub(crate) fn all_subcommands(&self) -> impl Iterator<Item = (&'static str, Categories)> {
+        let own = self.categories();
+        let admin = Categories::union(&[own, categories::ADMIN, categories::DANGEROUS]);
+        let each = |names: &'static str, categories| {
+            names.split_whitespace().map(move |it| (it, categories))
+        };
+        each(self.subcommands, own).chain(each(self.admin_subcommands, admin))
     }
 
     /// All its ACL categories.

@@ -38,9 +38,11 @@ use crate::store::{Writer, parse_integer};
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     evaluating("eval", |session, store, args| run_body(session, store, args, Access::ReadWrite)),
-    evaluating("eval_ro", |session, store, args| run_body(session, store, args, Access::ReadOnly)),
+    evaluating("eval_ro", |session, store, args| run_body(session, store, args, Access::ReadOnly))
+        .resource(Resource::ReadKeys),
     evaluating("evalsha", |session, store, args| run_stored(session, store, args, Access::ReadWrite)),
-    evaluating("evalsha_ro", |session, store, args| run_stored(session, store, args, Access::ReadOnly)),
+    evaluating("evalsha_ro", |session, store, args| run_stored(session, store, args, Access::ReadOnly))
+        .resource(Resource::ReadKeys),
     CommandSpec::new("script", -2, Keys::NONE, &[SCRIPTING], Handler::Script(script))
         .subcommands("load exists flush kill", "")
         .with(&[PRIMARY_ONLY, NO_SCRIPT])
