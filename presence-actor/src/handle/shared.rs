@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use headcount_cluster::executor;
 use headcount_cluster::link::direct_write::DirectWriter;
 use headcount_cluster::{Origin, WallClock, WallMs};
@@ -50,6 +51,8 @@ pub struct Shared {
     /// When subscribers on this node first saw each branch that a partition has left in a history,
     /// by the history's key and the branch's last message.
     pub(crate) history_branches: Mutex<BTreeMap<(Blob, MessageId), MessageId>>,
+    /// What the diff streams of each presence topic share, by its key. `track` defines the type.
+    pub(crate) watched_topics: Mutex<BTreeMap<Bytes, Weak<dyn Any + Send + Sync>>>,
     /// The services that the runtime builds on this state, so that any handle leads to them.
     pub services: OnceLock<Weak<dyn Any + Send + Sync>>,
 }
@@ -76,6 +79,7 @@ impl Shared {
             direct_writers: Mutex::default(),
             progress: watch::Sender::new(()),
             history_branches: Mutex::default(),
+            watched_topics: Mutex::default(),
             services: OnceLock::new(),
         })
     }

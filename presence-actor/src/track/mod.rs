@@ -7,12 +7,15 @@
 //!
 //! A diff stream watches the hash that stores the topic, but uses each change only to learn which
 //! entry to read. A diff compares the current entries with those at the previous diff, so a slow
-//! reader gets fewer, larger diffs and never a gap.
+//! reader gets fewer, larger diffs and never a gap. The streams of one topic share that work and its
+//! memory (`watched_topic`).
 
+mod backlog;
 mod diffs;
 pub(crate) mod roster;
 mod tracked;
 mod tracking;
+mod watched_topic;
 
 pub use self::diffs::PresenceDiffs;
 pub use self::tracked::Tracked;

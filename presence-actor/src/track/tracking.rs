@@ -8,12 +8,12 @@ use bytes::Bytes;
 
 use super::diffs::PresenceDiffs;
 use super::tracked::Tracked;
+use super::watched_topic::WatchedTopic;
 use crate::args::Arg;
 use crate::error::Result;
 use crate::handle::HasHandle;
 use crate::presences::Presences;
 use crate::presences::keys::topic_key;
-use crate::watch::Watching as _;
 
 /// Tracking which sessions are present, for handles of a node and of
 /// [`LocalPresence`](crate::LocalPresence).
@@ -125,14 +125,7 @@ pub trait Tracking: HasHandle {
         topic: impl Arg,
     ) -> impl Future<Output = Result<PresenceDiffs>> + Send {
         let hash_key = topic_key(&topic.arg_bytes());
-        async move {
-            let watch = self.handle().watch(hash_key.clone()).await?;
-            Ok(PresenceDiffs::new(
-                hash_key,
-                watch,
-                Arc::downgrade(self.handle().shared()),
-            ))
-        }
+        async move { WatchedTopic::open(self.handle(), hash_key).map(PresenceDiffs::new) }
     }
 }
 

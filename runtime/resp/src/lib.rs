@@ -78,6 +78,7 @@ use self::command_stats::CommandStats;
 use self::error_log::ErrorLog;
 use self::listener::RespListener;
 pub use self::node::{DiskHealth, Node, ServerHandle, SettingError, Settings};
+use self::presence_channels::ChannelRegistry;
 use self::primary::rounds::LeaderInbox;
 use self::slowlog::SlowLog;
 use self::sorted_index::SortedIndexes;
@@ -109,6 +110,7 @@ struct ServerState {
     outage: parking_lot::Mutex<Option<Condition>>,
     indexes: SortedIndexes,
     waiters: Waiters,
+    presence_channels: ChannelRegistry,
     watched: WatchedKeys,
     /// Whether the primary has executed commands that this node's stream is not ordered after yet.
     has_forwarded: AtomicBool,
@@ -140,6 +142,7 @@ impl ServerState {
             topology: parking_lot::Mutex::default(),
             indexes: SortedIndexes::default(),
             waiters: Waiters::default(),
+            presence_channels: ChannelRegistry::default(),
             watched: WatchedKeys::default(),
             has_forwarded: AtomicBool::new(false),
             has_large_rewrite: AtomicBool::new(false),

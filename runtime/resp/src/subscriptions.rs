@@ -101,7 +101,7 @@ impl Subscriptions {
         let is_new = |name: &&[u8]| !self.by_kind[kind as usize].contains_key(*name);
         let new: BTreeSet<&[u8]> = names.iter().copied().filter(is_new).collect();
         let presence = if kind == ChannelKind::Channel {
-            self.presence.start(&self.server, &self.client, &new)?
+            self.presence.open(&self.server, &new)?
         } else {
             PresenceChannels::default()
         };
@@ -112,7 +112,7 @@ impl Subscriptions {
             .server
             .store
             .write_topics(|store| store.listen(kind.subscription_kind(), &topics, &listener))?;
-        self.presence.append(presence);
+        self.presence.join(&self.client, presence);
         if kind == ChannelKind::Channel && new.contains(failover_events::CHANNEL) {
             self.client.follows_failovers.store(true, Ordering::Relaxed);
         }
@@ -177,7 +177,7 @@ impl Subscriptions {
     fn unregister(&mut self, kind: ChannelKind, removed: &[(&[u8], SubscriptionId)]) {
         if kind == ChannelKind::Channel {
             for (name, _) in removed {
-                self.presence.remove(name);
+                self.presence.leave(&self.client, name);
                 if *name == failover_events::CHANNEL {
                     self.client
                         .follows_failovers
