@@ -6,8 +6,7 @@
 use crate::commands;
 
 /// The missing commands for which [`commands::advice_for`] has no advice.
-const COMMANDS: &str =
-    "asking cluster lolwut pfdebug pfselftest readonly readwrite replconf restore-asking";
+const COMMANDS: &str = "asking cluster lolwut pfdebug pfselftest replconf restore-asking substr";
 
 /// The subcommands that Redis has.
 const SUBCOMMANDS: &[(&str, &str)] = &[
