@@ -207,6 +207,9 @@ pub struct Limits {
     /// fail with `OOM`; other commands still work. The node still applies its peers' writes, so set
     /// the same limit on all nodes. Default 4 GiB.
     pub max_memory_bytes: usize,
+    /// Bytes in the buffers of all Redis clients, emitters and remote consoles of this node. Beyond
+    /// it the clients with the largest buffers are disconnected. Default 512 MiB.
+    pub max_client_memory_bytes: usize,
     /// Bytes of a snapshot that are held while it is being received. Default 4 GiB.
     pub snapshot_bytes: usize,
     /// How far a peer's clock may be ahead before this node's clock stops following it. Default 60
@@ -268,6 +271,7 @@ impl Default for Limits {
             peer_queue_bytes: 64 * 1024 * 1024,
             oplog_bytes: 64 * 1024 * 1024,
             max_memory_bytes: 4 * 1024 * 1024 * 1024,
+            max_client_memory_bytes: 512 * 1024 * 1024,
             snapshot_bytes: 4 * 1024 * 1024 * 1024,
             max_clock_skew: Duration::from_mins(1),
             subscribe_wait: Duration::from_secs(2),

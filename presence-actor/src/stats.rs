@@ -100,6 +100,10 @@ pub struct Stats {
     /// Counter: compared entries that the peer lacked or stored differently, although both had
     /// applied the same writes.
     pub differing_rows: u64,
+    /// Gauge: bytes in the buffers of clients, which `max_client_memory_bytes` limits.
+    pub client_memory_bytes: usize,
+    /// Counter: clients that were disconnected, and forwarded replies that were dropped, at that limit.
+    pub client_evictions: u64,
 }
 
 /// Serializes only the total, because origin numbers are meaningless outside the process.

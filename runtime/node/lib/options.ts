@@ -86,6 +86,7 @@ export interface NodeOptions {
     maxWatches?: number;
     watcherQueue?: number;
     peerQueueBytes?: Bytes;
+    maxClientMemoryBytes?: Bytes;
     oplogBytes?: Bytes;
     maxMemoryBytes?: Bytes;
     snapshotBytes?: Bytes;

@@ -294,6 +294,10 @@ pub(super) const SETTINGS: &[Setting] = &[
         field: Field::Bytes(|c| &mut c.limits.peer_queue_bytes, (KIB, GIB)),
     },
     Setting {
+        key: "limits.max_client_memory_bytes",
+        field: Field::Bytes(|c| &mut c.limits.max_client_memory_bytes, (MIB, 1024 * GIB)),
+    },
+    Setting {
         key: "limits.oplog_bytes",
         field: Field::Bytes(|c| &mut c.limits.oplog_bytes, (KIB, 64 * GIB)),
     },

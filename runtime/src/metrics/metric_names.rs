@@ -114,5 +114,9 @@ pub(crate) fn entries(NodeStats { presence, cluster }: &NodeStats) -> Vec<StatEn
             "Entries compared with a peer's in the background.",
         differing_rows = presence.differing_rows => headcount_differing_rows_total
             "Compared entries that the peer lacked or stored differently, although both had applied the same writes.",
+        client_memory_bytes = presence.client_memory_bytes => headcount_client_memory_bytes
+            "Size of the buffers of all clients, which max_client_memory_bytes limits.",
+        client_evictions = presence.client_evictions => headcount_client_evictions_total
+            "Clients disconnected, and forwarded replies dropped, at max_client_memory_bytes.",
     }
 }
