@@ -3,9 +3,9 @@
 //! Redis protocol connections subscribe this way, which keeps their messages in order across
 //! topics.
 
+use std::any::Any;
 use std::fmt::Debug;
-
-use bytes::Bytes;
+use std::sync::Arc;
 
 /// The topic prefix of shard channels. No pattern matches such a topic, and `channels` does not
 /// list it.
@@ -31,5 +31,5 @@ pub struct ListenerMessage<'a> {
     /// The message.
     pub payload: &'a [u8],
     /// Cached encodings, which one listener fills and the next reuses.
-    pub encoded: [Option<Bytes>; 2],
+    pub encoded: [Option<Arc<dyn Any + Send + Sync>>; 2],
 }

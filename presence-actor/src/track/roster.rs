@@ -157,7 +157,7 @@ impl Changes {
             match self.0.entry(field.clone()) {
                 Entry::Vacant(slot) => _ = slot.insert(change.clone()),
                 Entry::Occupied(earlier) if earlier.get().old == change.new => {
-                    drop(earlier.remove())
+                    earlier.remove();
                 }
                 Entry::Occupied(earlier) => earlier.into_mut().new.clone_from(&change.new),
             }

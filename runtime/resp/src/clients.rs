@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::task::Waker;
 
-use bytes::Bytes;
+use headcount_rpc::client::budget::{Charge, Usage};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::ServerState;
 use super::acl::DEFAULT_USER;
-use super::output::OutputBuffer;
+use super::output::{Chunk, OutputBuffer};
 use super::replies::{Protocol, ReplyWriter};
 use crate::store::{ListenerMessage, MessageListener, Owner, SHARD_PREFIX};
 
@@ -45,6 +45,7 @@ pub(super) struct Client {
     pub(super) commands: AtomicU64,
     pub(super) bytes_in: AtomicU64,
     pub(super) bytes_out: AtomicU64,
+    pub(super) usage: Arc<Usage>,
     inbox: Mutex<Inbox>,
     max_unread_bytes: usize,
 }
@@ -60,9 +61,11 @@ pub(super) struct ClientInfo {
     pub(super) subscriptions: [usize; 3],
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Inbox {
     output: OutputBuffer,
+    /// For the list of messages. Each message has its own.
+    charge: Charge,
     protocol: Protocol,
     close_reason: Option<DisconnectReason>,
     waker: Option<Waker>,
@@ -106,12 +109,19 @@ impl ClientRegistry {
 
 impl Client {
     pub(super) fn new(
+        server: &ServerState,
         id: u64,
         peer_addr: Option<SocketAddr>,
         local_addr: Option<SocketAddr>,
-        max_unread_bytes: usize,
     ) -> Self {
-        let (is_blocked, info, inbox) = Default::default();
+        let (is_blocked, info) = Default::default();
+        let inbox = Inbox {
+            output: OutputBuffer::default(),
+            charge: Charge::new(&server.budget, 0),
+            protocol: Protocol::default(),
+            close_reason: None,
+            waker: None,
+        };
         Self {
             id,
             peer_addr,
@@ -125,8 +135,9 @@ impl Client {
             commands: AtomicU64::new(0),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
-            inbox,
-            max_unread_bytes,
+            usage: Usage::new(&server.budget),
+            inbox: Mutex::new(inbox),
+            max_unread_bytes: server.settings.max_unread_bytes,
         }
     }
 
@@ -163,8 +174,15 @@ impl Client {
     /// version.
     pub(super) fn drain_messages(&self, out: &mut ReplyWriter) {
         let mut inbox = self.inbox.lock();
-        out.output.append(&mut inbox.output);
+        inbox.drain(&mut out.output, &self.usage);
         inbox.protocol = out.protocol;
+    }
+
+    /// Frees the pending messages of a connection that has ended.
+    pub(super) fn discard_messages(&self) {
+        let mut inbox = self.inbox.lock();
+        inbox.output = OutputBuffer::default();
+        inbox.charge.set(0);
     }
 
     /// Like [`drain_messages`](Self::drain_messages), and registers `waker` for the next message or
@@ -175,7 +193,7 @@ impl Client {
             if out.len() > self.max_unread_bytes {
                 return Some(DisconnectReason::SlowReader);
             }
-            out.append(&mut inbox.output);
+            inbox.drain(out, &self.usage);
         }
         inbox.waker.get_or_insert_with(|| waker.clone());
         inbox.close_reason
@@ -187,7 +205,7 @@ impl MessageListener for Client {
         let mut inbox = self.inbox.lock();
         if inbox.output.len() > self.max_unread_bytes {
             inbox.close_reason = inbox.close_reason.max(Some(DisconnectReason::SlowReader));
-        } else {
+        } else if !self.usage.is_evicted() {
             let ListenerMessage {
                 topic,
                 pattern,
@@ -195,10 +213,15 @@ impl MessageListener for Client {
                 ref mut encoded,
             } = *message;
             let protocol = inbox.protocol;
-            inbox.output.push_shared(
-                encoded[protocol as usize]
-                    .get_or_insert_with(|| encode_message(protocol, topic, pattern, payload)),
-            );
+            let chunk = encoded[protocol as usize].get_or_insert_with(|| {
+                let bytes = encode_message(protocol, topic, pattern, payload);
+                Arc::new(Chunk::message(bytes, self.usage.budget()))
+            });
+            let chunk = Arc::clone(chunk).downcast();
+            inbox
+                .output
+                .push(chunk.expect("only clients cache encodings"));
+            inbox.report(&self.usage);
         }
         inbox.wake();
     }
@@ -209,6 +232,17 @@ impl MessageListener for Client {
 }
 
 impl Inbox {
+    fn drain(&mut self, out: &mut OutputBuffer, usage: &Usage) {
+        out.append(&mut self.output);
+        usage.take_queued();
+        self.report(usage);
+    }
+
+    fn report(&mut self, usage: &Usage) {
+        self.charge.set(self.output.own_bytes());
+        usage.set_queued(self.output.own_bytes() + self.output.shared_bytes());
+    }
+
     fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
@@ -221,7 +255,7 @@ fn encode_message(
     topic: &[u8],
     pattern: Option<&[u8]>,
     payload: &[u8],
-) -> Bytes {
+) -> Vec<u8> {
     let mut out = ReplyWriter::new(protocol);
     out.output
         .tail
@@ -232,7 +266,7 @@ fn encode_message(
         (None, None) => out.push(3).put_all([b"message", topic, payload]),
     };
     written.expect("a message is always smaller than the reply size limit");
-    out.output.tail.into()
+    out.output.tail
 }
 
 impl Default for ClientInfo {

@@ -18,11 +18,13 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use headcount_rpc::client::budget::{Account, EVICTION_REASON};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use tokio_util::io::poll_read_buf;
 
 use super::CLIENT_TIMEOUT;
+use super::client_memory;
 use super::clients::{ClientGuard, DisconnectReason};
 use super::output::LARGE_BYTES;
 use super::parser::RequestParser;
@@ -64,6 +66,7 @@ enum AbortReason {
 
 /// Serves a client until either side ends the connection.
 pub(super) async fn serve(stream: Box<dyn Stream>, guard: ClientGuard) {
+    let mut account = Account::open(&guard.usage);
     let stream = Rc::new(RefCell::new(stream));
     let mut connection = Connection {
         stream: &stream,
@@ -77,8 +80,20 @@ pub(super) async fn serve(stream: Box<dyn Stream>, guard: ClientGuard) {
         timer: None,
     };
     connection.session.ownership.stream = Rc::downgrade(&stream);
-    let result = poll_fn(|context| connection.poll(context)).await;
+    let result = poll_fn(|context| {
+        ready!(account.poll_turn(context)).map_err(|_| AbortReason::Logged(EVICTION_REASON))?;
+        let polled = connection.poll(context);
+        client_memory::report(
+            &mut account,
+            &mut connection.session,
+            &mut connection.parser,
+        );
+        polled
+    })
+    .await;
     drop(connection);
+    guard.discard_messages();
+    drop(account);
     match result {
         Ok(()) => drop(guard),
         Err(AbortReason::Silent) => return,
@@ -229,7 +244,7 @@ impl Connection<'_> {
         let (output, mut has_written) = (&mut self.session.out.output, false);
         while !output.is_empty()
             && let Poll::Ready(sent) =
-                Pin::new(&mut **self.stream.borrow_mut()).poll_write(context, output.front())?
+                output.poll_write(Pin::new(&mut **self.stream.borrow_mut()), context)?
         {
             if sent == 0 {
                 return Err(io::ErrorKind::WriteZero.into());

@@ -8,6 +8,7 @@
 //! - `listener`: listeners and TLS; `stream`: a client's socket; `simulated`: connections in a
 //!   simulation; `acl/`: users and their permissions
 //! - `connection`: one client's I/O loop; `clients`: the client registry and pending messages
+//! - `client_memory`: what counts towards the memory budget of the node's clients
 //! - `parser`: request parsing; `replies`, `error`, `output`: reply encoding and buffering
 //! - `error_log`: logging of error replies
 //! - `session`: per-client state and dispatch; `transaction`: `MULTI`; `subscriptions`: pub/sub
@@ -24,6 +25,7 @@
 
 mod acl;
 mod blocking;
+mod client_memory;
 mod clients;
 mod command_stats;
 mod commands;
@@ -65,6 +67,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headcount_rpc::Requests;
+use headcount_rpc::client::budget::ClientBudget;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -104,6 +107,7 @@ struct ServerState {
     settings: Settings,
     access: AccessList,
     clients: ClientRegistry,
+    budget: Arc<ClientBudget>,
     /// What Sentinel clients were last told. Lock it before the store.
     topology: parking_lot::Mutex<failover_events::Topology>,
     /// A copy of the topology's outage, for code that holds the state lock.
@@ -118,6 +122,8 @@ struct ServerState {
     has_large_rewrite: AtomicBool,
     /// Whether a write to a reserved key has been logged.
     has_reserved_write: AtomicBool,
+    /// Whether the eviction of a reply to another node has been logged.
+    has_evicted_reply: AtomicBool,
     /// With `majority`, the queue to the node's thread, which executes all commands of the leader.
     leader_inbox: Option<LeaderInbox>,
     error_log: ErrorLog,
@@ -139,6 +145,7 @@ impl ServerState {
             access: AccessList::new(Users::load(settings.users.clone())?),
             outage: parking_lot::Mutex::default(),
             clients: ClientRegistry::default(),
+            budget: node.client_budget(),
             topology: parking_lot::Mutex::default(),
             indexes: SortedIndexes::default(),
             waiters: Waiters::default(),
@@ -147,6 +154,7 @@ impl ServerState {
             has_forwarded: AtomicBool::new(false),
             has_large_rewrite: AtomicBool::new(false),
             has_reserved_write: AtomicBool::new(false),
+            has_evicted_reply: AtomicBool::new(false),
             error_log: ErrorLog::new(node.me().node),
             command_stats: CommandStats::default(),
             slowlog: SlowLog::default(),

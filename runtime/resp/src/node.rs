@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use headcount_cluster::{Member, MemberDetails, NodeId};
 use headcount_rpc::Requests;
+use headcount_rpc::client::budget::ClientBudget;
 use serde_json::Value;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
@@ -24,6 +25,8 @@ pub trait Node: Send + Sync {
     fn presence(&self) -> ClusterPresence;
     /// Its requests to other nodes.
     fn requests(&self) -> Requests;
+    /// The memory budget of all its clients.
+    fn client_budget(&self) -> Arc<ClientBudget>;
     /// The state that it shares with the server.
     fn server_handle(&self) -> Arc<ServerHandle>;
     /// The node as a member of the cluster.

@@ -81,6 +81,17 @@ impl RequestParser {
         self.buffer.len() - self.request_start
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        let ranges = self.args.capacity() + self.complete.capacity();
+        self.buffer.capacity() + ranges * size_of::<Range<usize>>()
+    }
+
+    pub(super) fn free_if_empty(&mut self) {
+        if self.buffer.is_empty() {
+            (self.buffer, self.args, self.complete) = Default::default();
+        }
+    }
+
     pub(super) fn has_request(&self) -> bool {
         !self.complete.is_empty()
     }

@@ -157,12 +157,7 @@ impl Session {
 
     /// Creates an authenticated session that is not registered as a client.
     pub(super) fn for_console(server: &Arc<ServerState>) -> Self {
-        let client = Arc::new(Client::new(
-            CONSOLE_ID,
-            None,
-            None,
-            server.settings.max_unread_bytes,
-        ));
+        let client = Arc::new(Client::new(server, CONSOLE_ID, None, None));
         Self {
             can_block: false,
             routing: Routing::default(),
@@ -182,10 +177,10 @@ impl Session {
             .into_iter()
             .find(|peer| peer.member.node == *node);
         let client = Arc::new(Client::new(
+            server,
             PEER_ID,
             peer.map(|peer| peer.member.addr),
             None,
-            max_output_bytes,
         ));
         client.info.lock().name = format!("forwarded-by-{node}");
         let mut session = Self {

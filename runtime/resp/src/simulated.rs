@@ -28,12 +28,7 @@ pub(super) async fn accept(
     mut streams: mpsc::UnboundedReceiver<DuplexStream>,
 ) {
     while let Some(stream) = streams.recv().await {
-        let client = Client::new(
-            server.clients.next_id(),
-            None,
-            None,
-            server.settings.max_unread_bytes,
-        );
+        let client = Client::new(&server, server.clients.next_id(), None, None);
         let guard = ClientGuard::new(&server, client);
         tokio::task::spawn_local(super::connection::serve(Box::new(stream), guard));
     }

@@ -30,6 +30,8 @@ pub(super) struct Subscriptions {
     client: Arc<Client>,
     /// Indexed by [`ChannelKind`], then by the name that the client uses.
     by_kind: [BTreeMap<Box<[u8]>, SubscriptionId>; 3],
+    /// The total length of those names.
+    name_bytes: usize,
     presence: PresenceChannels,
 }
 
@@ -81,12 +83,18 @@ impl Subscriptions {
             server: Arc::clone(server),
             client: Arc::clone(client),
             by_kind: Default::default(),
+            name_bytes: 0,
             presence: PresenceChannels::default(),
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.by_kind.iter().all(BTreeMap::is_empty)
+    }
+
+    /// The names are stored here and in the node's table. `max_subscriptions` bounds the rest.
+    pub(super) fn memory_bytes(&self) -> usize {
+        2 * self.name_bytes
     }
 
     /// Subscribes to all names or to none, and confirms each. Returns the version of the node's
@@ -112,6 +120,7 @@ impl Subscriptions {
             .server
             .store
             .write_topics(|store| store.listen(kind.subscription_kind(), &topics, &listener))?;
+        self.name_bytes += new.iter().map(|name| name.len()).sum::<usize>();
         self.presence.join(&self.client, presence);
         if kind == ChannelKind::Channel && new.contains(failover_events::CHANNEL) {
             self.client.follows_failovers.store(true, Ordering::Relaxed);
@@ -175,6 +184,7 @@ impl Subscriptions {
     }
 
     fn unregister(&mut self, kind: ChannelKind, removed: &[(&[u8], SubscriptionId)]) {
+        self.name_bytes -= removed.iter().map(|(name, _)| name.len()).sum::<usize>();
         if kind == ChannelKind::Channel {
             for (name, _) in removed {
                 self.presence.leave(&self.client, name);

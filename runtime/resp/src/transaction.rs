@@ -52,6 +52,13 @@ impl Transaction {
         queued.map(|queued| (queued.command, queued.args()))
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        if self.is_aborted {
+            return 0;
+        }
+        self.bytes + self.queued.capacity() * size_of::<QueuedCommand>()
+    }
+
     pub(super) fn can_execute(&self) -> bool {
         !self.is_aborted
     }

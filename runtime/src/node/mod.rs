@@ -43,6 +43,7 @@ use headcount_game::leaderboard::Leaderboard;
 use headcount_game::lease::NodeServices;
 use headcount_game::{Lock, Players};
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
+use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{Asked, Dispatcher, Requests};
 
 /// The time limit of a graceful leave: half for flushing unacknowledged writes, half for notifying
@@ -95,6 +96,7 @@ pub struct Node {
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) services: Arc<NodeServices>,
+    pub(crate) client_budget: Arc<ClientBudget>,
     pub(crate) member_cache: Arc<MembershipCache>,
     #[cfg(feature = "resp")]
     pub(crate) resp: Arc<headcount_resp::ServerHandle>,
@@ -321,6 +323,8 @@ impl Node {
     /// interval old.
     pub fn stats(&self) -> NodeStats {
         let mut presence = self.shared.read(|state, _| state.stats());
+        presence.client_memory_bytes = self.client_budget.used();
+        presence.client_evictions = self.client_budget.evictions();
         presence.actors = self.services.actor_count.load(Ordering::Relaxed);
         presence.actor_saved_bytes = self.services.snapshot_bytes.load(Ordering::Relaxed);
         (presence.actor_copies, presence.actor_copy_bytes) = self.services.copies.size();

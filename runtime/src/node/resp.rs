@@ -11,6 +11,7 @@ use headcount_presence::Error;
 use headcount_presence::internal::Health;
 use headcount_resp::{DiskHealth, ServerHandle, SettingError};
 use headcount_rpc::Requests;
+use headcount_rpc::client::budget::ClientBudget;
 use serde_json::Value;
 use tokio::io::DuplexStream;
 use tracing::warn;
@@ -67,6 +68,10 @@ impl headcount_resp::Node for Served {
 
     fn requests(&self) -> Requests {
         self.0.requests()
+    }
+
+    fn client_budget(&self) -> Arc<ClientBudget> {
+        Arc::clone(&self.0.client_budget)
     }
 
     fn server_handle(&self) -> Arc<ServerHandle> {

@@ -35,6 +35,7 @@ use crate::persistence::{
     ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
 };
 use headcount_game::lease::{NodeServices, Threads};
+use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{ClusterTransport, Dispatcher};
 
 impl NodeBuilder {
@@ -234,6 +235,8 @@ async fn run(
     let _writing_copies = start_services(&services, &me, copies);
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {
+        client_budget: shared
+            .read(|state, _| ClientBudget::new(state.limits().max_client_memory_bytes)),
         shared,
         dispatcher,
         disk,

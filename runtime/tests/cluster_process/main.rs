@@ -10,6 +10,7 @@
 //! - `backed_up_actors`: actors in backups and restores
 //! - `soak`: hundreds of matches and their awards under kills, pauses and restarts
 //! - `ask`: the remote console
+//! - `client_memory`: the memory of stalled subscribers and of lobby watchers
 //! - `commands`: replication of console commands
 //! - `joining`: live and dead seeds, and refusals
 //! - `faults`: crashes, pauses, restarts and graceful leaves
@@ -47,6 +48,8 @@ mod backed_up_actors;
 mod backups;
 #[cfg(feature = "http")]
 mod blocked_actor;
+#[cfg(all(target_os = "linux", feature = "resp"))]
+mod client_memory;
 #[cfg(feature = "http")]
 mod cluster_size;
 mod commands;

@@ -10,7 +10,7 @@ use crate::process::{Node, Plan, free_address, program};
 use crate::wire::Client;
 
 /// A lone node with these environment variables, and the address of its Redis port.
-fn spawn(variables: &[(&str, &str)]) -> (Node, SocketAddr) {
+pub(crate) fn spawn(variables: &[(&str, &str)]) -> (Node, SocketAddr) {
     let plan = Plan::new("a");
     let port = free_address();
     let mut command = program();

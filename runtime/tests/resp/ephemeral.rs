@@ -74,7 +74,7 @@ fn until_disconnected(node: &Node) {
 }
 
 /// Subscribes to the topic `room`, and returns the first message too.
-fn subscribe(node: &Node) -> (Client, Value) {
+pub(super) fn subscribe(node: &Node) -> (Client, Value) {
     let mut subscriber = connect(node);
     assert_eq!(
         subscriber.call("SUBSCRIBE headcount:presence:room"),
@@ -84,7 +84,7 @@ fn subscribe(node: &Node) -> (Client, Value) {
     (subscriber, snapshot)
 }
 
-fn next_diff(subscriber: &mut Client) -> Value {
+pub(super) fn next_diff(subscriber: &mut Client) -> Value {
     let payload = subscriber.read_frame().unwrap().items().pop().unwrap();
     serde_json::from_str(&payload.text()).unwrap()
 }

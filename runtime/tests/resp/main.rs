@@ -5,6 +5,7 @@
 
 mod access;
 mod acl;
+mod client_memory;
 mod cluster;
 mod console;
 mod counter_pipeline;
@@ -18,6 +19,7 @@ mod manual;
 mod matchmaking;
 mod misuse;
 mod notifications;
+mod presence_watchers;
 mod primary;
 mod primary_commands;
 mod redis_crate;

@@ -7,7 +7,7 @@ use headcount::{HomeRequires, Presence as _, RespMode};
 use super::*;
 
 /// Three nodes in primary mode, of which the first is the primary.
-fn cluster_with(change: impl Fn(&mut Config)) -> [Node; 3] {
+pub(super) fn cluster_with(change: impl Fn(&mut Config)) -> [Node; 3] {
     let mut seeds = Vec::new();
     let nodes = ["a", "b", "c"].map(|name| {
         let node = start_with(name, |config| {

@@ -41,8 +41,12 @@ fn client(session: &mut Session, args: Args<'_>) -> RespResult {
             }
             _ => Err(format!("ERR Unrecognized option '{}'", excerpt(what)).into()),
         },
-        // A node evicts neither clients nor keys.
-        ("no-evict" | "no-touch", [_]) => out.put(()),
+        ("no-evict", [mode]) => match Lowercase::new(mode).as_str() {
+            mode @ ("on" | "off") => out.put(client.usage.set_evicted_last(mode == "on")),
+            _ => Err(ErrorReply::SYNTAX),
+        },
+        // A node evicts no keys.
+        ("no-touch", [_]) => out.put(()),
         // Some libraries try this on every connection, and expect the error. It is therefore neither
         // logged nor counted as a refusal.
         ("maint_notifications", _) => {
@@ -77,7 +81,7 @@ fn client(session: &mut Session, args: Args<'_>) -> RespResult {
 }
 
 fn unknown_subcommand(name: &[u8]) -> ErrorReply {
-    let supported = "ID, GETNAME, SETNAME, SETINFO, REPLY, INFO, LIST and KILL";
+    let supported = "ID, GETNAME, SETNAME, SETINFO, REPLY, NO-EVICT, INFO, LIST and KILL";
     ErrorReply::unknown_subcommand("CLIENT", name, supported)
 }
 
@@ -151,7 +155,7 @@ fn info_line(client: &Client) -> String {
     format!(
         "id={} addr={} laddr={} name={name} age={} flags={flags} db={} sub={channels} \
          psub={patterns} ssub={shards} user={user} resp={} lib-name={library} \
-         lib-ver={library_version} tot-net-in={} tot-net-out={} tot-cmds={}\n",
+         lib-ver={library_version} tot-mem={} tot-net-in={} tot-net-out={} tot-cmds={}\n",
         client.id,
         client.peer_addr(),
         client
@@ -160,6 +164,7 @@ fn info_line(client: &Client) -> String {
         client.connected_at.elapsed().as_secs(),
         client.database.load(Ordering::Relaxed),
         client.protocol().version(),
+        client.usage.bytes(),
         client.bytes_in.load(Ordering::Relaxed),
         client.bytes_out.load(Ordering::Relaxed),
         client.commands.load(Ordering::Relaxed),

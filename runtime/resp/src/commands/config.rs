@@ -78,6 +78,10 @@ fn get(
         ("databases", &Database::COUNT),
         ("maxclients", &server.settings.max_connections),
         ("maxmemory", &server.settings.limits.max_memory_bytes),
+        (
+            "maxmemory-clients",
+            &server.settings.limits.max_client_memory_bytes,
+        ),
         ("maxmemory-policy", &"noeviction"),
         (NOTIFY_EVENTS, &flags),
         ("port", &port(server)),

@@ -146,6 +146,7 @@ fn memory_section(server: &ServerState, store: Reader<'_>) -> InfoFields {
         "used_memory_human" = format!("{:.2}M", used as f64 / f64::from(1 << 20)),
         "maxmemory" = server.settings.limits.max_memory_bytes,
         "maxmemory_policy" = "noeviction",
+        "mem_clients_normal" = server.budget.used(),
     ]
 }
 

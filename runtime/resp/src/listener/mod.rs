@@ -30,6 +30,11 @@ mod unix;
 /// subscriptions.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
 
+/// The unsent bytes at which a socket accepts no more. Linux would otherwise take 4 MB for each stalled
+/// client, outside the budget and inside the container's limit. Bytes in flight are not limited.
+#[cfg(target_os = "linux")]
+const MAX_UNSENT_SOCKET_BYTES: u32 = 64 * 1024;
+
 const MAX_CLIENTS_REPLY: &[u8] = b"-ERR max number of clients reached (resp.max_connections)\r\n";
 
 pub(super) struct RespListener {
@@ -141,10 +146,10 @@ impl RespListener {
             Accepted::Unix(_) => (None, None),
         };
         let client = Client::new(
+            &self.server,
             self.server.clients.next_id(),
             peer_addr,
             local_addr,
-            self.server.settings.max_unread_bytes,
         );
         let tls = self.server.handle.tls.get().map(Tls::acceptor);
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
@@ -191,6 +196,9 @@ impl Accepted {
             Self::Unix(stream) => return unix::into_stream(stream),
         };
         stream.set_nodelay(true)?;
+        // Some sandboxed kernels lack the option.
+        #[cfg(target_os = "linux")]
+        let _ = SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_SOCKET_BYTES);
         SockRef::from(&stream).set_tcp_keepalive(
             &TcpKeepalive::new()
                 .with_time(KEEPALIVE_IDLE)

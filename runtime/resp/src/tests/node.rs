@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use headcount::{ClusterPresence, Config, Member, MemberDetails, NodeBuilder, Requests, RespMode};
+use headcount_rpc::client::budget::ClientBudget;
 use serde_json::Value;
 
 use crate::store::{Health, Store};
@@ -60,6 +61,10 @@ impl Node for TestHost {
 
     fn requests(&self) -> Requests {
         self.0.requests()
+    }
+
+    fn client_budget(&self) -> Arc<ClientBudget> {
+        ClientBudget::new(Config::default().limits.max_client_memory_bytes)
     }
 
     fn server_handle(&self) -> Arc<ServerHandle> {

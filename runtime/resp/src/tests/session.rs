@@ -49,7 +49,7 @@ async fn round_trip(server: &Arc<ServerState>, bytes: &[u8], pipe_bytes: usize) 
     let (client_end, server_end) = tokio::io::duplex(pipe_bytes);
     let guard = ClientGuard::new(
         server,
-        Client::new(server.clients.next_id(), None, None, 1 << 20),
+        Client::new(server, server.clients.next_id(), None, None),
     );
     let ((mut reading, mut writing), mut output) = (tokio::io::split(client_end), Vec::new());
     let send = async {

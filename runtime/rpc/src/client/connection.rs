@@ -18,6 +18,11 @@ use headcount_cluster::net::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::time::{Instant, Sleep};
 
+use super::budget::Allocation;
+
+/// The size beyond which a buffer is freed after use.
+const KEPT_BUFFER_BYTES: usize = 128 * 1024;
+
 /// The heartbeat interval of an idle connection.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -30,6 +35,10 @@ pub struct ClientConnection {
     writer: WriteHalf<Box<dyn Stream>>,
     decoder: FrameDecoder,
     unsent: BytesMut,
+    /// The most bytes that `unsent` has held since it was allocated.
+    unsent_peak: usize,
+    /// On a node, what the buffers take of its clients' budget.
+    allocation: Option<Allocation>,
     /// Whether the stream may have buffered data that needs a flush.
     is_unflushed: bool,
     /// The number of unsent bytes at which reading pauses.
@@ -73,12 +82,21 @@ impl ClientConnection {
             writer,
             decoder: FrameDecoder::new(max_frame_bytes),
             unsent: BytesMut::new(),
+            unsent_peak: 0,
+            allocation: None,
             is_unflushed: false,
             max_unsent,
             sent: 0,
             idle_timer: Box::pin(sleep(IDLE_TIMEOUT)),
             heartbeat: Box::pin(sleep(HEARTBEAT_INTERVAL)),
         }
+    }
+
+    /// Keeps `allocation` at the size of the buffers.
+    #[must_use]
+    pub fn counted_in(mut self, allocation: Allocation) -> Self {
+        self.allocation = Some(allocation);
+        self
     }
 
     /// Queues a message, given in parts. It is written while `recv` is being polled.
@@ -108,8 +126,15 @@ impl ClientConnection {
     /// queued messages while it waits. Cancel safe.
     pub async fn recv(&mut self) -> Result<Option<Bytes>, CloseReason> {
         loop {
+            self.count_buffers();
             let can_read = self.unsent.len() < self.max_unsent;
             if can_read && let Some((class, payload)) = self.decoder.next_frame()? {
+                if payload.len() > KEPT_BUFFER_BYTES {
+                    // The rest of the input would keep the frame's memory allocated.
+                    let rest = self.decoder.read_buffer();
+                    *rest = BytesMut::from(&rest[..]);
+                }
+                self.count_buffers();
                 match class {
                     Class::Stream => return Ok(Some(payload)),
                     Class::Control => match ControlFrame::parse(&payload)? {
@@ -163,6 +188,19 @@ impl ClientConnection {
         for part in parts {
             self.unsent.extend_from_slice(part);
         }
+        self.unsent_peak = self.unsent_peak.max(self.unsent.len());
+        self.count_buffers();
+    }
+
+    fn count_buffers(&mut self) {
+        let Some(allocation) = &mut self.allocation else {
+            return;
+        };
+        if self.unsent.is_empty() && self.unsent_peak > KEPT_BUFFER_BYTES {
+            self.unsent = BytesMut::new();
+            self.unsent_peak = 0;
+        }
+        allocation.resize(self.unsent_peak + self.decoder.read_buffer().len());
     }
 }
 

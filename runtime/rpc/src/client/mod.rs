@@ -8,9 +8,12 @@
 //! # Layout
 //! - `connection`: the connection, used by both sides; `envelope`: message headers
 //! - `caller`: the client side, with failover to another node; `error`: the error type
+//! - `budget`: the memory limit for a node's clients, including its Redis clients
 //!
 //! Invariant: a request is resent to another node only if the first cannot have received all of it.
 
+#[doc(hidden)]
+pub mod budget;
 mod caller;
 #[doc(hidden)]
 pub mod connection;

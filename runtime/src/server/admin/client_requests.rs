@@ -21,6 +21,7 @@ use crate::server::admin::console::AdminSession;
 use crate::server::admin::console::remote::{CONSOLE_REQUEST, DOCTOR_REQUEST, MESSAGES_REQUEST};
 use headcount_rooms::rooms::Relay;
 use headcount_rpc::client::MAX_OPEN_REQUESTS;
+use headcount_rpc::client::budget::{Account, EVICTION_REASON, Evicted, Usage};
 use headcount_rpc::client::connection::{ClientConnection, CloseReason};
 use headcount_rpc::client::envelope::{
     ClientFailure, ClientOutcome, ClientReply, ClientReplyHeader, ClientRequestHeader,
@@ -87,31 +88,38 @@ async fn serve_client(client: Client, node: Node, running: watch::Receiver<()>) 
         slot,
         ..
     } = client;
-    let mut connection = ClientConnection::new(stream, max_frame_bytes, MAX_UNSENT_BYTES);
-    match serve_requests(&mut connection, max_frame_bytes, &node, running).await {
-        CloseReason::Protocol(reason) => {
+    let usage = Usage::new(&node.client_budget);
+    let connection = ClientConnection::new(stream, max_frame_bytes, MAX_UNSENT_BYTES)
+        .counted_in(usage.allocate(0));
+    let serving = serve_requests(connection, max_frame_bytes, &node, &usage, running);
+    match Account::open(&usage).run(serving).await.flatten() {
+        Err(Evicted) => {
+            tracing::warn!(%addr, "this node is closing the connection to a client at {addr}: it {EVICTION_REASON}");
+        }
+        Ok(CloseReason::Protocol(reason)) => {
             slot.count_garbage();
             tracing::warn!(%addr, "this node is closing the connection to a client at {addr}: {reason}");
         }
-        end => tracing::debug!(%addr, "the connection to a client at {addr} ended: {end}"),
+        Ok(end) => tracing::debug!(%addr, "the connection to a client at {addr} ended: {end}"),
     }
 }
 
 async fn serve_requests(
-    connection: &mut ClientConnection,
+    mut connection: ClientConnection,
     max_frame_bytes: usize,
     node: &Node,
+    usage: &Arc<Usage>,
     mut running: watch::Receiver<()>,
-) -> CloseReason {
-    let console = Arc::new(AdminSession::new(node.clone()));
+) -> Result<CloseReason, Evicted> {
+    let console = Arc::new(AdminSession::new(node.clone(), Arc::clone(usage)));
     let relay = Relay::new(node.me().node, node.presence(), &node.dispatcher);
     let mut pending = FuturesUnordered::new();
     let mut is_leaving = false;
-    loop {
+    while !usage.is_evicted() {
         let message = tokio::select! {
             biased;
             Some((number, reply)) = pending.next() => {
-                send_reply(connection, max_frame_bytes, number, reply);
+                send_reply(&mut connection, max_frame_bytes, number, reply);
                 continue;
             }
             _ = running.changed(), if !is_leaving => {
@@ -121,8 +129,8 @@ async fn serve_requests(
             }
             received = connection.recv() => match received {
                 Ok(Some(message)) => message,
-                Ok(None) => return CloseReason::Leave,
-                Err(end) => return end,
+                Ok(None) => return Ok(CloseReason::Leave),
+                Err(end) => return Ok(end),
             },
         };
         let (
@@ -135,7 +143,9 @@ async fn serve_requests(
         ) = match decode(&message) {
             Ok(request) => request,
             Err(error) => {
-                return CloseReason::Protocol(format!("it sent an invalid request: {error}"));
+                return Ok(CloseReason::Protocol(format!(
+                    "it sent an invalid request: {error}"
+                )));
             }
         };
         if pending.len() < MAX_OPEN_REQUESTS {
@@ -146,12 +156,16 @@ async fn serve_requests(
                 &value,
                 Duration::from_millis(timeout_ms),
             );
-            pending.push(response.map(move |reply| (number, reply)));
+            let request = usage.allocate(message.len());
+            pending.push(response.map(move |reply| {
+                drop(request);
+                (number, reply)
+            }));
         } else {
             let reason =
                 format!("this client has reached the limit of {MAX_OPEN_REQUESTS} open requests");
             send_reply(
-                connection,
+                &mut connection,
                 max_frame_bytes,
                 number,
                 Err(ClientFailure::refused(reason)),
@@ -160,6 +174,7 @@ async fn serve_requests(
         // Yield, because one read can contain many requests and the node's links share this thread.
         tokio::task::coop::consume_budget().await;
     }
+    Err(Evicted)
 }
 
 /// Starts a client's request. Only the request names matched here are available to clients.

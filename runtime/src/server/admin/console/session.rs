@@ -4,7 +4,10 @@
 //! them. While the buffer is full, each subscription drops messages according to its own policy and
 //! reports the gap.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use headcount_rpc::client::budget::{Allocation, Usage};
 use tokio::sync::{Mutex, mpsc};
 
 use super::request::ConsoleRequest;
@@ -21,23 +24,30 @@ const MAX_REPLY_BYTES: usize = 64 * 1024;
 pub(crate) struct AdminSession {
     pub(crate) node: Node,
     subscriptions: Mutex<ConsoleSubscriptions<ClusterPresence, ChannelSink>>,
-    buffered: Mutex<mpsc::Receiver<String>>,
+    buffered: Mutex<mpsc::Receiver<(String, Allocation)>>,
 }
 
 #[derive(Debug, Clone)]
-struct ChannelSink(mpsc::Sender<String>);
+struct ChannelSink {
+    sender: mpsc::Sender<(String, Allocation)>,
+    usage: Arc<Usage>,
+}
 
 impl LineSink for ChannelSink {
     async fn write_lines(&self, text: String) {
+        // Waiting lets an evicted console close before more lines are formatted for it.
+        let allocation = self.usage.allocate(text.capacity());
+        self.usage.budget().wait_for_room().await;
         // This fails only if the session has ended.
-        let _ = self.0.send(text).await;
+        let _ = self.sender.send((text, allocation)).await;
     }
 }
 
 impl AdminSession {
-    pub(crate) fn new(node: Node) -> Self {
+    pub(crate) fn new(node: Node, usage: Arc<Usage>) -> Self {
         let (sender, buffered) = mpsc::channel(MAX_BUFFERED_LINES);
-        let subscriptions = ConsoleSubscriptions::new(node.presence(), ChannelSink(sender));
+        let subscriptions =
+            ConsoleSubscriptions::new(node.presence(), ChannelSink { sender, usage });
         Self {
             node,
             subscriptions: Mutex::new(subscriptions),
@@ -87,9 +97,9 @@ impl AdminSession {
         if buffered.is_empty() && self.subscriptions.lock().await.is_empty() {
             return None;
         }
-        let mut text = buffered.recv().await?;
+        let (mut text, _) = buffered.recv().await?;
         while text.len() < MAX_REPLY_BYTES
-            && let Ok(more) = buffered.try_recv()
+            && let Ok((more, _)) = buffered.try_recv()
         {
             text += &more;
         }
