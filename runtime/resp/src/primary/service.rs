@@ -13,7 +13,6 @@ use futures::future::OptionFuture;
 use headcount_cluster::{NodeId, codec};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 use super::forward::{REQUEST_NAME, Reply, Request, batch_bytes};
 use super::rounds::{LeaderInbox, Rounds, Submission};
@@ -23,7 +22,6 @@ use crate::parser::RequestParser;
 use crate::replies::Protocol;
 use crate::session::Session;
 use crate::watch::{WatchGuard, WatchHolder};
-use headcount_cluster::backoff::RETRY_BACKOFF;
 use headcount_rpc::{IncomingRequest, ReceiverEvent};
 
 /// The number of idle sessions that are kept for reuse.
@@ -95,17 +93,16 @@ pub(crate) async fn serve(server: Arc<ServerState>) {
 
 impl Service {
     async fn answer_peer(self: Rc<Self>, request: IncomingRequest) {
+        self.server.budget.wait_for_room().await;
         // Dropping the responder reports the failure.
         let Some(reply) = self.execute(&request.from, &request.value).await else {
             return;
         };
         // A reply that found the queue full would be dropped.
-        let shared = &self.server.store;
-        let mut backoff = RETRY_BACKOFF;
-        while shared.read(|store| store.is_congested(&request.from, reply.len())) {
-            sleep(backoff.next_span()).await;
+        let held = self.server.hold_reply(&request.from, reply.len()).await;
+        if held.is_ok() {
+            request.responder.reply(reply.into());
         }
-        request.responder.reply(reply.into());
     }
 
     /// Returns the reply, unless the request needs none or has failed.
