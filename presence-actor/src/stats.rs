@@ -104,6 +104,10 @@ pub struct Stats {
     pub elections: u64,
     /// Counter: new Raft leaders, or with `any` new primaries, that this node has seen after its first.
     pub leader_changes: u64,
+    /// Gauge: bytes in the buffers of clients, which `max_client_memory_bytes` limits.
+    pub client_memory_bytes: usize,
+    /// Counter: clients that were disconnected, and forwarded replies that were dropped, at that limit.
+    pub client_evictions: u64,
 }
 
 /// Serializes only the total, because origin numbers are meaningless outside the process.

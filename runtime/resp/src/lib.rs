@@ -8,6 +8,7 @@
 //! - `listener`: listeners and TLS; `stream`: a client's socket; `simulated`: connections in a
 //!   simulation; `acl/`: users and their permissions
 //! - `connection`: one client's I/O loop; `clients`: the client registry and pending messages
+//! - `client_memory`: what counts towards the memory budget of the node's clients
 //! - `parser`: request parsing; `replies`, `error`, `output`: reply encoding and buffering
 //! - `error_log`: logging of error replies
 //! - `session`: per-client state and dispatch; `transaction`: `MULTI`; `subscriptions`: pub/sub
@@ -25,6 +26,7 @@
 
 mod acl;
 mod blocking;
+mod client_memory;
 mod clients;
 mod command_stats;
 mod commands;
@@ -68,6 +70,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headcount_rpc::Requests;
+use headcount_rpc::client::budget::ClientBudget;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -81,6 +84,7 @@ use self::command_stats::CommandStats;
 use self::error_log::ErrorLog;
 use self::listener::RespListener;
 pub use self::node::{DiskHealth, Node, ServerHandle, SettingError, Settings};
+use self::presence_channels::ChannelRegistry;
 use self::primary::rounds::LeaderInbox;
 use self::slowlog::SlowLog;
 use self::sorted_index::SortedIndexes;
@@ -108,12 +112,14 @@ struct ServerState {
     /// The settings of the last reload, even if that has failed.
     wanted_users: parking_lot::Mutex<UserSettings>,
     clients: ClientRegistry,
+    budget: Arc<ClientBudget>,
     /// What Sentinel clients were last told. Lock it before the store.
     topology: parking_lot::Mutex<failover_events::Topology>,
     /// A copy of the topology's outage, for code that holds the state lock.
     outage: parking_lot::Mutex<Option<Condition>>,
     indexes: SortedIndexes,
     waiters: Waiters,
+    presence_channels: ChannelRegistry,
     watched: WatchedKeys,
     /// Whether the primary has executed commands that this node's stream is not ordered after yet.
     has_forwarded: AtomicBool,
@@ -121,6 +127,8 @@ struct ServerState {
     has_large_rewrite: AtomicBool,
     /// Whether a write to a reserved key has been logged.
     has_reserved_write: AtomicBool,
+    /// Whether the eviction of a reply to another node has been logged.
+    has_evicted_reply: AtomicBool,
     /// With `majority`, the queue to the node's thread, which executes all commands of the leader.
     leader_inbox: Option<LeaderInbox>,
     error_log: ErrorLog,
@@ -143,13 +151,16 @@ impl ServerState {
             wanted_users: settings.users.clone().into(),
             outage: parking_lot::Mutex::default(),
             clients: ClientRegistry::default(),
+            budget: node.client_budget(),
             topology: parking_lot::Mutex::default(),
             indexes: SortedIndexes::default(),
             waiters: Waiters::default(),
+            presence_channels: ChannelRegistry::default(),
             watched: WatchedKeys::default(),
             has_forwarded: AtomicBool::new(false),
             has_large_rewrite: AtomicBool::new(false),
             has_reserved_write: AtomicBool::new(false),
+            has_evicted_reply: AtomicBool::new(false),
             error_log: ErrorLog::new(node.me().node),
             command_stats: CommandStats::default(),
             slowlog: SlowLog::default(),

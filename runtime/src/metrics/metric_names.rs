@@ -117,5 +117,9 @@ pub(crate) fn entries(NodeStats { presence, cluster }: &NodeStats) -> Vec<StatEn
         elections = presence.elections => headcount_elections_total "Raft elections in which this node was a candidate.",
         leader_changes = presence.leader_changes => headcount_leader_changes_total
             "New Raft leaders, or without Raft new primaries, that this node has seen after its first.",
+        client_memory_bytes = presence.client_memory_bytes => headcount_client_memory_bytes
+            "Size of the buffers of all clients, which max_client_memory_bytes limits.",
+        client_evictions = presence.client_evictions => headcount_client_evictions_total
+            "Clients disconnected, and forwarded replies dropped, at max_client_memory_bytes.",
     }
 }

@@ -35,6 +35,7 @@ use crate::persistence::{
     ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
 };
 use headcount_game::lease::{NodeServices, Threads};
+use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{ClusterTransport, Dispatcher};
 
 impl NodeBuilder {
@@ -238,6 +239,8 @@ async fn run(
     let node = Node {
         started_at: shared.now(),
         cluster_name,
+        client_budget: shared
+            .read(|state, _| ClientBudget::new(state.limits().max_client_memory_bytes)),
         shared,
         dispatcher,
         disk,
