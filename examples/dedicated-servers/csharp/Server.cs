@@ -9,7 +9,7 @@ var address = $"{name}.internal:7777";
 using var client = new HeadcountClient(args[1..].Select(port => $"127.0.0.1:{port}"));
 client.PresenceLost += (_, player) => Console.Error.WriteLine($"{player} has moved to another server");
 client.OwnField("servers", name, address);
-client.Serve("arena", address, assignment => _ = Play(assignment), attributes: new() { ["region"] = "eu" });
+client.Serve("arena", address, Play, attributes: new() { ["region"] = "eu" });
 
 var input = Task.Run(ReadPlayers);
 while (!input.Wait(TimeSpan.FromSeconds(1.0 / 30))) // the game loop

@@ -54,6 +54,42 @@ static class MatchTests
         test.UntilReply(game.Lobby, "MATCH STATUS arena bob", ".*idle.*");
     }
 
+    public static void AHandlerThatThrowsRejectsItsAssignment(Fixture test)
+    {
+        var game = new Game(test, test.Node()) { Kind = "faulty" };
+        Assignment? failed = null;
+        game.Client.Serve(game.Kind, "s1", assignment =>
+        {
+            if ((failed ??= assignment) == assignment)
+                throw new FormatException();
+            assignment.Accept();
+        });
+        var status = game.Queue("ann");
+        Throws<FormatException>(() => test.Wait(status));
+        Equal(test.Wait(failed!.Accept()), null);
+        Equal((string?)test.Wait(status)["state"], "matched");
+    }
+
+    public static void AnAsyncHandlerThatThrowsIsReportedAndFreesItsRoom(Fixture test)
+    {
+        var game = new Game(test, test.Node()) { Kind = "faulty" };
+        var calls = 0;
+        async Task Play(Assignment assignment)
+        {
+            if (++calls == 1)
+                throw new FormatException("before Accept");
+            await assignment.Accept();
+            if (calls == 2)
+                throw new FormatException("after Accept");
+        }
+        game.Client.Serve(game.Kind, "s1", assignment => Play(assignment));
+        _ = game.Queue("ann");
+        test.UntilError("after Accept");
+        Equal((string?)test.Wait(game.Queue("bob"))["state"], "matched");
+        var errors = test.Errors.Where(error => error.Kind != ErrorKind.Connection);
+        Equal(errors.Select(error => error.InnerException?.Message), ["before Accept", "after Accept"]);
+    }
+
     public static void AResultSurvivesAFrozenNode(Fixture test)
     {
         var first = test.Node();
@@ -83,6 +119,7 @@ static class MatchTests
         public HeadcountClient Lobby { get; }
         public HeadcountClient Client { get; }
         public GameServer Server { get; }
+        public string Kind { get; init; } = "arena";
         public int Seats { get; init; } = 1;
 
         public async Task<JsonNode> Queue(string player, object? attributes = null)
@@ -92,7 +129,7 @@ static class MatchTests
             var ticket = JsonSerializer.Serialize(new { players = new[] { player }, rating = 1500, attributes });
             while (true)
             {
-                var status = JsonNode.Parse((await Lobby.Send("MATCH", "QUEUE", "arena", "id", pool, ticket)).Text!)!;
+                var status = JsonNode.Parse((await Lobby.Send("MATCH", "QUEUE", Kind, "id", pool, ticket)).Text!)!;
                 if ((string?)status["state"] is "matched" or "failed")
                     return status;
                 await Task.Delay(100);

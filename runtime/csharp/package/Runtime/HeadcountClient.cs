@@ -98,11 +98,32 @@ namespace Headcount
         /// <summary>Offers this server to the matchmaking queues of a kind.</summary>
         /// <param name="kind">The kind for which players queue.</param>
         /// <param name="address">Tells players where to connect. It must be unique.</param>
-        /// <param name="onAssignment">Accepts or rejects each assignment, at once or in a later frame.</param>
+        /// <param name="onAssignment">
+        /// Accepts or rejects each assignment, at once or in a later frame. If it throws, the assignment is rejected,
+        /// or the match that it has started ends.
+        /// </param>
         /// <param name="capacity">The number of simultaneous matches.</param>
         /// <param name="attributes">Restricts the server to matches with these values, or with one in a list.</param>
         public GameServer Serve(
             string kind, string address, Action<Assignment> onAssignment, int capacity = 1,
+            Dictionary<string, object>? attributes = null)
+        {
+            if (onAssignment == null)
+                throw new ArgumentNullException(nameof(onAssignment));
+            Task Handle(Assignment assignment)
+            {
+                onAssignment(assignment);
+                return Task.CompletedTask;
+            }
+            return Serve(kind, address, Handle, capacity, attributes);
+        }
+
+        /// <summary>
+        /// Offers this server with an asynchronous handler. If its task fails, <see cref="Error"/> reports that, and
+        /// the assignment is rejected, or the match that it has started ends.
+        /// </summary>
+        public GameServer Serve(
+            string kind, string address, Func<Assignment, Task> onAssignment, int capacity = 1,
             Dictionary<string, object>? attributes = null)
         {
             var offers = new Offers(failover, events, kind, address, attributes, onAssignment);

@@ -3,10 +3,11 @@ using System;
 
 namespace Headcount
 {
-    /// <summary>A failure of a command or of a connection.</summary>
+    /// <summary>A failure of a command, a connection or an asynchronous handler.</summary>
     public sealed class HeadcountException : Exception
     {
-        internal HeadcountException(ErrorKind kind, string message, string? code = null) : base(message)
+        internal HeadcountException(ErrorKind kind, string message, string? code = null, Exception? cause = null)
+            : base(message, cause)
         {
             Kind = kind;
             Code = code;
@@ -30,5 +31,7 @@ namespace Headcount
         NotSent,
         /// <summary>The command may have been executed.</summary>
         OutcomeUnknown,
+        /// <summary>An assignment's asynchronous handler has thrown the <see cref="Exception.InnerException"/>.</summary>
+        Handler,
     }
 }

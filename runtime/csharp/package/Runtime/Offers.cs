@@ -19,7 +19,7 @@ namespace Headcount
 
         private readonly string kind;
         private readonly Dictionary<string, object?> server;
-        private readonly Action<Assignment> onAssignment;
+        private readonly Func<Assignment, Task> onAssignment;
         private readonly Dictionary<string, ServerMatch> matches = new();
         private readonly HashSet<string> backfill = new();
         // Each stopwatch starts in a poll, so a game that hangs gets no further matches.
@@ -29,7 +29,7 @@ namespace Headcount
 
         public Offers(
             Failover failover, EventQueue events, string kind, string address, object? attributes,
-            Action<Assignment> onAssignment) : base(failover, events)
+            Func<Assignment, Task> onAssignment) : base(failover, events)
         {
             this.kind = kind ?? throw new ArgumentNullException(nameof(kind));
             this.onAssignment = onAssignment ?? throw new ArgumentNullException(nameof(onAssignment));
@@ -192,12 +192,50 @@ namespace Headcount
                 {
                     age.Start();
                     if (!IsClosing)
-                        onAssignment(assignment);
+                        RunHandler(assignment);
                 });
                 // Most games answer in their next frame, and the answer would wait behind another offer.
                 if (requests.Count == 0)
                     Monitor.Wait(Gate, TimeSpan.FromSeconds(OfferSeconds));
                 return true;
+            }
+        }
+
+        private void RunHandler(Assignment assignment)
+        {
+            try
+            {
+                _ = WatchHandler(assignment, onAssignment(assignment));
+            }
+            catch
+            {
+                Abort(assignment);
+                throw;
+            }
+        }
+
+        private async Task WatchHandler(Assignment assignment, Task handler)
+        {
+            try
+            {
+                await handler.ConfigureAwait(false);
+            }
+            catch (Exception error)
+            {
+                Abort(assignment);
+                var message = $"The handler of the assignment {assignment.Id} has failed: {error}";
+                Events.Report(new HeadcountException(ErrorKind.Handler, message, cause: error));
+            }
+        }
+
+        /// <summary>Frees the room of a failed handler. A backfill's match belongs to an earlier handler.</summary>
+        private void Abort(Assignment assignment)
+        {
+            lock (Gate)
+            {
+                Reject(assignment, "the server's handler has failed");
+                if (!assignment.IsBackfill && matches.ContainsKey(assignment.MatchId))
+                    Finish(assignment.MatchId, null);
             }
         }
 
