@@ -90,6 +90,22 @@ static class MatchTests
         Equal(errors.Select(error => error.InnerException?.Message), ["before Accept", "after Accept"]);
     }
 
+    public static void AnAssignmentThatExpiredBetweenPollsIsNotDelivered(Fixture test)
+    {
+        var node = test.Node();
+        var game = new Game(test, node) { Kind = "paused" };
+        using var paused = new HeadcountClient([node.Address], new() { NodeTimeout = Fixture.Timeout });
+        paused.Error += test.Errors.Add;
+        var delivered = 0;
+        paused.Serve(game.Kind, "s1", _ => delivered++);
+        test.UntilReply(game.Lobby, "INFO clients", ".*blocked_clients:2.*"); // Both servers offer.
+        _ = game.Queue("ann");
+        test.Wait(Task.Delay(TimeSpan.FromSeconds(10))); // a frame that outlasts the assignment
+        paused.Poll();
+        Equal(delivered, 0);
+        test.UntilError("has expired");
+    }
+
     public static void AResultSurvivesAFrozenNode(Fixture test)
     {
         var first = test.Node();

@@ -22,7 +22,7 @@ namespace Headcount
         private readonly Func<Assignment, Task> onAssignment;
         private readonly Dictionary<string, ServerMatch> matches = new();
         private readonly HashSet<string> backfill = new();
-        // Each stopwatch starts in a poll, so a game that hangs gets no further matches.
+        // They expire only in a poll, so a game that hangs gets no further matches.
         private readonly Dictionary<Assignment, Stopwatch> unanswered = new();
         private readonly Queue<(object[] Command, Action<Reply> Done, Action<HeadcountException> Fail)> requests = new();
         private int capacity;
@@ -187,13 +187,8 @@ namespace Headcount
                 if (IsClosing || !hasRoom)
                     return false;
                 matches.TryAdd(assignment.MatchId, new ServerMatch(this, assignment.MatchId));
-                var age = unanswered[assignment] = new Stopwatch();
-                Events.Post(() =>
-                {
-                    age.Start();
-                    if (!IsClosing)
-                        RunHandler(assignment);
-                });
+                unanswered[assignment] = Stopwatch.StartNew();
+                Events.Post(() => RunHandler(assignment));
                 // Most games answer in their next frame, and the answer would wait behind another offer.
                 if (requests.Count == 0)
                     Monitor.Wait(Gate, TimeSpan.FromSeconds(OfferSeconds));
@@ -203,6 +198,11 @@ namespace Headcount
 
         private void RunHandler(Assignment assignment)
         {
+            lock (Gate)
+            {
+                if (!unanswered.ContainsKey(assignment))
+                    return; // It has expired, or the client was disposed.
+            }
             try
             {
                 _ = WatchHandler(assignment, onAssignment(assignment));
@@ -247,7 +247,7 @@ namespace Headcount
                     return;
                 foreach (var (assignment, _) in unanswered.Where(it => it.Value.Elapsed > AnswerTimeout).ToArray())
                 {
-                    var message = $"The assignment {assignment.Id} has expired. Accept or reject within five seconds.";
+                    var message = $"The assignment {assignment.Id} has expired. Poll and answer within five seconds.";
                     Events.Report(new HeadcountException(ErrorKind.NotSent, message));
                     Reject(assignment, "the server did not answer");
                 }
