@@ -123,6 +123,9 @@ static class CommandTests
         Throws<ArgumentException>(() => client.Track("players", "ann", null!));
         Throws<ArgumentException>(() => client.Serve("arena", "s1", _ => { }, capacity: -1));
         Throws<ArgumentException>(() => client.Serve("arena", "s1", _ => { }, attributes: new() { ["a"] = node }));
+        client.Serve("arena", "s1", _ => { });
+        client.Serve("race", "s1", _ => { });
+        Throws<InvalidOperationException>(() => client.Serve("arena", "s1", _ => { }));
         client.Dispose();
         Throws<ObjectDisposedException>(() => client.Send("PING"));
     }

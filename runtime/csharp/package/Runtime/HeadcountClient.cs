@@ -25,6 +25,7 @@ namespace Headcount
         private readonly Commands commands;
         private readonly Subscriptions subscriptions;
         private readonly object gate = new();
+        private readonly HashSet<(string Kind, string Address)> served = new();
         private volatile Worker[] workers;
         private bool isDisposed;
 
@@ -131,7 +132,10 @@ namespace Headcount
             {
                 if (isDisposed)
                     throw new ObjectDisposedException(nameof(HeadcountClient));
+                if (served.Contains((kind, address)))
+                    throw new InvalidOperationException($"\"{address}\" already serves \"{kind}\". Use SetCapacity.");
                 offers.SetCapacity(capacity);
+                served.Add((kind, address));
                 workers = workers.Append(offers).ToArray();
             }
             return new GameServer(offers);
