@@ -16,6 +16,18 @@ static class SubscriptionTests
         test.UntilReply(client, "PUBSUB NUMSUB chat", "chat 0");
     }
 
+    public static void AChannelWithHalfAnEmojiGetsItsMessages(Fixture test)
+    {
+        var channel = "ann🎲"[..4];
+        var client = test.Client(test.Node());
+        var received = new TaskCompletionSource<Reply>();
+        client.Subscribed += _ => client.Publish(channel, "hello");
+        client.Subscribe(channel, received.SetResult);
+        Equal(test.Wait(received.Task).Text, "hello");
+        client.Unsubscribe(channel);
+        test.UntilReply(client, $"PUBSUB NUMSUB {channel}", ".* 0");
+    }
+
     public static void EachHandlerOfPresencesGetsASnapshot(Fixture test)
     {
         const string channel = "headcount:presence:players";

@@ -3,6 +3,7 @@ using System;
 using System.Collections.Concurrent;
 using System.Collections.Generic;
 using System.Linq;
+using System.Text;
 using System.Threading;
 
 namespace Headcount
@@ -25,6 +26,7 @@ namespace Headcount
 
         public void Add(string channel, Action<Reply> handler) => Change(() =>
         {
+            channel = AsReceived(channel);
             if (!handlers.TryAdd(channel, handler ?? throw new ArgumentNullException(nameof(handler))))
                 throw new InvalidOperationException($"The channel \"{channel}\" has a handler. Unsubscribe first.");
             changed.Add(channel);
@@ -32,9 +34,13 @@ namespace Headcount
 
         public void Remove(string channel) => Change(() =>
         {
+            channel = AsReceived(channel);
             if (handlers.TryRemove(channel, out _))
                 changed.Add(channel);
         });
+
+        /// <summary>Half a surrogate pair, as in a truncated name, comes back from the node as U+FFFD.</summary>
+        private static string AsReceived(string channel) => Encoding.UTF8.GetString(Resp.ToBytes(channel));
 
         protected override void Serve(Connection connection)
         {
