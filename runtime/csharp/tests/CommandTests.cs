@@ -11,6 +11,7 @@ static class CommandTests
         Equal(values[0].Bytes, bytes);
         Equal(values.Skip(1).Select(it => it.Text), ["é\r\n🎲", "1.5", "", null]);
         Equal(values.Select(it => it.IsNull), [false, false, false, false, true]);
+        Equal($"{test.Wait(client.Send("MGET", "number", "missing"))}", "[1.5, null]");
 
         var refused = client.Send("SADD", "text", "a");
         var counts = Enumerable.Range(1, 600).Select(_ => client.Send("INCR", "count")).ToArray();

@@ -37,6 +37,9 @@ namespace Headcount
         /// <summary>Whether this element of an array is an error. Any other error fails its task.</summary>
         public bool IsError { get; }
 
+        /// <summary>The text, <c>null</c>, or the elements in brackets, for logs.</summary>
+        public override string ToString() => Text ?? (IsNull ? "null" : $"[{string.Join(", ", Items)}]");
+
         private string? Code => IsError ? Text!.Split(' ')[0] : null;
 
         internal bool NeedsAnotherNode => Code is "TRYAGAIN" or "LOADING";
