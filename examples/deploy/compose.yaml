@@ -31,7 +31,7 @@ x-settings: &settings
   HEADCOUNT_RESP_ACL_FILE: /etc/headcount/users.acl
   # All nodes act as one Redis. In local mode, a client could miss a write at another node.
   HEADCOUNT_RESP_MODE: primary
-  # A crash or a partition loses no acknowledged write. It needs two nodes, and after a full shutdown all three.
+  # A crash or a partition loses no acknowledged write. The first start needs all three nodes, then any two.
   HEADCOUNT_HOME_REQUIRES: majority
   HEADCOUNT_VOTERS: a,b,c
 

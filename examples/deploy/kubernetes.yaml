@@ -107,7 +107,7 @@ spec:
             - { name: HEADCOUNT_RESP_ACL_FILE, value: /etc/headcount/users.acl }
             # All nodes act as one Redis. In local mode, a client could miss a write at another node.
             - { name: HEADCOUNT_RESP_MODE, value: primary }
-            # A crash or a partition loses no acknowledged write. It needs two nodes, and after a full shutdown all three.
+            # A crash or a partition loses no acknowledged write. The first start needs all three nodes, then any two.
             - { name: HEADCOUNT_HOME_REQUIRES, value: majority }
             - { name: HEADCOUNT_VOTERS, value: "headcount-0,headcount-1,headcount-2" }
             # Each pod holds all data. Keep the memory limit and the volume at four times this, or more.
