@@ -24,7 +24,8 @@ static class EntryTests
 
         client.Untrack("players", "ann");
         client.Disown("string");
-        foreach (var key in new[] { "hash", "set", "scores" })
+        client.Disown("hash");
+        foreach (var key in new[] { "set", "scores" })
             client.Disown(key, "a");
         test.UntilReply(client, "EXISTS string hash set scores", "0");
         test.UntilReply(client, "PRESENCES players", "");

@@ -34,6 +34,16 @@ namespace Headcount
                 changed.Add(slot);
         });
 
+        public void RemoveKey(string key) => Change(() =>
+        {
+            var asString = new Slot(SlotType.String, key);
+            var slots = wanted.ContainsKey(asString)
+                ? new[] { asString }
+                : wanted.Keys.Where(it => it.Key == key && it.Type != SlotType.Presence).ToArray();
+            foreach (var slot in slots)
+                Remove(slot);
+        });
+
         protected override void Serve(Connection connection)
         {
             lock (Gate)

@@ -86,8 +86,8 @@ namespace Headcount
         /// <summary>Adds a member to a set, where it stays while it has any owner.</summary>
         public void OwnMember(string key, string member) => entries.Set(new Slot(SlotType.Member, key, member), "");
 
-        /// <summary>Removes a string that this client owns.</summary>
-        public void Disown(string key) => entries.Remove(new Slot(SlotType.String, key));
+        /// <summary>Removes the string, or all fields or members, that this client owns under a key.</summary>
+        public void Disown(string key) => entries.RemoveKey(key);
 
         /// <summary>Removes a field or member that this client owns.</summary>
         public void Disown(string key, string name)
