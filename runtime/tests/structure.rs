@@ -231,6 +231,40 @@ fn the_redis_protocol_server_sees_the_store_through_one_file() {
     );
 }
 
+#[test]
+fn game_features_see_the_core_through_their_store() {
+    let src = src("runtime/game");
+    let exceptions = [
+        // A backup is made from the replica of a stopped node.
+        ("actors/backups/archive.rs", "core::"),
+        // These pass a handle from the node to the store, and from the store to the application.
+        ("lease/mod.rs", "ClusterPresence"),
+        ("actors/context.rs", "ClusterPresence"),
+    ];
+    for (file, code) in sources(&src) {
+        let file = file.strip_prefix(&src).unwrap();
+        for text in [
+            ".shared()",
+            "core::",
+            "ClusterPresence",
+            "ImmediatePresence",
+            "Presence as",
+        ] {
+            let is_allowed = file.starts_with("store")
+                || exceptions
+                    .iter()
+                    .any(|it| (Path::new(it.0), it.1) == (file, text));
+            // `Score::` is not `core::`.
+            let is_used = code.replace("Score::", "").contains(text);
+            assert!(
+                is_allowed || !is_used,
+                "{} uses {text}: add a method to `Store`",
+                file.display()
+            );
+        }
+    }
+}
+
 /// These panic outside tokio. `headcount_cluster::executor` has replacements.
 #[test]
 fn code_that_users_poll_takes_no_timer_or_task_from_tokio() {
@@ -260,7 +294,7 @@ fn code_that_users_poll_takes_no_timer_or_task_from_tokio() {
 }
 
 #[test]
-fn no_crate_below_runtime_exceeds_20_000_lines() {
+fn no_crate_below_runtime_exceeds_its_size_limit() {
     for name in [
         "runtime",
         "runtime/game",
@@ -273,7 +307,13 @@ fn no_crate_below_runtime_exceeds_20_000_lines() {
         let lines = sources(&src(name))
             .into_iter()
             .map(|(_, code)| code.lines().count());
-        assert!(lines.sum::<usize>() <= 20_000, "{name}");
+        // Matchmaking and hosted actors use each other's internals, so they share a crate.
+        let limit = if name == "runtime/game" {
+            24_000
+        } else {
+            20_000
+        };
+        assert!(lines.sum::<usize>() <= limit, "{name}");
     }
 }
 

@@ -143,8 +143,10 @@ impl ClusterPresence {
         self.scope.shared.read(read)
     }
 
+    /// Writes under the state lock. The closure gets this handle's owner.
+    #[doc(hidden)]
     #[inline]
-    pub(crate) fn write<R>(&self, write: impl FnOnce(&mut State, Owner, WallMs) -> R) -> R {
+    pub fn write<R>(&self, write: impl FnOnce(&mut State, Owner, WallMs) -> R) -> R {
         self.scope
             .shared
             .write(|state, now| write(state, self.scope.owner, now))

@@ -6,10 +6,9 @@
 //! actor if it is idle. Data for a single peer is written by the calling thread itself if the link
 //! is idle.
 
-use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use headcount_cluster::executor;
@@ -50,8 +49,6 @@ pub struct Shared {
     /// When subscribers on this node first saw each branch that a partition has left in a history,
     /// by the history's key and the branch's last message.
     pub(crate) history_branches: Mutex<BTreeMap<(Blob, MessageId), MessageId>>,
-    /// The services that the runtime builds on this state, so that any handle leads to them.
-    pub services: OnceLock<Weak<dyn Any + Send + Sync>>,
 }
 
 impl Shared {
@@ -76,7 +73,6 @@ impl Shared {
             direct_writers: Mutex::default(),
             progress: watch::Sender::new(()),
             history_branches: Mutex::default(),
-            services: OnceLock::new(),
         })
     }
 

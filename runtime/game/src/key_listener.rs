@@ -53,8 +53,8 @@ impl Listener {
         let shared = services.shared_instance(prefix, Mutex::<Registry>::default);
         let mut registry = shared.lock();
         if registry.task.is_none() {
-            let presence = &services.presence;
-            let watch = presence.watch_prefix_with_queue(prefix.as_bytes(), WATCH_QUEUE)?;
+            let store = &services.store;
+            let watch = store.watch_prefix_with_queue(prefix.as_bytes(), WATCH_QUEUE)?;
             let stop = CancellationToken::new();
             registry.task = Some(stop.clone().drop_guard());
             let weak = Arc::downgrade(&shared);

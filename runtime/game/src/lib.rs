@@ -2,6 +2,7 @@
 //!
 //! # Layout
 //! Each module may depend only on the modules listed before it.
+//! - `store/`: the interface to the core
 //! - `copies/`: the snapshots that a node stores for other hosts
 //! - `lease/`: a node's lease and worker threads
 //! - `key_listener`: notifications about changed keys
@@ -23,6 +24,7 @@ pub mod leaderboard;
 pub mod lease;
 mod lock;
 mod players;
+mod store;
 mod wait_queue;
 
 pub use self::leaderboard::{Leaderboard, LeaderboardEntry};

@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::executor::{sleep, timeout};
-use headcount_presence::{Error, Presence as _, TryAgain};
+use headcount_presence::{Error, TryAgain};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::lease::renewal::LeaseTerm;
-use crate::lease::{NodeServices, RETRY_BACKOFF, expect_ready};
+use crate::lease::{NodeServices, RETRY_BACKOFF};
 use crate::wait_queue::{QueueEntry, WaitQueue, Wakeups};
 
 /// How long an attempt with an unknown outcome may still turn out to have acquired the lock.
@@ -85,7 +85,7 @@ impl Lock {
         )
         .await;
         let term = term.unwrap_or(Err(Error::TryAgain(TryAgain::NoAnswer)))?;
-        if WaitQueue::entries(&services.presence, &queue_key(name))
+        if WaitQueue::entries(&services.store, &queue_key(name))
             .any(|entry| services.is_lease_visible(&entry.term))
         {
             return Ok(None);
@@ -100,7 +100,7 @@ impl Lock {
         name: &str,
     ) -> Result<Option<Self>, Error> {
         let key = lock_key(name);
-        let old = expect_ready(services.presence.get(&key))?;
+        let old = services.store.get(&key)?;
         if let Some(old) = old.as_deref().map(String::from_utf8_lossy)
             && !services
                 .has_term_ended(old.split(' ').next().unwrap_or_default())
@@ -123,7 +123,7 @@ impl Lock {
             is_outcome_known: false,
         };
         let is_acquired = services
-            .presence
+            .store
             .compare_and_set(&lock.key, old.as_deref(), Some(lock.value.as_bytes()))
             .await?;
         lock.is_outcome_known = true;
@@ -164,10 +164,10 @@ impl Drop for Lock {
             }
             // Home nodes older than 0.1.3 do not make the next holder wait for this holder's
             // writes.
-            services.presence.shared().wait_for_replication().await;
+            services.store.wait_for_replication().await;
             while has_value(&services, &key, &value)
                 && services
-                    .presence
+                    .store
                     .compare_and_set(&key, Some(value.as_bytes()), None)
                     .await
                     .is_err()
@@ -241,7 +241,7 @@ impl Waiters {
     async fn serve(&self) {
         let services = &self.services;
         let keys = [lock_key(&self.name), queue_key(&self.name)];
-        let mut wakeups = Wakeups::new(&services.presence, &[&keys[0], &keys[1]]);
+        let mut wakeups = Wakeups::new(&services.store, &[&keys[0], &keys[1]]);
         while let Some(ticket) = self.oldest_ticket() {
             let is_waiting = |entry: QueueEntry| services.is_lease_visible(&entry.term);
             if !self.queue.ahead_of(ticket).any(is_waiting)
@@ -318,6 +318,8 @@ async fn wait_for_term(services: &Arc<NodeServices>) -> Result<Arc<LeaseTerm>, E
 }
 
 fn has_value(services: &NodeServices, key: &str, value: &str) -> bool {
-    expect_ready(services.presence.get(key))
+    services
+        .store
+        .get(key)
         .is_ok_and(|stored| stored.is_some_and(|stored| stored == value))
 }

@@ -18,10 +18,11 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::executor;
 use headcount_cluster::sync_stream::SyncStream;
-use headcount_presence::{Arg, ClusterPresence, Error, Presence as _};
+use headcount_presence::{Arg, Error};
 
 use crate::key_listener::Listener;
-use crate::lease::{NodeServices, expect_ready};
+use crate::lease::NodeServices;
+use crate::store::Store;
 use headcount_rooms::DisconnectReason;
 use headcount_rooms::Names;
 
@@ -89,20 +90,20 @@ impl Players {
             return Err(Error::Closed);
         }
         let key = account_key(account);
-        let latest = current_session(&services.presence, &key)?;
+        let latest = current_session(&services.store, &key)?;
         let latest = latest.and_then(|(field, _)| login_time(&field));
-        let now = services.presence.shared().now().0;
+        let now = services.store.now().0;
         let time = latest.map_or(now, |latest| now.max(latest.saturating_add(1)));
         let session = PlayerSession {
-            presence: services.presence.session(),
+            store: services.store.session(),
             key,
             field: format!("{time:0TIME_DIGITS$x}{}", services.unique_token()),
             has_ended: AtomicBool::new(false),
             listener,
         };
-        expect_ready(session.presence.hset(&session.key, &session.field, status))?;
+        session.store.hset(&session.key, &session.field, status)?;
         session.remove_earlier()?;
-        services.presence.shared().wait_for_replication().await;
+        services.store.wait_for_replication().await;
         // Concurrent logins may have arrived since.
         session.remove_earlier()?;
         Ok(session)
@@ -116,7 +117,7 @@ impl Players {
     pub fn online(&self, accounts: impl Names) -> Result<BTreeMap<String, Bytes>, Error> {
         let mut online = BTreeMap::new();
         for account in self.check_accounts(accounts)? {
-            if let Some(status) = read_status(&self.services.presence, &account)? {
+            if let Some(status) = read_status(&self.services.store, &account)? {
                 online.insert(account, status);
             }
         }
@@ -172,7 +173,7 @@ impl fmt::Debug for Players {
 #[must_use = "the player is logged out when this is dropped"]
 pub struct PlayerSession {
     /// Owns the session's field.
-    presence: ClusterPresence,
+    store: Store,
     key: String,
     field: String,
     has_ended: AtomicBool,
@@ -202,14 +203,14 @@ impl PlayerSession {
     /// [`Error::TooLarge`], [`Error::OutOfMemory`], [`Error::Closed`].
     pub fn set_status(&self, status: impl Arg) -> Result<(), Error> {
         if self.end_reason() != Some(DisconnectReason::Replaced) {
-            expect_ready(self.presence.hset(&self.key, &self.field, status))?;
+            self.store.hset(&self.key, &self.field, status)?;
         }
         Ok(())
     }
 
     fn end_reason(&self) -> Option<DisconnectReason> {
         if !self.has_ended.load(Ordering::Relaxed) {
-            let Ok(current) = current_session(&self.presence, &self.key) else {
+            let Ok(current) = current_session(&self.store, &self.key) else {
                 return Some(DisconnectReason::NodeStopped);
             };
             if current.is_some_and(|(field, _)| field == self.field) {
@@ -218,18 +219,18 @@ impl PlayerSession {
             }
             self.has_ended.store(true, Ordering::Relaxed);
             // This fails only if the node has left, which removes the field too.
-            let _ = expect_ready(self.presence.hdel(&self.key, &self.field));
+            let _ = self.store.hdel(&self.key, &self.field);
         }
         Some(DisconnectReason::Replaced)
     }
 
     /// Removes all sessions but the latest, so that none becomes current again after its logout.
     fn remove_earlier(&self) -> Result<(), Error> {
-        let mut sessions = expect_ready(self.presence.hgetall(&self.key))?;
+        let mut sessions = self.store.hgetall(&self.key)?;
         sessions.sort();
         sessions.pop();
         for (field, _) in sessions {
-            expect_ready(self.presence.hdel(&self.key, field))?;
+            self.store.hdel(&self.key, field)?;
         }
         Ok(())
     }
@@ -310,7 +311,7 @@ impl StatusReader {
                 change.await;
                 continue;
             };
-            let status = read_status(&services.presence, &account).ok()?;
+            let status = read_status(&services.store, &account).ok()?;
             let previous = match &status {
                 Some(status) => self.reported.insert(Arc::clone(&account), status.clone()),
                 None => self.reported.remove(&account),
@@ -333,10 +334,10 @@ fn login_time(field: &[u8]) -> Option<u64> {
 }
 
 /// The field and status of an account's latest session.
-fn current_session(presence: &ClusterPresence, key: &str) -> Result<Option<(Bytes, Bytes)>, Error> {
-    Ok(expect_ready(presence.hgetall(key))?.into_iter().max())
+fn current_session(store: &Store, key: &str) -> Result<Option<(Bytes, Bytes)>, Error> {
+    Ok(store.hgetall(key)?.into_iter().max())
 }
 
-fn read_status(presence: &ClusterPresence, account: &str) -> Result<Option<Bytes>, Error> {
-    Ok(current_session(presence, &account_key(account))?.map(|(_, status)| status))
+fn read_status(store: &Store, account: &str) -> Result<Option<Bytes>, Error> {
+    Ok(current_session(store, &account_key(account))?.map(|(_, status)| status))
 }

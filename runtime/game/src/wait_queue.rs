@@ -14,16 +14,17 @@ use bytes::Bytes;
 use futures::stream::{SelectAll, select_all};
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::executor::{sleep, timeout};
-use headcount_presence::{ClusterPresence, Presence as _, Watch};
+use headcount_presence::Watch;
 
-use crate::lease::{NodeServices, expect_ready};
+use crate::lease::NodeServices;
+use crate::store::Store;
 
 /// How often a waiter checks what it does not watch, such as leases.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// This node's access to a queue. Dropping it removes the node's entry.
 pub(crate) struct WaitQueue {
-    presence: ClusterPresence,
+    store: Store,
     key: String,
     field: String,
 }
@@ -44,18 +45,15 @@ pub(crate) struct QueueEntry {
 impl WaitQueue {
     pub(crate) fn new(services: &NodeServices, key: String) -> Self {
         Self {
-            presence: services.presence.owned(),
+            store: services.store.owned(),
             key,
             field: services.unique_token(),
         }
     }
 
     /// Returns the entries of a queue, in no particular order.
-    pub(crate) fn entries(
-        presence: &ClusterPresence,
-        key: &str,
-    ) -> impl Iterator<Item = QueueEntry> + use<> {
-        let fields = expect_ready(presence.hgetall(key)).unwrap_or_default();
+    pub(crate) fn entries(store: &Store, key: &str) -> impl Iterator<Item = QueueEntry> + use<> {
+        let fields = store.hgetall(key).unwrap_or_default();
         fields.into_iter().filter_map(|(field, value)| {
             let mut words = str::from_utf8(&value).ok()?.split(' ');
             let mut ticket = || words.next()?.parse().ok().filter(|it| *it < u64::MAX / 2);
@@ -70,23 +68,23 @@ impl WaitQueue {
 
     /// Returns a ticket that is higher than all visible ones.
     pub(crate) fn next_ticket(&self) -> u64 {
-        let entries = Self::entries(&self.presence, &self.key);
+        let entries = Self::entries(&self.store, &self.key);
         entries.map(|entry| entry.last).max().unwrap_or(0) + 1
     }
 
     /// Returns the entries of other nodes that go before a ticket.
     pub(crate) fn ahead_of(&self, ticket: u64) -> impl Iterator<Item = QueueEntry> {
         let own = self.field.as_bytes();
-        Self::entries(&self.presence, &self.key)
+        Self::entries(&self.store, &self.key)
             .filter(move |entry| entry.field != own && (entry.first, &*entry.field) < (ticket, own))
     }
 
     /// Writes this node's entry, if it has changed.
     pub(crate) fn publish(&self, first: u64, last: u64, term: &str) {
         let value = format!("{first} {last} {term}");
-        let stored = expect_ready(self.presence.hget(&self.key, &self.field));
+        let stored = self.store.hget(&self.key, &self.field);
         if stored.is_ok_and(|stored| stored.is_none_or(|stored| stored != value))
-            && expect_ready(self.presence.hset(&self.key, &self.field, value)).is_err()
+            && self.store.hset(&self.key, &self.field, value).is_err()
         {
             // An outdated entry would block other nodes. The cause, such as a full memory, also
             // fails the command that the caller is waiting to send.
@@ -97,7 +95,7 @@ impl WaitQueue {
     /// Removes this node's entry.
     pub(crate) fn withdraw(&self) {
         // This fails only if there is no entry.
-        drop(expect_ready(self.presence.hdel(&self.key, &self.field)));
+        drop(self.store.hdel(&self.key, &self.field));
     }
 }
 
@@ -111,8 +109,8 @@ impl Drop for WaitQueue {
 pub(crate) struct Wakeups(SelectAll<Watch>);
 
 impl Wakeups {
-    pub(crate) fn new(presence: &ClusterPresence, keys: &[&str]) -> Self {
-        let watch = |key: &&str| presence.watch_with_queue(key.as_bytes(), 64).ok();
+    pub(crate) fn new(store: &Store, keys: &[&str]) -> Self {
+        let watch = |key: &&str| store.watch_with_queue(key.as_bytes(), 64).ok();
         Self(select_all(keys.iter().filter_map(watch)))
     }
 

@@ -143,7 +143,6 @@ fn start_services(
     me: &Member,
     copies: Option<CopiesFile>,
 ) -> JoinSet<()> {
-    services.register();
     // A tool's node is about to leave. It must not make a small cluster use copies either.
     if !me.node.is_tool() {
         headcount_game::leaderboard::sweeper::start(services);
@@ -224,7 +223,7 @@ async fn run(
     );
     let services = Arc::new(NodeServices::new(
         &me,
-        presence,
+        &presence,
         Arc::clone(&dispatcher),
         threads,
         lease_timing,

@@ -81,7 +81,7 @@ impl<A: Hosted> Here<A> {
             );
         }
         let delay = delay.min(MAX_DELAY);
-        let at = services.presence.shared().now();
+        let at = services.store.now();
         self.replace_alarm(Some((
             at.plus_ms(delay.as_millis() as u64),
             Instant::now() + delay,

@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin};
-use headcount_presence::Presence as _;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::lease::NodeServices;
 use crate::lease::renewal::parse_origin;
-use crate::lease::{NodeServices, expect_ready};
 
 /// How long a new host waits for the data files of absent nodes.
 const COLD_START_TIMEOUT: Duration = Duration::from_mins(1);
@@ -60,8 +59,8 @@ impl ColdStart {
         let mut suspended = self.suspended.lock();
         let count = suspended.len();
         if count > 0 && self.is_waiting(services) {
-            let shared = services.presence.shared();
-            let (me, peers) = shared.read(|state, _| (state.origin(), state.linked_peers()));
+            let store = &services.store;
+            let (me, peers) = store.read(|view| (view.origin(), view.linked_peers()));
             suspended.retain(|_, host| host.is_none_or(|it| it != me && !peers.contains(&it)));
         } else {
             if count > 0 && may_lack_snapshots(services) {
@@ -78,32 +77,28 @@ impl ColdStart {
     pub(super) fn record_outlived(&self, services: &NodeServices) {
         let (recorded, topology) = (outlived(services), services.topology());
         let has_waited = Instant::now() >= self.deadline;
-        let current: BTreeSet<NodeId> = services.presence.shared().read(|state, _| {
-            let awaited = state.awaited_files();
+        let current: BTreeSet<NodeId> = services.store.read(|view| {
+            let awaited = view.awaited_files();
             let down = topology
                 .peers
                 .iter()
                 .filter(|(_, peer)| !peer.is_up)
                 .map(|(node, _)| node);
             let missing = down
-                .filter(|node| state.is_registered_as_persistent(node))
+                .filter(|node| view.is_registered_as_persistent(node))
                 .chain(awaited);
             let is_outlived = |node: &&NodeId| {
                 recorded.contains(*node)
-                    || !state.may_be_cut_off() && (has_waited || !awaited.contains(*node))
+                    || !view.may_be_cut_off() && (has_waited || !awaited.contains(*node))
             };
             missing.filter(is_outlived).cloned().collect()
         });
         // After an error, the next call tries again.
         for node in current.difference(&recorded) {
-            drop(expect_ready(
-                services.presence.sadd(OUTLIVED_KEY, node.whole()),
-            ));
+            drop(services.store.sadd(OUTLIVED_KEY, node.whole()));
         }
         for node in recorded.difference(&current) {
-            drop(expect_ready(
-                services.presence.srem(OUTLIVED_KEY, node.whole()),
-            ));
+            drop(services.store.srem(OUTLIVED_KEY, node.whole()));
         }
     }
 
@@ -116,13 +111,12 @@ impl ColdStart {
 fn may_lack_snapshots(services: &NodeServices) -> bool {
     let outlived = outlived(services);
     services
-        .presence
-        .shared()
-        .read(|state, _| !state.awaited_files().is_subset(&outlived))
+        .store
+        .read(|view| !view.awaited_files().is_subset(&outlived))
 }
 
 fn outlived(services: &NodeServices) -> BTreeSet<NodeId> {
-    let names = expect_ready(services.presence.smembers(OUTLIVED_KEY)).unwrap_or_default();
+    let names = services.store.smembers(OUTLIVED_KEY).unwrap_or_default();
     names
         .iter()
         .filter_map(|name| str::from_utf8(name).ok()?.parse().ok())

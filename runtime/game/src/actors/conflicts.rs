@@ -52,14 +52,14 @@ pub(super) struct Tally<'a> {
 impl Conflict {
     pub(super) fn read(kind: &ActorKind, id: &str) -> Option<Self> {
         let key = kind.key("actor", id);
-        kind.services.presence.shared().read(|state, now| {
-            let values = state.conflicting_values(key.as_bytes(), None);
+        kind.services.store.read(|view| {
+            let values = view.conflicting_values(key.as_bytes(), None);
             let claims: Vec<_> = values
                 .iter()
                 .filter_map(|it| PlacementClaim::parse(it))
                 .collect();
             claims.first()?;
-            let expected = state.expected_value(key.as_bytes(), now).ok()??;
+            let expected = view.expected_value(key.as_bytes()).ok()??;
             Some(Self {
                 key,
                 claims,
@@ -69,10 +69,7 @@ impl Conflict {
     }
 
     pub(super) async fn vote(&self, services: &NodeServices) -> Option<Tally<'_>> {
-        let nodes = services
-            .presence
-            .shared()
-            .read(|state, _| state.running_nodes());
+        let nodes = services.store.read(|view| view.running_nodes());
         let requests = Requests::new(&services.dispatcher).timeout(VOTE_TIMEOUT);
         let key = Bytes::from(self.key.clone());
         let replies = nodes
@@ -131,10 +128,7 @@ fn handle_vote(services: &NodeServices, request: IncomingRequest) {
     let claim = own_claim(services, &request.value).ok().flatten();
     let vote = Vote {
         claim: claim.map(|it| it.to_string()),
-        nodes: services
-            .presence
-            .shared()
-            .read(|state, _| state.running_nodes().len()),
+        nodes: services.store.read(|view| view.running_nodes().len()),
     };
     request.responder.reply(json::record(&vote).into());
 }
@@ -144,9 +138,9 @@ pub(super) fn own_claim(
     services: &NodeServices,
     key: &[u8],
 ) -> Result<Option<PlacementClaim>, Error> {
-    let value = services.presence.shared().read(|state, now| {
-        let first = state.conflicting_values(key, None).into_iter().next();
-        state.get(key, now).map(|latest| first.or(latest))
+    let value = services.store.read(|view| {
+        let first = view.conflicting_values(key, None).into_iter().next();
+        view.get(key).map(|latest| first.or(latest))
     })?;
     Ok(value.and_then(|value| PlacementClaim::parse(&value)))
 }

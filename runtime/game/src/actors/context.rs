@@ -290,7 +290,7 @@ impl<A: Hosted> Here<A> {
 
     /// Returns a handle to the node's data and pub/sub.
     pub fn presence(&self) -> ClusterPresence {
-        ClusterPresence::new(self.0.cell.kind.services.presence.shared())
+        self.0.cell.kind.services.store.application_handle()
     }
 
     /// Returns a handle to the actors of a kind, like `Node::actors`.

@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use actix::{ActorContext as _, ActorFuture, AsyncContext as _};
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::executor::sleep_until;
-use headcount_presence::{Presence as _, Watch, Watching as _};
+use headcount_presence::Watch;
 use tokio::time::{Instant, Sleep};
 
 use super::actor_future::address;
@@ -19,7 +19,6 @@ use super::cell::{ActorTurn, DesiredState};
 use super::snapshot::SNAPSHOT_INTERVAL;
 use super::wire::{EventHeader, SeatCall};
 use super::{Here, Hosted};
-use crate::lease::expect_ready;
 
 /// How many jobs run before the driver yields to timers and other actors.
 const MAX_JOBS_PER_POLL: usize = 64;
@@ -104,17 +103,17 @@ impl<A: Hosted> Driver<A> {
         {
             return;
         }
-        let (presence, key, now) = (
-            &cell.kind.services.presence,
+        let (store, key, now) = (
+            &cell.kind.services.store,
             cell.kind.key("seated", &cell.id),
             Instant::now(),
         );
         if self.watch.is_none() {
-            self.watch = expect_ready(presence.watch(&key)).ok().map(Box::new);
+            self.watch = store.watch(&key).ok().map(Box::new);
             context.waker().wake_by_ref();
         }
         let gone = seating.expire_reservations(
-            |player| expect_ready(presence.sismember(&key, player)) != Ok(false),
+            |player| store.sismember(&key, player) != Ok(false),
             now,
             A::JOIN_TIMEOUT,
             A::COMEBACK,

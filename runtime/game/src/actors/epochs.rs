@@ -4,18 +4,16 @@
 //! used it as a fencing token. Beyond `MAX_RECORDS`, further ids share one *floor*, which is a set
 //! because concurrent writes must keep the highest number.
 
-use headcount_presence::core::Replica;
-use headcount_presence::{Error, Owner, Presence as _};
+use headcount_presence::Error;
 
 use super::kind::ActorKind;
-use crate::lease::expect_ready;
 
 /// The number of ids of one kind that have a record of their own.
 const MAX_RECORDS: usize = 100_000;
 
 /// The highest epoch that an actor with this id may have read, or zero.
 pub(super) fn highest(kind: &ActorKind, id: &str) -> u64 {
-    let own = expect_ready(kind.services.presence.hget(records_key(kind), id));
+    let own = kind.services.store.hget(records_key(kind), id);
     let own = own.ok().flatten().and_then(|text| parse(&text));
     own.into_iter().chain(floors(kind)).max().unwrap_or(0)
 }
@@ -25,20 +23,19 @@ pub(super) fn record(kind: &ActorKind, id: &str, epoch: u64) -> Result<(), Error
     if highest(kind, id) >= epoch {
         return Ok(());
     }
-    let presence = &kind.services.presence;
+    let store = &kind.services.store;
     let key = records_key(kind);
-    let has_room = expect_ready(presence.hlen(&key))? < MAX_RECORDS
-        || expect_ready(presence.hget(&key, id))?.is_some();
+    let has_room = store.hlen(&key)? < MAX_RECORDS || store.hget(&key, id)?.is_some();
     let lower = if has_room { Vec::new() } else { floors(kind) };
     let text = epoch.to_string();
-    presence.shared().write(|state, now| {
-        state.replica.beyond_memory_limit(|it: &mut Replica| {
+    store.write(|writer| {
+        writer.beyond_memory_limit(|it| {
             if has_room {
                 let pair = [id.as_bytes(), text.as_bytes()];
-                it.hset(Owner::SHARED, key.as_bytes(), &pair, now).map(drop)
+                it.hset(key.as_bytes(), pair)
             } else {
                 let key = floor_key(kind);
-                (it.sadd(Owner::SHARED, key.as_bytes(), &[text.as_bytes()], now)).map(drop)
+                it.sadd(key.as_bytes(), text.as_bytes())
             }
         })
     })?;
@@ -47,13 +44,13 @@ pub(super) fn record(kind: &ActorKind, id: &str, epoch: u64) -> Result<(), Error
             from now on the first epoch of a new actor can be above 1", kind.name);
     }
     for floor in lower.into_iter().filter(|floor| *floor < epoch) {
-        expect_ready(presence.srem(floor_key(kind), floor))?;
+        store.srem(floor_key(kind), floor)?;
     }
     Ok(())
 }
 
 fn floors(kind: &ActorKind) -> Vec<u64> {
-    let members = expect_ready(kind.services.presence.smembers(floor_key(kind)));
+    let members = kind.services.store.smembers(floor_key(kind));
     (members
         .unwrap_or_default()
         .iter()

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use headcount_cluster::NodeId;
-use headcount_presence::{Error, Presence as _};
+use headcount_presence::Error;
 use serde::{Deserialize, Serialize};
 
 use super::ActorError;
@@ -16,7 +16,7 @@ use super::backups::fetch::Fetched;
 use super::kind::ActorKind;
 use super::placement_record::{PlacementClaim, RELEASED_TERM};
 use super::snapshot::keep_alarm;
-use crate::lease::{NodeServices, expect_ready};
+use crate::lease::NodeServices;
 
 /// A hash with a field `KIND:ID` for each failed actor.
 const FAILED_KEY: &str = "headcount:failed:1";
@@ -61,7 +61,7 @@ impl FailureRecord {
     }
 
     fn stored(kind: &ActorKind, id: &str) -> Option<Self> {
-        let json = expect_ready(kind.services.presence.hget(FAILED_KEY, field(kind, id)));
+        let json = kind.services.store.hget(FAILED_KEY, field(kind, id));
         serde_json::from_slice(&json.ok()??).ok()
     }
 
@@ -93,12 +93,10 @@ impl FailureRecord {
             kind.store_snapshot(claim, &[], false)?;
         }
         let json = serde_json::to_vec(&record).expect("strings always serialize to JSON");
-        expect_ready(
-            kind.services
-                .presence
-                .hset(FAILED_KEY, field(kind, id), json),
-        )
-        .map(drop)
+        kind.services
+            .store
+            .hset(FAILED_KEY, field(kind, id), json)
+            .map(drop)
     }
 
     /// Replaces an actor's claim with a record. Returns false if the claim has changed.
@@ -108,22 +106,25 @@ impl FailureRecord {
         claim: &PlacementClaim,
         reason: &str,
     ) -> Result<bool, Error> {
-        let presence = &kind.services.presence;
+        let store = &kind.services.store;
         let key = kind.key("saved", &claim.creation_id);
         Self::write(kind, id, claim, reason, true)?;
-        expect_ready(presence.expire(&key, SNAPSHOT_TTL_SECONDS))?;
+        store.expire(&key, SNAPSHOT_TTL_SECONDS)?;
         // A host that sees the id as free must also see the record, or it would create a blank
         // actor.
-        presence.shared().wait_for_replication().await;
+        store.wait_for_replication().await;
         let is_replaced = kind.swap_claim(id, Some(claim), None).await?;
         if !is_replaced {
-            expect_ready(presence.persist(&key))?;
+            store.persist(&key)?;
         }
         Ok(is_replaced)
     }
 
     pub(super) fn remove(kind: &ActorKind, id: &str) -> Result<(), Error> {
-        expect_ready(kind.services.presence.hdel(FAILED_KEY, field(kind, id))).map(drop)
+        kind.services
+            .store
+            .hdel(FAILED_KEY, field(kind, id))
+            .map(drop)
     }
 
     /// Keeps the snapshots of actors that have failed only on the other side of a partition.
@@ -132,9 +133,7 @@ impl FailureRecord {
             if matches!(kind.claim(&id), Ok(Some(claim)) if claim.creation_id == record.creation_id)
             {
                 // This fails only if the node has stopped.
-                drop(expect_ready(
-                    kind.services.presence.persist(record.snapshot_key(kind)),
-                ));
+                drop(kind.services.store.persist(record.snapshot_key(kind)));
             }
         }
     }
@@ -154,7 +153,7 @@ impl FailureRecord {
     }
 
     fn has_snapshot(&self, kind: &ActorKind) -> bool {
-        expect_ready(kind.services.presence.exists(self.snapshot_key(kind))) == Ok(1)
+        kind.services.store.exists(self.snapshot_key(kind)) == Ok(1)
     }
 
     fn snapshot_key(&self, kind: &ActorKind) -> String {
@@ -190,7 +189,7 @@ pub async fn restart(
     let Some(record) = FailureRecord::read(&kind, id) else {
         return Ok(false);
     };
-    let presence = &services.presence;
+    let store = &services.store;
     let key = record.snapshot_key(&kind);
     let claim = PlacementClaim {
         node: record.node,
@@ -199,7 +198,7 @@ pub async fn restart(
         creation_id: record.creation_id,
         is_minority: services.is_in_minority(),
     };
-    expect_ready(presence.persist(&key))?;
+    store.persist(&key)?;
     // The operator accepts the older state.
     let stored = kind.latest_snapshot(&claim).unwrap_or_default();
     let latest = Fetched::without_copies(stored.clone()).into_snapshot(&kind, &claim);
@@ -207,7 +206,7 @@ pub async fn restart(
     let latest = keep_alarm(&latest, &stored).map_or(latest, Into::into);
     kind.write_snapshot(&claim, &latest)?;
     kind.forget_crashes(&claim)?;
-    presence.shared().wait_for_replication().await;
+    store.wait_for_replication().await;
     if !kind.swap_claim(id, None, Some(&claim)).await? {
         return Err(ActorError::invalid(format!(
             "an actor {id:?} exists: it has just been restarted, or was created by a host of an \
@@ -224,7 +223,7 @@ pub fn discard(services: &Arc<NodeServices>, kind: &str, id: &str) -> Result<boo
     let Some(record) = FailureRecord::read(&kind, id) else {
         return Ok(false);
     };
-    expect_ready(services.presence.del(record.snapshot_key(&kind)))?;
+    services.store.del(record.snapshot_key(&kind))?;
     FailureRecord::remove(&kind, id)?;
     Ok(true)
 }
@@ -233,7 +232,7 @@ pub fn discard(services: &Arc<NodeServices>, kind: &str, id: &str) -> Result<boo
 fn records(
     services: &NodeServices,
 ) -> impl Iterator<Item = (String, String, FailureRecord)> + use<> {
-    let fields = expect_ready(services.presence.hgetall(FAILED_KEY)).unwrap_or_default();
+    let fields = services.store.hgetall(FAILED_KEY).unwrap_or_default();
     fields.into_iter().filter_map(|(field, json)| {
         let (kind, id) = str::from_utf8(&field).ok()?.split_once(':')?;
         let record = serde_json::from_slice(&json).ok()?;

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use headcount_cluster::{NodeId, rendezvous};
-use headcount_presence::{ClusterPresence, Presence as _};
 use serde::{Deserialize, Serialize};
 
 use super::kind::{ActorKind, unescape};
 use super::placement_record::PlacementClaim;
+use crate::lease::NodeServices;
 use crate::lease::topology::Topology;
-use crate::lease::{NodeServices, expect_ready};
+use crate::store::Store;
 
 /// A hash with a field `KIND:NODE` for each host of each kind.
 const HOSTS_KEY: &str = "headcount:hosts:1";
@@ -58,24 +58,20 @@ impl HostStatus {
     }
 
     pub(super) fn read(kind: &ActorKind, node: &NodeId) -> Option<Self> {
-        let json = expect_ready(kind.services.presence.hget(HOSTS_KEY, field(kind, node)));
+        let json = kind.services.store.hget(HOSTS_KEY, field(kind, node));
         serde_json::from_slice(&json.ok()??).ok()
     }
 
     /// Publishes this node's status for as long as `session` lives.
-    pub(super) fn publish(&self, kind: &ActorKind, session: &ClusterPresence) {
+    pub(super) fn publish(&self, kind: &ActorKind, session: &Store) {
         let json = serde_json::to_vec(self).expect("numbers always serialize to JSON");
         // If memory is full, the host tries again and enforces its capacity by itself.
-        drop(expect_ready(session.hset(
-            HOSTS_KEY,
-            field(kind, &kind.services.me),
-            json,
-        )));
+        drop(session.hset(HOSTS_KEY, field(kind, &kind.services.me), json));
     }
 
     /// Returns the kind, node and status of all hosts, sorted.
     pub fn all(services: &NodeServices) -> Vec<(String, String, Self)> {
-        let fields = expect_ready(services.presence.hgetall(HOSTS_KEY)).unwrap_or_default();
+        let fields = services.store.hgetall(HOSTS_KEY).unwrap_or_default();
         let parse = |field: &[u8], json: &[u8]| {
             let (kind, node) = str::from_utf8(field).ok()?.split_once(':')?;
             let status = serde_json::from_slice(json).ok()?;

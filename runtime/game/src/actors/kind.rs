@@ -9,8 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::NodeId;
 use headcount_cluster::executor::timeout;
-use headcount_presence::core::Replica;
-use headcount_presence::{Error, Owner, Presence as _};
+use headcount_presence::Error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -22,8 +21,9 @@ use super::matchmaking::status;
 use super::placement_record::{PlacementClaim, parse_epoch};
 use super::seat_assignment::Seating;
 use super::wire::{CallStatus, EventHeader, with_header};
+use crate::lease::NodeServices;
 use crate::lease::counters::KindCounters;
-use crate::lease::{NodeServices, expect_ready};
+use crate::store::Writer;
 use headcount_rpc::transport::Recipients;
 use headcount_rpc::{RequestError, Requests, Responder};
 
@@ -140,7 +140,7 @@ impl ActorKind {
 
     /// Reads a JSON record from the local replica.
     pub(super) fn read_record<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
-        serde_json::from_slice(&expect_ready(self.services.presence.get(key)).ok()??).ok()
+        serde_json::from_slice(&self.services.store.get(key).ok()??).ok()
     }
 
     pub(super) fn write_record(
@@ -150,27 +150,25 @@ impl ActorKind {
         ttl: Duration,
     ) -> Result<(), Error> {
         let seconds = ttl.as_secs() as i64;
-        expect_ready(
-            self.services
-                .presence
-                .setex(key, json::record(record), seconds),
-        )
+        self.services
+            .store
+            .setex(key, json::record(record), seconds)
     }
 
     pub(super) fn delete_record(&self, key: &str) {
         // This fails only if the node has stopped.
-        drop(expect_ready(self.services.presence.del(key)));
+        drop(self.services.store.del(key));
     }
 
     /// Waits briefly until the other nodes have this node's writes.
     pub(super) async fn replicate(&self) {
-        let shared = self.services.presence.shared();
-        let _ = timeout(REPLICATION_TIMEOUT, shared.confirm_replication()).await;
+        let store = &self.services.store;
+        let _ = timeout(REPLICATION_TIMEOUT, store.confirm_replication()).await;
     }
 
     pub(super) fn is_linked(&self, node: &NodeId) -> bool {
-        let shared = self.services.presence.shared();
-        *node == self.services.me || shared.read(|state, _| state.is_linked(node)) == Some(true)
+        let store = &self.services.store;
+        *node == self.services.me || store.read(|view| view.is_linked(node)) == Some(true)
     }
 
     /// The reachable nodes that host this kind.
@@ -221,7 +219,7 @@ impl ActorKind {
     ) -> Result<bool, Error> {
         let [old, new] = [old, new].map(|claim| claim.map(|claim| claim.to_string().into_bytes()));
         self.services
-            .presence
+            .store
             .compare_and_set(self.key("actor", id), old.as_deref(), new.as_deref())
             .await
     }
@@ -259,9 +257,8 @@ impl ActorKind {
         let moved = self.field(claim, &[CONFLICT_FIELD_PREFIX, &field].concat());
         let values = self
             .services
-            .presence
-            .shared()
-            .read(|state, _| state.conflicting_values(key.as_bytes(), Some(field.as_bytes())));
+            .store
+            .read(|view| view.conflicting_values(key.as_bytes(), Some(field.as_bytes())));
         // Only a running instance writes snapshots, so it is the other that has moved one.
         moved
             .filter(|_| !claim.has_host())
@@ -294,13 +291,11 @@ impl ActorKind {
             self.key("saved", &claim.creation_id),
             claim.epoch.to_string(),
         );
-        self.services.presence.shared().write(|state, now| {
-            let stored = state.hash(key.as_bytes(), now)?.get(field.as_bytes());
+        self.services.store.write(|writer| {
+            let stored = writer.view().hash(key.as_bytes())?.get(field.as_bytes());
             if let Some(value) = stored.map(|it| it.to_vec()) {
                 let pair = [field.as_bytes(), &value];
-                state
-                    .replica
-                    .beyond_memory_limit(|it| it.hset(Owner::SHARED, key.as_bytes(), &pair, now))?;
+                writer.beyond_memory_limit(|it| it.hset(key.as_bytes(), pair))?;
             }
             Ok(())
         })
@@ -359,7 +354,7 @@ impl ActorKind {
         snapshot: &[u8],
         is_final: bool,
     ) -> Result<(), Error> {
-        let presence = &self.services.presence;
+        let store = &self.services.store;
         let key = self.key("saved", &claim.creation_id);
         let own = claim.epoch.to_string();
         match self.write_field(claim, &own, snapshot, is_final)? {
@@ -374,14 +369,14 @@ impl ActorKind {
                     parse_epoch(epoch).is_some_and(|it| it <= claim.epoch)
                         && needed.as_deref() != Some(field)
                 };
-                for (field, _) in expect_ready(presence.hgetall(&key))? {
+                for (field, _) in store.hgetall(&key)? {
                     if field != own && str::from_utf8(&field).is_ok_and(is_outdated) {
-                        expect_ready(presence.hdel(&key, field))?;
+                        store.hdel(&key, field)?;
                     }
                 }
             }
             Previous::Pointer { epoch } if Pointer::parse(snapshot).is_none() => {
-                expect_ready(presence.hdel(&key, full_field(epoch)))?;
+                store.hdel(&key, full_field(epoch))?;
             }
             Previous::Pointer { .. } | Previous::Snapshot => {}
         }
@@ -397,29 +392,28 @@ impl ActorKind {
         ignores_memory_limit: bool,
     ) -> Result<Previous, Error> {
         let key = self.key("saved", &claim.creation_id);
-        self.services.presence.shared().write(|state, now| {
-            if let Some(other) = state
+        self.services.store.write(|writer| {
+            if let Some(other) = writer
+                .view()
                 .conflicting_values(key.as_bytes(), Some(field.as_bytes()))
                 .pop()
             {
                 let name = [CONFLICT_FIELD_PREFIX, field].concat();
                 let pair = [name.as_bytes(), &other];
-                state
-                    .replica
-                    .beyond_memory_limit(|it| it.hset(Owner::SHARED, key.as_bytes(), &pair, now))?;
+                writer.beyond_memory_limit(|it| it.hset(key.as_bytes(), pair))?;
             }
             let pair = [field.as_bytes(), value];
-            let write = |it: &mut Replica| it.hset(Owner::SHARED, key.as_bytes(), &pair, now);
-            let stored = state.hash(key.as_bytes(), now)?.get(field.as_bytes());
+            let write = |it: &mut Writer<'_>| it.hset(key.as_bytes(), pair);
+            let stored = writer.view().hash(key.as_bytes())?.get(field.as_bytes());
             let previous = match stored.as_deref().map(Pointer::parse) {
                 None => Previous::Absent,
                 Some(None) => Previous::Snapshot,
                 Some(Some(Pointer { epoch, .. })) => Previous::Pointer { epoch },
             };
             if ignores_memory_limit || stored.is_some_and(|stored| value.len() <= stored.len()) {
-                state.replica.beyond_memory_limit(write)?;
+                writer.beyond_memory_limit(write)?;
             } else {
-                write(&mut state.replica)?;
+                write(writer)?;
             }
             Ok(previous)
         })
@@ -480,8 +474,8 @@ impl ActorKind {
 
     /// Whether no other host and no disk has the cluster's data.
     fn is_last_replica(&self) -> bool {
-        let shared = self.services.presence.shared();
-        !self.has_other_host() && !shared.read(|state, _| state.has_persistence())
+        let store = &self.services.store;
+        !self.has_other_host() && !store.read(|view| view.has_persistence())
     }
 
     fn crashes(&self, claim: &PlacementClaim) -> Option<(u32, String)> {
@@ -497,33 +491,31 @@ impl ActorKind {
 
     fn field(&self, claim: &PlacementClaim, field: &str) -> Option<Bytes> {
         let key = self.key("saved", &claim.creation_id);
-        expect_ready(self.services.presence.hget(key, field)).ok()?
+        self.services.store.hget(key, field).ok()?
     }
 
     fn write_note(&self, claim: &PlacementClaim, field: &str, text: &str) -> Result<(), Error> {
         let key = self.key("saved", &claim.creation_id);
-        self.services.presence.shared().write(|state, now| {
-            let limit = state.limits().max_value_bytes.min(MAX_REASON_BYTES);
+        self.services.store.write(|writer| {
+            let limit = writer.view().limits().max_value_bytes.min(MAX_REASON_BYTES);
             let pair = [field, &text[..text.floor_char_boundary(limit)]].map(str::as_bytes);
             // Full memory may be the reason for the note.
-            let replica = &mut state.replica;
-            replica.beyond_memory_limit(|it| it.hset(Owner::SHARED, key.as_bytes(), &pair, now))?;
+            writer.beyond_memory_limit(|it| it.hset(key.as_bytes(), pair))?;
             Ok(())
         })
     }
 
     fn remove_note(&self, claim: &PlacementClaim, field: &str) -> Result<(), Error> {
         let key = self.key("saved", &claim.creation_id);
-        expect_ready(self.services.presence.hdel(key, field)).map(drop)
+        self.services.store.hdel(key, field).map(drop)
     }
 
     fn snapshots(&self, claim: &PlacementClaim) -> impl Iterator<Item = (u64, Bytes)> + use<> {
-        let fields = expect_ready(
-            self.services
-                .presence
-                .hgetall(self.key("saved", &claim.creation_id)),
-        )
-        .unwrap_or_default();
+        let fields = self
+            .services
+            .store
+            .hgetall(self.key("saved", &claim.creation_id))
+            .unwrap_or_default();
         let winner = self
             .field(claim, &winner_field(claim))
             .filter(|_| self.own_snapshot(claim).is_none())
@@ -551,19 +543,17 @@ impl ActorKind {
         header: &EventHeader,
         value: &[u8],
     ) -> Result<(), Error> {
-        expect_ready(
-            self.services
-                .presence
-                .publish(self.key("events", id), with_header(header, value)),
-        )
-        .map(drop)
+        self.services
+            .store
+            .publish(self.key("events", id), with_header(header, value))
+            .map(drop)
     }
 
     /// Lists a match with its number of free seats, or unlists it if `seating` is `None`. Open
     /// matches and those that want backfill have lists of their own, so that the matchmaker does
     /// not read the full ones.
     pub(super) fn update_listing(&self, pool: &str, id: &str, seating: Option<&Seating>) {
-        let presence = &self.services.presence;
+        let store = &self.services.store;
         let free = seating.map(Seating::free_seats);
         let backfill = seating.map(Seating::backfill_seats);
         for (list, free) in [
@@ -574,8 +564,8 @@ impl ActorKind {
             let key = self.key(list, pool);
             // Errors are ignored here: a node that is full logs that itself.
             match free {
-                Some(free) => drop(expect_ready(presence.hset(key, id, free))),
-                None => drop(expect_ready(presence.hdel(key, id))),
+                Some(free) => drop(store.hset(key, id, free)),
+                None => drop(store.hdel(key, id)),
             }
         }
     }
@@ -592,13 +582,13 @@ impl ActorKind {
 
     /// Adds a match to the index of a player's seats, or removes it.
     pub(super) fn index_seat(&self, id: &str, player: &str, has_seat: bool) {
-        let presence = &self.services.presence;
+        let store = &self.services.store;
         let key = self.key("seats", player);
         // Errors are ignored here: a node that is full logs that itself.
         if has_seat {
-            drop(expect_ready(presence.sadd(key, id)));
+            drop(store.sadd(key, id));
         } else {
-            drop(expect_ready(presence.srem(key, id)));
+            drop(store.srem(key, id));
             status::leave_match(self, player, id);
         }
     }
@@ -606,7 +596,7 @@ impl ActorKind {
     /// The ids of the actors in which a player has a seat, sorted. The index may be stale after a
     /// crash, so each entry is checked against the actor's snapshot.
     pub(super) fn seats_of(&self, player: &str) -> Vec<String> {
-        let indexed = expect_ready(self.services.presence.smembers(self.key("seats", player)));
+        let indexed = self.services.store.smembers(self.key("seats", player));
         let mut ids: Vec<String> = (indexed.unwrap_or_default().iter())
             .map(|id| String::from_utf8_lossy(id).into_owned())
             .filter(|id| self.has_seat(id, player))
@@ -627,8 +617,11 @@ impl ActorKind {
 
     /// The matches on the list `"pool"`, `"open"` or `"backfill"`, with their free seats.
     pub(super) fn listed_matches(&self, list: &str, pool: &str) -> Vec<(usize, String)> {
-        let fields =
-            expect_ready(self.services.presence.hgetall(self.key(list, pool))).unwrap_or_default();
+        let fields = self
+            .services
+            .store
+            .hgetall(self.key(list, pool))
+            .unwrap_or_default();
         let parse = |(id, free): (Bytes, Bytes)| {
             Some((
                 str::from_utf8(&free).ok()?.parse().ok()?,

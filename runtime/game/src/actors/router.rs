@@ -143,14 +143,7 @@ impl ActorRouter {
         deadline: Instant,
     ) -> Result<NodeId, ActorError> {
         match call {
-            ActorCall::Create
-                if self
-                    .kind
-                    .services
-                    .presence
-                    .shared()
-                    .read(|state, _| state.is_closed()) =>
-            {
+            ActorCall::Create if self.kind.services.store.read(|view| view.is_closed()) => {
                 Err(Error::Closed.into())
             }
             ActorCall::Create => self.host_for_create(id),

@@ -8,11 +8,11 @@ use std::task::{Context, Poll};
 
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::executor;
-use headcount_presence::{ClusterPresence, Presence as _};
 
 use super::error::check_name;
 use super::wire::{ActorCall, SeatCall};
 use super::{ActorError, ActorRef, Hosted, Update, Updates};
+use crate::store::Store;
 
 /// A player's seat in a match. Dropping it leaves the match. It dereferences to the match's
 /// [`ActorRef`].
@@ -65,7 +65,7 @@ pub struct Seat<A: Hosted> {
     updates: Updates<A::Event>,
     /// Owns the ephemeral entry that marks the player as connected. `None` if the seat is to stay
     /// reserved.
-    session: Option<ClusterPresence>,
+    session: Option<Store>,
 }
 
 impl<A: Hosted> Seat<A> {
@@ -74,10 +74,8 @@ impl<A: Hosted> Seat<A> {
         let router = actor.actors.router.clone();
         // Subscribe first, so that the player receives the events that `joined` emits.
         let updates = Updates::open(&router, &actor.id, Some(player.clone())).await?;
-        let session = router.kind.services.presence.session();
-        session
-            .sadd(router.kind.key("seated", &actor.id), &player)
-            .await?;
+        let session = router.kind.services.store.session();
+        session.sadd(router.kind.key("seated", &actor.id), &player)?;
         // Cancelling here does not free the seat immediately, because it may be reserved for the
         // player's next attempt.
         router

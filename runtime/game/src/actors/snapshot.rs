@@ -215,8 +215,8 @@ impl<A: Hosted> Here<A> {
                 }
             }
             // When the partition heals, the other side's instance replaces this one.
-            let shared = here.0.cell.kind.services.presence.shared();
-            if shared.read(|state, _| state.may_be_cut_off()) {
+            let store = &here.0.cell.kind.services.store;
+            if store.read(|view| view.may_be_cut_off()) {
                 let reason = "its snapshot is not confirmed, because half of the nodes or more are unreachable";
                 return Err(ActorError::unknown(here.id(), reason));
             }
@@ -252,7 +252,7 @@ impl<A: Hosted> Here<A> {
         };
         written.map_err(not_saved)?;
         while !self.is_replicated().await.map_err(not_saved)? {}
-        let presence = self.presence();
+        let services = &self.0.cell.kind.services;
         let creation_id = self.0.cell.claim().creation_id;
         let Award {
             leaderboard,
@@ -261,7 +261,7 @@ impl<A: Hosted> Here<A> {
         } = pending;
         let mut backoff = RETRY_BACKOFF;
         loop {
-            match award(&presence, leaderboard, player, &creation_id, *points).await {
+            match award(services, leaderboard, player, &creation_id, *points).await {
                 Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. })
                     if self.0.cell.exit().is_none() =>
                 {
@@ -276,10 +276,10 @@ impl<A: Hosted> Here<A> {
     /// has exited.
     async fn is_replicated(&self) -> Result<bool, ActorError> {
         let cell = &self.0.cell;
-        let shared = cell.kind.services.presence.shared();
+        let store = &cell.kind.services.store;
         // Without a lease, another host may have restored an earlier snapshot. In a conflict, this
         // instance may be discarded.
-        if shared.confirm_replication().await
+        if store.confirm_replication().await
             && cell.can_act()
             && Conflict::read(&cell.kind, &cell.id).is_none()
         {

@@ -188,7 +188,7 @@ impl<A: Hosted> ActorTask<A> {
         let here = Here::new(Arc::clone(&self.cell), seating, data);
         here.0.next_event_number.set(header.next_event.unwrap_or(0));
         here.0.has_stopped.set(header.has_stopped);
-        let now = self.cell.kind.services.presence.shared().now();
+        let now = self.cell.kind.services.store.now();
         here.0.alarm.set(AlarmState::restore(&header, now));
         let actor = A::begin(here.clone(), saved);
         for award in header.awards {

@@ -74,21 +74,12 @@ impl<E: DeserializeOwned + Send + 'static> Updates<E> {
         id: &Arc<str>,
         player: Option<String>,
     ) -> Result<Self, ActorError> {
-        let presence = &router.kind.services.presence;
+        let store = &router.kind.services.store;
         let topic = router.kind.key("events", id);
-        let (subscription, version) = presence
-            .subscribe_internally(topic.as_bytes(), false)
-            .await?;
+        let (subscription, version) = store.subscribe(&topic).await?;
         let claim = router.wait_for_claim(id).await?;
         // The host must know of the subscription, however slow it is.
-        let shared = presence.shared();
-        let wait = shared.read(|state, _| state.limits().subscribe_wait);
-        shared
-            .wait_until(wait, |state| {
-                !state.peers_lacking_interest(version).contains(&claim.node)
-            })
-            .await;
-        let unconfirmed = shared.read(|state, _| state.peers_lacking_interest(version));
+        let unconfirmed = store.wait_for_interest(version, &claim.node).await;
         let (router, id) = (router.timeout(IDLE_CHECK_INTERVAL), Arc::clone(id));
         let reader = UpdateReader {
             is_before_seat: player.is_some(),

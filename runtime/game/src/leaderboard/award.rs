@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use headcount_cluster::executor::sleep;
 use headcount_presence::internal::Score;
-use headcount_presence::{ClusterPresence, Error, Presence as _, TryAgain};
+use headcount_presence::{Error, TryAgain};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
@@ -72,20 +72,20 @@ enum Status {
 }
 
 pub(crate) async fn award(
-    presence: &ClusterPresence,
+    services: &Arc<NodeServices>,
     leaderboard: &str,
     player: &str,
     for_match: &str,
     points: i64,
 ) -> Result<i64, Error> {
     let operator = Operator::AddPoints(points);
-    let total = commit(presence, leaderboard, player, for_match, operator);
+    let total = commit(services, leaderboard, player, for_match, operator);
     total.await.map(rounded)
 }
 
 /// Applies an operator once for the player and match, and returns the player's score.
 pub(super) async fn commit(
-    presence: &ClusterPresence,
+    services: &Arc<NodeServices>,
     leaderboard: &str,
     player: &str,
     for_match: &str,
@@ -96,7 +96,6 @@ pub(super) async fn commit(
             return Err(Error::EmptyName { what });
         }
     }
-    let services = NodeServices::of(presence).ok_or(Error::Closed)?;
     let (reply, total) = oneshot::channel();
     let award = Award {
         for_match: match_hash(for_match),
@@ -105,7 +104,7 @@ pub(super) async fn commit(
         status: Status::Pending,
         reply,
     };
-    submit(&services, leaderboard, player, award);
+    submit(services, leaderboard, player, award);
     // The sender is dropped when the node stops.
     total.await.unwrap_or(Err(Error::Closed))
 }
@@ -155,7 +154,7 @@ impl Committer {
         let mut backoff = RETRY_BACKOFF;
         let mut turn: Option<Turn> = None;
         while self.has_work() {
-            let mut waiting = WaitQueue::entries(&self.services.presence, &self.queue_key);
+            let mut waiting = WaitQueue::entries(&self.services.store, &self.queue_key);
             if turn.is_none() && waiting.next().is_some() {
                 turn = Some(Turn::enqueue(&self.services, &self.queue_key));
             }
@@ -202,8 +201,8 @@ impl Committer {
 
     /// Adds pending awards to the batch, and removes those that were cancelled or have timed out.
     fn fill_batch(&mut self) {
-        let shared = self.services.presence.shared();
-        let max_bytes = shared.read(|state, _| state.limits().max_value_bytes);
+        let store = &self.services.store;
+        let max_bytes = store.read(|view| view.limits().max_value_bytes);
         let max_batch = (max_bytes.saturating_sub(MAX_OVERHEAD_BYTES) / 8).clamp(1, MAX_BATCH);
         let mut pending = self.pending.0.lock();
         let awards = pending.entry(self.key.clone()).or_default();
@@ -230,21 +229,20 @@ impl Committer {
     /// node changed the record in the meantime.
     async fn attempt(&mut self) -> Result<Option<Score>, Error> {
         let services = Arc::clone(&self.services);
-        let presence = &services.presence;
-        let mut visible = presence.hget(&self.leaderboard, &self.player).await?;
-        let mut stored = presence.get(&self.key).await?;
-        let shared = presence.shared();
+        let store = &services.store;
+        let mut visible = store.hget(&self.leaderboard, &self.player)?;
+        let mut stored = store.get(&self.key)?;
         let field = (&*self.leaderboard, &*self.player);
         let record = Record::parse(stored.as_deref());
-        if shared.read(|state, now| seems_deleted(state, now, field, record)) {
-            if !delete_record(presence, field, stored.as_deref()).await? {
+        if store.read(|view| seems_deleted(view, field, record)) {
+            if !delete_record(store, field, stored.as_deref()).await? {
                 return Ok(None);
             }
             stored = None;
             visible = None;
         }
         let mut record = Record::parse(stored.as_deref());
-        let has_old_peer = || shared.read(|state, _| state.has_peer_without_causality());
+        let has_old_peer = || store.read(|view| view.has_peer_without_causality());
         if stored.is_none() && !has_old_peer() {
             let [salt @ .., _, _, _] = match_hash(&services.unique_token());
             record.salt = salt;
@@ -257,21 +255,21 @@ impl Committer {
             (None, Some(visible)) => Some(Score::parse(&visible).or(Err(Error::NotAnInteger))?),
             (total, _) => total,
         };
-        let receipts = Receipts::new(presence, &self.leaderboard, &self.player, record.salt);
+        let receipts = Receipts::new(store, &self.leaderboard, &self.player, record.salt);
         let (total, added) = self.add_up(base, record, &receipts)?;
         if added.is_empty() {
             return self.copy_total(stored.as_deref(), total).await;
         }
 
-        if shared.read(|state, _| state.has_concurrent_values(self.key.as_bytes())) {
+        if store.read(|view| view.has_concurrent_values(self.key.as_bytes())) {
             warn_of_conflict(&services.me, (&self.leaderboard, &self.player), 1);
         }
         let (new, evicted) = record.extended(total, &added);
         receipts.add(evicted)?;
         if !evicted.is_empty() && has_old_peer() {
-            shared.wait_for_replication().await;
+            store.wait_for_replication().await;
         }
-        let is_committed = presence
+        let is_committed = store
             .compare_and_set(&self.key, stored.as_deref(), Some(&new))
             .await;
         self.is_copy_unconfirmed |= matches!(is_committed, Ok(true) | Err(Error::OutcomeUnknown));
@@ -328,21 +326,21 @@ impl Committer {
         stored: Option<&[u8]>,
         total: Score,
     ) -> Result<Option<Score>, Error> {
-        let presence = &self.services.presence;
+        let store = &self.services.store;
         let record = Record::parse(stored);
         let key = self.leaderboard.as_bytes();
         let text = total.to_string();
         let pair = [self.player.as_bytes(), text.as_bytes()];
         // One lock covers the check and the write, so that the copy cannot undo a deletion.
-        let has_written = presence.shared().write(|state, now| {
-            let is_visible = state.hget(key, pair[0], now)?.as_deref() == Some(pair[1]);
+        let has_written = store.write(|writer| {
+            let is_visible = writer.view().hget(key, pair[0])?.as_deref() == Some(pair[1]);
             // A node that marks a record must write the field itself: later callers are sure to see
             // this node's writes, but not those that it has read.
             let must_write = record.total.is_some()
                 && !(is_visible && record.is_copied)
-                && !seems_deleted(state, now, (&self.leaderboard, &self.player), record);
+                && !seems_deleted(writer.view(), (&self.leaderboard, &self.player), record);
             if must_write {
-                state.replica.copy_award_total(key, pair, now)?;
+                writer.copy_award_total(key, pair)?;
             }
             Ok::<_, Error>(must_write)
         })?;
@@ -354,7 +352,7 @@ impl Committer {
                 ..record
             }
             .encode();
-            presence
+            store
                 .compare_and_set(&self.key, stored, Some(&marked))
                 .await?
         } else {
@@ -366,8 +364,8 @@ impl Committer {
 
     /// Whether the record has this value on its home node.
     async fn confirm(&self, record: Option<&[u8]>) -> Result<bool, Error> {
-        let presence = &self.services.presence;
-        presence.compare_and_set(&self.key, record, record).await
+        let store = &self.services.store;
+        store.compare_and_set(&self.key, record, record).await
     }
 }
 
@@ -417,7 +415,7 @@ impl Turn {
         Self {
             queue,
             ticket,
-            wakeups: Wakeups::new(&services.presence, &[key]),
+            wakeups: Wakeups::new(&services.store, &[key]),
         }
     }
 

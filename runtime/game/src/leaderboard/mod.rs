@@ -15,14 +15,14 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use headcount_presence::internal::{Isolation, LiveIndex, Score, SortedScores};
-use headcount_presence::{Error, Presence as _};
+use headcount_presence::Error;
+use headcount_presence::internal::{LiveIndex, Score, SortedScores};
 use tokio::sync::OnceCell;
 
 use self::award::Operator;
 use self::receipts::Receipts;
 use self::record::{Record, Salt, record_key, rounded};
-use crate::lease::{NodeServices, expect_ready};
+use crate::lease::NodeServices;
 
 /// A leaderboard: the players in a hash, sorted by score. The highest score is first, unless the
 /// handle is [`lowest_first`](Self::lowest_first). Reads use the local replica.
@@ -95,12 +95,10 @@ impl LeaderboardEntry {
 impl Leaderboard {
     #[doc(hidden)]
     pub async fn open(services: &Arc<NodeServices>, key: &str) -> Result<Self, Error> {
-        expect_ready(services.presence.hlen(key))?;
+        services.store.hlen(key)?;
         let index = services.shared_instance(key, OnceCell::new);
         index
-            .get_or_try_init(async || {
-                LiveIndex::start(&services.presence, key.as_bytes(), Isolation::Committed)
-            })
+            .get_or_try_init(async || services.store.sorted_index(key))
             .await?
             .wait_until_built()
             .await;
@@ -200,14 +198,7 @@ impl Leaderboard {
     /// to retry. [`Error::Overflow`] if the total would not fit into an `i64`, and
     /// [`Error::EmptyName`].
     pub async fn award(&self, player: &str, for_match: &str, points: i64) -> Result<i64, Error> {
-        award::award(
-            &self.services.presence,
-            &self.key,
-            player,
-            for_match,
-            points,
-        )
-        .await
+        award::award(&self.services, &self.key, player, for_match, points).await
     }
 
     /// Adds to a player's score, which starts at zero, and returns the sum. Like
@@ -253,16 +244,17 @@ impl Leaderboard {
     ///
     /// # Errors
     /// [`Error::Closed`].
+    #[allow(clippy::unused_async)] // a released signature
     pub async fn remove(&self, player: &str) -> Result<(), Error> {
-        let presence = &self.services.presence;
+        let store = &self.services.store;
         let key = record_key(&self.key, player);
-        let stored = presence.get(&key).await?;
-        presence.del(&key).await?;
-        presence.hdel(&*self.key, player).await?;
+        let stored = store.get(&key)?;
+        store.del(&key)?;
+        store.hdel(&*self.key, player)?;
         let record = Record::parse(stored.as_deref());
         // No later record has the same salt, unless that is the one of release 0.1.2.
         if record.salt == Salt::default() {
-            Receipts::new(presence, &self.key, player, record.salt).remove_all(record)?;
+            Receipts::new(store, &self.key, player, record.salt).remove_all(record)?;
         }
         Ok(())
     }
@@ -273,13 +265,12 @@ impl Leaderboard {
         for_match: &str,
         operator: Operator,
     ) -> Result<f64, Error> {
-        let presence = &self.services.presence;
-        let score = award::commit(presence, &self.key, player, for_match, operator);
+        let score = award::commit(&self.services, &self.key, player, for_match, operator);
         score.await.map(Score::to_f64)
     }
 
     fn score(&self, player: &str) -> Option<Score> {
-        Score::parse(&expect_ready(self.services.presence.hget(&*self.key, player)).ok()??).ok()
+        Score::parse(&self.services.store.hget(&*self.key, player).ok()??).ok()
     }
 
     fn count_better(&self, scores: &SortedScores, score: Score) -> usize {

@@ -11,11 +11,11 @@
 use std::collections::BTreeMap;
 
 use headcount_presence::integer::parse_integer;
-use headcount_presence::{ClusterPresence, Error, Presence as _, Ttl};
+use headcount_presence::{Error, Ttl};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::record::{MatchHash, Record, Salt};
-use crate::lease::expect_ready;
+use crate::store::Store;
 
 pub(super) const RECEIPTS_PREFIX: &str = "headcount:receipts:1:";
 
@@ -33,22 +33,17 @@ const PLAYER_HASH_BYTES: usize = 7;
 
 /// One player's receipts on a leaderboard.
 pub(super) struct Receipts<'a> {
-    presence: &'a ClusterPresence,
+    store: &'a Store,
     index_key: String,
     player_hash: [u8; 8],
 }
 
 impl<'a> Receipts<'a> {
-    pub(super) fn new(
-        presence: &'a ClusterPresence,
-        leaderboard: &str,
-        player: &str,
-        salt: Salt,
-    ) -> Self {
+    pub(super) fn new(store: &'a Store, leaderboard: &str, player: &str, salt: Salt) -> Self {
         let mut seed = [0; 8];
         seed[..salt.len()].copy_from_slice(&salt);
         Self {
-            presence,
+            store,
             index_key: format!("{RECEIPTS_PREFIX}{}:{leaderboard}", leaderboard.len()),
             player_hash: xxh3_64_with_seed(player.as_bytes(), u64::from_le_bytes(seed))
                 .to_le_bytes(),
@@ -61,9 +56,9 @@ impl<'a> Receipts<'a> {
         let mut found = Vec::new();
         for generation in self.generations()?.into_keys() {
             let key = self.generation_key(generation);
-            self.presence.shared().read(|state, now| {
+            self.store.read(|view| {
                 for (hash, receipt) in matches.iter().zip(&receipts) {
-                    if state.sismember(key.as_bytes(), receipt, now)? {
+                    if view.sismember(key.as_bytes(), receipt)? {
                         found.push(*hash);
                     }
                 }
@@ -79,7 +74,7 @@ impl<'a> Receipts<'a> {
         if matches.is_empty() {
             return Ok(());
         }
-        let now_ms = self.presence.shared().now().0.cast_signed();
+        let now_ms = self.store.now().0.cast_signed();
         let mut generations = self.generations()?;
         let (current, began_ms) = match generations.last_key_value() {
             Some((last, began_ms)) if now_ms.abs_diff(*began_ms) < GENERATION_MS => {
@@ -89,18 +84,18 @@ impl<'a> Receipts<'a> {
             None => (0, now_ms),
         };
         let key = self.generation_key(current);
-        expect_ready(self.presence.hset(&self.index_key, current, began_ms))?;
+        self.store.hset(&self.index_key, current, began_ms)?;
         for receipts in self.receipts(matches).chunks(self.max_arguments()) {
-            expect_ready(self.presence.sadd(&key, receipts))?;
+            self.store.sadd(&key, receipts)?;
         }
-        if !matches!(expect_ready(self.presence.ttl(&key))?, Ttl::Remaining(_)) {
-            expect_ready(self.presence.expire(&key, TTL_SECONDS))?;
-            expect_ready(self.presence.expire(&self.index_key, TTL_SECONDS))?;
+        if !matches!(self.store.ttl(&key)?, Ttl::Remaining(_)) {
+            self.store.expire(&key, TTL_SECONDS)?;
+            self.store.expire(&self.index_key, TTL_SECONDS)?;
         }
         generations.insert(current, began_ms);
         for old in generations.into_keys().rev().skip(KEPT_GENERATIONS) {
-            expect_ready(self.presence.del(self.generation_key(old)))?;
-            expect_ready(self.presence.hdel(&self.index_key, old))?;
+            self.store.del(self.generation_key(old))?;
+            self.store.hdel(&self.index_key, old)?;
         }
         Ok(())
     }
@@ -115,15 +110,15 @@ impl<'a> Receipts<'a> {
                 self.receipts(record.matches)
             };
             for receipts in receipts.chunks(self.max_arguments()) {
-                expect_ready(self.presence.srem(&key, receipts))?;
+                self.store.srem(&key, receipts)?;
             }
         }
         Ok(())
     }
 
     fn scan(&self, key: &str) -> Result<Vec<Vec<u8>>, Error> {
-        self.presence.shared().read(|state, now| {
-            let members = state.members_of(key.as_bytes(), now)?.iter();
+        self.store.read(|view| {
+            let members = view.members_of(key.as_bytes())?.iter();
             Ok(members
                 .filter(|(receipt, _)| receipt.starts_with(self.prefix()))
                 .map(|(receipt, _)| receipt.to_vec())
@@ -133,7 +128,7 @@ impl<'a> Receipts<'a> {
 
     /// The generations, and when each began.
     fn generations(&self) -> Result<BTreeMap<i64, i64>, Error> {
-        let fields = expect_ready(self.presence.hgetall(&self.index_key))?;
+        let fields = self.store.hgetall(&self.index_key)?;
         fields
             .iter()
             .map(|(number, began_ms)| Ok((parse_integer(number)?, parse_integer(began_ms)?)))
@@ -154,7 +149,6 @@ impl<'a> Receipts<'a> {
     }
 
     fn max_arguments(&self) -> usize {
-        let shared = self.presence.shared();
-        shared.read(|state, _| state.limits().max_arguments.max(1))
+        self.store.read(|view| view.limits().max_arguments.max(1))
     }
 }

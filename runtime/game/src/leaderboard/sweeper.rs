@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use headcount_cluster::NodeId;
 use headcount_cluster::executor::sleep;
-use headcount_cluster::{NodeId, WallMs};
-use headcount_presence::core::State;
-use headcount_presence::{ClusterPresence, Error, Presence as _};
+use headcount_presence::Error;
 
 use super::receipts::RECEIPTS_PREFIX;
 use super::record::{RECORD_PREFIX, Record, record_key, split_key};
 use crate::lease::NodeServices;
+use crate::store::{Store, View};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -34,33 +34,31 @@ const SLICE_INTERVAL: Duration = Duration::from_millis(1);
 ///
 /// Never true next to a node of release 0.1.2, which does not mark a record as not yet copied.
 pub(super) fn seems_deleted(
-    state: &State,
-    now: WallMs,
+    view: View<'_>,
     (leaderboard, player): (&str, &str),
     record: Record<'_>,
 ) -> bool {
     record.is_copied
         && matches!(
-            state.hexists(leaderboard.as_bytes(), player.as_bytes(), now),
+            view.hexists(leaderboard.as_bytes(), player.as_bytes()),
             Ok(false) | Err(Error::WrongType { .. } | Error::ForeignType { .. })
         )
-        && !state.has_older_member()
+        && !view.has_older_member()
 }
 
 /// Deletes a record if it still has this value and its player was deleted. Returns whether it did.
 pub(super) async fn delete_record(
-    presence: &ClusterPresence,
+    store: &Store,
     (leaderboard, player): (&str, &str),
     stored: Option<&[u8]>,
 ) -> Result<bool, Error> {
     let key = record_key(leaderboard, player);
-    let is_deleted = |state: &State, now| {
-        seems_deleted(state, now, (leaderboard, player), Record::parse(stored))
-    };
+    let is_deleted =
+        |view: View<'_>| seems_deleted(view, (leaderboard, player), Record::parse(stored));
     // The reply to an atomic command arrives after the field that the record's writers wrote.
-    Ok(presence.compare_and_set(&key, stored, stored).await?
-        && presence.shared().read(is_deleted)
-        && presence.compare_and_set(&key, stored, None).await?)
+    Ok(store.compare_and_set(&key, stored, stored).await?
+        && store.read(is_deleted)
+        && store.compare_and_set(&key, stored, None).await?)
 }
 
 /// Logs that `count` records, including this player's, have hidden a concurrent change.
@@ -75,7 +73,7 @@ pub fn start(services: &Arc<NodeServices>) {
     let leaving = services.leaving.clone();
     let mut sweeper = Sweeper {
         node: services.me.clone(),
-        presence: services.presence.clone(),
+        store: services.store.clone(),
         cursor: 0,
         unused_receipts: Vec::new(),
         conflicts: None,
@@ -94,7 +92,7 @@ pub fn start(services: &Arc<NodeServices>) {
 
 struct Sweeper {
     node: NodeId,
-    presence: ClusterPresence,
+    store: Store,
     cursor: u32,
     /// Keys of receipts whose leaderboard was missing in the previous round. Waiting a round spares
     /// those of a new leaderboard whose hash has yet to replicate.
@@ -108,22 +106,22 @@ struct Sweeper {
 
 impl Sweeper {
     async fn round(&mut self) {
-        let shared = Arc::clone(self.presence.shared());
-        if shared.read(|state, _| state.ready().is_none()) {
+        let store = self.store.clone();
+        if store.read(|view| !view.is_ready()) {
             return;
         }
         for key in take(&mut self.unused_receipts) {
-            if shared.read(|state, now| is_unused_receipts(state, now, &key)) {
+            if store.read(|view| is_unused_receipts(view, &key)) {
                 // After an error, the next pass finds the key again.
-                drop(self.presence.del(&key[..]).await);
+                drop(self.store.del(&key[..]));
                 sleep(SLICE_INTERVAL).await;
             }
         }
         let mut idle_slices = 0;
         while idle_slices < IDLE_SLICES_PER_ROUND {
-            let records = shared.read(|state, now| self.scan_slice(state, now));
+            let records = store.read(|view| self.scan_slice(view));
             let deletions = records.iter().map(|(leaderboard, player, stored)| {
-                delete_record(&self.presence, (leaderboard, player), Some(stored))
+                delete_record(&self.store, (leaderboard, player), Some(stored))
             });
             if join_all(deletions).await.contains(&Ok(true)) {
                 sleep(SLICE_INTERVAL).await;
@@ -144,30 +142,25 @@ impl Sweeper {
     }
 
     /// Returns the leaderboard, player and value of each record that seems to be left over.
-    fn scan_slice(&mut self, state: &State, now: WallMs) -> Vec<(String, String, Vec<u8>)> {
+    fn scan_slice(&mut self, view: View<'_>) -> Vec<(String, String, Vec<u8>)> {
         let mut records = Vec::new();
         for _ in 0..SEGMENTS_PER_SLICE {
-            self.cursor = state.scan_stored_keys(self.cursor, |key| {
+            self.cursor = view.scan_stored_keys(self.cursor, |key| {
                 if let Some((leaderboard, rest)) = split_key(key, RECORD_PREFIX)
                     && let Some(player) = rest.strip_prefix(':')
-                    && state.hexists(leaderboard.as_bytes(), player.as_bytes(), now) != Ok(true)
-                    && state.is_home(key)
-                    && let Ok(Some(stored)) = state.get(key, now)
-                    && seems_deleted(
-                        state,
-                        now,
-                        (leaderboard, player),
-                        Record::parse(Some(&stored)),
-                    )
+                    && view.hexists(leaderboard.as_bytes(), player.as_bytes()) != Ok(true)
+                    && view.is_home(key)
+                    && let Ok(Some(stored)) = view.get(key)
+                    && seems_deleted(view, (leaderboard, player), Record::parse(Some(&stored)))
                 {
                     records.push((leaderboard.to_owned(), player.to_owned(), stored.to_vec()));
                 } else if let Some((leaderboard, rest)) = split_key(key, RECORD_PREFIX)
                     && let Some(player) = rest.strip_prefix(':')
-                    && state.has_concurrent_values(key)
+                    && view.has_concurrent_values(key)
                 {
                     let count = self.conflicts.as_ref().map_or(0, |it| it.0) + 1;
                     self.conflicts = Some((count, leaderboard.to_owned(), player.to_owned()));
-                } else if is_unused_receipts(state, now, key) {
+                } else if is_unused_receipts(view, key) {
                     self.unused_receipts.push(key.to_vec());
                 }
             });
@@ -180,13 +173,13 @@ impl Sweeper {
 }
 
 /// Whether a key holds receipts of a missing leaderboard, and this node is its home.
-fn is_unused_receipts(state: &State, now: WallMs, key: &[u8]) -> bool {
+fn is_unused_receipts(view: View<'_>, key: &[u8]) -> bool {
     split_key(key, RECEIPTS_PREFIX).is_some_and(|(leaderboard, _)| {
-        !state
-            .hlen(leaderboard.as_bytes(), now)
+        !view
+            .hlen(leaderboard.as_bytes())
             .is_ok_and(|players| players > 0)
-            && state.is_home(key)
-            && !state.is_incomplete()
-            && !state.has_older_member()
+            && view.is_home(key)
+            && !view.is_incomplete()
+            && !view.has_older_member()
     })
 }

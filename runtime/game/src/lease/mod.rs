@@ -1,8 +1,6 @@
 //! Node leases and other services shared by hosted actors, locks and leaderboards.
 //!
-//! These features are built on presence commands, on requests, and on internals of the presence
-//! crate: its shared state (readiness, links, limits), waiting for replication, and watches with
-//! larger queues. This module adds:
+//! These features are built on the [`Store`] and on requests. This module adds:
 //!
 //! - `renewal`: the node's lease, which bounds how long it may hold actors and locks without
 //!   renewal
@@ -21,7 +19,6 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::FutureExt as _;
 pub(crate) use headcount_cluster::backoff::RETRY_BACKOFF;
 use headcount_cluster::executor::{sleep, timeout, timeout_at};
 use headcount_cluster::{Member, MemberDetails, NodeId, Origin};
@@ -36,6 +33,7 @@ use self::renewal::{LeaseState, LeaseTiming};
 pub use self::threads::Threads;
 use self::topology::Topology;
 use crate::copies::CopyStore;
+use crate::store::Store;
 use headcount_rpc::{Dispatcher, IncomingRequest, ReceiverEvent, Serving};
 
 /// How long a leaving node waits for its actors to move, beyond the time that their handlers get.
@@ -47,7 +45,7 @@ type SharedInstances = BTreeMap<(TypeId, String), Weak<dyn Any + Send + Sync>>;
 
 pub struct NodeServices {
     pub(crate) me: NodeId,
-    pub(crate) presence: ClusterPresence,
+    pub(crate) store: Store,
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) threads: Threads,
     pub leases: LeaseState,
@@ -78,7 +76,7 @@ pub struct NodeServices {
 impl NodeServices {
     pub fn new(
         me: &Member,
-        presence: ClusterPresence,
+        presence: &ClusterPresence,
         dispatcher: Arc<Dispatcher>,
         threads: Threads,
         timing: LeaseTiming,
@@ -91,7 +89,7 @@ impl NodeServices {
             copies,
             zone,
             me: me.node.clone(),
-            presence,
+            store: Store::new(presence),
             dispatcher,
             threads,
             leaving: CancellationToken::new(),
@@ -106,17 +104,6 @@ impl NodeServices {
             next_token: AtomicU64::new(1),
             instances: Mutex::default(),
         }
-    }
-
-    /// Makes these services available through [`of`](Self::of).
-    pub fn register(self: &Arc<Self>) {
-        let services = &self.presence.shared().services;
-        services.get_or_init(|| Arc::downgrade(self) as _);
-    }
-
-    /// Returns the services of a handle's node, or `None` if the node is gone.
-    pub(crate) fn of(presence: &ClusterPresence) -> Option<Arc<Self>> {
-        presence.shared().services.get()?.upgrade()?.downcast().ok()
     }
 
     /// Serves requests with a handler that never waits.
@@ -148,8 +135,7 @@ impl NodeServices {
 
     /// Whether a member runs a release that knows no copies, sleep or alarms.
     pub(crate) fn has_older_peer(&self) -> bool {
-        let shared = self.presence.shared();
-        shared.read(|state, _| state.limits().has_peer_before_0_1_4)
+        self.store.read(|view| view.limits().has_peer_before_0_1_4)
     }
 
     /// Whether the node runs in a simulation.
@@ -201,12 +187,7 @@ impl NodeServices {
     /// first.
     pub(crate) async fn wait_until_ready(&self) -> bool {
         let mut backoff = RETRY_BACKOFF;
-        while !self.leaving.is_cancelled()
-            && self
-                .presence
-                .shared()
-                .read(|state, _| state.ready().is_none())
-        {
+        while !self.leaving.is_cancelled() && self.store.read(|view| !view.is_ready()) {
             sleep(backoff.next_span()).await;
         }
         !self.leaving.is_cancelled()
@@ -214,19 +195,17 @@ impl NodeServices {
 
     /// Whether this node can reach at most half of the nodes.
     pub(crate) fn is_in_minority(&self) -> bool {
-        let shared = self.presence.shared();
-        shared.read(|state, _| !state.sees_majority())
+        self.store.read(|view| !view.sees_majority())
     }
 
     /// Whether a persistent node is absent, whose data file may be newer than the cluster's data.
     pub(crate) fn is_missing_files(&self) -> bool {
-        let shared = self.presence.shared();
-        shared.read(|state, _| state.is_missing_files())
+        self.store.read(|view| view.is_missing_files())
     }
 
     /// Returns the entries of all keys with a prefix. It reads all key names.
     pub(crate) fn entries_with_prefix(&self, prefix: &str) -> Result<Vec<Change>, Error> {
-        let watch = self.presence.watch_prefix_with_queue(prefix.as_bytes(), 1);
+        let watch = self.store.watch_prefix_with_queue(prefix.as_bytes(), 1);
         watch?.current()
     }
 
@@ -259,12 +238,4 @@ impl NodeServices {
         self.leases.close();
         self.threads.close();
     }
-}
-
-/// Returns the result of a command that completes synchronously on the local replica. Panics if it
-/// would wait.
-pub(crate) fn expect_ready<T>(command: impl Future<Output = T>) -> T {
-    command
-        .now_or_never()
-        .expect("a local command without acknowledgement completes immediately")
 }

@@ -22,13 +22,13 @@ use bytes::Bytes;
 use futures::future::join_all;
 use headcount_cluster::executor::{sleep, timeout, timeout_at};
 use headcount_cluster::{Origin, WallClock, WallMs};
-use headcount_presence::{Error, HomeRequires, Presence as _};
+use headcount_presence::{Error, HomeRequires};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{NodeServices, expect_ready};
+use super::NodeServices;
 
 /// The key of the set of all terms, so that stale terms are cleaned up even if no claim refers to
 /// them.
@@ -189,11 +189,11 @@ impl NodeServices {
 
     /// Whether the term's lease exists in the local replica.
     pub(crate) fn is_lease_visible(&self, term: &str) -> bool {
-        let exists = expect_ready(self.presence.exists(lease_key(term))) == Ok(1);
+        let exists = self.store.exists(lease_key(term)) == Ok(1);
         // A renewal on one side of a partition survives a revocation on the other, so list the term
         // again.
-        if exists && expect_ready(self.presence.sismember(TERMS_KEY, term)) == Ok(false) {
-            drop(expect_ready(self.presence.sadd(TERMS_KEY, term)));
+        if exists && self.store.sismember(TERMS_KEY, term) == Ok(false) {
+            drop(self.store.sadd(TERMS_KEY, term));
         }
         exists
     }
@@ -203,7 +203,7 @@ impl NodeServices {
     pub(crate) async fn has_term_ended(&self, term: &str) -> Result<bool, Error> {
         Ok(!self.is_lease_visible(term)
             && self
-                .presence
+                .store
                 .compare_and_set(lease_key(term), None, None)
                 .await?)
     }
@@ -213,7 +213,7 @@ impl NodeServices {
             return;
         };
         // Writes made under the lease must reach the next holders first.
-        self.presence.shared().wait_for_replication().await;
+        self.store.wait_for_replication().await;
         // Retry, because a renewal may be in flight.
         while self
             .revoke_lease(&term.name, self.lease_value(&term.name))
@@ -247,8 +247,8 @@ impl NodeServices {
         let origin = self.origin();
         let name = self.token_of(origin);
         let deadline = self.leases.deadline_from_now();
-        expect_ready(self.presence.sadd(TERMS_KEY, &name)).ok()?;
-        let acquired = self.presence.set_nx(lease_key(&name), self.encode_lease(0));
+        self.store.sadd(TERMS_KEY, &name).ok()?;
+        let acquired = self.store.set_nx(lease_key(&name), self.encode_lease(0));
         (acquired.await == Ok(true) && self.origin() == origin).then(|| {
             let term = LeaseTerm {
                 name,
@@ -278,11 +278,9 @@ impl NodeServices {
             count += 1;
             let next = self.leases.deadline_from_now();
             let new = self.encode_lease(count);
-            let renewal = self.presence.compare_and_set(
-                lease_key(&term.name),
-                Some(&old),
-                Some(new.as_bytes()),
-            );
+            let renewal =
+                self.store
+                    .compare_and_set(lease_key(&term.name), Some(&old), Some(new.as_bytes()));
             if timeout_at(deadline.monotonic, renewal).await == Ok(Ok(true)) && term.extend(next) {
                 deadline = next;
             } else {
@@ -301,7 +299,7 @@ impl NodeServices {
     }
 
     fn terms(&self) -> Vec<String> {
-        let terms = expect_ready(self.presence.smembers(TERMS_KEY)).unwrap_or_default();
+        let terms = self.store.smembers(TERMS_KEY).unwrap_or_default();
         let terms = terms.iter().map(|term| String::from_utf8_lossy(term));
         terms.map(String::from).collect()
     }
@@ -320,12 +318,11 @@ impl NodeServices {
     }
 
     fn origin(&self) -> Origin {
-        self.presence.shared().read(|state, _| state.origin())
+        self.store.read(|view| view.origin())
     }
 
     fn has_holder_crashed(&self, term: &str) -> bool {
-        let shared = self.presence.shared();
-        parse_origin(term).is_some_and(|origin| shared.read(|state, _| state.has_crashed(origin)))
+        parse_origin(term).is_some_and(|origin| self.store.read(|view| view.has_crashed(origin)))
     }
 
     async fn revoke_stale_leases(&self, predecessors: &BTreeSet<String>) {
@@ -356,17 +353,17 @@ impl NodeServices {
     /// Revokes a lease if it still has this value.
     async fn revoke_lease(&self, term: &str, value: Option<Bytes>) -> Result<bool, Error> {
         let has_ended = self
-            .presence
+            .store
             .compare_and_set(lease_key(term), value.as_deref(), None)
             .await?;
         if has_ended {
-            expect_ready(self.presence.srem(TERMS_KEY, term))?;
+            self.store.srem(TERMS_KEY, term)?;
         }
         Ok(has_ended)
     }
 
     fn lease_value(&self, term: &str) -> Option<Bytes> {
-        expect_ready(self.presence.get(lease_key(term))).ok()?
+        self.store.get(lease_key(term)).ok()?
     }
 }
 

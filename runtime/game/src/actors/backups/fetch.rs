@@ -125,13 +125,13 @@ fn nodes_that_may_return<'a>(
     absent: impl Iterator<Item = &'a NodeId>,
 ) -> BTreeSet<NodeId> {
     let topology = kind.services.topology();
-    kind.services.presence.shared().read(|state, _| {
+    kind.services.store.read(|view| {
         let running = |node: &NodeId| {
             let origin = topology.peers.get(node).map(|peer| peer.origin);
-            origin.filter(|origin| !state.has_crashed(*origin))
+            origin.filter(|origin| !view.has_crashed(*origin))
         };
         let mut nodes: BTreeSet<NodeId> = absent
-            .filter(|node| running(node).is_some() || state.is_registered_as_persistent(node))
+            .filter(|node| running(node).is_some() || view.is_registered_as_persistent(node))
             .cloned()
             .collect();
         if running(&claim.node).is_some_and(|origin| Some(origin) == parse_origin(&claim.term)) {

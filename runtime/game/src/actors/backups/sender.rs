@@ -176,14 +176,14 @@ impl<A: Hosted> Sender<A> {
             return Vec::new();
         }
         let accepting = services.dispatcher.other_nodes(PUT_REQUEST);
-        services.presence.shared().read(|state, _| {
+        services.store.read(|view| {
             let candidates = accepting.into_iter().filter_map(|name| {
                 let peer = topology.peers.get(&name).filter(|peer| peer.is_up)?;
                 let origin = peer.origin;
                 let fault = self.avoided.get(&origin).map(|(_, fault)| *fault);
                 (fault != Some(Fault::Refused)).then(|| Candidate {
                     zone: &peer.zone,
-                    is_persistent: state.is_registered_as_persistent(&name),
+                    is_persistent: view.is_registered_as_persistent(&name),
                     is_slow: fault == Some(Fault::Slow),
                     node: BackupNode { name, origin },
                 })
@@ -192,7 +192,7 @@ impl<A: Hosted> Sender<A> {
                 host: &topology.me,
                 zone: &topology.zone,
                 count: self.count,
-                needs_disk: state.has_persistence(),
+                needs_disk: view.has_persistence(),
             };
             select(&request, candidates.collect())
         })

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::executor::{sleep, timeout};
-use headcount_presence::Presence as _;
 use headcount_rpc::{IncomingRequest, envelope};
 
 use super::pointer::Pointer;
 use super::{GET_REQUEST, PUT_REQUEST};
 use crate::copies::record::{CopyId, Record};
 use crate::copies::store::reply;
-use crate::lease::{NodeServices, expect_ready};
+use crate::lease::NodeServices;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -67,9 +66,8 @@ fn handle_put(services: &NodeServices, request: IncomingRequest) {
         return reply(request.responder, &Err("invalid request".to_owned()));
     };
     let max_bytes = services
-        .presence
-        .shared()
-        .read(|state, _| (state.limits().max_memory_bytes).saturating_sub(state.memory_bytes()));
+        .store
+        .read(|view| (view.limits().max_memory_bytes).saturating_sub(view.memory_bytes()));
     (services.copies).put(records, max_bytes, needs_sync, request.responder);
 }
 
@@ -83,11 +81,11 @@ fn handle_get(services: &NodeServices, request: IncomingRequest) {
 }
 
 async fn sweep(services: &NodeServices) {
-    let shared = services.presence.shared();
+    let store = &services.store;
     // A missing data file may have a pointer that had not reached this node's.
     let ids = services.copies.ids(!services.is_missing_files());
     for batch in ids.chunks(SWEEP_BATCH) {
-        if shared.read(|state, _| state.disk_lag()) > MAX_DISK_LAG {
+        if store.read(|view| view.disk_lag()) > MAX_DISK_LAG {
             return;
         }
         for id in batch {
@@ -99,7 +97,7 @@ async fn sweep(services: &NodeServices) {
 
 /// Whether a pointer names this node for a copy.
 fn is_named(services: &NodeServices, id: &CopyId) -> bool {
-    let fields = expect_ready(services.presence.hgetall(&id.key)).unwrap_or_default();
+    let fields = services.store.hgetall(&id.key).unwrap_or_default();
     let mut pointers = (fields.into_iter()).filter_map(|(_, value)| Pointer::parse(&value));
     pointers.any(|it| it.epoch == id.epoch && it.nodes.iter().any(|(node, _)| *node == services.me))
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::executor::sleep;
-use headcount_presence::{Error, Presence as _, Watch, WatchEvent};
+use headcount_presence::{Error, Watch, WatchEvent};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -27,7 +27,7 @@ use crate::actors::host::{MAX_CONCURRENT_CLAIMS, MAX_QUEUED_CHANGES, TICK_INTERV
 use crate::actors::host_status::Hosts;
 use crate::actors::kind::ActorKind;
 use crate::actors::placement_record::{PlacementClaim, RELEASED_TERM};
-use crate::lease::{NodeServices, expect_ready};
+use crate::lease::NodeServices;
 
 const CLAIM_PREFIX: &str = "headcount:colyseus:durable:1:claim:";
 
@@ -115,10 +115,9 @@ impl Migration {
         let services = &self.kind.services;
         let mut needs_all = watch.is_none();
         if needs_all {
-            let presence = &services.presence;
-            *watch = (presence
-                .watch_prefix_with_queue(CLAIM_PREFIX.as_bytes(), MAX_QUEUED_CHANGES))
-            .ok();
+            let store = &services.store;
+            *watch =
+                (store.watch_prefix_with_queue(CLAIM_PREFIX.as_bytes(), MAX_QUEUED_CHANGES)).ok();
         }
         let Some(watch) = watch else { return };
         let mut changes = Vec::new();
@@ -229,7 +228,7 @@ impl Migration {
 
     fn old_snapshot(&self, old: &OldClaim) -> Result<Option<Bytes>, Error> {
         let key = snapshots_key(&old.member());
-        let snapshots = expect_ready(self.kind.services.presence.hgetall(key))?;
+        let snapshots = self.kind.services.store.hgetall(key)?;
         let by_epoch = snapshots.into_iter().filter_map(|(epoch, snapshot)| {
             Some((str::from_utf8(&epoch).ok()?.parse::<u64>().ok()?, snapshot))
         });
@@ -238,10 +237,10 @@ impl Migration {
 
     /// Deletes the snapshots first, so that a repeated migration cannot revive a room that has ended.
     async fn delete_old(&self, marked: &OldClaim) -> Result<(), Error> {
-        let presence = &self.kind.services.presence;
-        expect_ready(presence.del(snapshots_key(&marked.member())))?;
+        let store = &self.kind.services.store;
+        store.del(snapshots_key(&marked.member()))?;
         if self.swap(&marked.room_id, Some(marked), None).await? {
-            expect_ready(presence.srem(INDEX_KEY, marked.member()))?;
+            store.srem(INDEX_KEY, marked.member())?;
         }
         Ok(())
     }
@@ -278,15 +277,15 @@ impl Migration {
         if services.is_in_minority() || services.is_missing_files() {
             return Ok(unclaimed);
         }
-        for member in expect_ready(services.presence.smembers(INDEX_KEY))? {
+        for member in services.store.smembers(INDEX_KEY)? {
             let member = String::from_utf8_lossy(&member).into_owned();
             let (birth, id) = member.split_once(':').unwrap_or_default();
             if OldClaim::read(services, id).is_some_and(|old| old.birth == birth) {
                 continue;
             }
             if earlier.contains(&member) {
-                expect_ready(services.presence.del(snapshots_key(&member)))?;
-                expect_ready(services.presence.srem(INDEX_KEY, member))?;
+                services.store.del(snapshots_key(&member))?;
+                services.store.srem(INDEX_KEY, member)?;
             } else {
                 unclaimed.insert(member);
             }
@@ -298,7 +297,7 @@ impl Migration {
     pub(super) async fn hand_back(&self) {
         let kind = &self.kind;
         let services = &kind.services;
-        let old_hosts = expect_ready(services.presence.hgetall(HOSTS_KEY)).unwrap_or_default();
+        let old_hosts = services.store.hgetall(HOSTS_KEY).unwrap_or_default();
         let has_old_host = old_hosts.into_iter().any(|(_, json)| {
             serde_json::from_slice::<OldHost>(&json).is_ok_and(|it| it.names.contains(&self.name))
         });
@@ -331,7 +330,7 @@ impl Migration {
         term: &str,
     ) -> Result<(), Error> {
         let kind = &self.kind;
-        let presence = &kind.services.presence;
+        let store = &kind.services.store;
         let released = OldClaim {
             room_id: id.to_owned(),
             name: self.name.clone(),
@@ -349,7 +348,7 @@ impl Migration {
             ..released.clone()
         }
         .encoded();
-        expect_ready(presence.sadd(INDEX_KEY, marked.member()))?;
+        store.sadd(INDEX_KEY, marked.member())?;
         if !self.swap(id, None, Some(&marked)).await? {
             return Ok(());
         }
@@ -357,11 +356,11 @@ impl Migration {
             return self.delete_old(&marked).await;
         };
         let key = snapshots_key(&marked.member());
-        expect_ready(presence.hset(key, claim.epoch, room::without_header(&snapshot)))?;
+        store.hset(key, claim.epoch, room::without_header(&snapshot))?;
         if !kind.swap_claim(id, Some(claim), None).await? {
             return self.delete_old(&marked).await;
         }
-        expect_ready(presence.del(kind.key("saved", &claim.creation_id)))?;
+        store.del(kind.key("saved", &claim.creation_id))?;
         self.swap(id, Some(&marked), Some(&released)).await?;
         Ok(())
     }
@@ -373,14 +372,14 @@ impl Migration {
         new: Option<&OldClaim>,
     ) -> Result<bool, Error> {
         let [old, new] = [old, new].map(|claim| claim.map(|claim| &claim.text[..]));
-        let presence = &self.kind.services.presence;
-        presence.compare_and_set(claim_key(id), old, new).await
+        let store = &self.kind.services.store;
+        store.compare_and_set(claim_key(id), old, new).await
     }
 }
 
 impl OldClaim {
     pub(super) fn read(services: &NodeServices, id: &str) -> Option<Self> {
-        Self::parse(expect_ready(services.presence.get(claim_key(id))).ok()??)
+        Self::parse(services.store.get(claim_key(id)).ok()??)
     }
 
     /// Returns the text and the term of each old claim.

@@ -224,13 +224,13 @@ impl DurableRooms {
             drop(self.kind.record_crash(&claim, error));
         }
         let services = Arc::clone(&self.kind.services);
-        async move { services.presence.shared().wait_for_replication().await }
+        async move { services.store.wait_for_replication().await }
     }
 
     /// Whether any node subscribes to a topic. Colyseus does so while a room can take requests.
     pub fn has_subscriber(&self, topic: &str) -> bool {
-        let shared = self.kind.services.presence.shared();
-        shared.read(|state, _| state.subscribers(topic.as_bytes()) > 0)
+        let store = &self.kind.services.store;
+        store.read(|view| view.subscribers(topic.as_bytes()) > 0)
     }
 
     /// Stops creating rooms on this host, and waits until it has none.

@@ -148,9 +148,9 @@ impl DurableRoom {
             while is_sent && cell.can_act() && !cell.is_backed_up(sequence) {
                 sleep(backoff.next_span()).await;
             }
-            let shared = cell.kind.services.presence.shared();
+            let store = &cell.kind.services.store;
             // Without a lease, another host may have restored an earlier snapshot.
-            is_sent && shared.confirm_replication().await && cell.can_act()
+            is_sent && store.confirm_replication().await && cell.can_act()
         }
     }
 

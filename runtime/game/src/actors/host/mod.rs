@@ -32,7 +32,7 @@ use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::WallMs;
 use headcount_cluster::executor::sleep;
-use headcount_presence::{ClusterPresence, Error, Presence as _, Watch, WatchEvent};
+use headcount_presence::{Error, Watch, WatchEvent};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -54,6 +54,7 @@ use super::task::ActorTask;
 use super::{ActorError, Hosted};
 use crate::lease::renewal::{LEASE_PREFIX, LeaseTerm};
 use crate::lease::watchdog::ActorThread;
+use crate::store::Store;
 use headcount_rpc::{ServeError, Serving};
 
 /// The maximum number of claims that a host changes concurrently.
@@ -115,7 +116,7 @@ struct ActorHost<A: Hosted> {
     drained: CancellationToken,
     runner_state: Arc<parking_lot::Mutex<RunnerState>>,
     /// Owns the published status.
-    session: ClusterPresence,
+    session: Store,
     status_published_at: Cell<Instant>,
     /// All hosts, as read for the current batch.
     hosts: RefCell<Option<Rc<Hosts>>>,
@@ -211,10 +212,10 @@ pub(super) async fn start_host<A: Hosted>(
     let (create, creations) =
         mpsc::channel(services.dispatcher.limits().max_handled_requests.max(1));
     let claims = services
-        .presence
+        .store
         .watch_prefix_with_queue(kind.key("actor", "").as_bytes(), MAX_QUEUED_CHANGES)?;
     let leases =
-        (services.presence).watch_prefix_with_queue(LEASE_PREFIX.as_bytes(), MAX_QUEUED_CHANGES)?;
+        (services.store).watch_prefix_with_queue(LEASE_PREFIX.as_bytes(), MAX_QUEUED_CHANGES)?;
     let serving = services
         .dispatcher
         .serve(
@@ -243,8 +244,8 @@ pub(super) async fn start_host<A: Hosted>(
         let (exit, exits) = mpsc::unbounded_channel();
         let sender = Sender::new(Arc::clone(&kind), Arc::clone(&cells), options.backup_nodes);
         let host = ActorHost {
-            started_at: kind.services.presence.shared().now(),
-            session: kind.services.presence.session(),
+            started_at: kind.services.store.now(),
+            session: kind.services.store.session(),
             last_unreadable: parking_lot::Mutex::default(),
             cold_start: ColdStart::begin(&kind.services, || kind.claim_terms()),
             kind,

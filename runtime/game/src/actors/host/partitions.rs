@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::{NodeId, Origin};
-use headcount_presence::{HomeRequires, Presence as _};
+use headcount_presence::HomeRequires;
 use tokio::time::Instant;
 
 use super::placement::ReconcileResult;
@@ -19,7 +19,6 @@ use crate::actors::cell::ActorCell;
 use crate::actors::conflicts::{Conflict, Tally};
 use crate::actors::failed::FailureRecord;
 use crate::actors::placement_record::PlacementClaim;
-use crate::lease::expect_ready;
 
 /// How long after a silent failure the claims are renewed. By then a node that is cut off has marked
 /// all others Down, and knows that it is in a minority.
@@ -63,15 +62,15 @@ impl<A: Hosted> ActorHost<A> {
             unrenewed,
             ..
         } = &mut *self.partitions.borrow_mut();
-        services.presence.shared().read(|state, _| {
+        services.store.read(|view| {
             let up = topology.peers.iter().filter(|(_, peer)| peer.is_up);
-            let up = up.map(|(node, _)| (node.clone(), state.is_registered_as_persistent(node)));
+            let up = up.map(|(node, _)| (node.clone(), view.is_registered_as_persistent(node)));
             for (node, has_file) in std::mem::replace(present, up.collect()) {
                 let delay = match topology.peers.get(&node) {
-                    Some(peer) if !state.has_crashed(peer.origin) => RENEWAL_DELAY,
+                    Some(peer) if !view.has_crashed(peer.origin) => RENEWAL_DELAY,
                     None if !has_file => continue,
                     // A firewall can look like a crash.
-                    Some(_) | None => RENEWAL_DELAY_AFTER_STOP.min(state.limits().grace / 2),
+                    Some(_) | None => RENEWAL_DELAY_AFTER_STOP.min(view.limits().grace / 2),
                 };
                 missing.insert(node, now + delay);
             }
@@ -87,12 +86,7 @@ impl<A: Hosted> ActorHost<A> {
     /// Whether the data of another peer has arrived. A conflict that it brings causes no event if this
     /// side was the last writer.
     pub(super) fn check_for_heal(&self) -> bool {
-        let merged = self
-            .kind
-            .services
-            .presence
-            .shared()
-            .read(|state, _| state.merged_peers());
+        let merged = self.kind.services.store.read(|view| view.merged_peers());
         let known = &mut self.partitions.borrow_mut().merged;
         let has_new = !merged.is_subset(known);
         *known = merged;
@@ -170,11 +164,9 @@ impl<A: Hosted> ActorHost<A> {
         conflict: &Conflict,
         winner: &PlacementClaim,
     ) -> ReconcileResult {
-        let (kind, presence) = (&self.kind, &self.kind.services.presence);
+        let (kind, store) = (&self.kind, &self.kind.services.store);
         // The winner's snapshot may arrive after its claim.
-        let has_all_data = presence
-            .shared()
-            .read(|state, _| state.has_merged_all_peers());
+        let has_all_data = store.read(|view| view.has_merged_all_peers());
         let Some(term) = kind.services.term().filter(|_| has_all_data) else {
             return Ok(false);
         };
@@ -201,7 +193,7 @@ impl<A: Hosted> ActorHost<A> {
         // Awaited saves wait during a conflict, so none is newer.
         kind.store_winner(&new, &read_snapshot())?;
         let text = new.to_string();
-        let swapped = presence.compare_and_set(
+        let swapped = store.compare_and_set(
             kind.key("actor", id),
             Some(&conflict.expected),
             Some(text.as_bytes()),
@@ -210,7 +202,7 @@ impl<A: Hosted> ActorHost<A> {
             return Ok(false);
         }
         kind.store_snapshot(&new, &read_snapshot(), true)?;
-        expect_ready(presence.persist(kind.key("saved", &new.creation_id)))?;
+        store.persist(kind.key("saved", &new.creation_id))?;
         match cell.filter(|it| it.exit().is_none()) {
             Some(cell) => cell.resume(new, term),
             None => self.remove(id),

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, WallMs};
-use headcount_presence::{Error, Presence as _};
+use headcount_presence::Error;
 use tokio::time::Instant;
 
 use super::ActorHost;
@@ -29,7 +29,6 @@ use crate::actors::supervision::{Failure, PanicCounts};
 use crate::actors::task::{ActorTask, Startup};
 use crate::actors::wire::{CallStatus, EventHeader};
 use crate::actors::{ActorError, Hosted, epochs};
-use crate::lease::expect_ready;
 use crate::lease::renewal::LeaseTerm;
 
 /// How long other hosts wait for an actor's preferred host to take it over. Hosts without room
@@ -196,12 +195,10 @@ impl<A: Hosted> ActorHost<A> {
                 }
                 Some(_) | None => {
                     self.remove(id);
-                    expect_ready(
-                        self.kind
-                            .services
-                            .presence
-                            .hdel(self.kind.key("saved", &own.creation_id), own.epoch),
-                    )?;
+                    self.kind
+                        .services
+                        .store
+                        .hdel(self.kind.key("saved", &own.creation_id), own.epoch)?;
                 }
             }
         }
@@ -248,16 +245,16 @@ impl<A: Hosted> ActorHost<A> {
                     .borrow()
                     .get(&cell.id)
                     .map(|it| it.target.clone());
-                let shared = self.kind.services.presence.shared();
+                let store = &self.kind.services.store;
                 match target {
                     Some(MoveTarget::Evacuation(target)) => {
                         self.release(&cell.id, claim, &target, is_saved).await
                     }
                     // Rebalancing and sleep are optional, so they must not risk the snapshot.
-                    Some(MoveTarget::Host(target)) if shared.confirm_replication().await => {
+                    Some(MoveTarget::Host(target)) if store.confirm_replication().await => {
                         self.release(&cell.id, claim, &target, is_saved).await
                     }
-                    Some(MoveTarget::Sleep) if is_saved && shared.confirm_replication().await => {
+                    Some(MoveTarget::Sleep) if is_saved && store.confirm_replication().await => {
                         self.fall_asleep(&cell.id, claim).await
                     }
                     Some(_) | None => {
@@ -385,8 +382,8 @@ impl<A: Hosted> ActorHost<A> {
         }
         let me = &self.kind.services.me;
         // Its host may still have the instance, and is about to get a new lease.
-        let shared = self.kind.services.presence.shared();
-        if claim.has_host() && shared.read(|state, _| state.may_be_rejoining(&claim.node)) {
+        let store = &self.kind.services.store;
+        if claim.has_host() && store.read(|view| view.may_be_rejoining(&claim.node)) {
             return false;
         }
         let hosts = self.hosts();
@@ -420,12 +417,12 @@ impl<A: Hosted> ActorHost<A> {
         let is_claimed = self.kind.swap_claim(&cell.id, old, Some(&new)).await?;
         if is_claimed {
             // The other side may have ended the actor as failed and set an expiry on its snapshots.
-            drop(expect_ready(
+            drop(
                 self.kind
                     .services
-                    .presence
+                    .store
                     .persist(self.kind.key("saved", &new.creation_id)),
-            ));
+            );
             drop(FailureRecord::remove(&self.kind, &cell.id));
             cell.resume(new, term);
         }
@@ -459,7 +456,7 @@ impl<A: Hosted> ActorHost<A> {
         }
         // The previous host may have died while it was stopping the actor as failed.
         let key = self.kind.key("saved", &new.creation_id);
-        drop(expect_ready(self.kind.services.presence.persist(key)));
+        drop(self.kind.services.store.persist(key));
         // Changing the claim has brought the replica up to date.
         if self.kind.nearest_snapshot(old).unwrap_or_default() != fetched.stored {
             let Some(current) = self.fetch_snapshot(id, &new).await? else {
@@ -528,12 +525,7 @@ impl<A: Hosted> ActorHost<A> {
         is_saved: bool,
     ) -> ReconcileResult {
         // The next host must have the snapshot before it sees the released claim.
-        self.kind
-            .services
-            .presence
-            .shared()
-            .wait_for_replication()
-            .await;
+        self.kind.services.store.wait_for_replication().await;
         let is_released = self
             .kind
             .swap_claim(
@@ -678,11 +670,11 @@ impl<A: Hosted> ActorHost<A> {
     }
 
     pub(super) fn delete_snapshots(&self, claim: &PlacementClaim) {
-        drop(expect_ready(
+        drop(
             self.kind
                 .services
-                .presence
+                .store
                 .del(self.kind.key("saved", &claim.creation_id)),
-        ));
+        );
     }
 }

@@ -80,9 +80,9 @@ impl<A: Hosted> ActorHost<A> {
     fn may_passivate(&self) -> bool {
         let services = &self.kind.services;
         let topology = services.topology();
-        let may_be_partitioned = services.presence.shared().read(|state, _| {
-            state.limits().home_requires == HomeRequires::Any
-                && (topology.peers.values()).any(|it| !it.is_up && !state.has_crashed(it.origin))
+        let may_be_partitioned = services.store.read(|view| {
+            view.limits().home_requires == HomeRequires::Any
+                && (topology.peers.values()).any(|it| !it.is_up && !view.has_crashed(it.origin))
         });
         let partitioned_at = &mut self.sleepers.borrow_mut().partitioned_at;
         if may_be_partitioned {
@@ -99,7 +99,7 @@ impl<A: Hosted> ActorHost<A> {
             sleepers.called.insert(Arc::clone(&id));
             mark(id);
         }
-        let now = self.kind.services.presence.shared().now();
+        let now = self.kind.services.store.now();
         while let Some((_, id)) = sleepers.by_time.first().filter(|(at, _)| *at <= now) {
             let id = Arc::clone(id);
             sleepers.unschedule(&id);
@@ -119,7 +119,7 @@ impl<A: Hosted> ActorHost<A> {
                 return Ok(true);
             };
             let services = &self.kind.services;
-            let now = services.presence.shared().now();
+            let now = services.store.now();
             if at <= now
                 && self.hosts().for_actor(&self.kind, id, claim, None) != Some(&services.me)
             {

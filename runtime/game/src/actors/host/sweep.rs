@@ -10,14 +10,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_presence::{Change, Error, Presence as _, Ttl};
+use headcount_presence::{Change, Error, Ttl};
 use tokio::time::Instant;
 
 use super::ActorHost;
 use crate::actors::Hosted;
 use crate::actors::failed::FailureRecord;
 use crate::actors::placement_record::PlacementClaim;
-use crate::lease::expect_ready;
 
 /// How long a sweep follows its cause or the previous sweep, in addition to `home_wait`, which
 /// bounds the creation of an actor.
@@ -58,13 +57,13 @@ impl<A: Hosted> ActorHost<A> {
         let Some(Ok(mut orphans)) = has_all_data.then(|| self.find_orphans()) else {
             return self.schedule_sweep();
         };
-        let presence = &self.kind.services.presence;
+        let store = &self.kind.services.store;
         for orphan in orphans.extract_if(.., |orphan| earlier.contains(orphan)) {
             // These fail only if the node has stopped.
             match orphan {
-                Orphan::Snapshot { key } => drop(expect_ready(presence.del(key))),
-                Orphan::Listing { key, id } => drop(expect_ready(presence.hdel(key, id))),
-                Orphan::Seat { key, id } => drop(expect_ready(presence.srem(key, id))),
+                Orphan::Snapshot { key } => drop(store.del(key)),
+                Orphan::Listing { key, id } => drop(store.hdel(key, id)),
+                Orphan::Seat { key, id } => drop(store.srem(key, id)),
             }
         }
         if !orphans.is_empty() {
@@ -106,7 +105,7 @@ impl<A: Hosted> ActorHost<A> {
     }
 
     fn has_ttl(&self, key: &[u8]) -> Result<bool, Error> {
-        Ok(expect_ready(self.kind.services.presence.ttl(key))? != Ttl::Never)
+        Ok(self.kind.services.store.ttl(key)? != Ttl::Never)
     }
 
     /// Returns the entries of this kind's keys of a category, each with the last part of its key.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::executor::sleep;
-use headcount_presence::{Error, Presence as _};
+use headcount_presence::Error;
 use serde_json::json;
 
 use super::client::MatchmakerRef;
@@ -21,7 +21,6 @@ use super::submission::Submission;
 use super::{Found, MatchStatus};
 use crate::actors::kind::ActorKind;
 use crate::actors::{ActorError, json};
-use crate::lease::expect_ready;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -50,7 +49,7 @@ pub(super) async fn poll(
     if let Some(outcome) = record.get("outcome") {
         return Ok(outcome);
     }
-    let now = kind.services.presence.shared().now().0;
+    let now = kind.services.store.now().0;
     record.set("renewed", &now.to_string())?;
     if let Some(entry) = entry {
         return Ok(json::record(&entry.status(&kind)));
@@ -101,14 +100,16 @@ impl Record {
     }
 
     fn get(&self, field: &str) -> Option<String> {
-        let value = expect_ready(self.kind.services.presence.hget(&self.key, field)).ok()??;
+        let value = self.kind.services.store.hget(&self.key, field).ok()??;
         String::from_utf8(value.into()).ok()
     }
 
     fn set(&self, field: &str, value: &str) -> Result<(), Error> {
-        let presence = &self.kind.services.presence;
-        expect_ready(presence.hset(&self.key, field, value))?;
-        expect_ready(presence.expire(&self.key, PROPOSAL_TTL.as_secs() as i64)).map(drop)
+        let store = &self.kind.services.store;
+        store.hset(&self.key, field, value)?;
+        store
+            .expire(&self.key, PROPOSAL_TTL.as_secs() as i64)
+            .map(drop)
     }
 }
 

@@ -8,11 +8,10 @@
 use std::time::Duration;
 
 use headcount_cluster::executor::sleep;
-use headcount_presence::{Error, Presence as _};
+use headcount_presence::Error;
 
 use super::protocol::Enqueue;
 use crate::actors::kind::ActorKind;
-use crate::lease::expect_ready;
 
 /// The register outlives its ticket, so that a node that was paused or partitioned still learns
 /// that its own ticket was replaced.
@@ -23,10 +22,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Makes this the latest ticket of its players.
 pub(super) fn register(kind: &ActorKind, request: &Enqueue) -> Result<(), Error> {
-    let presence = &kind.services.presence;
+    let store = &kind.services.store;
     for player in &request.ticket.players {
         let key = kind.key("ticket", player);
-        expect_ready(presence.setex(key, &request.id, REGISTER_TTL_SECS))?;
+        store.setex(key, &request.id, REGISTER_TTL_SECS)?;
     }
     Ok(())
 }
@@ -42,7 +41,7 @@ pub(super) fn requeued_players<'a>(
     request: &'a Enqueue,
 ) -> impl Iterator<Item = &'a String> {
     request.ticket.players.iter().filter(|player| {
-        let latest = expect_ready(kind.services.presence.get(kind.key("ticket", player)));
+        let latest = kind.services.store.get(kind.key("ticket", player));
         matches!(latest, Ok(Some(id)) if id != request.id)
     })
 }

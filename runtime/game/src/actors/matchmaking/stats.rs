@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use headcount_presence::{ClusterPresence, Presence as _};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Ticket;
 use crate::actors::json;
 use crate::actors::kind::{ActorKind, unescape};
-use crate::lease::{NodeServices, expect_ready};
+use crate::lease::NodeServices;
+use crate::store::Store;
 
 /// A hash with a field `KIND:POOL` for each queue.
 const QUEUES_KEY: &str = "headcount:queues:1";
@@ -40,7 +40,7 @@ pub struct QueueStats {
 }
 
 pub(super) struct StatsPublisher {
-    session: ClusterPresence,
+    session: Store,
     field: String,
     published: QueueStats,
     published_at: Instant,
@@ -49,14 +49,14 @@ pub(super) struct StatsPublisher {
 
 impl QueueStats {
     pub(super) fn read(kind: &ActorKind, pool: &str) -> Self {
-        let stored = expect_ready(kind.services.presence.hget(QUEUES_KEY, field(kind, pool)));
+        let stored = kind.services.store.hget(QUEUES_KEY, field(kind, pool));
         serde_json::from_slice(&stored.ok().flatten().unwrap_or_default()).unwrap_or_default()
     }
 
     /// Returns the kind, the pool and the statistics of each queue in the cluster.
     #[doc(hidden)] // for the metrics
     pub fn all(services: &NodeServices) -> Vec<(String, String, Self)> {
-        let mut fields = expect_ready(services.presence.hgetall(QUEUES_KEY)).unwrap_or_default();
+        let mut fields = services.store.hgetall(QUEUES_KEY).unwrap_or_default();
         fields.sort();
         let queues = fields.iter().filter_map(|(field, json)| {
             let (kind, pool) = str::from_utf8(field).ok()?.split_once(':')?;
@@ -73,7 +73,7 @@ impl QueueStats {
 impl StatsPublisher {
     pub(super) fn new(kind: &ActorKind, pool: &str) -> Self {
         Self {
-            session: kind.services.presence.session(),
+            session: kind.services.store.session(),
             field: field(kind, pool),
             published: QueueStats::default(),
             published_at: Instant::now(),
@@ -104,11 +104,10 @@ impl StatsPublisher {
             || self.published_at.elapsed() >= PUBLISH_INTERVAL;
         if is_due
             && stats != self.published
-            && expect_ready(
-                self.session
-                    .hset(QUEUES_KEY, &self.field, json::record(&stats)),
-            )
-            .is_ok()
+            && self
+                .session
+                .hset(QUEUES_KEY, &self.field, json::record(&stats))
+                .is_ok()
         {
             self.published = stats;
             self.published_at = Instant::now();

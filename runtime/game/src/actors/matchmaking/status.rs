@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::executor::{self, timeout};
 use headcount_cluster::sync_stream::SyncStream;
-use headcount_presence::{ClusterPresence, Error, Presence as _};
+use headcount_presence::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ use crate::actors::kind::ActorKind;
 use crate::actors::seat_assignment::Seating;
 use crate::actors::{ActorError, json};
 use crate::key_listener::Listener;
-use crate::lease::expect_ready;
+use crate::store::Store;
 
 const KEY_PREFIX: &str = "headcount:status:1:";
 
@@ -131,19 +131,19 @@ impl TicketEntry {
     pub(super) fn write(
         &self,
         kind: &ActorKind,
-        session: &ClusterPresence,
+        session: &Store,
         field: &str,
         players: &[String],
     ) -> Result<(), Error> {
         let entry = json::record(self);
         for player in players {
-            expect_ready(session.hset(tickets_key(kind, player), field, &entry))?;
+            session.hset(tickets_key(kind, player), field, &entry)?;
         }
         Ok(())
     }
 
     pub(super) fn all(kind: &ActorKind, player: &str) -> Result<Vec<Self>, Error> {
-        let mut fields = expect_ready(kind.services.presence.hgetall(tickets_key(kind, player)))?;
+        let mut fields = kind.services.store.hgetall(tickets_key(kind, player))?;
         fields.sort();
         Ok(fields
             .iter()
@@ -163,7 +163,7 @@ impl TicketEntry {
 
     pub(super) fn status(&self, kind: &ActorKind) -> MatchStatus {
         let pool = self.pool.clone();
-        let now = kind.services.presence.shared().now();
+        let now = kind.services.store.now();
         match self.ready_by_ms {
             Some(at) => MatchStatus::ReadyCheck {
                 pool,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::executor::sleep;
-use headcount_presence::{ClusterPresence, Error, Presence as _};
+use headcount_presence::Error;
 use tokio::time::Instant;
 
 use super::client::MatchmakerRef;
@@ -15,6 +15,7 @@ use super::status::{self, TicketEntry};
 use super::{Found, exclusive};
 use crate::actors::ActorError;
 use crate::lease::RETRY_BACKOFF;
+use crate::store::Store;
 
 pub(super) struct Submission {
     matchmaker: MatchmakerRef,
@@ -25,7 +26,7 @@ pub(super) struct Submission {
     /// How long the ticket had waited by then.
     waited: Duration,
     /// Owns the players' ticket entries.
-    session: Option<ClusterPresence>,
+    session: Option<Store>,
     /// Whether dropping it removes the ticket from the queue.
     pub(super) cancels: bool,
 }
@@ -42,7 +43,7 @@ impl Submission {
             token: kind.services.unique_token(),
             started_at: Instant::now(),
             waited: request.credit.saturating_add(age.unwrap_or_default()),
-            session: Some(kind.services.presence.session()),
+            session: Some(kind.services.store.session()),
             cancels: true,
             matchmaker,
             request,
@@ -68,7 +69,7 @@ impl Submission {
         let kind = &self.matchmaker.kind;
         if self.request.is_exclusive {
             // If a node does not confirm in time, the matchmaker's own check covers its tickets.
-            kind.services.presence.shared().confirm_replication().await;
+            kind.services.store.confirm_replication().await;
         }
         let mut attempt = self.request.clone();
         let offer = tokio::select! {
@@ -130,7 +131,7 @@ impl Submission {
     /// Shows the ticket in its players' status, with the time left of its ready check.
     fn list(&self, time_left: Option<Duration>) -> Result<(), Error> {
         let kind = &self.matchmaker.kind;
-        let now = kind.services.presence.shared().now();
+        let now = kind.services.store.now();
         let entry = TicketEntry {
             ticket: self.request.id.clone(),
             pool: self.matchmaker.pool().to_owned(),

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use headcount_cluster::NodeId;
 use headcount_cluster::executor::sleep;
 use headcount_grouping::normalize_numbers;
-use headcount_presence::{ClusterPresence, Error, Presence as _};
+use headcount_presence::Error;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ use crate::actors::matchmaking::commands::parse;
 use crate::actors::matchmaking::protocol::check_object;
 use crate::actors::{ActorError, Matchmaking, Ticket, json};
 use crate::key_listener::Listener;
-use crate::lease::expect_ready;
+use crate::store::Store;
 
 const INBOX_PREFIX: &str = "headcount:inbox:1:";
 
@@ -57,7 +57,7 @@ pub struct ServerInbox {
     pub(super) kind: Arc<ActorKind>,
     state: Mutex<ServerState>,
     /// Owns the offer.
-    session: ClusterPresence,
+    session: Store,
     key: String,
     listener: Listener,
 }
@@ -67,7 +67,7 @@ pub(super) struct Delivery<'a> {
     kind: &'a ActorKind,
     address: &'a str,
     id: &'a str,
-    session: ClusterPresence,
+    session: Store,
 }
 
 fn offers_key(kind: &ActorKind) -> String {
@@ -81,8 +81,11 @@ fn inbox_key(kind: &ActorKind, address: &str) -> String {
 impl ServerOffer {
     /// The offers of the servers on reachable nodes.
     pub(in crate::actors) fn all(kind: &ActorKind) -> Vec<Self> {
-        let fields =
-            expect_ready(kind.services.presence.hgetall(offers_key(kind))).unwrap_or_default();
+        let fields = kind
+            .services
+            .store
+            .hgetall(offers_key(kind))
+            .unwrap_or_default();
         let offers = fields
             .iter()
             .filter_map(|(_, json)| serde_json::from_slice(json).ok());
@@ -135,7 +138,7 @@ impl ServerInbox {
             )?,
             kind: Arc::clone(kind),
             state: Mutex::new(state),
-            session: services.presence.session(),
+            session: services.store.session(),
             key,
         });
         inbox.heartbeat()?;
@@ -178,9 +181,11 @@ impl ServerInbox {
         };
         let key = offers_key(&self.kind);
         if offer.free == 0 && offer.backfill.is_empty() {
-            return expect_ready(self.session.hdel(key, &offer.address)).map(drop);
+            return self.session.hdel(key, &offer.address).map(drop);
         }
-        expect_ready(self.session.hset(key, &offer.address, json::record(&offer))).map(drop)
+        self.session
+            .hset(key, &offer.address, json::record(&offer))
+            .map(drop)
     }
 
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut ServerState) -> T) -> T {
@@ -224,16 +229,16 @@ impl ServerInbox {
 
     /// Waits for an assignment. That of a new match takes up room until it is released.
     pub(super) async fn next(&self) -> Result<Proposal, Error> {
-        let presence = &self.kind.services.presence;
+        let store = &self.kind.services.store;
         while !self.kind.services.leaving.is_cancelled() {
             let change = self.listener.next_change();
             // Ids end in a counter, so this is the oldest of one matchmaker.
-            let ids = expect_ready(presence.smembers(&self.key))?.into_iter();
+            let ids = store.smembers(&self.key)?.into_iter();
             let Some(id) = ids.min_by_key(|id| (id.len(), id.clone())) else {
                 change.await;
                 continue;
             };
-            if expect_ready(presence.srem(&self.key, &id))? > 0
+            if store.srem(&self.key, &id)? > 0
                 && let Some(proposal) = Proposal::read(&self.kind, &String::from_utf8_lossy(&id))
                 && proposal.is_pending()
             {
@@ -292,8 +297,8 @@ impl ServerState {
 
 impl<'a> Delivery<'a> {
     pub(super) fn start(kind: &'a ActorKind, address: &'a str, id: &'a str) -> Result<Self, Error> {
-        let session = kind.services.presence.session();
-        expect_ready(session.sadd(inbox_key(kind, address), id))?;
+        let session = kind.services.store.session();
+        session.sadd(inbox_key(kind, address), id)?;
         Ok(Self {
             kind,
             address,
@@ -310,7 +315,7 @@ impl<'a> Delivery<'a> {
             id,
             session,
         } = self;
-        expect_ready(session.sismember(inbox_key(kind, address), *id)) == Ok(true)
-            && expect_ready(session.hget(offers_key(kind), *address)) == Ok(None)
+        session.sismember(inbox_key(kind, address), *id) == Ok(true)
+            && session.hget(offers_key(kind), *address) == Ok(None)
     }
 }

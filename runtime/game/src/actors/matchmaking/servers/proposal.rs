@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use headcount_cluster::executor::sleep;
-use headcount_presence::{Error, Presence as _};
+use headcount_presence::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ use crate::actors::matchmaking::formation::{Failure, MatchPlan};
 use crate::actors::matchmaking::protocol::{Offer, check_size};
 use crate::actors::matchmaking::queue::Group;
 use crate::actors::{ActorError, json};
-use crate::lease::{RETRY_BACKOFF, expect_ready};
+use crate::lease::RETRY_BACKOFF;
 
 /// How long a ticket or a server can ask for the decision again.
 pub(in crate::actors) const PROPOSAL_TTL: Duration = Duration::from_mins(2);
@@ -90,7 +90,7 @@ impl Proposal {
     async fn deliver(&self, kind: &ActorKind, group: &Group) -> Result<Failure, Error> {
         let key = kind.key("proposal", &self.id);
         kind.write_record(&key, self, PROPOSAL_TTL)?;
-        let stored = || expect_ready(kind.services.presence.get(&key));
+        let stored = || kind.services.store.get(&key);
         let pending = stored();
         for ticket in &group.ids {
             kind.write_record(&kind.key("proposed", ticket), &self.id, PROPOSAL_TTL)?;
@@ -198,11 +198,11 @@ impl Proposal {
     /// Decides a pending proposal, and returns the proposal as its home node then has it. It retries
     /// while the outcome is unknown.
     async fn decide(kind: &ActorKind, id: &str, decision: Decision) -> Result<Option<Self>, Error> {
-        let presence = &kind.services.presence;
+        let store = &kind.services.store;
         let key = kind.key("proposal", id);
         let mut backoff = RETRY_BACKOFF;
         loop {
-            let stored = presence.get(&key).await?;
+            let stored = store.get(&key)?;
             let stored = stored.as_deref();
             let mut proposal: Option<Self> = stored.and_then(|it| serde_json::from_slice(it).ok());
             let swapped = if let Some(proposal) = &mut proposal {
@@ -210,11 +210,11 @@ impl Proposal {
                     proposal.decision = decision.clone();
                 }
                 let seconds = PROPOSAL_TTL.as_secs() as i64;
-                presence
+                store
                     .compare_and_set_ex(&key, stored, json::record(proposal), seconds)
                     .await
             } else {
-                presence.compare_and_set(&key, stored, stored).await
+                store.compare_and_set(&key, stored, stored).await
             };
             match swapped {
                 Ok(true) => {

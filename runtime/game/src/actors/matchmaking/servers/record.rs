@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use headcount_presence::{Error, Presence as _};
+use headcount_presence::Error;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,6 @@ use crate::actors::kind::ActorKind;
 use crate::actors::matchmaking::status;
 use crate::actors::seat_assignment::Seating;
 use crate::actors::{ActorError, json};
-use crate::lease::expect_ready;
 
 /// How long the keys of a match that never ends properly remain.
 pub(in crate::actors) const MATCH_TTL: Duration = Duration::from_hours(24);
@@ -58,11 +57,7 @@ impl MatchRecord {
 
     pub(super) fn renew(kind: &ActorKind, id: &str) -> Result<(), Error> {
         let seconds = MATCH_TTL.as_secs() as i64;
-        if expect_ready(
-            kind.services
-                .presence
-                .expire(kind.key("match", id), seconds),
-        )? {
+        if kind.services.store.expire(kind.key("match", id), seconds)? {
             kind.write_record(&kind.key("running", id), &true, HEARTBEAT_TTL)?;
         }
         Ok(())

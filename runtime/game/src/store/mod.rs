@@ -1,0 +1,166 @@
+//! The interface to the core: everything that game features need from the node's replica.
+//!
+//! Only this module uses the core's state and its lock, which `runtime/tests/structure.rs` checks.
+//! A method is `async` exactly if it can wait for another node.
+//!
+//! It does not use `ImmediatePresence`, which tunes the whole node for a game loop.
+
+mod view;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use headcount_cluster::{NodeId, WallMs};
+use headcount_presence::internal::{Isolation, LiveIndex};
+use headcount_presence::{
+    Arg, Args, ClusterPresence, Error, Presence as _, Subscription, Ttl, Values, Watch,
+    Watching as _,
+};
+
+pub(crate) use self::view::{View, Writer};
+
+/// A handle to the node's data and topics. Clones are cheap.
+///
+/// Invariant: the inner handle is neither atomic nor acknowledged, so local commands never wait.
+#[derive(Debug, Clone)]
+pub(crate) struct Store(ClusterPresence);
+
+/// Defines a synchronous method for each of these presence commands.
+macro_rules! local_commands {
+    ($($name:ident($($arg:ident: $type:ty),*) -> $reply:ty;)*) => {$(
+        pub(crate) fn $name(&self, $($arg: $type),*) -> Result<$reply, Error> {
+            let reply = self.0.$name($($arg),*).now_or_never();
+            reply.expect("a local command without acknowledgement completes immediately")
+        }
+    )*};
+}
+
+impl Store {
+    /// Returns a store on the same node as a handle. Its entries are shared.
+    pub(crate) fn new(presence: &ClusterPresence) -> Self {
+        Self(ClusterPresence::new(presence.shared()))
+    }
+
+    /// Returns a store whose entries are removed with this node.
+    pub(crate) fn owned(&self) -> Self {
+        Self(self.0.owned())
+    }
+
+    /// Returns a store whose entries are removed with its last clone.
+    pub(crate) fn session(&self) -> Self {
+        Self(self.0.session())
+    }
+
+    /// Returns a new handle for the application.
+    pub(crate) fn application_handle(&self) -> ClusterPresence {
+        ClusterPresence::new(self.0.shared())
+    }
+
+    /// The cluster's time.
+    pub(crate) fn now(&self) -> WallMs {
+        self.0.shared().now()
+    }
+
+    local_commands! {
+        exists(keys: impl Args) -> usize;
+        del(keys: impl Args) -> usize;
+        expire(key: impl Arg, seconds: i64) -> bool;
+        persist(key: impl Arg) -> bool;
+        ttl(key: impl Arg) -> Ttl;
+        setex(key: impl Arg, value: impl Arg, seconds: i64) -> ();
+        get(key: impl Arg) -> Option<Bytes>;
+        sadd(key: impl Arg, members: impl Args) -> usize;
+        srem(key: impl Arg, members: impl Args) -> usize;
+        smembers(key: impl Arg) -> Values;
+        sismember(key: impl Arg, member: impl Arg) -> bool;
+        hset(key: impl Arg, field: impl Arg, value: impl Arg) -> bool;
+        hget(key: impl Arg, field: impl Arg) -> Option<Bytes>;
+        hgetall(key: impl Arg) -> Vec<(Bytes, Bytes)>;
+        hdel(key: impl Arg, fields: impl Args) -> usize;
+        hlen(key: impl Arg) -> usize;
+        publish(topic: impl Arg, message: impl Arg) -> usize;
+        watch(key: impl Arg) -> Watch;
+    }
+
+    /// Reads under the node's lock. The closure must be short, and must not use a `Store`.
+    pub(crate) fn read<R>(&self, read: impl FnOnce(View<'_>) -> R) -> R {
+        let shared = self.0.shared();
+        shared.read(|state, now| read(View::new(state, now)))
+    }
+
+    /// Like [`read`](Self::read), for writes that depend on a read or ignore the memory limit.
+    pub(crate) fn write<R>(&self, write: impl FnOnce(&mut Writer<'_>) -> R) -> R {
+        self.0
+            .write(|state, owner, now| write(&mut Writer::new(state, owner, now)))
+    }
+
+    /// Watches a key, with room for `queue` changes.
+    pub(crate) fn watch_with_queue(&self, key: &[u8], queue: usize) -> Result<Watch, Error> {
+        self.0.watch_with_queue(key, queue)
+    }
+
+    /// Watches all keys with a prefix, with room for `queue` changes.
+    pub(crate) fn watch_prefix_with_queue(
+        &self,
+        prefix: &[u8],
+        queue: usize,
+    ) -> Result<Watch, Error> {
+        self.0.watch_prefix_with_queue(prefix, queue)
+    }
+
+    /// Starts to maintain the sorted index of a hash.
+    pub(crate) fn sorted_index(&self, key: &str) -> Result<LiveIndex, Error> {
+        LiveIndex::start(&self.0, key.as_bytes(), Isolation::Committed)
+    }
+
+    pub(crate) async fn set_nx(&self, key: impl Arg, value: impl Arg) -> Result<bool, Error> {
+        self.0.set_nx(key, value).await
+    }
+
+    pub(crate) async fn compare_and_set(
+        &self,
+        key: impl Arg,
+        expected: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> Result<bool, Error> {
+        self.0.compare_and_set(key, expected, new).await
+    }
+
+    pub(crate) async fn compare_and_set_ex(
+        &self,
+        key: impl Arg,
+        expected: Option<&[u8]>,
+        new: impl Arg,
+        seconds: i64,
+    ) -> Result<bool, Error> {
+        self.0.compare_and_set_ex(key, expected, new, seconds).await
+    }
+
+    /// Waits for at most `subscribe_wait` until every reachable, ready peer has this node's writes.
+    pub(crate) async fn wait_for_replication(&self) {
+        self.0.shared().wait_for_replication().await;
+    }
+
+    /// Like [`wait_for_replication`](Self::wait_for_replication), but returns whether the writes
+    /// would survive this node.
+    pub(crate) async fn confirm_replication(&self) -> bool {
+        self.0.shared().confirm_replication().await
+    }
+
+    /// Subscribes, and waits only for responsive peers. Also returns the interest version.
+    pub(crate) async fn subscribe(&self, topic: &str) -> Result<(Subscription, u64), Error> {
+        self.0.subscribe_internally(topic.as_bytes(), false).await
+    }
+
+    /// Waits for at most `subscribe_wait` until a node has confirmed an interest version. Returns
+    /// all peers that have not.
+    pub(crate) async fn wait_for_interest(&self, version: u64, node: &NodeId) -> Vec<NodeId> {
+        let shared = self.0.shared();
+        let wait = self.read(|view| view.limits().subscribe_wait);
+        shared
+            .wait_until(wait, |state| {
+                !state.peers_lacking_interest(version).contains(node)
+            })
+            .await;
+        shared.read(|state, _| state.peers_lacking_interest(version))
+    }
+}
