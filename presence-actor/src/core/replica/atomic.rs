@@ -5,12 +5,15 @@
 
 use headcount_cluster::WallMs;
 
-use super::conflicting_claims::{CLAIM_PREFIX, CLAIM_SEPARATOR};
+use super::conflicting_claims::CLAIM_PREFIX;
 use super::{CallContext, Replica};
 use crate::atomic::{AtomicCommand, AtomicReply};
 use crate::checks::{expiry, positive_deadline};
 use crate::dot::Owner;
+use crate::encoding::award_record;
 use crate::error::Result;
+
+const LOCK_PREFIX: &[u8] = b"headcount:lock:1:";
 
 impl Replica {
     /// Validates a command before it is sent, so that invalid arguments fail on the caller's node.
@@ -137,11 +140,7 @@ impl Replica {
         now: WallMs,
     ) -> Result<AtomicReply> {
         let deadline = match new {
-            // A full node must still defend its actors in a partition, and resolve their conflicts.
-            Some(new)
-                if key.starts_with(CLAIM_PREFIX)
-                    && expected.is_some_and(|it| it == new || it.contains(&CLAIM_SEPARATOR)) =>
-            {
+            Some(new) if is_needed_to_free_memory(key, expected, new) => {
                 self.beyond_memory_limit(|it| it.check_set("set", key, new, seconds, now))?
             }
             Some(new) => self.check_set("set", key, new, seconds, now)?,
@@ -164,5 +163,19 @@ impl Replica {
             None => {}
         }
         Ok(reply)
+    }
+}
+
+/// Whether a `compare_and_set` is exempt from the memory limit. None of these accumulates data.
+fn is_needed_to_free_memory(key: &[u8], expected: Option<&[u8]>, new: &[u8]) -> bool {
+    if key.starts_with(CLAIM_PREFIX) {
+        // An actor can end only while it runs, so it must be able to wake, move and fail over.
+        expected.is_some()
+    } else if key.starts_with(award_record::KEY_PREFIX.as_bytes()) {
+        // The records of a deleted leaderboard are confirmed before they are deleted.
+        expected.is_some_and(|old| new.len() <= old.len())
+    } else {
+        // A job that deletes data may need a lock, which is stored only while it is held.
+        key.starts_with(LOCK_PREFIX)
     }
 }

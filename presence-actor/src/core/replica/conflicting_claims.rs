@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::store::register::{Content, Entry};
 
 /// Separates the claims in the value that is expected of a conflict.
-pub(super) const CLAIM_SEPARATOR: u8 = b'\n';
+const CLAIM_SEPARATOR: u8 = b'\n';
 
 pub(super) const CLAIM_PREFIX: &[u8] = b"headcount:actor:1:";
 
