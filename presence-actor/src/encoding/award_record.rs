@@ -5,6 +5,9 @@
 /// The prefix of every record's key.
 pub const KEY_PREFIX: &str = "headcount:awarded:1:";
 
+/// The prefix of the keys of receipts, which every award writes.
+pub const RECEIPTS_PREFIX: &str = "headcount:receipts:1:";
+
 /// The first byte of the trailer, which follows a record's 8-byte words.
 pub const VERSION: u8 = 2;
 
@@ -17,6 +20,16 @@ pub const IS_TOTAL_OUTDATED: u8 = 4;
 /// The key of a player's record.
 pub fn key(leaderboard: &str, player: &str) -> String {
     format!("{KEY_PREFIX}{}:{leaderboard}:{player}", leaderboard.len())
+}
+
+/// The key of the index of a leaderboard's receipts.
+pub fn receipts_key(leaderboard: &str) -> String {
+    format!("{RECEIPTS_PREFIX}{}:{leaderboard}", leaderboard.len())
+}
+
+/// The key of the time at which a leaderboard was deleted.
+pub(crate) fn season_end_key(leaderboard: &[u8]) -> Vec<u8> {
+    [b"headcount:season_end:1:", leaderboard].concat()
 }
 
 /// A record of release 0.1.2 has no trailer, and counts as copied.

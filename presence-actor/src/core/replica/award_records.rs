@@ -3,6 +3,9 @@
 //! A record has its own copy of the player's total, from which the next award continues. So a write
 //! to an existing field flags that total as outdated, and a write that recreates a deleted player
 //! removes the record: nothing else would show that it belongs to the previous season.
+//!
+//! A deletion does not remove a total that another node writes concurrently. So deleting a
+//! leaderboard also stores the time at which its season ended, which outdates all earlier records.
 
 use headcount_cluster::WallMs;
 
@@ -10,6 +13,10 @@ use super::Replica;
 use crate::dot::Owner;
 use crate::encoding::award_record;
 use crate::error::Result;
+use crate::integer::parse_integer;
+
+/// How long the end of a season is stored, and so how late a concurrent award may arrive.
+const SEASON_END_TTL_MS: u64 = 24 * 3600 * 1000;
 
 impl Replica {
     /// Writes an award's total to the player's field. Unlike `HSET`, it never changes the record.
@@ -25,6 +32,50 @@ impl Replica {
     pub fn has_concurrent_values(&self, key: &[u8]) -> bool {
         let key_state = self.keyspace.keys.get(key);
         key_state.is_some_and(|it| it.string().entries.len() > 1)
+    }
+
+    /// When a leaderboard was last deleted, if that was recently.
+    pub fn season_end(&self, key: &[u8], now: WallMs) -> Option<WallMs> {
+        let text = self.get(&award_record::season_end_key(key), now).ok()??;
+        parse_integer(&text).ok()?.try_into().ok().map(WallMs)
+    }
+
+    /// Must be called before a command deletes a key, so that a peer that has the deletion also has
+    /// its time. No limit applies to this write.
+    #[inline]
+    pub(super) fn end_season(&mut self, key: &[u8], now: WallMs) {
+        if self.keyspace.may_have_award_records && self.has_recent_awards(key, now) {
+            // It must exceed the time of every record so far, also within one millisecond.
+            let end = self.season_end(key, now).unwrap_or(now).max(now).plus_ms(1);
+            let key = award_record::season_end_key(key);
+            let deadline = Some(now.plus_ms(SEASON_END_TTL_MS));
+            self.write_value(
+                Owner::SHARED,
+                &key,
+                end.0.to_string().as_bytes(),
+                deadline,
+                None,
+                now,
+            );
+        }
+    }
+
+    /// Must be called before a key is restored, because a backup also has the season's records.
+    pub(super) fn resume_season(&mut self, key: &[u8], now: WallMs) {
+        if self.season_end(key, now).is_some() {
+            self.remove_observed(&award_record::season_end_key(key), now);
+        }
+    }
+
+    fn has_recent_awards(&self, key: &[u8], now: WallMs) -> bool {
+        self.keyspace
+            .keys
+            .get(key)
+            .is_some_and(|it| it.hash().is_some())
+            && str::from_utf8(key).is_ok_and(|leaderboard| {
+                let receipts = award_record::receipts_key(leaderboard);
+                self.lookup(receipts.as_bytes(), now).is_some()
+            })
     }
 
     /// Must be called before a command writes these fields.

@@ -105,6 +105,7 @@ impl Replica {
         }
         let removed = self.remove_shared(key, now);
         if removed.is_ok() {
+            self.resume_season(key, now);
             self.write_dump(key, dump, now);
         }
         self.commit_transaction();
@@ -133,6 +134,7 @@ impl Replica {
         };
         self.check_open()?;
         self.check_memory()?;
+        self.resume_season(key, now);
         let deadline = None;
         self.write_dump(key, &KeyDump { contents, deadline }, now);
         Ok(Loaded::Written)

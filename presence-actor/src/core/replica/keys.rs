@@ -31,6 +31,7 @@ impl Replica {
         let mut deleted = 0;
         for key in keys {
             if self.lookup(key, now).is_some() {
+                self.end_season(key, now);
                 self.remove_observed(key, now);
                 deleted += 1;
             }

@@ -42,6 +42,7 @@ impl Replica {
     pub fn rename_key(&mut self, source: &[u8], target: &[u8], now: WallMs) -> Result<()> {
         self.check_key(target)?;
         self.duplicate(source, target, now)?;
+        self.end_season(source, now);
         self.remove_observed(source, now);
         Ok(())
     }
