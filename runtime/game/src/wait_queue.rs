@@ -84,9 +84,12 @@ impl WaitQueue {
         let value = format!("{first} {last} {term}");
         let stored = self.store.hget(&self.key, &self.field);
         if stored.is_ok_and(|stored| stored.is_none_or(|stored| stored != value))
-            && self.store.hset(&self.key, &self.field, value).is_err()
+            && self
+                .store
+                .hset_beyond_memory_limit(&self.key, &self.field, value.as_bytes())
+                .is_err()
         {
-            // An outdated entry would block other nodes. The cause, such as a full memory, also
+            // An outdated entry would block other nodes. The cause, such as a long name, also
             // fails the command that the caller is waiting to send.
             self.withdraw();
         }

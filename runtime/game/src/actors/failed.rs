@@ -90,13 +90,12 @@ impl FailureRecord {
             is_final,
         };
         if !record.has_snapshot(kind) {
-            kind.store_snapshot(claim, &[], false)?;
+            kind.store_snapshot(claim, &[], true)?;
         }
         let json = serde_json::to_vec(&record).expect("strings always serialize to JSON");
         kind.services
             .store
-            .hset(FAILED_KEY, field(kind, id), json)
-            .map(drop)
+            .hset_beyond_memory_limit(FAILED_KEY, &field(kind, id), &json)
     }
 
     /// Replaces an actor's claim with a record. Returns false if the claim has changed.

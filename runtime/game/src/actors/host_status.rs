@@ -65,8 +65,9 @@ impl HostStatus {
     /// Publishes this node's status for as long as `session` lives.
     pub(super) fn publish(&self, kind: &ActorKind, session: &Store) {
         let json = serde_json::to_vec(self).expect("numbers always serialize to JSON");
-        // If memory is full, the host tries again and enforces its capacity by itself.
-        drop(session.hset(HOSTS_KEY, field(kind, &kind.services.me), json));
+        // After an error, the host tries again and enforces its capacity by itself.
+        let field = field(kind, &kind.services.me);
+        drop(session.hset_beyond_memory_limit(HOSTS_KEY, &field, &json));
     }
 
     /// Returns the kind, node and status of all hosts, sorted.

@@ -352,12 +352,12 @@ impl ActorKind {
         &self,
         claim: &PlacementClaim,
         snapshot: &[u8],
-        is_final: bool,
+        ignores_memory_limit: bool,
     ) -> Result<(), Error> {
         let store = &self.services.store;
         let key = self.key("saved", &claim.creation_id);
         let own = claim.epoch.to_string();
-        match self.write_field(claim, &own, snapshot, is_final)? {
+        match self.write_field(claim, &own, snapshot, ignores_memory_limit)? {
             Previous::Absent => {
                 let needed = Pointer::parse(snapshot).map(|it| full_field(it.epoch));
                 // A later epoch belongs to the other side of a partition, which may yet win.

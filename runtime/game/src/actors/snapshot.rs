@@ -165,13 +165,18 @@ impl<A: Hosted> Here<A> {
         };
         let mut snapshot = header.encode(&inner.seating.borrow());
         snapshot.push(b'\n');
+        let header_bytes = snapshot.len();
         let encoded = append_checked(&mut snapshot, &saved).map_err(ActorError::invalid);
         let saved_bytes = &cell.kind.services.snapshot_bytes;
         saved_bytes.fetch_add(snapshot.len() as u64, Ordering::Relaxed);
-        let written = encoded.and_then(|()| Ok(cell.save(snapshot, reach)?));
-        if let Err(error) = &written {
+        // The header must be able to grow at the memory limit, or no alarm could be recorded.
+        let state_bytes = snapshot.len() - header_bytes;
+        let has_grown = state_bytes > inner.saved_state_bytes.get();
+        let written = encoded.and_then(|()| Ok(cell.save_with(snapshot, reach, !has_grown)?));
+        match &written {
+            Ok(()) => inner.saved_state_bytes.set(state_bytes),
             // This fails only if the node has closed.
-            drop(cell.kind.mark_outdated(&cell.claim(), &error.to_string()));
+            Err(error) => drop(cell.kind.mark_outdated(&cell.claim(), &error.to_string())),
         }
         // Retry a failed snapshot.
         inner.wants_snapshot.set(written.is_err());

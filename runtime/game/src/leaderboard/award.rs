@@ -282,7 +282,10 @@ impl Committer {
             }
         }
         // Nodes of release 0.1.2 evict matches without writing receipts, so write these at once.
-        receipts.add(&added)?;
+        match receipts.add(&added) {
+            Ok(()) | Err(Error::OutOfMemory { .. } | Error::DiskFull { .. }) => {}
+            Err(error) => return Err(error),
+        }
         self.copy_total(Some(&new), total).await
     }
 
@@ -340,7 +343,8 @@ impl Committer {
                 && !(is_visible && record.is_copied)
                 && !seems_deleted(writer.view(), (&self.leaderboard, &self.player), record);
             if must_write {
-                writer.copy_award_total(key, pair)?;
+                // The award is committed, so it is too late to refuse it.
+                writer.beyond_memory_limit(|it| it.copy_award_total(key, pair))?;
             }
             Ok::<_, Error>(must_write)
         })?;

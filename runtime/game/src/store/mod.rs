@@ -81,6 +81,17 @@ impl Store {
         watch(key: impl Arg) -> Watch;
     }
 
+    /// Like `hset`, for a record that actors and locks need even if memory is full.
+    pub(crate) fn hset_beyond_memory_limit(
+        &self,
+        key: &str,
+        field: &str,
+        value: &[u8],
+    ) -> Result<(), Error> {
+        let pair = [field.as_bytes(), value];
+        self.write(|writer| writer.beyond_memory_limit(|it| it.hset(key.as_bytes(), pair)))
+    }
+
     /// Reads under the node's lock. The closure must be short, and must not use a `Store`.
     pub(crate) fn read<R>(&self, read: impl FnOnce(View<'_>) -> R) -> R {
         let shared = self.0.shared();

@@ -8,6 +8,7 @@
 //! - `pools`, `queues`, `tickets`, `fairness`, `servers`: matchmaking; `locks`, `leaderboards`
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `large_state`: large snapshots, and those that cannot be saved
+//! - `full_memory`: what must work at the memory limit, so that memory can be freed
 //! - `durable_rooms`: the Colyseus rooms of the npm package, and their migration
 //! - `guild`: the test actor of `backups` (backup nodes), `regions` and `sleep` (also alarms)
 //! - `long_partitions`: partitions and losses that outlast the grace period
@@ -24,6 +25,7 @@ mod durable_rooms;
 mod events;
 mod failover;
 mod fairness;
+mod full_memory;
 pub(crate) mod guild;
 mod large_state;
 mod leaderboards;

@@ -21,7 +21,7 @@ fn actor_count(world: &World) -> usize {
 }
 
 #[track_caller]
-fn wait_for_sleep(world: &mut World) {
+pub(super) fn wait_for_sleep(world: &mut World) {
     world.until("the actor sleeps", IDLE_TIMEOUT + secs(3), |world| {
         actor_count(world) == 0
     });

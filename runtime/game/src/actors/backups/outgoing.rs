@@ -118,6 +118,17 @@ impl OutgoingCopy {
 impl<A: Hosted> ActorCell<A> {
     /// Stores the actor's current state.
     pub(in crate::actors) fn save(&self, snapshot: Vec<u8>, reach: Reach) -> Result<(), Error> {
+        self.save_with(snapshot, reach, false)
+    }
+
+    /// Like [`save`](Self::save), and can ignore the memory limit.
+    pub(in crate::actors) fn save_with(
+        &self,
+        snapshot: Vec<u8>,
+        reach: Reach,
+        ignores_memory_limit: bool,
+    ) -> Result<(), Error> {
+        let ignores_memory_limit = ignores_memory_limit || reach == Reach::Final;
         let kind = &self.kind;
         let claim = self.claim();
         let plan = kind.outbox.plan();
@@ -133,7 +144,7 @@ impl<A: Hosted> ActorCell<A> {
             || !fits_in_a_copy(kind, &claim, &snapshot)
             || outgoing.needs_all_nodes(kind, &claim)
         {
-            kind.store_snapshot(&claim, &snapshot, reach == Reach::Final)?;
+            kind.store_snapshot(&claim, &snapshot, ignores_memory_limit)?;
             *outgoing = Outgoing {
                 epoch: claim.epoch,
                 sequence,
@@ -144,7 +155,8 @@ impl<A: Hosted> ActorCell<A> {
         let replicated = match (&outgoing.copy, reach) {
             (Some(copy), Reach::Backups) => copy.replicated,
             (Some(_), Reach::All | Reach::Final) => {
-                kind.store_full(&claim, &encode_full(sequence, &snapshot), false)?;
+                let full = encode_full(sequence, &snapshot);
+                kind.store_full(&claim, &full, ignores_memory_limit)?;
                 sequence
             }
             (None, _) => {

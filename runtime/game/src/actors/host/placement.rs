@@ -465,9 +465,9 @@ impl<A: Hosted> ActorHost<A> {
             fetched = current;
         }
         let snapshot = fetched.into_snapshot(&self.kind, old);
-        // If this fails because the node is full, the old snapshot remains.
+        // This replaces the old snapshot, which remains after an error.
         if !snapshot.is_empty() {
-            drop(self.kind.store_snapshot(&new, &snapshot, false));
+            drop(self.kind.store_snapshot(&new, &snapshot, true));
         }
         if old.has_host() {
             drop(self.kind.publish(id, &EventHeader::Resumed, &[]));
