@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::cell::{ActorTurn, DesiredState};
 use super::snapshot::Header;
+use super::supervision::AlarmRetry;
 use super::{Here, Hosted};
 
 /// Longer delays are shortened to this, so that no time overflows.
@@ -22,6 +23,10 @@ pub(super) struct AlarmState {
     /// When the next alarm is due, by the cluster's clock and by this host's timers.
     next: Option<(WallMs, Instant)>,
     delivery: Delivery,
+    /// Whether the actor is still in `begin` or `started`.
+    is_starting: bool,
+    /// Set from a panic in the handler until a delivery succeeds.
+    retry: Option<AlarmRetry>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -35,7 +40,7 @@ enum Delivery {
 }
 
 impl AlarmState {
-    pub(super) fn restore(header: &Header, now: WallMs) -> Self {
+    pub(super) fn restore(header: &Header, retry: Option<AlarmRetry>, now: WallMs) -> Self {
         let with_timer = |at: WallMs| {
             let delay = Duration::from_millis(at.since_ms(now)).min(MAX_DELAY);
             (at, Instant::now() + delay)
@@ -47,6 +52,8 @@ impl AlarmState {
             } else {
                 Delivery::Idle
             },
+            is_starting: true,
+            retry,
         }
     }
 
@@ -54,8 +61,23 @@ impl AlarmState {
         self.next.map(|(at, _)| at)
     }
 
+    /// When to call the handler.
     pub(super) fn due_at(self) -> Option<Instant> {
-        self.next.map(|(_, due_at)| due_at)
+        let due_at = match self.delivery {
+            Delivery::Idle => self.next?.1,
+            Delivery::Started => return None,
+            Delivery::Interrupted => Instant::now(),
+        };
+        Some(self.retry.map_or(due_at, |retry| retry.at.max(due_at)))
+    }
+
+    pub(super) fn retry(self) -> Option<AlarmRetry> {
+        self.retry
+            .filter(|_| self.next.is_some() || self.is_running())
+    }
+
+    pub(super) fn is_in_handler(self) -> bool {
+        self.delivery == Delivery::Started
     }
 
     pub(super) fn is_running(self) -> bool {
@@ -69,6 +91,9 @@ impl<A: Hosted> Here<A> {
     ///
     /// It is stored in a snapshot as soon as the actor yields. To be sure that a crash cannot lose
     /// it, also call [`save_and_wait`](Self::save_and_wait).
+    ///
+    /// In `begin` and `started`, which run again at each wake and move, it never postpones a pending
+    /// alarm.
     #[doc(alias("reminder", "register_reminder"))]
     pub fn set_alarm(&self, delay: Duration) {
         let services = &self.0.cell.kind.services;
@@ -81,11 +106,12 @@ impl<A: Hosted> Here<A> {
             );
         }
         let delay = delay.min(MAX_DELAY);
-        let at = services.store.now();
-        self.replace_alarm(Some((
-            at.plus_ms(delay.as_millis() as u64),
-            Instant::now() + delay,
-        )));
+        let at = services.store.now().plus_ms(delay.as_millis() as u64);
+        let alarm = self.0.alarm.get();
+        if alarm.is_starting && alarm.time().is_some_and(|pending| pending <= at) {
+            return;
+        }
+        self.replace_alarm(Some((at, Instant::now() + delay)));
     }
 
     /// Removes the alarm, if there is one.
@@ -97,11 +123,21 @@ impl<A: Hosted> Here<A> {
 
     /// Returns the time until the alarm is due, or `None` if there is none.
     pub fn time_to_alarm(&self) -> Option<Duration> {
-        Some(self.0.alarm.get().due_at()? - Instant::now())
+        Some(self.0.alarm.get().next?.1 - Instant::now())
     }
 
     fn replace_alarm(&self, next: Option<(WallMs, Instant)>) {
-        self.0.alarm.update(|alarm| AlarmState { next, ..alarm });
+        self.0.alarm.update(|alarm| {
+            // A new alarm does not inherit the delay of the one that it replaces.
+            let retry = alarm
+                .retry
+                .filter(|_| alarm.is_starting || alarm.is_running());
+            AlarmState {
+                next,
+                retry,
+                ..alarm
+            }
+        });
         self.request_snapshot_now();
         self.0.cell.wake();
     }
@@ -112,17 +148,23 @@ impl<A: Hosted> ActorTurn<'_, A> {
     pub(super) fn poll_alarm(&mut self) {
         self.finish_alarm();
         let inner = &self.here.0;
-        let AlarmState { next, delivery } = inner.alarm.get();
-        let next = match delivery {
-            Delivery::Interrupted => next,
-            Delivery::Idle if next.is_some_and(|(_, due_at)| due_at <= Instant::now()) => None,
-            Delivery::Idle | Delivery::Started => return,
-        };
-        if inner.desired.get() >= DesiredState::Drain || !inner.cell.can_act() {
+        let mut alarm = inner.alarm.get();
+        if std::mem::take(&mut alarm.is_starting) {
+            inner.alarm.set(alarm);
+        }
+        let is_due = alarm.due_at().is_some_and(|at| at <= Instant::now());
+        if !is_due || inner.desired.get() >= DesiredState::Drain || !inner.cell.can_act() {
             return;
         }
-        let delivery = Delivery::Started;
-        inner.alarm.set(AlarmState { next, delivery });
+        if alarm.retry.is_some() {
+            // Another panic is likely, and must not undo the calls since the last one.
+            self.here.write_snapshot(self.actor);
+        }
+        if alarm.delivery == Delivery::Idle {
+            alarm.next = None;
+        }
+        alarm.delivery = Delivery::Started;
+        inner.alarm.set(alarm);
         inner.cell.stay_awake();
         self.actor.alarm(self.ctx);
         // `waiting` is also true after `ctx.stop()`, which is the alarm's effect too.
@@ -134,8 +176,11 @@ impl<A: Hosted> ActorTurn<'_, A> {
     fn finish_alarm(&self) {
         let alarm = self.here.0.alarm.get();
         if alarm.delivery == Delivery::Started {
-            let delivery = Delivery::Idle;
-            self.here.0.alarm.set(AlarmState { delivery, ..alarm });
+            self.here.0.alarm.set(AlarmState {
+                delivery: Delivery::Idle,
+                retry: None,
+                ..alarm
+            });
             self.here.request_snapshot_now();
         }
     }

@@ -148,9 +148,11 @@ impl<A: Hosted> Driver<A> {
         let inner = &self.here.0;
         let desired = inner.desired.get();
         let is_idle = || inner.pending_replies.get() == 0 && !self.here.has_pending_writes();
-        if desired == DesiredState::SleepWhenIdle
-            && !(is_idle() && inner.seating.borrow().is_empty())
-        {
+        // Only this host knows when to retry an alarm.
+        let may_sleep = || {
+            is_idle() && inner.seating.borrow().is_empty() && inner.alarm.get().retry().is_none()
+        };
+        if desired == DesiredState::SleepWhenIdle && !may_sleep() {
             inner.cell.stay_awake();
         } else if desired.waits_until_idle() && is_idle() {
             // An actor that cannot be saved stays where its state is.

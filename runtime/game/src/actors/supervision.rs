@@ -4,6 +4,9 @@
 //! caller's bad messages must not stop the actor for everyone. Any other panic is likely to recur
 //! from the same snapshot, so the actor restarts with a backoff. It is then passed to another host,
 //! in case only this one runs faulty code, and is stopped if it keeps panicking there too.
+//!
+//! An alarm often calls another service, whose outage can last minutes. After a panic in it, the
+//! actor restarts at once and answers calls, and only the alarm has a backoff.
 
 use std::any::Any;
 use std::time::Duration;
@@ -33,6 +36,9 @@ const RAPID_PANIC_WINDOW: Duration = Duration::from_secs(1);
 const MAX_RAPID_PANICS: u8 = 5;
 const RAPID_PANIC_DELAY: Duration = Duration::from_secs(2);
 
+/// The delays before the retries of an alarm on one host: five minutes in all.
+const ALARM_RETRY_DELAYS_SECS: [u64; 10] = [1, 2, 4, 8, 15, 30, 60, 60, 60, 60];
+
 const MAX_REASON_CHARS: usize = 500;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,6 +65,26 @@ impl Failure {
 pub(super) struct PanicCounts {
     failures: u8,
     rapid: u8,
+    pub(super) alarm: Option<AlarmRetry>,
+}
+
+/// The next attempt to deliver an alarm whose handler has panicked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct AlarmRetry {
+    pub(super) at: Instant,
+    number: u8,
+}
+
+impl AlarmRetry {
+    /// Returns `None` after the last retry.
+    fn after(previous: Option<Self>) -> Option<Self> {
+        let number = previous.map_or(0, |it| it.number + 1);
+        let delay = Duration::from_secs(*ALARM_RETRY_DELAYS_SECS.get(usize::from(number))?);
+        Some(Self {
+            at: Instant::now() + delay,
+            number,
+        })
+    }
 }
 
 /// What an actor was doing when it panicked.
@@ -66,6 +92,8 @@ pub(super) struct PanicCounts {
 pub(super) enum PanicSite {
     /// Running a call's handler, or waiting for it.
     Handler,
+    /// Running the alarm's handler, or waiting for it.
+    Alarm,
     /// Running a timer or future while a reply was outstanding, so the call may be the cause.
     PendingReply,
     Other,
@@ -100,7 +128,13 @@ impl Failure {
         } else {
             earlier.failures
         };
-        let count = count.saturating_add(u8::from(site != PanicSite::Handler));
+        let is_failure = matches!(site, PanicSite::PendingReply | PanicSite::Other);
+        let count = count.saturating_add(u8::from(is_failure));
+        let alarm = if site == PanicSite::Alarm {
+            AlarmRetry::after(earlier.alarm)
+        } else {
+            earlier.alarm
+        };
         let rapid = if uptime < RAPID_PANIC_WINDOW {
             earlier.rapid.saturating_add(1)
         } else {
@@ -110,6 +144,7 @@ impl Failure {
         let delay = match site {
             PanicSite::Handler if rapid > MAX_RAPID_PANICS => Some(RAPID_PANIC_DELAY),
             PanicSite::Handler => Some(Duration::ZERO),
+            PanicSite::Alarm => alarm.map(|_| Duration::ZERO),
             PanicSite::PendingReply => Some(backoff),
             PanicSite::Other => (count < MAX_FAILURES).then_some(backoff),
         };
@@ -118,6 +153,7 @@ impl Failure {
             counts: PanicCounts {
                 failures: count,
                 rapid,
+                alarm,
             },
             restart_at: delay.map(|delay| Instant::now() + delay),
         }

@@ -83,13 +83,16 @@ impl<A: Hosted> ActorTask<A> {
 
     fn into_task(mut self) -> impl Future<Output = ()> {
         let started = Instant::now();
-        let mut running = None;
+        let mut running: Option<RunningActor<A>> = None;
         std::future::poll_fn(move |context| {
             let cell = Arc::clone(&self.cell);
             let polled_at = Instant::now();
             let polled = cell.thread.run(Arc::clone(&cell) as _, || {
                 let polled = catch_unwind(AssertUnwindSafe(|| self.poll(&mut running, context)))
                     .unwrap_or_else(|panic| {
+                        if let Some(running) = &running {
+                            self.failures.alarm = running.here.0.alarm.get().retry();
+                        }
                         let site = running
                             .as_ref()
                             .map_or(PanicSite::Other, RunningActor::site);
@@ -191,7 +194,8 @@ impl<A: Hosted> ActorTask<A> {
         here.0.saved_state_bytes.set(state_bytes);
         here.0.has_stopped.set(header.has_stopped);
         let now = self.cell.kind.services.store.now();
-        here.0.alarm.set(AlarmState::restore(&header, now));
+        let alarm = AlarmState::restore(&header, self.failures.alarm, now);
+        here.0.alarm.set(alarm);
         let actor = A::begin(here.clone(), saved);
         for award in header.awards {
             drop(here.begin_award(award));
@@ -221,6 +225,8 @@ impl<A: Hosted> RunningActor<A> {
     fn site(&self) -> PanicSite {
         if self.here.0.is_in_handler.get() {
             PanicSite::Handler
+        } else if self.here.0.alarm.get().is_in_handler() {
+            PanicSite::Alarm
         } else if self.here.0.pending_replies.get() > 0 {
             PanicSite::PendingReply
         } else {

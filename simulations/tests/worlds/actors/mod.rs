@@ -11,12 +11,14 @@
 //! - `full_memory`: what must work at the memory limit, so that memory can be freed
 //! - `durable_rooms`: the Colyseus rooms of the npm package, and their migration
 //! - `guild`: the test actor of `backups` (backup nodes), `regions` and `sleep` (also alarms)
+//! - `alarms`: alarms that are set at each start, or that panic
 //! - `long_partitions`: partitions and losses that outlast the grace period
 //! - `bystanders`: calls while an uninvolved node is paused
 //! - `storm`: all of it under random faults
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
 
+mod alarms;
 mod backups;
 mod bystanders;
 mod calls;
