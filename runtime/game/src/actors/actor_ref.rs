@@ -61,7 +61,7 @@ impl<A: Hosted> ActorRef<A> {
     {
         let Actors { router, cells, .. } = &self.actors;
         let deadline = Instant::now() + router.timeout;
-        if let Some(cell) = cells.get(&self.id) {
+        if let Some(cell) = cells.for_call(&self.id) {
             let (reply, replied) = oneshot::channel();
             cell.push(
                 measure(&message)?,
@@ -117,7 +117,7 @@ impl<A: Hosted> ActorRef<A> {
         M: Message + Serialize + Send + 'static,
     {
         let name = self.actors.cells.calls.name_of::<M>()?;
-        let Some(cell) = self.actors.cells.get(&self.id) else {
+        let Some(cell) = self.actors.cells.for_call(&self.id) else {
             return self.tell_by_name(name, &message);
         };
         let actor = self.clone();
@@ -157,6 +157,8 @@ impl<A: Hosted> ActorRef<A> {
         name: &str,
         json: &[u8],
     ) -> Result<R, ActorError> {
+        let held = &self.actors.cells.held;
+        let router = held.wait_until_sent(router, &self.id).await?;
         let reply = router
             .call(&self.id, ActorCall::Message(name), json)
             .await?;

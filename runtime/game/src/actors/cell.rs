@@ -33,7 +33,7 @@ pub(super) struct ActorCells<A: Hosted> {
     pub(super) calls: Calls<A>,
     pub(super) layout: LayoutCache<A>,
     pub(super) by_id: RwLock<BTreeMap<Arc<str>, Arc<ActorCell<A>>>>,
-    pub(super) held: Mutex<HeldMessages>,
+    pub(super) held: HeldMessages,
     /// The actors whose snapshot this host could not read, by id.
     pub(super) unreadable: Mutex<BTreeMap<Arc<str>, UnreadableSnapshot>>,
     /// The sleeping actors that have been called, until the host takes them from here.
@@ -53,7 +53,7 @@ impl<A: Hosted> ActorCells<A> {
             calls: Calls::for_actor(),
             layout: LayoutCache::default(),
             by_id: RwLock::default(),
-            held: Mutex::default(),
+            held: HeldMessages::default(),
             unreadable: Mutex::default(),
             wake_requests: Mutex::default(),
             has_wake_requests: Notify::new(),
@@ -62,6 +62,11 @@ impl<A: Hosted> ActorCells<A> {
 
     pub(super) fn get(&self, id: &str) -> Option<Arc<ActorCell<A>>> {
         self.by_id.read().get(id).cloned()
+    }
+
+    /// Like [`get`](Self::get), but `None` if a new call would overtake held messages.
+    pub(super) fn for_call(&self, id: &str) -> Option<Arc<ActorCell<A>>> {
+        self.get(id).filter(|_| !self.held.contains(id))
     }
 
     /// Makes this host start an actor if it is asleep.

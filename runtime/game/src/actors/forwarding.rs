@@ -3,21 +3,26 @@
 //! The sender of a `tell` does not retry. If the actor is moving, restarting or asleep, the node
 //! that has the message therefore holds it and sends it on when the actor runs again. A graceful
 //! leave waits for that. Any other undelivered message is dropped, counted and logged.
+//!
+//! Invariant: while a node holds messages for an actor, no later call passes through that node.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::NodeId;
 use headcount_cluster::executor::sleep;
 use headcount_rpc::{RequestError, Requests};
+use parking_lot::{Mutex, ReentrantMutex};
 use tokio::time::Instant;
 
 use super::cell::{ActorCells, MAX_MAILBOX_BYTES, Rejection};
 use super::host_status::Hosts;
 use super::kind::ActorKind;
+use super::router::ActorRouter;
 use super::wire::ActorCall;
 use super::{ActorError, Hosted};
 use crate::lease::RETRY_BACKOFF;
@@ -34,9 +39,48 @@ const MESSAGE_OVERHEAD_BYTES: usize = 64;
 /// The held messages of one kind. Together they may be as large as one mailbox.
 #[derive(Default)]
 pub(super) struct HeldMessages {
+    /// Stays locked while a queue is sent, so that no other thread's call gets in between. Sending
+    /// can hold a message again.
+    queues: ReentrantMutex<RefCell<Queues>>,
+    /// The queues that have not been sent completely. Without any, calls skip the lock.
+    unsent: AtomicUsize,
+    warned_at: Mutex<Option<Instant>>,
+}
+
+#[derive(Default)]
+struct Queues {
     by_id: BTreeMap<String, Vec<Bytes>>,
     bytes: usize,
-    warned_at: Option<Instant>,
+}
+
+impl HeldMessages {
+    pub(super) fn contains(&self, id: &str) -> bool {
+        self.unsent.load(Ordering::Acquire) > 0
+            && self.queues.lock().borrow().by_id.contains_key(id)
+    }
+
+    /// Waits until an actor's messages have been sent on, for at most the router's timeout. Returns
+    /// a router with the time that is left.
+    pub(super) async fn wait_until_sent(
+        &self,
+        router: &ActorRouter,
+        id: &str,
+    ) -> Result<ActorRouter, ActorError> {
+        let mut router = router.clone();
+        let mut backoff = RETRY_BACKOFF;
+        while self.contains(id) {
+            let began_at = Instant::now();
+            sleep(backoff.next_span().min(router.timeout)).await;
+            router.timeout = router.timeout.saturating_sub(began_at.elapsed());
+            if router.timeout.is_zero() {
+                return Err(ActorError::NotReached {
+                    id: id.to_owned(),
+                    reason: "an earlier message is still waiting for a host to start it".to_owned(),
+                });
+            }
+        }
+        Ok(router)
+    }
 }
 
 /// Sends a one-way message to its actor's host, or holds it if that is handing the actor over.
@@ -51,7 +95,7 @@ pub(super) fn send<A: Hosted>(
     let claim = kind
         .claim(id)?
         .ok_or_else(|| ActorError::NoSuchActor { id: id.to_owned() })?;
-    if !claim.has_host() || cells.held.lock().by_id.contains_key(id) {
+    if !claim.has_host() || cells.held.contains(id) {
         handle_rejected(kind, cells, id, &Rejection::Moving, || Ok(request));
     } else {
         send_to(claim.node, kind, cells, id, request);
@@ -99,7 +143,8 @@ fn hold<A: Hosted>(
     id: &str,
     request: Bytes,
 ) -> Result<(), String> {
-    let mut held = cells.held.lock();
+    let queues = cells.held.queues.lock();
+    let mut held = queues.borrow_mut();
     if held.bytes > 0 && held.bytes + cost(&request) > MAX_MAILBOX_BYTES {
         return Err("too many messages are waiting for moving actors".to_owned());
     }
@@ -107,6 +152,7 @@ fn hold<A: Hosted>(
     let queue = held.by_id.entry(id.to_owned()).or_default();
     queue.push(request);
     if queue.len() == 1 {
+        cells.held.unsent.fetch_add(1, Ordering::Release);
         let (task_kind, cells, id) = (Arc::clone(kind), Arc::clone(cells), id.to_owned());
         let node = &kind.services.threads.node;
         let forwarding = kind.services.forwarders.token();
@@ -149,8 +195,9 @@ async fn forward<A: Hosted>(kind: &Arc<ActorKind>, cells: &Arc<ActorCells<A>>, i
             break Err("no host has started it in time");
         }
     };
+    let queues = cells.held.queues.lock();
     let requests = {
-        let mut held = cells.held.lock();
+        let mut held = queues.borrow_mut();
         let requests = held.by_id.remove(id).unwrap_or_default();
         held.bytes -= requests.iter().map(cost).sum::<usize>();
         requests
@@ -165,6 +212,7 @@ async fn forward<A: Hosted>(kind: &Arc<ActorKind>, cells: &Arc<ActorCells<A>>, i
         Ok(None) => {}
         Err(reason) => record_dropped(kind, cells, id, requests.len() as u64, reason),
     }
+    cells.held.unsent.fetch_sub(1, Ordering::Release);
 }
 
 fn record_dropped<A: Hosted>(
@@ -179,15 +227,12 @@ fn record_dropped<A: Hosted>(
         return;
     }
     let total = kind.counters().dropped.fetch_add(count, Ordering::Relaxed) + count;
-    let mut held = cells.held.lock();
-    if held
-        .warned_at
-        .is_some_and(|at| at.elapsed() < WARNING_INTERVAL)
-    {
+    let mut warned_at = cells.held.warned_at.lock();
+    if warned_at.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
         return;
     }
-    held.warned_at = Some(Instant::now());
-    drop(held);
+    *warned_at = Some(Instant::now());
+    drop(warned_at);
     tracing::warn!(node = %kind.services.me, "a message to the actor {id:?} of kind {:?} was dropped, because \
         {reason}. This node has dropped {total} for this kind so far", kind.name);
 }

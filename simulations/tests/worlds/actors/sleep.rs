@@ -90,6 +90,34 @@ fn calls_that_meet_an_actor_as_it_falls_asleep_are_handled_once() {
 }
 
 #[test]
+fn no_call_overtakes_a_tell_to_an_actor_that_sleeps_or_is_falling_asleep() {
+    run_scenario(cluster::<true>(1, 3), |world| {
+        // Some actors are then not on their preferred one.
+        world.leave("n2");
+        let guilds = guilds::<true>(&world.node("n0"));
+        let all = world.on("n0", async move |_| {
+            let create = async |id: u32| guilds.create(id.to_string()).await.unwrap();
+            futures::future::join_all((0..250).map(create)).await
+        });
+        world.run_for(IDLE_TIMEOUT - secs(1) / 2);
+        world.slow_link("n0", "n1", secs(1) / 10..secs(1) / 10);
+        world.start("n2");
+        world.on("n0", async move |_| {
+            let plays = (0..).zip(all).map(async |(index, guild)| {
+                tokio::time::sleep(index * secs(1) / 80).await;
+                guild.tell(Order::Add(1)).unwrap();
+                tokio::time::sleep(index % 3 * secs(1) / 20).await;
+                guild.tell(Order::Add(10)).unwrap();
+                let state = guild.ask(Order::Read).await.unwrap().unwrap();
+                assert_eq!(state.gold, 11, "actor {index}");
+            });
+            futures::future::join_all(plays).await;
+        });
+        assert_eq!(["0 started", "249 started"].map(event_count), [1, 2]);
+    });
+}
+
+#[test]
 fn an_actor_stays_awake_with_a_seat_and_during_a_partition() {
     run_scenario(cluster::<true>(1, 3), |world| {
         let host = create(world, "n0", "a");

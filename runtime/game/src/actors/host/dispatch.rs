@@ -111,7 +111,7 @@ fn enqueue_one_way<A: Hosted>(
     request: Bytes,
     serve: impl FnOnce(ActorTurn<'_, A>) + Send + 'static,
 ) {
-    let Some(cell) = cells.get(id) else {
+    let Some(cell) = cells.for_call(id) else {
         // After a pause of this node, the message may be arbitrarily old.
         let rejection = match kind.services.term() {
             Some(_) => Rejection::Moving,
@@ -160,7 +160,7 @@ impl QueuedCall {
             responder,
             deadline,
         } = self;
-        let Some(cell) = cells.get(id) else {
+        let Some(cell) = cells.for_call(id) else {
             cells.wake_if_asleep(kind, id);
             let status = match cells.unreadable.lock().get(id) {
                 Some(snapshot) => CallStatus::Retry(format!(

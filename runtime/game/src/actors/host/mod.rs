@@ -444,13 +444,18 @@ impl<A: Hosted> ActorHost<A> {
     /// ids.
     fn mark_pending(&self, event: Option<WatchEvent>, claims: &mut Watch, ids: &mut PendingIds) {
         let mut mark = |id: Arc<str>| _ = ids.entry(id).or_insert_with(Instant::now);
+        let prefix = self.kind.key("actor", "").len();
         let changes = if let Some(WatchEvent::Change(change)) = event {
+            if A::IDLE_TIMEOUT.is_some()
+                && let Ok(id) = str::from_utf8(&change.key[prefix..])
+            {
+                self.sleepers.borrow_mut().note_change(id);
+            }
             vec![change]
         } else {
             self.cells.by_id.read().keys().cloned().for_each(&mut mark);
             claims.current().unwrap_or_default()
         };
-        let prefix = self.kind.key("actor", "").len();
         changes
             .iter()
             .filter_map(|change| str::from_utf8(&change.key[prefix..]).ok())
