@@ -11,6 +11,7 @@
 //!
 //! A record is marked as copied once the player's field has been written. A marked record without a
 //! field belongs to a deleted player or season, and is [deleted](super::sweeper) before the award.
+//! So is one that is older than the leaderboard's last deletion, together with its field.
 //!
 //! A node commits a player's pending awards in batches, from one task on the node's thread, where
 //! neither a cancelled nor a blocked caller can hold up the others. Nodes that conflict take turns:
@@ -20,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use headcount_cluster::WallMs;
 use headcount_cluster::executor::sleep;
 use headcount_presence::internal::Score;
 use headcount_presence::{Error, TryAgain};
@@ -30,7 +32,7 @@ use tokio::time::Instant;
 
 use super::receipts::Receipts;
 use super::record::{MAX_OVERHEAD_BYTES, MatchHash, Record, match_hash, record_key, rounded};
-use super::sweeper::{delete_record, seems_deleted, warn_of_conflict};
+use super::sweeper::{delete_record, delete_total, note_award, seems_deleted, warn_of_conflict};
 use crate::lease::{NodeServices, RETRY_BACKOFF};
 use crate::wait_queue::{WaitQueue, Wakeups};
 
@@ -131,6 +133,7 @@ fn submit(services: &Arc<NodeServices>, leaderboard: &str, player: &str, award: 
         player: player.to_owned(),
         batch: Vec::new(),
         is_copy_unconfirmed: false,
+        last_copy: None,
     };
     services.threads.node.spawn(move || committer.run());
 }
@@ -147,6 +150,8 @@ struct Committer {
     /// Whether this task may have left a wrong total in the hash. It then continues even without
     /// awards.
     is_copy_unconfirmed: bool,
+    /// The total that this task has written to the hash, until its record is confirmed.
+    last_copy: Option<String>,
 }
 
 impl Committer {
@@ -185,6 +190,7 @@ impl Committer {
             }
             sleep(backoff.next_span()).await;
         }
+        note_award(&self.services, self.leaderboard, self.player);
     }
 
     /// Whether anything is left to do. If not, the player's next award starts a new task.
@@ -230,6 +236,7 @@ impl Committer {
     async fn attempt(&mut self) -> Result<Option<Score>, Error> {
         let services = Arc::clone(&self.services);
         let store = &services.store;
+        let season_start = store.read(|view| view.season_end(&self.leaderboard));
         let mut visible = store.hget(&self.leaderboard, &self.player)?;
         let mut stored = store.get(&self.key)?;
         let field = (&*self.leaderboard, &*self.player);
@@ -239,6 +246,16 @@ impl Committer {
                 return Ok(None);
             }
             stored = None;
+            visible = None;
+        }
+        // The record was deleted before this task's copy of its total arrived.
+        if stored.is_none()
+            && visible.is_some()
+            && visible.as_deref() == self.last_copy.as_deref().map(str::as_bytes)
+        {
+            if !(self.confirm(None).await? && delete_total(store, field, visible.as_deref())?) {
+                return Ok(None);
+            }
             visible = None;
         }
         let mut record = Record::parse(stored.as_deref());
@@ -255,6 +272,13 @@ impl Committer {
             (None, Some(visible)) => Some(Score::parse(&visible).or(Err(Error::NotAnInteger))?),
             (total, _) => total,
         };
+        // A score that is continued is only known to be newer than the last deletion.
+        let began_at = if base.is_none() {
+            store.now()
+        } else {
+            record.since.unwrap_or(WallMs(0))
+        };
+        record.since = season_start.max(Some(began_at));
         let receipts = Receipts::new(store, &self.leaderboard, &self.player, record.salt);
         let (total, added) = self.add_up(base, record, &receipts)?;
         if added.is_empty() {
@@ -348,7 +372,10 @@ impl Committer {
             }
             Ok::<_, Error>(must_write)
         })?;
-        self.is_copy_unconfirmed |= has_written;
+        if has_written {
+            self.is_copy_unconfirmed = true;
+            self.last_copy = Some(text);
+        }
         let is_current = if stored.is_some() && !record.is_copied {
             let is_copied = true;
             let marked = Record {
@@ -362,7 +389,10 @@ impl Committer {
         } else {
             self.confirm(stored).await?
         };
-        self.is_copy_unconfirmed &= !is_current;
+        if is_current {
+            self.is_copy_unconfirmed = false;
+            self.last_copy = None;
+        }
         Ok(is_current.then_some(total))
     }
 

@@ -11,13 +11,12 @@
 use std::collections::BTreeMap;
 
 use headcount_presence::integer::parse_integer;
+use headcount_presence::internal::award_record::receipts_key;
 use headcount_presence::{Error, Ttl};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::record::{MatchHash, Record, Salt};
 use crate::store::Store;
-
-pub(super) const RECEIPTS_PREFIX: &str = "headcount:receipts:1:";
 
 const GENERATION_MS: u64 = 60_000;
 
@@ -44,7 +43,7 @@ impl<'a> Receipts<'a> {
         seed[..salt.len()].copy_from_slice(&salt);
         Self {
             store,
-            index_key: format!("{RECEIPTS_PREFIX}{}:{leaderboard}", leaderboard.len()),
+            index_key: receipts_key(leaderboard),
             player_hash: xxh3_64_with_seed(player.as_bytes(), u64::from_le_bytes(seed))
                 .to_le_bytes(),
         }

@@ -1,13 +1,15 @@
 //! A player's award record: the total and the latest matches, in one string.
 //!
 //! A record is a sequence of 8-byte little-endian words: the total as an integer, then the XXH3-64
-//! hash of each match's id, newest first. A total that is not an integer is rounded in the first
-//! word, and follows the matches as a double. Last comes a trailer of 7 bytes: the format's version,
-//! flags and a salt.
+//! hash of each match's id, newest first, then the time at which the total began. A total that is not
+//! an integer is rounded in the first word, and follows as a double. Last comes a trailer of 7 bytes:
+//! the format's version, flags and a salt.
 //!
+//! Releases up to 0.1.4 take the time for a match, and clear its flag when they write the record.
 //! Release 0.1.2 reads records of any length and ignores the trailer. It writes records without a
 //! trailer, and cuts them to 64 matches.
 
+use headcount_cluster::WallMs;
 use headcount_presence::internal::Score;
 use headcount_presence::internal::award_record::{IS_COPIED, IS_TOTAL_OUTDATED, VERSION};
 pub(super) use headcount_presence::internal::award_record::{
@@ -19,9 +21,10 @@ use xxhash_rust::xxh3::xxh3_64;
 const KEPT_MATCHES: usize = 64;
 
 /// The most bytes that a record has in addition to its matches.
-pub(super) const MAX_OVERHEAD_BYTES: usize = 8 + 8 + 7;
+pub(super) const MAX_OVERHEAD_BYTES: usize = 8 + 8 + 8 + 7;
 
 const HAS_DOUBLE: u8 = 2;
+const HAS_TIME: u8 = 8;
 
 pub(super) type MatchHash = [u8; 8];
 
@@ -55,6 +58,8 @@ pub(super) struct Record<'a> {
     pub(super) salt: Salt,
     /// Whether the player's field has been written. If it is missing, it was therefore deleted.
     pub(super) is_copied: bool,
+    /// The total belongs to the season that ran at this time.
+    pub(super) since: Option<WallMs>,
 }
 
 impl<'a> Record<'a> {
@@ -72,11 +77,18 @@ impl<'a> Record<'a> {
             }
             _ => (Some(i64::from_le_bytes(*total).into()), matches),
         };
+        let (since, matches) = match matches {
+            [matches @ .., time] if flags & HAS_TIME != 0 => {
+                (Some(WallMs(u64::from_le_bytes(*time))), matches)
+            }
+            _ => (None, matches),
+        };
         Self {
             total: total.filter(|_| flags & IS_TOTAL_OUTDATED == 0),
             matches,
             salt,
             is_copied: flags & IS_COPIED != 0,
+            since,
         }
     }
 
@@ -104,6 +116,10 @@ impl<'a> Record<'a> {
         let mut flags = if self.is_copied { IS_COPIED } else { 0 };
         let mut encoded = rounded(total).to_le_bytes().to_vec();
         encoded.extend(self.matches.as_flattened());
+        if let Some(since) = self.since {
+            flags |= HAS_TIME;
+            encoded.extend(since.0.to_le_bytes());
+        }
         if total.to_integer().is_none() {
             flags |= HAS_DOUBLE;
             encoded.extend(total.to_f64().to_le_bytes());

@@ -2,19 +2,23 @@
 //!
 //! Any client can delete, trim or expire a leaderboard's hash, while no node has it open. Each node
 //! therefore scans its keys slowly and continuously, and deletes the leftovers whose home node it is.
-//! No result depends on the scan, because an award checks its own record in the same way. The scan
+//! No award depends on the scan, because an award checks its own record in the same way. The scan
 //! also reports records that both sides of a partition have changed.
+//!
+//! A total that is written concurrently with a leaderboard's deletion survives it, and readers see it
+//! until its record is deleted. So a node checks its own latest awards ahead of the scan.
 
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use headcount_cluster::NodeId;
 use headcount_cluster::executor::sleep;
+use headcount_cluster::{NodeId, WallMs};
 use headcount_presence::Error;
+use headcount_presence::internal::award_record::RECEIPTS_PREFIX;
+use parking_lot::Mutex;
 
-use super::receipts::RECEIPTS_PREFIX;
 use super::record::{RECORD_PREFIX, Record, record_key, split_key};
 use crate::lease::NodeServices;
 use crate::store::{Store, View};
@@ -30,6 +34,25 @@ const SEGMENTS_PER_SLICE: usize = 12;
 /// The pause after deletions, which leaves time for replicating them.
 const SLICE_INTERVAL: Duration = Duration::from_millis(1);
 
+/// How long after a season's end the scan spares its records. A total that is still on its way could
+/// not be told from a direct write without its record.
+const SEASON_END_GRACE_MS: u64 = 2_000;
+
+/// The leaderboard and the player of this node's awards since the last round.
+#[derive(Default)]
+struct LatestAwards(Mutex<Vec<(String, String)>>);
+
+/// Makes the sweeper check soon whether a player's season has ended.
+pub(super) fn note_award(services: &NodeServices, leaderboard: String, player: String) {
+    let latest = services.shared_instance("", LatestAwards::default);
+    latest.0.lock().push((leaderboard, player));
+}
+
+/// Whether a record's total is from before the deletion of its leaderboard.
+fn is_of_ended_season(view: View<'_>, leaderboard: &str, record: Record<'_>) -> bool {
+    record.total.is_some() && record.since.is_some() && record.since < view.season_end(leaderboard)
+}
+
 /// Whether a record belongs to a player who was deleted, as far as the local replica shows.
 ///
 /// Never true next to a node of release 0.1.2, which does not mark a record as not yet copied.
@@ -38,11 +61,12 @@ pub(super) fn seems_deleted(
     (leaderboard, player): (&str, &str),
     record: Record<'_>,
 ) -> bool {
+    let is_missing = matches!(
+        view.hexists(leaderboard.as_bytes(), player.as_bytes()),
+        Ok(false) | Err(Error::WrongType { .. } | Error::ForeignType { .. })
+    );
     record.is_copied
-        && matches!(
-            view.hexists(leaderboard.as_bytes(), player.as_bytes()),
-            Ok(false) | Err(Error::WrongType { .. } | Error::ForeignType { .. })
-        )
+        && (is_missing || is_of_ended_season(view, leaderboard, record))
         && !view.has_older_member()
 }
 
@@ -53,12 +77,28 @@ pub(super) async fn delete_record(
     stored: Option<&[u8]>,
 ) -> Result<bool, Error> {
     let key = record_key(leaderboard, player);
-    let is_deleted =
-        |view: View<'_>| seems_deleted(view, (leaderboard, player), Record::parse(stored));
+    let field = (leaderboard, player);
+    // If the record is confirmed afterwards, this is not the total of a later one.
+    let total = store.hget(leaderboard, player).ok().flatten();
     // The reply to an atomic command arrives after the field that the record's writers wrote.
     Ok(store.compare_and_set(&key, stored, stored).await?
-        && store.read(is_deleted)
+        && store.read(|view| seems_deleted(view, field, Record::parse(stored)))
+        && delete_total(store, field, total.as_deref())?
         && store.compare_and_set(&key, stored, None).await?)
+}
+
+/// Deletes a player's field if it has this value. Returns whether the field is missing afterwards.
+pub(super) fn delete_total(
+    store: &Store,
+    (leaderboard, player): (&str, &str),
+    expected: Option<&[u8]>,
+) -> Result<bool, Error> {
+    let [key, field] = [leaderboard, player].map(str::as_bytes);
+    store.write(|writer| match writer.view().hget(key, field) {
+        Ok(Some(total)) if Some(&*total) == expected => writer.hdel(key, field).map(|()| true),
+        Ok(Some(_)) => Ok(false),
+        Ok(None) | Err(_) => Ok(true),
+    })
 }
 
 /// Logs that `count` records, including this player's, have hidden a concurrent change.
@@ -75,6 +115,8 @@ pub fn start(services: &Arc<NodeServices>) {
         node: services.me.clone(),
         store: services.store.clone(),
         cursor: 0,
+        latest_awards: services.shared_instance("", LatestAwards::default),
+        earlier_awards: Vec::new(),
         unused_receipts: Vec::new(),
         conflicts: None,
         known_conflicts: 0,
@@ -94,6 +136,9 @@ struct Sweeper {
     node: NodeId,
     store: Store,
     cursor: u32,
+    latest_awards: Arc<LatestAwards>,
+    /// Those of the previous round. By now, a concurrent deletion has usually arrived.
+    earlier_awards: Vec<(String, String)>,
     /// Keys of receipts whose leaderboard was missing in the previous round. Waiting a round spares
     /// those of a new leaderboard whose hash has yet to replicate.
     unused_receipts: Vec<Vec<u8>>,
@@ -110,6 +155,7 @@ impl Sweeper {
         if store.read(|view| !view.is_ready()) {
             return;
         }
+        self.check_awards().await;
         for key in take(&mut self.unused_receipts) {
             if store.read(|view| is_unused_receipts(view, &key)) {
                 // After an error, the next pass finds the key again.
@@ -119,7 +165,8 @@ impl Sweeper {
         }
         let mut idle_slices = 0;
         while idle_slices < IDLE_SLICES_PER_ROUND {
-            let records = store.read(|view| self.scan_slice(view));
+            let now = store.now();
+            let records = store.read(|view| self.scan_slice(view, now));
             let deletions = records.iter().map(|(leaderboard, player, stored)| {
                 delete_record(&self.store, (leaderboard, player), Some(stored))
             });
@@ -134,6 +181,24 @@ impl Sweeper {
         }
     }
 
+    /// Deletes the totals of this node's awards that have survived the end of their season.
+    async fn check_awards(&mut self) {
+        let latest = take(&mut *self.latest_awards.0.lock());
+        let awards = std::mem::replace(&mut self.earlier_awards, latest);
+        let store = &self.store;
+        let deletions = awards.iter().filter_map(|(leaderboard, player)| {
+            store.read(|view| view.season_end(leaderboard))?;
+            store.hget(leaderboard, player).ok()??;
+            let stored = store.get(record_key(leaderboard, player)).ok()??;
+            let field = (&**leaderboard, &**player);
+            let is_deleted =
+                store.read(|view| seems_deleted(view, field, Record::parse(Some(&stored))));
+            is_deleted.then_some(async move { delete_record(store, field, Some(&stored)).await })
+        });
+        // After an error, the scan finds the record.
+        join_all(deletions).await;
+    }
+
     fn report_conflicts(&mut self) {
         let (count, leaderboard, player) = self.conflicts.take().unwrap_or_default();
         if count > std::mem::replace(&mut self.known_conflicts, count) {
@@ -142,13 +207,16 @@ impl Sweeper {
     }
 
     /// Returns the leaderboard, player and value of each record that seems to be left over.
-    fn scan_slice(&mut self, view: View<'_>) -> Vec<(String, String, Vec<u8>)> {
+    fn scan_slice(&mut self, view: View<'_>, now: WallMs) -> Vec<(String, String, Vec<u8>)> {
         let mut records = Vec::new();
         for _ in 0..SEGMENTS_PER_SLICE {
             self.cursor = view.scan_stored_keys(self.cursor, |key| {
                 if let Some((leaderboard, rest)) = split_key(key, RECORD_PREFIX)
                     && let Some(player) = rest.strip_prefix(':')
-                    && view.hexists(leaderboard.as_bytes(), player.as_bytes()) != Ok(true)
+                    && match view.season_end(leaderboard) {
+                        Some(end) => now.0.abs_diff(end.0) >= SEASON_END_GRACE_MS,
+                        None => view.hexists(leaderboard.as_bytes(), player.as_bytes()) != Ok(true),
+                    }
                     && view.is_home(key)
                     && let Ok(Some(stored)) = view.get(key)
                     && seems_deleted(view, (leaderboard, player), Record::parse(Some(&stored)))

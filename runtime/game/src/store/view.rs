@@ -44,6 +44,11 @@ impl<'a> View<'a> {
         self.state.ready().is_some()
     }
 
+    /// When a leaderboard was last deleted, if that was recently.
+    pub(crate) fn season_end(self, leaderboard: &str) -> Option<WallMs> {
+        self.state.season_end(leaderboard.as_bytes(), self.now)
+    }
+
     getters! {
         // This node
         origin() -> Origin;
@@ -121,6 +126,10 @@ impl<'a> Writer<'a> {
     pub(crate) fn hset(&mut self, key: &[u8], pair: [&[u8]; 2]) -> Result<(), Error> {
         let replica = &mut self.state.replica;
         replica.hset(self.owner, key, &pair, self.now).map(drop)
+    }
+
+    pub(crate) fn hdel(&mut self, key: &[u8], field: &[u8]) -> Result<(), Error> {
+        self.state.replica.hdel(key, &[field], self.now).map(drop)
     }
 
     pub(crate) fn sadd(&mut self, key: &[u8], member: &[u8]) -> Result<(), Error> {

@@ -5,7 +5,7 @@
 //!   or leave
 //! - `results`: saves and awards; `supervision`: panics and full mailboxes; `events`
 //! - `deploys`: rebalancing, capacity, draining, and hosts of an incompatible version
-//! - `pools`, `queues`, `tickets`, `fairness`, `servers`: matchmaking; `locks`, `leaderboards`
+//! - `pools`, `queues`, `tickets`, `fairness`, `servers`: matchmaking; `locks`, `leaderboards`, `seasons`
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `large_state`: large snapshots, and those that cannot be saved
 //! - `full_memory`: what must work at the memory limit, so that memory can be freed
@@ -38,6 +38,7 @@ mod pools;
 mod queues;
 mod regions;
 mod results;
+mod seasons;
 mod servers;
 mod sleep;
 mod storm;

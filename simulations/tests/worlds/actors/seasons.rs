@@ -1,0 +1,103 @@
+//! Awards that are concurrent with the deletion of their leaderboard.
+
+use futures::future::join_all;
+use headcount::HomeRequires::{Any, Majority};
+use headcount::Presence as _;
+use headcount_simulations::World;
+use tokio::time::sleep;
+
+use super::tally::{NODES, cluster, run_default, run_scenario, spawn, wait_for_task};
+use crate::inspect::secs;
+
+const PLAYERS: u32 = 60;
+
+/// Awards points to one player after another, within 0.6 s. Returns their totals.
+fn award_all(world: &mut World, node: &str, for_match: &'static str, points: i64) -> Vec<i64> {
+    let task = spawn(world, node, async move |node| {
+        let wins = node.leaderboard("wins").await.unwrap();
+        let award = async |player: u32| {
+            sleep(player * secs(1) / 100).await;
+            wins.award(&player.to_string(), for_match, points)
+                .await
+                .unwrap()
+        };
+        join_all((0..PLAYERS).map(award)).await
+    });
+    wait_for_task(world, task)
+}
+
+fn points(world: &mut World, node: &str) -> Vec<i64> {
+    let task = spawn(world, node, async |node| {
+        node.leaderboard("wins").await.unwrap().top(usize::MAX)
+    });
+    wait_for_task(world, task)
+        .iter()
+        .map(|it| it.points)
+        .collect()
+}
+
+#[test]
+fn no_old_score_survives_a_deletion_and_no_new_one_is_lost() {
+    for (home_requires, awards_again) in [
+        (Any, false),
+        (Any, true),
+        (Majority, false),
+        (Majority, true),
+    ] {
+        run_scenario(cluster(1, home_requires), |world| {
+            award_all(world, "n0", "old", 900);
+            world.slow_link("n0", "n1", secs(1) / 20..secs(1) / 20);
+            let deletion = spawn(world, "n1", async |node| {
+                sleep(secs(3) / 10).await;
+                node.presence().del("wins").await.unwrap();
+            });
+            let mut totals = award_all(world, "n0", "concurrent", 1);
+            wait_for_task(world, deletion);
+            assert!(totals.contains(&901) && totals.contains(&1));
+            if awards_again {
+                let expected: Vec<_> = totals.iter().map(|it| 10 + i64::from(*it == 1)).collect();
+                totals = award_all(world, "n2", "new", 10);
+                assert_eq!(totals, expected);
+            }
+            totals.retain(|total| (1..900).contains(total));
+            totals.sort_by_key(|total| -total);
+            world.run_for(secs(5) / 2);
+            for node in NODES {
+                assert_eq!(points(world, node), totals, "on {node}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_deletion_on_each_side_of_a_partition_spares_the_new_season() {
+    run_default(|world| {
+        award_all(world, "n0", "old", 900);
+        world.partition(&["n0", "n1"], &["n2"]);
+        for node in ["n0", "n2"] {
+            world.on(node, async |presence| presence.del("wins").await.unwrap());
+            world.run_for(secs(3));
+        }
+        award_all(world, "n0", "new", 1);
+        world.heal();
+        world.run_for(secs(15));
+        assert_eq!(points(world, "n2"), [1; PLAYERS as usize]);
+    });
+}
+
+#[test]
+fn a_deleted_season_can_be_restored_with_its_records() {
+    run_default(|world| {
+        award_all(world, "n0", "old", 900);
+        world.node("n0").presence().shared().write(|state, now| {
+            let keys = ["wins", "headcount:awarded:1:4:wins:0"].map(str::as_bytes);
+            let backup = keys.map(|key| (key, state.dump(key, now).unwrap()));
+            state.replica.del(&keys[..1], now).unwrap();
+            for (key, dump) in backup {
+                state.replica.load(key, &dump, true, now).unwrap();
+            }
+        });
+        world.run_for(secs(5));
+        assert_eq!(points(world, "n1"), [900; PLAYERS as usize]);
+    });
+}
