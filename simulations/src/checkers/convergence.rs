@@ -16,10 +16,11 @@ use headcount_cluster::Origin;
 
 use super::Verdict;
 use super::ephemeral::is_of_redis_client;
+use super::stable_periods::SAMPLE_INTERVAL_MS;
 use crate::history::{History, Sample};
 use crate::knobs;
 use crate::model::commands;
-use crate::plan::Settings;
+use crate::plan::{Plan, Settings};
 
 /// The time allowed for reconnecting. A silent link is closed after 4 s and redialled after up to 5
 /// s plus 50% jitter. Connecting and the handshake may take 2 s each, and then the missed data is
@@ -103,16 +104,12 @@ pub(super) fn check(history: &History) -> Verdict {
             )
         },
     );
-    // If the run ends before the allowed time has passed, nothing is reported.
-    let rounds = if evicts_tombstones {
-        REPAIR_ROUNDS + REPAIR_ROUNDS_PER_PEER * (history.plan.nodes as u64 - 1)
-    } else {
-        CONVERGENCE_ROUNDS
-    };
-    let allowed = rounds * history.plan.settings.gossip_ms + client_grace_ms(history);
+    // A generated plan is long enough for this time to pass.
+    let allowed = allowed_difference_ms(&history.plan) + client_grace_ms(history);
     let mut equal_at = first.at;
     for sample in connected {
-        if sample.has_converged() || !sample.is_connected() {
+        // A repair loads snapshots, which must not extend its own time limit.
+        if sample.has_converged() || !sample.is_connected() && !evicts_tombstones {
             equal_at = sample.at;
         }
         verdict.check(sample.at <= equal_at + allowed, sample.at, || {
@@ -126,6 +123,21 @@ pub(super) fn check(history: &History) -> Verdict {
     }
     check_same_reads(history, last, &mut verdict);
     verdict
+}
+
+/// How long the quiescent phase must last for a permanent difference to be reported.
+pub(crate) fn time_to_judge_ms(plan: &Plan) -> u64 {
+    RECONNECT_TIMEOUT_MS + allowed_difference_ms(plan) + SAMPLE_INTERVAL_MS
+}
+
+/// How long connected nodes may hold different entries.
+fn allowed_difference_ms(plan: &Plan) -> u64 {
+    let rounds = if knobs::evicts_tombstones(plan) {
+        REPAIR_ROUNDS + REPAIR_ROUNDS_PER_PEER * (plan.nodes as u64 - 1)
+    } else {
+        CONVERGENCE_ROUNDS
+    };
+    rounds * plan.settings.gossip_ms
 }
 
 /// Each node times the grace period of a lost node's Redis clients from when it noticed the loss, so

@@ -11,16 +11,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use headcount::{MemberState, Reply};
+use headcount::MemberState;
 use headcount_cluster::Origin;
 
+use super::pops_in_doubt::is_pop_in_doubt;
 use super::stable_periods::SAMPLE_INTERVAL_MS;
 use super::topics::SubscriptionTarget;
 use super::{Verdict, topics};
 use crate::history::{
     FINAL_SAMPLE_LEAD_MS, History, KeyContents, NodeSample, RequestRecord, Sample, WatchedCopy,
 };
-use crate::model::commands;
 
 /// The gossip rounds for which the log is kept after all nodes have it, plus a margin for gossip to
 /// spread.
@@ -322,10 +322,7 @@ impl Silences<'_> {
 /// The number of a node's pops that a home node may have executed, but that returned no element.
 fn pops_in_doubt(history: &History, observed: &NodeSample) -> usize {
     let is_in_doubt = |request: &&RequestRecord| {
-        !matches!(
-            request.answer,
-            Some((_, Ok(Reply::Bulk(_) | Reply::Array(_))))
-        ) && commands::parse(&request.ask).is_some_and(|command| commands::is_pop(&command))
+        is_pop_in_doubt(request)
             && request
                 .process
                 .is_some_and(|process| history.lineage(process).contains(&observed.origin))

@@ -11,6 +11,7 @@ use headcount::MemberState;
 use headcount_cluster::Origin;
 
 use super::Verdict;
+use super::pops_in_doubt::is_pop_in_doubt;
 use super::stable_periods::Stability;
 use crate::history::{History, NodeSample, Process, ProcessEnd, RequestRecord, Sample};
 use crate::model::commands;
@@ -138,8 +139,18 @@ fn awaits_down_home(history: &History, leaver: &Process, before: &Sample) -> boo
 
 /// Whether the leaving node has a pop in doubt, which only a leader can resolve.
 fn awaits_majority(history: &History, leaver: &Process, before: &Sample) -> bool {
+    // Otherwise a leader has resolved all earlier pops.
+    let has_open_calls = before.nodes[leaver.node]
+        .iter()
+        .any(|it| it.stats.open_calls > 0);
     let is_in_doubt = |request: &RequestRecord| {
-        is_pop_of(request, leaver.origin) && !matches!(request.answer, Some((_, Ok(_))))
+        request.process == Some(leaver.origin)
+            && is_pop_in_doubt(request)
+            && match &request.answer {
+                Some((_, Ok(_))) => false,
+                Some((at, Err(_))) => has_open_calls || *at >= before.at,
+                None => true,
+            }
     };
     history.asked.iter().any(is_in_doubt) && !history.has_majority(before)
 }

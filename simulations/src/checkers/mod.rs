@@ -25,6 +25,7 @@ mod liveness;
 mod message_loss;
 mod monotonicity;
 mod orphans;
+mod pops_in_doubt;
 mod serial_witness;
 mod snapshot_loads;
 mod stable_periods;
@@ -40,6 +41,7 @@ mod wrong_clock;
 
 use crate::history::History;
 
+pub(crate) use self::convergence::time_to_judge_ms;
 pub use verdict::{Verdict, Violation};
 
 // Names used by releases up to 0.1.2.

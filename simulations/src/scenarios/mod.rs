@@ -68,7 +68,9 @@ impl Scenario {
     pub fn plan(&self, seed: u64, nodes: usize, storm: Duration) -> Plan {
         let mut builder = PlanBuilder::new(self.name, seed, nodes.max(2), storm);
         (self.generate)(&mut builder);
-        builder.finish()
+        let mut plan = builder.finish();
+        plan.calm_ms = plan.calm_ms.max(crate::checkers::time_to_judge_ms(&plan));
+        plan
     }
 }
 

@@ -321,3 +321,30 @@ fn a_leaving_node_must_be_gone_promptly_and_its_writes_must_survive() {
     });
     assert!(while_paused.is_kept(), "{while_paused:?}");
 }
+
+#[test]
+fn without_a_majority_only_an_unresolved_pop_excuses_a_slow_leave() {
+    let mut history = play(&leave_plan(), &mut CoreWorld::of(&leave_plan()));
+    history.plan.settings.home_requires = HomeRequires::Majority;
+    // Half of the nodes never start.
+    history.plan.nodes = 6;
+    for sample in &mut history.samples {
+        sample.nodes.resize(6, None);
+    }
+    for (failed_after_ms, open_calls, is_excused) in [(1, 1, true), (0, 1, false), (1, 0, false)] {
+        let mut history = history.clone();
+        let pop = find_request(&mut history, "SADD set a");
+        if let ClientRequest::Command { words, .. } = &mut pop.ask {
+            *words = "LPOP queue".to_owned();
+        }
+        pop.answer = Some((pop.begun.unwrap() + failed_after_ms, Err(OutcomeUnknown)));
+        for leaver in history
+            .samples
+            .iter_mut()
+            .filter_map(|it| it.nodes[2].as_mut())
+        {
+            leaver.stats.open_calls = open_calls;
+        }
+        assert_eq!(leave::check(&history).judged == 0, is_excused);
+    }
+}

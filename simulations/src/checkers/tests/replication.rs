@@ -33,6 +33,26 @@ fn diverged_or_disconnected_nodes_violate_convergence() {
 }
 
 #[test]
+fn a_repair_that_never_succeeds_is_reported_on_a_large_cluster() {
+    let scenario = crate::scenarios::by_name("deleted-counters+knobs").unwrap();
+    let mut plans = (0..50).map(|seed| scenario.plan(seed, 9, std::time::Duration::from_secs(5)));
+    let plan = plans.find(crate::knobs::evicts_tombstones).unwrap();
+    let mut history = play(&plan, &mut CoreWorld::of(&plan));
+    assert!(convergence::check(&history).is_kept());
+    for (index, observed) in recovery_samples(&mut history, 1, 0).enumerate() {
+        observed.digest ^= 1;
+        observed.loading = index % 10 == 0;
+    }
+    let verdict = convergence::check(&history);
+    assert!(
+        verdict
+            .broken
+            .iter()
+            .any(|it| it.words.contains("have differed for"))
+    );
+}
+
+#[test]
 fn sequence_numbers_must_not_decrease_or_exceed_what_was_written() {
     let author = real_history().samples.last().unwrap().nodes[0]
         .as_ref()

@@ -278,4 +278,7 @@ fn without_a_majority_only_pops_may_stay_open() {
     assert!(has_open_calls(&history));
     find_request(&mut history, "LPOP queue").answer = Some((14_000, Err(OutcomeUnknown)));
     assert!(!has_open_calls(&history));
+    let refused = find_request(&mut history, "LPOP queue");
+    refused.answer = Some((refused.begun.unwrap(), Err(Closed)));
+    assert!(has_open_calls(&history));
 }
