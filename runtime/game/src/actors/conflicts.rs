@@ -69,7 +69,7 @@ impl Conflict {
     }
 
     pub(super) async fn vote(&self, services: &NodeServices) -> Option<Tally<'_>> {
-        let nodes = services.store.read(|view| view.running_nodes());
+        let nodes = services.store.running_nodes();
         let requests = Requests::new(&services.dispatcher).timeout(VOTE_TIMEOUT);
         let key = Bytes::from(self.key.clone());
         let replies = nodes

@@ -475,7 +475,7 @@ impl ActorKind {
     /// Whether no other host and no disk has the cluster's data.
     fn is_last_replica(&self) -> bool {
         let store = &self.services.store;
-        !self.has_other_host() && !store.read(|view| view.has_persistence())
+        !self.has_other_host() && !store.has_persistence()
     }
 
     fn crashes(&self, claim: &PlacementClaim) -> Option<(u32, String)> {

@@ -143,9 +143,7 @@ impl ActorRouter {
         deadline: Instant,
     ) -> Result<NodeId, ActorError> {
         match call {
-            ActorCall::Create if self.kind.services.store.read(|view| view.is_closed()) => {
-                Err(Error::Closed.into())
-            }
+            ActorCall::Create if self.kind.services.store.is_closed() => Err(Error::Closed.into()),
             ActorCall::Create => self.host_for_create(id),
             ActorCall::Message(_) | ActorCall::Seat(..) | ActorCall::Admit | ActorCall::Wake => {
                 let claim = self.lookup_claim(id, deadline).await?;

@@ -221,7 +221,7 @@ impl<A: Hosted> Here<A> {
             }
             // When the partition heals, the other side's instance replaces this one.
             let store = &here.0.cell.kind.services.store;
-            if store.read(|view| view.may_be_cut_off()) {
+            if store.may_be_cut_off() {
                 let reason = "its snapshot is not confirmed, because half of the nodes or more are unreachable";
                 return Err(ActorError::unknown(here.id(), reason));
             }

@@ -259,7 +259,7 @@ impl Committer {
             visible = None;
         }
         let mut record = Record::parse(stored.as_deref());
-        let has_old_peer = || store.read(|view| view.has_peer_without_causality());
+        let has_old_peer = || store.has_peer_without_causality();
         if stored.is_none() && !has_old_peer() {
             let [salt @ .., _, _, _] = match_hash(&services.unique_token());
             record.salt = salt;

@@ -200,7 +200,7 @@ impl NodeServices {
 
     /// Whether a persistent node is absent, whose data file may be newer than the cluster's data.
     pub(crate) fn is_missing_files(&self) -> bool {
-        self.store.read(|view| view.is_missing_files())
+        self.store.is_missing_files()
     }
 
     /// Returns the entries of all keys with a prefix. It reads all key names.

@@ -318,7 +318,7 @@ impl NodeServices {
     }
 
     fn origin(&self) -> Origin {
-        self.store.read(|view| view.origin())
+        self.store.origin()
     }
 
     fn has_holder_crashed(&self, term: &str) -> bool {

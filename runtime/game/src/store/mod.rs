@@ -7,9 +7,12 @@
 
 mod view;
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::FutureExt as _;
-use headcount_cluster::{NodeId, WallMs};
+use headcount_cluster::{NodeId, Origin, WallMs};
 use headcount_presence::internal::{Isolation, LiveIndex};
 use headcount_presence::{
     Arg, Args, ClusterPresence, Error, Presence as _, Subscription, Ttl, Values, Watch,
@@ -30,6 +33,15 @@ macro_rules! local_commands {
         pub(crate) fn $name(&self, $($arg: $type),*) -> Result<$reply, Error> {
             let reply = self.0.$name($($arg),*).now_or_never();
             reply.expect("a local command without acknowledgement completes immediately")
+        }
+    )*};
+}
+
+/// Defines a shorthand for each of these getters of [`View`].
+macro_rules! getters {
+    ($($name:ident() -> $reply:ty;)*) => {$(
+        pub(crate) fn $name(&self) -> $reply {
+            self.read(|view| view.$name())
         }
     )*};
 }
@@ -58,6 +70,19 @@ impl Store {
     /// The cluster's time.
     pub(crate) fn now(&self) -> WallMs {
         self.0.shared().now()
+    }
+
+    getters! {
+        origin() -> Origin;
+        is_closed() -> bool;
+        running_nodes() -> BTreeSet<NodeId>;
+        may_be_cut_off() -> bool;
+        merged_peers() -> BTreeSet<Origin>;
+        has_merged_all_peers() -> bool;
+        has_peer_without_causality() -> bool;
+        has_persistence() -> bool;
+        is_missing_files() -> bool;
+        disk_lag() -> Duration;
     }
 
     local_commands! {

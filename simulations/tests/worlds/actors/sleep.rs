@@ -99,7 +99,7 @@ fn no_call_overtakes_a_tell_to_an_actor_that_sleeps_or_is_falling_asleep() {
             let create = async |id: u32| guilds.create(id.to_string()).await.unwrap();
             futures::future::join_all((0..250).map(create)).await
         });
-        world.run_for(IDLE_TIMEOUT - secs(1) / 2);
+        world.run_for(IDLE_TIMEOUT * 7 / 8);
         world.slow_link("n0", "n1", secs(1) / 10..secs(1) / 10);
         world.start("n2");
         world.on("n0", async move |_| {

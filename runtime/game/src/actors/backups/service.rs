@@ -85,7 +85,7 @@ async fn sweep(services: &NodeServices) {
     // A missing data file may have a pointer that had not reached this node's.
     let ids = services.copies.ids(!services.is_missing_files());
     for batch in ids.chunks(SWEEP_BATCH) {
-        if store.read(|view| view.disk_lag()) > MAX_DISK_LAG {
+        if store.disk_lag() > MAX_DISK_LAG {
             return;
         }
         for id in batch {

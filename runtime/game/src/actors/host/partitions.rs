@@ -86,7 +86,7 @@ impl<A: Hosted> ActorHost<A> {
     /// Whether the data of another peer has arrived. A conflict that it brings causes no event if this
     /// side was the last writer.
     pub(super) fn check_for_heal(&self) -> bool {
-        let merged = self.kind.services.store.read(|view| view.merged_peers());
+        let merged = self.kind.services.store.merged_peers();
         let known = &mut self.partitions.borrow_mut().merged;
         let has_new = !merged.is_subset(known);
         *known = merged;
@@ -166,7 +166,7 @@ impl<A: Hosted> ActorHost<A> {
     ) -> ReconcileResult {
         let (kind, store) = (&self.kind, &self.kind.services.store);
         // The winner's snapshot may arrive after its claim.
-        let has_all_data = store.read(|view| view.has_merged_all_peers());
+        let has_all_data = store.has_merged_all_peers();
         let Some(term) = kind.services.term().filter(|_| has_all_data) else {
             return Ok(false);
         };
