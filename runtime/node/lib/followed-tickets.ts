@@ -113,7 +113,9 @@ export class FollowedTickets {
   }
 
   #key(player: string): string {
-    return `headcount:followed:1:${this.#matchmaking.kind.name}:${player}`;
+    // As in the other keys of a kind, so that the first colon after it ends it.
+    const kind = this.#matchmaking.kind.name.replaceAll("%", "%25").replaceAll(":", "%3A");
+    return `headcount:followed:1:${kind}:${player}`;
   }
 }
 

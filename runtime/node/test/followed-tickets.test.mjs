@@ -55,6 +55,13 @@ describe("followed tickets", { concurrency: true }, () => {
     await until(async () => [matchmaking.status("ann").state, await storedTickets("cancelled", "ann")], ["idle", 0]);
   });
 
+  test("kinds and players whose names contain colons do not share tickets", async () => {
+    follow(node.matchmaking("100%:eu"), "ann");
+    await node.matchmaking("100%:eu").pool("ranked", 2).enqueue("ann", 0);
+    assert.equal(await node.matchmaking("100%").cancel("eu:ann"), false);
+    assert.equal(await storedTickets("100%25%3Aeu", "ann"), 1);
+  });
+
   test("an invalid ticket is an error, and one that the queue refuses later is a warning", async (t) => {
     const matchmaking = node.matchmaking("invalid");
     const pool = matchmaking.pool("ranked", 2);
