@@ -84,7 +84,7 @@ fn bad_input_is_refused_with_its_reason() {
         ("END arena ", "match id has 0 bytes"),
         ("OFFER arena {} 1", "address has 0 bytes"),
         (
-            r#"OFFER arena {"address":"s","attributes":[]} 1"#,
+            r#"OFFER arena {"address":"s","attributes":[1]} 1"#,
             "JSON object",
         ),
         (r#"OFFER arena {"address":"s"} -1"#, "timeout"),

@@ -6,6 +6,7 @@
 //! - `results`: saves and awards; `supervision`: panics and full mailboxes; `events`
 //! - `deploys`: rebalancing, capacity, draining, and hosts of an incompatible version
 //! - `pools`, `queues`, `tickets`, `fairness`, `servers`: matchmaking; `locks`, `leaderboards`, `seasons`
+//! - `engine_json`: the arguments of `MATCH`
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `large_state`: large snapshots, and those that cannot be saved
 //! - `full_memory`: what must work at the memory limit, so that memory can be freed
@@ -24,6 +25,7 @@ mod bystanders;
 mod calls;
 mod deploys;
 mod durable_rooms;
+mod engine_json;
 mod events;
 mod failover;
 mod fairness;

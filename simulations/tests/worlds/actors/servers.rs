@@ -20,17 +20,17 @@ use super::tally::{NODES, run_scenario, spawn, wait_for_task};
 use crate::inspect::{TIMEOUT, secs, value};
 
 type Log<T> = Rc<RefCell<Vec<T>>>;
-type Queued = JoinHandle<Result<Found, ActorError>>;
+pub(super) type Queued = JoinHandle<Result<Found, ActorError>>;
 
-fn simulation(seed: u64) -> Simulation {
+pub(super) fn simulation(seed: u64) -> Simulation {
     Simulation::new(seed).tick(Duration::from_millis(5))
 }
 
-fn run(scenario: impl FnOnce(&mut World) + Send) {
+pub(super) fn run(scenario: impl FnOnce(&mut World) + Send) {
     run_scenario(simulation(1), scenario);
 }
 
-fn on<T: 'static>(
+pub(super) fn on<T: 'static>(
     world: &mut World,
     node: &str,
     call: impl AsyncFnOnce(Matchmaking) -> T + 'static,
@@ -39,7 +39,7 @@ fn on<T: 'static>(
     world.on(node, async move |_| call(matchmaking).await)
 }
 
-fn duel(matchmaking: &Matchmaking) -> Pool {
+pub(super) fn duel(matchmaking: &Matchmaking) -> Pool {
     matchmaking.pool("p", 2)
 }
 
@@ -47,12 +47,17 @@ fn checked(matchmaking: &Matchmaking) -> Pool {
     matchmaking.pool("p", 3).ready_check(secs(5))
 }
 
-fn regional(matchmaking: &Matchmaking) -> Pool {
+pub(super) fn regional(matchmaking: &Matchmaking) -> Pool {
     duel(matchmaking).overlapping("region")
 }
 
 /// Queues a party such as `ann bob @eu @us`, a little later than the previous one.
-fn queue(world: &mut World, node: &str, pool: fn(&Matchmaking) -> Pool, party: &str) -> Queued {
+pub(super) fn queue(
+    world: &mut World,
+    node: &str,
+    pool: fn(&Matchmaking) -> Pool,
+    party: &str,
+) -> Queued {
     let (regions, players): (Vec<_>, Vec<_>) = party.split(' ').partition(|it| it.starts_with('@'));
     let ticket = Ticket::new(players, 0).attribute("region", regions);
     let task = spawn(world, node, async move |it| {
@@ -63,7 +68,7 @@ fn queue(world: &mut World, node: &str, pool: fn(&Matchmaking) -> Pool, party: &
 }
 
 /// Starts a server that keeps what its handler returns.
-fn serve_with<T: 'static>(
+pub(super) fn serve_with<T: 'static>(
     world: &mut World,
     node: &str,
     options: ServerOptions,
@@ -81,7 +86,7 @@ fn serve_with<T: 'static>(
     log
 }
 
-fn serve(world: &mut World, node: &str, options: ServerOptions) -> Log<ServerMatch> {
+pub(super) fn serve(world: &mut World, node: &str, options: ServerOptions) -> Log<ServerMatch> {
     serve_with(world, node, options, async |it| {
         it.accept_with(str::to_uppercase).await.unwrap()
     })
@@ -99,12 +104,12 @@ fn follow(world: &mut World, node: &str, player: &'static str) -> Log<Value> {
     log
 }
 
-fn status(world: &mut World, player: &'static str) -> MatchStatus {
+pub(super) fn status(world: &mut World, player: &'static str) -> MatchStatus {
     on(world, "n2", async move |it| it.status(player).unwrap())
 }
 
 #[track_caller]
-fn accept(world: &mut World, node: &str, players: &[&'static str]) {
+pub(super) fn accept(world: &mut World, node: &str, players: &[&'static str]) {
     for &player in players {
         assert_eq!(
             on(world, node, async move |it| it.accept(player).await),
@@ -114,7 +119,7 @@ fn accept(world: &mut World, node: &str, players: &[&'static str]) {
     }
 }
 
-fn matchmaker_first(world: &World) -> [&'static str; 3] {
+pub(super) fn matchmaker_first(world: &World) -> [&'static str; 3] {
     let claim = value(world, "n1", "headcount:actor:1:arena%servers%pools:p").unwrap();
     let mut nodes = NODES;
     nodes.sort_by_key(|node| !claim.starts_with(node));
@@ -361,7 +366,7 @@ fn a_player_stays_matched_while_the_server_lives_and_is_idle_after_its_death() {
     });
 }
 
-fn poll_detached(world: &mut World, node: &str, player: &str) -> Value {
+pub(super) fn poll_detached(world: &mut World, node: &str, player: &str) -> Value {
     let args = [
         json!(1),
         json!({ "name": "p", "seats": 2 }),

@@ -2,27 +2,24 @@
 //!
 //! No command depends on an earlier one having reached the same node, and each can be repeated.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use headcount_cluster::executor::timeout;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::client_json::{parse, parse_fields, parse_reservations, rounded};
 use super::servers::{MatchRecord, Proposal};
 use super::{Matchmaking, Pool, QueueStats, ServerInbox, Ticket, detached};
 use crate::actors::error::check_name;
 use crate::actors::{ActorError, json};
 
-/// Longer JSON is refused before it is parsed.
-const MAX_JSON_BYTES: usize = 2 << 20;
-
 /// Times are in milliseconds.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct PoolOptions {
+    #[serde(default)]
     name: String,
     seats: usize,
     teams: Option<usize>,
@@ -43,8 +40,10 @@ struct PoolOptions {
 #[serde(default, deny_unknown_fields)]
 struct TicketFields {
     players: Vec<String>,
+    #[serde(deserialize_with = "rounded")]
     rating: i32,
     attributes: Map<String, Value>,
+    #[serde(deserialize_with = "rounded")]
     waited: u64,
 }
 
@@ -71,8 +70,10 @@ impl Matchmaking {
             ("result", [id]) => return Ok(self.result(id).as_ref().map(reply).into()),
             ("offer", [server, seconds]) => return Ok(self.offer(server, seconds).await?.into()),
             ("start", [assignment, reservations @ ..]) => {
-                let reservations = reservations.first().map(|it| parse("the reservations", it));
-                let reservations: Option<BTreeMap<String, Value>> = reservations.transpose()?;
+                let reservations = reservations
+                    .first()
+                    .map(|it| parse_reservations(it))
+                    .transpose()?;
                 return Ok(
                     Proposal::accept(kind, assignment, reservations.unwrap_or_default())
                         .await?
@@ -86,9 +87,7 @@ impl Matchmaking {
             }
             ("remove", [id, player]) => MatchRecord::remove_player(kind, id, player)?,
             ("end", [id]) => check_name("the match id", id).map(|()| MatchRecord::end(kind, id))?,
-            ("end", [id, result]) => {
-                MatchRecord::finish(kind, id, &parse::<Value>("the result", result)?)?
-            }
+            ("end", [id, result]) => MatchRecord::finish(kind, id, &parse("the result", result)?)?,
             _ => {
                 return Err(ActorError::invalid(format!(
                     "there is no matchmaking command {command:?} with {} arguments",
@@ -146,10 +145,11 @@ impl Matchmaking {
     }
 
     fn parse_pool(&self, json: &str) -> Result<Pool, ActorError> {
-        let options: PoolOptions = parse("the pool", json)?;
+        let options: PoolOptions = parse_fields("the pool", json)?;
+        // A serializer without null, such as Unity's, writes zero for an unset number.
         let mut pool = self
             .pool(options.name, options.seats)
-            .teams(options.teams.unwrap_or(1));
+            .teams(options.teams.unwrap_or(1).max(1));
         pool = options.equal.iter().fold(pool, Pool::equal);
         pool = options.overlapping.iter().fold(pool, Pool::overlapping);
         if let Some(rule) = options.rule {
@@ -164,7 +164,7 @@ impl Matchmaking {
         if let Some((players, after)) = options.min_players {
             pool = pool.min_players(players, Duration::from_millis(after));
         }
-        if let Some(timeout) = options.ready_check {
+        if let Some(timeout) = options.ready_check.filter(|it| *it > 0) {
             pool = pool.ready_check(Duration::from_millis(timeout));
         }
         Ok(if options.exclusive {
@@ -176,28 +176,13 @@ impl Matchmaking {
 }
 
 fn parse_ticket(json: &str) -> Result<Ticket, ActorError> {
-    let fields: TicketFields = parse("the ticket", json)?;
+    let fields: TicketFields = parse_fields("the ticket", json)?;
     let ticket =
         Ticket::new(fields.players, fields.rating).waited(Duration::from_millis(fields.waited));
     Ok(fields
         .attributes
         .into_iter()
         .fold(ticket, |it, (name, value)| it.attribute(name, value)))
-}
-
-pub(super) fn parse<T: DeserializeOwned>(what: &str, json: &str) -> Result<T, ActorError> {
-    if json.len() > MAX_JSON_BYTES {
-        return Err(ActorError::invalid(format!(
-            "the JSON of {what} has {} bytes, but the limit is {MAX_JSON_BYTES}",
-            json.len()
-        )));
-    }
-    serde_json::from_str(json).map_err(|error| {
-        ActorError::invalid(format!(
-            "the JSON of {what} is invalid: {:.400}",
-            error.to_string()
-        ))
-    })
 }
 
 fn reply(value: &impl Serialize) -> Value {

@@ -4,7 +4,8 @@
 //! seats, and each *ticket* (a party's request for a match) is kept on its caller's node, which
 //! resubmits it periodically.
 //!
-//! - API: `handle`, `pool`, `ticket`, `rules`; `commands`: the same for Node.js and Redis clients
+//! - API: `handle`, `pool`, `ticket`, `rules`; `commands`: the same for Node.js and Redis clients,
+//!   whose arguments `client_json` reads
 //! - on a caller's node: `submission` (one ticket), `detached` (one that no call holds),
 //!   `exclusive` (one for each player), `client` and `protocol` (calls to the matchmaker)
 //! - on every node: `status` (each player's state and result), `stats`
@@ -16,6 +17,7 @@
 mod backfill;
 mod capacity;
 mod client;
+mod client_json;
 mod commands;
 mod detached;
 mod exclusive;

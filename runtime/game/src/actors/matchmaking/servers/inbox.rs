@@ -18,7 +18,7 @@ use super::record::HEARTBEAT_TTL;
 use super::{MatchRecord, Proposal};
 use crate::actors::error::check_name;
 use crate::actors::kind::ActorKind;
-use crate::actors::matchmaking::commands::parse;
+use crate::actors::matchmaking::client_json::parse_fields;
 use crate::actors::matchmaking::protocol::check_object;
 use crate::actors::{ActorError, Matchmaking, Ticket, json};
 use crate::key_listener::Listener;
@@ -149,7 +149,7 @@ impl ServerInbox {
 
     /// Like `open`, for the JSON that `MATCH OFFER` takes.
     pub fn from_json(matchmaking: &Matchmaking, server: &str) -> Result<Arc<Self>, ActorError> {
-        Self::open(matchmaking.kind(), parse("the server", server)?)
+        Self::open(matchmaking.kind(), parse_fields("the server", server)?)
     }
 
     async fn keep_alive(inbox: Weak<Self>) {
