@@ -7,6 +7,7 @@
 //! - `deploys`: rebalancing, capacity, draining, and hosts of an incompatible version
 //! - `pools`, `queues`, `tickets`, `fairness`, `servers`: matchmaking; `locks`, `leaderboards`, `seasons`
 //! - `engine_json`: the arguments of `MATCH`
+//! - `idle_servers`: the cost of waiting game servers
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `large_state`: large snapshots, and those that cannot be saved
 //! - `full_memory`: what must work at the memory limit, so that memory can be freed
@@ -31,6 +32,7 @@ mod failover;
 mod fairness;
 mod full_memory;
 pub(crate) mod guild;
+mod idle_servers;
 mod large_state;
 mod leaderboards;
 mod leases;

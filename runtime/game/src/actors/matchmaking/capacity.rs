@@ -8,13 +8,15 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use headcount_grouping::{Criteria, Pass, Site, Ticket, Vacancy};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::formation::{Failure, MatchPlan, OpenMatch};
-use super::servers::{MatchRecord, ServerOffer};
+use super::servers::{MatchRecord, OfferGroup, OfferIndex, ServerOffer};
 use crate::actors::host_status::Hosts;
 use crate::actors::kind::ActorKind;
 use crate::actors::seat_assignment::Seating;
@@ -27,25 +29,36 @@ const SILENCE_BACKOFF: Duration = Duration::from_secs(10);
 pub(super) struct Capacity {
     kind: Arc<ActorKind>,
     pool: String,
-    pub(super) uses_servers: bool,
+    /// `None` if the matches are hosted actors.
+    offers: Option<Arc<Mutex<OfferIndex>>>,
+    /// By id, the record of each server's match that asks for players, with its seats if this pool
+    /// can fill any.
+    match_records: BTreeMap<String, (Bytes, Option<Seating>)>,
     /// The number of groups on their way to each destination.
-    reserved: BTreeMap<Destination, usize>,
+    reserved: Tally,
     avoided_until: BTreeMap<Destination, Instant>,
     has_warned_of_attribute: bool,
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Destination {
     AnyHost,
     Server(String),
     Match(String),
 }
 
+/// An amount of room at each destination, in matches.
+#[derive(Clone, Default)]
+struct Tally(BTreeMap<Destination, usize>);
+
 /// The servers and matches behind the sites and vacancies of a pass.
 pub(super) struct Survey {
     pool: String,
+    unavailable: Tally,
     /// By site.
-    servers: Vec<BinaryHeap<FreeServer>>,
+    groups: Vec<Vec<Arc<OfferGroup>>>,
+    /// By site, once it has got a match.
+    servers: BTreeMap<usize, BinaryHeap<FreeServer>>,
     /// By vacancy, with the server's address.
     open: Vec<(OpenMatch, Option<String>)>,
 }
@@ -67,35 +80,49 @@ impl Capacity {
         Self {
             kind: Arc::clone(kind),
             pool: pool.to_owned(),
-            uses_servers,
-            reserved: BTreeMap::new(),
+            offers: uses_servers.then(|| OfferIndex::of(kind)),
+            match_records: BTreeMap::new(),
+            reserved: Tally::default(),
             avoided_until: BTreeMap::new(),
             has_warned_of_attribute: false,
         }
     }
 
+    pub(super) fn uses_servers(&self) -> bool {
+        self.offers.is_some()
+    }
+
+    /// Catches up with the servers' offers.
+    pub(super) fn refresh(&self) {
+        if let Some(offers) = &self.offers {
+            offers.lock().refresh();
+        }
+    }
+
     /// Reads the room that a pass can use. The fullest vacancy is first.
     pub(super) fn survey(&mut self, criteria: &Criteria) -> (Survey, Vec<Site>, Vec<Vacancy>) {
-        self.avoided_until
-            .retain(|_, until| *until > Instant::now());
-        let (sites, servers, mut running) = if self.uses_servers {
-            let offers = ServerOffer::all(&self.kind);
-            self.check_attribute_names(&offers, criteria);
-            let (sites, servers) = self.server_sites(&offers, criteria).unzip();
-            (sites, servers, self.matches_on_servers(offers))
+        let unavailable = self.unavailable();
+        let (sites, groups, mut running) = if let Some(offers) = self.offers.clone() {
+            let offers = offers.lock();
+            let groups = offers.groups(&self.kind);
+            self.check_attribute_names(&groups, criteria);
+            let mut asking = offers.with_backfill(&self.kind);
+            if groups.iter().any(|it| it.free > 0) {
+                asking.retain(|it| !it.is_draining);
+            }
+            let (sites, groups) = self.server_sites(&offers, groups, &unavailable, criteria);
+            (sites, groups, self.matches_on_servers(&asking))
         } else {
             let hosts = Hosts::read(&self.kind);
             let site = Site {
                 attributes: Value::Null,
-                free: self.unreserved(&Destination::AnyHost, hosts.room()),
+                free: hosts
+                    .room()
+                    .saturating_sub(unavailable.get(&Destination::AnyHost)),
             };
-            (
-                vec![site],
-                vec![BinaryHeap::new()],
-                self.hosted_matches(&hosts),
-            )
+            (vec![site], vec![Vec::new()], self.hosted_matches(&hosts))
         };
-        running.retain(|(id, ..)| self.unreserved(&Destination::Match(id.clone()), 1) > 0);
+        running.retain(|(id, ..)| unavailable.get(&Destination::Match(id.clone())) == 0);
         running.sort_by_cached_key(|(id, seating, _)| (seating.backfill_seats(), id.clone()));
         running.dedup_by(|a, b| a.0 == b.0);
         let vacancy = |(id, seating, server): Running| {
@@ -110,7 +137,9 @@ impl Capacity {
         (
             Survey {
                 pool,
-                servers,
+                unavailable,
+                groups,
+                servers: BTreeMap::new(),
                 open,
             },
             sites,
@@ -118,65 +147,62 @@ impl Capacity {
         )
     }
 
-    fn unreserved(&self, destination: &Destination, free: usize) -> usize {
-        if self.avoided_until.contains_key(destination) {
-            return 0;
+    /// The room that is offered, but that a pass must not use.
+    fn unavailable(&mut self) -> Tally {
+        self.avoided_until
+            .retain(|_, until| *until > Instant::now());
+        let mut unavailable = self.reserved.clone();
+        for destination in self.avoided_until.keys() {
+            unavailable.add(destination.clone(), usize::MAX);
         }
-        free.saturating_sub(self.reserved.get(destination).copied().unwrap_or(0))
+        unavailable
     }
 
-    /// Groups the servers that have room by their compared attributes.
+    /// Merges the groups of servers whose compared attributes are the same.
     fn server_sites(
         &self,
-        offers: &[ServerOffer],
+        offers: &OfferIndex,
+        groups: Vec<Arc<OfferGroup>>,
+        unavailable: &Tally,
         criteria: &Criteria,
-    ) -> impl Iterator<Item = (Site, BinaryHeap<FreeServer>)> {
-        let mut sites = BTreeMap::new();
-        let seed = xxh3_64(self.pool.as_bytes());
-        for ServerOffer {
-            address,
-            attributes,
-            free,
-            ..
-        } in offers
-        {
-            let free = self.unreserved(&Destination::Server(address.clone()), *free);
-            if free > 0 {
-                let key: Vec<_> = criteria
-                    .compared()
-                    .map(|name| attributes[name].to_string())
-                    .collect();
-                let (site, servers) = sites.entry(key).or_insert_with(|| {
-                    (
-                        Site {
-                            attributes: attributes.clone(),
-                            free: 0,
-                        },
-                        BinaryHeap::new(),
-                    )
-                });
-                site.free = site.free.saturating_add(free);
-                let tie_breaker = xxh3_64_with_seed(address.as_bytes(), seed);
-                servers.push(FreeServer {
-                    free,
-                    tie_breaker,
-                    address: address.clone(),
-                });
+    ) -> (Vec<Site>, Vec<Vec<Arc<OfferGroup>>>) {
+        let key = |attributes: &Value| -> Vec<String> {
+            criteria
+                .compared()
+                .map(|name| attributes[name].to_string())
+                .collect()
+        };
+        let mut sites: BTreeMap<_, (u128, Vec<_>)> = BTreeMap::new();
+        for group in groups {
+            let (free, groups) = sites.entry(key(&group.attributes)).or_default();
+            *free += group.free;
+            groups.push(group);
+        }
+        for (destination, count) in &unavailable.0 {
+            if let Destination::Server(address) = destination
+                && let Some(offer) = offers.get(&self.kind, address)
+                && let Some((free, _)) = sites.get_mut(&key(&offer.attributes))
+            {
+                *free = free.saturating_sub(offer.free.min(*count) as u128);
             }
         }
-        sites.into_values()
+        let sites = sites.into_values().map(|(free, groups)| {
+            let site = Site {
+                attributes: groups[0].attributes.clone(),
+                free: free.try_into().unwrap_or(usize::MAX),
+            };
+            (site, groups)
+        });
+        sites.unzip()
     }
 
     /// Warns of what looks like a misspelling, such as `region` for `regions`.
-    fn check_attribute_names(&mut self, offers: &[ServerOffer], criteria: &Criteria) {
-        for ServerOffer {
-            address,
-            attributes,
-            ..
-        } in offers
-        {
+    fn check_attribute_names(&mut self, groups: &[Arc<OfferGroup>], criteria: &Criteria) {
+        for group in groups {
+            let attributes = &group.attributes;
             if !self.has_warned_of_attribute
                 && let Some(missing) = criteria.compared().find(|name| attributes[name].is_null())
+                && let Some(address) = group.servers.keys().next()
                 && let Some(fields) = attributes.as_object()
                 && let Some(unused) = fields
                     .keys()
@@ -190,22 +216,32 @@ impl Capacity {
         }
     }
 
-    fn matches_on_servers(&self, mut offers: Vec<ServerOffer>) -> Vec<Running> {
-        if offers.iter().any(|it| it.free > 0) {
-            offers.retain(|it| !it.is_draining);
-        }
+    /// Parses only the records that have changed since the last pass.
+    fn matches_on_servers(&mut self, offers: &[Arc<ServerOffer>]) -> Vec<Running> {
+        let mut known = std::mem::take(&mut self.match_records);
         let mut running = Vec::new();
-        for ServerOffer {
-            address, backfill, ..
-        } in offers
-        {
-            running.extend(backfill.into_iter().filter_map(|id| {
-                let seating = MatchRecord::read(&self.kind, &id)?.seating;
-                (seating.pool.as_ref() == Some(&self.pool))
-                    .then(|| (id, seating, Some(address.clone())))
-            }));
+        for offer in offers {
+            for id in &offer.backfill {
+                let Some(json) = MatchRecord::json(&self.kind, id) else {
+                    continue;
+                };
+                let seating = match known.remove(id) {
+                    Some((earlier, seating)) if earlier == json => seating,
+                    _ => self.fillable_seats(&json),
+                };
+                if let Some(seating) = seating.clone() {
+                    running.push((id.clone(), seating, Some(offer.address.clone())));
+                }
+                self.match_records.insert(id.clone(), (json, seating));
+            }
         }
         running
+    }
+
+    fn fillable_seats(&self, record: &[u8]) -> Option<Seating> {
+        let MatchRecord { seating, .. } = serde_json::from_slice(record).ok()?;
+        (seating.pool.as_ref() == Some(&self.pool) && seating.backfill_seats() > 0)
+            .then_some(seating)
     }
 
     fn hosted_matches(&self, hosts: &Hosts) -> Vec<Running> {
@@ -223,15 +259,12 @@ impl Capacity {
     }
 
     pub(super) fn reserve(&mut self, plan: &MatchPlan) {
-        *self.reserved.entry(Destination::of(plan)).or_default() += 1;
+        self.reserved.add(Destination::of(plan), 1);
     }
 
     pub(super) fn release(&mut self, plan: &MatchPlan, failure: Option<&Failure>) {
         let destination = Destination::of(plan);
-        match self.reserved.get_mut(&destination) {
-            Some(count @ 2..) => *count -= 1,
-            _ => drop(self.reserved.remove(&destination)),
-        }
+        self.reserved.remove_one(&destination);
         let backoff = match failure {
             None | Some(Failure::PartyLeft | Failure::NoRoom) => return,
             Some(Failure::Rejected(_)) => REJECTION_BACKOFF,
@@ -254,6 +287,24 @@ impl Destination {
     }
 }
 
+impl Tally {
+    fn get(&self, destination: &Destination) -> usize {
+        self.0.get(destination).copied().unwrap_or(0)
+    }
+
+    fn add(&mut self, destination: Destination, count: usize) {
+        let total = self.0.entry(destination).or_default();
+        *total = total.saturating_add(count);
+    }
+
+    fn remove_one(&mut self, destination: &Destination) {
+        match self.0.get_mut(destination) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(self.0.remove(destination)),
+        }
+    }
+}
+
 impl Survey {
     pub(super) fn plan_match(
         &mut self,
@@ -261,8 +312,8 @@ impl Survey {
         site: usize,
         tickets: Vec<Ticket>,
     ) -> MatchPlan {
-        let server = self.servers[site].peek_mut().map(|mut server| {
-            server.free -= 1;
+        let server = self.servers_of(site).peek_mut().map(|mut server| {
+            server.free = server.free.saturating_sub(1);
             server.address.clone()
         });
         MatchPlan {
@@ -275,6 +326,22 @@ impl Survey {
             backfill: None,
             server,
         }
+    }
+
+    fn servers_of(&mut self, site: usize) -> &mut BinaryHeap<FreeServer> {
+        self.servers.entry(site).or_insert_with(|| {
+            let seed = xxh3_64(self.pool.as_bytes());
+            let offered = self.groups[site].iter().flat_map(|it| &it.servers);
+            let servers = offered.map(|(address, free)| {
+                let destination = Destination::Server(address.clone());
+                FreeServer {
+                    free: free.saturating_sub(self.unavailable.get(&destination)),
+                    tie_breaker: xxh3_64_with_seed(address.as_bytes(), seed),
+                    address: address.clone(),
+                }
+            });
+            servers.collect()
+        })
     }
 
     pub(super) fn plan_backfill(&self, pass: &Pass, vacancy: usize, ticket: Ticket) -> MatchPlan {

@@ -248,7 +248,7 @@ impl Matchmaker {
     fn check(&self, request: &Enqueue) -> Result<(), String> {
         request.check().map_err(|error| error.to_string())?;
         match &request.criteria.rule {
-            Some(name) if self.capacity.uses_servers => Err(format!(
+            Some(name) if self.capacity.uses_servers() => Err(format!(
                 "the rule {name:?} needs a node that hosts the actors of this kind; a queue for game \
                  servers cannot have a rule"
             )),
@@ -266,6 +266,7 @@ impl Matchmaker {
     }
 
     fn tick(&mut self, ctx: &mut Context<Self>) {
+        self.capacity.refresh();
         if self.here.0.cell.is_moving() {
             self.queue.borrow_mut().end_unplaced(&Offer::NotYet);
         } else if self.running.is_some() {

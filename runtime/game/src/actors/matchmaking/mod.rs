@@ -12,6 +12,7 @@
 //! - the `matchmaker`: its `queue`, `capacity` (where there is room), `formation` (a group's ready
 //!   check and placement). The crate `headcount-grouping` decides which tickets form a match.
 //! - hosted matches: `seating` (the matchmaker's calls), `backfill` (a match's side)
+//! - `hash_cache`: what the matchmakers of a node read in each pass
 //! - `servers/`: game servers
 
 mod backfill;
@@ -23,6 +24,7 @@ mod detached;
 mod exclusive;
 mod formation;
 mod handle;
+mod hash_cache;
 mod matchmaker;
 mod pool;
 mod protocol;

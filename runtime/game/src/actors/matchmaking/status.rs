@@ -322,7 +322,11 @@ impl Follower {
                 ..
             }) = &reading.status
             {
-                while timeout(RECHECK_INTERVAL, &mut change).await.is_err()
+                let interval = || {
+                    MatchRecord::heartbeat_left(&self.kind, id)
+                        .clamp(REPLICATION_POLL_INTERVAL, RECHECK_INTERVAL)
+                };
+                while timeout(interval(), &mut change).await.is_err()
                     && MatchRecord::is_running(&self.kind, id)
                 {}
             } else if reading.lacks_match {

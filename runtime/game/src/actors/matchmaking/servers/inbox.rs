@@ -37,7 +37,7 @@ pub(in crate::actors) struct ServerOffer {
     pub(in crate::actors) backfill: BTreeSet<String>,
     /// Whether its capacity is zero.
     pub(in crate::actors) is_draining: bool,
-    node: NodeId,
+    pub(in crate::actors) node: NodeId,
 }
 
 /// What a server says of itself.
@@ -70,29 +70,12 @@ pub(super) struct Delivery<'a> {
     session: Store,
 }
 
-fn offers_key(kind: &ActorKind) -> String {
+pub(super) fn offers_key(kind: &ActorKind) -> String {
     ["headcount:servers:1:", &kind.name].concat()
 }
 
 fn inbox_key(kind: &ActorKind, address: &str) -> String {
     [INBOX_PREFIX, &kind.name, ":", address].concat()
-}
-
-impl ServerOffer {
-    /// The offers of the servers on reachable nodes.
-    pub(in crate::actors) fn all(kind: &ActorKind) -> Vec<Self> {
-        let fields = kind
-            .services
-            .store
-            .hgetall(offers_key(kind))
-            .unwrap_or_default();
-        let offers = fields
-            .iter()
-            .filter_map(|(_, json)| serde_json::from_slice(json).ok());
-        offers
-            .filter(|it: &Self| kind.is_linked(&it.node))
-            .collect()
-    }
 }
 
 impl Default for ServerState {

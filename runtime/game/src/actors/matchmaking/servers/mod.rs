@@ -5,17 +5,20 @@
 //! on any node.
 //!
 //! - `inbox`: a server's offer, and the delivery of its assignments
+//! - `offer_index`: all offers, for the matchmakers
 //! - `proposal`: the atomic decision whether an assignment is accepted
 //! - `record`: the players of a running match
 //! - `game_server`: the Rust API
 
 mod game_server;
 mod inbox;
+mod offer_index;
 mod proposal;
 mod record;
 
 pub use self::game_server::{Assignment, GameServer, ServerMatch, ServerOptions};
 pub use self::inbox::ServerInbox;
 pub(super) use self::inbox::ServerOffer;
+pub(super) use self::offer_index::{OfferGroup, OfferIndex};
 pub(super) use self::proposal::{PROPOSAL_TTL, Proposal};
 pub(super) use self::record::{MATCH_TTL, MatchRecord};

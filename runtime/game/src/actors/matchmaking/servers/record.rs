@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use headcount_presence::Error;
+use bytes::Bytes;
+use headcount_presence::{Error, Ttl};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,13 @@ pub(in crate::actors) const MATCH_TTL: Duration = Duration::from_hours(24);
 /// How long a match counts as running after its server has last listed it.
 pub(super) const HEARTBEAT_TTL: Duration = Duration::from_secs(30);
 
+/// A heartbeat lasts this much longer, so that a server that lists its matches several times a
+/// second does not write each time.
+const HEARTBEAT_SLACK: Duration = Duration::from_secs(5);
+
+/// How often the expiry of a running match's record is postponed.
+const RECORD_RENEWAL_INTERVAL: Duration = Duration::from_hours(1);
+
 /// Keeps two threads of a server from overwriting each other's change.
 static UPDATES: Mutex<()> = Mutex::new(());
 
@@ -33,6 +41,10 @@ pub(in crate::actors) struct MatchRecord {
 impl MatchRecord {
     pub(in crate::actors) fn read(kind: &ActorKind, id: &str) -> Option<Self> {
         kind.read_record(&kind.key("match", id))
+    }
+
+    pub(in crate::actors) fn json(kind: &ActorKind, id: &str) -> Option<Bytes> {
+        kind.services.store.get(kind.key("match", id)).ok()?
     }
 
     pub(in crate::actors) fn is_running(kind: &ActorKind, id: &str) -> bool {
@@ -55,12 +67,29 @@ impl MatchRecord {
         Self::renew(kind, id)
     }
 
+    /// How long the match counts as running without another heartbeat.
+    pub(in crate::actors) fn heartbeat_left(kind: &ActorKind, id: &str) -> Duration {
+        time_left(kind, &kind.key("running", id)).unwrap_or_default()
+    }
+
     pub(super) fn renew(kind: &ActorKind, id: &str) -> Result<(), Error> {
-        let seconds = MATCH_TTL.as_secs() as i64;
-        if kind.services.store.expire(kind.key("match", id), seconds)? {
-            kind.write_record(&kind.key("running", id), &true, HEARTBEAT_TTL)?;
+        if Self::heartbeat_left(kind, id) >= HEARTBEAT_TTL {
+            return Ok(());
         }
-        Ok(())
+        let key = kind.key("match", id);
+        let Some(left) = time_left(kind, &key) else {
+            return Ok(());
+        };
+        if MATCH_TTL.saturating_sub(left) > RECORD_RENEWAL_INTERVAL {
+            kind.services
+                .store
+                .expire(key, MATCH_TTL.as_secs() as i64)?;
+        }
+        kind.write_record(
+            &kind.key("running", id),
+            &true,
+            HEARTBEAT_TTL + HEARTBEAT_SLACK,
+        )
     }
 
     /// Stores the record if `change` returns true. Returns false if the match has ended.
@@ -123,5 +152,14 @@ impl MatchRecord {
         kind.delete_record(&kind.key("running", id));
         kind.delete_record(&kind.key("match", id));
         true
+    }
+}
+
+/// `None` if the key is missing. A key without an expiry is due for one.
+fn time_left(kind: &ActorKind, key: &str) -> Option<Duration> {
+    match kind.services.store.ttl(key).ok()? {
+        Ttl::Missing => None,
+        Ttl::Never => Some(Duration::ZERO),
+        Ttl::Remaining(left) => Some(left),
     }
 }
