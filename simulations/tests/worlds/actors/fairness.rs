@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::tally::{run_scenario, spawn, wait_for_task};
 use crate::inspect::secs;
 
-struct Game {
+pub(super) struct Game {
     here: Here<Self>,
     banned: Vec<String>,
 }
@@ -79,11 +79,11 @@ impl Hosted for Game {
     }
 }
 
-fn games(node: &Node) -> Actors<Game> {
+pub(super) fn games(node: &Node) -> Actors<Game> {
     node.actors("game")
 }
 
-fn host(world: &mut World, node: &str, capacity: usize) -> headcount::actors::Hosting {
+pub(super) fn host(world: &mut World, node: &str, capacity: usize) -> headcount::actors::Hosting {
     let task = spawn(world, node, async move |it| {
         games(&it).capacity(capacity).host().await.unwrap()
     });

@@ -8,6 +8,7 @@
 //! - `pools`, `queues`, `tickets`, `fairness`, `servers`: matchmaking; `locks`, `leaderboards`, `seasons`
 //! - `engine_json`: the arguments of `MATCH`
 //! - `idle_servers`: the cost of waiting game servers
+//! - `scarcity`: pools that compete for room
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `large_state`: large snapshots, and those that cannot be saved
 //! - `full_memory`: what must work at the memory limit, so that memory can be freed
@@ -42,6 +43,7 @@ mod pools;
 mod queues;
 mod regions;
 mod results;
+mod scarcity;
 mod seasons;
 mod servers;
 mod sleep;

@@ -1,8 +1,7 @@
 //! Capacity: where a matchmaker can put new matches and further players.
 //!
-//! Hosts and servers publish their room. The matchmaker subtracts the groups that it is still
-//! placing, so it forms no more than can start, and the rest of the queue stays in order. Other
-//! pools may take the same room first, in which case the placement fails.
+//! Hosts and servers publish their room. The matchmaker subtracts the groups that all pools are still
+//! placing, so it forms no more than can start, and the rest of the queue stays in order.
 
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
@@ -15,6 +14,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::destination::{Destination, Tally};
 use super::formation::{Failure, MatchPlan, OpenMatch};
 use super::servers::{MatchRecord, OfferGroup, OfferIndex, ServerOffer};
 use crate::actors::host_status::Hosts;
@@ -37,24 +37,18 @@ pub(super) struct Capacity {
     /// The number of groups on their way to each destination.
     reserved: Tally,
     avoided_until: BTreeMap<Destination, Instant>,
+    /// Whether the last survey has found a host without a capacity.
+    is_unlimited: bool,
     has_warned_of_attribute: bool,
 }
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Destination {
-    AnyHost,
-    Server(String),
-    Match(String),
-}
-
-/// An amount of room at each destination, in matches.
-#[derive(Clone, Default)]
-struct Tally(BTreeMap<Destination, usize>);
 
 /// The servers and matches behind the sites and vacancies of a pass.
 pub(super) struct Survey {
     pool: String,
     unavailable: Tally,
+    reserved_by_rivals: Tally,
+    /// The number of new matches so far.
+    planned: usize,
     /// By site.
     groups: Vec<Vec<Arc<OfferGroup>>>,
     /// By site, once it has got a match.
@@ -84,6 +78,7 @@ impl Capacity {
             match_records: BTreeMap::new(),
             reserved: Tally::default(),
             avoided_until: BTreeMap::new(),
+            is_unlimited: false,
             has_warned_of_attribute: false,
         }
     }
@@ -100,8 +95,12 @@ impl Capacity {
     }
 
     /// Reads the room that a pass can use. The fullest vacancy is first.
-    pub(super) fn survey(&mut self, criteria: &Criteria) -> (Survey, Vec<Site>, Vec<Vacancy>) {
-        let unavailable = self.unavailable();
+    pub(super) fn survey(
+        &mut self,
+        criteria: &Criteria,
+        reserved_by_rivals: Tally,
+    ) -> (Survey, Vec<Site>, Vec<Vacancy>) {
+        let unavailable = self.unavailable(&reserved_by_rivals);
         let (sites, groups, mut running) = if let Some(offers) = self.offers.clone() {
             let offers = offers.lock();
             let groups = offers.groups(&self.kind);
@@ -114,6 +113,7 @@ impl Capacity {
             (sites, groups, self.matches_on_servers(&asking))
         } else {
             let hosts = Hosts::read(&self.kind);
+            self.is_unlimited = hosts.room() == usize::MAX;
             let site = Site {
                 attributes: Value::Null,
                 free: hosts
@@ -138,6 +138,8 @@ impl Capacity {
             Survey {
                 pool,
                 unavailable,
+                reserved_by_rivals,
+                planned: 0,
                 groups,
                 servers: BTreeMap::new(),
                 open,
@@ -148,10 +150,13 @@ impl Capacity {
     }
 
     /// The room that is offered, but that a pass must not use.
-    fn unavailable(&mut self) -> Tally {
+    fn unavailable(&mut self, reserved_by_rivals: &Tally) -> Tally {
         self.avoided_until
             .retain(|_, until| *until > Instant::now());
         let mut unavailable = self.reserved.clone();
+        for (destination, count) in reserved_by_rivals.iter() {
+            unavailable.add(destination.clone(), count);
+        }
         for destination in self.avoided_until.keys() {
             unavailable.add(destination.clone(), usize::MAX);
         }
@@ -178,12 +183,12 @@ impl Capacity {
             *free += group.free;
             groups.push(group);
         }
-        for (destination, count) in &unavailable.0 {
+        for (destination, count) in unavailable.iter() {
             if let Destination::Server(address) = destination
                 && let Some(offer) = offers.get(&self.kind, address)
                 && let Some((free, _)) = sites.get_mut(&key(&offer.attributes))
             {
-                *free = free.saturating_sub(offer.free.min(*count) as u128);
+                *free = free.saturating_sub(offer.free.min(count) as u128);
             }
         }
         let sites = sites.into_values().map(|(free, groups)| {
@@ -258,6 +263,15 @@ impl Capacity {
         listed.into_iter().filter_map(running).collect()
     }
 
+    /// The reserved room that other pools need to know of.
+    pub(super) fn shared_reservations(&self) -> impl Iterator<Item = (&Destination, usize)> {
+        self.reserved.iter().filter(|(it, _)| match it {
+            Destination::AnyHost => !self.is_unlimited,
+            Destination::Server(_) => true,
+            Destination::Match(_) => false,
+        })
+    }
+
     pub(super) fn reserve(&mut self, plan: &MatchPlan) {
         self.reserved.add(Destination::of(plan), 1);
     }
@@ -277,46 +291,24 @@ impl Capacity {
     }
 }
 
-impl Destination {
-    fn of(plan: &MatchPlan) -> Self {
-        match (&plan.backfill, &plan.server) {
-            (Some(open), _) => Self::Match(open.id.clone()),
-            (None, Some(address)) => Self::Server(address.clone()),
-            (None, None) => Self::AnyHost,
-        }
-    }
-}
-
-impl Tally {
-    fn get(&self, destination: &Destination) -> usize {
-        self.0.get(destination).copied().unwrap_or(0)
-    }
-
-    fn add(&mut self, destination: Destination, count: usize) {
-        let total = self.0.entry(destination).or_default();
-        *total = total.saturating_add(count);
-    }
-
-    fn remove_one(&mut self, destination: &Destination) {
-        match self.0.get_mut(destination) {
-            Some(count @ 2..) => *count -= 1,
-            _ => drop(self.0.remove(destination)),
-        }
-    }
-}
-
 impl Survey {
+    /// Also returns how much room this pool then leaves to the others at the match's destination.
     pub(super) fn plan_match(
         &mut self,
         pass: &Pass,
         site: usize,
         tickets: Vec<Ticket>,
-    ) -> MatchPlan {
-        let server = self.servers_of(site).peek_mut().map(|mut server| {
-            server.free = server.free.saturating_sub(1);
-            server.address.clone()
-        });
-        MatchPlan {
+    ) -> (MatchPlan, usize) {
+        self.planned += 1;
+        let planned = self.planned;
+        let (server, free) = match self.servers_of(site).peek_mut() {
+            Some(mut server) => {
+                server.free = server.free.saturating_sub(1);
+                (Some(server.address.clone()), server.free)
+            }
+            None => (None, pass.sites[site].free.saturating_sub(planned)),
+        };
+        let plan = MatchPlan {
             pool: self.pool.clone(),
             criteria: pass.criteria.clone(),
             attributes: pass
@@ -325,7 +317,9 @@ impl Survey {
             tickets,
             backfill: None,
             server,
-        }
+        };
+        let reserved = self.reserved_by_rivals.get(&Destination::of(&plan));
+        (plan, free.saturating_add(reserved))
     }
 
     fn servers_of(&mut self, site: usize) -> &mut BinaryHeap<FreeServer> {

@@ -41,6 +41,10 @@ impl<T: DeserializeOwned> HashCache<T> {
         self.records.get(field.as_bytes()).map(|(_, it)| &**it)
     }
 
+    pub(super) fn records(&self) -> impl Iterator<Item = &T> {
+        self.records.values().map(|(_, it)| &**it)
+    }
+
     /// Catches up with the local replica. A changed record is removed and then added.
     pub(super) fn refresh(&mut self) -> Vec<Update<T>> {
         let mut updates = Vec::new();

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 
 use super::Rules;
 use super::capacity::{Capacity, Survey};
+use super::contest::{Bid, Contest};
 use super::formation::{Failure, Formation, Formations, MatchPlan};
 use super::protocol::{Answer, Cancel, Enqueue, Offer, Reservation, Reserve, disagreement};
 use super::queue::{Queue, TICKET_TIMEOUT};
@@ -64,6 +65,7 @@ pub(in crate::actors) struct Matchmaker {
     join_lock: Rc<Mutex<()>>,
     queue: Rc<RefCell<Queue>>,
     capacity: Capacity,
+    contest: Contest,
     stats: StatsPublisher,
     formations: Option<mpsc::UnboundedSender<Formation>>,
     running: Option<RunningPass>,
@@ -82,6 +84,8 @@ struct RunningPass {
     ids: Vec<Arc<str>>,
     survey: Survey,
     started_at: Instant,
+    /// The same in Unix time.
+    started_at_ms: u64,
     ticks: u32,
 }
 
@@ -108,6 +112,7 @@ impl Hosted for Matchmaker {
             join_lock: Rc::default(),
             queue: Rc::new(RefCell::new(Queue::new(&kind))),
             capacity: Capacity::new(&kind, here.id(), uses_servers),
+            contest: Contest::new(&kind, here.id()),
             stats: StatsPublisher::new(&kind, here.id()),
             matches: ActorRouter::new(kind).timeout(TICKET_TIMEOUT),
             here,
@@ -174,7 +179,7 @@ impl Handler<Reserve> for Matchmaker {
 impl Handler<Enqueue> for Matchmaker {
     type Result = ResponseFuture<Offer>;
 
-    fn handle(&mut self, request: Enqueue, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, mut request: Enqueue, _: &mut Context<Self>) -> Self::Result {
         self.used_at = Instant::now();
         let kind = Arc::clone(&self.matches.kind);
         let mut queue = self.queue.borrow_mut();
@@ -186,6 +191,7 @@ impl Handler<Enqueue> for Matchmaker {
                 return Box::pin(async { Offer::Refused(reason) });
             }
         }
+        request.credit_transit(kind.services.store.now());
         let offer = queue.submit(self.here.id(), request);
         Box::pin(async { offer.await.unwrap_or(Offer::NotYet) })
     }
@@ -239,7 +245,10 @@ impl StreamHandler<(MatchPlan, Result<(), Failure>)> for Matchmaker {
             Err(Failure::TimedOut) => self.warn(&format!(
                 "the server {server:?} has not accepted one in time"
             )),
-            Err(Failure::Error(error)) => self.warn(&error.to_string()),
+            Err(Failure::Error(error)) => {
+                self.contest.record_failure();
+                self.warn(&error.to_string());
+            }
         }
     }
 }
@@ -267,6 +276,10 @@ impl Matchmaker {
 
     fn tick(&mut self, ctx: &mut Context<Self>) {
         self.capacity.refresh();
+        if self.queue.borrow().is_empty() {
+            self.contest.set_short(false);
+        }
+        self.advance_contest();
         if self.here.0.cell.is_moving() {
             self.queue.borrow_mut().end_unplaced(&Offer::NotYet);
         } else if self.running.is_some() {
@@ -274,7 +287,7 @@ impl Matchmaker {
             self.supervise_pass();
         } else if self.queue.borrow().is_empty() && self.used_at.elapsed() > IDLE_TIMEOUT {
             return ctx.stop();
-        } else if Instant::now() >= self.next_pass_at {
+        } else if Instant::now() >= self.next_pass_at && !self.contest.has_bids() {
             self.start_pass(ctx);
         }
         ctx.run_later(TICK_INTERVAL, Self::tick);
@@ -290,7 +303,8 @@ impl Matchmaker {
             return;
         };
         drop(queue);
-        let (survey, sites, vacancies) = self.capacity.survey(&criteria);
+        let reserved = self.contest.reserved_by_rivals();
+        let (survey, sites, vacancies) = self.capacity.survey(&criteria, reserved);
         let kind = &self.matches.kind;
         let pass = Arc::new(Pass {
             rule: criteria.rule.as_ref().and_then(|name| self.rule(name)),
@@ -308,6 +322,7 @@ impl Matchmaker {
             ids,
             survey,
             started_at: now,
+            started_at_ms: kind.services.store.now().0,
             ticks: 0,
         });
         if is_inline {
@@ -374,22 +389,16 @@ impl Matchmaker {
                 .end(&running.ids[entry], Offer::Refused(reason));
         }
         let pass = Arc::clone(&running.pass);
-        let ticket = |(entry, team): &Placed| {
-            let entry = &pass.entries[*entry];
-            let mut ticket = Ticket::clone(&entry.ticket).waited(entry.waited);
-            ticket.team = *team;
-            ticket
-        };
         for (at, placed) in outcome.backfills {
-            let plan = running.survey.plan_backfill(&pass, at, ticket(&placed));
-            self.begin_formation(&running, &[placed], plan);
-        }
-        for (members, site) in outcome.matches.iter().zip(outcome.sites) {
             let plan = running
                 .survey
-                .plan_match(&pass, site, members.iter().map(ticket).collect());
-            self.begin_formation(&running, members, plan);
+                .plan_backfill(&pass, at, running.ticket(placed));
+            self.begin_formation(running.ids_of(&[placed]), plan);
         }
+        let matches = outcome.matches.iter().zip(outcome.sites);
+        let bids = matches
+            .map(|(members, site)| running.bid(members, site))
+            .collect();
         if let Some(entry) = outcome.without_site.map(|at| &pass.entries[at])
             && entry.waited >= NO_ROOM_WARNING_AFTER
         {
@@ -409,17 +418,26 @@ impl Matchmaker {
             [0, next] => [next.max(until), 0],
             _ => [0, until],
         };
-        let pause = running.started_at.elapsed() * PAUSE_FACTOR;
-        self.next_pass_at = Instant::now() + pause.clamp(MIN_PAUSE, MAX_PAUSE);
+        let took = running.started_at.elapsed();
+        let pause = (took * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
+        self.next_pass_at = Instant::now() + pause;
+        let ticks = (took + pause).div_duration_f32(TICK_INTERVAL).ceil() as u32;
+        self.contest.set_short(outcome.without_site.is_some());
+        self.contest.enter(bids, TICK_INTERVAL * ticks);
+        self.advance_contest();
     }
 
-    /// Does nothing if one of the tickets has left during the pass.
-    fn begin_formation(&mut self, running: &RunningPass, members: &[Placed], plan: MatchPlan) {
-        let ids = members
-            .iter()
-            .map(|(entry, _)| Arc::clone(&running.ids[*entry]));
+    fn advance_contest(&mut self) {
+        for Bid { ids, plan, .. } in self.contest.poll_winners() {
+            self.begin_formation(ids, plan);
+        }
+        self.contest.publish(self.capacity.shared_reservations());
+    }
+
+    /// Does nothing if one of the tickets has left since the pass began.
+    fn begin_formation(&mut self, ids: Vec<Arc<str>>, plan: MatchPlan) {
         if let Some(formations) = &self.formations
-            && let Some(group) = self.queue.borrow_mut().group(ids.collect())
+            && let Some(group) = self.queue.borrow_mut().group(ids)
         {
             self.capacity.reserve(&plan);
             drop(formations.unbounded_send(Formation { group, plan }));
@@ -432,6 +450,35 @@ impl Matchmaker {
             tracing::warn!(node = %self.here.node(), "players keep waiting for matches in the pool {:?} of kind {:?}, \
                 because {cause}", self.here.id(), self.matches.kind.display_name());
         }
+    }
+}
+
+impl RunningPass {
+    fn bid(&mut self, members: &[Placed], site: usize) -> Bid {
+        let tickets: Vec<_> = members.iter().map(|it| self.ticket(*it)).collect();
+        let waited = tickets.iter().map(|it| it.waited).max().unwrap_or_default();
+        let since = Duration::from_millis(self.started_at_ms).saturating_sub(waited);
+        let (plan, spare_room) = self.survey.plan_match(&self.pass, site, tickets);
+        Bid {
+            ids: self.ids_of(members),
+            plan,
+            since_ms: since.as_millis() as u64,
+            spare_room,
+        }
+    }
+
+    fn ticket(&self, (entry, team): Placed) -> Ticket {
+        let entry = &self.pass.entries[entry];
+        let mut ticket = Ticket::clone(&entry.ticket).waited(entry.waited);
+        ticket.team = team;
+        ticket
+    }
+
+    fn ids_of(&self, members: &[Placed]) -> Vec<Arc<str>> {
+        members
+            .iter()
+            .map(|(entry, _)| Arc::clone(&self.ids[*entry]))
+            .collect()
     }
 }
 

@@ -11,6 +11,7 @@
 //! - on every node: `status` (each player's state and result), `stats`
 //! - the `matchmaker`: its `queue`, `capacity` (where there is room), `formation` (a group's ready
 //!   check and placement). The crate `headcount-grouping` decides which tickets form a match.
+//! - between matchmakers: `contest` (which pool gets the room at a `destination`)
 //! - hosted matches: `seating` (the matchmaker's calls), `backfill` (a match's side)
 //! - `hash_cache`: what the matchmakers of a node read in each pass
 //! - `servers/`: game servers
@@ -20,6 +21,8 @@ mod capacity;
 mod client;
 mod client_json;
 mod commands;
+mod contest;
+mod destination;
 mod detached;
 mod exclusive;
 mod formation;

@@ -216,6 +216,7 @@ impl<A> Pool<A> {
             max_tolerance: self.max_tolerance,
             is_exclusive: self.is_exclusive,
             known_check: None,
+            sent_at_ms: None,
         };
         request.check()?;
         check_name("the pool name", &self.name)?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Message;
-use headcount_cluster::NodeId;
+use headcount_cluster::{NodeId, WallMs};
 use headcount_grouping::{Criteria, Ticket, attribute_error, elements};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -33,6 +33,10 @@ const MAX_COMPARED_ATTRIBUTES: usize = 16;
 /// The maximum product of the lengths of a ticket's `overlapping` lists. The ticket is indexed once
 /// for each combination.
 const MAX_COMBINATIONS: usize = 64;
+
+/// The most that a ticket is credited for its way to the matchmaker. It limits the effect of a wrong
+/// clock.
+const MAX_TRANSIT: Duration = Duration::from_secs(5);
 
 const READY_CHECK_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_mins(10);
@@ -75,6 +79,9 @@ pub(super) struct Enqueue {
     /// The ready check that the ticket's node knows of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) known_check: Option<String>,
+    /// The Unix time up to which the ticket's waiting time is counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) sent_at_ms: Option<u64>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -138,6 +145,16 @@ impl Enqueue {
     /// Whether a matchmaker or host of release 0.1.2 would ignore a part of it.
     pub(super) fn is_extended(&self) -> bool {
         self.criteria != Criteria::new(self.criteria.seats) || !self.ticket.attributes.is_null()
+    }
+
+    /// Counts the time on its way as waiting time. That includes the start of its matchmaker, which
+    /// would otherwise decide the order between pools.
+    pub(super) fn credit_transit(&mut self, now: WallMs) {
+        let transit_ms = self.sent_at_ms.map_or(0, |at| now.0.saturating_sub(at));
+        let transit = Duration::from_millis(transit_ms).min(MAX_TRANSIT);
+        self.credit = self.credit.saturating_add(transit);
+        let ticket = Arc::make_mut(&mut self.ticket);
+        ticket.waited = ticket.waited.saturating_add(transit);
     }
 
     pub(super) fn check(&self) -> Result<(), ActorError> {

@@ -103,6 +103,7 @@ impl Submission {
         loop {
             Arc::make_mut(&mut attempt.ticket).waited =
                 self.waited.saturating_add(self.started_at.elapsed());
+            attempt.sent_at_ms = Some(self.matchmaker.kind.services.store.now().0);
             let check = match self
                 .matchmaker
                 .ask(attempt.message_name(), attempt.clone())
