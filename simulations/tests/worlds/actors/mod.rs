@@ -9,6 +9,7 @@
 //! - `engine_json`: the arguments of `MATCH`
 //! - `idle_servers`: the cost of waiting game servers
 //! - `scarcity`: pools that compete for room
+//! - `latest_result`: players who queue again before their match ends
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `large_state`: large snapshots, and those that cannot be saved
 //! - `full_memory`: what must work at the memory limit, so that memory can be freed
@@ -35,6 +36,7 @@ mod full_memory;
 pub(crate) mod guild;
 mod idle_servers;
 mod large_state;
+mod latest_result;
 mod leaderboards;
 mod leases;
 mod locks;

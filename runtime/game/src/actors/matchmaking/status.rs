@@ -3,6 +3,9 @@
 //! A player has two keys. One has an ephemeral entry for each waiting ticket. The other names the
 //! latest match, whose players and result are stored once for all. A ticket's node writes the
 //! second before it removes its entry, so a matched player is never idle in between.
+//!
+//! Matches write the second key too, and may finish in any order. A third key, which only tickets
+//! write, therefore says which match the player's latest ticket has got.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -101,6 +104,16 @@ struct LatestMatch {
     id: String,
     reservation: Option<Value>,
     has_result: bool,
+    /// Whether its writer knew it as the match of the player's latest ticket. It is then void once
+    /// there is a later ticket, as from the other side of a partition.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_conditional: bool,
+}
+
+/// What a player's latest ticket has got. Release 0.1.4 does not write it.
+#[derive(Serialize, Deserialize)]
+struct LatestTicket {
+    found: Option<LatestMatch>,
 }
 
 /// A status, with what a follower needs to know about it.
@@ -125,6 +138,10 @@ fn tickets_key(kind: &ActorKind, player: &str) -> String {
 
 fn match_key(kind: &ActorKind, player: &str) -> String {
     [KEY_PREFIX, &kind.name, ":match:", player].concat()
+}
+
+fn latest_ticket_key(kind: &ActorKind, player: &str) -> String {
+    [KEY_PREFIX, &kind.name, ":latest:", player].concat()
 }
 
 impl TicketEntry {
@@ -177,6 +194,7 @@ impl TicketEntry {
 /// Keeps an earlier match from showing again when a new ticket is cancelled.
 pub(super) fn forget_matches(kind: &ActorKind, players: &[String]) {
     for player in players {
+        LatestTicket { found: None }.write(kind, player);
         kind.delete_record(&match_key(kind, player));
     }
 }
@@ -187,23 +205,27 @@ pub(super) fn enter_match(kind: &ActorKind, players: &[String], found: &Found) {
             id: found.id.clone(),
             reservation: found.reservations.get(player).cloned(),
             has_result: false,
+            is_conditional: false,
         };
         // Errors are ignored here: a node that is full logs that itself.
         drop(kind.write_record(&match_key(kind, player), &latest, MATCH_TTL));
+        LatestTicket {
+            found: Some(latest),
+        }
+        .write(kind, player);
     }
 }
 
 pub(in crate::actors) fn leave_match(kind: &ActorKind, player: &str, id: &str) {
-    let key = match_key(kind, player);
-    if kind
-        .read_record(&key)
-        .is_some_and(|it: LatestMatch| it.id == id && !it.has_result)
+    // A short match can have its result before the ticket's node has named the match.
+    if LatestMatch::read(kind, player).is_some_and(|it| it.id == id && !it.has_result)
+        && kind.services.store.exists(kind.key("result", id)) == Ok(0)
     {
-        kind.delete_record(&key);
+        kind.delete_record(&match_key(kind, player));
     }
 }
 
-/// Stores a result, and shows it to those of the match's players who are in no other match.
+/// Stores a result, and shows it to those of the match's players who have not moved on.
 pub(in crate::actors) fn set_result(
     kind: &ActorKind,
     id: &str,
@@ -214,19 +236,26 @@ pub(in crate::actors) fn set_result(
         .map_err(|error| ActorError::invalid(format!("the result is invalid: {error}")))?;
     check_size("a result", &result, MAX_RESULT_BYTES).map_err(ActorError::invalid)?;
     kind.write_record(&kind.key("result", id), &result, RESULT_TTL)?;
-    let mut players = BTreeSet::from_iter(seating.players());
-    players.extend(seating.tickets.iter().flat_map(|it| it.players.clone()));
-    let finished = LatestMatch {
-        id: id.to_owned(),
-        reservation: None,
-        has_result: true,
-    };
-    for key in players.iter().map(|player| match_key(kind, player)) {
-        if kind
-            .read_record(&key)
-            .is_none_or(|it: LatestMatch| it.id == id || it.has_result)
-        {
-            kind.write_record(&key, &finished, RESULT_TTL)?;
+    let queued: BTreeSet<_> = seating
+        .tickets
+        .iter()
+        .flat_map(|it| it.players.clone())
+        .collect();
+    for player in queued.union(&BTreeSet::from_iter(seating.players())) {
+        let has_joined_directly = !queued.contains(player);
+        let is_of_latest_ticket = LatestTicket::read(kind, player).map(|it| it.has_found(id));
+        let is_latest = match LatestMatch::read(kind, player) {
+            Some(latest) => latest.id == id || has_joined_directly && latest.has_result,
+            None => has_joined_directly || is_of_latest_ticket != Some(false),
+        };
+        if is_latest {
+            let finished = LatestMatch {
+                id: id.to_owned(),
+                reservation: None,
+                has_result: true,
+                is_conditional: is_of_latest_ticket == Some(true),
+            };
+            kind.write_record(&match_key(kind, player), &finished, RESULT_TTL)?;
         }
     }
     Ok(())
@@ -246,9 +275,7 @@ impl Reading {
         let entry = TicketEntry::all(kind, player)?
             .into_iter()
             .max_by_key(|it| it.ready_by_ms);
-        let latest = kind
-            .read_record(&match_key(kind, player))
-            .map(|it: LatestMatch| it.status(kind, player));
+        let latest = LatestMatch::read(kind, player).map(|it| it.status(kind, player));
         let lacks_match = matches!(latest, Some(None));
         let latest = latest.flatten().unwrap_or(MatchStatus::Idle);
         let entry = entry
@@ -270,7 +297,36 @@ impl Reading {
     }
 }
 
+impl LatestTicket {
+    fn read(kind: &ActorKind, player: &str) -> Option<Self> {
+        kind.read_record(&latest_ticket_key(kind, player))
+    }
+
+    fn write(&self, kind: &ActorKind, player: &str) {
+        let key = latest_ticket_key(kind, player);
+        if kind.write_record(&key, self, RESULT_TTL).is_err() {
+            // Memory is full. An outdated record would keep the next result from the player.
+            kind.delete_record(&key);
+        }
+    }
+
+    fn has_found(&self, id: &str) -> bool {
+        self.found.as_ref().is_some_and(|it| it.id == id)
+    }
+}
+
 impl LatestMatch {
+    fn read(kind: &ActorKind, player: &str) -> Option<Self> {
+        let stored: Self = kind.read_record(&match_key(kind, player))?;
+        if stored.is_conditional
+            && let Some(ticket) = LatestTicket::read(kind, player)
+            && !ticket.has_found(&stored.id)
+        {
+            return ticket.found;
+        }
+        Some(stored)
+    }
+
     fn status(self, kind: &ActorKind, player: &str) -> Option<MatchStatus> {
         let Self {
             id, reservation, ..
@@ -341,8 +397,8 @@ impl Follower {
 
 impl MatchStatuses {
     pub(super) fn open(kind: &Arc<ActorKind>, player: &str) -> Result<Self, Error> {
-        let names = [tickets_key(kind, player), match_key(kind, player)]
-            .map(|mut key| key.split_off(KEY_PREFIX.len()));
+        let names = [tickets_key, match_key, latest_ticket_key]
+            .map(|key| key(kind, player).split_off(KEY_PREFIX.len()));
         let follower = Follower {
             listener: Listener::open(&kind.services, KEY_PREFIX, &names)?,
             kind: Arc::clone(kind),
