@@ -132,6 +132,11 @@ impl<'a> Writer<'a> {
         self.state.replica.hdel(key, &[field], self.now).map(drop)
     }
 
+    pub(crate) fn setex(&mut self, key: &[u8], value: &[u8], seconds: i64) -> Result<(), Error> {
+        let replica = &mut self.state.replica;
+        replica.set(self.owner, key, value, Some(seconds), self.now)
+    }
+
     pub(crate) fn sadd(&mut self, key: &[u8], member: &[u8]) -> Result<(), Error> {
         let replica = &mut self.state.replica;
         replica.sadd(self.owner, key, &[member], self.now).map(drop)
