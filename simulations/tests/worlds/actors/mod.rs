@@ -10,6 +10,7 @@
 //! - `idle_servers`: the cost of waiting game servers
 //! - `scarcity`: pools that compete for room
 //! - `latest_result`: players who queue again before their match ends
+//! - `cancels`: cancelled tickets under faults
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `large_state`: large snapshots, and those that cannot be saved
 //! - `full_memory`: what must work at the memory limit, so that memory can be freed
@@ -26,6 +27,7 @@ mod alarms;
 mod backups;
 mod bystanders;
 mod calls;
+mod cancels;
 mod deploys;
 mod durable_rooms;
 mod engine_json;

@@ -18,7 +18,7 @@ use super::protocol::Enqueue;
 use super::servers::PROPOSAL_TTL;
 use super::status::TicketEntry;
 use super::submission::Submission;
-use super::{Found, MatchStatus};
+use super::{Found, MatchStatus, cancellation};
 use crate::actors::kind::ActorKind;
 use crate::actors::{ActorError, json};
 
@@ -40,10 +40,7 @@ pub(super) async fn poll(
     request: Enqueue,
 ) -> Result<String, ActorError> {
     let kind = Arc::clone(&matchmaker.kind);
-    let record = Record {
-        key: kind.key("detached", &request.id),
-        kind: Arc::clone(&kind),
-    };
+    let record = Record::new(&kind, &request.id);
     // The outcome is written before the entry is removed.
     let entry = TicketEntry::find(&kind, &request.ticket.players[0], &request.id)?;
     if let Some(outcome) = record.get("outcome") {
@@ -57,16 +54,43 @@ pub(super) async fn poll(
     let since: Option<u64> = record.get("since").and_then(|it| it.parse().ok());
     let age = since.map(|since| Duration::from_millis(now.saturating_sub(since)));
     let pool = matchmaker.pool().to_owned();
-    let submission = Submission::new(matchmaker, request, age)?;
+    let is_reused = since.is_none() && cancellation::forget(&kind, &request.id);
+    let mut submission = Submission::new(matchmaker, request, age)?;
+    submission.is_resumable = true;
     record.set("since", &since.unwrap_or(now).to_string())?;
     record.set("owner", &submission.token)?;
-    submission.spawn(async move |submission| record.run(submission).await);
+    submission.spawn(async move |submission| {
+        if is_reused {
+            record.kind.replicate().await;
+        }
+        record.run(submission).await;
+    });
     // The client's next command may reach another node.
     kind.replicate().await;
     Ok(json::record(&MatchStatus::Queued { pool }))
 }
 
+/// Ends a ticket that has no submission, if it is a detached one.
+pub(super) fn record_cancellation(kind: &Arc<ActorKind>, ticket: &str, player: &str) {
+    let record = Record::new(kind, ticket);
+    let player = player.to_owned();
+    if record.get("since").is_some()
+        && record.get("outcome").is_none()
+        && let Ok(outcome) = describe(Err(ActorError::Cancelled { player }))
+    {
+        // If this fails, the next command asks the matchmaker.
+        drop(record.set("outcome", &outcome));
+    }
+}
+
 impl Record {
+    fn new(kind: &Arc<ActorKind>, ticket: &str) -> Self {
+        Self {
+            key: kind.key("detached", ticket),
+            kind: Arc::clone(kind),
+        }
+    }
+
     async fn run(&self, submission: &mut Submission) {
         let token = submission.token.clone();
         tokio::select! {
@@ -74,7 +98,7 @@ impl Record {
             is_taken_over = self.abandoned(&token) => submission.cancels = !is_taken_over,
             outcome = submission.run() => match describe(outcome) {
                 // If this fails, the next command asks the matchmaker again.
-                Ok(outcome) => drop(self.set("outcome", &outcome)),
+                Ok(outcome) => submission.is_resumable = self.set("outcome", &outcome).is_err(),
                 Err(_) => submission.cancels = false,
             },
         }

@@ -9,9 +9,13 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::client::MatchmakerRef;
-use super::protocol::Answer;
+use super::protocol::{Answer, Offer};
+use super::servers::Proposal;
 use super::status::{self, TicketEntry};
-use super::{GameServer, MatchStatus, MatchStatuses, Matchmaker, Pool, ServerOptions};
+use super::{
+    GameServer, MatchStatus, MatchStatuses, Matchmaker, Pool, ServerOptions, Ticket, cancellation,
+    detached,
+};
 use crate::actors::error::check_name;
 use crate::actors::kind::ActorKind;
 use crate::actors::router::ActorRouter;
@@ -121,7 +125,13 @@ impl Matchmaking {
     /// [`ActorError::Unknown`] if the matchmaker has not answered within 15 seconds, which is safe
     /// to retry; [`ActorError::Invalid`], [`ActorError::Node`].
     pub async fn accept(&self, player: impl AsRef<str>) -> Result<bool, ActorError> {
-        self.answer(player.as_ref(), true).await
+        let player = player.as_ref();
+        check_name("the player name", player)?;
+        let mut has_effect = false;
+        for TicketEntry { ticket, pool, .. } in TicketEntry::all(self.kind(), player)? {
+            has_effect |= self.answer(&pool, &ticket, player, true).await?;
+        }
+        Ok(has_effect)
     }
 
     /// Takes a player's party out of all queues of this kind. During a ready check, this declines
@@ -131,23 +141,44 @@ impl Matchmaking {
     /// As [`accept`](Self::accept).
     #[doc(alias = "decline")]
     pub async fn cancel(&self, player: impl AsRef<str>) -> Result<bool, ActorError> {
-        self.answer(player.as_ref(), false).await
-    }
-
-    async fn answer(&self, player: &str, is_ready: bool) -> Result<bool, ActorError> {
+        let player = player.as_ref();
         check_name("the player name", player)?;
-        let mut has_effect = false;
-        for TicketEntry { ticket, pool, .. } in TicketEntry::all(self.kind(), player)? {
-            let answer = Answer {
-                ticket,
-                player: player.to_owned(),
-                is_ready,
-            };
-            let sent = Box::pin(timeout(self.router.timeout, self.send(&pool, &answer))).await;
-            has_effect |=
-                sent.map_err(|_| ActorError::unknown(&pool, "its matchmaker has timed out"))??;
+        let kind = self.kind();
+        let listed = TicketEntry::all(kind, player)?;
+        let mut unlisted = cancellation::open_tickets(kind, player)?;
+        unlisted.retain(|(id, _)| listed.iter().all(|it| it.ticket != *id));
+        // Unlisted tickets may have ended long ago, so they count only if the player has nothing else.
+        let mut has_effect =
+            listed.is_empty() && !unlisted.is_empty() && self.status(player)? == MatchStatus::Idle;
+        for TicketEntry { ticket, pool, .. } in &listed {
+            has_effect |= self.answer(pool, ticket, player, false).await?;
+        }
+        for (ticket, pool) in &unlisted {
+            if self.answer(pool, ticket, player, false).await? {
+                detached::record_cancellation(kind, ticket, player);
+            } else if listed.is_empty() {
+                has_effect = false;
+            }
+            cancellation::close_ticket(kind, player, ticket);
+            kind.replicate().await;
         }
         Ok(has_effect)
+    }
+
+    async fn answer(
+        &self,
+        pool: &str,
+        ticket: &str,
+        player: &str,
+        is_ready: bool,
+    ) -> Result<bool, ActorError> {
+        let answer = Answer {
+            ticket: ticket.to_owned(),
+            player: player.to_owned(),
+            is_ready,
+        };
+        let sent = Box::pin(timeout(self.router.timeout, self.send(pool, &answer))).await;
+        sent.map_err(|_| ActorError::unknown(pool, "its matchmaker has timed out"))?
     }
 
     async fn send(&self, pool: &str, answer: &Answer) -> Result<bool, ActorError> {
@@ -160,7 +191,7 @@ impl Matchmaking {
             let was_listed = is_listed()?;
             match matchmaker.ask("answer", answer.clone()).await? {
                 Some(Some(has_effect)) => break has_effect,
-                Some(None) if !was_listed => return Ok(false),
+                Some(None) if !was_listed && self.settle(&answer.ticket).await => return Ok(false),
                 Some(None) | None => sleep(backoff.next_span()).await,
             }
         };
@@ -169,6 +200,15 @@ impl Matchmaking {
             sleep(backoff.next_span()).await;
         }
         Ok(has_effect)
+    }
+
+    /// Withdraws a ticket's pending proposal. Returns whether a server had accepted it.
+    async fn settle(&self, ticket: &str) -> bool {
+        let Some(proposal) = Proposal::of_ticket(self.kind(), ticket) else {
+            return false;
+        };
+        let offer = proposal.settle(self.kind(), &Ticket::default()).await;
+        matches!(offer, Offer::Match(_))
     }
 }
 

@@ -21,7 +21,6 @@ use headcount_grouping::{Criteria, Outcome, Pass, Placed, Rule, Ticket};
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::Instant;
 
-use super::Rules;
 use super::capacity::{Capacity, Survey};
 use super::contest::{Bid, Contest};
 use super::formation::{Failure, Formation, Formations, MatchPlan};
@@ -30,6 +29,7 @@ use super::queue::{Queue, TICKET_TIMEOUT};
 use super::seating::reserve;
 use super::servers::Proposal;
 use super::stats::StatsPublisher;
+use super::{Rules, cancellation};
 use crate::actors::kind::SERVER_POOLS;
 use crate::actors::router::ActorRouter;
 use crate::actors::{Calls, Here, Hosted};
@@ -198,9 +198,9 @@ impl Handler<Enqueue> for Matchmaker {
 }
 
 impl Handler<Answer> for Matchmaker {
-    type Result = Option<bool>;
+    type Result = ResponseFuture<Option<bool>>;
 
-    fn handle(&mut self, answer: Answer, _: &mut Context<Self>) -> Option<bool> {
+    fn handle(&mut self, answer: Answer, _: &mut Context<Self>) -> Self::Result {
         let Answer {
             ticket,
             player,
@@ -208,15 +208,23 @@ impl Handler<Answer> for Matchmaker {
         } = answer;
         let mut queue = self.queue.borrow_mut();
         if is_ready {
-            Some(queue.accept(&ticket, &player))
-        } else if queue.contains(&ticket)
-            || Proposal::of_ticket(&self.matches.kind, &ticket).is_none()
-        {
-            queue.cancel(&ticket, player)
-        } else {
-            // The ticket's next submission settles the proposal.
-            None
+            return Box::pin(std::future::ready(Some(queue.accept(&ticket, &player))));
         }
+        let kind = Arc::clone(&self.matches.kind);
+        if !queue.contains(&ticket) && Proposal::of_ticket(&kind, &ticket).is_some() {
+            // The ticket's next submission settles the proposal, or else the caller does.
+            return Box::pin(async { None });
+        }
+        let offer = queue.cancel(&ticket, player);
+        let here = self.here.clone();
+        Box::pin(async move {
+            let offer = offer?;
+            if let Offer::Match(_) = offer {
+                return Some(false);
+            }
+            let is_committed = cancellation::commit(&kind, &ticket, &offer).await;
+            (is_committed && here.0.cell.can_act()).then_some(true)
+        })
     }
 }
 

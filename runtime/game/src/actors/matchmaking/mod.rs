@@ -8,7 +8,7 @@
 //!   whose arguments `client_json` reads
 //! - on a caller's node: `submission` (one ticket), `detached` (one that no call holds),
 //!   `exclusive` (one for each player), `client` and `protocol` (calls to the matchmaker)
-//! - on every node: `status` (each player's state and result), `stats`
+//! - on every node: `status` (each player's state and result), `cancellation`, `stats`
 //! - the `matchmaker`: its `queue`, `capacity` (where there is room), `formation` (a group's ready
 //!   check and placement). The crate `headcount-grouping` decides which tickets form a match.
 //! - between matchmakers: `contest` (which pool gets the room at a `destination`)
@@ -17,6 +17,7 @@
 //! - `servers/`: game servers
 
 mod backfill;
+mod cancellation;
 mod capacity;
 mod client;
 mod client_json;

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::protocol::{Enqueue, Offer, disagreement};
-use super::{Found, exclusive};
+use super::{Found, cancellation, exclusive};
 use crate::actors::kind::ActorKind;
 
 /// How long a ticket waits before it is returned. Also the timeout for creating a match and for a
@@ -130,6 +130,13 @@ impl Queue {
     pub(super) fn submit(&mut self, pool: &str, request: Enqueue) -> oneshot::Receiver<Offer> {
         let (reply, offer) = oneshot::channel();
         let now = Instant::now();
+        // An earlier matchmaker's record can arrive after the ticket.
+        let waiting = self.waiting.get(request.id.as_str());
+        if waiting.is_some_and(|it| !it.is_placing())
+            && let Some(offer) = cancellation::read(&self.kind, &request.id)
+        {
+            self.end(&request.id, offer);
+        }
         if let Some(ticket) = self.waiting.get_mut(request.id.as_str()) {
             ticket.request.node = request.node;
             ticket.request.known_check = request.known_check;
@@ -204,6 +211,7 @@ impl Queue {
         stored
             .map(Offer::Match)
             .or_else(|| Some(self.ended.get(id)?.0.clone()))
+            .or_else(|| cancellation::read(&self.kind, id))
     }
 
     /// Whether `ticket` replaces `other`. A ticket's age lacks the time that it spent on its way, so
@@ -229,10 +237,12 @@ impl Queue {
             })
     }
 
-    /// Returns false if the ticket has a match, and `None` while that is undecided.
-    pub(super) fn cancel(&mut self, id: &str, player: String) -> Option<bool> {
-        if let Some(offer) = self.final_offer(id) {
-            return Some(!matches!(offer, Offer::Match(_)));
+    /// Returns the ticket's final offer, which may be a match, or `None` while that is undecided.
+    pub(super) fn cancel(&mut self, id: &str, player: String) -> Option<Offer> {
+        if let Some(offer) = self.final_offer(id)
+            && (matches!(offer, Offer::Match(_)) || !self.contains(id))
+        {
+            return Some(offer);
         }
         let ticket = self.waiting.get_mut(id);
         let offer = if ticket.as_ref().is_some_and(|it| it.check.is_some()) {
@@ -247,8 +257,8 @@ impl Queue {
             ticket.group.iter().for_each(|it| it.dissolved.cancel());
             return None;
         }
-        self.end(id, offer);
-        Some(true)
+        self.end(id, offer.clone());
+        Some(offer)
     }
 
     /// Returns the tickets that have waited long enough, and removes those of unreachable nodes,

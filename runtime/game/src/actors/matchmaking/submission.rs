@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::client::MatchmakerRef;
 use super::protocol::{Enqueue, Offer};
 use super::status::{self, TicketEntry};
-use super::{Found, exclusive};
+use super::{Found, cancellation, exclusive};
 use crate::actors::ActorError;
 use crate::lease::RETRY_BACKOFF;
 use crate::store::Store;
@@ -29,6 +29,8 @@ pub(super) struct Submission {
     session: Option<Store>,
     /// Whether dropping it removes the ticket from the queue.
     pub(super) cancels: bool,
+    /// Whether another submission may continue the ticket.
+    pub(super) is_resumable: bool,
 }
 
 impl Submission {
@@ -45,10 +47,12 @@ impl Submission {
             waited: request.credit.saturating_add(age.unwrap_or_default()),
             session: Some(kind.services.store.session()),
             cancels: true,
+            is_resumable: age.is_some(),
             matchmaker,
             request,
         };
         submission.list(None)?;
+        submission.open()?;
         if age.is_none() {
             status::forget_matches(&kind, &submission.request.ticket.players);
             if submission.request.is_exclusive {
@@ -100,7 +104,12 @@ impl Submission {
 
     async fn wait_for_offer(&self, attempt: &mut Enqueue) -> Result<Found, ActorError> {
         let mut backoff = RETRY_BACKOFF;
+        let mut opened_at = self.started_at;
         loop {
+            if opened_at.elapsed() > cancellation::RENEWAL_INTERVAL && self.open().is_ok() {
+                opened_at = Instant::now();
+            }
+
             Arc::make_mut(&mut attempt.ticket).waited =
                 self.waited.saturating_add(self.started_at.elapsed());
             attempt.sent_at_ms = Some(self.matchmaker.kind.services.store.now().0);
@@ -144,13 +153,23 @@ impl Submission {
             .try_for_each(|session| entry.write(kind, session, &self.token, players))
     }
 
+    fn open(&self) -> Result<(), Error> {
+        cancellation::open_ticket(&self.matchmaker.kind, &self.request, self.matchmaker.pool())
+    }
+
     pub(super) fn unlist(&mut self) {
+        if self.session.is_some() && !self.is_resumable {
+            for player in &self.request.ticket.players {
+                cancellation::close_ticket(&self.matchmaker.kind, player, &self.request.id);
+            }
+        }
         self.session = None;
     }
 }
 
 impl Drop for Submission {
     fn drop(&mut self) {
+        self.unlist();
         if self.cancels {
             self.matchmaker.cancel(self.request.id.clone());
         }
