@@ -11,6 +11,7 @@
 //! - `scarcity`: pools that compete for room
 //! - `latest_result`: players who queue again before their match ends
 //! - `cancels`: cancelled tickets under faults
+//! - `replacement`: exclusive tickets
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `large_state`: large snapshots, and those that cannot be saved
 //! - `full_memory`: what must work at the memory limit, so that memory can be freed
@@ -46,6 +47,7 @@ mod long_partitions;
 mod pools;
 mod queues;
 mod regions;
+mod replacement;
 mod results;
 mod scarcity;
 mod seasons;

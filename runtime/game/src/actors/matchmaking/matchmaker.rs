@@ -87,6 +87,8 @@ struct RunningPass {
     /// The same in Unix time.
     started_at_ms: u64,
     ticks: u32,
+    /// Why tickets are refused, once its rule is stuck.
+    refusal: Option<String>,
 }
 
 impl Hosted for Matchmaker {
@@ -264,6 +266,9 @@ impl StreamHandler<(MatchPlan, Result<(), Failure>)> for Matchmaker {
 impl Matchmaker {
     fn check(&self, request: &Enqueue) -> Result<(), String> {
         request.check().map_err(|error| error.to_string())?;
+        if let Some(reason) = self.running.as_ref().and_then(|it| it.refusal.clone()) {
+            return Err(reason);
+        }
         match &request.criteria.rule {
             Some(name) if self.capacity.uses_servers() => Err(format!(
                 "the rule {name:?} needs a node that hosts the actors of this kind; a queue for game \
@@ -332,6 +337,7 @@ impl Matchmaker {
             started_at: now,
             started_at_ms: kind.services.store.now().0,
             ticks: 0,
+            refusal: None,
         });
         if is_inline {
             return self.finish_pass(pass.run());
@@ -371,6 +377,7 @@ impl Matchmaker {
             );
             if running.ticks == STUCK_TICKS {
                 tracing::error!(%node, "{reason}");
+                running.refusal = Some(reason.clone());
             }
             self.queue
                 .borrow_mut()

@@ -126,7 +126,7 @@ impl<A> Pool<A> {
     }
 
     /// Makes a ticket replace its players' tickets in all exclusive pools of this kind, and not
-    /// only in this pool.
+    /// only in this pool. A ticket that its queue does not admit replaces none.
     #[must_use]
     pub fn exclusive(mut self) -> Self {
         self.is_exclusive = true;
@@ -185,7 +185,7 @@ impl<A> Pool<A> {
     pub async fn submit(&self, ticket: Ticket) -> Result<Found, ActorError> {
         let kind = self.matchmaking.kind();
         let request = self.request(kind.services.unique_token(), ticket)?;
-        let submission = Submission::new(self.matchmaker(), request.clone(), None)?;
+        let submission = Submission::new(self.matchmaker(), request, None)?;
         let (mut sender, outcome) = oneshot::channel();
         submission.spawn(async move |submission| {
             tokio::select! {
@@ -193,11 +193,11 @@ impl<A> Pool<A> {
                 () = sender.closed() => {}
                 outcome = submission.run() => {
                     submission.unlist();
-                    drop(sender.send(outcome));
+                    drop(sender.send(outcome.map(|found| (found, submission.request.clone()))));
                 }
             }
         });
-        let found = outcome.await.or(Err(Error::Closed))??;
+        let (found, request) = outcome.await.or(Err(Error::Closed))??;
         if exclusive::is_replaced(kind, &request) {
             return Err(ActorError::Replaced);
         }
@@ -215,6 +215,8 @@ impl<A> Pool<A> {
             widening: self.widening,
             max_tolerance: self.max_tolerance,
             is_exclusive: self.is_exclusive,
+            timestamp: None,
+            is_tentative: false,
             known_check: None,
             sent_at_ms: None,
         };

@@ -74,6 +74,12 @@ pub(super) struct Enqueue {
     pub(super) credit: Duration,
     #[serde(default)]
     pub(super) is_exclusive: bool,
+    /// Orders exclusive tickets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) timestamp: Option<u64>,
+    /// Whether it only asks to be admitted, and must not be matched yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_tentative: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) max_tolerance: Option<u32>,
     /// The ready check that the ticket's node knows of.
@@ -102,6 +108,8 @@ pub(super) enum Offer {
     Declined {
         players: Vec<String>,
     },
+    /// Like `NotYet`, for a tentative ticket that has entered the queue.
+    Admitted,
 }
 
 /// A player's answer to a ready check, or request to leave the queue. The reply is whether it took
@@ -122,18 +130,25 @@ pub(super) struct Cancel {
 }
 
 impl Enqueue {
-    /// The names of this message since the releases 0.1.2, 0.1.3 and 0.1.4.
-    pub(super) const NAMES: [&str; 3] = ["ticket", "ticket-with-criteria", "ticket-with-options"];
+    /// The names of this message since the releases 0.1.2, 0.1.3 and 0.1.4, and for tentative tickets.
+    pub(super) const NAMES: [&str; 4] = [
+        "ticket",
+        "ticket-with-criteria",
+        "ticket-with-options",
+        "tentative-ticket",
+    ];
 
     /// The name of the oldest release that understands all of it.
     pub(super) fn message_name(&self) -> &'static str {
-        let [plain, with_criteria, with_options] = Self::NAMES;
+        let [plain, with_criteria, with_options, tentative] = Self::NAMES;
         let Criteria {
             minimum,
             ready_check,
             ..
         } = self.criteria;
-        if minimum.is_some() || ready_check.is_some() || self.max_tolerance.is_some() {
+        if self.is_tentative {
+            tentative
+        } else if minimum.is_some() || ready_check.is_some() || self.max_tolerance.is_some() {
             with_options
         } else if self.is_extended() {
             with_criteria

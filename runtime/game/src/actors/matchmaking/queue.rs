@@ -111,10 +111,9 @@ impl Queue {
 
     /// The tickets that a pass may choose.
     pub(super) fn entries(&self, now: Instant) -> impl Iterator<Item = (Arc<str>, Entry)> {
-        let free = self
-            .waiting
-            .iter()
-            .filter(move |(_, it)| it.group.is_none() && it.eligible_from <= now);
+        let free = self.waiting.iter().filter(move |(_, it)| {
+            it.group.is_none() && it.eligible_from <= now && !it.request.is_tentative
+        });
         free.map(move |(id, ticket)| {
             let entry = Entry {
                 ticket: Arc::clone(&ticket.request.ticket),
@@ -139,11 +138,13 @@ impl Queue {
         }
         if let Some(ticket) = self.waiting.get_mut(request.id.as_str()) {
             ticket.request.node = request.node;
+            ticket.request.timestamp = request.timestamp;
+            ticket.request.is_tentative = request.is_tentative;
             ticket.request.known_check = request.known_check;
             Arc::make_mut(&mut ticket.request.ticket).waited = ticket.waited(now);
             ticket.submitted_at = now;
             ticket.caller = Caller::Waiting(reply);
-            ticket.report_check();
+            ticket.report_arrival();
             ticket.group.iter().for_each(|it| it.changed.notify_one());
             return offer;
         }
@@ -183,7 +184,7 @@ impl Queue {
         let id: Arc<str> = ticket.request.id.as_str().into();
         self.by_player
             .extend(players.map(|player| (player.clone(), Arc::clone(&id))));
-        ticket.report_check();
+        ticket.report_arrival();
         self.waiting.insert(id, ticket);
         offer
     }
@@ -199,7 +200,9 @@ impl Queue {
         if let Some(offer) = self.final_offer(id) {
             return Some(offer);
         }
-        if (conflicts.iter()).any(|other| !self.replaces(ticket, &self.waiting[other])) {
+        if ticket.request.is_tentative && exclusive::is_replaced(&self.kind, &ticket.request)
+            || (conflicts.iter()).any(|other| !self.replaces(ticket, &self.waiting[other]))
+        {
             return Some(Offer::Replaced);
         }
         let in_use = self.criteria(conflicts).filter(|it| *it != criteria)?;
@@ -215,8 +218,12 @@ impl Queue {
     }
 
     /// Whether `ticket` replaces `other`. A ticket's age lacks the time that it spent on its way, so
-    /// the register of exclusive tickets decides where it can.
+    /// the timestamps or the registers of exclusive tickets decide where they can.
     fn replaces(&self, ticket: &PendingTicket, other: &PendingTicket) -> bool {
+        let Enqueue { id, timestamp, .. } = &ticket.request;
+        if let Some(is_later) = exclusive::is_later(id, *timestamp, &other.request) {
+            return is_later;
+        }
         let is_stale = |it: &PendingTicket| exclusive::is_replaced(&self.kind, &it.request);
         match (is_stale(ticket), is_stale(other)) {
             (true, false) if other.request.is_exclusive => false,
@@ -451,6 +458,15 @@ impl PendingTicket {
 
     fn is_check_known(&self) -> bool {
         self.request.known_check.as_ref() == self.check.as_ref().map(|(id, _)| id)
+    }
+
+    /// Replies to a submission at once if its node has something to learn.
+    fn report_arrival(&mut self) {
+        if self.request.is_tentative {
+            self.reply(Offer::Admitted);
+        } else {
+            self.report_check();
+        }
     }
 
     /// Tells its node if a ready check has begun or ended.

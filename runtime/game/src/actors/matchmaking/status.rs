@@ -97,6 +97,9 @@ pub(super) struct TicketEntry {
     pub(super) pool: String,
     /// The Unix time at which its ready check ends.
     pub(super) ready_by_ms: Option<u64>,
+    /// That of an exclusive ticket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) timestamp: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]

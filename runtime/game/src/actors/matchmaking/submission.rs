@@ -19,7 +19,7 @@ use crate::store::Store;
 
 pub(super) struct Submission {
     matchmaker: MatchmakerRef,
-    request: Enqueue,
+    pub(super) request: Enqueue,
     /// Tells it apart from another node's submission of the same ticket.
     pub(super) token: String,
     started_at: Instant,
@@ -37,10 +37,13 @@ impl Submission {
     /// `age` is given if another submission has begun this ticket.
     pub(super) fn new(
         matchmaker: MatchmakerRef,
-        request: Enqueue,
+        mut request: Enqueue,
         age: Option<Duration>,
     ) -> Result<Self, Error> {
         let kind = Arc::clone(&matchmaker.kind);
+        if request.is_exclusive {
+            exclusive::prepare(&kind, &mut request, age);
+        }
         let submission = Self {
             token: kind.services.unique_token(),
             started_at: Instant::now(),
@@ -55,9 +58,6 @@ impl Submission {
         submission.open()?;
         if age.is_none() {
             status::forget_matches(&kind, &submission.request.ticket.players);
-            if submission.request.is_exclusive {
-                exclusive::register(&kind, &submission.request)?;
-            }
         }
         Ok(submission)
     }
@@ -70,16 +70,18 @@ impl Submission {
 
     /// Waits until the ticket has left the queue.
     pub(super) async fn run(&mut self) -> Result<Found, ActorError> {
-        let kind = &self.matchmaker.kind;
-        if self.request.is_exclusive {
-            // If a node does not confirm in time, the matchmaker's own check covers its tickets.
-            kind.services.store.confirm_replication().await;
-        }
-        let mut attempt = self.request.clone();
-        let offer = tokio::select! {
-            biased;
-            () = exclusive::replaced(kind, &self.request) => Err(ActorError::Replaced),
-            offer = self.wait_for_offer(&mut attempt) => offer,
+        let kind = &Arc::clone(&self.matchmaker.kind);
+        let (attempt, offer) = loop {
+            let mut attempt = self.request.clone();
+            let offer = tokio::select! {
+                biased;
+                () = exclusive::replaced(kind, &self.request) => Err(ActorError::Replaced),
+                offer = self.wait_for_offer(&mut attempt) => offer,
+            };
+            match offer.transpose() {
+                Some(offer) => break (attempt, offer),
+                None => exclusive::register(kind, &mut self.request).await?,
+            }
         };
         if offer == Err(ActorError::Replaced)
             && attempt.known_check.is_some()
@@ -102,10 +104,12 @@ impl Submission {
         Ok(found)
     }
 
-    async fn wait_for_offer(&self, attempt: &mut Enqueue) -> Result<Found, ActorError> {
+    /// Returns `None` when a tentative ticket is admitted.
+    async fn wait_for_offer(&self, attempt: &mut Enqueue) -> Result<Option<Found>, ActorError> {
         let mut backoff = RETRY_BACKOFF;
         let mut opened_at = self.started_at;
         loop {
+            self.wait_for_later_tickets().await;
             if opened_at.elapsed() > cancellation::RENEWAL_INTERVAL && self.open().is_ok() {
                 opened_at = Instant::now();
             }
@@ -113,12 +117,20 @@ impl Submission {
             Arc::make_mut(&mut attempt.ticket).waited =
                 self.waited.saturating_add(self.started_at.elapsed());
             attempt.sent_at_ms = Some(self.matchmaker.kind.services.store.now().0);
-            let check = match self
+            let reply = self
                 .matchmaker
                 .ask(attempt.message_name(), attempt.clone())
-                .await?
-            {
-                Some(Offer::Match(found)) => return Ok(found),
+                .await;
+            if attempt.is_tentative && matches!(reply, Err(ActorError::Invalid { .. })) {
+                // A matchmaker of release 0.1.4 takes only registered tickets.
+                return Ok(None);
+            }
+            let check = match reply? {
+                Some(Offer::Admitted) => return Ok(None),
+                Some(Offer::Match(found)) => {
+                    self.wait_for_later_tickets().await;
+                    return Ok(Some(found));
+                }
                 Some(Offer::Replaced) => return Err(ActorError::Replaced),
                 Some(Offer::Refused(reason)) => return Err(ActorError::Invalid { reason }),
                 Some(Offer::Cancelled { player }) => return Err(ActorError::Cancelled { player }),
@@ -138,6 +150,14 @@ impl Submission {
         }
     }
 
+    /// Keeps an exclusive ticket from a match until its players' later ones are admitted or refused.
+    async fn wait_for_later_tickets(&self) {
+        let mut backoff = RETRY_BACKOFF;
+        while exclusive::is_challenged(&self.matchmaker.kind, &self.request) {
+            sleep(backoff.next_span()).await;
+        }
+    }
+
     /// Shows the ticket in its players' status, with the time left of its ready check.
     fn list(&self, time_left: Option<Duration>) -> Result<(), Error> {
         let kind = &self.matchmaker.kind;
@@ -145,6 +165,7 @@ impl Submission {
         let entry = TicketEntry {
             ticket: self.request.id.clone(),
             pool: self.matchmaker.pool().to_owned(),
+            timestamp: self.request.timestamp,
             ready_by_ms: time_left.map(|left| now.plus_ms(left.as_millis() as u64).0),
         };
         let players = &self.request.ticket.players;
