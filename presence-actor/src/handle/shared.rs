@@ -9,7 +9,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -54,8 +54,6 @@ pub struct Shared {
     pub(crate) history_branches: Mutex<BTreeMap<(Blob, MessageId), MessageId>>,
     /// What the diff streams of each presence topic share, by its key. `track` defines the type.
     pub(crate) watched_topics: Mutex<BTreeMap<Bytes, Weak<dyn Any + Send + Sync>>>,
-    /// The services that the runtime builds on this state, so that any handle leads to them.
-    pub services: OnceLock<Weak<dyn Any + Send + Sync>>,
     /// How long atomic commands waited, unless this node could execute them at once.
     pub atomic_waits: Histogram,
 }
@@ -83,7 +81,6 @@ impl Shared {
             progress: watch::Sender::new(()),
             history_branches: Mutex::default(),
             watched_topics: Mutex::default(),
-            services: OnceLock::new(),
             atomic_waits: Histogram::default(),
         })
     }

@@ -2,8 +2,11 @@
 //!
 //! Any client can delete, trim or expire a leaderboard's hash, while no node has it open. Each node
 //! therefore scans its keys slowly and continuously, and deletes the leftovers whose home node it is.
-//! No result depends on the scan, because an award checks its own record in the same way. The scan
+//! No award depends on the scan, because an award checks its own record in the same way. The scan
 //! also reports records that both sides of a partition have changed.
+//!
+//! A total that is written concurrently with a leaderboard's deletion survives it, and readers see it
+//! until its record is deleted. So a node checks its own latest awards ahead of the scan.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -12,12 +15,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use headcount_cluster::executor::sleep;
 use headcount_cluster::{NodeId, WallMs};
-use headcount_presence::core::State;
-use headcount_presence::{ClusterPresence, Error, Presence as _};
+use headcount_presence::Error;
+use headcount_presence::internal::award_record::RECEIPTS_PREFIX;
+use parking_lot::Mutex;
 
-use super::receipts::RECEIPTS_PREFIX;
 use super::record::{RECORD_PREFIX, Record, record_key, split_key};
 use crate::lease::NodeServices;
+use crate::store::{Store, View};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,37 +34,71 @@ const SEGMENTS_PER_SLICE: usize = 12;
 /// The pause after deletions, which leaves time for replicating them.
 const SLICE_INTERVAL: Duration = Duration::from_millis(1);
 
+/// How long after a season's end the scan spares its records. A total that is still on its way could
+/// not be told from a direct write without its record.
+const SEASON_END_GRACE_MS: u64 = 2_000;
+
+/// The leaderboard and the player of this node's awards since the last round.
+#[derive(Default)]
+struct LatestAwards(Mutex<Vec<(String, String)>>);
+
+/// Makes the sweeper check soon whether a player's season has ended.
+pub(super) fn note_award(services: &NodeServices, leaderboard: String, player: String) {
+    let latest = services.shared_instance("", LatestAwards::default);
+    latest.0.lock().push((leaderboard, player));
+}
+
+/// Whether a record's total is from before the deletion of its leaderboard.
+fn is_of_ended_season(view: View<'_>, leaderboard: &str, record: Record<'_>) -> bool {
+    record.total.is_some() && record.since.is_some() && record.since < view.season_end(leaderboard)
+}
+
 /// Whether a record belongs to a player who was deleted, as far as the local replica shows.
 ///
 /// Never true next to a node of release 0.1.2, which does not mark a record as not yet copied.
 pub(super) fn seems_deleted(
-    state: &State,
-    now: WallMs,
+    view: View<'_>,
     (leaderboard, player): (&str, &str),
     record: Record<'_>,
 ) -> bool {
+    let is_missing = matches!(
+        view.hexists(leaderboard.as_bytes(), player.as_bytes()),
+        Ok(false) | Err(Error::WrongType { .. } | Error::ForeignType { .. })
+    );
     record.is_copied
-        && matches!(
-            state.hexists(leaderboard.as_bytes(), player.as_bytes(), now),
-            Ok(false) | Err(Error::WrongType { .. } | Error::ForeignType { .. })
-        )
-        && !state.has_older_member()
+        && (is_missing || is_of_ended_season(view, leaderboard, record))
+        && !view.has_older_member()
 }
 
 /// Deletes a record if it still has this value and its player was deleted. Returns whether it did.
 pub(super) async fn delete_record(
-    presence: &ClusterPresence,
+    store: &Store,
     (leaderboard, player): (&str, &str),
     stored: Option<&[u8]>,
 ) -> Result<bool, Error> {
     let key = record_key(leaderboard, player);
-    let is_deleted = |state: &State, now| {
-        seems_deleted(state, now, (leaderboard, player), Record::parse(stored))
-    };
+    let field = (leaderboard, player);
+    // If the record is confirmed afterwards, this is not the total of a later one.
+    let total = store.hget(leaderboard, player).ok().flatten();
     // The reply to an atomic command arrives after the field that the record's writers wrote.
-    Ok(presence.compare_and_set(&key, stored, stored).await?
-        && presence.shared().read(is_deleted)
-        && presence.compare_and_set(&key, stored, None).await?)
+    Ok(store.compare_and_set(&key, stored, stored).await?
+        && store.read(|view| seems_deleted(view, field, Record::parse(stored)))
+        && delete_total(store, field, total.as_deref())?
+        && store.compare_and_set(&key, stored, None).await?)
+}
+
+/// Deletes a player's field if it has this value. Returns whether the field is missing afterwards.
+pub(super) fn delete_total(
+    store: &Store,
+    (leaderboard, player): (&str, &str),
+    expected: Option<&[u8]>,
+) -> Result<bool, Error> {
+    let [key, field] = [leaderboard, player].map(str::as_bytes);
+    store.write(|writer| match writer.view().hget(key, field) {
+        Ok(Some(total)) if Some(&*total) == expected => writer.hdel(key, field).map(|()| true),
+        Ok(Some(_)) => Ok(false),
+        Ok(None) | Err(_) => Ok(true),
+    })
 }
 
 /// Logs that `count` records, including this player's, have hidden a concurrent change.
@@ -75,8 +113,10 @@ pub fn start(services: &Arc<NodeServices>) {
     let leaving = services.leaving.clone();
     let mut sweeper = Sweeper {
         node: services.me.clone(),
-        presence: services.presence.clone(),
+        store: services.store.clone(),
         cursor: 0,
+        latest_awards: services.shared_instance("", LatestAwards::default),
+        earlier_awards: Vec::new(),
         unused_receipts: Vec::new(),
         conflicts: None,
         known_conflicts: 0,
@@ -94,8 +134,11 @@ pub fn start(services: &Arc<NodeServices>) {
 
 struct Sweeper {
     node: NodeId,
-    presence: ClusterPresence,
+    store: Store,
     cursor: u32,
+    latest_awards: Arc<LatestAwards>,
+    /// Those of the previous round. By now, a concurrent deletion has usually arrived.
+    earlier_awards: Vec<(String, String)>,
     /// Keys of receipts whose leaderboard was missing in the previous round. Waiting a round spares
     /// those of a new leaderboard whose hash has yet to replicate.
     unused_receipts: Vec<Vec<u8>>,
@@ -108,22 +151,24 @@ struct Sweeper {
 
 impl Sweeper {
     async fn round(&mut self) {
-        let shared = Arc::clone(self.presence.shared());
-        if shared.read(|state, _| state.ready().is_none()) {
+        let store = self.store.clone();
+        if store.read(|view| !view.is_ready()) {
             return;
         }
+        self.check_awards().await;
         for key in take(&mut self.unused_receipts) {
-            if shared.read(|state, now| is_unused_receipts(state, now, &key)) {
+            if store.read(|view| is_unused_receipts(view, &key)) {
                 // After an error, the next pass finds the key again.
-                drop(self.presence.del(&key[..]).await);
+                drop(self.store.del(&key[..]));
                 sleep(SLICE_INTERVAL).await;
             }
         }
         let mut idle_slices = 0;
         while idle_slices < IDLE_SLICES_PER_ROUND {
-            let records = shared.read(|state, now| self.scan_slice(state, now));
+            let now = store.now();
+            let records = store.read(|view| self.scan_slice(view, now));
             let deletions = records.iter().map(|(leaderboard, player, stored)| {
-                delete_record(&self.presence, (leaderboard, player), Some(stored))
+                delete_record(&self.store, (leaderboard, player), Some(stored))
             });
             if join_all(deletions).await.contains(&Ok(true)) {
                 sleep(SLICE_INTERVAL).await;
@@ -136,6 +181,24 @@ impl Sweeper {
         }
     }
 
+    /// Deletes the totals of this node's awards that have survived the end of their season.
+    async fn check_awards(&mut self) {
+        let latest = take(&mut *self.latest_awards.0.lock());
+        let awards = std::mem::replace(&mut self.earlier_awards, latest);
+        let store = &self.store;
+        let deletions = awards.iter().filter_map(|(leaderboard, player)| {
+            store.read(|view| view.season_end(leaderboard))?;
+            store.hget(leaderboard, player).ok()??;
+            let stored = store.get(record_key(leaderboard, player)).ok()??;
+            let field = (&**leaderboard, &**player);
+            let is_deleted =
+                store.read(|view| seems_deleted(view, field, Record::parse(Some(&stored))));
+            is_deleted.then_some(async move { delete_record(store, field, Some(&stored)).await })
+        });
+        // After an error, the scan finds the record.
+        join_all(deletions).await;
+    }
+
     fn report_conflicts(&mut self) {
         let (count, leaderboard, player) = self.conflicts.take().unwrap_or_default();
         if count > std::mem::replace(&mut self.known_conflicts, count) {
@@ -144,30 +207,28 @@ impl Sweeper {
     }
 
     /// Returns the leaderboard, player and value of each record that seems to be left over.
-    fn scan_slice(&mut self, state: &State, now: WallMs) -> Vec<(String, String, Vec<u8>)> {
+    fn scan_slice(&mut self, view: View<'_>, now: WallMs) -> Vec<(String, String, Vec<u8>)> {
         let mut records = Vec::new();
         for _ in 0..SEGMENTS_PER_SLICE {
-            self.cursor = state.scan_stored_keys(self.cursor, |key| {
+            self.cursor = view.scan_stored_keys(self.cursor, |key| {
                 if let Some((leaderboard, rest)) = split_key(key, RECORD_PREFIX)
                     && let Some(player) = rest.strip_prefix(':')
-                    && state.hexists(leaderboard.as_bytes(), player.as_bytes(), now) != Ok(true)
-                    && state.is_home(key)
-                    && let Ok(Some(stored)) = state.get(key, now)
-                    && seems_deleted(
-                        state,
-                        now,
-                        (leaderboard, player),
-                        Record::parse(Some(&stored)),
-                    )
+                    && match view.season_end(leaderboard) {
+                        Some(end) => now.0.abs_diff(end.0) >= SEASON_END_GRACE_MS,
+                        None => view.hexists(leaderboard.as_bytes(), player.as_bytes()) != Ok(true),
+                    }
+                    && view.is_home(key)
+                    && let Ok(Some(stored)) = view.get(key)
+                    && seems_deleted(view, (leaderboard, player), Record::parse(Some(&stored)))
                 {
                     records.push((leaderboard.to_owned(), player.to_owned(), stored.to_vec()));
                 } else if let Some((leaderboard, rest)) = split_key(key, RECORD_PREFIX)
                     && let Some(player) = rest.strip_prefix(':')
-                    && state.has_concurrent_values(key)
+                    && view.has_concurrent_values(key)
                 {
                     let count = self.conflicts.as_ref().map_or(0, |it| it.0) + 1;
                     self.conflicts = Some((count, leaderboard.to_owned(), player.to_owned()));
-                } else if is_unused_receipts(state, now, key) {
+                } else if is_unused_receipts(view, key) {
                     self.unused_receipts.push(key.to_vec());
                 }
             });
@@ -180,13 +241,13 @@ impl Sweeper {
 }
 
 /// Whether a key holds receipts of a missing leaderboard, and this node is its home.
-fn is_unused_receipts(state: &State, now: WallMs, key: &[u8]) -> bool {
+fn is_unused_receipts(view: View<'_>, key: &[u8]) -> bool {
     split_key(key, RECEIPTS_PREFIX).is_some_and(|(leaderboard, _)| {
-        !state
-            .hlen(leaderboard.as_bytes(), now)
+        !view
+            .hlen(leaderboard.as_bytes())
             .is_ok_and(|players| players > 0)
-            && state.is_home(key)
-            && !state.is_incomplete()
-            && !state.has_older_member()
+            && view.is_home(key)
+            && !view.is_incomplete()
+            && !view.has_older_member()
     })
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Message;
-use headcount_cluster::NodeId;
+use headcount_cluster::{NodeId, WallMs};
 use headcount_grouping::{Criteria, Ticket, attribute_error, elements};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -33,6 +33,10 @@ const MAX_COMPARED_ATTRIBUTES: usize = 16;
 /// The maximum product of the lengths of a ticket's `overlapping` lists. The ticket is indexed once
 /// for each combination.
 const MAX_COMBINATIONS: usize = 64;
+
+/// The most that a ticket is credited for its way to the matchmaker. It limits the effect of a wrong
+/// clock.
+const MAX_TRANSIT: Duration = Duration::from_secs(5);
 
 const READY_CHECK_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_mins(10);
@@ -70,11 +74,20 @@ pub(super) struct Enqueue {
     pub(super) credit: Duration,
     #[serde(default)]
     pub(super) is_exclusive: bool,
+    /// Orders exclusive tickets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) timestamp: Option<u64>,
+    /// Whether it only asks to be admitted, and must not be matched yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_tentative: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) max_tolerance: Option<u32>,
     /// The ready check that the ticket's node knows of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) known_check: Option<String>,
+    /// The Unix time up to which the ticket's waiting time is counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) sent_at_ms: Option<u64>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -95,6 +108,8 @@ pub(super) enum Offer {
     Declined {
         players: Vec<String>,
     },
+    /// Like `NotYet`, for a tentative ticket that has entered the queue.
+    Admitted,
 }
 
 /// A player's answer to a ready check, or request to leave the queue. The reply is whether it took
@@ -115,18 +130,25 @@ pub(super) struct Cancel {
 }
 
 impl Enqueue {
-    /// The names of this message since the releases 0.1.2, 0.1.3 and 0.1.4.
-    pub(super) const NAMES: [&str; 3] = ["ticket", "ticket-with-criteria", "ticket-with-options"];
+    /// The names of this message since the releases 0.1.2, 0.1.3 and 0.1.4, and for tentative tickets.
+    pub(super) const NAMES: [&str; 4] = [
+        "ticket",
+        "ticket-with-criteria",
+        "ticket-with-options",
+        "tentative-ticket",
+    ];
 
     /// The name of the oldest release that understands all of it.
     pub(super) fn message_name(&self) -> &'static str {
-        let [plain, with_criteria, with_options] = Self::NAMES;
+        let [plain, with_criteria, with_options, tentative] = Self::NAMES;
         let Criteria {
             minimum,
             ready_check,
             ..
         } = self.criteria;
-        if minimum.is_some() || ready_check.is_some() || self.max_tolerance.is_some() {
+        if self.is_tentative {
+            tentative
+        } else if minimum.is_some() || ready_check.is_some() || self.max_tolerance.is_some() {
             with_options
         } else if self.is_extended() {
             with_criteria
@@ -138,6 +160,16 @@ impl Enqueue {
     /// Whether a matchmaker or host of release 0.1.2 would ignore a part of it.
     pub(super) fn is_extended(&self) -> bool {
         self.criteria != Criteria::new(self.criteria.seats) || !self.ticket.attributes.is_null()
+    }
+
+    /// Counts the time on its way as waiting time. That includes the start of its matchmaker, which
+    /// would otherwise decide the order between pools.
+    pub(super) fn credit_transit(&mut self, now: WallMs) {
+        let transit_ms = self.sent_at_ms.map_or(0, |at| now.0.saturating_sub(at));
+        let transit = Duration::from_millis(transit_ms).min(MAX_TRANSIT);
+        self.credit = self.credit.saturating_add(transit);
+        let ticket = Arc::make_mut(&mut self.ticket);
+        ticket.waited = ticket.waited.saturating_add(transit);
     }
 
     pub(super) fn check(&self) -> Result<(), ActorError> {

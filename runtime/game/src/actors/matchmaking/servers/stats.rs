@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use headcount_presence::Presence as _;
 use serde::Serialize;
 
 use super::inbox::{ServerOffer, offers_key};
 use crate::actors::kind::{ActorKind, SERVER_POOLS};
-use crate::lease::{NodeServices, expect_ready};
+use crate::lease::NodeServices;
 
 /// Clients choose the names of kinds. From this number, those without an offer are forgotten.
 const MAX_IDLE_KINDS: usize = 256;
@@ -56,8 +55,11 @@ impl ServerStats {
     }
 
     fn of(kind: &ActorKind) -> Self {
-        let fields =
-            expect_ready(kind.services.presence.hgetall(offers_key(kind))).unwrap_or_default();
+        let fields = kind
+            .services
+            .store
+            .hgetall(offers_key(kind))
+            .unwrap_or_default();
         let offers: Vec<ServerOffer> = fields
             .iter()
             .filter_map(|(_, json)| serde_json::from_slice(json).ok())
