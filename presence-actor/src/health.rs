@@ -220,7 +220,7 @@ impl Condition {
                 "Start or reconnect them. Replace a lost voter with a new node of the same name. Remove another lost node with FORGET, and lower `cluster_size`."
             }
             Self::RefusingClients => {
-                "At a limit, close unused connections (`CLIENT LIST` shows them), spread the clients over more nodes, or raise `resp.max_connections` and the open file limit. If clients reject the certificate, check its names and its issuer."
+                "If a limit is reached, close unused connections, spread the clients over more nodes, or raise `resp.max_connections` and the open file limit. If clients reject the certificate, check its names and its issuer."
             }
             Self::CertificateInvalid => {
                 "Renew `resp.tls_certificate` and send SIGHUP, or correct this machine's clock."

@@ -127,12 +127,16 @@ pub struct ServerHandle {
     pub(crate) commands: AtomicU64,
     /// Connections that the server rejected or closed.
     pub(crate) dropped: AtomicU64,
+    /// Those that it rejected at the connection limit.
+    pub(crate) rejected: AtomicU64,
     /// Failed logins.
     pub(crate) wrong_logins: AtomicU64,
     /// Error replies.
     pub(crate) refused: AtomicU64,
     /// Commands that failed because no primary could serve.
     pub(crate) unavailable: AtomicU64,
+    /// Commands that a failed primary may have executed.
+    pub(crate) in_doubt: AtomicU64,
 }
 
 impl ServerHandle {
@@ -149,6 +153,7 @@ impl ServerHandle {
         stats.resp_wrong_logins = self.wrong_logins.load(Ordering::Relaxed);
         stats.resp_refused = self.refused.load(Ordering::Relaxed);
         stats.calls_to_try_again += self.unavailable.load(Ordering::Relaxed);
+        stats.calls_of_unknown_outcome += self.in_doubt.load(Ordering::Relaxed);
     }
 
     /// The response times of commands.

@@ -51,7 +51,12 @@ impl ServerHandle {
             .is_some_and(|it| it.available_permits() == 0);
         let refusal = is_full
             .then(|| AT_LIMIT.to_owned())
-            .or_else(|| health.refusal.get())
+            .or_else(|| {
+                Some(format!(
+                    "{}, within the last {RECENT:?}",
+                    health.refusal.get()?
+                ))
+            })
             .or_else(|| health.tls_alert.get());
         let file_error = health.file_error.lock().clone();
         let symptoms = [

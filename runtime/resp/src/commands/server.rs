@@ -171,9 +171,10 @@ fn stats_section(server: &ServerState, _: Reader<'_>) -> InfoFields {
     lines![
         "total_connections_received" = server.clients.total(),
         "total_commands_processed" = counters.commands.load(Ordering::Relaxed),
-        "rejected_connections" = counters.dropped.load(Ordering::Relaxed),
+        "rejected_connections" = counters.rejected.load(Ordering::Relaxed),
         "total_error_replies" = counters.refused.load(Ordering::Relaxed),
         "evicted_keys" = 0,
+        "evicted_clients" = server.budget.evictions(),
     ]
 }
 

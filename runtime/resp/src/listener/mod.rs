@@ -6,6 +6,7 @@
 use std::io::{self, Write as _};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
@@ -165,7 +166,9 @@ impl RespListener {
         );
         let tls = self.server.handle.tls.get().map(Tls::acceptor);
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
-            self.server.handle.health.refusal.set(AT_LIMIT);
+            let handle = &self.server.handle;
+            handle.rejected.fetch_add(1, Ordering::Relaxed);
+            handle.health.refusal.set(AT_LIMIT);
             self.server.record_dropped(
                 &client.peer_addr(),
                 "exceeded the connection limit (resp.max_connections)",

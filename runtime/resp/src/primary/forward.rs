@@ -196,6 +196,9 @@ fn fail_batch(server: &ServerState, batch: &Batch) -> Step {
     let errors = [OUTCOME_UNKNOWN, READ_INTERRUPTED].map(|error| encode_errors([&error]));
     batch.answer_with(|item| {
         server.handle.refused.fetch_add(1, Ordering::Relaxed);
+        if !item.is_read_only() {
+            server.handle.in_doubt.fetch_add(1, Ordering::Relaxed);
+        }
         Some(&errors[usize::from(item.is_read_only())])
     })
 }
@@ -235,6 +238,7 @@ mod tests {
         let step = handle_failure(&server, &batch, &timeout);
         let errors = encode_errors(&[OUTCOME_UNKNOWN, READ_INTERRUPTED]);
         assert_eq!((step.consumed, step.replies), (2, errors));
+        assert_eq!(server.handle.in_doubt.load(Ordering::Relaxed), 1);
     }
 
     #[tokio::test]

@@ -322,6 +322,7 @@ impl Session {
             return blocked.into_iter().for_each(|it| self.block(it, parser));
         }
         let error = if batch.has_written {
+            (self.server.handle.in_doubt).fetch_add(batch.done, Ordering::Relaxed);
             OUTCOME_UNKNOWN
         } else {
             READ_INTERRUPTED

@@ -93,6 +93,7 @@ fn only_the_exec_of_an_unconfirmed_transaction_fails() {
                 assert!(replies[2].contains("outcome is unknown"), "{replies:?}");
                 assert_eq!(replies[3], "0");
             }
+            assert!(world.node(leader).stats().presence.calls_of_unknown_outcome >= 3);
         },
     );
 }
