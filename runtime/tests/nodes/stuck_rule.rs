@@ -6,6 +6,8 @@ use actix::{Actor, Context};
 use headcount::Node;
 use headcount::actors::{ActorError, Calls, Here, Hosted, Rules};
 
+use crate::wait::blocking_until;
+
 /// The rule blocks while this is locked for writing.
 static GATE: RwLock<()> = RwLock::new(());
 
@@ -53,5 +55,5 @@ fn a_rule_that_does_not_return_costs_only_its_own_pool() {
         queue("any").unwrap();
     }
     drop(gate);
-    assert!((0..100).any(|_| queue("gated").is_ok()));
+    blocking_until("the pool works again", || queue("gated").is_ok());
 }
