@@ -92,16 +92,25 @@ fn calls_that_meet_an_actor_as_it_falls_asleep_are_handled_once() {
 #[test]
 fn no_call_overtakes_a_tell_to_an_actor_that_sleeps_or_is_falling_asleep() {
     run_scenario(cluster::<true>(1, 3), |world| {
-        // Some actors are then not on their preferred one.
+        // After the rebalancing, many actors are not on their preferred host.
         world.leave("n2");
         let guilds = guilds::<true>(&world.node("n0"));
         let all = world.on("n0", async move |_| {
             let create = async |id: u32| guilds.create(id.to_string()).await.unwrap();
             futures::future::join_all((0..250).map(create)).await
         });
+        world.start("n2");
+        let awake = all.clone();
+        world.on("n0", async move |_| {
+            for _ in 0..4 {
+                tokio::time::sleep(IDLE_TIMEOUT / 2).await;
+                futures::future::join_all(awake.iter().map(|it| it.ask(Order::Read))).await;
+            }
+        });
+        let starts = || ["0 started", "249 started"].map(event_count);
+        let [first, last] = starts();
         world.run_for(IDLE_TIMEOUT * 7 / 8);
         world.slow_link("n0", "n1", secs(1) / 10..secs(1) / 10);
-        world.start("n2");
         world.on("n0", async move |_| {
             let plays = (0..).zip(all).map(async |(index, guild)| {
                 tokio::time::sleep(index * secs(1) / 80).await;
@@ -113,7 +122,7 @@ fn no_call_overtakes_a_tell_to_an_actor_that_sleeps_or_is_falling_asleep() {
             });
             futures::future::join_all(plays).await;
         });
-        assert_eq!(["0 started", "249 started"].map(event_count), [1, 2]);
+        assert_eq!(starts(), [first, last + 1]);
     });
 }
 
