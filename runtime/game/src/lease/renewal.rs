@@ -172,11 +172,12 @@ impl NodeServices {
             self.threads.node.spawn(async move || {
                 if services.wait_until_ready().await {
                     let predecessors = services.terms_of_predecessors();
-                    let both = futures::future::join(
+                    let tasks = futures::future::join3(
                         services.maintain_lease(),
+                        services.relist_leases_after_heals(),
                         services.revoke_stale_leases(&predecessors),
                     );
-                    services.leases.closed.run_until_cancelled(both).await;
+                    services.leases.closed.run_until_cancelled(tasks).await;
                 }
             });
         });
@@ -192,8 +193,8 @@ impl NodeServices {
         let exists = self.store.exists(lease_key(term)) == Ok(1);
         // A renewal on one side of a partition survives a revocation on the other, so list the term
         // again.
-        if exists && self.store.sismember(TERMS_KEY, term) == Ok(false) {
-            drop(self.store.sadd(TERMS_KEY, term));
+        if exists {
+            self.relist(term);
         }
         exists
     }
@@ -347,6 +348,36 @@ impl NodeServices {
             });
             join_all(stale.map(|(term, (value, _))| self.revoke_lease(term, value.clone()))).await;
             let _ = timeout(POLL_INTERVAL, self.leases.members_changed.notified()).await;
+        }
+    }
+
+    /// Finds the leases that have survived their revocation on the other side of a partition. Their
+    /// terms are no longer listed, so nothing else would revoke them.
+    async fn relist_leases_after_heals(&self) {
+        if self.dispatcher.limits().home_requires == HomeRequires::Majority {
+            return;
+        }
+        let mut known = BTreeSet::new();
+        let mut due_at = None;
+        loop {
+            let merged = self.store.merged_peers();
+            if !merged.is_subset(&known) {
+                // The scan reads all key names, so it waits for the other peers of this heal.
+                due_at.get_or_insert(Instant::now() + self.leases.duration);
+            }
+            known = merged;
+            if due_at.take_if(|at| *at <= Instant::now()).is_some() {
+                for lease in self.entries_with_prefix(LEASE_PREFIX).unwrap_or_default() {
+                    self.relist(&String::from_utf8_lossy(&lease.key[LEASE_PREFIX.len()..]));
+                }
+            }
+            sleep(self.leases.renew_interval).await;
+        }
+    }
+
+    fn relist(&self, term: &str) {
+        if self.store.sismember(TERMS_KEY, term) == Ok(false) {
+            drop(self.store.sadd(TERMS_KEY, term));
         }
     }
 
