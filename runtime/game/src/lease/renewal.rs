@@ -39,6 +39,10 @@ pub(crate) const LEASE_PREFIX: &str = "headcount:lease:1:";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The search for lost leases reads this many segments, of up to 32 keys, at each interval.
+const SEGMENTS_PER_SCAN: usize = 100;
+const SCAN_INTERVAL: Duration = Duration::from_secs(2);
+
 /// How often a lease is renewed, and how much longer than `detection_time` it lasts.
 ///
 /// When any node fails silently, renewals may stall for `detection_time`. With `any` they then wait
@@ -174,7 +178,7 @@ impl NodeServices {
                     let predecessors = services.terms_of_predecessors();
                     let tasks = futures::future::join3(
                         services.maintain_lease(),
-                        services.relist_leases_after_heals(),
+                        services.relist_lost_leases(),
                         services.revoke_stale_leases(&predecessors),
                     );
                     services.leases.closed.run_until_cancelled(tasks).await;
@@ -351,27 +355,27 @@ impl NodeServices {
         }
     }
 
-    /// Finds the leases that have survived their revocation on the other side of a partition. Their
-    /// terms are no longer listed, so nothing else would revoke them.
-    async fn relist_leases_after_heals(&self) {
-        if self.dispatcher.limits().home_requires == HomeRequires::Majority {
-            return;
-        }
-        let mut known = BTreeSet::new();
-        let mut due_at = None;
+    /// Scans the keys slowly for leases whose terms are not listed, which nothing else would revoke.
+    /// A partition can undo a revocation, and an acquisition can take effect after one.
+    async fn relist_lost_leases(&self) {
+        let mut cursor = 0;
         loop {
-            let merged = self.store.merged_peers();
-            if !merged.is_subset(&known) {
-                // The scan reads all key names, so it waits for the other peers of this heal.
-                due_at.get_or_insert(Instant::now() + self.leases.duration);
-            }
-            known = merged;
-            if due_at.take_if(|at| *at <= Instant::now()).is_some() {
-                for lease in self.entries_with_prefix(LEASE_PREFIX).unwrap_or_default() {
-                    self.relist(&String::from_utf8_lossy(&lease.key[LEASE_PREFIX.len()..]));
+            sleep(SCAN_INTERVAL).await;
+            let mut terms = Vec::new();
+            for _ in 0..SEGMENTS_PER_SCAN {
+                let visit = |key: &[u8]| {
+                    if let Some(term) = key.strip_prefix(LEASE_PREFIX.as_bytes()) {
+                        terms.push(String::from_utf8_lossy(term).into_owned());
+                    }
+                };
+                cursor = self.store.read(|view| view.scan_stored_keys(cursor, visit));
+                if cursor == 0 {
+                    break;
                 }
             }
-            sleep(self.leases.renew_interval).await;
+            for term in terms {
+                self.relist(&term);
+            }
         }
     }
 

@@ -195,18 +195,17 @@ fn a_lease_ends_for_good_when_the_machine_was_suspended_for_its_duration() {
 }
 
 #[test]
-fn a_lease_that_survives_its_revocation_in_a_partition_is_revoked_again() {
-    run_default(|world| {
-        world.partition(&["n0"], &["n1", "n2"]);
-        world.run_for(secs(10));
-        // What a heal leaves of a term that one side has renewed and the other has revoked.
-        let key = "headcount:lease:1:ended";
-        world.on("n0", async move |presence| {
-            presence.set(key, "1000 7 n0").await.unwrap()
+fn a_lease_whose_term_is_not_listed_is_revoked() {
+    for requires in [Any, Majority] {
+        run_scenario(cluster(1, requires), |world| {
+            // What a heal, or a late acquisition, leaves of a term that has been revoked.
+            let key = "headcount:lease:1:ended";
+            world.on("n0", async move |presence| {
+                presence.set(key, "1000 7 n0").await.unwrap()
+            });
+            world.until("the revocation", secs(5), |world| {
+                value(world, "n0", key).is_none()
+            });
         });
-        world.heal();
-        world.until("the revocation", secs(25), |world| {
-            value(world, "n0", key).is_none()
-        });
-    });
+    }
 }
