@@ -108,8 +108,7 @@ pub(super) fn check(history: &History) -> Verdict {
     let allowed = allowed_difference_ms(&history.plan) + client_grace_ms(history);
     let mut equal_at = first.at;
     for sample in connected {
-        // A repair loads snapshots, which must not extend its own time limit.
-        if sample.has_converged() || !sample.is_connected() && !evicts_tombstones {
+        if sample.has_converged() || !sample.is_connected() {
             equal_at = sample.at;
         }
         verdict.check(sample.at <= equal_at + allowed, sample.at, || {
@@ -121,13 +120,41 @@ pub(super) fn check(history: &History) -> Verdict {
             )
         });
     }
+    if evicts_tombstones {
+        check_repair_ends(&history.plan, connected, &mut verdict);
+    }
     check_same_reads(history, last, &mut verdict);
     verdict
 }
 
 /// How long the quiescent phase must last for a permanent difference to be reported.
 pub(crate) fn time_to_judge_ms(plan: &Plan) -> u64 {
-    RECONNECT_TIMEOUT_MS + allowed_difference_ms(plan) + SAMPLE_INTERVAL_MS
+    let allowed = if knobs::evicts_tombstones(plan) {
+        whole_repair_ms(plan)
+    } else {
+        allowed_difference_ms(plan)
+    };
+    RECONNECT_TIMEOUT_MS + allowed + SAMPLE_INTERVAL_MS
+}
+
+/// Each snapshot load counts as progress above, so this limits the repair as a whole.
+fn check_repair_ends(plan: &Plan, connected: &[&Sample], verdict: &mut Verdict) {
+    for differing in connected.split(|sample| sample.has_converged()) {
+        if let [first, .., last] = differing {
+            let duration = last.at - first.at;
+            verdict.check(duration <= whole_repair_ms(plan), last.at, || {
+                format!(
+                    "despite repairs, the nodes have differed for {duration} ms:\n{}",
+                    last.describe_data()
+                )
+            });
+        }
+    }
+}
+
+/// At worst, a repair waits for a pause at each node of the ring.
+fn whole_repair_ms(plan: &Plan) -> u64 {
+    (REPAIR_ROUNDS + REPAIR_ROUNDS_PER_PEER) * (plan.nodes as u64 - 1) * plan.settings.gossip_ms
 }
 
 /// How long connected nodes may hold different entries.

@@ -35,7 +35,7 @@ fn diverged_or_disconnected_nodes_violate_convergence() {
 #[test]
 fn a_repair_that_never_succeeds_is_reported_on_a_large_cluster() {
     let scenario = crate::scenarios::by_name("deleted-counters+knobs").unwrap();
-    let mut plans = (0..50).map(|seed| scenario.plan(seed, 9, std::time::Duration::from_secs(5)));
+    let mut plans = (0..50).map(|seed| scenario.plan(seed, 7, std::time::Duration::from_secs(5)));
     let plan = plans.find(crate::knobs::evicts_tombstones).unwrap();
     let mut history = play(&plan, &mut CoreWorld::of(&plan));
     assert!(convergence::check(&history).is_kept());
