@@ -168,7 +168,7 @@ impl Sweeper {
             let now = store.now();
             let records = store.read(|view| self.scan_slice(view, now));
             let deletions = records.iter().map(|(leaderboard, player, stored)| {
-                delete_record(&self.store, (leaderboard, player), Some(stored))
+                self.delete_leftover((leaderboard, player), stored)
             });
             if join_all(deletions).await.contains(&Ok(true)) {
                 sleep(SLICE_INTERVAL).await;
@@ -179,6 +179,21 @@ impl Sweeper {
                 return self.report_conflicts();
             }
         }
+    }
+
+    async fn delete_leftover(&self, field: (&str, &str), stored: &[u8]) -> Result<bool, Error> {
+        let (leaderboard, player) = field;
+        let is_certain = self.store.read(|view| {
+            is_of_ended_season(view, leaderboard, Record::parse(Some(stored)))
+                && view.hexists(leaderboard.as_bytes(), player.as_bytes()) != Ok(true)
+        });
+        if !is_certain {
+            return delete_record(&self.store, field, Some(stored)).await;
+        }
+        // Confirming would rewrite the record. It could then survive a command that recreates the
+        // player, whose new score would be taken for the old one.
+        let key = record_key(leaderboard, player);
+        self.store.compare_and_set(key, Some(stored), None).await
     }
 
     /// Deletes the totals of this node's awards that have survived the end of their season.

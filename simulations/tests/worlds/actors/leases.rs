@@ -201,7 +201,7 @@ fn a_lease_whose_term_is_not_listed_is_revoked() {
             // What a heal, or a late acquisition, leaves of a term that has been revoked.
             let key = "headcount:lease:1:ended";
             world.on("n0", async move |presence| {
-                presence.set(key, "1000 7 n0").await.unwrap()
+                presence.set(key, "1000 7 n0").await.unwrap();
             });
             world.until("the revocation", secs(5), |world| {
                 value(world, "n0", key).is_none()

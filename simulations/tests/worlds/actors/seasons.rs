@@ -101,3 +101,65 @@ fn a_deleted_season_can_be_restored_with_its_records() {
         assert_eq!(points(world, "n1"), [900; PLAYERS as usize]);
     });
 }
+
+#[test]
+fn scores_that_are_written_back_after_a_deletion_stay() {
+    run_default(|world| {
+        for command in ["RENAME", "COPY", "ZUNIONSTORE", "HSET"] {
+            award_all(world, "n0", "old", 900);
+            world.run_for(secs(1) / 10);
+            // The other nodes see each step alone.
+            let presence = world.node("n1").presence();
+            presence
+                .shared()
+                .write(|state, now| state.replica.rename_key(b"wins", b"old", now))
+                .unwrap();
+            world.run_for(secs(1) / 10);
+            let players = (0..PLAYERS).map(|it| it.to_string());
+            let scores: Vec<_> = players
+                .map(|it| (it.as_bytes().into(), b"900"[..].into()))
+                .collect();
+            let written = presence.write(|state, owner, now| match command {
+                "RENAME" => state.replica.rename_key(b"old", b"wins", now),
+                "COPY" => state.replica.copy_key(b"old", b"wins", now),
+                "ZUNIONSTORE" => state.replica.store_sorted_set(b"wins", &scores, now),
+                _ => scores.iter().try_for_each(|(player, score)| {
+                    state
+                        .replica
+                        .hset(owner, b"wins", &[player, score], now)
+                        .map(drop)
+                }),
+            });
+            written.unwrap();
+            world.run_for(secs(4));
+            assert_eq!(
+                award_all(world, "n2", "new", 1),
+                [901; PLAYERS as usize],
+                "{command}"
+            );
+            world.run_for(secs(3));
+            assert_eq!(points(world, "n0"), [901; PLAYERS as usize], "{command}");
+            world.on("n0", async |presence| presence.del("wins").await.unwrap());
+        }
+    });
+}
+
+#[test]
+fn scores_that_are_written_while_the_old_records_are_deleted_stay() {
+    run_scenario(cluster(1, Majority), |world| {
+        award_all(world, "n0", "old", 900);
+        for (from, to) in [("n0", "n1"), ("n1", "n2"), ("n2", "n0")] {
+            world.slow_link(from, to, secs(1) / 20..secs(1) / 20);
+        }
+        world.on("n0", async |presence| {
+            presence.del("wins").await.unwrap();
+            sleep(secs(2)).await;
+            for player in 0..PLAYERS {
+                presence.hset("wins", player, 450).await.unwrap();
+                sleep(secs(1) / 40).await;
+            }
+        });
+        world.run_for(secs(4));
+        assert_eq!(points(world, "n1"), [450; PLAYERS as usize]);
+    });
+}
