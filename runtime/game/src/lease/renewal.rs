@@ -39,6 +39,10 @@ pub(crate) const LEASE_PREFIX: &str = "headcount:lease:1:";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The search for lost leases reads this many segments, of up to 32 keys, at each interval.
+const SEGMENTS_PER_SCAN: usize = 100;
+const SCAN_INTERVAL: Duration = Duration::from_secs(2);
+
 /// How often a lease is renewed, and how much longer than `detection_time` it lasts.
 ///
 /// When any node fails silently, renewals may stall for `detection_time`. With `any` they then wait
@@ -172,11 +176,12 @@ impl NodeServices {
             self.threads.node.spawn(async move || {
                 if services.wait_until_ready().await {
                     let predecessors = services.terms_of_predecessors();
-                    let both = futures::future::join(
+                    let tasks = futures::future::join3(
                         services.maintain_lease(),
+                        services.relist_lost_leases(),
                         services.revoke_stale_leases(&predecessors),
                     );
-                    services.leases.closed.run_until_cancelled(both).await;
+                    services.leases.closed.run_until_cancelled(tasks).await;
                 }
             });
         });
@@ -192,8 +197,8 @@ impl NodeServices {
         let exists = self.store.exists(lease_key(term)) == Ok(1);
         // A renewal on one side of a partition survives a revocation on the other, so list the term
         // again.
-        if exists && self.store.sismember(TERMS_KEY, term) == Ok(false) {
-            drop(self.store.sadd(TERMS_KEY, term));
+        if exists {
+            self.relist(term);
         }
         exists
     }
@@ -347,6 +352,36 @@ impl NodeServices {
             });
             join_all(stale.map(|(term, (value, _))| self.revoke_lease(term, value.clone()))).await;
             let _ = timeout(POLL_INTERVAL, self.leases.members_changed.notified()).await;
+        }
+    }
+
+    /// Scans the keys slowly for leases whose terms are not listed, which nothing else would revoke.
+    /// A partition can undo a revocation, and an acquisition can take effect after one.
+    async fn relist_lost_leases(&self) {
+        let mut cursor = 0;
+        loop {
+            sleep(SCAN_INTERVAL).await;
+            let mut terms = Vec::new();
+            for _ in 0..SEGMENTS_PER_SCAN {
+                let visit = |key: &[u8]| {
+                    if let Some(term) = key.strip_prefix(LEASE_PREFIX.as_bytes()) {
+                        terms.push(String::from_utf8_lossy(term).into_owned());
+                    }
+                };
+                cursor = self.store.read(|view| view.scan_stored_keys(cursor, visit));
+                if cursor == 0 {
+                    break;
+                }
+            }
+            for term in terms {
+                self.relist(&term);
+            }
+        }
+    }
+
+    fn relist(&self, term: &str) {
+        if self.store.sismember(TERMS_KEY, term) == Ok(false) {
+            drop(self.store.sadd(TERMS_KEY, term));
         }
     }
 
