@@ -186,7 +186,7 @@ fn a_follower_acknowledges_a_pop_only_when_it_has_the_push() {
 #[test]
 fn a_round_of_several_entries_is_applied_whole_or_not_at_all() {
     let large = vec![b'x'; 900_000];
-    for delivered in 0..6 {
+    for delivered in 0..4 {
         let mut world = cluster(3);
         set_in_round(&mut world, 0, &large);
         for _ in 0..delivered {
@@ -196,7 +196,8 @@ fn a_round_of_several_entries_is_applied_whole_or_not_at_all() {
         partition(&mut world, &[0], &[1, 2]);
         assert_eq!(ticket(&mut world, 2, &[0, 1, 2]), number(1));
         heal(&mut world);
-        let expected = (delivered >= 4).then_some(large.len());
+        // The first `Append` has one entry, and the second has the others.
+        let expected = (delivered >= 2).then_some(large.len());
         assert_eq!(world.get_on_all("k").map(|it| it.len()), expected);
         world.assert_converged();
     }

@@ -434,15 +434,11 @@ fn a_serving_home_requests_no_lease_for_a_call() {
     let mut world = World::new(3);
     world.settle();
     let name = key_where(|key| world.home_among(&[0, 1, 2], key) == 0);
-    let mut first = world.call(1, pop(&name));
-    world.flush();
-    assert_eq!(first.outcome(), Some(Ok(AtomicReply::Nil)));
+    world.run_until_serving(0, &[0, 1, 2]);
     world.advance(150);
-    let mut second = world.call(1, pop(&name));
-    world.transmit(1, usize::MAX);
-    while world.deliver(1, 0, false) {}
-    world.transmit(0, usize::MAX);
-    assert!(!world.deliver(0, 2, false), "the third node got a frame");
-    world.flush();
-    assert_eq!(second.outcome(), Some(Ok(AtomicReply::Nil)));
+    world.exchange(&[0, 1, 2]);
+    let mut call = world.call(1, pop(&name));
+    world.exchange(&[0, 1]);
+    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Nil)));
+    assert_eq!(world.take_sent(0, 2).len(), 0);
 }
