@@ -291,7 +291,8 @@ impl Exploration {
         Err(self.report_with_timeline(example, &message))
     }
 
-    fn plan(&self, seed: u64) -> FaultPlan {
+    /// Returns the faults of a seed, to inspect them, or to change and [`replay`](Self::replay) them.
+    pub fn plan(&self, seed: u64) -> FaultPlan {
         let (min, max) = self.simulation.latency;
         let latency_ms = (min.as_millis() as u32, max.as_millis() as u32);
         fault_plan(

@@ -25,6 +25,8 @@ pub(super) struct Operator {
     starts: BTreeMap<usize, Duration>,
     /// When the clients reach each machine again.
     reconnects: BTreeMap<usize, Duration>,
+    /// When each full volume is enlarged.
+    full_disks: BTreeMap<usize, Duration>,
     added_servers: usize,
 }
 
@@ -91,6 +93,19 @@ impl Operator {
                 let name = world.machines[machine_of(node)].name().to_owned();
                 world.slow_disk(&name, Duration::from_millis(sync_ms));
             }
+            Disruption::FillDisk {
+                node,
+                free_bytes,
+                ms,
+            } => {
+                let machine = machine_of(node);
+                self.full_disks.insert(machine, after(ms));
+                world.record_action_of(
+                    machine,
+                    &format!("has {free_bytes} bytes of free disk space"),
+                );
+                world.machines[machine].set_free_space(free_bytes);
+            }
             Disruption::RollingDeploy => self.operations.push_back(Operation::RollingDeploy),
             Disruption::NewNames => self.operations.push_back(Operation::NewNames),
             Disruption::BlueGreenDeploy => self.operations.push_back(Operation::BlueGreenDeploy),
@@ -151,6 +166,7 @@ impl Operator {
         Stage::heal(world);
         self.operations.clear();
         self.reconnects.clear();
+        self.enlarge_disks(world, Duration::MAX);
         for machine in servers(world) {
             world.machines[machine].set_sync_delay(Duration::ZERO);
             self.starts.insert(machine, world.now());
@@ -169,6 +185,7 @@ impl Operator {
             world.record_action_of(machine, "is reached by the clients again");
             set_clients_cut(world, machine, false);
         }
+        self.enlarge_disks(world, now);
         let is_leaving = is_any_leaving(world);
         for (machine, _) in self
             .starts
@@ -203,6 +220,13 @@ impl Operator {
         if let Some(action) = self.actions.pop_front() {
             self.ready_since = None;
             self.execute(world, action);
+        }
+    }
+
+    fn enlarge_disks(&mut self, world: &World, due_by: Duration) {
+        for (machine, _) in self.full_disks.extract_if(.., |_, at| *at <= due_by) {
+            world.record_action_of(machine, "has enough disk space again");
+            world.machines[machine].set_free_space(usize::MAX);
         }
     }
 

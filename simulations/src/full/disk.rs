@@ -88,9 +88,12 @@ impl Disk {
         })
     }
 
+    pub(super) fn used_bytes(&self) -> usize {
+        self.files.iter().map(|it| it.lock().used_bytes()).sum()
+    }
+
     fn unused_bytes(&self) -> usize {
-        let used = self.files.iter().map(|files| files.lock().used_bytes());
-        self.capacity.lock().saturating_sub(used.sum())
+        self.capacity.lock().saturating_sub(self.used_bytes())
     }
 
     fn lock(&self) -> MutexGuard<'_, Files> {

@@ -184,6 +184,11 @@ impl Machine {
         self.inner.disk.replace(self.inner.params.empty_disk());
     }
 
+    pub(crate) fn set_free_space(&self, bytes: usize) {
+        let disk = self.disk();
+        disk.set_capacity(disk.used_bytes().saturating_add(bytes));
+    }
+
     pub(crate) fn set_sync_delay(&self, delay: Duration) {
         self.disk().set_sync_delay(delay);
     }

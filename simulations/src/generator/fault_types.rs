@@ -43,6 +43,8 @@ pub enum FaultType {
     SlowDisks,
     /// See [`Disruption::FullRestart`]. It needs `data_dir`.
     FullRestarts,
+    /// One volume or all have little or no free space. It needs `data_dir`.
+    FullDisks,
 }
 
 impl FaultType {
@@ -63,10 +65,14 @@ impl FaultType {
         Self::LostDisks,
         Self::SlowDisks,
         Self::FullRestarts,
+        Self::FullDisks,
     ];
 
     pub(crate) fn needs_disks(self) -> bool {
-        matches!(self, Self::LostDisks | Self::SlowDisks | Self::FullRestarts)
+        matches!(
+            self,
+            Self::LostDisks | Self::SlowDisks | Self::FullRestarts | Self::FullDisks
+        )
     }
 }
 
@@ -146,6 +152,20 @@ fn generate(builder: &mut PlanBuilder, at_ms: u64, selected: FaultType) -> Vec<(
             return vec![(at_ms, slow(dice.spread(50, 2_000))), (at_ms + ms, slow(0))];
         }
         FaultType::FullRestarts => return once(Disruption::FullRestart),
+        FaultType::FullDisks => {
+            let free_bytes = dice.spread(100, 200_000) as usize;
+            let nodes = if dice.percent(50) {
+                node..node + 1
+            } else {
+                0..builder.nodes
+            };
+            let fill = |node| Disruption::FillDisk {
+                node,
+                free_bytes,
+                ms,
+            };
+            return nodes.map(|node| (at_ms, fill(node))).collect();
+        }
     };
     let class = dice.one(classes);
     add_fault(builder, &mut Deaths::among(builder.nodes), at_ms, class);

@@ -54,6 +54,12 @@ pub enum Disruption {
     SlowDisk { node: usize, sync_ms: u64 },
     /// All servers stop gracefully, and then start again.
     FullRestart,
+    /// A volume shrinks for a time, so that only `free_bytes` are left.
+    FillDisk {
+        node: usize,
+        free_bytes: usize,
+        ms: u64,
+    },
 }
 
 impl From<Fault> for Disruption {

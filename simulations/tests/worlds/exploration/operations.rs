@@ -102,3 +102,27 @@ fn a_slow_disk_delays_a_save_and_a_lost_one_is_empty() {
         assert_eq!(world.read("n0", async |it| it.get("k").await), Ok(None));
     });
 }
+
+#[test]
+fn a_full_disk_fails_a_save_until_the_faults_end() {
+    let simulation = Simulation::new(0)
+        .nodes(1)
+        .tick(secs(1) / 10)
+        .configure(|config| config.data_dir = Some("data".into()));
+    let simulation = simulation.node(async |server| {
+        tokio::time::sleep(secs(8)).await;
+        server.presence().set("k", "v".repeat(100)).await?;
+        assert!(server.node().save(1, secs(2)).await.is_err());
+        Ok(())
+    });
+    let exploration = simulation.explore().at_end("it saves again", |world| {
+        let node = world.node("n0");
+        world
+            .on("n0", async move |_| node.save(1, secs(50)).await)
+            .unwrap();
+    });
+    let step = r#"{"fill_disk": {"node": 0, "free_bytes": 99, "ms": 999000}}"#;
+    exploration.replay(&format!(
+        r#"{{"version": 1, "seed": 1, "storm_ms": 11000, "steps": [[7000, {step}]]}}"#
+    ));
+}
