@@ -13,7 +13,7 @@
 //! - `topics`: messages; `history`: topics that keep them; `players`: sessions and friends
 //! - `requests`: requests between nodes; `rooms`: sockets and packets to them
 //! - `redis_clients`: primary mode, checked for linearizability
-//! - `storm`: all of it at random
+//! - `storm`: all of it at random; `whole_game`: every game feature under random faults
 //! - `inspect`, `seeds`: shared helpers
 
 // All of this is test code, its helpers too.
@@ -45,3 +45,4 @@ mod seeds;
 mod servers;
 mod storm;
 mod topics;
+mod whole_game;

@@ -1,0 +1,90 @@
+//! One whole game under random faults and operations. Its properties are the manual's promises, and
+//! have only the exceptions that the manual states.
+//!
+//! - `setup`: the cluster and the faults of a seed; `promises`: what holds under those faults
+//! - `server`: the game server; `connection`: a player's calls to it
+//! - `ledger`: what the players have seen; `sides`: who was on the smaller side of a partition
+//! - the features, each with its properties: `logins`, `chat`, `parties`, `matches`, `awards`,
+//!   `locks`, `guilds`, and `uploads`, which fills the memory
+//! - `baseline`: the keys that may remain; `sweep`: runs the seeds, and reports
+
+#![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
+
+mod awards;
+mod baseline;
+mod chat;
+mod connection;
+mod guilds;
+mod ledger;
+mod locks;
+mod logins;
+mod matches;
+mod parties;
+mod promises;
+mod server;
+mod setup;
+mod sides;
+mod sweep;
+mod uploads;
+
+use std::sync::Arc;
+
+use headcount_simulations::plan::FaultPlan;
+use headcount_simulations::{Client, Failure, ServerResult, seeds};
+use parking_lot::Mutex;
+
+use self::ledger::{Counts, ledger};
+use self::promises::Promises;
+use self::setup::Setup;
+
+#[test]
+fn the_game_keeps_its_promises() {
+    if let Some(path) = std::env::var_os("HEADCOUNT_SIMULATION_PLAN") {
+        let json = std::fs::read_to_string(path).unwrap();
+        play(&FaultPlan::from_json(&json).unwrap()).unwrap();
+    } else {
+        sweep::run(seeds(0..5));
+    }
+}
+
+fn play(plan: &FaultPlan) -> Result<Counts, Failure> {
+    let setup = Setup::new(plan.seed);
+    let promises = Promises::new(setup, plan);
+    let counts = Arc::<Mutex<Counts>>::default();
+    let final_counts = Arc::clone(&counts);
+    setup
+        .simulation()
+        .node(move |server| server::serve(server, setup))
+        .clients(1, move |client| run_players(client, setup, promises))
+        .explore()
+        .always("the sides of partitions are known", sides::observe)
+        .at_end("each alarm rings", guilds::check_alarms)
+        .at_end("no awaited save is lost", guilds::check_saves)
+        .at_end("each error is accurate", |_| guilds::check_errors())
+        .at_end("every server can take the lock", locks::check)
+        .at_end("a ticket has at most one match", |_| parties::check())
+        .at_end("an award counts once", awards::check)
+        .at_end("chat arrives once or with a gap", chat::check)
+        .at_end("the keys return to their baseline", baseline::check)
+        .at_end("the counts are reported", move |_| {
+            *final_counts.lock() = ledger(|it| it.counts.clone());
+        })
+        .try_replay(&plan.to_json())?;
+    Ok(counts.lock().clone())
+}
+
+/// All players share a machine, because each machine costs time in every tick.
+async fn run_players(client: Client, setup: Setup, promises: Promises) -> ServerResult {
+    ledger(|it| it.promises = promises);
+    tracing::info!("{setup:?}, {promises:?}");
+    tokio::join!(
+        Box::pin(logins::play(&client)),
+        Box::pin(chat::play(&client)),
+        parties::play(&client),
+        awards::play(&client),
+        locks::play(&client),
+        guilds::play(&client),
+        Box::pin(uploads::play(&client, setup)),
+    );
+    Ok(())
+}

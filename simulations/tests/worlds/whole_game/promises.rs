@@ -1,0 +1,61 @@
+//! The promises that depend on the settings and the faults. All others always hold.
+
+use headcount::HomeRequires;
+use headcount_simulations::plan::{Disruption, Fault, FaultPlan};
+
+use super::setup::{Scenario, Setup};
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Promises {
+    /// Graceful operations fail no call through the other nodes.
+    pub(super) calls_succeed: bool,
+    /// With `any`, results are unique only without partitions, pauses and crashes.
+    pub(super) uniqueness: bool,
+    /// With `any`, each side of a partition continues, and the heal discards the smaller one's actors.
+    pub(super) no_split_brain: bool,
+}
+
+impl Promises {
+    pub(super) fn new(setup: Setup, plan: &FaultPlan) -> Self {
+        let has_majority = setup.home_requires == HomeRequires::Majority;
+        let has_partition = plan.steps.iter().any(|(_, it)| is_partition(it));
+        let has_failure = plan.steps.iter().any(|(_, it)| is_crash_or_pause(it));
+        Self {
+            calls_succeed: setup.scenario == Scenario::Operations,
+            uniqueness: has_majority || !(has_partition || has_failure),
+            no_split_brain: has_majority || !has_partition,
+        }
+    }
+}
+
+/// Whether the step can keep two running nodes from reaching each other for seconds.
+fn is_partition(step: &Disruption) -> bool {
+    faults(step).iter().any(|it| {
+        matches!(
+            it,
+            Fault::Cut { .. }
+                | Fault::Narrow { .. }
+                | Fault::Clog { ms: 1000.., .. }
+                | Fault::Lose { percent: 100, .. }
+        )
+    })
+}
+
+fn is_crash_or_pause(step: &Disruption) -> bool {
+    matches!(
+        step,
+        Disruption::LoseDisk { .. } | Disruption::LoseZone { .. }
+    ) || faults(step).iter().any(|it| {
+        matches!(
+            it,
+            Fault::Crash { .. } | Fault::PowerOff { .. } | Fault::Pause { .. }
+        )
+    })
+}
+
+fn faults(step: &Disruption) -> &[Fault] {
+    match step {
+        Disruption::Faults(faults) => faults,
+        _ => &[],
+    }
+}

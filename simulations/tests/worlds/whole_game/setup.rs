@@ -1,0 +1,188 @@
+//! The cluster and the faults of a seed. No seed destroys all copies, or the state of most voters.
+
+use std::fmt;
+use std::time::Duration;
+
+use headcount::HomeRequires::{self, Any, Majority};
+use headcount_simulations::generator::{PlanBuilder, SeededRng};
+use headcount_simulations::plan::{Disruption, Fault, FaultPlan};
+use headcount_simulations::{FaultType, Simulation};
+
+use crate::inspect::secs;
+
+/// The lowest limit that a node accepts.
+pub(super) const SMALL_MEMORY_BYTES: usize = 1 << 20;
+
+const TICK: Duration = Duration::from_millis(25);
+const ZONES: usize = 3;
+
+#[derive(Debug, Clone, Copy)]
+#[allow(clippy::struct_excessive_bools)] // they are independent
+pub(super) struct Setup {
+    seed: u64,
+    pub(super) scenario: Scenario,
+    nodes: usize,
+    pub(super) home_requires: HomeRequires,
+    has_named_voters: bool,
+    has_disks: bool,
+    has_zones: bool,
+    pub(super) has_small_memory: bool,
+    grace: Duration,
+}
+
+/// The milder scenarios have stronger promises, which a storm would seldom test.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Scenario {
+    /// Deploys, scaling and full restarts.
+    Operations,
+    /// A crash or a power loss, with `any`.
+    OneCrash,
+    /// A pause, with `any`.
+    OnePause,
+    /// A partition that outlasts `grace`.
+    LongPartition,
+    /// All faults and operations, which overlap.
+    Storm,
+}
+
+impl Setup {
+    pub(super) fn new(seed: u64) -> Self {
+        let mut rng = SeededRng::new(seed).fork(1);
+        let scenario = match seed % 10 {
+            0 | 5 => Scenario::Operations,
+            1 => Scenario::OneCrash,
+            2 => Scenario::LongPartition,
+            6 => Scenario::OnePause,
+            _ => Scenario::Storm,
+        };
+        let has_majority = rng.percent(match scenario {
+            Scenario::OneCrash | Scenario::OnePause => 0,
+            Scenario::LongPartition => 25,
+            Scenario::Operations | Scenario::Storm => 50,
+        });
+        // The cost of a seed grows with the square of this.
+        let nodes = rng.one(&[2, 2, 3, 3, 3, 3, 3, 4, 4, 5, 6, 7]);
+        let has_short_grace = match scenario {
+            Scenario::OneCrash | Scenario::OnePause => false,
+            Scenario::LongPartition => true,
+            Scenario::Operations | Scenario::Storm => rng.percent(60),
+        };
+        Self {
+            seed,
+            scenario,
+            nodes,
+            home_requires: if has_majority { Majority } else { Any },
+            has_named_voters: has_majority && nodes >= 3 && rng.percent(40),
+            has_disks: rng.percent(if has_majority { 80 } else { 50 }),
+            has_zones: rng.percent(40),
+            has_small_memory: scenario == Scenario::Storm && rng.percent(25),
+            grace: secs(if has_short_grace {
+                rng.between(5, 12)
+            } else {
+                600
+            }),
+        }
+    }
+
+    pub(super) fn simulation(self) -> Simulation {
+        let mut simulation = Simulation::new(self.seed).nodes(self.nodes).tick(TICK);
+        if self.has_zones {
+            for node in 0..self.nodes {
+                simulation = simulation.zone(&format!("n{node}"), format!("z{}", node % ZONES));
+            }
+        }
+        simulation.configure(|config| {
+            config.home_requires = self.home_requires;
+            config.fleet_size = self.nodes;
+            config.grace = self.grace;
+            config.data_dir = self.has_disks.then(|| "data".into());
+            if self.has_named_voters {
+                config.voters = ["n0", "n1", "n2"].map(String::from).into();
+            }
+            if self.has_small_memory {
+                config.limits.max_memory_bytes = SMALL_MEMORY_BYTES;
+            }
+        })
+    }
+
+    /// The default, unless more nodes than that can crash at once.
+    pub(super) fn backup_nodes(self) -> usize {
+        ((self.nodes - 1) / 2).max(2)
+    }
+
+    pub(super) fn plan(self) -> FaultPlan {
+        let mut builder = PlanBuilder::new("whole-game", self.seed, self.nodes, Duration::ZERO);
+        let node = builder.dice.index(self.nodes);
+        let from_ms = builder.dice.between(8_000, 12_000);
+        let mut until_ms = from_ms + builder.dice.between(500, 10_000);
+        match self.scenario {
+            Scenario::Operations => return self.random_plan(secs(20)),
+            Scenario::Storm => return self.random_plan(secs(35)),
+            Scenario::OneCrash => builder.restart(from_ms, until_ms, node),
+            Scenario::OnePause => builder.pause(from_ms, until_ms, node),
+            Scenario::LongPartition => {
+                until_ms += (self.grace + secs(10)).as_millis() as u64;
+                let (one, other) = builder.parts();
+                builder.partition(from_ms, until_ms, &one, &other);
+            }
+        }
+        builder.storm_ms = until_ms + 1;
+        FaultPlan::from(&builder.finish())
+    }
+
+    fn random_plan(self, duration: Duration) -> FaultPlan {
+        let excluded = FaultType::ALL
+            .iter()
+            .copied()
+            .filter(|it| !self.allows(*it));
+        let exploration = self.simulation().explore().without(excluded);
+        let mut plan = exploration.duration(duration).plan(self.seed);
+        // If most clocks were wrong, so would be the cluster's time.
+        for (_, step) in &mut plan.steps {
+            if let Disruption::Faults(faults) = step
+                && let [Fault::SetClock { node, .. }] = &mut faults[..]
+            {
+                *node = self.seed as usize % self.nodes;
+            }
+        }
+        plan
+    }
+
+    fn allows(self, fault: FaultType) -> bool {
+        let is_storm = self.scenario == Scenario::Storm;
+        match fault {
+            FaultType::RollingDeploys
+            | FaultType::BlueGreenDeploys
+            | FaultType::NewNames
+            | FaultType::Scaling
+            | FaultType::FullRestarts => true,
+            // The players change servers all the time anyway.
+            FaultType::ClientDisconnects => false,
+            // These stop a minority of the nodes, which can be most of the voters.
+            FaultType::Crashes | FaultType::Leaves | FaultType::LostZones => {
+                is_storm && (self.has_disks || self.home_requires == Any)
+            }
+            _ => is_storm,
+        }
+    }
+}
+
+impl fmt::Display for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{:?}, {} nodes, {:?}, grace {:?}",
+            self.scenario, self.nodes, self.home_requires, self.grace
+        )?;
+        let options = [
+            (self.has_named_voters, "voters"),
+            (self.has_disks, "disks"),
+            (self.has_zones, "zones"),
+            (self.has_small_memory, "small memory"),
+        ];
+        options
+            .iter()
+            .filter(|(is_set, _)| *is_set)
+            .try_for_each(|(_, name)| write!(f, ", {name}"))
+    }
+}
