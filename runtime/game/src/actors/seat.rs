@@ -8,11 +8,11 @@ use std::task::{Context, Poll};
 
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::executor;
-use headcount_presence::{ClusterPresence, Presence as _};
 
 use super::error::check_name;
 use super::wire::{ActorCall, SeatCall};
 use super::{ActorError, ActorRef, Hosted, Update, Updates};
+use crate::store::Store;
 
 /// A player's seat in a match. Dropping it leaves the match. It dereferences to the match's
 /// [`ActorRef`].
@@ -65,22 +65,22 @@ pub struct Seat<A: Hosted> {
     updates: Updates<A::Event>,
     /// Owns the ephemeral entry that marks the player as connected. `None` if the seat is to stay
     /// reserved.
-    session: Option<ClusterPresence>,
+    session: Option<Store>,
 }
 
 impl<A: Hosted> Seat<A> {
     pub(super) async fn acquire(actor: ActorRef<A>, player: String) -> Result<Self, ActorError> {
         check_name("the player name", &player)?;
         let router = actor.actors.router.clone();
+        let held = &actor.actors.cells.held;
+        let joining = held.wait_until_sent(&router, &actor.id).await?;
         // Subscribe first, so that the player receives the events that `joined` emits.
         let updates = Updates::open(&router, &actor.id, Some(player.clone())).await?;
-        let session = router.kind.services.presence.session();
-        session
-            .sadd(router.kind.key("seated", &actor.id), &player)
-            .await?;
+        let session = router.kind.services.store.session();
+        session.sadd(router.kind.key("seated", &actor.id), &player)?;
         // Cancelling here does not free the seat immediately, because it may be reserved for the
         // player's next attempt.
-        router
+        joining
             .call(&actor.id, ActorCall::Seat(SeatCall::Join, &player), &[])
             .await?;
         Ok(Self {

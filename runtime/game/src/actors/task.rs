@@ -83,13 +83,16 @@ impl<A: Hosted> ActorTask<A> {
 
     fn into_task(mut self) -> impl Future<Output = ()> {
         let started = Instant::now();
-        let mut running = None;
+        let mut running: Option<RunningActor<A>> = None;
         std::future::poll_fn(move |context| {
             let cell = Arc::clone(&self.cell);
             let polled_at = Instant::now();
             let polled = cell.thread.run(Arc::clone(&cell) as _, || {
                 let polled = catch_unwind(AssertUnwindSafe(|| self.poll(&mut running, context)))
                     .unwrap_or_else(|panic| {
+                        if let Some(running) = &running {
+                            self.failures.alarm = running.here.0.alarm.get().retry();
+                        }
                         let site = running
                             .as_ref()
                             .map_or(PanicSite::Other, RunningActor::site);
@@ -184,12 +187,15 @@ impl<A: Hosted> ActorTask<A> {
         } = *self.startup.take().expect("a task restores its actor once");
         let (seating, saved) = Seating::parse(&snapshot)?;
         let header = Header::parse(&snapshot)?;
+        let state_bytes = saved.map_or(0, <[u8]>::len);
         let saved = saved.map(serde_json::from_slice).transpose()?;
         let here = Here::new(Arc::clone(&self.cell), seating, data);
         here.0.next_event_number.set(header.next_event.unwrap_or(0));
+        here.0.saved_state_bytes.set(state_bytes);
         here.0.has_stopped.set(header.has_stopped);
-        let now = self.cell.kind.services.presence.shared().now();
-        here.0.alarm.set(AlarmState::restore(&header, now));
+        let now = self.cell.kind.services.store.now();
+        let alarm = AlarmState::restore(&header, self.failures.alarm, now);
+        here.0.alarm.set(alarm);
         let actor = A::begin(here.clone(), saved);
         for award in header.awards {
             drop(here.begin_award(award));
@@ -219,6 +225,8 @@ impl<A: Hosted> RunningActor<A> {
     fn site(&self) -> PanicSite {
         if self.here.0.is_in_handler.get() {
             PanicSite::Handler
+        } else if self.here.0.alarm.get().is_in_handler() {
+            PanicSite::Alarm
         } else if self.here.0.pending_replies.get() > 0 {
             PanicSite::PendingReply
         } else {

@@ -5,27 +5,41 @@
 //!   or leave
 //! - `results`: saves and awards; `supervision`: panics and full mailboxes; `events`
 //! - `deploys`: rebalancing, capacity, draining, and hosts of an incompatible version
-//! - `pools`, `queues`, `tickets`, `fairness`, `servers`: matchmaking; `locks`, `leaderboards`
+//! - `pools`, `queues`, `tickets`, `fairness`, `servers`: matchmaking; `locks`, `leaderboards`, `seasons`
+//! - `engine_json`: the arguments of `MATCH`
+//! - `idle_servers`: the cost of waiting game servers
+//! - `scarcity`: pools that compete for room
+//! - `latest_result`: players who queue again before their match ends
+//! - `cancels`: cancelled tickets under faults
+//! - `replacement`: exclusive tickets
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `large_state`: large snapshots, and those that cannot be saved
+//! - `full_memory`: what must work at the memory limit, so that memory can be freed
 //! - `durable_rooms`: the Colyseus rooms of the npm package, and their migration
 //! - `guild`: the test actor of `backups` (backup nodes), `regions` and `sleep` (also alarms)
+//! - `alarms`: alarms that are set at each start, or that panic
 //! - `long_partitions`: partitions and losses that outlast the grace period
 //! - `bystanders`: calls while an uninvolved node is paused
 //! - `storm`: all of it under random faults
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
 
+mod alarms;
 mod backups;
 mod bystanders;
 mod calls;
+mod cancels;
 mod deploys;
 mod durable_rooms;
+mod engine_json;
 mod events;
 mod failover;
 mod fairness;
+mod full_memory;
 pub(crate) mod guild;
+mod idle_servers;
 mod large_state;
+mod latest_result;
 mod leaderboards;
 mod leases;
 mod locks;
@@ -33,7 +47,10 @@ mod long_partitions;
 mod pools;
 mod queues;
 mod regions;
+mod replacement;
 mod results;
+mod scarcity;
+mod seasons;
 mod servers;
 mod sleep;
 mod storm;

@@ -21,7 +21,7 @@ fn actor_count(world: &World) -> usize {
 }
 
 #[track_caller]
-fn wait_for_sleep(world: &mut World) {
+pub(super) fn wait_for_sleep(world: &mut World) {
     world.until("the actor sleeps", IDLE_TIMEOUT + secs(3), |world| {
         actor_count(world) == 0
     });
@@ -86,6 +86,34 @@ fn calls_that_meet_an_actor_as_it_falls_asleep_are_handled_once() {
         });
         assert_eq!(totals, [22; 100]);
         assert!((0..100).any(|id| event_count(&format!("{id} started")) > 1));
+    });
+}
+
+#[test]
+fn no_call_overtakes_a_tell_to_an_actor_that_sleeps_or_is_falling_asleep() {
+    run_scenario(cluster::<true>(1, 3), |world| {
+        // Some actors are then not on their preferred one.
+        world.leave("n2");
+        let guilds = guilds::<true>(&world.node("n0"));
+        let all = world.on("n0", async move |_| {
+            let create = async |id: u32| guilds.create(id.to_string()).await.unwrap();
+            futures::future::join_all((0..250).map(create)).await
+        });
+        world.run_for(IDLE_TIMEOUT * 7 / 8);
+        world.slow_link("n0", "n1", secs(1) / 10..secs(1) / 10);
+        world.start("n2");
+        world.on("n0", async move |_| {
+            let plays = (0..).zip(all).map(async |(index, guild)| {
+                tokio::time::sleep(index * secs(1) / 80).await;
+                guild.tell(Order::Add(1)).unwrap();
+                tokio::time::sleep(index % 3 * secs(1) / 20).await;
+                guild.tell(Order::Add(10)).unwrap();
+                let state = guild.ask(Order::Read).await.unwrap().unwrap();
+                assert_eq!(state.gold, 11, "actor {index}");
+            });
+            futures::future::join_all(plays).await;
+        });
+        assert_eq!(["0 started", "249 started"].map(event_count), [1, 2]);
     });
 }
 

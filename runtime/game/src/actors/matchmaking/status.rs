@@ -3,6 +3,9 @@
 //! A player has two keys. One has an ephemeral entry for each waiting ticket. The other names the
 //! latest match, whose players and result are stored once for all. A ticket's node writes the
 //! second before it removes its entry, so a matched player is never idle in between.
+//!
+//! Matches write the second key too, and may finish in any order. A third key, which only tickets
+//! write, therefore says which match the player's latest ticket has got.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,7 +18,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::executor::{self, timeout};
 use headcount_cluster::sync_stream::SyncStream;
-use headcount_presence::{ClusterPresence, Error, Presence as _};
+use headcount_presence::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -28,7 +31,7 @@ use crate::actors::kind::ActorKind;
 use crate::actors::seat_assignment::Seating;
 use crate::actors::{ActorError, json};
 use crate::key_listener::Listener;
-use crate::lease::expect_ready;
+use crate::store::Store;
 
 const KEY_PREFIX: &str = "headcount:status:1:";
 
@@ -94,6 +97,9 @@ pub(super) struct TicketEntry {
     pub(super) pool: String,
     /// The Unix time at which its ready check ends.
     pub(super) ready_by_ms: Option<u64>,
+    /// That of an exclusive ticket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) timestamp: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -101,6 +107,16 @@ struct LatestMatch {
     id: String,
     reservation: Option<Value>,
     has_result: bool,
+    /// Whether its writer knew it as the match of the player's latest ticket. It is then void once
+    /// there is a later ticket, as from the other side of a partition.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_conditional: bool,
+}
+
+/// What a player's latest ticket has got. Release 0.1.4 does not write it.
+#[derive(Serialize, Deserialize)]
+struct LatestTicket {
+    found: Option<LatestMatch>,
 }
 
 /// A status, with what a follower needs to know about it.
@@ -127,23 +143,27 @@ fn match_key(kind: &ActorKind, player: &str) -> String {
     [KEY_PREFIX, &kind.name, ":match:", player].concat()
 }
 
+fn latest_ticket_key(kind: &ActorKind, player: &str) -> String {
+    [KEY_PREFIX, &kind.name, ":latest:", player].concat()
+}
+
 impl TicketEntry {
     pub(super) fn write(
         &self,
         kind: &ActorKind,
-        session: &ClusterPresence,
+        session: &Store,
         field: &str,
         players: &[String],
     ) -> Result<(), Error> {
         let entry = json::record(self);
         for player in players {
-            expect_ready(session.hset(tickets_key(kind, player), field, &entry))?;
+            session.hset(tickets_key(kind, player), field, &entry)?;
         }
         Ok(())
     }
 
     pub(super) fn all(kind: &ActorKind, player: &str) -> Result<Vec<Self>, Error> {
-        let mut fields = expect_ready(kind.services.presence.hgetall(tickets_key(kind, player)))?;
+        let mut fields = kind.services.store.hgetall(tickets_key(kind, player))?;
         fields.sort();
         Ok(fields
             .iter()
@@ -163,7 +183,7 @@ impl TicketEntry {
 
     pub(super) fn status(&self, kind: &ActorKind) -> MatchStatus {
         let pool = self.pool.clone();
-        let now = kind.services.presence.shared().now();
+        let now = kind.services.store.now();
         match self.ready_by_ms {
             Some(at) => MatchStatus::ReadyCheck {
                 pool,
@@ -177,6 +197,7 @@ impl TicketEntry {
 /// Keeps an earlier match from showing again when a new ticket is cancelled.
 pub(super) fn forget_matches(kind: &ActorKind, players: &[String]) {
     for player in players {
+        LatestTicket { found: None }.write(kind, player);
         kind.delete_record(&match_key(kind, player));
     }
 }
@@ -187,23 +208,27 @@ pub(super) fn enter_match(kind: &ActorKind, players: &[String], found: &Found) {
             id: found.id.clone(),
             reservation: found.reservations.get(player).cloned(),
             has_result: false,
+            is_conditional: false,
         };
         // Errors are ignored here: a node that is full logs that itself.
         drop(kind.write_record(&match_key(kind, player), &latest, MATCH_TTL));
+        LatestTicket {
+            found: Some(latest),
+        }
+        .write(kind, player);
     }
 }
 
 pub(in crate::actors) fn leave_match(kind: &ActorKind, player: &str, id: &str) {
-    let key = match_key(kind, player);
-    if kind
-        .read_record(&key)
-        .is_some_and(|it: LatestMatch| it.id == id && !it.has_result)
+    // A short match can have its result before the ticket's node has named the match.
+    if LatestMatch::read(kind, player).is_some_and(|it| it.id == id && !it.has_result)
+        && kind.services.store.exists(kind.key("result", id)) == Ok(0)
     {
-        kind.delete_record(&key);
+        kind.delete_record(&match_key(kind, player));
     }
 }
 
-/// Stores a result, and shows it to those of the match's players who are in no other match.
+/// Stores a result, and shows it to those of the match's players who have not moved on.
 pub(in crate::actors) fn set_result(
     kind: &ActorKind,
     id: &str,
@@ -214,19 +239,26 @@ pub(in crate::actors) fn set_result(
         .map_err(|error| ActorError::invalid(format!("the result is invalid: {error}")))?;
     check_size("a result", &result, MAX_RESULT_BYTES).map_err(ActorError::invalid)?;
     kind.write_record(&kind.key("result", id), &result, RESULT_TTL)?;
-    let mut players = BTreeSet::from_iter(seating.players());
-    players.extend(seating.tickets.iter().flat_map(|it| it.players.clone()));
-    let finished = LatestMatch {
-        id: id.to_owned(),
-        reservation: None,
-        has_result: true,
-    };
-    for key in players.iter().map(|player| match_key(kind, player)) {
-        if kind
-            .read_record(&key)
-            .is_none_or(|it: LatestMatch| it.id == id || it.has_result)
-        {
-            kind.write_record(&key, &finished, RESULT_TTL)?;
+    let queued: BTreeSet<_> = seating
+        .tickets
+        .iter()
+        .flat_map(|it| it.players.clone())
+        .collect();
+    for player in queued.union(&BTreeSet::from_iter(seating.players())) {
+        let has_joined_directly = !queued.contains(player);
+        let is_of_latest_ticket = LatestTicket::read(kind, player).map(|it| it.has_found(id));
+        let is_latest = match LatestMatch::read(kind, player) {
+            Some(latest) => latest.id == id || has_joined_directly && latest.has_result,
+            None => has_joined_directly || is_of_latest_ticket != Some(false),
+        };
+        if is_latest {
+            let finished = LatestMatch {
+                id: id.to_owned(),
+                reservation: None,
+                has_result: true,
+                is_conditional: is_of_latest_ticket == Some(true),
+            };
+            kind.write_record(&match_key(kind, player), &finished, RESULT_TTL)?;
         }
     }
     Ok(())
@@ -246,9 +278,7 @@ impl Reading {
         let entry = TicketEntry::all(kind, player)?
             .into_iter()
             .max_by_key(|it| it.ready_by_ms);
-        let latest = kind
-            .read_record(&match_key(kind, player))
-            .map(|it: LatestMatch| it.status(kind, player));
+        let latest = LatestMatch::read(kind, player).map(|it| it.status(kind, player));
         let lacks_match = matches!(latest, Some(None));
         let latest = latest.flatten().unwrap_or(MatchStatus::Idle);
         let entry = entry
@@ -270,7 +300,36 @@ impl Reading {
     }
 }
 
+impl LatestTicket {
+    fn read(kind: &ActorKind, player: &str) -> Option<Self> {
+        kind.read_record(&latest_ticket_key(kind, player))
+    }
+
+    fn write(&self, kind: &ActorKind, player: &str) {
+        let key = latest_ticket_key(kind, player);
+        if kind.write_record(&key, self, RESULT_TTL).is_err() {
+            // Memory is full. An outdated record would keep the next result from the player.
+            kind.delete_record(&key);
+        }
+    }
+
+    fn has_found(&self, id: &str) -> bool {
+        self.found.as_ref().is_some_and(|it| it.id == id)
+    }
+}
+
 impl LatestMatch {
+    fn read(kind: &ActorKind, player: &str) -> Option<Self> {
+        let stored: Self = kind.read_record(&match_key(kind, player))?;
+        if stored.is_conditional
+            && let Some(ticket) = LatestTicket::read(kind, player)
+            && !ticket.has_found(&stored.id)
+        {
+            return ticket.found;
+        }
+        Some(stored)
+    }
+
     fn status(self, kind: &ActorKind, player: &str) -> Option<MatchStatus> {
         let Self {
             id, reservation, ..
@@ -322,7 +381,11 @@ impl Follower {
                 ..
             }) = &reading.status
             {
-                while timeout(RECHECK_INTERVAL, &mut change).await.is_err()
+                let interval = || {
+                    MatchRecord::heartbeat_left(&self.kind, id)
+                        .clamp(REPLICATION_POLL_INTERVAL, RECHECK_INTERVAL)
+                };
+                while timeout(interval(), &mut change).await.is_err()
                     && MatchRecord::is_running(&self.kind, id)
                 {}
             } else if reading.lacks_match {
@@ -337,8 +400,8 @@ impl Follower {
 
 impl MatchStatuses {
     pub(super) fn open(kind: &Arc<ActorKind>, player: &str) -> Result<Self, Error> {
-        let names = [tickets_key(kind, player), match_key(kind, player)]
-            .map(|mut key| key.split_off(KEY_PREFIX.len()));
+        let names = [tickets_key, match_key, latest_ticket_key]
+            .map(|key| key(kind, player).split_off(KEY_PREFIX.len()));
         let follower = Follower {
             listener: Listener::open(&kind.services, KEY_PREFIX, &names)?,
             kind: Arc::clone(kind),
