@@ -92,7 +92,8 @@ impl Simulation {
         let has_disks = self.config.data_dir.is_some();
         let types = FaultType::ALL
             .iter()
-            .filter(|it| has_disks || !it.needs_disks());
+            .filter(|it| has_disks || !it.needs_disks())
+            .filter(|it| **it != FaultType::FullDisks);
         Exploration {
             simulation: self,
             types: types.copied().collect(),
@@ -105,7 +106,8 @@ impl Simulation {
 }
 
 impl Exploration {
-    /// Uses only these types of fault. By default, all are used that the settings allow.
+    /// Uses only these types of fault. By default, all are used that the settings allow, except
+    /// [`FaultType::FullDisks`].
     ///
     /// # Panics
     /// If a type needs `data_dir`, and that is not set.

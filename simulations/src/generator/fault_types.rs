@@ -43,7 +43,8 @@ pub enum FaultType {
     SlowDisks,
     /// See [`Disruption::FullRestart`]. It needs `data_dir`.
     FullRestarts,
-    /// One volume or all have little or no free space. It needs `data_dir`.
+    /// One volume or all have little or no free space. It needs `data_dir`, and is not a default,
+    /// because a server must be written to survive refused writes.
     FullDisks,
 }
 

@@ -10,7 +10,7 @@ use headcount::actors::{Calls, Here, Hosted};
 use headcount::{HomeRequires, Node, Presence as _};
 use headcount_simulations::net::{TcpListener, TcpStream};
 use headcount_simulations::{
-    Client, Exploration, FaultType, Server, ServerResult, Simulation, reached, with_state,
+    Client, Exploration, Server, ServerResult, Simulation, reached, with_state,
 };
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -193,7 +193,6 @@ pub(super) fn exploration(bug: Option<Bug>, home_requires: HomeRequires) -> Expl
         .node(server)
         .clients(3, shop)
         .explore()
-        .without([FaultType::FullDisks]) // no planted bug needs them
         .always("an item is sold once", |_| {
             with_state(|it: &mut Observations| {
                 for (item, buyers) in &it.buyers {

@@ -28,12 +28,7 @@ const PERMANENT: [&str; 13] = [
 pub(super) fn check(world: &mut World) {
     wait_until_empty(world, |world| {
         let servers = world.running();
-        let mut keys: Vec<_> = servers
-            .iter()
-            .flat_map(|it| extra_keys(world, it))
-            .collect();
-        keys.sort();
-        keys.dedup();
+        let mut keys = Vec::from_iter(extra_keys(world, servers[0]));
         let is_lease = |key: &String| key.starts_with("headcount:lease:1:");
         if keys.iter().filter(|it| is_lease(it)).count() == servers.len() {
             keys.retain(|it| !is_lease(it));

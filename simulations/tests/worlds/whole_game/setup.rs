@@ -131,11 +131,8 @@ impl Setup {
     }
 
     fn random_plan(self, duration: Duration) -> FaultPlan {
-        let excluded = FaultType::ALL
-            .iter()
-            .copied()
-            .filter(|it| !self.allows(*it));
-        let exploration = self.simulation().explore().without(excluded);
+        let types = FaultType::ALL.iter().copied().filter(|it| self.allows(*it));
+        let exploration = self.simulation().explore().faults(types);
         let mut plan = exploration.duration(duration).plan(self.seed);
         // If most clocks were wrong, so would be the cluster's time.
         for (_, step) in &mut plan.steps {
@@ -154,8 +151,11 @@ impl Setup {
             FaultType::RollingDeploys
             | FaultType::BlueGreenDeploys
             | FaultType::NewNames
-            | FaultType::Scaling
-            | FaultType::FullRestarts => true,
+            | FaultType::Scaling => true,
+            FaultType::FullRestarts => self.has_disks,
+            FaultType::LostDisks | FaultType::SlowDisks | FaultType::FullDisks => {
+                is_storm && self.has_disks
+            }
             // The players change servers all the time anyway.
             FaultType::ClientDisconnects => false,
             // These stop a minority of the nodes, which can be most of the voters.
