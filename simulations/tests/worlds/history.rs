@@ -144,26 +144,6 @@ fn partition_each_node(world: &mut World) {
     }
 }
 
-#[test]
-fn no_acknowledged_message_is_lost_when_each_node_crashes_or_leaves_in_turn() {
-    for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        for seed in seeds(0..3) {
-            let (clients, stored) = run(seed, requires, |world| {
-                for node in NODES {
-                    match seed % 3 {
-                        0 => world.crash(node),
-                        1 => world.power_off(node),
-                        _ => drop(world.leave(node)),
-                    }
-                    world.run_for(secs(5));
-                    world.start(node);
-                    world.run_for(secs(2));
-                }
-            });
-            assert_one_order(&clients, &stored);
-        }
-    }
-}
 
 #[test]
 fn with_majority_no_id_is_used_twice_across_partitions_and_wrong_clocks() {

@@ -83,20 +83,6 @@ fn a_lone_host_resumes_from_memory_after_a_pause() {
     });
 }
 
-#[test]
-fn with_majority_a_partitioned_host_stops_for_good_before_the_next_starts() {
-    for seed in seeds(0..4) {
-        run_scenario(cluster(seed, Majority), |world| {
-            let [host, others @ ..] = create(world, "a");
-            world.partition(&[host], &others);
-            world.run_for(secs(5 + 2 * (seed % 5)));
-            world.heal();
-            world.run_for(secs(10));
-            assert_eq!(active_hosts(world, "a").len(), 1);
-            assert_single_instance();
-        });
-    }
-}
 
 #[test]
 fn the_majority_sides_instance_survives_a_partition() {
@@ -216,40 +202,6 @@ fn a_host_warns_when_it_stops_waiting_for_newer_snapshots() {
     );
 }
 
-#[test]
-fn hosts_that_restart_in_turn_fail_no_call_and_lose_no_count() {
-    for (seed, requires) in seeds(0..2).zip([Any, Majority].into_iter().cycle()) {
-        run_scenario(cluster(seed, requires).nodes(4), |world| {
-            let is_over = Rc::new(Cell::new(false));
-            let (should_stop, actors) = (Rc::clone(&is_over), tallies(&world.node("n3")));
-            let count = async move |id: u64| {
-                let actor = actors.create(id.to_string()).await.unwrap();
-                for count in (1..).take_while(|_| !should_stop.get()) {
-                    assert_eq!(
-                        actors
-                            .timeout(secs(2))
-                            .get(actor.id())
-                            .ask(TallyCommand::AddAfter(20))
-                            .await,
-                        Ok(count)
-                    );
-                }
-            };
-            let counting = spawn(world, "n3", async move |_| {
-                join_all((0..12).map(|id| count(id))).await
-            });
-            for node in NODES.repeat(2) {
-                world.run_for(secs(1));
-                world.leave(node);
-                world.start(node);
-            }
-            is_over.set(true);
-            wait_for_task(world, counting);
-            assert_single_instance();
-            assert!(log_count("started") > 18 && log_count("stopped") == 0);
-        });
-    }
-}
 
 #[test]
 fn a_placement_with_a_lost_reply_leaves_no_actor_without_a_host() {

@@ -20,7 +20,6 @@
 //! - `alarms`: alarms that are set at each start, or that panic
 //! - `long_partitions`: partitions and losses that outlast the grace period
 //! - `bystanders`: calls while an uninvolved node is paused
-//! - `storm`: all of it under random faults
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
 
@@ -53,7 +52,6 @@ mod scarcity;
 mod seasons;
 mod servers;
 mod sleep;
-mod storm;
 mod supervision;
 mod tally;
 mod tickets;

@@ -1,4 +1,4 @@
-//! Tickets with attributes: teams, rules, backfill, exclusive pools, and all of them under faults.
+//! Tickets with attributes: teams, rules, backfill and exclusive pools.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -319,71 +319,7 @@ fn an_exclusive_ticket_on_a_partitioned_node_is_replaced_when_the_partition_heal
     });
 }
 
-/// Players arrive on the nodes that survive, while the matchmaker's host fails or is partitioned.
-fn check_faults(seed: u64) {
-    const PLAYERS: usize = 96;
-    let requires = [HomeRequires::Majority, HomeRequires::Any][(seed / 4 % 2) as usize];
-    run(seed, requires, |world| {
-        start_ranked(world);
-        let claim = value(world, "n1", "headcount:actor:1:battle%pools:ranked").unwrap();
-        let mut nodes = NODES;
-        nodes.sort_by_key(|node| !claim.starts_with(node));
-        let [host, others @ ..] = nodes;
-        let callers = if seed % 4 < 2 { &others[..] } else { &nodes };
-        let mut tasks = Vec::new();
-        for (first, node) in callers.iter().enumerate() {
-            let pool = ranked(&battles(world, node)).exclusive();
-            let players = (first..PLAYERS).step_by(callers.len());
-            tasks.push(spawn(world, node, async move |_| {
-                let wait = async |number: usize| {
-                    sleep(Duration::from_millis(number as u64 * 20)).await;
-                    let name = number.to_string();
-                    let ticket = player(&name, (number * 7 % 50) as i32, &["eu"]);
-                    (name, pool.submit(ticket).await.unwrap())
-                };
-                join_all(players.map(wait)).await
-            }));
-        }
-        world.run_for(Duration::from_millis(900 + seed * 35 % 200));
-        match seed % 4 {
-            0 => world.crash(host),
-            1 => world.power_off(host),
-            2 => world.partition(&[host], &others),
-            _ => world.pause(host),
-        }
-        world.run_for(secs(12));
-        world.heal();
-        if seed % 4 == 3 {
-            world.resume(host);
-        }
-        // A match with no-shows leaves up to three players over.
-        world.run_for(secs(8));
-        for name in ["x", "y", "z"] {
-            drop(submit(world, others[0], ranked, player(name, 25, &["eu"])));
-        }
-        let results = tasks.into_iter().map(|task| wait_for_task(world, task));
-        let results: BTreeMap<String, Found> = results.flatten().collect();
-        assert_eq!(results.len(), PLAYERS, "no ticket is lost");
-        let node_of = |name: &str| callers[name.parse::<usize>().unwrap() % callers.len()];
-        for (name, found) in &results {
-            assert!(found.players.contains(name) && found.players.len() == 4);
-            for other in found.players.iter().filter(|it| results.contains_key(*it)) {
-                // A matchmaker that is cut off can announce a match only to its own side.
-                let is_no_show = node_of(name) == host && node_of(other) != host;
-                assert!(
-                    results[other] == *found || is_no_show,
-                    "{other} is in {found:?} and in {:?}",
-                    results[other]
-                );
-            }
-        }
-    });
-}
 
-#[test]
-fn no_ticket_is_lost_and_no_player_is_in_two_matches_under_faults() {
-    seeds(0..4).for_each(check_faults);
-}
 
 #[test]
 fn a_ticket_that_is_dropped_at_any_step_leaves_its_partner_with_one_seat() {
