@@ -23,7 +23,7 @@ pub(super) struct Account {
 pub(super) async fn play(client: &Client) {
     join_all(["daily", "weekly"].map(|source| {
         let mut number = 0;
-        repeat(client, "awards", 500..4000, async move || {
+        repeat(client, "awards", 100..2000, async move || {
             let quest = format!("{source}-{number}");
             call(client, async move |node| {
                 record_attempt(PLAYER, &quest);

@@ -30,9 +30,16 @@ struct Party {
 }
 
 pub(super) async fn play(client: &Client) {
-    let parties = [(BATTLE, 1), (BATTLE, 2), (RAID, 1), (RAID, 2)];
+    let parties = [
+        (BATTLE, 1),
+        (BATTLE, 1),
+        (BATTLE, 2),
+        (RAID, 1),
+        (RAID, 1),
+        (RAID, 2),
+    ];
     join_all(parties.map(|(kind, size)| {
-        repeat(client, "tickets", 500..3000, async move || {
+        repeat(client, "tickets", 100..1000, async move || {
             Party::new(kind, size).play(client).await
         })
     }))

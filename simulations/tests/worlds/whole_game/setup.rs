@@ -16,6 +16,15 @@ pub(super) const SMALL_MEMORY_BYTES: usize = 1 << 20;
 const TICK: Duration = Duration::from_millis(25);
 const ZONES: usize = 3;
 
+/// A seed chooses only a few of the listed types, so these are listed several times.
+const FREQUENT_FAULTS: [FaultType; 5] = [
+    FaultType::Crashes,
+    FaultType::Leaves,
+    FaultType::Pauses,
+    FaultType::Partitions,
+    FaultType::Partitions,
+];
+
 #[derive(Debug, Clone, Copy)]
 #[allow(clippy::struct_excessive_bools)] // they are independent
 pub(super) struct Setup {
@@ -39,7 +48,7 @@ pub(super) enum Scenario {
     OneCrash,
     /// A pause, with `any`.
     OnePause,
-    /// A partition that outlasts `grace`.
+    /// A partition that outlasts `grace`, and perhaps a graceful restart as it heals.
     LongPartition,
     /// All faults and operations, which overlap.
     Storm,
@@ -124,6 +133,12 @@ impl Setup {
                 until_ms += (self.grace + secs(10)).as_millis() as u64;
                 let (one, other) = builder.parts();
                 builder.partition(from_ms, until_ms, &one, &other);
+                if builder.dice.percent(50) {
+                    // Actors change hosts while the sides merge.
+                    let leave_ms = until_ms + builder.dice.below(3_000);
+                    until_ms = leave_ms + 2_000;
+                    builder.redeploy(leave_ms, until_ms, node);
+                }
             }
         }
         builder.storm_ms = until_ms + 1;
@@ -131,7 +146,8 @@ impl Setup {
     }
 
     fn random_plan(self, duration: Duration) -> FaultPlan {
-        let types = FaultType::ALL.iter().copied().filter(|it| self.allows(*it));
+        let types = [FaultType::ALL, &FREQUENT_FAULTS.repeat(3)].concat();
+        let types = types.into_iter().filter(|it| self.allows(*it));
         let exploration = self.simulation().explore().faults(types);
         let mut plan = exploration.duration(duration).plan(self.seed);
         // If most clocks were wrong, so would be the cluster's time.
