@@ -21,7 +21,7 @@ impl Promises {
         let has_partition = plan.steps.iter().any(|(_, it)| is_partition(it));
         let has_failure = plan.steps.iter().any(|(_, it)| is_crash_or_pause(it));
         Self {
-            calls_succeed: setup.scenario == Scenario::Operations,
+            calls_succeed: matches!(setup.scenario, Scenario::Operations | Scenario::NewVoters),
             uniqueness: has_majority || !(has_partition || has_failure),
             no_split_brain: has_majority || !has_partition,
         }

@@ -44,6 +44,8 @@ pub(super) struct Setup {
 pub(super) enum Scenario {
     /// Deploys, scaling and full restarts.
     Operations,
+    /// A blue/green deploy that replaces five automatic voters at once.
+    NewVoters,
     /// A crash or a power loss, with `any`.
     OneCrash,
     /// A pause, with `any`.
@@ -58,7 +60,8 @@ impl Setup {
     pub(super) fn new(seed: u64) -> Self {
         let mut rng = SeededRng::new(seed).fork(1);
         let scenario = match seed % 10 {
-            0 | 5 => Scenario::Operations,
+            0 => Scenario::NewVoters,
+            5 => Scenario::Operations,
             1 => Scenario::OneCrash,
             2 => Scenario::LongPartition,
             6 => Scenario::OnePause,
@@ -66,22 +69,25 @@ impl Setup {
         };
         let has_majority = rng.percent(match scenario {
             Scenario::OneCrash | Scenario::OnePause => 0,
+            Scenario::NewVoters => 100,
             Scenario::LongPartition => 25,
             Scenario::Operations | Scenario::Storm => 50,
         });
+        let replaces_voters = scenario == Scenario::NewVoters;
         // The cost of a seed grows with the square of this.
         let nodes = rng.one(&[2, 2, 3, 3, 3, 3, 3, 4, 4, 5, 6, 7]);
+        let nodes = if replaces_voters { 5 } else { nodes };
         let has_short_grace = match scenario {
             Scenario::OneCrash | Scenario::OnePause => false,
             Scenario::LongPartition => true,
-            Scenario::Operations | Scenario::Storm => rng.percent(60),
+            Scenario::Operations | Scenario::NewVoters | Scenario::Storm => rng.percent(60),
         };
         Self {
             seed,
             scenario,
             nodes,
             home_requires: if has_majority { Majority } else { Any },
-            has_named_voters: has_majority && nodes >= 3 && rng.percent(40),
+            has_named_voters: has_majority && !replaces_voters && nodes >= 3 && rng.percent(40),
             has_disks: rng.percent(if has_majority { 80 } else { 50 }),
             has_zones: rng.percent(40),
             has_small_memory: scenario == Scenario::Storm && rng.percent(25),
@@ -126,6 +132,7 @@ impl Setup {
         let mut until_ms = from_ms + builder.dice.between(500, 10_000);
         match self.scenario {
             Scenario::Operations => return self.random_plan(secs(20)),
+            Scenario::NewVoters => return self.random_plan(secs(10)),
             Scenario::Storm => return self.random_plan(secs(35)),
             Scenario::OneCrash => builder.restart(from_ms, until_ms, node),
             Scenario::OnePause => builder.pause(from_ms, until_ms, node),
@@ -162,6 +169,9 @@ impl Setup {
     }
 
     fn allows(self, fault: FaultType) -> bool {
+        if self.scenario == Scenario::NewVoters {
+            return fault == FaultType::BlueGreenDeploys;
+        }
         let is_storm = self.scenario == Scenario::Storm;
         match fault {
             FaultType::RollingDeploys
