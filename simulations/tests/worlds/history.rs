@@ -144,7 +144,6 @@ fn partition_each_node(world: &mut World) {
     }
 }
 
-
 #[test]
 fn with_majority_no_id_is_used_twice_across_partitions_and_wrong_clocks() {
     for seed in seeds(0..3) {

@@ -1,8 +1,6 @@
 //! Actor failover: hosts that crash, pause, are partitioned or leave.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use futures::future::join_all;
 use headcount::HomeRequires::{Any, Majority};
@@ -82,7 +80,6 @@ fn a_lone_host_resumes_from_memory_after_a_pause() {
         );
     });
 }
-
 
 #[test]
 fn the_majority_sides_instance_survives_a_partition() {
@@ -201,7 +198,6 @@ fn a_host_warns_when_it_stops_waiting_for_newer_snapshots() {
         },
     );
 }
-
 
 #[test]
 fn a_placement_with_a_lost_reply_leaves_no_actor_without_a_host() {

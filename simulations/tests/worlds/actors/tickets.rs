@@ -5,16 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
-use futures::future::join_all;
 use headcount::HomeRequires;
 use headcount::actors::{ActorError, Actors, Calls, Found, Here, Hosted, Pool, Rules, Ticket};
-use headcount_simulations::{Simulation, World, seeds};
+use headcount_simulations::{Simulation, World};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::tally::{NODES, run_scenario, spawn, wait_for_task};
-use crate::inspect::{secs, value};
+use crate::inspect::secs;
 
 thread_local! {
     /// The tickets that each match had when it last began.
@@ -318,8 +317,6 @@ fn an_exclusive_ticket_on_a_partitioned_node_is_replaced_when_the_partition_heal
         assert!(!partner.is_finished());
     });
 }
-
-
 
 #[test]
 fn a_ticket_that_is_dropped_at_any_step_leaves_its_partner_with_one_seat() {

@@ -152,7 +152,7 @@ async fn deposit(node: Node, guild: &'static str) -> Result<Result<(), String>, 
     });
     let outcome = guilds(&node).get(guild).ask(Deposit(number)).await;
     outcome.inspect_err(|error| {
-        ledger(|it| it.deposits[number].is_refused = !error.may_have_been_handled())
+        ledger(|it| it.deposits[number].is_refused = !error.may_have_been_handled());
     })
 }
 

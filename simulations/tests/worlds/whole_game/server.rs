@@ -33,7 +33,9 @@ pub(super) async fn serve(server: Server, setup: Setup) -> ServerResult {
     };
     let mut dedicated = loop {
         match matches::offer(&server) {
-            Err(ActorError::Node(Error::OutOfMemory { .. })) => sleep(secs(1)).await,
+            Err(ActorError::Node(Error::OutOfMemory { .. } | Error::DiskFull { .. })) => {
+                sleep(secs(1)).await
+            }
             outcome => break outcome?,
         }
     };
