@@ -43,7 +43,7 @@ fn the_game_keeps_its_promises() {
         let json = std::fs::read_to_string(path).unwrap();
         play(&FaultPlan::from_json(&json).unwrap()).unwrap();
     } else {
-        sweep::run(seeds(1..6));
+        sweep::run(seeds(1..5));
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) async fn serve(server: Server, setup: Setup) -> ServerResult {
     let mut dedicated = loop {
         match matches::offer(&server) {
             Err(ActorError::Node(Error::OutOfMemory { .. } | Error::DiskFull { .. })) => {
-                sleep(secs(1)).await
+                sleep(secs(1)).await;
             }
             outcome => break outcome?,
         }
