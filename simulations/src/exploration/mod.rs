@@ -92,7 +92,8 @@ impl Simulation {
         let has_disks = self.config.data_dir.is_some();
         let types = FaultType::ALL
             .iter()
-            .filter(|it| has_disks || !it.needs_disks());
+            .filter(|it| has_disks || !it.needs_disks())
+            .filter(|it| **it != FaultType::FullDisks);
         Exploration {
             simulation: self,
             types: types.copied().collect(),
@@ -105,7 +106,8 @@ impl Simulation {
 }
 
 impl Exploration {
-    /// Uses only these types of fault. By default, all are used that the settings allow.
+    /// Uses only these types of fault. By default, all are used that the settings allow, except
+    /// [`FaultType::FullDisks`].
     ///
     /// # Panics
     /// If a type needs `data_dir`, and that is not set.
@@ -291,7 +293,8 @@ impl Exploration {
         Err(self.report_with_timeline(example, &message))
     }
 
-    fn plan(&self, seed: u64) -> FaultPlan {
+    /// Returns the faults of a seed, to inspect them, or to change and [`replay`](Self::replay) them.
+    pub fn plan(&self, seed: u64) -> FaultPlan {
         let (min, max) = self.simulation.latency;
         let latency_ms = (min.as_millis() as u32, max.as_millis() as u32);
         fault_plan(

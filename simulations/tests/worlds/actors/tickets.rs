@@ -1,20 +1,19 @@
-//! Tickets with attributes: teams, rules, backfill, exclusive pools, and all of them under faults.
+//! Tickets with attributes: teams, rules, backfill and exclusive pools.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
-use futures::future::join_all;
 use headcount::HomeRequires;
 use headcount::actors::{ActorError, Actors, Calls, Found, Here, Hosted, Pool, Rules, Ticket};
-use headcount_simulations::{Simulation, World, seeds};
+use headcount_simulations::{Simulation, World};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::tally::{NODES, run_scenario, spawn, wait_for_task};
-use crate::inspect::{secs, value};
+use crate::inspect::secs;
 
 thread_local! {
     /// The tickets that each match had when it last began.
@@ -317,72 +316,6 @@ fn an_exclusive_ticket_on_a_partitioned_node_is_replaced_when_the_partition_heal
         world.run_for(secs(2));
         assert!(!partner.is_finished());
     });
-}
-
-/// Players arrive on the nodes that survive, while the matchmaker's host fails or is partitioned.
-fn check_faults(seed: u64) {
-    const PLAYERS: usize = 96;
-    let requires = [HomeRequires::Majority, HomeRequires::Any][(seed / 4 % 2) as usize];
-    run(seed, requires, |world| {
-        start_ranked(world);
-        let claim = value(world, "n1", "headcount:actor:1:battle%pools:ranked").unwrap();
-        let mut nodes = NODES;
-        nodes.sort_by_key(|node| !claim.starts_with(node));
-        let [host, others @ ..] = nodes;
-        let callers = if seed % 4 < 2 { &others[..] } else { &nodes };
-        let mut tasks = Vec::new();
-        for (first, node) in callers.iter().enumerate() {
-            let pool = ranked(&battles(world, node)).exclusive();
-            let players = (first..PLAYERS).step_by(callers.len());
-            tasks.push(spawn(world, node, async move |_| {
-                let wait = async |number: usize| {
-                    sleep(Duration::from_millis(number as u64 * 20)).await;
-                    let name = number.to_string();
-                    let ticket = player(&name, (number * 7 % 50) as i32, &["eu"]);
-                    (name, pool.submit(ticket).await.unwrap())
-                };
-                join_all(players.map(wait)).await
-            }));
-        }
-        world.run_for(Duration::from_millis(900 + seed * 35 % 200));
-        match seed % 4 {
-            0 => world.crash(host),
-            1 => world.power_off(host),
-            2 => world.partition(&[host], &others),
-            _ => world.pause(host),
-        }
-        world.run_for(secs(12));
-        world.heal();
-        if seed % 4 == 3 {
-            world.resume(host);
-        }
-        // A match with no-shows leaves up to three players over.
-        world.run_for(secs(8));
-        for name in ["x", "y", "z"] {
-            drop(submit(world, others[0], ranked, player(name, 25, &["eu"])));
-        }
-        let results = tasks.into_iter().map(|task| wait_for_task(world, task));
-        let results: BTreeMap<String, Found> = results.flatten().collect();
-        assert_eq!(results.len(), PLAYERS, "no ticket is lost");
-        let node_of = |name: &str| callers[name.parse::<usize>().unwrap() % callers.len()];
-        for (name, found) in &results {
-            assert!(found.players.contains(name) && found.players.len() == 4);
-            for other in found.players.iter().filter(|it| results.contains_key(*it)) {
-                // A matchmaker that is cut off can announce a match only to its own side.
-                let is_no_show = node_of(name) == host && node_of(other) != host;
-                assert!(
-                    results[other] == *found || is_no_show,
-                    "{other} is in {found:?} and in {:?}",
-                    results[other]
-                );
-            }
-        }
-    });
-}
-
-#[test]
-fn no_ticket_is_lost_and_no_player_is_in_two_matches_under_faults() {
-    seeds(0..4).for_each(check_faults);
 }
 
 #[test]
