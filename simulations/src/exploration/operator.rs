@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use headcount::HomeRequires;
+
 use crate::full::World;
 use crate::full::machine::node_address;
 use crate::plan::{Disruption, Fault};
@@ -199,12 +201,16 @@ impl Operator {
                 world.boot_machine(machine);
             }
         }
+        let needs_leader = world.simulation.config.home_requires == HomeRequires::Majority;
         let is_healthy = |machine: &usize| {
             let node = world.machines[*machine]
                 .node()
                 .filter(|_| is_ready(world, *machine));
             !world.fabric.is_paused(*machine)
-                && node.is_some_and(|it| it.linked().len() + 1 >= servers.len())
+                && node.is_some_and(|it| {
+                    it.linked().len() + 1 >= servers.len()
+                        && (!needs_leader || it.leader().is_some())
+                })
         };
         let are_ready = !is_leaving && servers.iter().all(is_healthy);
         self.ready_since = are_ready.then(|| self.ready_since.unwrap_or(now));
