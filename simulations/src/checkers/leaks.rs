@@ -21,6 +21,7 @@ use super::{Verdict, topics};
 use crate::history::{
     FINAL_SAMPLE_LEAD_MS, History, KeyContents, NodeSample, RequestRecord, Sample, WatchedCopy,
 };
+use crate::plan::ClientRequest;
 
 /// The gossip rounds for which the log is kept after all nodes have it, plus a margin for gossip to
 /// spread.
@@ -330,10 +331,18 @@ fn pops_in_doubt(history: &History, observed: &NodeSample) -> usize {
     history.asked.iter().filter(is_in_doubt).count()
 }
 
-/// The number of watches on a node. Each lasts as long as its process.
+/// The number of watches on a node. Each lasts as long as its process, and the followers of a
+/// presence topic share one.
 fn watch_count(history: &History, observed: &NodeSample) -> usize {
     let is_on_node = |copy: &&WatchedCopy| history.lineage(copy.process).contains(&observed.origin);
-    history.copied.iter().filter(is_on_node).count()
+    let is_plain_key = |key: &&String| {
+        let mut requests = history.asked.iter();
+        requests
+            .any(|it| matches!(&it.ask, ClientRequest::Watch { key: watched } if watched == *key))
+    };
+    let keys = history.copied.iter().filter(is_on_node).map(|it| &it.key);
+    let (plain, topics): (Vec<_>, Vec<_>) = keys.partition(is_plain_key);
+    plain.len() + BTreeSet::from_iter(topics).len()
 }
 
 fn has_no_writes(idle: &[&Sample]) -> bool {
