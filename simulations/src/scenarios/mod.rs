@@ -221,12 +221,16 @@ mod tests {
             let variant = by_name(&format!("{}+knobs", scenario.name))
                 .unwrap()
                 .plan(1, 3, DURATION);
+            let plain = scenario.plan(1, 3, DURATION);
+            // Repairs take longer if tombstones are evicted.
+            assert!(variant.calm_ms >= plain.calm_ms);
             assert_eq!(
                 Plan {
                     scenario: scenario.name.to_owned(),
+                    calm_ms: plain.calm_ms,
                     ..variant
                 },
-                scenario.plan(1, 3, DURATION)
+                plain
             );
         }
     }

@@ -337,7 +337,9 @@ fn without_a_majority_only_an_unresolved_pop_excuses_a_slow_leave() {
         if let ClientRequest::Command { words, .. } = &mut pop.ask {
             *words = "LPOP queue".to_owned();
         }
-        pop.answer = Some((pop.begun.unwrap() + failed_after_ms, Err(OutcomeUnknown)));
+        // It ends before the last sample that precedes the leave.
+        pop.begun = Some(12_000);
+        pop.answer = Some((12_000 + failed_after_ms, Err(OutcomeUnknown)));
         for leaver in history
             .samples
             .iter_mut()

@@ -107,8 +107,8 @@ fn no_call_overtakes_a_tell_to_an_actor_that_sleeps_or_is_falling_asleep() {
                 futures::future::join_all(awake.iter().map(|it| it.ask(Order::Read))).await;
             }
         });
-        let starts = || ["0 started", "249 started"].map(event_count);
-        let [first, last] = starts();
+        let starts = || (0..250).map(|id| event_count(&format!("{id} started")));
+        let before: Vec<_> = starts().collect();
         world.run_for(IDLE_TIMEOUT * 7 / 8);
         world.slow_link("n0", "n1", secs(1) / 10..secs(1) / 10);
         world.on("n0", async move |_| {
@@ -122,7 +122,14 @@ fn no_call_overtakes_a_tell_to_an_actor_that_sleeps_or_is_falling_asleep() {
             });
             futures::future::join_all(plays).await;
         });
-        assert_eq!(starts(), [first, last + 1]);
+        let woken = starts()
+            .zip(before)
+            .filter(|(now, then)| now > then)
+            .count();
+        assert!(
+            (1..250).contains(&woken),
+            "the calls must span the moment of falling asleep: {woken}"
+        );
     });
 }
 
