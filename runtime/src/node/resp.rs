@@ -127,12 +127,13 @@ impl headcount_resp::Node for Served {
             drop(disk.sync().await);
             let node = self.0.me().node;
             let reserved = disk.budget.lock().wanted_bytes();
+            let noun = if keys == 1 { "key" } else { "keys" };
             match flush_copies::keep(disk.path.clone(), reserved, keys, self.0.shared.now()).await {
                 Ok(copy) => {
-                    warn!(%node, "a FLUSHALL or FLUSHDB is deleting {keys} keys; `headcount restore {}`, with this node's --config, brings them back", copy.display());
+                    warn!(%node, "a FLUSHALL or FLUSHDB is deleting {keys} {noun}; `headcount restore {}`, with this node's --config, brings the data back", copy.display());
                 }
                 Err(error) => {
-                    warn!(%node, "a FLUSHALL or FLUSHDB is deleting {keys} keys, and this node cannot keep a copy: {error}");
+                    warn!(%node, "a FLUSHALL or FLUSHDB is deleting {keys} {noun}, and this node cannot keep a copy: {error}");
                 }
             }
         })

@@ -165,11 +165,11 @@ async fn a_restore_skips_only_the_actors_that_were_replaced_or_have_ended() {
     let _hosting = purses(&new).host().await.unwrap();
     new.presence().hset(index, "new", 1).await.unwrap();
     put(&new, "bob", 9).await;
-    run("restore", &file, &new, 1, "1 actors were not restored");
+    run("restore", &file, &new, 1, "1 actor was not restored");
     assert_eq!([count(&new, "ann").await, count(&new, "bob").await], [1, 9]);
     assert_eq!(new.presence().hlen(index).await, Ok(2));
     end(&new, "bob").await;
-    run("restore", &file, &new, 0, "0 keys and 1 actors");
+    run("restore", &file, &new, 0, "0 keys and 1 actor\n");
     assert_eq!(count(&new, "bob").await, 2);
 
     for node in [&old, &new] {

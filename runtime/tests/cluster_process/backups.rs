@@ -73,7 +73,7 @@ fn a_restore_changes_only_what_its_flags_allow() {
     );
     a.tool_fails(
         "restore copy --prefix p:",
-        "--replace overwrites them: p:changed",
+        "--replace overwrites it: p:changed",
     );
     assert_eq!(values(), r#"*["new" "old" "new" "new"]"#);
     a.tool_succeeds(
@@ -186,7 +186,7 @@ fn a_restore_through_one_node_of_three_needs_force() {
     for (mode, reason) in [(MAJORITY, "have no leader"), (PRIMARY, "only 1 of 3")] {
         let [a, mut b, mut c] = servers([mode; 3]);
         a.call("SET motd hello");
-        a.tool_succeeds("backup copy", "1 keys");
+        a.tool_succeeds("backup copy", "1 key and");
         a.call("DEL motd");
         b.crash();
         c.crash();
@@ -194,7 +194,7 @@ fn a_restore_through_one_node_of_three_needs_force() {
         a.tool_fails(&format!("restore copy {IMPATIENT}"), reason);
         a.tool_succeeds(
             &format!("restore copy --force {IMPATIENT}"),
-            "restored 1 keys",
+            "restored 1 key and",
         );
     }
 }
@@ -203,7 +203,7 @@ fn a_restore_through_one_node_of_three_needs_force() {
 fn an_empty_backup_replaces_a_full_one_only_with_force() {
     let [a] = servers([""]);
     a.call("SET motd hello");
-    a.tool_succeeds("backup copy", "1 keys");
+    a.tool_succeeds("backup copy", "1 key and");
     a.call("DEL motd");
     a.tool_fails("backup copy --replace", "the cluster is empty");
     a.tool_succeeds("backup copy --replace --force", "0 keys");
@@ -287,7 +287,7 @@ fn a_flush_is_logged_disconnects_owners_and_can_be_undone() {
         [owner.read_reply(), bystander.call("DBSIZE")],
         ["closed", ":0"]
     );
-    let advice = b.node.log_lines("brings them back").remove(0);
+    let advice = b.node.log_lines("brings the data back").remove(0);
     let command = advice
         .split('`')
         .nth(1)
@@ -308,7 +308,7 @@ async fn a_round_trip_through_redis_keeps_types_values_and_deadlines() {
     let numbers: Vec<_> = (0..30_000).map(|it| it.to_string()).collect();
     source.call(&format!("RPUSH long {}", numbers.join(" ")));
     redis.other(&["SET", "list", "theirs"]).await;
-    source.tool_fails(&format!("export {url}"), "--replace overwrites them: list");
+    source.tool_fails(&format!("export {url}"), "--replace overwrites it: list");
     source.tool_succeeds(&format!("export {url} --replace"), "exported 9 keys");
     assert_eq!(
         contents(Client::connect(([127, 0, 0, 1], redis.port).into())),

@@ -13,7 +13,7 @@ use tracing::warn;
 
 use crate::args::{BackupArgs, RestoreArgs};
 use crate::node::{CliError, failure};
-use crate::progress::{Progress, examples, print};
+use crate::progress::{Progress, examples, print, quantity};
 use crate::signals::Signals;
 use crate::tool_node::{interrupted, listen_for_signals, load_config, with_node, with_writer};
 
@@ -130,16 +130,21 @@ pub(crate) fn check_doubt(
 fn missing_snapshots(backup: &Backup) -> Option<String> {
     let count = backup.incomplete_actors();
     (count > 0).then(|| {
+        let lack = quantity(
+            count,
+            "actor lacks its latest snapshot",
+            "actors lack their latest snapshot",
+        );
         format!(
-            "{count} actors lack their latest snapshot, which only their backup nodes had; after \
-             a restore they fail, until ACTORS RESTART resumes them from an older one or blank"
+            "{lack}, which only backup nodes had; after a restore such actors fail, until ACTORS \
+             RESTART resumes them from an older one or blank"
         )
     })
 }
 
 fn contents(keys: usize, actors: usize) -> String {
-    let keys = HumanCount(keys as u64);
-    format!("{keys} keys and {} actors", HumanCount(actors as u64))
+    let keys = quantity(keys, "key", "keys");
+    format!("{keys} and {}", quantity(actors, "actor", "actors"))
 }
 
 pub(crate) fn read(path: &Path) -> Result<Backup, CliError> {
@@ -223,13 +228,18 @@ fn summarize(report: &RestoreReport) -> Result<ExitCode, CliError> {
     }
     match report.occupied.len() {
         0 if report.skipped_actors > 0 && !report.has_continued => Err(failure(format!(
-            "{} actors were not restored. To get all of them, restore into nodes with empty \
+            "{} not restored. To get all actors, restore into nodes with empty \
              directories before the game servers start",
-            report.skipped_actors
+            quantity(report.skipped_actors, "actor was", "actors were")
         ))),
         0 => Ok(ExitCode::SUCCESS),
         count => Err(failure(format!(
-            "{count} keys have a different value in the cluster, and were kept; --replace overwrites them: {}",
+            "{}: {}",
+            quantity(
+                count,
+                "key has a different value in the cluster, and was kept; --replace overwrites it",
+                "keys have a different value in the cluster, and were kept; --replace overwrites them"
+            ),
             examples(
                 report.occupied.iter().map(|it| Database::name_of(it)),
                 count

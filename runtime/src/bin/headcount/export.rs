@@ -13,7 +13,7 @@ use indicatif::HumanCount;
 use crate::args::ExportArgs;
 use crate::backup::{check_doubt, download, read};
 use crate::node::{CliError, failure};
-use crate::progress::{Progress, examples, print};
+use crate::progress::{Progress, examples, print, quantity};
 use crate::tool_node::{interrupted, listen_for_signals, load_config, until_signal};
 
 const CONCURRENT_BATCHES: usize = 4;
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &ExportArgs) -> Result<ExitCode, CliError> {
     };
     let (written, skipped) =
         copied.map_err(|error| failure(format!("{error}; after fixing that, {RESUME}")))?;
-    print(&format!("exported {} keys\n", HumanCount(written as u64)));
+    print(&format!("exported {}\n", quantity(written, "key", "keys")));
     for (number, keys) in by_database {
         print(&format!(
             "database {number} has {} more; export it with --source-database {number}\n",
@@ -72,7 +72,12 @@ pub(crate) async fn run(args: &ExportArgs) -> Result<ExitCode, CliError> {
     match skipped.len() {
         0 => Ok(ExitCode::SUCCESS),
         count => Err(failure(format!(
-            "{count} keys exist in Redis, and were kept; --replace overwrites them: {}",
+            "{}: {}",
+            quantity(
+                count,
+                "key exists in Redis, and was kept; --replace overwrites it",
+                "keys exist in Redis, and were kept; --replace overwrites them"
+            ),
             examples(skipped.iter().map(|it| &**it), count)
         ))),
     }

@@ -13,7 +13,7 @@ use indicatif::HumanCount;
 
 use crate::args::ImportArgs;
 use crate::node::{CliError, failure};
-use crate::progress::{Progress, examples, print};
+use crate::progress::{Progress, examples, print, quantity};
 use crate::tool_node::{interrupted, listen_for_signals, load_config, until_signal, with_writer};
 
 /// The timeout for a peer to acknowledge a write.
@@ -67,9 +67,9 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
     drop(progress);
     match copied {
         None => Ok(interrupted(&format!(
-            "the import stopped after {} keys; run the same command again to resume: it skips keys \
+            "the import stopped after {}; run the same command again to resume: it skips keys \
              that are already copied",
-            HumanCount(done.get())
+            quantity(done.get() as usize, "key", "keys")
         ))),
         Some(Ok(report)) => {
             print(&summary(&report, args.dry_run));
@@ -82,8 +82,9 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
             match report.refused() {
                 0 => Ok(ExitCode::SUCCESS),
                 refused => Err(failure(format!(
-                    "{refused} of {} keys cannot be copied",
-                    report.seen()
+                    "{} of {} cannot be copied",
+                    HumanCount(refused),
+                    quantity(report.seen() as usize, "key", "keys")
                 ))),
             }
         }

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use headcount::console::reply::quote_if_needed;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
+use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 
 const MAX_EXAMPLES: usize = 10;
 
@@ -38,6 +38,12 @@ impl Progress {
 
 fn style(template: &str) -> ProgressStyle {
     ProgressStyle::with_template(template).expect("the templates above are well-formed")
+}
+
+/// Formats a count with the phrase that agrees with it: "1 key", or "1,200 keys".
+pub(crate) fn quantity(count: usize, singular: &str, plural: &str) -> String {
+    let phrase = if count == 1 { singular } else { plural };
+    format!("{} {phrase}", HumanCount(count as u64))
 }
 
 /// Lists the first few of `count` keys.

@@ -91,7 +91,12 @@ fn host_row((kind, node, status): (String, String, HostStatus)) -> [String; 5] {
     }
     .to_owned();
     if status.unreadable > 0 {
-        let _ = write!(state, ", cannot read {} snapshots", status.unreadable);
+        let ending = if status.unreadable == 1 { "" } else { "s" };
+        let _ = write!(
+            state,
+            ", cannot read {} snapshot{ending}",
+            status.unreadable
+        );
     }
     let capacity = status.capacity.map_or("-".to_owned(), |it| it.to_string());
     let actors = status.actors.to_string();
