@@ -450,7 +450,7 @@ impl LeaseManager {
             }
             if let Some((key, why)) = conflicts.first() {
                 tracing::warn!(
-                    rows = conflicts.len(),
+                    entries = conflicts.len(),
                     ?key,
                     ?why,
                     "some ephemeral entries of this node were not restored, because their keys \

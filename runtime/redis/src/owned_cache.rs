@@ -514,10 +514,10 @@ mod tests {
     #[test]
     fn an_entry_with_an_uncertain_removal_is_kept_and_audited_first() {
         let mut cache = cache_with(&[("k", "a", 1), ("k", "z", 2)]);
-        let row = RemovalTarget::Entries(vec![owned_key("k", "z", 0).0]);
-        remove(&mut cache, &row, RemovalOutcome::Rejected);
+        let target = RemovalTarget::Entries(vec![owned_key("k", "z", 0).0]);
+        remove(&mut cache, &target, RemovalOutcome::Rejected);
         assert_eq!(cache.next_audit(1)[0].0, owned_key("k", "a", 0));
-        remove(&mut cache, &row, RemovalOutcome::Unknown);
+        remove(&mut cache, &target, RemovalOutcome::Unknown);
         for _ in 0..2 {
             assert_eq!(
                 cache.next_audit(9),
@@ -534,8 +534,8 @@ mod tests {
     fn a_new_origin_restores_all_entries_including_late_ones_unless_being_removed() {
         let mut cache = cache_with(&[("k", "a", 1), ("k", "leaving", 2)]);
         assert!(stale(&cache).is_empty());
-        let row = RemovalTarget::Entries(vec![owned_key("k", "leaving", 0).0]);
-        let affected = cache.begin_removal(&row);
+        let target = RemovalTarget::Entries(vec![owned_key("k", "leaving", 0).0]);
+        let affected = cache.begin_removal(&target);
         cache.switch_origin("next");
         cache.switch_origin("next");
         assert_eq!(
@@ -547,7 +547,7 @@ mod tests {
         }
         cache.record_write(owned_key("k", "late", 0), OwnerShare::Member, 3, ORIGIN);
         cache.record_write(owned_key("k", "present", 0), OwnerShare::Member, 4, "next");
-        cache.end_removal(&row, &affected, RemovalOutcome::Rejected);
+        cache.end_removal(&target, &affected, RemovalOutcome::Rejected);
         assert_eq!(stale(&cache), ["slate", "sleaving"]);
     }
 

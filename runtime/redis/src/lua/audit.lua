@@ -5,20 +5,20 @@
 -- entries were not removed deliberately and must all be restored.
 local run = run_id()
 if call('HGET', RUN, 'epoch') ~= ARGV[2] or (run ~= '' and call('HGET', RUN, 'id') ~= run) then
-  return redis.error_reply('LEASELOST another process answers than the one that gave the lease, or it has other data')
+  return redis.error_reply('LEASELOST the Redis process or its data has changed since the lease was granted')
 end
 
 local function deadline_or_loss(who, slot)
-  local key, row = parse_slot(slot)
-  local content, record, value = call('HGET', owned_by(who), slot), read_row(key, row), value_of(key, row)
+  local key, entry = parse_slot(slot)
+  local content, record, value = call('HGET', owned_by(who), slot), read_record(key, entry), value_of(key, entry)
   local is_owner = record and index_of(record, who)
   if is_owner and content and value and not is_overwritten(content, value) then return deadline_of(key) end
   -- If only others own the entry, leave their record intact.
-  if is_owner then erase_row(key, row, record) end
+  if is_owner then erase_record(key, entry, record) end
   call('HDEL', owned_by(who), slot)
   return -2
 end
 
-local told = { latest() }
-for i = 3, #ARGV, 2 do table.insert(told, deadline_or_loss(ARGV[i], ARGV[i + 1])) end
-return told
+local reply = { latest() }
+for i = 3, #ARGV, 2 do table.insert(reply, deadline_or_loss(ARGV[i], ARGV[i + 1])) end
+return reply

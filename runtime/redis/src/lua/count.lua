@@ -1,20 +1,20 @@
--- INCRBY or HINCRBY of the row ARGV[2] by ARGV[3]. If ARGV[4] is not '', it sets the key's TTL in seconds.
-local key, row, by, seconds, moment = KEYS[2], ARGV[2], ARGV[3], ARGV[4], 0
-local slot, name = slot_of(key, row), string.sub(row, 2)
-local is_field = string.sub(row, 1, 1) == 'h'
+-- INCRBY or HINCRBY of the entry ARGV[2] by ARGV[3]. If ARGV[4] is not '', it sets the key's TTL in seconds.
+local key, entry, by, seconds, moment = KEYS[2], ARGV[2], ARGV[3], ARGV[4], 0
+local slot, name = slot_of(key, entry), string.sub(entry, 2)
+local is_field = string.sub(entry, 1, 1) == 'h'
 local function read()
   if is_field then return call('HGET', key, name) end
   return call('GET', key)
 end
 local is_new = begin(key)
 local before = read()
-local outcome = add_to(key, row, by)
+local outcome = add_to(key, entry, by)
 if type(outcome) == 'table' then return outcome end
 -- Read the sum as a string, because Lua numbers have only 53 bits of precision.
 local sum, content = read(), ''
-local record = read_row(key, row)
+local record = read_record(key, entry)
 if record and not before then
-  erase_row(key, row, record)
+  erase_record(key, entry, record)
   record = nil
 end
 if record then
@@ -26,20 +26,20 @@ end
 if owner ~= '' then
   local total = redis.pcall('HINCRBY', owned_by(owner), slot, by)
   if type(total) == 'table' then
-    if not before then remove_row(key, row)
+    if not before then remove_entry(key, entry)
     elseif is_field then call('HSET', key, name, before)
     else call('SET', key, before, 'KEEPTTL') end
     return total
   end
-  moment = own(key, row, record or new_record(before and true or false), owner)
+  moment = own(key, entry, record or new_record(before and true or false), owner)
   content = call('HGET', owned_by(owner), slot)
 elseif record and not record.base then
   record.base = true
-  write_row(key, row, record)
+  write_record(key, entry, record)
 end
 if seconds ~= '' and tonumber(seconds) > 0 then
   call('EXPIRE', key, seconds)
-  if call('EXISTS', rows_of(key)) == 1 then
+  if call('EXISTS', records_of(key)) == 1 then
     moment = tick()
     call('ZADD', DEADLINES, moment, key)
   end

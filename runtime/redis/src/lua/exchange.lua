@@ -10,5 +10,5 @@ elseif ARGV[5] == '' then
 else
   call('SET', key, string.sub(new, 2), 'EX', ARGV[5])
 end
-if call('EXISTS', rows_of(key)) == 1 then erase_key(key) end
+if call('EXISTS', records_of(key)) == 1 then erase_key(key) end
 return { 1, latest(), deadline_of(key), 1, old }

@@ -1,8 +1,8 @@
 -- Ownership records. This file is prepended to every script; `scripts.rs` describes the key layout.
 --
--- A row identifies an entry: a kind ('s' set member, 'h' hash field, 'v' string) and, except for a string, a name. Its
+-- An entry is identified by a kind ('s' set member, 'h' hash field, 'v' string) and, except for a string, a name. Its
 -- record in `rows:<key>` lists the owners, each with the moment of its last write, preceded by '1' if a counter also
--- has a shared part. An entry without a record is shared. `owned:<owner>` maps each slot (key and row) to the owner's
+-- has a shared part. An entry without a record is shared. `owned:<owner>` maps each slot (key and entry) to the owner's
 -- contribution: '' for a member, '=' and a digest for a value, or a number for a counter. Moments are sequence numbers
 -- that increase even across restarts and data loss (`renew.lua`), so they order any two writes.
 local meta, owner, call = KEYS[1], ARGV[1], redis.call
@@ -12,10 +12,10 @@ local LEASES, NAMES, NODES, DEAD = meta .. 'leases', meta .. 'names', meta .. 'n
 -- the moment at which it began.
 local DEADLINES, RUN = meta .. 'deadlines', meta .. 'run'
 
-local function rows_of(key) return meta .. 'rows:' .. key end
+local function records_of(key) return meta .. 'rows:' .. key end
 local function owned_by(who) return meta .. 'owned:' .. who end
 local function origin_of(who) return string.match(who, '^[^#]+') end
-local function slot_of(key, row) return #key .. ':' .. key .. row end
+local function slot_of(key, entry) return #key .. ':' .. key .. entry end
 local function tick() return call('INCR', meta .. 'seq') end
 
 local function parse_slot(slot)
@@ -33,8 +33,8 @@ local function latest() return tonumber(call('GET', meta .. 'seq') or '0') end
 
 -- The server's run id, which changes after a restart or a failover. '' if the ACL denies INFO.
 local function run_id()
-  local told = redis.pcall('INFO', 'server')
-  return type(told) == 'string' and string.match(told, 'run_id:(%x+)') or ''
+  local info = redis.pcall('INFO', 'server')
+  return type(info) == 'string' and string.match(info, 'run_id:(%x+)') or ''
 end
 
 -- When a key expires, by Redis's clock; -1 for never.
@@ -46,8 +46,8 @@ end
 
 local function new_record(base) return { base = base, owners = {}, since = {} } end
 
-local function read_row(key, row)
-  local text = call('HGET', rows_of(key), row)
+local function read_record(key, entry)
+  local text = call('HGET', records_of(key), entry)
   if not text then return nil end
   local record = new_record(string.sub(text, 1, 1) == '1')
   for who, moment in string.gmatch(string.sub(text, 2), '(%S+)@(%d+)') do
@@ -57,16 +57,16 @@ local function read_row(key, row)
   return record
 end
 
-local function delete_record(key, row)
-  call('HDEL', rows_of(key), row)
-  if call('EXISTS', rows_of(key)) == 0 then call('ZREM', DEADLINES, key) end
+local function delete_record(key, entry)
+  call('HDEL', records_of(key), entry)
+  if call('EXISTS', records_of(key)) == 0 then call('ZREM', DEADLINES, key) end
 end
 
-local function write_row(key, row, record)
-  if #record.owners == 0 then return delete_record(key, row) end
-  local words = { record.base and '1' or '0' }
-  for _, who in ipairs(record.owners) do table.insert(words, string.format('%s@%d', who, record.since[who])) end
-  call('HSET', rows_of(key), row, table.concat(words, ' '))
+local function write_record(key, entry, record)
+  if #record.owners == 0 then return delete_record(key, entry) end
+  local parts = { record.base and '1' or '0' }
+  for _, who in ipairs(record.owners) do table.insert(parts, string.format('%s@%d', who, record.since[who])) end
+  call('HSET', records_of(key), entry, table.concat(parts, ' '))
 end
 
 local function index_of(record, who)
@@ -74,24 +74,24 @@ local function index_of(record, who)
 end
 
 -- Removes an entry's ownership. The owners' nodes are notified in their next heartbeat.
-local function erase_row(key, row, record)
-  local slot = slot_of(key, row)
+local function erase_record(key, entry, record)
+  local slot = slot_of(key, entry)
   for _, who in ipairs(record.owners) do
     call('HDEL', owned_by(who), slot)
     call('HSET', meta .. 'lost:' .. origin_of(who), who .. ' ' .. slot, tick())
   end
-  delete_record(key, row)
+  delete_record(key, entry)
 end
 
 -- Calls a command with many arguments, in batches that fit Lua's stack.
-local function call_with(name, key, words)
-  for first = 1, #words, 1000 do call(name, key, unpack(words, first, math.min(first + 999, #words))) end
+local function call_with(name, key, args)
+  for first = 1, #args, 1000 do call(name, key, unpack(args, first, math.min(first + 999, #args))) end
 end
 
--- Like erase_row for all entries of a key, with one moment and few commands, because a script blocks Redis.
+-- Like erase_record for all entries of a key, with one moment and few commands, because a script blocks Redis.
 local function erase_key(key)
   local moment, slots, lost = tick(), {}, {}
-  local all = call('HGETALL', rows_of(key))
+  local all = call('HGETALL', records_of(key))
   for i = 1, #all, 2 do
     local slot = slot_of(key, all[i])
     for who in string.gmatch(string.sub(all[i + 1], 2), '(%S+)@%d+') do
@@ -103,8 +103,8 @@ local function erase_key(key)
     end
   end
   for who, of_owner in pairs(slots) do call_with('HDEL', owned_by(who), of_owner) end
-  for origin, words in pairs(lost) do call_with('HSET', meta .. 'lost:' .. origin, words) end
-  call('DEL', rows_of(key))
+  for origin, args in pairs(lost) do call_with('HSET', meta .. 'lost:' .. origin, args) end
+  call('DEL', records_of(key))
   call('ZREM', DEADLINES, key)
 end
 
@@ -112,17 +112,17 @@ end
 -- key does not exist.
 local function begin(key)
   if call('EXISTS', key) == 1 then return 0 end
-  if call('EXISTS', rows_of(key)) == 1 then erase_key(key) end
+  if call('EXISTS', records_of(key)) == 1 then erase_key(key) end
   return 1
 end
 
 -- Adds an owner to an entry. Returns the moment of the write: the given one, or a new one.
-local function own(key, row, record, who, content, moment)
-  local origin, slot = origin_of(who), slot_of(key, row)
+local function own(key, entry, record, who, content, moment)
+  local origin, slot = origin_of(who), slot_of(key, entry)
   moment = moment or tick()
   if not index_of(record, who) then table.insert(record.owners, who) end
   record.since[who] = moment
-  write_row(key, row, record)
+  write_record(key, entry, record)
   call('SADD', meta .. 'owners:' .. origin, who)
   if content then call('HSET', owned_by(who), slot, content) end
   call('HDEL', meta .. 'lost:' .. origin, who .. ' ' .. slot)
@@ -130,8 +130,8 @@ local function own(key, row, record, who, content, moment)
 end
 
 -- The value of an entry, or nil if it does not exist or the key has another type.
-local function value_of(key, row)
-  local kind, name, value = string.sub(row, 1, 1), string.sub(row, 2)
+local function value_of(key, entry)
+  local kind, name, value = string.sub(entry, 1, 1), string.sub(entry, 2)
   if kind == 's' then
     value = redis.pcall('SISMEMBER', key, name)
     return value == 1 and '' or nil
@@ -140,15 +140,15 @@ local function value_of(key, row)
   return type(value) == 'string' and value or nil
 end
 
-local function remove_row(key, row)
-  local kind, name = string.sub(row, 1, 1), string.sub(row, 2)
+local function remove_entry(key, entry)
+  local kind, name = string.sub(entry, 1, 1), string.sub(entry, 2)
   if kind == 's' then redis.pcall('SREM', key, name)
   elseif kind == 'h' then redis.pcall('HDEL', key, name)
   else call('DEL', key) end
 end
 
-local function add_to(key, row, by)
-  if string.sub(row, 1, 1) == 'h' then return redis.pcall('HINCRBY', key, string.sub(row, 2), by) end
+local function add_to(key, entry, by)
+  if string.sub(entry, 1, 1) == 'h' then return redis.pcall('HINCRBY', key, string.sub(entry, 2), by) end
   return redis.pcall('INCRBY', key, by)
 end
 
@@ -167,36 +167,36 @@ local function is_overwritten(content, value)
 end
 
 -- Removes an owner's contribution to an entry, and the entry itself if nothing else remains.
-local function drop_row(who, slot, content)
+local function drop_entry(who, slot, content)
   call('HDEL', owned_by(who), slot)
-  local key, row = parse_slot(slot)
-  local record = read_row(key, row)
+  local key, entry = parse_slot(slot)
+  local record = read_record(key, entry)
   local at = record and index_of(record, who)
   if not at then return end
   table.remove(record.owners, at)
-  local last, value = #record.owners == 0, value_of(key, row)
+  local last, value = #record.owners == 0, value_of(key, entry)
   if not value then
     -- The entry has expired or was removed, or the key now has another type: there is nothing to remove.
-  elseif string.sub(row, 1, 1) == 's' then
-    if last then remove_row(key, row) end
+  elseif string.sub(entry, 1, 1) == 's' then
+    if last then remove_entry(key, entry) end
   elseif string.sub(content, 1, 1) == '=' then
     -- Do not remove a value that another program has written since.
-    if not is_overwritten(content, value) then remove_row(key, row) end
+    if not is_overwritten(content, value) then remove_entry(key, entry) end
   else
-    add_to(key, row, negated(content))
-    if last and not record.base then remove_row(key, row) end
+    add_to(key, entry, negated(content))
+    if last and not record.base then remove_entry(key, entry) end
   end
-  write_row(key, row, record)
+  write_record(key, entry, record)
 end
 
 -- Removes about `limit` of an owner's entries, and at least one. Returns how many remain.
-local function drop_rows(who, limit)
+local function drop_entries(who, limit)
   local cursor, dropped = '0', 0
   repeat
     local found = call('HSCAN', owned_by(who), cursor, 'COUNT', limit)
     cursor = found[1]
     for i = 1, #found[2], 2 do
-      drop_row(who, found[2][i], found[2][i + 1])
+      drop_entry(who, found[2][i], found[2][i + 1])
       dropped = dropped + 1
     end
   until dropped > 0 or cursor == '0'
@@ -215,7 +215,7 @@ end
 local function bury(origin, limit)
   local who = call('SRANDMEMBER', meta .. 'owners:' .. origin)
   if who then
-    drop_rows(who, limit)
+    drop_entries(who, limit)
     return 1
   end
   local name = call('HGET', NODES, origin)

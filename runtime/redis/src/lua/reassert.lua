@@ -21,8 +21,8 @@ local function obstacle(outcome)
   return why
 end
 
-local function write_value(key, row, value)
-  if string.sub(row, 1, 1) == 'h' then return redis.pcall('HSET', key, string.sub(row, 2), value) end
+local function write_value(key, entry, value)
+  if string.sub(entry, 1, 1) == 'h' then return redis.pcall('HSET', key, string.sub(entry, 2), value) end
   return redis.pcall('SET', key, value, 'KEEPTTL')
 end
 
@@ -48,8 +48,8 @@ local function was_taken(suffix, slot, moment)
 end
 
 -- Returns the moment of the owners' latest write, and whether all their contributions are counts.
-local function standing(key, row, record)
-  local slot, newest, all_count = slot_of(key, row), 0, true
+local function summarize_owners(key, entry, record)
+  local slot, newest, all_count = slot_of(key, entry), 0, true
   for _, who in ipairs(record.owners) do
     newest = math.max(newest, record.since[who])
     all_count = all_count and is_count(call('HGET', owned_by(who), slot) or '')
@@ -58,18 +58,18 @@ local function standing(key, row, record)
 end
 
 -- Takes over an existing entry that this node owned. It may be older than the node's latest write.
-local function take_over(key, row, record, was, is, what, rest, moment)
-  local slot = slot_of(key, row)
+local function take_over(key, entry, record, was, is, what, rest, moment)
+  local slot = slot_of(key, entry)
   local content, since, is_replaced = call('HGET', owned_by(was), slot), record.since[was], false
   if moment > since and what ~= 's' then
     local why
     if is_count(content) and is_count(rest) then
-      why = obstacle(add_to(key, row, negated(content))) or obstacle(add_to(key, row, rest))
+      why = obstacle(add_to(key, entry, negated(content))) or obstacle(add_to(key, entry, rest))
       content = rest
-    elseif record.base or standing(key, row, record) > moment then
-      return 'STANDING others have counted on an older value since'
+    elseif record.base or summarize_owners(key, entry, record) > moment then
+      return 'CONFLICT other nodes have since incremented an older value'
     else
-      why = obstacle(write_value(key, row, rest))
+      why = obstacle(write_value(key, entry, rest))
       content, is_replaced = content_of(what, rest), true
     end
     if why then return why end
@@ -77,59 +77,59 @@ local function take_over(key, row, record, was, is, what, rest, moment)
   call('HDEL', owned_by(was), slot)
   table.remove(record.owners, index_of(record, was))
   if is_replaced then
-    erase_row(key, row, record)
+    erase_record(key, entry, record)
     record = new_record(false)
   end
-  own(key, row, record, is, content, math.max(moment, since))
+  own(key, entry, record, is, content, math.max(moment, since))
 end
 
 -- Rewrites a missing entry.
-local function write_again(key, row, is, what, rest, moment)
+local function write_again(key, entry, is, what, rest, moment)
   local outcome
-  if what == 's' then outcome = redis.pcall('SADD', key, string.sub(row, 2))
-  elseif what == 'n' then outcome = add_to(key, row, rest)
-  elseif row == 'v' and call('EXISTS', key) == 1 then return 'WRONGTYPE another type stands there'
-  else outcome = write_value(key, row, rest) end
+  if what == 's' then outcome = redis.pcall('SADD', key, string.sub(entry, 2))
+  elseif what == 'n' then outcome = add_to(key, entry, rest)
+  elseif entry == 'v' and call('EXISTS', key) == 1 then return 'WRONGTYPE the key holds another type'
+  else outcome = write_value(key, entry, rest) end
   local why = obstacle(outcome)
   if why then return why end
-  own(key, row, new_record(false), is, content_of(what, rest), moment)
+  own(key, entry, new_record(false), is, content_of(what, rest), moment)
 end
 
-local function replace(key, row, is, value, moment)
-  local why = obstacle(write_value(key, row, value))
+local function replace(key, entry, is, value, moment)
+  local why = obstacle(write_value(key, entry, value))
   if why then return why end
-  own(key, row, new_record(false), is, digest(value), moment)
+  own(key, entry, new_record(false), is, digest(value), moment)
 end
 
 -- Adds this node's count, or a value that it set and others then incremented, to the existing counter.
-local function join(key, row, record, is, rest, moment)
-  local slot, before = slot_of(key, row), value_of(key, row)
-  local why = obstacle(add_to(key, row, rest))
+local function join(key, entry, record, is, rest, moment)
+  local slot, before = slot_of(key, entry), value_of(key, entry)
+  local why = obstacle(add_to(key, entry, rest))
   if why then return why end
   for _, who in ipairs(record.owners) do
     if string.sub(call('HGET', owned_by(who), slot) or '', 1, 1) == '=' then call('HSET', owned_by(who), slot, before) end
   end
-  own(key, row, record, is, rest, moment)
+  own(key, entry, record, is, rest, moment)
 end
 
 -- Merges with an existing entry that this node did not own.
-local function meet(key, row, record, is, what, rest, moment)
+local function meet(key, entry, record, is, what, rest, moment)
   if not record then
-    if what == 'n' then return join(key, row, new_record(true), is, rest, moment) end
+    if what == 'n' then return join(key, entry, new_record(true), is, rest, moment) end
     -- It is unknown whether the entry predates the restart or was written since, and a newer write must survive.
-    return what == 's' and '' or 'STANDING a value of nobody stands there'
+    return what == 's' and '' or 'CONFLICT the entry has a value without an owner'
   end
   if what == 's' then
-    own(key, row, record, is, '', moment)
+    own(key, entry, record, is, '', moment)
     return nil
   end
-  local newest, all_count = standing(key, row, record)
-  if what == 'n' and (all_count or moment > newest) then return join(key, row, record, is, rest, moment) end
+  local newest, all_count = summarize_owners(key, entry, record)
+  if what == 'n' and (all_count or moment > newest) then return join(key, entry, record, is, rest, moment) end
   if what == '=' and moment > newest then
-    erase_row(key, row, record)
-    return replace(key, row, is, rest, moment)
+    erase_record(key, entry, record)
+    return replace(key, entry, is, rest, moment)
   end
-  if what == '=' and all_count and is_count(rest) then return join(key, row, record, is, rest, moment) end
+  if what == '=' and all_count and is_count(rest) then return join(key, entry, record, is, rest, moment) end
   return ''
 end
 
@@ -145,25 +145,25 @@ end
 
 local function reassert(suffix, slot, payload, moment, deadline, learned)
   local is, what, rest = origin .. suffix, string.sub(payload, 1, 1), string.sub(payload, 2)
-  local key, row = parse_slot(slot)
-  local record, value, existed = read_row(key, row), value_of(key, row), call('EXISTS', key) == 1
+  local key, entry = parse_slot(slot)
+  local record, value, existed = read_record(key, entry), value_of(key, entry), call('EXISTS', key) == 1
   local was, why = owner_in(record, suffix), nil
   if not was and was_taken(suffix, slot, moment) then return '' end
   if record and (not value or (was and is_overwritten(call('HGET', owned_by(was), slot), value))) then
     -- It has expired, or another program has removed or overwritten it.
     local is_older = was and record.since[was] >= moment
-    erase_row(key, row, record)
+    erase_record(key, entry, record)
     if is_older then return '' end
     record, was = nil, nil
   end
   if was then
-    why = take_over(key, row, record, was, is, what, rest, moment)
+    why = take_over(key, entry, record, was, is, what, rest, moment)
   elseif value then
-    why = meet(key, row, record, is, what, rest, moment)
+    why = meet(key, entry, record, is, what, rest, moment)
   elseif deadline ~= '' and tonumber(deadline) <= clock() then
     return ''
   else
-    why = write_again(key, row, is, what, rest, moment)
+    why = write_again(key, entry, is, what, rest, moment)
   end
   if not why then restore_deadline(key, deadline, learned, existed, was) end
   return why

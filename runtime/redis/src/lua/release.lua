@@ -1,2 +1,2 @@
 -- Removes about ARGV[3] entries of the owner ARGV[2]. Returns how many remain.
-return drop_rows(ARGV[2], ARGV[3])
+return drop_entries(ARGV[2], ARGV[3])

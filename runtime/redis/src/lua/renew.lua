@@ -8,16 +8,16 @@
 -- backwards, this Redis may have older data than nodes have seen. The first node to notice begins a new epoch. Nodes
 -- that know a different epoch lose their origins, so they restore all their entries under new ones.
 local EPOCH = 2 ^ 36
-local origin, heard, told = ARGV[2], tonumber(ARGV[4]), tonumber(ARGV[5])
-local known, drawn = string.match(ARGV[6], '^(%x*) (%x+)$')
+local origin, previous, highest = ARGV[2], tonumber(ARGV[4]), tonumber(ARGV[5])
+local known, new_epoch = string.match(ARGV[6], '^(%x*) (%x+)$')
 local run, moment, epoch = run_id(), latest(), call('HGET', RUN, 'epoch')
 -- A node that may not read the run id neither begins an epoch because of that nor causes others to begin one.
-if not epoch or moment < told or (run ~= '' and call('HGET', RUN, 'id') ~= run) then
-  epoch = drawn
+if not epoch or moment < highest or (run ~= '' and call('HGET', RUN, 'id') ~= run) then
+  epoch = new_epoch
   call('HSET', RUN, 'epoch', epoch, 'began', moment)
   if run ~= '' then call('HSET', RUN, 'id', run) end
   -- Keep moments monotonic across epochs by restarting above every moment issued so far.
-  call('SET', meta .. 'seq', string.format('%d', (math.floor(math.max(moment, told) / EPOCH) + 1) * EPOCH))
+  call('SET', meta .. 'seq', string.format('%d', (math.floor(math.max(moment, highest) / EPOCH) + 1) * EPOCH))
 end
 if known ~= '' and known ~= epoch then end_origin(origin) end
 local is_alive = call('ZSCORE', LEASES, origin) and 1 or 0
@@ -25,7 +25,7 @@ if is_alive == 1 then call('ZADD', LEASES, clock() + ARGV[3], origin) end
 local lost, deadlines = {}, {}
 local all = call('HGETALL', meta .. 'lost:' .. origin)
 for i = 1, #all, 2 do
-  if tonumber(all[i + 1]) <= heard then
+  if tonumber(all[i + 1]) <= previous then
     call('HDEL', meta .. 'lost:' .. origin, all[i])
   else
     table.insert(lost, all[i])
