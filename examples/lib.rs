@@ -45,7 +45,7 @@ mod manual {
         Matchmaking: "../docs/guides/matchmaking.md",
         Parties: "../docs/guides/parties.md",
         GameServers: "../docs/guides/dedicated-servers.md",
-        Rankings: "../docs/guides/leaderboards.md",
+        Leaderboards: "../docs/guides/leaderboards.md",
         Recipes: "../docs/guides/recipes.md",
         Guarantees: "../docs/concepts/consistency.md",
         Disk: "../docs/guides/persistence.md",

@@ -67,8 +67,8 @@ pub struct ClusterConfig {
     /// Whether `start` fails when no seed is reached within `join_timeout`. Default false: the node
     /// continues alone.
     pub require_join: bool,
-    /// The expected number of nodes. While fewer are Up, all seeds are probed again. Default 0:
-    /// unknown.
+    /// The former name of [`cluster_size`](Self::cluster_size).
+    #[doc(hidden)]
     pub fleet_size: usize,
     /// The nodes of which more than half must stay usable as home nodes when links break. Default:
     /// none.
@@ -132,6 +132,18 @@ impl ClusterConfig {
             outbox_stream_bytes: DEFAULT_STREAM_BYTES,
             outbox_bulk_bytes: DEFAULT_BULK_BYTES,
         }
+    }
+
+    /// The expected number of nodes. While fewer are Up, all seeds are probed again. Default 0:
+    /// unknown.
+    #[doc(alias = "fleet_size")]
+    pub fn cluster_size(&self) -> usize {
+        self.fleet_size
+    }
+
+    /// Sets [`cluster_size`](Self::cluster_size).
+    pub fn set_cluster_size(&mut self, nodes: usize) {
+        self.fleet_size = nodes;
     }
 
     /// How long a member can be silent before it is Down. Phi grows by one for each mean heartbeat

@@ -75,7 +75,7 @@ pub enum ClusterEvent {
         accepted: usize,
     },
     /// This node and another differ in keys, a setting or the version. Emitted only while fewer
-    /// than `fleet_size` nodes are Up.
+    /// than `cluster_size` nodes are Up.
     Refused,
     /// No seed was reached within `join_timeout`, the seeds that were reached have gone, or this
     /// node is the only seed. Unless it has found other peers, the node continues alone. It keeps

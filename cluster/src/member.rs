@@ -51,10 +51,17 @@ pub enum GoneReason {
     Superseded,
     /// Another node reported it as Gone, without a reason.
     Reported,
+    /// The former name of [`Forgotten`](Self::Forgotten).
+    #[doc(hidden)]
+    WrittenOff,
+}
+
+impl GoneReason {
     /// An operator removed it with `FORGET`. Nodes of version 0.1.0 lack this variant and receive
     /// `Left` instead.
-    #[doc(alias = "forgotten")]
-    WrittenOff,
+    #[doc(alias = "WrittenOff")]
+    #[allow(non_upper_case_globals)] // used as a variant
+    pub const Forgotten: Self = Self::WrittenOff;
 }
 
 /// A node's information about another member: its state and the health of the connection to it.

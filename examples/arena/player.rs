@@ -78,7 +78,7 @@ async fn handle_player(
     )
     .await?;
 
-    let rating = arena.wins.place(&name).map_or(0, |ranked| ranked.points) as i32;
+    let rating = arena.wins.place(&name).map_or(0, |entry| entry.points) as i32;
     let pool = arena.matches.pool("duel", 2).teams(2).widening(2, 2);
     let id = if let Some(id) = id {
         id

@@ -109,7 +109,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "A voter or a persistent node is missing, or fewer than fleet_size nodes are up."
+          summary: "A voter or a persistent node is missing, or fewer than cluster_size nodes are up."
           description: "Start the nodes that headcount doctor names."
       - alert: HeadcountReplicasDiffered
         expr: increase(headcount_differing_rows_total[1h]) > 0

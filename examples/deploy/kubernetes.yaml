@@ -40,7 +40,7 @@ metadata:
   name: headcount
 spec:
   serviceName: headcount
-  # HEADCOUNT_FLEET_SIZE below is the same number.
+  # HEADCOUNT_CLUSTER_SIZE below is the same number.
   replicas: 3
   # No pod is ready alone, so none may wait for the one before it.
   podManagementPolicy: Parallel
@@ -91,7 +91,7 @@ spec:
             - name: HEADCOUNT_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             # An update stops at the first pod that cannot reach the others.
-            - { name: HEADCOUNT_FLEET_SIZE, value: "3" }
+            - { name: HEADCOUNT_CLUSTER_SIZE, value: "3" }
             - { name: HEADCOUNT_DATA_DIR, value: /var/lib/headcount }
             # In a pod with an IPv6 address, 0.0.0.0 means [::].
             - { name: HEADCOUNT_LISTEN, value: "0.0.0.0:7946" }
@@ -194,7 +194,7 @@ spec:
                 capabilities: { drop: [ALL] }
               # The command joins the cluster as a temporary node, so these are the same as above.
               env:
-                - { name: HEADCOUNT_FLEET_SIZE, value: "3" }
+                - { name: HEADCOUNT_CLUSTER_SIZE, value: "3" }
                 - { name: HEADCOUNT_SEEDS, value: "headcount:7946" }
                 - { name: HEADCOUNT_KEYS_FILE, value: /etc/headcount/keys }
                 - { name: HEADCOUNT_HOME_REQUIRES, value: majority }

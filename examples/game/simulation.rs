@@ -26,7 +26,7 @@ fn no_star_gives_two_points() {
         .tick(Duration::from_millis(20))
         .configure(|config| {
             config.home_requires = HomeRequires::Majority;
-            config.fleet_size = 3;
+            config.set_cluster_size(3);
             config.data_dir = Some("data".into());
         });
     simulation

@@ -434,7 +434,7 @@ pub trait Presence: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// [`Error::TooLarge`], [`Error::OutOfMemory`], [`Error::TryAgain`], [`Error::OutcomeUnknown`],
-    /// [`Error::NotConfirmed`] where `home_requires` is `majority`, [`Error::HomedOwned`],
+    /// [`Error::NotConfirmed`] where `home_requires` is `majority`, [`Error::AtomicOwned`],
     /// [`Error::TooMany`] open calls, [`Error::Closed`].
     fn set_nx(&self, key: impl Arg, value: impl Arg) -> impl Future<Output = Result<bool>> + Send;
 

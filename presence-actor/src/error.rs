@@ -90,7 +90,7 @@ pub enum Error {
         name: &'static str,
     },
     /// There are more arguments, subscriptions, watches or calls than their limit allows.
-    #[error("ERR {count} {what} are over the limit of {limit} ({name})")]
+    #[error("ERR {count} {what} are over the limit of {limit} ({})", setting_name(.name))]
     TooMany {
         /// A description of what was counted.
         what: &'static str,
@@ -163,6 +163,7 @@ pub enum Error {
     TryAgain(TryAgain),
     /// The key's home node stopped responding or was partitioned away, or this node left before the
     /// reply arrived. The command may have been executed, or may still be.
+    // The changelog promises that the text contains "may have been carried out".
     #[error(
         "ERR the outcome is unknown: the key's home node stopped responding or was partitioned \
          from other nodes, or this node left first; the command may have been carried out, or may \
@@ -178,14 +179,13 @@ pub enum Error {
         /// The reason reported by the home node.
         reason: String,
     },
-    /// An atomic write was attempted through an owned or session handle. The key's home node
-    /// performs the write, so its entries cannot be owned by this node or session.
+    /// The former name of [`AtomicOwned`](Self::AtomicOwned).
+    #[doc(hidden)]
     #[error(
         "ERR this command writes on the key's home node, so its entries cannot be owned by a node \
          or a session; use a handle for shared entries, or `Node::lock` for a lock that is \
          released when its node stops"
     )]
-    #[doc(alias = "AtomicOwned")]
     HomedOwned,
     /// An increment or append was refused because the value is ephemeral, and the result would
     /// outlive it.
@@ -219,6 +219,12 @@ pub enum Error {
 }
 
 impl Error {
+    /// An atomic write was attempted through an owned or session handle. The key's home node
+    /// performs the write, so its entries cannot be owned by this node or session.
+    #[doc(alias = "HomedOwned")]
+    #[allow(non_upper_case_globals)] // used as a variant
+    pub const AtomicOwned: Self = Self::HomedOwned;
+
     /// The error of a command that needs another type than the stream at `key`.
     pub(crate) fn holds_stream(key: &[u8], needed: Type) -> Self {
         Self::ForeignType {
@@ -306,6 +312,15 @@ pub enum TryAgain {
         /// The number of such nodes that are Up.
         older: usize,
     },
+}
+
+/// The name that the manual uses for a limit. [`Error::TooMany`] keeps a former name, because
+/// programs compare it.
+fn setting_name(limit: &str) -> &str {
+    match limit {
+        "max_homed_calls" => "max_atomic_calls",
+        other => other,
+    }
 }
 
 /// Formats a key for an error message: non-printable bytes are escaped, and it is truncated to 64

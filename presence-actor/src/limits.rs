@@ -217,7 +217,8 @@ pub struct Limits {
     pub max_clock_skew: Duration,
     /// How long `subscribe` waits for peers to confirm. Default 2 s.
     pub subscribe_wait: Duration,
-    /// Most pending atomic commands from this node. Default 10,000.
+    /// The former name of [`max_atomic_calls`](Self::max_atomic_calls).
+    #[doc(hidden)]
     pub max_homed_calls: usize,
     /// Most blocked pops (`brpop`, `blpop`) of this node at once. Default 10,000.
     pub max_blocked_pops: usize,
@@ -235,8 +236,8 @@ pub struct Limits {
     /// The nodes that count towards a majority when `home_requires` is [`HomeRequires::Majority`],
     /// at most [`MAX_VOTERS`]. Default: empty, so the cluster chooses up to five nodes.
     pub voters: BTreeSet<NodeId>,
-    /// The expected cluster size. A node is ready once more than half of that many nodes have met.
-    /// Default 0: no wait.
+    /// The former name of [`cluster_size`](Self::cluster_size).
+    #[doc(hidden)]
     pub fleet_size: usize,
     /// How long entries whose owner is not in the membership stay hidden before they are removed.
     /// Default 10 min.
@@ -253,6 +254,31 @@ pub struct Limits {
     /// maintains this.
     #[doc(hidden)]
     pub has_peer_before_0_1_4: bool,
+}
+
+impl Limits {
+    /// Most pending atomic commands from this node. Default 10,000.
+    #[doc(alias = "max_homed_calls")]
+    pub fn max_atomic_calls(&self) -> usize {
+        self.max_homed_calls
+    }
+
+    /// Sets [`max_atomic_calls`](Self::max_atomic_calls).
+    pub fn set_max_atomic_calls(&mut self, calls: usize) {
+        self.max_homed_calls = calls;
+    }
+
+    /// The expected cluster size. A node is ready once more than half of that many nodes have met.
+    /// Default 0: no wait.
+    #[doc(alias = "fleet_size")]
+    pub fn cluster_size(&self) -> usize {
+        self.fleet_size
+    }
+
+    /// Sets [`cluster_size`](Self::cluster_size).
+    pub fn set_cluster_size(&mut self, nodes: usize) {
+        self.fleet_size = nodes;
+    }
 }
 
 impl Default for Limits {

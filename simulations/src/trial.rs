@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use headcount::Key;
+use headcount::ClusterKey;
 use serde::{Deserialize, Serialize};
 
 use crate::checkers::{self, Verdict, Violation};
@@ -125,7 +125,7 @@ fn has_disks(plan: &Plan) -> bool {
 /// The cluster key for every fourth seed, because guarantees must also hold with encryption. The
 /// simulated network cannot recognize an encrypted snapshot, so plans that interrupt a snapshot run
 /// without a key.
-fn cluster_key(plan: &Plan) -> Option<Key> {
+fn cluster_key(plan: &Plan) -> Option<ClusterKey> {
     let breaks_snapshot = plan
         .faults()
         .any(|(_, fault)| matches!(fault, Fault::BreakSnapshot { .. }));

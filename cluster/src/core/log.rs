@@ -195,7 +195,7 @@ impl MembershipLog {
             GoneReason::Left => "it left gracefully",
             GoneReason::GraceOver => "it did not respond within the grace period",
             GoneReason::Superseded => "a newer incarnation of it has appeared",
-            GoneReason::WrittenOff => "an operator removed it with FORGET",
+            GoneReason::Forgotten => "an operator removed it with FORGET",
             GoneReason::Reported => "a peer reported it as gone",
         };
         info!(node = %self.node, peer = %member.node, addr = %member.addr, incarnation = %member.incarnation, "{} is gone: {description}", member.node);

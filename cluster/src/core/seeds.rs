@@ -209,14 +209,14 @@ impl Core {
         }
     }
 
-    /// Whether fewer than `fleet_size` nodes are Up. A seed's name may resolve to more nodes by
+    /// Whether fewer than `cluster_size` nodes are Up. A seed's name may resolve to more nodes by
     /// now.
     fn is_below_expected_size(&self) -> bool {
         1 + self
             .members()
             .filter(|(member, state)| *state == MemberState::Up && !member.node.is_tool())
             .count()
-            < self.config.fleet_size
+            < self.config.cluster_size()
     }
 
     /// Detects an existing cluster with different keys or settings. Its nodes keep probing their
@@ -568,8 +568,8 @@ impl Core {
     }
 
     /// Reports that this node continues alone. Nothing is logged if other nodes have found it, or
-    /// if a seed was reached and has since gone. A node that is waiting for `fleet_size` nodes logs
-    /// that instead.
+    /// if a seed was reached and has since gone. A node that is waiting for `cluster_size` nodes
+    /// logs that instead.
     fn report_alone(&mut self) {
         self.seeds.may_be_alone = false;
         let tried = self.seeds.failures();
@@ -754,7 +754,7 @@ mod tests {
         };
         let mut config = ClusterConfig::new(name("a"), ([127, 0, 0, 1], 1).into());
         config.seeds = vec![seed.addr.to_string()];
-        config.fleet_size = 2;
+        config.set_cluster_size(2);
         let mut core = Core::new(Rc::new(config), Duration::ZERO, WallMs(0), 1);
         core.start();
         core.handle_dial_result(

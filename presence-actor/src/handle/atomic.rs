@@ -82,7 +82,7 @@ impl ClusterPresence {
 
     async fn execute_on_home(&self, command: AtomicCommand) -> Result<Executed> {
         if command.may_add_entries() && !self.scope.owner.is_shared() {
-            return Err(Error::HomedOwned);
+            return Err(Error::AtomicOwned);
         }
         let shared = &*self.scope.shared;
         let pop_source = if let AtomicCommand::Pop { end, key, .. } = &command {

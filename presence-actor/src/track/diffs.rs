@@ -71,7 +71,7 @@ impl Drop for PresenceDiffs {
 impl fmt::Debug for PresenceDiffs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PresenceDiffs")
-            .field("row_key", &self.topic.hash_key)
+            .field("hash_key", &self.topic.hash_key)
             .finish_non_exhaustive()
     }
 }

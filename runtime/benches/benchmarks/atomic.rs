@@ -51,7 +51,7 @@ impl Cluster {
             command.args([
                 "--seeds",
                 &listens.join(","),
-                "--fleet-size",
+                "--cluster-size",
                 "3",
                 "--home-requires",
                 home_requires,

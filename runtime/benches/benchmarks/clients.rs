@@ -285,7 +285,7 @@ impl Cluster {
         let resp_listen = format!("127.0.0.1:{}", self.resp_ports[node]);
         let mut command = Command::new(env!("CARGO_BIN_EXE_headcount"));
         command
-            .args(["node", "--log", "error", "--fleet-size", "3"])
+            .args(["node", "--log", "error", "--cluster-size", "3"])
             .args(["--name", &format!("n{node}")])
             .args(["--listen", &self.addresses[node]])
             .args(["--seeds", &self.addresses.join(",")])

@@ -13,11 +13,14 @@ export interface SocketInfo {
 }
 
 /** The callbacks of a connected client. */
-export interface Hears {
+export interface SocketCallbacks {
   packet(packet: string): void;
   /** Called when the socket is disconnected from elsewhere, or its node stops. Its `disconnectReason` says which. */
   end?(): void;
 }
+
+/** The former name of {@link SocketCallbacks}. */
+export type Hears = SocketCallbacks;
 
 /** A room name. A number is converted to a string. */
 export type Room = string | number;
@@ -112,7 +115,7 @@ export class Chosen {
 /** A namespace of rooms. Used as a selection, it selects all of its sockets. */
 export class Rooms extends Chosen {
   /** Registers a client with this node. Each connection needs a unique id. */
-  connect(id: string, callbacks: Hears, data: Data = ""): RoomSocket {
+  connect(id: string, callbacks: SocketCallbacks, data: Data = ""): RoomSocket {
     const socket = nextCallId();
     native.connectSocket(this.handle, id, data, socket);
     const connected = new RoomSocket(id, socket, this.dispatcher);

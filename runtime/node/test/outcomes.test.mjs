@@ -75,7 +75,7 @@ test("the outcome of an atomic command is unknown if its home node crashes", asy
   // Without a majority, the remaining node cannot take over and execute the commands again.
   const { node, child } = await startPausablePair(context, { homeRequires: "majority", limits: { homeWait: "2s" } });
   // About half of the keys have their home on the peer.
-  const increment = () => Array.from({ length: 64 }, (_, index) => node.presence.homed().incr(`count:${index}`));
+  const increment = () => Array.from({ length: 64 }, (_, index) => node.presence.atomic().incr(`count:${index}`));
   await Promise.allSettled(increment());
   await pause(child);
   const pending = Promise.allSettled(increment());
@@ -90,5 +90,5 @@ test("a command that had no effect has no outcome", async (context) => {
   const { node } = await startPair(context);
   const hasNoOutcome = (error) => error.code === "ERR" && !("outcome" in error);
   await assert.rejects(node.presence.acknowledged(2, 50).set("key", "value"), hasNoOutcome);
-  await assert.rejects(node.presence.homed().incr("linked"), hasNoOutcome);
+  await assert.rejects(node.presence.atomic().incr("linked"), hasNoOutcome);
 });

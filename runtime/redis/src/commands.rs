@@ -75,7 +75,7 @@ impl RedisPresence {
         if self.scope.owner == EntryOwner::Shared {
             Ok(backend)
         } else {
-            Err(Error::HomedOwned)
+            Err(Error::AtomicOwned)
         }
     }
 

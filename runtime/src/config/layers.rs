@@ -24,8 +24,8 @@ const CLI_VARIABLES: [&str; 4] = [
 
 /// Builds a configuration from layers, each of which overrides the previous ones.
 ///
-/// The former names `fleet_size` and `limits.max_homed_calls` are accepted for `cluster_size` and
-/// `limits.max_atomic_calls`. If one layer has both names, the former one is ignored.
+/// A renamed setting is also accepted under its former name. If one layer has both names, the
+/// former one is ignored.
 ///
 /// ```
 /// use headcount::config::Layers;
@@ -361,7 +361,10 @@ mod tests {
                 .and_then(|it| it.flag(&format!("--limits-{calls}").replace('_', "-"), Some("7")))
                 .and_then(Layers::finish);
             for config in [file, environment, flags].map(Result::unwrap) {
-                assert_eq!((config.fleet_size, config.limits.max_homed_calls), (3, 7));
+                assert_eq!(
+                    (config.cluster_size(), config.limits.max_atomic_calls()),
+                    (3, 7)
+                );
             }
         }
     }
@@ -372,20 +375,20 @@ mod tests {
             "cluster_size = 3\nfleet_size = 5",
             "fleet_size = 5\ncluster_size = 3",
         ] {
-            assert_eq!(from_text(text).unwrap().fleet_size, 3, "{text}");
+            assert_eq!(from_text(text).unwrap().cluster_size(), 3, "{text}");
         }
         let (current, former) = (
             ("HEADCOUNT_CLUSTER_SIZE", "3"),
             ("HEADCOUNT_FLEET_SIZE", "5"),
         );
         for variables in [[current, former], [former, current]] {
-            assert_eq!(from_environment(&variables).unwrap().fleet_size, 3);
+            assert_eq!(from_environment(&variables).unwrap().cluster_size(), 3);
         }
         let config = Layers::new()
             .text("h.toml", "cluster_size = 3")
             .and_then(|it| it.environment([(former.0.into(), former.1.into())]))
             .and_then(Layers::finish);
-        assert_eq!(config.unwrap().fleet_size, 5);
+        assert_eq!(config.unwrap().cluster_size(), 5);
     }
 
     #[test]

@@ -109,10 +109,8 @@ pub struct Config {
     pub join_timeout: Duration,
     /// Whether startup fails if no seed responds, instead of continuing alone. Default false.
     pub require_join: bool,
-    /// The setting `cluster_size`: the expected number of nodes, at most 500. A node is ready once
-    /// more than half of them have joined. The value may differ between nodes while the cluster is
-    /// being resized. Default 0: no minimum.
-    #[doc(alias = "cluster_size")]
+    /// The former name of [`cluster_size`](Self::cluster_size).
+    #[doc(hidden)]
     pub fleet_size: usize,
     /// The node's failure domain, such as `a`, or `eu/a` with a region. A host's backup nodes are in
     /// other zones, and actors prefer their region. Default, also if empty: the advertised IP address.
@@ -146,8 +144,8 @@ pub struct Config {
     /// Limits on the node's data and topics. `limits.grace` is overridden by [`Config::grace`],
     /// `limits.client_grace` by [`Config::client_grace`],
     /// `limits.gossip_interval` by [`Config::gossip_interval`], `limits.home_requires` by
-    /// [`Config::home_requires`], `limits.voters` by [`Config::voters`], and `limits.fleet_size` by
-    /// [`Config::fleet_size`].
+    /// [`Config::home_requires`], `limits.voters` by [`Config::voters`], and `limits.cluster_size`
+    /// by [`Config::cluster_size`].
     pub limits: Limits,
 }
 
@@ -184,6 +182,19 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The expected number of nodes, at most 500. A node is ready once more than half of them have
+    /// joined. The value may differ between nodes while the cluster is being resized. Default 0: no
+    /// minimum.
+    #[doc(alias = "fleet_size")]
+    pub fn cluster_size(&self) -> usize {
+        self.fleet_size
+    }
+
+    /// Sets [`cluster_size`](Self::cluster_size).
+    pub fn set_cluster_size(&mut self, nodes: usize) {
+        self.fleet_size = nodes;
+    }
+
     /// Validates every setting and returns the configuration of the cluster layer.
     ///
     /// # Errors
@@ -227,7 +238,7 @@ impl Config {
         cluster.seeds.clone_from(&self.seeds);
         cluster.join_timeout = self.join_timeout;
         cluster.require_join = self.require_join;
-        cluster.fleet_size = self.fleet_size;
+        cluster.set_cluster_size(self.cluster_size());
         cluster.voters = voters;
         cluster.zone = self.zone.clone().filter(|zone| !zone.is_empty());
         cluster.grace = self.grace;
@@ -366,7 +377,7 @@ impl Config {
     /// Returns the limits of the presence layer.
     pub fn presence_limits(&self) -> Limits {
         let mut limits = self.limits.clone();
-        limits.fleet_size = self.fleet_size;
+        limits.set_cluster_size(self.cluster_size());
         limits.grace = self.grace;
         limits.client_grace = self.client_grace;
         limits.gossip_interval = self.gossip_interval;
@@ -431,7 +442,10 @@ impl Config {
             ("seeds", self.seeds != defaults.seeds),
             ("join_timeout", self.join_timeout != defaults.join_timeout),
             ("require_join", self.require_join != defaults.require_join),
-            ("cluster_size", self.fleet_size != defaults.fleet_size),
+            (
+                "cluster_size",
+                self.cluster_size() != defaults.cluster_size(),
+            ),
             ("zone", self.zone != defaults.zone),
             ("data_dir", self.data_dir != defaults.data_dir),
             (

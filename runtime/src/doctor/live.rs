@@ -120,7 +120,7 @@ fn describe(node: &Node, condition: Condition) -> Finding {
         Condition::MixedModes => Some(list(state.nodes_bypassing_primary())),
         Condition::NodesMissing if state.missing_nodes().is_empty() => Some(format!(
             "fewer than `cluster_size` ({}) are up",
-            state.limits().fleet_size
+            state.limits().cluster_size()
         )),
         Condition::NodesMissing => Some(list(state.missing_nodes().iter().collect())),
         Condition::Leaving

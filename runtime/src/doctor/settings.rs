@@ -84,7 +84,7 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
     let is_primary_mode = config.resp.mode == RespMode::Primary;
     let is_majority = config.home_requires == HomeRequires::Majority;
     let votes = if config.voters.is_empty() {
-        config.fleet_size
+        config.cluster_size()
     } else {
         config.voters.len()
     };
@@ -113,7 +113,7 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
             ),
         ),
         (
-            config.seeds.is_empty() && config.fleet_size != 1,
+            config.seeds.is_empty() && config.cluster_size() != 1,
             Finding::new(
                 is_exposed,
                 "`seeds` is empty, so a restarted node may start a cluster of its own",
@@ -121,7 +121,7 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
             ),
         ),
         (
-            config.fleet_size == 0 && !config.require_join,
+            config.cluster_size() == 0 && !config.require_join,
             Finding::new(
                 is_exposed,
                 "`cluster_size` is not set, so a node that reaches no other is ready without the cluster's data",
@@ -136,14 +136,14 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
             ),
         ),
         (
-            config.resp.is_enabled() && !is_primary_mode && config.fleet_size != 1,
+            config.resp.is_enabled() && !is_primary_mode && config.cluster_size() != 1,
             Finding::note(
                 "the Redis port is in local mode, so a client can miss the latest writes at other nodes",
                 "For programs that were written for Redis, set resp.mode = \"primary\" on all nodes.",
             ),
         ),
         (
-            is_primary_mode && !is_majority && config.fleet_size != 1,
+            is_primary_mode && !is_majority && config.cluster_size() != 1,
             Finding::note(
                 "with home_requires = \"any\", a crash can lose acknowledged writes, and each side of a partition has a primary",
                 "For job queues and locks, use \"majority\". Changing it takes a full cluster shutdown.",

@@ -119,7 +119,7 @@ impl NodeBuilder {
     /// that cannot reach the others.
     #[doc(alias = "fleet_size")]
     pub fn cluster_size(mut self, nodes: usize) -> Self {
-        self.config.fleet_size = nodes;
+        self.config.set_cluster_size(nodes);
         self
     }
 
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn fleet_size_is_the_former_name_of_cluster_size() {
-        assert_eq!(Node::builder("a").cluster_size(3).config.fleet_size, 3);
-        assert_eq!(Node::builder("a").fleet_size(3).config.fleet_size, 3);
+        assert_eq!(Node::builder("a").cluster_size(3).config.cluster_size(), 3);
+        assert_eq!(Node::builder("a").fleet_size(3).config.cluster_size(), 3);
     }
 }

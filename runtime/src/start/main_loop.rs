@@ -44,7 +44,12 @@ impl Runner {
         mut commands: mpsc::Receiver<NodeCommand>,
         gossip_interval: Duration,
     ) {
-        if self.node.shared.read(|state, _| state.limits().fleet_size) > 0 {
+        if self
+            .node
+            .shared
+            .read(|state, _| state.limits().cluster_size())
+            > 0
+        {
             self.serve_clients();
         }
         let mut refresh = tokio::time::interval(gossip_interval);
@@ -188,7 +193,7 @@ impl Runner {
         let time_left = (left_by - Instant::now()).clamp(FINISH_DEADLINE, LEAVE_DEADLINE / 2);
         let outcome = self.cluster.leave(time_left).await;
         let has_data =
-            shared.read(|state, _| state.limits().fleet_size > 1 && state.stats().rows > 0);
+            shared.read(|state, _| state.limits().cluster_size() > 1 && state.stats().rows > 0);
         if let Some(disk) = &self.node.disk {
             let timeout = (left_by - Instant::now()).max(FINAL_SYNC_TIMEOUT);
             if let Err(error) = self.node.save(1, timeout).await {

@@ -52,7 +52,7 @@ fn two_of_three_nodes_with_another_key_do_not_form_a_second_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let [a, b, c] = plans(["a", "b", "c"]);
     let [old, new] =
-        [keygen(), keygen()].map(|key| format!("keys = [{:?}]\nfleet_size = 3", key.trim()));
+        [keygen(), keygen()].map(|key| format!("keys = [{:?}]\ncluster_size = 3", key.trim()));
     // Started before the old node: two nodes that are refused from the start never get to accept
     // each other.
     let mut first = with_config(b, &new, &directory).spawn();
@@ -76,7 +76,7 @@ fn two_of_three_nodes_with_another_key_do_not_form_a_second_cluster() {
 fn a_seed_with_another_key_detects_the_older_cluster_when_contacted() {
     let directory = tempfile::tempdir().unwrap();
     let [old, new] =
-        [keygen(), keygen()].map(|key| format!("keys = [{:?}]\nfleet_size = 3", key.trim()));
+        [keygen(), keygen()].map(|key| format!("keys = [{:?}]\ncluster_size = 3", key.trim()));
     let seed = Plan::new("seed");
     let survivor = with_config(Plan::new("survivor").seeds([&seed]), &old, &directory).spawn();
     survivor.logs("is listening on");

@@ -44,7 +44,7 @@ fn the_systemd_unit_starts_a_node_that_leaves_on_sigterm() {
         .replace("/var/lib/headcount", directory.path().to_str().unwrap())
         .replace("/etc/headcount/users.acl", USERS)
         .replace("0.0.0.0:6379", &free_address())
-        .replace("fleet_size = 3", "fleet_size = 1")
+        .replace("cluster_size = 3", "cluster_size = 1")
         .replace("127.0.0.1:7948", &http_address);
     std::fs::write(&settings, text).unwrap();
     let line = UNIT
@@ -271,7 +271,7 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
         .as_sequence()
         .unwrap()
         .iter()
-        .find(|it| it["name"] == "HEADCOUNT_FLEET_SIZE")
+        .find(|it| it["name"] == "HEADCOUNT_CLUSTER_SIZE")
         .unwrap();
     assert_eq!(
         size["value"].as_str().unwrap().parse().ok(),

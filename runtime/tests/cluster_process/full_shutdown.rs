@@ -58,7 +58,7 @@ fn assert_recovered(node: &mut Node, key: &str) {
 fn shut_down_and_recover(rounds: usize) {
     let directory = tempfile::tempdir().unwrap();
     let flags = [
-        "--fleet-size",
+        "--cluster-size",
         "3",
         "--data-dir",
         directory.path().to_str().unwrap(),
@@ -89,7 +89,7 @@ fn shut_down_and_recover(rounds: usize) {
         let signal = [Signal::KILL, Signal::TERM][round % 2];
         for (index, node) in nodes.iter_mut().enumerate() {
             assert_eq!(
-                node.ask("HOMED INCR ticket"),
+                node.ask("ATOMIC INCR ticket"),
                 [format!("(integer) {}", 3 * round + index + 1)]
             );
             node.ask("OWNED SADD online somebody");

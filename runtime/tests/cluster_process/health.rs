@@ -125,7 +125,7 @@ fn ask_uses_a_configuration_file_and_doctor_checks_it() {
             "PROBLEM  there is no cluster key",
         ),
         (
-            "home_requires = 'majority'\nfleet_size = 2",
+            "home_requires = 'majority'\ncluster_size = 2",
             "Use three nodes",
         ),
         (

@@ -164,11 +164,11 @@ fn the_overview_reports_that_no_majority_votes_although_the_node_is_ready() {
     let majority = ["--home-requires", "majority", "--voters", "a,b"];
     let first = Plan::new("a").flags(&majority);
     let mut a = first.clone().flags(&["--http", &address]).start();
-    assert!(a.ask("HOMED INCR n")[0].contains("TRYAGAIN"));
+    assert!(a.ask("ATOMIC INCR n")[0].contains("TRYAGAIN"));
     assert_eq!(json(&address, "/overview")["lacks_majority"], true);
     assert_eq!(get(&address, "/ready", "").0, 200);
     let _b = Plan::new("b").flags(&majority).seeds([&first]).start();
-    a.eventually_shows("HOMED INCRBY n 0", &["(integer) 0"]);
+    a.eventually_shows("ATOMIC INCRBY n 0", &["(integer) 0"]);
     assert_eq!(json(&address, "/overview")["lacks_majority"], false);
 }
 

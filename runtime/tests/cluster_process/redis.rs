@@ -100,8 +100,8 @@ async fn the_console_works_over_redis_and_reports_unsupported_commands() {
     );
     assert_eq!(a.ask("RPUSH jobs one two"), ["(integer) 2"]);
     assert_eq!(b.ask("BLPOP empty jobs 2.5"), ["1) \"jobs\"", "2) \"one\""]);
-    assert_eq!(a.ask("HOMED INCR ticket"), ["(integer) 1"]);
-    assert_eq!(b.ask("HOMED INCR ticket"), ["(integer) 2"]);
+    assert_eq!(a.ask("ATOMIC INCR ticket"), ["(integer) 1"]);
+    assert_eq!(b.ask("ATOMIC INCR ticket"), ["(integer) 2"]);
     assert!(
         a.ask("OWNED RPUSH jobs x")
             .concat()

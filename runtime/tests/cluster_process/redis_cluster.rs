@@ -25,7 +25,7 @@ pub(crate) fn servers<const N: usize>(settings: [&str; N]) -> [Server; N] {
     let mut servers = std::array::from_fn(|n| {
         Server::spawn(
             plans[n].clone(),
-            &format!("fleet_size = {N}\n{}", settings[n]),
+            &format!("cluster_size = {N}\n{}", settings[n]),
         )
     });
     for server in &mut servers {

@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(2);
 
 async fn rolling_restart(requires: HomeRequires, restarts: usize) {
     let flags = [
-        "--fleet-size",
+        "--cluster-size",
         "5",
         "--home-requires",
         &requires.to_string(),
@@ -49,7 +49,7 @@ async fn rolling_restart(requires: HomeRequires, restarts: usize) {
         let console = RemoteConsole::connect("test", None, order).await.unwrap();
         for turn in turns() {
             assert_eq!(
-                console.ask(format!("HOMED INCR n{first}")).await,
+                console.ask(format!("ATOMIC INCR n{first}")).await,
                 Ok(format!("(integer) {turn}\n"))
             );
             tokio::time::sleep(PAUSE).await;

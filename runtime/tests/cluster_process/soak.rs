@@ -105,7 +105,7 @@ async fn run_host(args: &str) {
     let mut config = Config::default();
     config.name = Some(name.into());
     config.home_requires = HomeRequires::Majority;
-    config.fleet_size = 3;
+    config.set_cluster_size(3);
     let builder = NodeBuilder::from(config).listen(addresses[name.parse::<usize>().unwrap()]);
     let builder = builder.seeds(addresses.iter().copied());
     let node = builder.start().await.unwrap();

@@ -30,7 +30,7 @@ pub(crate) fn wait_for_voters(node: &mut Node) {
 pub(crate) fn assert_next_ticket(node: &mut Node, ticket: &mut u64) {
     *ticket += 1;
     assert_eq!(
-        node.ask("HOMED INCR ticket"),
+        node.ask("ATOMIC INCR ticket"),
         [format!("(integer) {ticket}")]
     );
 }

@@ -206,7 +206,7 @@ async fn atomic_increments_return_unique_values<B: Backend>() {
         AtomicMode::AtomicCounters => {
             assert_eq!(
                 own.incr("n").await,
-                Err(Error::HomedOwned),
+                Err(Error::AtomicOwned),
                 "it cannot also be owned"
             );
         }

@@ -136,19 +136,19 @@ async fn commands_fail_after_the_node_has_left<B: Backend>() {
 async fn atomic_commands_cannot_be_owned<B: Backend>() {
     let fixture = Fixture::<B>::start().await;
     for handle in [fixture.any().owned(), fixture.any().session()] {
-        assert_eq!(handle.set_nx("k", "v").await, Err(Error::HomedOwned));
+        assert_eq!(handle.set_nx("k", "v").await, Err(Error::AtomicOwned));
         assert_eq!(
             handle.set_nx_ex("k", "v", 100).await,
-            Err(Error::HomedOwned)
+            Err(Error::AtomicOwned)
         );
-        assert_eq!(handle.getset("k", "v").await, Err(Error::HomedOwned));
+        assert_eq!(handle.getset("k", "v").await, Err(Error::AtomicOwned));
         assert_eq!(
             handle.compare_and_set("k", None, Some(b"v")).await,
-            Err(Error::HomedOwned)
+            Err(Error::AtomicOwned)
         );
         assert_eq!(
             handle.compare_and_set_ex("k", None, "v", 100).await,
-            Err(Error::HomedOwned)
+            Err(Error::AtomicOwned)
         );
     }
     assert_eq!(fixture.any().exists("k").await, Ok(0));

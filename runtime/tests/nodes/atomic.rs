@@ -215,7 +215,7 @@ async fn a_presence_without_a_cluster_is_its_own_home() {
     assert_eq!(presence.atomic().incr("k").await, Ok(2));
     assert_eq!(
         presence.owned().set_nx("x", "y").await,
-        Err(Error::HomedOwned)
+        Err(Error::AtomicOwned)
     );
     let waiting = {
         tokio::spawn({

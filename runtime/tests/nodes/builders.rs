@@ -63,7 +63,7 @@ fn builders_are_silent_if_nothing_is_lost() {
     let stderr = stderr_of(|| {
         let mut config = Config::default();
         config.name = Some("from-a-file".to_owned());
-        config.fleet_size = 3;
+        config.set_cluster_size(3);
         config.require_join = true;
         let node = Node::builder("a").cluster_size(3).config(config);
         (node, Simulation::new(1).nodes(2).nodes(5))

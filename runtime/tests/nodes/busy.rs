@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use headcount::{Config, Key, MemberState, Node, NodeBuilder, Presence as _};
+use headcount::{ClusterKey, Config, MemberState, Node, NodeBuilder, Presence as _};
 
 use crate::wait::until;
 
 const DEADLINE: Duration = Duration::from_mins(1);
 
-async fn start(name: &str, key: &Key, seed: Option<&Node>) -> Node {
+async fn start(name: &str, key: &ClusterKey, seed: Option<&Node>) -> Node {
     let mut config = Config::default();
     config.name = Some(name.to_owned());
     config.gossip_interval = Duration::from_millis(100);
@@ -28,7 +28,7 @@ async fn start(name: &str, key: &Key, seed: Option<&Node>) -> Node {
 
 #[tokio::test]
 async fn peers_keep_a_node_up_and_linked_while_its_state_is_locked() {
-    let key = Key::generate();
+    let key = ClusterKey::generate();
     let observer = start("observer", &key, None).await;
     let busy = start("busy", &key, Some(&observer)).await;
     let victims = [

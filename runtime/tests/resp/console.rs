@@ -255,7 +255,7 @@ async fn the_console_needs_no_redis_password_and_is_not_counted_as_a_redis_clien
 
 #[tokio::test]
 async fn a_node_that_is_not_ready_refuses_the_data_commands_of_the_table() {
-    let node = try_start("a", |config| config.fleet_size = 3).unwrap();
+    let node = try_start("a", |config| config.set_cluster_size(3)).unwrap();
     let console = console(&node).await;
     for line in ["MGET a", "FLUSHALL", "SET a 1 XX"] {
         assert!(

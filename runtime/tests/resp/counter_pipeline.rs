@@ -44,7 +44,7 @@ fn a_pipeline_gets_the_replies_that_a_single_node_gives() {
 
 #[test]
 fn long_pipelines_do_not_use_up_the_limit_of_pending_calls() {
-    let a = start_with("a", |config| config.limits.max_homed_calls = 20);
+    let a = start_with("a", |config| config.limits.set_max_atomic_calls(20));
     let _b = start_with("b", |config| config.seeds = vec![a.me().addr.to_string()]);
     until_in_view(&a, 1);
     std::thread::scope(|scope| {

@@ -189,14 +189,14 @@ fn a_sorted_index_counts_as_memory_while_it_exists() {
         (0..1000).map(member).collect::<Vec<_>>().join(" ")
     ));
     let data = memory();
-    let ranking = headcount::block_on(node.ranking("wins")).unwrap();
+    let leaderboard = headcount::block_on(node.leaderboard("wins")).unwrap();
     let indexed = memory();
     assert!(indexed > data + 1000 * 32, "{data} {indexed}");
     client.call(&format!("ZADD wins {}", member(1000)));
-    assert_eq!(ranking.players(), 1001);
+    assert_eq!(leaderboard.players(), 1001);
     client.call("ZREM wins a-name-that-is-stored-on-the-heap-1000");
-    assert_eq!((ranking.players(), memory()), (1000, indexed));
-    drop(ranking);
+    assert_eq!((leaderboard.players(), memory()), (1000, indexed));
+    drop(leaderboard);
     until("the index is freed", || memory() == data);
     client.call("ZRANGE wins 0 0");
     assert_eq!(memory(), indexed, "the index of the Redis port");

@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn a_node_that_is_not_ready_replies_loading_and_delays_subscriptions() {
-    let node = try_start("a", |config| config.fleet_size = 3).unwrap();
+    let node = try_start("a", |config| config.set_cluster_size(3)).unwrap();
     let [mut client, mut subscriber] = [connect(&node), connect(&node)];
     subscriber.send_command("SUBSCRIBE news");
     assert_replies(

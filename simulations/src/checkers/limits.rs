@@ -42,7 +42,7 @@ pub(super) fn check(history: &History) -> Verdict {
     let settings = &history.plan.settings;
     check_pending(
         history,
-        ("atomic commands", settings.max_homed_calls),
+        ("atomic commands", settings.max_atomic_calls()),
         is_atomic,
         &mut verdict,
     );
@@ -188,7 +188,7 @@ fn is_atomic(action: &ClientRequest) -> bool {
     let uses_home = matches!(
         action,
         ClientRequest::Command {
-            via: HandleKind::Homed,
+            via: HandleKind::Atomic,
             ..
         }
     );
@@ -281,7 +281,7 @@ fn may_add(action: &ClientRequest) -> bool {
     let is_local = !matches!(
         action,
         ClientRequest::Command {
-            via: HandleKind::Homed,
+            via: HandleKind::Atomic,
             ..
         }
     );

@@ -107,7 +107,7 @@ fn is_atomic(request: &RequestRecord, command: &Command) -> bool {
     matches!(
         request.ask,
         ClientRequest::Command {
-            via: HandleKind::Homed,
+            via: HandleKind::Atomic,
             ..
         }
     ) || matches!(

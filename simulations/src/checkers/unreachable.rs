@@ -64,7 +64,7 @@ fn is_checkable(history: &History, request: &RequestRecord) -> bool {
     match &request.ask {
         ClientRequest::Subscribe { .. } | ClientRequest::SubscribePattern { .. } => true,
         ClientRequest::Command {
-            via: HandleKind::Shared | HandleKind::Homed | HandleKind::Node | HandleKind::Session,
+            via: HandleKind::Shared | HandleKind::Atomic | HandleKind::Node | HandleKind::Session,
             ..
         } => {
             let blocks = |command| matches!(command, Command::Brpop { .. } | Command::Blpop { .. });

@@ -309,7 +309,9 @@ fn begin(world: &mut World, operation: Operation) -> Vec<Action> {
             restart_each(voters).chain(replace(others)).collect(),
         ),
         Operation::ScaleOut => ("scaling out", vec![Action::AddLike(vec![servers[0]])]),
-        Operation::ScaleIn(_) if others.is_empty() || servers.len() <= config.fleet_size.max(1) => {
+        Operation::ScaleIn(_)
+            if others.is_empty() || servers.len() <= config.cluster_size().max(1) =>
+        {
             return Vec::new();
         }
         Operation::ScaleIn(node) => (

@@ -77,7 +77,7 @@ pub struct FaultProfile {
 impl FaultProfile {
     /// Generates a random profile. A short fault phase gets more frequent faults, so that it still
     /// has some.
-    pub fn drawn(rng: &mut SeededRng, storm_ms: u64) -> Self {
+    pub fn random(rng: &mut SeededRng, storm_ms: u64) -> Self {
         let mut mix = Vec::new();
         for class in FaultClass::ALL {
             if rng.percent(45) {
@@ -89,6 +89,12 @@ impl FaultProfile {
             gap_ms: rng.spread(3_000, longest_gap_ms),
             mix,
         }
+    }
+
+    /// The former name of [`random`](Self::random).
+    #[doc(hidden)]
+    pub fn drawn(rng: &mut SeededRng, storm_ms: u64) -> Self {
+        Self::random(rng, storm_ms)
     }
 
     /// Adds faults to a plan, from after the cluster has formed to the end of the fault phase.

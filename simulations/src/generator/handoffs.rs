@@ -77,7 +77,7 @@ impl Turn {
                 builder.dice.spread(5, 100),
             ),
             _ => (
-                HandleKind::Homed,
+                HandleKind::Atomic,
                 format!("INCRBY {key} 1"),
                 builder.dice.spread(5, 100),
             ),

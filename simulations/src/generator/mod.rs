@@ -24,3 +24,6 @@ pub use workload::{Activity, Workload};
 pub use self::{
     FaultClass as Trouble, FaultProfile as Weather, PlanBuilder as Draft, SeededRng as Dice,
 };
+
+/// The prefix of the keys of atomic counters. Another one would change the run of every seed.
+pub(crate) const ATOMIC_PREFIX: &str = "homed";

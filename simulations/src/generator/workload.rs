@@ -7,13 +7,14 @@
 //! client stays on one node. Blocking commands use separate clients, so they delay no other
 //! request. Messages contain `client_id.number`, where the number increases for each client.
 
-use super::{PlanBuilder, SeededRng};
+use super::{ATOMIC_PREFIX, PlanBuilder, SeededRng};
 use crate::plan::{ClientRequest, HandleKind};
 
 /// A category of client requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Activity {
-    /// Commands on shared strings, counters, sets, hashes and lists, which have a serial witness.
+    /// The former name of [`Entries`](Self::Entries).
+    #[doc(hidden)]
     Rows,
     /// Ephemeral entries owned by nodes and sessions, and ending sessions.
     Owned,
@@ -38,9 +39,14 @@ pub enum Activity {
 }
 
 impl Activity {
+    /// Commands on shared strings, counters, sets, hashes and lists, which have a serial witness.
+    #[doc(alias = "Rows")]
+    #[allow(non_upper_case_globals)] // used as a variant
+    pub const Entries: Self = Self::Rows;
+
     /// All activities.
     pub const ALL: [Self; 11] = [
-        Self::Rows,
+        Self::Entries,
         Self::Owned,
         Self::Clashes,
         Self::Expiries,
@@ -89,7 +95,7 @@ impl Workload {
     }
 
     /// Generates a random workload. A short fault phase gets a higher request rate.
-    pub fn drawn(rng: &mut SeededRng, storm_ms: u64) -> Self {
+    pub fn random(rng: &mut SeededRng, storm_ms: u64) -> Self {
         let mut mix: Vec<(Activity, u64)> = Vec::new();
         for activity in Activity::ALL {
             if rng.percent(60) {
@@ -97,7 +103,7 @@ impl Workload {
             }
         }
         if mix.is_empty() {
-            mix.push((Activity::Rows, 1));
+            mix.push((Activity::Entries, 1));
         }
         let gap_ms = rng.spread(150, (storm_ms / 250).clamp(200, 1_500));
         Self {
@@ -106,6 +112,12 @@ impl Workload {
             mix,
             keys: rng.between(1, 4),
         }
+    }
+
+    /// The former name of [`random`](Self::random).
+    #[doc(hidden)]
+    pub fn drawn(rng: &mut SeededRng, storm_ms: u64) -> Self {
+        Self::random(rng, storm_ms)
     }
 
     /// Adds client requests to a plan, until the end of the fault phase.
@@ -164,7 +176,7 @@ impl RequestGenerator<'_> {
             self.rng.index(self.workload.clients.min(PATTERN_SLOT)),
         );
         match activity {
-            Activity::Rows => {
+            Activity::Entries => {
                 let args = self.shared_command(client);
                 builder.command(at, client, node, HandleKind::Shared, args);
             }
@@ -403,7 +415,10 @@ impl RequestGenerator<'_> {
                 HandleKind::Shared,
                 format!("GETSET {} {unique}", self.key("swap")),
             ),
-            _ => (HandleKind::Homed, format!("INCRBY {} 1", self.key("homed"))),
+            _ => (
+                HandleKind::Atomic,
+                format!("INCRBY {} 1", self.key(ATOMIC_PREFIX)),
+            ),
         }
     }
 
@@ -430,8 +445,11 @@ impl RequestGenerator<'_> {
             3 | 4 => compare_and_set(lease, Some(holder.clone()), Some(holder), Some(ttl)),
             5 => compare_and_set(lease, Some(holder), None, None),
             6 => command(HandleKind::Shared, format!("GET {lease}")),
-            7 => command(HandleKind::Shared, format!("GET homed:{key}")),
-            8 => command(HandleKind::Homed, format!("INCRBY homed:{key} 1")),
+            7 => command(HandleKind::Shared, format!("GET {ATOMIC_PREFIX}:{key}")),
+            8 => command(
+                HandleKind::Atomic,
+                format!("INCRBY {ATOMIC_PREFIX}:{key} 1"),
+            ),
             9 | 10 => compare_and_set(format!("swap:{key}"), None, Some(unique), None),
             _ => command(HandleKind::Shared, format!("GET swap:{key}")),
         }

@@ -94,7 +94,8 @@ pub enum HandleKind {
     Node,
     /// Entries are owned by the client's session.
     Session,
-    /// Increments are atomic, and run on the key's home node.
+    /// The former name of [`Atomic`](Self::Atomic).
+    #[doc(hidden)]
     Homed,
     /// The call returns when one other node has the write.
     Peer,
@@ -104,6 +105,13 @@ pub enum HandleKind {
     All,
 }
 
+impl HandleKind {
+    /// Increments are atomic, and run on the key's home node.
+    #[doc(alias = "Homed")]
+    #[allow(non_upper_case_globals)] // used as a variant
+    pub const Atomic: Self = Self::Homed;
+}
+
 impl fmt::Display for ClientRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -111,6 +119,10 @@ impl fmt::Display for ClientRequest {
                 via: HandleKind::Shared,
                 words,
             } => f.write_str(words),
+            Self::Command {
+                via: HandleKind::Atomic,
+                words,
+            } => write!(f, "{words} (Atomic)"),
             Self::Command { via, words } => write!(f, "{words} ({via:?})"),
             Self::CompareAndSet {
                 key,

@@ -25,7 +25,8 @@ pub struct Settings {
     pub max_memory_bytes: usize,
     /// The maximum number of subscriptions on one node.
     pub max_subscriptions: usize,
-    /// The maximum number of pending atomic commands on one node.
+    /// The former name of [`max_atomic_calls`](Self::max_atomic_calls).
+    #[doc(hidden)]
     pub max_homed_calls: usize,
     /// The maximum number of blocked pops on one node.
     pub max_blocked_pops: usize,
@@ -54,7 +55,7 @@ impl Default for Settings {
             peer_queue_bytes: config.limits.peer_queue_bytes,
             max_memory_bytes: config.limits.max_memory_bytes,
             max_subscriptions: config.limits.max_subscriptions,
-            max_homed_calls: config.limits.max_homed_calls,
+            max_homed_calls: config.limits.max_atomic_calls(),
             max_blocked_pops: config.limits.max_blocked_pops,
             latency_ms: (1, 10),
         }
@@ -62,6 +63,17 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// The maximum number of pending atomic commands on one node.
+    #[doc(alias = "max_homed_calls")]
+    pub fn max_atomic_calls(&self) -> usize {
+        self.max_homed_calls
+    }
+
+    /// Sets [`max_atomic_calls`](Self::max_atomic_calls).
+    pub fn set_max_atomic_calls(&mut self, calls: usize) {
+        self.max_homed_calls = calls;
+    }
+
     /// Returns a node configuration with these settings.
     pub fn config(&self) -> Config {
         let mut config = Config::default();
@@ -77,7 +89,7 @@ impl Settings {
         config.limits.peer_queue_bytes = self.peer_queue_bytes;
         config.limits.max_memory_bytes = self.max_memory_bytes;
         config.limits.max_subscriptions = self.max_subscriptions;
-        config.limits.max_homed_calls = self.max_homed_calls;
+        config.limits.set_max_atomic_calls(self.max_atomic_calls());
         config.limits.max_blocked_pops = self.max_blocked_pops;
         config
     }

@@ -445,7 +445,7 @@ fn required_replicas(request: &ClientRequest, probe: &NodeProbe) -> usize {
         .filter(|(_, state)| *state == MemberState::Up)
         .count();
     match via {
-        HandleKind::Shared | HandleKind::Node | HandleKind::Session | HandleKind::Homed => 1,
+        HandleKind::Shared | HandleKind::Node | HandleKind::Session | HandleKind::Atomic => 1,
         HandleKind::Peer => 2,
         HandleKind::Majority => 1 + probe.members.len().div_ceil(2),
         HandleKind::All => 1 + up,
@@ -511,7 +511,7 @@ async fn execute(
                 }
             })
             .clone(),
-        HandleKind::Homed => base.atomic(),
+        HandleKind::Atomic => base.atomic(),
         HandleKind::Peer => base.acknowledged(Ack::Peers(1), ACK_TIMEOUT),
         HandleKind::Majority => base.acknowledged(Ack::Majority, ACK_TIMEOUT),
         HandleKind::All => base.acknowledged(Ack::All, ACK_TIMEOUT),

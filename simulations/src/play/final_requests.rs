@@ -55,7 +55,7 @@ pub(super) fn for_node(node: usize) -> Vec<(u64, u32, ClientRequest)> {
         (
             0,
             5,
-            command(HandleKind::Homed, format!("INCRBY {COUNTER_KEY} 1")),
+            command(HandleKind::Atomic, format!("INCRBY {COUNTER_KEY} 1")),
         ),
         (2_500, 1, shared(format!("PUBLISH {TOPIC} late.{node}"))),
         // The key expires and is removed well before the end.

@@ -48,7 +48,7 @@ fn generate(builder: &mut PlanBuilder) {
     Workload::of(
         1_000,
         &[
-            (Activity::Rows, 2),
+            (Activity::Entries, 2),
             (Activity::Owned, 1),
             (Activity::Topics, 1),
         ],

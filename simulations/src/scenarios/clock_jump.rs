@@ -13,7 +13,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 fn generate(builder: &mut PlanBuilder) {
     let mix = [
-        (Activity::Rows, 4),
+        (Activity::Entries, 4),
         (Activity::Expiries, 4),
         (Activity::Clashes, 3),
         (Activity::Owned, 1),

@@ -18,7 +18,7 @@ fn generate(builder: &mut PlanBuilder) {
         .dice
         .one(&[HomeRequires::Any, HomeRequires::Majority]);
     let mix = [
-        (Activity::Rows, 1),
+        (Activity::Entries, 1),
         (Activity::Owned, 2),
         (Activity::Queues, 2),
     ];

@@ -18,7 +18,7 @@ fn generate(builder: &mut PlanBuilder) {
     // With a majority, the guarantees of atomic commands hold at all times.
     builder.settings.home_requires = HomeRequires::Majority;
     builder.settings.latency_ms = builder.dice.one(&[(1, 10), (20, 60)]);
-    Workload::of(1_000, &[(Activity::Rows, 2), (Activity::Owned, 1)]).draw(builder);
+    Workload::of(1_000, &[(Activity::Entries, 2), (Activity::Owned, 1)]).draw(builder);
     // The guarantees of atomic commands do not depend on wall clocks.
     if builder.dice.percent(50) {
         builder.set_all_clocks(10_000);

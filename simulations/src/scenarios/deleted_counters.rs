@@ -18,7 +18,7 @@ const COUNTERS: u64 = 12;
 
 fn generate(builder: &mut PlanBuilder) {
     builder.settings.oplog_bytes = 1_024;
-    Workload::of(300, &[(Activity::Rows, 1)]).draw(builder);
+    Workload::of(300, &[(Activity::Entries, 1)]).draw(builder);
     for at in builder.moments(10_000, 45_000, 90_000) {
         let mut others = builder.dice.shuffled(builder.nodes);
         let isolated = others.remove(0);

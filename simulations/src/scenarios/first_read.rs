@@ -40,7 +40,7 @@ fn generate(builder: &mut PlanBuilder) {
     }
     // The reads use a small set, because checking replies for the large one would be slow.
     builder.command(1_400, LOADER, 0, HandleKind::Shared, "SADD room:1 a b c");
-    Workload::of(300, &[(Activity::Rows, 3), (Activity::Owned, 1)]).draw(builder);
+    Workload::of(300, &[(Activity::Entries, 3), (Activity::Owned, 1)]).draw(builder);
     for at in builder.moments(12_000, 15_000, 30_000) {
         let node = builder.dice.index(builder.nodes);
         let until = at + builder.dice.spread(500, 8_000);

@@ -25,7 +25,7 @@ fn generate(builder: &mut PlanBuilder) {
         .dice
         .spread(2 * MESSAGE_BYTES as u64, 8 * MESSAGE_BYTES as u64)
         as usize;
-    Workload::of(1_000, &[(Activity::Rows, 2), (Activity::Topics, 1)]).draw(builder);
+    Workload::of(1_000, &[(Activity::Entries, 2), (Activity::Topics, 1)]).draw(builder);
     for node in 0..builder.nodes {
         builder.ask(
             1_500,

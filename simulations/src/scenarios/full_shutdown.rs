@@ -29,7 +29,7 @@ fn generate(builder: &mut PlanBuilder) {
             at,
             FIRST_CLIENT + node as u32,
             node,
-            HandleKind::Homed,
+            HandleKind::Atomic,
             "INCRBY tickets 1",
         );
     }

@@ -15,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const SERVERS_PER_NODE: usize = 3;
 
 fn generate(builder: &mut PlanBuilder) {
-    FaultProfile::drawn(&mut builder.dice, builder.storm_ms).draw(builder);
+    FaultProfile::random(&mut builder.dice, builder.storm_ms).draw(builder);
     // Nodes and their own sessions write to the same keys, and get no grace period.
     Workload::of(1_500, &[(Activity::Owned, 3), (Activity::Watching, 1)]).draw(builder);
     for (number, at) in builder.moments(2_000, 200, 2_000).into_iter().enumerate() {

@@ -19,7 +19,7 @@ fn generate(builder: &mut PlanBuilder) {
     Workload::of(
         800,
         &[
-            (Activity::Rows, 2),
+            (Activity::Entries, 2),
             (Activity::Homes, 1),
             (Activity::Queues, 1),
         ],

@@ -13,7 +13,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 fn generate(builder: &mut PlanBuilder) {
     let mix = [
-        (Activity::Rows, 2),
+        (Activity::Entries, 2),
         (Activity::Homes, 4),
         (Activity::Topics, 2),
         (Activity::Owned, 1),

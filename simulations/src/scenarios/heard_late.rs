@@ -21,7 +21,7 @@ fn generate(builder: &mut PlanBuilder) {
     // With a majority, the guarantees of atomic commands hold at all times.
     builder.settings.home_requires = HomeRequires::Majority;
     builder.settings.latency_ms = builder.dice.one(&[(1, 10), (20, 60)]);
-    Workload::of(1_000, &[(Activity::Rows, 2), (Activity::Owned, 1)]).draw(builder);
+    Workload::of(1_000, &[(Activity::Entries, 2), (Activity::Owned, 1)]).draw(builder);
     for at in builder.moments(6_000, 9_000, 15_000) {
         let order = builder.dice.shuffled(builder.nodes);
         let (muted, late, others) = (order[0], order[1], &order[2..]);

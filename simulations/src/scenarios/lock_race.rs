@@ -2,7 +2,7 @@
 //! nodes fail over.
 
 use super::Scenario;
-use crate::generator::{Activity, PlanBuilder, Workload};
+use crate::generator::{ATOMIC_PREFIX, Activity, PlanBuilder, Workload};
 use crate::plan::{HandleKind, HomeRequires};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -24,7 +24,7 @@ fn generate(builder: &mut PlanBuilder) {
         &[
             (Activity::Homes, 4),
             (Activity::Queues, 4),
-            (Activity::Rows, 1),
+            (Activity::Entries, 1),
         ],
     )
     .draw(builder);
@@ -42,7 +42,7 @@ fn generate(builder: &mut PlanBuilder) {
                     FIRST_RACER + node as u32
                 ),
             ),
-            1 => (HandleKind::Homed, "INCRBY homed:0 1".to_owned()),
+            1 => (HandleKind::Atomic, format!("INCRBY {ATOMIC_PREFIX}:0 1")),
             _ => (HandleKind::Shared, "LPOP queue:0".to_owned()),
         };
         for node in 0..builder.nodes {

@@ -14,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 fn generate(builder: &mut PlanBuilder) {
     builder.settings.grace_ms = builder.dice.between(3_000, 15_000);
     let mix = [
-        (Activity::Rows, 4),
+        (Activity::Entries, 4),
         (Activity::Owned, 4),
         (Activity::Clashes, 2),
         (Activity::Homes, 1),

@@ -27,7 +27,7 @@ fn generate(builder: &mut PlanBuilder) {
     Workload::of(
         800,
         &[
-            (Activity::Rows, 3),
+            (Activity::Entries, 3),
             (Activity::Owned, 2),
             (Activity::Topics, 1),
         ],

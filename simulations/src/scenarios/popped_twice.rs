@@ -29,7 +29,7 @@ fn generate(builder: &mut PlanBuilder) {
     // With a majority, the guarantees of atomic commands hold at all times.
     builder.settings.home_requires = HomeRequires::Majority;
     builder.settings.latency_ms = builder.dice.one(&[(1, 10), (20, 60)]);
-    Workload::of(2_000, &[(Activity::Rows, 1)]).draw(builder);
+    Workload::of(2_000, &[(Activity::Entries, 1)]).draw(builder);
     let has_crashes = builder.dice.percent(30);
     let mut poppers = vec![0; builder.nodes];
     for (turn, at) in builder

@@ -1,7 +1,7 @@
 //! Concurrent requests from all nodes for the same locks and counters, which expose a key that has
 //! two home nodes.
 
-use crate::generator::PlanBuilder;
+use crate::generator::{ATOMIC_PREFIX, PlanBuilder};
 use crate::plan::HandleKind;
 
 /// The number of counters. Several are used to spread them over the home nodes.
@@ -23,8 +23,8 @@ pub(super) fn add_races(builder: &mut PlanBuilder) {
                     at,
                     client,
                     node,
-                    HandleKind::Homed,
-                    format!("INCRBY homed:{counter} 1"),
+                    HandleKind::Atomic,
+                    format!("INCRBY {ATOMIC_PREFIX}:{counter} 1"),
                 );
             } else {
                 // Each lock is acquired once and never released.

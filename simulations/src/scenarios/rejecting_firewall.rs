@@ -17,7 +17,7 @@ fn generate(builder: &mut PlanBuilder) {
     builder.settings.home_requires = builder
         .dice
         .one(&[HomeRequires::Any, HomeRequires::Majority]);
-    Workload::of(1_000, &[(Activity::Rows, 2), (Activity::Owned, 1)]).draw(builder);
+    Workload::of(1_000, &[(Activity::Entries, 2), (Activity::Owned, 1)]).draw(builder);
     for at in builder.moments(10_000, 20_000, 35_000) {
         let order = builder.dice.shuffled(builder.nodes);
         let (host, others) = order.split_at(1);

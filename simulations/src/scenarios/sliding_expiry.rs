@@ -16,7 +16,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const FIRST_CLIENT: u32 = 900;
 
 fn generate(builder: &mut PlanBuilder) {
-    Workload::of(800, &[(Activity::Expiries, 1), (Activity::Rows, 1)]).draw(builder);
+    Workload::of(800, &[(Activity::Expiries, 1), (Activity::Entries, 1)]).draw(builder);
     for (session, at) in builder.moments(5_000, 500, 2_500).into_iter().enumerate() {
         add_session(builder, session, at);
     }

@@ -23,7 +23,7 @@ fn generate(builder: &mut PlanBuilder) {
         &[
             (Activity::Topics, 4),
             (Activity::Dawdling, 2),
-            (Activity::Rows, 2),
+            (Activity::Entries, 2),
         ],
     )
     .draw(builder);

@@ -31,7 +31,7 @@ fn generate(builder: &mut PlanBuilder) {
         );
     }
     let mix = [
-        (Activity::Rows, 6),
+        (Activity::Entries, 6),
         (Activity::Clashes, 3),
         (Activity::Owned, 2),
         (Activity::Expiries, 1),

@@ -12,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 fn generate(builder: &mut PlanBuilder) {
     let mix = [
-        (Activity::Rows, 6),
+        (Activity::Entries, 6),
         (Activity::Owned, 2),
         (Activity::Homes, 2),
         (Activity::Queues, 1),

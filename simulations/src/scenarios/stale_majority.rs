@@ -27,7 +27,7 @@ fn generate(builder: &mut PlanBuilder) {
         &[
             (Activity::Homes, 2),
             (Activity::Queues, 2),
-            (Activity::Rows, 1),
+            (Activity::Entries, 1),
         ],
     )
     .draw(builder);
@@ -37,7 +37,7 @@ fn generate(builder: &mut PlanBuilder) {
             at,
             FIRST_CLIENT + node as u32,
             node,
-            HandleKind::Homed,
+            HandleKind::Atomic,
             "INCRBY tickets 1",
         );
     }

@@ -35,7 +35,7 @@ fn generate(builder: &mut PlanBuilder) {
     let mut limit_rng = rng.fork(2);
     if limit_rng.percent(35) {
         settings.max_subscriptions = limit_rng.between(1, 3) as usize;
-        settings.max_homed_calls = limit_rng.between(1, 2) as usize;
+        settings.set_max_atomic_calls(limit_rng.between(1, 2) as usize);
         settings.max_blocked_pops = limit_rng.between(1, 2) as usize;
     }
     let is_memory_limited = rng.percent(15);
@@ -43,8 +43,8 @@ fn generate(builder: &mut PlanBuilder) {
         settings.max_memory_bytes = MIN_MEMORY_BYTES;
     }
     settings.latency_ms = rng.one(&[(1, 2), (1, 10), (5, 60), (40, 120)]);
-    let faults = FaultProfile::drawn(rng, builder.storm_ms);
-    let workload = Workload::drawn(rng, builder.storm_ms);
+    let faults = FaultProfile::random(rng, builder.storm_ms);
+    let workload = Workload::random(rng, builder.storm_ms);
     faults.draw(builder);
     workload.draw(builder);
     if is_memory_limited {

@@ -20,7 +20,7 @@ fn generate(builder: &mut PlanBuilder) {
     Workload::of(
         600,
         &[
-            (Activity::Rows, 2),
+            (Activity::Entries, 2),
             (Activity::Expiries, 2),
             (Activity::Exchanges, 1),
         ],

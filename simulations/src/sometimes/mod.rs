@@ -47,8 +47,8 @@ pub enum Occurrence {
     SnapshotLoaded,
     /// A node that had timed out returned under a new incarnation.
     Reincarnated,
-    /// An atomic command took so long that it must have been retried or failed over to another home
-    /// node.
+    /// The former name of [`AtomicCallRetried`](Self::AtomicCallRetried).
+    #[doc(hidden)]
     HomedCallRetried,
     /// An atomic command was rejected with `TRYAGAIN`.
     TriedAgain,
@@ -96,6 +96,14 @@ pub enum Occurrence {
     PatternHeard,
 }
 
+impl Occurrence {
+    /// An atomic command took so long that it must have been retried or failed over to another home
+    /// node.
+    #[doc(alias = "HomedCallRetried")]
+    #[allow(non_upper_case_globals)] // used as a variant
+    pub const AtomicCallRetried: Self = Self::HomedCallRetried;
+}
+
 /// The events that every swarm must cover, in addition to all kinds of fault.
 const REQUIRED_EVENTS: [Occurrence; 33] = [
     Occurrence::OneCutOff,
@@ -109,7 +117,7 @@ const REQUIRED_EVENTS: [Occurrence; 33] = [
     Occurrence::Repaired,
     Occurrence::SnapshotLoaded,
     Occurrence::Reincarnated,
-    Occurrence::HomedCallRetried,
+    Occurrence::AtomicCallRetried,
     Occurrence::TriedAgain,
     Occurrence::LockRefused,
     Occurrence::BlockedPopServed,
@@ -368,7 +376,7 @@ fn in_request(request: &RequestRecord) -> Vec<Occurrence> {
     let blocks = matches!(name, "BLPOP" | "BRPOP");
     let is_atomic = matches!(name, "LPOP" | "RPOP" | "GETSET")
         || words.ends_with(" NX")
-        || *via == HandleKind::Homed;
+        || *via == HandleKind::Atomic;
     match result {
         Ok(Reply::Ok) if words.contains(" NX EX ") => occurred.push(Occurrence::LockTaken),
         Ok(Reply::Nil) if words.ends_with(" NX") => occurred.push(Occurrence::LockRefused),
@@ -381,7 +389,7 @@ fn in_request(request: &RequestRecord) -> Vec<Occurrence> {
         Ok(_) | Err(_) => {}
     }
     if is_atomic && result.is_ok() && elapsed_ms > RETRY_THRESHOLD_MS {
-        occurred.push(Occurrence::HomedCallRetried);
+        occurred.push(Occurrence::AtomicCallRetried);
     }
     occurred
 }
@@ -430,7 +438,7 @@ impl fmt::Display for Occurrence {
             Self::Repaired => "missed operations were repaired",
             Self::SnapshotLoaded => "a snapshot was loaded",
             Self::Reincarnated => "a node rejoined with a new incarnation",
-            Self::HomedCallRetried => "an atomic command completed after more than a second",
+            Self::AtomicCallRetried => "an atomic command completed after more than a second",
             Self::TriedAgain => "an atomic command was refused with TRYAGAIN",
             Self::LockRefused => "a SET NX was refused",
             Self::BlockedPopServed => "a blocked pop got an element",

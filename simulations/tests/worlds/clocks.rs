@@ -141,9 +141,10 @@ fn a_node_with_a_wrong_clock_keeps_the_clusters_time_when_it_loses_its_peers() {
 #[test]
 fn the_first_node_after_a_full_shutdown_deletes_nothing_before_the_others_are_back() {
     // A node that serves alone and lacks no other node's file waits for one minute only.
-    for (fleet_size, loses_power, alone_for) in [(0, false, 40), (0, true, 100), (2, false, 100)] {
+    for (cluster_size, loses_power, alone_for) in [(0, false, 40), (0, true, 100), (2, false, 100)]
+    {
         cluster(1, 2, true)
-            .configure(|config| config.fleet_size = fleet_size)
+            .configure(|config| config.set_cluster_size(cluster_size))
             .run(move |world| {
                 let mut sessions = Sessions::default();
                 world.start_all();

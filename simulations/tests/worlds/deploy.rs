@@ -149,7 +149,7 @@ fn a_cluster_is_ready_once_a_majority_has_met_in_any_start_order() {
         (5, &["e", "d", "a"]),
     ] {
         Simulation::of(NAMES[..size].to_vec())
-            .configure(|config| config.fleet_size = size)
+            .configure(|config| config.set_cluster_size(size))
             .run(|world| {
                 for name in order {
                     world.run_for(secs(15));
@@ -169,7 +169,7 @@ fn a_cluster_is_ready_once_a_majority_has_met_in_any_start_order() {
 #[test]
 fn a_restarted_node_that_reaches_no_other_is_not_ready_until_it_does() {
     Simulation::of(["a", "b", "c"])
-        .configure(|config| config.fleet_size = 3)
+        .configure(|config| config.set_cluster_size(3))
         .run(|world| {
             world.start_all();
             world.on("c", async |presence| {

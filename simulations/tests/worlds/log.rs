@@ -86,7 +86,7 @@ fn assert_blames_only(failed: &str) {
 fn a_paused_node_is_the_only_one_that_is_blamed() {
     for seed in seeds(&[]) {
         busy_cluster(seed, &["n0", "n1", "n2"])
-            .configure(|config| config.fleet_size = 3)
+            .configure(|config| config.set_cluster_size(3))
             .run(|world| {
                 world.start_all();
                 for pause_ms in [2_500, 4_500, 6_000] {

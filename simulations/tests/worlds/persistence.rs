@@ -118,7 +118,7 @@ fn a_power_failure_keeps_each_write_older_than_a_second_exactly_once() {
 fn an_atomic_result_saved_by_a_majority_is_never_repeated() {
     for seed in seeds(0..3) {
         with_disks(seed)
-            .configure(|config| config.fleet_size = 3)
+            .configure(|config| config.set_cluster_size(3))
             .run(|world| {
                 for ticket in 1..10 {
                     let [caller, other] = [0, 1].map(|next| NODES[(ticket + next) % 3]);

@@ -149,7 +149,7 @@ impl Server {
             command.args([
                 "--seeds",
                 &advertised.join(","),
-                "--fleet-size",
+                "--cluster-size",
                 &count.to_string(),
             ]);
             command

@@ -45,8 +45,10 @@ struct Overview {
     conditions: Vec<&'static str>,
     primary: Option<String>,
     /// Zero if not set.
-    fleet_size: usize,
-    waits_for_fleet: bool,
+    #[serde(rename = "fleet_size")] // the released key
+    cluster_size: usize,
+    #[serde(rename = "waits_for_fleet")] // the released key
+    waits_for_quorum: bool,
     /// Whether the node refuses atomic commands because no majority votes.
     lacks_majority: bool,
     /// The time since the node last rejected a connection because of its key, name or settings.
@@ -136,8 +138,8 @@ fn overview(node: &Node) -> Bytes {
         can_serve: health.outage().is_none(),
         conditions: health.conditions.iter().map(|it| it.name()).collect(),
         primary: node.primary().map(|it| it.whole().to_owned()),
-        fleet_size: node.dispatcher.limits().fleet_size,
-        waits_for_fleet: node.quorum_shortfall().is_some(),
+        cluster_size: node.dispatcher.limits().cluster_size(),
+        waits_for_quorum: node.quorum_shortfall().is_some(),
         lacks_majority: node.shared.read(|state, _| state.lacks_majority()),
         refused_seconds_ago: node
             .member_cache

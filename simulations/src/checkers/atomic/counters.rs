@@ -18,7 +18,7 @@ pub(super) fn check(anomalies: &Anomalies, key: &KeyRequests, verdict: &mut Verd
         (
             Command::Incrby { by, .. },
             ClientRequest::Command {
-                via: HandleKind::Homed,
+                via: HandleKind::Atomic,
                 ..
             },
         ) => Some(*by),

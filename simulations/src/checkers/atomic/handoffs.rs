@@ -263,7 +263,7 @@ fn check_reads(requests: &Requests, handoffs: &[Handoff], verdict: &mut Verdict)
     let is_shared = matches!(
         write.ask,
         ClientRequest::Command {
-            via: HandleKind::Shared | HandleKind::Homed,
+            via: HandleKind::Shared | HandleKind::Atomic,
             ..
         }
     );

@@ -20,7 +20,7 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
                     matches!(
                         &request.ask,
                         ClientRequest::Command {
-                            via: HandleKind::Homed,
+                            via: HandleKind::Atomic,
                             ..
                         }
                     )

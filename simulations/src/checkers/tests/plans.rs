@@ -64,7 +64,7 @@ pub(super) fn plan() -> Plan {
             12_000 + 300 * u64::from(n),
             client,
             node,
-            HandleKind::Homed,
+            HandleKind::Atomic,
             "INCRBY tickets 1",
         );
         builder.command(
@@ -193,8 +193,8 @@ pub(super) fn plan() -> Plan {
         event: plan::Event::Fault(Fault::Crash { node: 2 }),
     });
     builder.command(26_500, 0, 0, HandleKind::Shared, "SADD set after");
-    builder.command(25_500, 0, 0, HandleKind::Homed, "INCRBY spanning 2");
-    builder.command(30_500, 1, 1, HandleKind::Homed, "INCRBY spanning 3");
+    builder.command(25_500, 0, 0, HandleKind::Atomic, "INCRBY spanning 2");
+    builder.command(30_500, 1, 1, HandleKind::Atomic, "INCRBY spanning 3");
     builder.0.sort_by_key(|step| step.at_ms);
     Plan {
         scenario: "handwritten".to_owned(),

@@ -125,7 +125,7 @@ fn exceeding_a_limit_on_pending_work_or_memory_is_a_violation() {
     assert_rejects(
         limits::check,
         "atomic commands pending, over the limit of 0",
-        |history| history.plan.settings.max_homed_calls = 0,
+        |history| history.plan.settings.set_max_atomic_calls(0),
     );
 }
 

@@ -55,8 +55,8 @@ fn a_leaderboard_agrees_with_a_sorted_hash_after_each_write() {
                         .filter(|other| other.points > than.points)
                         .count()
                 };
-                assert!(top.iter().all(|ranked| ranked.place == better(ranked) + 1));
-                let at = top.iter().position(|ranked| ranked.player == player);
+                assert!(top.iter().all(|entry| entry.place == better(entry) + 1));
+                let at = top.iter().position(|entry| entry.player == player);
                 let mut lowest_first = top.clone();
                 lowest_first.sort_by_key(|entry| entry.points);
                 for entry in &mut lowest_first {

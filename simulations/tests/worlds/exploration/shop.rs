@@ -182,7 +182,7 @@ pub(super) fn exploration(bug: Option<Bug>, home_requires: HomeRequires) -> Expl
         .tick(Duration::from_millis(20))
         .configure(|config| {
             config.home_requires = home_requires;
-            config.fleet_size = 3;
+            config.set_cluster_size(3);
             config.data_dir = Some("data".into());
         });
     let server = move |server| {

@@ -177,7 +177,7 @@ fn with_a_majority_crashes_pauses_partitions_and_power_losses_keep_one_order() {
                 .filter(|_| has_voters)
                 .map(String::from)
                 .collect();
-            config.fleet_size = if has_voters { 0 } else { nodes };
+            config.set_cluster_size(if has_voters { 0 } else { nodes });
             config.data_dir = has_disks.then(|| "data".into());
         };
         let faults = |world: &mut World| {

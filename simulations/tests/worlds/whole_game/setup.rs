@@ -108,7 +108,7 @@ impl Setup {
         }
         simulation.configure(|config| {
             config.home_requires = self.home_requires;
-            config.fleet_size = self.nodes;
+            config.set_cluster_size(self.nodes);
             config.grace = self.grace;
             config.data_dir = self.has_disks.then(|| "data".into());
             if self.has_named_voters {

@@ -84,14 +84,14 @@ export const worstFirst = (a, b) => rank(a) - rank(b);
 
 /** Summarizes the cluster's health, problems first. `own` is the answer of the node that serves this page. */
 export function headline(nodes, own) {
-  const fleetSize = own?.fleet_size ?? 0;
+  const clusterSize = own?.fleet_size ?? 0;
   const troubles = Object.entries(PHRASES).flatMap(([state, [one, several]]) => {
     const names = nodes.filter(({ states }) => states.includes(state)).map(({ name }) => name);
     if (!names.length) return [];
     return `${names.length > MAX_NAMES ? `${names.length} nodes` : names.join(", ")} ${names.length === 1 ? one : several}`;
   });
-  const missing = fleetSize - nodes.length;
-  if (missing > 0) return { text: [...troubles, `${missing} of ${fleetSize} nodes missing`].join("; "), isHealthy: false };
+  const missing = clusterSize - nodes.length;
+  if (missing > 0) return { text: [...troubles, `${missing} of ${clusterSize} nodes missing`].join("; "), isHealthy: false };
   if (!troubles.length && conditionsOf(own).includes("nodes_missing")) troubles.push("a voter or a persistent node is missing");
   const all = `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"}`;
   return { text: troubles.length ? `${troubles.join("; ")} (${all}${nodes.length > 1 ? " in all" : ""})` : `${all}, all up`, isHealthy: !troubles.length };

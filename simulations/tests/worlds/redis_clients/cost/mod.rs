@@ -95,7 +95,7 @@ fn simulation(mode: RespMode, requires: HomeRequires) -> Simulation {
             config.resp.listen = Some("127.0.0.1:6379".to_owned());
             config.resp.mode = mode;
             config.home_requires = requires;
-            config.fleet_size = NODES.len();
+            config.set_cluster_size(NODES.len());
         })
 }
 
