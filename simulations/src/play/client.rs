@@ -444,7 +444,7 @@ fn required_replicas(request: &ClientRequest, probe: &NodeProbe) -> usize {
         .iter()
         .filter(|(_, state)| *state == MemberState::Up)
         .count();
-    match via {
+    match *via {
         HandleKind::Shared | HandleKind::Node | HandleKind::Session | HandleKind::Atomic => 1,
         HandleKind::Peer => 2,
         HandleKind::Majority => 1 + probe.members.len().div_ceil(2),

@@ -422,7 +422,7 @@ fn count_expirations(history: &History, counts: &mut BTreeMap<Occurrence, u64>) 
 
 impl fmt::Display for Occurrence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
+        f.write_str(match *self {
             Self::Fault(kind) if kind.is_met_by_messages() => {
                 return write!(f, "fault: {}, per affected message", kind.name());
             }
