@@ -59,6 +59,8 @@ pub enum GoneReason {
 impl GoneReason {
     /// An operator removed it with `FORGET`. Nodes of version 0.1.0 lack this variant and receive
     /// `Left` instead.
+    ///
+    /// Use it like a variant. To match a reference, write `&` before it.
     #[doc(alias = "WrittenOff")]
     #[allow(non_upper_case_globals)] // used as a variant
     pub const Forgotten: Self = Self::WrittenOff;

@@ -221,6 +221,8 @@ pub enum Error {
 impl Error {
     /// An atomic write was attempted through an owned or session handle. The key's home node
     /// performs the write, so its entries cannot be owned by this node or session.
+    ///
+    /// Use it like a variant. To match a reference, write `&` before it.
     #[doc(alias = "HomedOwned")]
     #[allow(non_upper_case_globals)] // used as a variant
     pub const AtomicOwned: Self = Self::HomedOwned;

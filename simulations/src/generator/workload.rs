@@ -12,6 +12,7 @@ use crate::plan::{ClientRequest, HandleKind};
 
 /// A category of client requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::manual_non_exhaustive)] // the hidden variant is a former name
 pub enum Activity {
     /// The former name of [`Entries`](Self::Entries).
     #[doc(hidden)]
@@ -40,6 +41,8 @@ pub enum Activity {
 
 impl Activity {
     /// Commands on shared strings, counters, sets, hashes and lists, which have a serial witness.
+    ///
+    /// Use it like a variant. To match a reference, write `&` before it.
     #[doc(alias = "Rows")]
     #[allow(non_upper_case_globals)] // used as a variant
     pub const Entries: Self = Self::Rows;

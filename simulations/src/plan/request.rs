@@ -107,6 +107,8 @@ pub enum HandleKind {
 
 impl HandleKind {
     /// Increments are atomic, and run on the key's home node.
+    ///
+    /// Use it like a variant. To match a reference, write `&` before it.
     #[doc(alias = "Homed")]
     #[allow(non_upper_case_globals)] // used as a variant
     pub const Atomic: Self = Self::Homed;

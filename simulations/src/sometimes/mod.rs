@@ -22,6 +22,7 @@ use crate::plan::{ClientRequest, FaultKind, HandleKind};
 
 /// An event that is counted for coverage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::manual_non_exhaustive)] // the hidden variant is a former name
 pub enum Occurrence {
     /// A fault of this kind took effect.
     Fault(FaultKind),
@@ -99,6 +100,8 @@ pub enum Occurrence {
 impl Occurrence {
     /// An atomic command took so long that it must have been retried or failed over to another home
     /// node.
+    ///
+    /// Use it like a variant. To match a reference, write `&` before it.
     #[doc(alias = "HomedCallRetried")]
     #[allow(non_upper_case_globals)] // used as a variant
     pub const AtomicCallRetried: Self = Self::HomedCallRetried;
