@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tracing_subscriber::EnvFilter;
 
 /// Any error.
-pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
+pub type BoxError = Box<dyn Error + Send + Sync>;
 
 /// The HTTP port and the node port of each server.
 const SERVERS: [(u16, u16); 3] = [(8001, 9001), (8002, 9002), (8003, 9003)];
@@ -39,8 +39,9 @@ struct Arguments {
 }
 
 /// Runs one server by passing `serve` its HTTP listener, node address and seeds. Without `--port`,
-/// starts three.
-pub(crate) async fn run(
+/// starts three, and prints `hint`. `example` is the name for `cargo run --example`.
+pub async fn run(
+    example: &str,
     hint: &str,
     serve: impl AsyncFnOnce(TcpListener, String, Vec<String>) -> Result<(), BoxError>,
 ) -> ExitCode {
@@ -54,7 +55,7 @@ pub(crate) async fn run(
     log.with_writer(std::io::stderr).init();
     let outcome = match port {
         Some(port) => async { serve(bind(port).await?, listen, seeds).await }.await,
-        None => start_cluster(hint).await,
+        None => start_cluster(example, hint).await,
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -76,7 +77,7 @@ async fn bind(port: u16) -> Result<TcpListener, String> {
 }
 
 /// Starts the servers, prints instructions, and waits for all to exit.
-async fn start_cluster(hint: &str) -> Result<(), BoxError> {
+async fn start_cluster(example: &str, hint: &str) -> Result<(), BoxError> {
     let mut servers = JoinSet::new();
     for (port, node) in SERVERS {
         let arguments = format!("--port {port} --listen 127.0.0.1:{node}");
@@ -103,13 +104,14 @@ async fn start_cluster(hint: &str) -> Result<(), BoxError> {
     }
     println!("\n{hint} Ctrl-C stops all servers.\n");
     tokio::select! {
-        ended = wait_for_exit(&mut servers) => ended,
+        ended = wait_for_exit(example, &mut servers) => ended,
         stopped = async { shutdown_signal().await?; tokio::time::sleep(SHUTDOWN_TIMEOUT).await; Ok(()) } => stopped,
     }
 }
 
 /// Waits for all servers to exit, and prints how to restart one that was killed.
 async fn wait_for_exit(
+    example: &str,
     servers: &mut JoinSet<(String, std::io::Result<ExitStatus>)>,
 ) -> Result<(), BoxError> {
     while let Some(ended) = servers.join_next().await {
@@ -117,17 +119,14 @@ async fn wait_for_exit(
         let status = status?;
         if !status.success() {
             println!("A server exited ({status}). To restart it, run in another terminal:");
-            println!(
-                "  cargo run -p headcount-examples --example {} -- {arguments}",
-                env!("CARGO_CRATE_NAME")
-            );
+            println!("  cargo run -p headcount-examples --example {example} -- {arguments}");
         }
     }
     Ok(())
 }
 
 /// Waits for Ctrl-C or SIGTERM.
-pub(crate) async fn shutdown_signal() -> std::io::Result<()> {
+pub async fn shutdown_signal() -> std::io::Result<()> {
     #[cfg(unix)]
     {
         let mut terminate =

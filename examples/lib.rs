@@ -18,6 +18,9 @@
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
+pub mod launcher;
+pub mod processes;
+
 use std::time::{Duration, Instant};
 
 use headcount::Error;

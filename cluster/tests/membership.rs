@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_harness::cut::{DUAL_STACK_NAME, IPV6_ONLY_NAME, MULTI_HOST_NAME, Switch};
+use cluster_harness::wait::until;
 use headcount_cluster::link::handshake::{GoneNotice, Hello, Intent, Refusal, encode};
 use headcount_cluster::{
     Class, Cluster, ClusterConfig, ClusterEvent, GoneReason, Incarnation, Member, MemberState,
     NodeId,
 };
 use headcount_cluster::{StartError, WallClock, WallMs, World};
-use node::cut::{DUAL_STACK_NAME, IPV6_ONLY_NAME, MULTI_HOST_NAME, Switch};
-use node::wait::until;
 use node::{Node, config, dead_addr, run};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;

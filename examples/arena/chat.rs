@@ -8,10 +8,9 @@ use axum::extract::{Query, State};
 use axum::response::Response;
 use axum::routing::{MethodRouter, any};
 use headcount::{History, HistoryEvent, MessageId, Node};
+use headcount_examples::launcher::BoxError;
 use serde::Deserialize;
 use serde_json::json;
-
-use crate::launcher::BoxError;
 
 #[derive(Deserialize)]
 struct Resume {

@@ -11,8 +11,6 @@
 
 mod chat;
 mod court;
-#[path = "../launcher.rs"]
-mod launcher;
 mod player;
 mod pong;
 
@@ -23,16 +21,16 @@ use axum::Router;
 use axum::response::Html;
 use axum::routing::{any, get};
 use headcount::{Node, Presence as _};
+use headcount_examples::launcher::{self, BoxError, shutdown_signal};
 use tokio::net::TcpListener;
 
-use crate::launcher::{BoxError, shutdown_signal};
 use crate::player::Arena;
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let hint = "Open two of these pages, and press Play on both.\nThen `kill -9` the process that \
                 runs the match: the match fails over to another server.";
-    launcher::run(hint, serve).await
+    launcher::run("arena", hint, serve).await
 }
 
 /// Runs one server until it receives a shutdown signal.

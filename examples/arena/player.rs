@@ -7,10 +7,10 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use headcount::actors::{ActorError, Actors, Seat, Update};
 use headcount::{ClusterPresence, Leaderboard, Presence as _};
+use headcount_examples::launcher::BoxError;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::launcher::BoxError;
 use crate::pong::{Pong, Steer};
 
 #[derive(Clone)]

@@ -6,13 +6,10 @@
 
 #![allow(clippy::disallowed_methods)] // the loop runs in real time
 
-mod processes;
-
 use std::time::Duration;
 
 use headcount::{Event, Node, Presence, block_on, call};
-
-use self::processes::{PLAYERS, PORTS};
+use headcount_examples::processes::{self, PLAYERS, PORTS};
 
 const TICK: Duration = Duration::from_millis(16);
 const MAX_TICKS: u32 = 60 * 60;

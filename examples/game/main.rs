@@ -9,8 +9,6 @@
 //! - `stars`: the game; `simulation`: its test, under random faults
 //! - `../launcher.rs`: the launcher for three local servers
 
-#[path = "../launcher.rs"]
-mod launcher;
 mod room;
 #[cfg(test)]
 mod simulation;
@@ -28,9 +26,9 @@ use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{any, get};
 use axum::serve::Listener;
 use headcount::{ClusterPresence, Node, Tracking as _};
+use headcount_examples::launcher::{self, BoxError, shutdown_signal};
 use tokio::net::TcpListener;
 
-use crate::launcher::{BoxError, shutdown_signal};
 use crate::room::Player;
 
 /// The maximum size of a request from a browser.
@@ -43,7 +41,7 @@ const DRAIN_TIME: Duration = Duration::from_secs(2);
 async fn main() -> ExitCode {
     let hint = "Open one of these pages and join. It links to the other servers, for a second \
                 player.\nThen `kill -9` a process: its players reconnect to another server.";
-    launcher::run(hint, start).await
+    launcher::run("game", hint, start).await
 }
 
 /// Runs one server until it receives a shutdown signal.

@@ -3,21 +3,15 @@
 
 #![allow(clippy::unwrap_used)] // all of this is a test
 
-#[allow(dead_code)] // only ranges of ports are needed here
-#[path = "../../cluster/tests/ports/mod.rs"]
-mod ports;
-#[path = "../../runtime/tests/wait/mod.rs"]
-mod wait;
-
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
+use cluster_harness::ports;
+use cluster_harness::wait::{blocking_poll, blocking_until};
 use tempfile::TempDir;
-
-use wait::{blocking_poll, blocking_until};
 
 const PAGE: &str = include_str!("../../docs/tutorial/rust.md");
 

@@ -1,15 +1,11 @@
 //! A node's metrics reach the game server's own exporter through the `metrics` facade.
 #![cfg(all(feature = "http", feature = "metrics"))]
 
-#[path = "wait/mod.rs"]
-mod wait;
-
 use std::collections::BTreeMap;
 
+use cluster_harness::wait::until;
 use headcount::{Node, Presence as _};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
-
-use self::wait::until;
 
 /// The current value of each metric, keyed by name and labels in Prometheus style.
 fn current_metrics(snapshotter: &Snapshotter) -> BTreeMap<String, f64> {

@@ -6,23 +6,18 @@
 // Each test file is a separate binary that uses only part of this module.
 #![allow(dead_code)]
 
-pub(crate) mod cut;
-#[path = "../ports/mod.rs"]
-mod ports;
-#[path = "../../../runtime/tests/wait/mod.rs"]
-pub(crate) mod wait;
-
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cut::{CutNetwork, Switch};
+use cluster_harness::cut::{CutNetwork, Switch};
+use cluster_harness::ports::free_port;
+use cluster_harness::wait;
 use headcount_cluster::{
     Class, Cluster, ClusterConfig, ClusterEvent, Link, Member, NodeId, StartError, World,
 };
-use ports::free_port;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 use tokio::time::timeout;

@@ -26,20 +26,13 @@ mod tick;
 // Shared by the benchmarks.
 mod competitor;
 mod measure;
-#[path = "../../../cluster/tests/ports/mod.rs"]
-mod ports;
 mod process;
-#[allow(dead_code, clippy::unwrap_used)] // the tests use the rest
-#[path = "../../tests/redis/server.rs"]
-mod redis_server;
-#[path = "../../tests/wait/mod.rs"]
-mod wait;
-#[allow(dead_code, clippy::unwrap_used)] // the tests use the rest
-#[path = "../../tests/resp/wire.rs"]
-mod wire;
 
 use std::process::ExitCode;
 use std::time::Instant;
+
+use cluster_harness::{ports, wait};
+use runtime_harness::{redis_server, wire};
 
 use crate::measure::{BENCH_FLAG, subprocess};
 

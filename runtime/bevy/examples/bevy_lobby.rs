@@ -6,17 +6,13 @@
 
 #![allow(clippy::needless_pass_by_value)] // systems take their parameters by value
 
-#[path = "../../../examples/game-loop/processes.rs"]
-mod processes;
-
 use std::time::Duration;
 
 use bevy_app::{App, AppExit, ScheduleRunnerPlugin, Startup, Update};
 use bevy_ecs::prelude::*;
 use headcount::{Node, Presence, call};
 use headcount_bevy::{Headcount, HeadcountPlugin, Output, Pending, PlayerJoined, TopicMessage};
-
-use self::processes::{PLAYERS, PORTS};
+use headcount_examples::processes::{self, PLAYERS, PORTS};
 
 const TICK: Duration = Duration::from_millis(16);
 const MAX_TICKS: u32 = 60 * 60;

@@ -2,11 +2,9 @@
 
 #![allow(clippy::unwrap_used)] // The helpers are test code too.
 
-#[path = "../../tests/wait/mod.rs"]
-mod wait;
-
 use bevy_app::{App, AppExit, Last, Update};
 use bevy_ecs::prelude::*;
+use cluster_harness::wait;
 use headcount::{Config, Error, GoneReason, Lock, Node, Presence, call};
 use headcount_bevy::{
     CallFinished, Headcount, HeadcountPlugin, MemberChanged, Output, Pending, PlayerJoined,

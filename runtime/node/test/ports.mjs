@@ -6,7 +6,7 @@ import net from "node:net";
 
 /**
  * The blocks are below the ephemeral range, from which the system serves connections and listeners on port 0.
- * `cluster/tests/ports/mod.rs` claims the same blocks, and its constants must match these.
+ * `cluster/tests/harness/ports.rs` claims the same blocks, and its constants must match these.
  */
 const BLOCKS = { firstPort: 10_000, size: 32, count: 312 };
 

@@ -301,7 +301,7 @@ fn a_flush_is_logged_disconnects_owners_and_can_be_undone() {
 #[cfg(feature = "redis")]
 #[tokio::test]
 async fn a_round_trip_through_redis_keeps_types_values_and_deadlines() {
-    let redis = crate::server::Server::start().await;
+    let redis = crate::redis_server::Server::start().await;
     let url = format!("redis://127.0.0.1:{}", redis.port);
     let ([source], [target]) = (servers([""]), servers([PRIMARY]));
     let expected = fill(&source);
@@ -325,7 +325,7 @@ async fn a_round_trip_through_redis_keeps_types_values_and_deadlines() {
 #[cfg(feature = "redis")]
 #[tokio::test]
 async fn an_export_or_import_during_an_outage_changes_nothing() {
-    let redis = crate::server::Server::start().await;
+    let redis = crate::redis_server::Server::start().await;
     let url = format!("redis://127.0.0.1:{} {IMPATIENT}", redis.port);
     let mut other = Client::connect(([127, 0, 0, 1], redis.port).into());
     other.call("MSET motd newer extra 1");

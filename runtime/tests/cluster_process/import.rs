@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use crate::ports::free_port;
 use crate::process::{Node, Plan, cluster, program, state_of};
-use crate::server::Server;
+use crate::redis_server::Server;
 
 fn url(server: &Server) -> String {
     format!("redis://127.0.0.1:{}/0", server.port)

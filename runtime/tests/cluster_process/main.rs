@@ -4,7 +4,6 @@
 //! No test relies on a fixed delay: each polls for its condition and checks every intermediate
 //! reply for forbidden states. A failing test prints the logs of all its processes.
 //!
-//! - `process`: the harness for one `headcount node` process
 //! - `redis_cluster`: the harness for `alerts`, `backups` and `health`, which test operators' tasks
 //! - `actors`: actor failover when hosts are killed or paused
 //! - `backed_up_actors`: actors in backups and restores
@@ -29,7 +28,7 @@
 //! - `deploy`: the files for systemd, Compose and Kubernetes
 //! - `import`: copying a Redis into a cluster
 //! - `port_ranges`: port ranges, for processes with identical settings on one machine
-//! - `redis`: the CLI with the Redis backend (`server`)
+//! - `redis`: the CLI with the Redis backend
 //! - `redis_port`: the Redis port's log lines and TLS certificate
 //! - `upgrade`: mixed clusters with a released version
 //! - `usage`: invalid settings and arguments, and the standard streams
@@ -83,9 +82,6 @@ mod namespaces;
 #[cfg(all(feature = "http", feature = "resp"))]
 mod port_health;
 mod port_ranges;
-#[path = "../../../cluster/tests/ports/mod.rs"]
-mod ports;
-mod process;
 #[cfg(feature = "redis")]
 mod redis;
 #[cfg(all(feature = "http", feature = "resp"))]
@@ -93,17 +89,14 @@ mod redis_cluster;
 #[cfg(feature = "resp")]
 mod redis_port;
 mod restarts;
-#[cfg(feature = "redis")]
-#[allow(dead_code)] // the Redis backend's tests use more of it
-#[path = "../redis/server.rs"]
-mod server;
 mod soak;
 mod upgrade;
 mod usage;
 mod voters;
-#[path = "../wait/mod.rs"]
-mod wait;
+
+use cluster_harness::{ports, wait};
+use runtime_harness::process;
+#[cfg(feature = "redis")]
+use runtime_harness::redis_server;
 #[cfg(feature = "resp")]
-#[allow(dead_code)] // the tests of the Redis protocol use more of it
-#[path = "../resp/wire.rs"]
-mod wire;
+use runtime_harness::wire;

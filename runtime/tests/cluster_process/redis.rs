@@ -5,7 +5,7 @@ use rustix::process::Signal;
 
 use crate::ports::free_port;
 use crate::process::{Node, Plan, program, state_of, values};
-use crate::server::Server;
+use crate::redis_server::Server;
 
 /// A short lease, so that a crash is detected quickly.
 const LEASE: (&str, &str) = ("HEADCOUNT_REDIS_LEASE", "900ms");
@@ -320,7 +320,7 @@ async fn a_failing_lease_renewal_is_logged_once_with_the_reason() {
     node.ask("OWNED SADD lobby alice");
     server.other(&["CONFIG", "SET", "maxmemory", "1"]).await;
     node.logs("it has reached its maxmemory");
-    crate::server::until("several heartbeats were refused", async || {
+    crate::redis_server::until("several heartbeats were refused", async || {
         let stats = server.info("errorstats").await;
         let refused = stats
             .lines()
@@ -343,7 +343,7 @@ async fn a_node_whose_name_was_taken_logs_once_and_refuses_only_owned_writes() {
     server.other(&["EVAL", take, "0"]).await;
     node.logs("another live process has the name a");
     let calls_before = server.call_count("evalsha").await;
-    crate::server::until("several heartbeats", async || {
+    crate::redis_server::until("several heartbeats", async || {
         server.call_count("evalsha").await >= calls_before + 12
     })
     .await;

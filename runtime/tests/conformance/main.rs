@@ -43,13 +43,6 @@ mod fixture;
 mod local;
 #[cfg(feature = "redis")]
 mod over_redis;
-#[cfg(feature = "redis")]
-#[path = "../../../cluster/tests/ports/mod.rs"]
-mod ports;
-#[cfg(feature = "redis")]
-#[allow(dead_code)] // the Redis backend's tests use more of it
-#[path = "../redis/server.rs"]
-mod server;
 
 mod blocking_pops;
 mod counters;
@@ -66,5 +59,7 @@ mod types;
 
 #[cfg(feature = "redis")]
 mod coverage;
-#[path = "../wait/mod.rs"]
-mod wait;
+
+use cluster_harness::wait;
+#[cfg(feature = "redis")]
+use runtime_harness::redis_server;

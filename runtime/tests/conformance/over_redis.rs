@@ -7,7 +7,7 @@ use crate::behaviour::{
     AckLevels, AtomicCommands, AtomicMode, Behaviour, BlockingPops, Increments, Owned,
     OwnedElements, PublishCount, Watches, Writes,
 };
-use crate::server::Server;
+use crate::redis_server::Server;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 

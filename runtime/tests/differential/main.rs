@@ -11,20 +11,14 @@
 mod differences;
 mod local;
 mod patterns;
-#[path = "../../../cluster/tests/ports/mod.rs"]
-mod ports;
 #[cfg(feature = "resp")]
 mod redis_port;
 mod reference;
 mod reply;
 mod sequence;
-#[allow(dead_code)] // the Redis backend's tests use more of it
-#[path = "../redis/server.rs"]
-mod server;
-#[path = "../wait/mod.rs"]
-mod wait;
 
 use proptest::test_runner::{Config, TestCaseError, TestRunner};
+use runtime_harness::redis_server;
 
 use crate::differences::is_documented;
 use crate::local::Local;

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 use redis::{Parser, Value};
 
+use crate::redis_server::Server;
 use crate::reply::NormalisedReply;
 use crate::sequence::Step;
-use crate::server::Server;
 
 /// The longest that a sequence may take without changing a reported TTL.
 const MAX_RUN_TIME: Duration = Duration::from_millis(400);

@@ -18,5 +18,5 @@ mod late_joiner;
 mod members;
 mod stuck_rule;
 mod tracking;
-#[path = "../wait/mod.rs"]
-mod wait;
+
+use cluster_harness::wait;

@@ -6,7 +6,7 @@ use headcount::{Import, LocalPresence, Node, Presence};
 
 use redis::Value;
 
-use crate::server::{Server, until};
+use crate::redis_server::{Server, until};
 
 #[tokio::test]
 async fn the_documented_acl_allows_restore_sweep_and_import_within_a_prefix() {

@@ -7,7 +7,7 @@ use headcount::{
     Ack, Error, Event, Import, LocalPresence, Presence, RedisClients, RedisPresence, Type,
 };
 
-use crate::server::{DEADLINE, Server, next};
+use crate::redis_server::{DEADLINE, Server, next};
 
 #[tokio::test]
 async fn a_foreign_key_type_is_named_in_the_error() {
@@ -152,7 +152,7 @@ async fn a_blocked_pop_gets_a_later_push_and_a_cancelled_pop_takes_nothing() {
         let redis = redis.clone();
         async move { redis.brpop(["x", "jobs"], Duration::ZERO).await }
     });
-    crate::server::until("it waits", || async {
+    crate::redis_server::until("it waits", || async {
         server.clients().await.contains("cmd=brpop")
     })
     .await;

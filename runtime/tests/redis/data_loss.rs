@@ -7,7 +7,7 @@ use std::time::Duration;
 use headcount::{Error, Node, Presence, Ttl};
 
 use crate::ownership::{sorted_members, wait_for_sweep};
-use crate::server::{DEADLINE, Server, until};
+use crate::redis_server::{DEADLINE, Server, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_are_restored_after_a_rollback() {

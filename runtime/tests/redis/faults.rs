@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::ports::free_port;
 use crate::proxy::Proxy;
-use crate::server::{DEADLINE, Server, next, until};
+use crate::redis_server::{DEADLINE, Server, next, until};
 
 /// The message of a backend error.
 fn message(error: Error) -> String {

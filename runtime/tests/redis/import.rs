@@ -7,7 +7,7 @@ use headcount::{
     Bytes, Error, Import, ImportRefusal, ImportReport, Limits, LocalPresence, Presence, Ttl, Type,
 };
 
-use crate::server::Server;
+use crate::redis_server::Server;
 
 /// An import from a server, with caps small enough that large keys need several commands.
 fn import(server: &Server) -> Import {

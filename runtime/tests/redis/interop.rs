@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, channel};
 
 use headcount::{Event, Presence, Ttl};
 
-use crate::server::{DEADLINE, Server, next, until};
+use crate::redis_server::{DEADLINE, Server, next, until};
 
 /// Colyseus' presence, in a Node process.
 struct Colyseus {

@@ -12,11 +12,11 @@ mod interop;
 mod node;
 mod ownership;
 mod pops;
-#[path = "../../../cluster/tests/ports/mod.rs"]
-mod ports;
 mod proxy;
 mod requests;
-mod server;
 mod sweeping;
 mod tls;
 mod topics;
+
+use cluster_harness::ports;
+use runtime_harness::redis_server;

@@ -5,7 +5,7 @@ use headcount::{
     Error, MemberState, Node, NodeBuilder, NodeError, Presence, RedisMembers, RedisNode,
 };
 
-use crate::server::{DEADLINE, LEASE, Server, next, until};
+use crate::redis_server::{DEADLINE, LEASE, Server, next, until};
 
 async fn start(server: &Server, name: &str) -> RedisNode {
     Node::builder(name)

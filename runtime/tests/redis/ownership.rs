@@ -5,7 +5,7 @@ use std::time::Duration;
 use headcount::{Presence, RedisPresence, Values};
 
 use crate::proxy::Proxy;
-use crate::server::{Server, next, until};
+use crate::redis_server::{Server, next, until};
 
 pub(crate) async fn sorted_members(presence: &RedisPresence, key: &str) -> Vec<bytes::Bytes> {
     let mut members: Vec<_> = presence.smembers(key).await.unwrap().to_vec();
@@ -436,7 +436,7 @@ async fn owned_entries_are_restored_after_repeated_data_loss() {
                 .await
                 .unwrap();
         };
-        let flushed = tokio::time::timeout(crate::server::DEADLINE, flushed).await;
+        let flushed = tokio::time::timeout(crate::redis_server::DEADLINE, flushed).await;
         flushed.unwrap_or_else(|_| panic!("round {round}: a owns nothing any more"));
     }
     until("a's entries are restored", || async {

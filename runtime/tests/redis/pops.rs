@@ -10,7 +10,7 @@ use headcount::{Limits, Presence, RedisPresence};
 use tokio::sync::Notify;
 
 use crate::proxy::Proxy;
-use crate::server::{DEADLINE, Server, until};
+use crate::redis_server::{DEADLINE, Server, until};
 
 /// Signals when a future is woken.
 struct WakeSignal(Notify);

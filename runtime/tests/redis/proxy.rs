@@ -9,7 +9,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 
-use crate::server::{DEADLINE, Server};
+use crate::redis_server::{DEADLINE, Server};
 
 /// What happens to the replies on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

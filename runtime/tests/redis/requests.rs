@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headcount::{Asked, Node, RedisNode, RequestError};
 
-use crate::server::{DEADLINE, Server, until};
+use crate::redis_server::{DEADLINE, Server, until};
 
 async fn start_nodes<const N: usize>(server: &Server) -> [RedisNode; N] {
     let mut nodes = Vec::new();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use headcount::{Error, Presence};
 
 use crate::ownership::wait_for_sweep;
-use crate::server::{DEADLINE, Server, until};
+use crate::redis_server::{DEADLINE, Server, until};
 
 /// A Lua script as the backend sends it.
 macro_rules! script {

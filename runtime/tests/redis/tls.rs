@@ -5,7 +5,7 @@ use headcount::{Error, Event, Node, Presence, RedisPresence};
 use tempfile::TempDir;
 
 use crate::ports::free_port;
-use crate::server::{Server, next};
+use crate::redis_server::{Server, next};
 
 /// A server with a self-signed certificate, which listens on a TLS port and a plain port.
 struct TlsServer {

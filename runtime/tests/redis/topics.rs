@@ -2,7 +2,7 @@
 
 use headcount::{Event, Limits, Presence};
 
-use crate::server::{Server, next};
+use crate::redis_server::{Server, next};
 
 fn message(topic: &'static str, pattern: Option<&'static str>, payload: &'static str) -> Event {
     Event::Message {
@@ -61,7 +61,7 @@ async fn dropping_the_last_subscriber_unsubscribes_from_redis() {
     assert_eq!(a.channels(None).await.unwrap(), ["t"]);
     drop(session);
     assert_eq!(next(&mut of_session).await, None);
-    crate::server::until("Redis forgets it", || async {
+    crate::redis_server::until("Redis forgets it", || async {
         a.channels(None).await.unwrap().is_empty()
     })
     .await;

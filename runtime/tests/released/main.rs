@@ -26,19 +26,17 @@ mod console;
 mod fifth;
 mod fourth;
 mod library;
-#[path = "../../../cluster/tests/ports/mod.rs"]
-mod ports;
-#[path = "../cluster_process/process.rs"]
-mod process;
 mod program;
 #[rustfmt::skip]
 mod readme;
 mod second;
-#[cfg(feature = "redis")]
-#[path = "../redis/server.rs"]
-mod server;
 mod settings;
 mod third;
+
+use cluster_harness::ports;
+use runtime_harness::process;
+#[cfg(feature = "redis")]
+use runtime_harness::redis_server as server;
 
 mod examples {
     #[rustfmt::skip]

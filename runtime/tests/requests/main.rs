@@ -4,16 +4,15 @@
 //! - `errors`: each immediate error
 //! - `no_reply`: crashed nodes, deadlines and cancellation
 //! - `topics`: requests are invisible to pub/sub
-//! - `nodes`: shared helpers
 
 // The helpers are test code too.
 #![allow(clippy::unwrap_used)]
 
 mod errors;
 mod no_reply;
-mod nodes;
 mod receivers;
 mod replies;
 mod topics;
-#[path = "../wait/mod.rs"]
-mod wait;
+
+use cluster_harness::wait;
+use runtime_harness::nodes;

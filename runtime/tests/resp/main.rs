@@ -30,17 +30,13 @@ mod scripting;
 mod statistics;
 mod streams;
 mod transactions;
-#[path = "../wait/mod.rs"]
-mod wait;
-mod wire;
 
 use std::time::Duration;
 
+use cluster_harness::wait::{self, blocking_until as until};
 use futures::executor::block_on;
 use headcount::{Config, Node, NodeBuilder, NodeError};
-
-use self::wait::blocking_until as until;
-use self::wire::{Client, DEADLINE};
+use runtime_harness::wire::{self, Client, DEADLINE};
 
 /// Held by the tests that open thousands of sockets, which together exceed the file limit.
 static MANY_SOCKETS: parking_lot::Mutex<()> = parking_lot::Mutex::new(());

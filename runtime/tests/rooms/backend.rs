@@ -51,7 +51,7 @@ mod over_redis {
 
     use super::Backend;
     use crate::nodes::TIMEOUT;
-    use crate::server::Server;
+    use crate::redis_server::Server;
 
     pub(crate) struct OverRedis {
         pub(crate) nodes: Vec<RedisNode>,

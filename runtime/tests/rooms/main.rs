@@ -36,21 +36,14 @@ mod cleanup;
 mod clients;
 mod emitter;
 mod limits;
-#[allow(dead_code)] // the tests of requests use more of it
-#[path = "../requests/nodes.rs"]
-mod nodes;
 mod packets;
-#[cfg(feature = "redis")]
-#[path = "../../../cluster/tests/ports/mod.rs"]
-mod ports;
 mod queries;
 #[cfg(feature = "redis")]
 mod redis_storage;
-#[cfg(feature = "redis")]
-#[allow(dead_code)] // the Redis backend's tests use more of it
-#[path = "../redis/server.rs"]
-mod server;
 #[cfg(feature = "socketioxide")]
 mod socketio;
-#[path = "../wait/mod.rs"]
-mod wait;
+
+use cluster_harness::wait;
+use runtime_harness::nodes;
+#[cfg(feature = "redis")]
+use runtime_harness::redis_server;

@@ -8,7 +8,7 @@ use headcount::{Limits, Node, Presence, SocketEvent};
 use crate::backend::{Backend, OverRedis};
 use crate::clients::{client, next, servers};
 use crate::nodes::TIMEOUT;
-use crate::server::Server;
+use crate::redis_server::Server;
 use crate::wait::until;
 
 /// All sets whose key starts with `prefix`, with their members.

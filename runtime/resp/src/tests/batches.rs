@@ -1,8 +1,9 @@
 //! How much of a pipeline is executed under one lock acquisition.
 
+use cluster_harness::wait::until;
+
 use super::node::start_in_primary_mode;
 use super::run;
-use super::wait::until;
 use crate::parser::RequestParser;
 use crate::session::Session;
 

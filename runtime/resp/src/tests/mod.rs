@@ -7,8 +7,6 @@ mod parser;
 mod partition;
 mod session;
 mod timeouts;
-#[path = "../../../tests/wait/mod.rs"]
-mod wait;
 
 /// Runs a test on a single thread, like a node.
 fn run<T>(test: impl Future<Output = T>) -> T {

@@ -1,20 +1,16 @@
 //! Tests with clients on both sides of a partition. Only a node started with `start_on` can be
 //! partitioned.
 
-#[allow(dead_code)] // the cluster's tests use more of it
-#[path = "../../../../cluster/tests/node/cut.rs"]
-mod cut;
-
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_harness::cut::{CutNetwork, Switch};
+use cluster_harness::wait::until;
 use headcount_cluster::{NodeId, World, rendezvous};
 use redis::aio::MultiplexedConnection;
 
-use self::cut::{CutNetwork, Switch};
 use super::node::{TestHost, settings};
 use super::run;
-use super::wait::until;
 use crate::RespServer;
 use headcount::{Config, HomeRequires, Node, NodeBuilder, Presence as _};
 

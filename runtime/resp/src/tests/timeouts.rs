@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use cluster_harness::wait::until;
 use tokio::time::{advance, pause, timeout};
 
 use super::node::start_in_primary_mode;
 use super::run;
-use super::wait::until;
 use crate::ownership::Ownership;
 use crate::session::Session;
 use crate::watch;

@@ -1,12 +1,6 @@
 //! `majority` on real processes: the histories of Redis clients are linearizable under kills, pauses
 //! and partitions. Only the simulated tests can also lose what a disk has not synced.
 
-#[allow(dead_code)] // the simulated tests use more of it
-#[path = "../../../../simulations/tests/worlds/redis_clients/client.rs"]
-mod client;
-#[path = "../../../../simulations/tests/worlds/redis_clients/linearizability.rs"]
-mod linearizability;
-
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -19,10 +13,10 @@ use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
+use runtime_harness::linearizability::client::{self, Record};
 use rustix::process::Signal;
 use tokio_util::sync::CancellationToken;
 
-use self::client::Record;
 use crate::namespaces::{Namespace, ip, machines};
 use crate::process::{Node, Plan};
 

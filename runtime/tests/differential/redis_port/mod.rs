@@ -7,9 +7,6 @@ mod primary;
 mod scripts;
 mod streams;
 mod templates;
-#[allow(dead_code)] // the Redis port's own tests use more of it
-#[path = "../../resp/wire.rs"]
-mod wire;
 
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -17,8 +14,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use futures::executor::block_on;
 use headcount::Node;
 use proptest::test_runner::TestCaseError;
+use runtime_harness::wire::{Client, Frame, encode_command};
 
-use self::wire::{Client, Frame, encode_command};
 use crate::differences::is_documented;
 use crate::reference::Redis;
 use crate::reply::NormalisedReply;

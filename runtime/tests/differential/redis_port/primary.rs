@@ -4,15 +4,15 @@
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use cluster_harness::wait::blocking_until;
 use futures::executor::block_on;
 use headcount::{Config, Node, NodeBuilder, RespMode};
 use proptest::prelude::*;
+use runtime_harness::wire::{Client, Frame};
 
-use super::wire::{Client, Frame};
 use super::{normalise, templates};
 use crate::reference::Redis;
 use crate::runner;
-use crate::wait::blocking_until;
 
 #[test]
 fn three_nodes_in_primary_mode_reply_like_one_redis() {

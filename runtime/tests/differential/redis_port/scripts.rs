@@ -6,9 +6,9 @@ use futures::executor::block_on;
 use headcount::{Config, Node, NodeBuilder, RespMode};
 use proptest::prelude::*;
 use proptest::sample::select;
+use runtime_harness::wire::{Client, encode_command};
 
 use super::clients;
-use super::wire::{Client, encode_command};
 use crate::reference::Redis;
 use crate::runner;
 

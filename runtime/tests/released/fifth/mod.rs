@@ -6,12 +6,9 @@
 //! - `redis_port`: `MATCH`, restricted users and bitmaps
 //! - `stored/`: data directories and a backup that this release wrote. `stored_actors` and `stored_consensus` show how,
 //!   and what they must hold; `guild` is their actor.
-//! - `bevy.rs`: apps that run with the tests of `headcount-bevy`
+//! - `runtime/bevy/tests/released/fifth.rs`: apps that run with the tests of `headcount-bevy`
 //! - `npm/`: programs for the npm package, and durable rooms that it stored. The package's `npm test` runs them.
 
-#[cfg(feature = "resp")]
-#[path = "../fourth/client.rs"]
-mod client;
 mod game_loop;
 mod guild;
 mod manual;
@@ -28,6 +25,9 @@ use std::time::{Duration, Instant};
 use futures::future::{join_all, try_join_all};
 use headcount::{Config, Node, NodeBuilder};
 use tempfile::TempDir;
+
+#[cfg(feature = "resp")]
+use crate::fourth::client;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

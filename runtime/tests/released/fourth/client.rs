@@ -11,19 +11,19 @@ use tokio::net::TcpStream;
 
 use super::{TIMEOUT, until};
 
-pub(super) struct Client(BufReader<TcpStream>);
+pub(crate) struct Client(BufReader<TcpStream>);
 
 impl Client {
-    pub(super) async fn of(node: &Node) -> Self {
+    pub(crate) async fn of(node: &Node) -> Self {
         Self::at(node.resp_address().unwrap()).await
     }
 
-    pub(super) async fn at(address: SocketAddr) -> Self {
+    pub(crate) async fn at(address: SocketAddr) -> Self {
         Self(BufReader::new(TcpStream::connect(address).await.unwrap()))
     }
 
     /// Runs lines of the form `COMMAND => REPLY`.
-    pub(super) async fn expect(&mut self, conversation: &str) {
+    pub(crate) async fn expect(&mut self, conversation: &str) {
         for line in conversation.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let (command, reply) = line.split_once(" => ").unwrap();
             assert_eq!(self.call(command).await, reply, "{command}");
@@ -31,20 +31,20 @@ impl Client {
     }
 
     /// Repeats a command until it has this reply.
-    pub(super) async fn eventually(&mut self, command: &str, reply: &str) {
+    pub(crate) async fn eventually(&mut self, command: &str, reply: &str) {
         until(&format!("{command} => {reply}"), async || self.call(command).await == reply).await;
     }
 
-    pub(super) async fn call(&mut self, command: &str) -> String {
+    pub(crate) async fn call(&mut self, command: &str) -> String {
         self.send(command).await;
         self.reply().await
     }
 
-    pub(super) async fn send(&mut self, command: &str) {
+    pub(crate) async fn send(&mut self, command: &str) {
         self.0.write_all(format!("{command}\r\n").as_bytes()).await.unwrap();
     }
 
-    pub(super) async fn reply(&mut self) -> String {
+    pub(crate) async fn reply(&mut self) -> String {
         let mut line = String::new();
         tokio::time::timeout(TIMEOUT, self.0.read_line(&mut line)).await.unwrap().unwrap();
         match line.trim_end().split_at(1) {

@@ -10,7 +10,7 @@
 mod actors;
 mod battle;
 #[cfg(feature = "resp")]
-mod client;
+pub(crate) mod client;
 mod data_file;
 mod programs;
 #[cfg(feature = "resp")]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use headcount::{Config, HomeRequires};
 use headcount_simulations::{Simulation, World};
+use runtime_harness::linearizability::client::send_once;
 
-use super::client::send_once;
 use super::{NODES, leader, primary_mode};
 use crate::inspect::secs;
 

@@ -1,12 +1,10 @@
 //! Primary mode: the histories of Redis clients at all nodes are linearizable.
 
-mod client;
 mod connection;
 // Other builds do not count work.
 #[cfg(debug_assertions)]
 mod cost;
 mod full_volumes;
-mod linearizability;
 mod majority;
 mod pipelines;
 
@@ -19,8 +17,8 @@ use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
+use runtime_harness::linearizability::client::{self, Record};
 
-use self::client::Record;
 use crate::inspect::secs;
 
 const NODES: [&str; 3] = ["n0", "n1", "n2"];

@@ -4,42 +4,42 @@ use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use cluster_harness::ports::free_port;
+pub use cluster_harness::wait::until;
+use futures::future::{BoxFuture, FutureExt as _};
 use headcount::{Event, RedisBuilder, RedisPresence, Subscription};
 use tempfile::TempDir;
 
-use crate::ports::free_port;
-
-pub(crate) use self::wait::until;
-
-#[path = "../wait/mod.rs"]
-mod wait;
-
 /// A timeout that only a failing test reaches.
-pub(crate) const DEADLINE: Duration = Duration::from_mins(1);
+pub const DEADLINE: Duration = Duration::from_mins(1);
 /// Short, so that a death is noticed soon.
-pub(crate) const LEASE: Duration = Duration::from_millis(900);
+pub const LEASE: Duration = Duration::from_millis(900);
 
 /// A running Redis, without persistence.
-pub(crate) struct Server {
+#[derive(Debug)]
+pub struct Server {
     process: Child,
-    pub(crate) port: u16,
+    /// Its port on 127.0.0.1.
+    pub port: u16,
     directory: TempDir,
     extra_args: Vec<String>,
 }
 
 impl Server {
-    pub(crate) async fn start() -> Self {
+    /// Starts one and waits until it listens.
+    pub async fn start() -> Self {
         Self::start_with(&[]).await
     }
 
-    pub(crate) async fn start_with(extra_args: &[&str]) -> Self {
+    /// Like [`Self::start`], with more arguments for `redis-server`.
+    pub async fn start_with(extra_args: &[&str]) -> Self {
         let server = Self::start_without_waiting(free_port(), extra_args);
         server.wait_until_listening().await;
         server
     }
 
     /// Starts one without waiting until it serves.
-    pub(crate) fn start_without_waiting(port: u16, extra_args: &[&str]) -> Self {
+    pub fn start_without_waiting(port: u16, extra_args: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let extra_args: Vec<String> = extra_args.iter().map(|&arg| arg.to_owned()).collect();
         let process = spawn(port, &directory, &extra_args);
@@ -52,18 +52,19 @@ impl Server {
     }
 
     /// Kills it like a crash, which loses all unsaved data.
-    pub(crate) fn kill(&mut self) {
+    pub fn kill(&mut self) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
     }
 
     /// Starts it again: empty, or with what it had at its last `SAVE`.
-    pub(crate) async fn restart(&mut self) {
+    pub async fn restart(&mut self) {
         self.process = spawn(self.port, &self.directory, &self.extra_args);
         self.wait_until_listening().await;
     }
 
-    pub(crate) fn socket(&self) -> std::path::PathBuf {
+    /// The path of its Unix socket.
+    pub fn socket(&self) -> std::path::PathBuf {
         self.directory.path().join("socket")
     }
 
@@ -76,7 +77,7 @@ impl Server {
     }
 
     /// Options for it.
-    pub(crate) fn options(&self) -> RedisBuilder {
+    pub fn options(&self) -> RedisBuilder {
         RedisPresence::builder()
             .host("127.0.0.1", self.port)
             .lease(LEASE)
@@ -85,7 +86,7 @@ impl Server {
     }
 
     /// Starts one with the ACL user from the manual, and returns options for that user.
-    pub(crate) async fn with_minimal_acl() -> (Self, RedisBuilder) {
+    pub async fn with_minimal_acl() -> (Self, RedisBuilder) {
         let (_, command) = include_str!("../../../docs/guides/redis-backend.md")
             .split_once("redis-cli ACL SETUSER")
             .unwrap();
@@ -102,34 +103,37 @@ impl Server {
         (server, options)
     }
 
-    pub(crate) async fn presence(&self, name: &str) -> RedisPresence {
-        self.options().name(name).connect().await.unwrap()
+    /// Connects a node with this name.
+    pub fn presence(&self, name: &str) -> BoxFuture<'static, RedisPresence> {
+        let options = self.options().name(name);
+        async move { options.connect().await.unwrap() }.boxed()
     }
 
     /// Runs a command as another client.
-    pub(crate) async fn other(&self, args: &[&str]) -> redis::Value {
+    pub fn other(&self, args: &[&str]) -> BoxFuture<'static, redis::Value> {
+        let mut command = redis::cmd(args[0]);
+        command.arg(&args[1..]);
         let client = redis::Client::open(("127.0.0.1", self.port)).unwrap();
         // Redis may be paused for longer than the client's default timeout.
         let config = redis::AsyncConnectionConfig::new().set_connection_timeout(Some(DEADLINE));
         let config = config.set_response_timeout(Some(DEADLINE));
-        let mut connection = client
-            .get_multiplexed_async_connection_with_config(&config)
-            .await
-            .unwrap();
-        redis::cmd(args[0])
-            .arg(&args[1..])
-            .query_async(&mut connection)
-            .await
-            .unwrap()
+        async move {
+            let mut connection = client
+                .get_multiplexed_async_connection_with_config(&config)
+                .await
+                .unwrap();
+            command.query_async(&mut connection).await.unwrap()
+        }
+        .boxed()
     }
 
     /// The origin under which a node holds its lease.
-    pub(crate) async fn origin(&self, name: &str) -> Option<String> {
+    pub async fn origin(&self, name: &str) -> Option<String> {
         redis::from_redis_value(self.other(&["HGET", "headcount:names", name]).await).unwrap()
     }
 
     /// Waits for two more heartbeats of a node, after which it knows of all earlier changes.
-    pub(crate) async fn wait_for_heartbeats(&self, name: &str) {
+    pub async fn wait_for_heartbeats(&self, name: &str) {
         let origin = self.origin(name).await.unwrap();
         for _ in 0..2 {
             let before = self.other(&["ZSCORE", "headcount:leases", &origin]).await;
@@ -141,12 +145,12 @@ impl Server {
     }
 
     /// The output of `CLIENT LIST`.
-    pub(crate) async fn clients(&self) -> String {
+    pub async fn clients(&self) -> String {
         redis::from_redis_value(self.other(&["CLIENT", "LIST"]).await).unwrap()
     }
 
     /// Makes it a replica of `primary`, and waits until it is in sync.
-    pub(crate) async fn replicate_from(&self, primary: &Self) {
+    pub async fn replicate_from(&self, primary: &Self) {
         self.other(&["REPLICAOF", "127.0.0.1", &primary.port.to_string()])
             .await;
         until("it syncs", || async {
@@ -158,16 +162,17 @@ impl Server {
     }
 
     /// Makes it a primary.
-    pub(crate) async fn promote(&self) {
+    pub async fn promote(&self) {
         self.other(&["REPLICAOF", "NO", "ONE"]).await;
     }
 
-    pub(crate) async fn info(&self, section: &str) -> String {
+    /// A section of `INFO`.
+    pub async fn info(&self, section: &str) -> String {
         redis::from_redis_value(self.other(&["INFO", section]).await).unwrap()
     }
 
     /// How often Redis has executed a command, named as in `INFO commandstats`.
-    pub(crate) async fn call_count(&self, command: &str) -> u64 {
+    pub async fn call_count(&self, command: &str) -> u64 {
         let info = self.info("commandstats").await;
         let counted = info
             .lines()
@@ -178,7 +183,7 @@ impl Server {
     }
 
     /// All keys that hold ownership records.
-    pub(crate) async fn ownership_keys(&self) -> Vec<String> {
+    pub async fn ownership_keys(&self) -> Vec<String> {
         redis::from_redis_value(self.other(&["KEYS", "headcount:*"]).await).unwrap()
     }
 }
@@ -224,7 +229,7 @@ fn spawn(port: u16, directory: &TempDir, extra_args: &[String]) -> Child {
 }
 
 /// The next event of a subscription.
-pub(crate) async fn next(subscription: &mut Subscription) -> Option<Event> {
+pub async fn next(subscription: &mut Subscription) -> Option<Event> {
     tokio::time::timeout(DEADLINE, subscription.recv())
         .await
         .expect("an event arrives")

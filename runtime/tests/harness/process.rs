@@ -4,10 +4,9 @@
 //! Replies have no length prefix and pub/sub messages may be interleaved, so each command is
 //! followed by a `PING` with a unique marker, whose echo ends the reply. A failing test prints the
 //! log of each of its processes.
-//!
-//! The frozen tests in `released/` include this file, so the names that they use cannot change.
 
 use std::collections::VecDeque;
+use std::env;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
@@ -15,22 +14,20 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
+use cluster_harness::ports::free_port;
+use cluster_harness::wait::{HUNG_AFTER, blocking_poll};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
-use self::wait::blocking_poll;
-use crate::ports::free_port;
-
-#[path = "../wait/mod.rs"]
-mod wait;
-
 /// The timeout of every wait. It is generous because test machines are sometimes slow.
-pub(crate) const PATIENCE: Duration = wait::HUNG_AFTER;
+pub const PATIENCE: Duration = HUNG_AFTER;
 
 /// How a process is started.
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
-    pub(crate) name: String,
-    pub(crate) address: String,
+pub struct Plan {
+    /// The node's name.
+    pub name: String,
+    /// Its listen address.
+    pub address: String,
     cluster: String,
     seeds: Vec<String>,
     redis: Option<String>,
@@ -41,7 +38,7 @@ pub(crate) struct Plan {
 
 impl Plan {
     /// A node with a free address, and no seeds.
-    pub(crate) fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         let address = free_address();
         let (cluster, seeds) = ("test".to_owned(), Vec::new());
         Self {
@@ -56,8 +53,7 @@ impl Plan {
     }
 
     /// A node with the Redis backend.
-    #[cfg(feature = "redis")]
-    pub(crate) fn over(name: &str, url: &str) -> Self {
+    pub fn over(name: &str, url: &str) -> Self {
         Self {
             redis: Some(url.to_owned()),
             ..Self::new(name)
@@ -65,15 +61,16 @@ impl Plan {
     }
 
     /// Adds the addresses of other plans as seeds.
-    pub(crate) fn seeds<'a>(mut self, others: impl IntoIterator<Item = &'a Plan>) -> Self {
+    #[must_use]
+    pub fn seeds<'a>(mut self, others: impl IntoIterator<Item = &'a Plan>) -> Self {
         self.seeds
             .extend(others.into_iter().map(|plan| plan.address.clone()));
         self
     }
 
     /// Removes all seeds.
-    #[cfg(feature = "http")]
-    pub(crate) fn without_seeds(self) -> Self {
+    #[must_use]
+    pub fn without_seeds(self) -> Self {
         Self {
             seeds: Vec::new(),
             ..self
@@ -81,31 +78,34 @@ impl Plan {
     }
 
     /// Sets the cluster name.
-    pub(crate) fn cluster(mut self, cluster: &str) -> Self {
+    #[must_use]
+    pub fn cluster(mut self, cluster: &str) -> Self {
         cluster.clone_into(&mut self.cluster);
         self
     }
 
     /// Appends flags.
-    pub(crate) fn flags(mut self, flags: &[&str]) -> Self {
+    #[must_use]
+    pub fn flags(mut self, flags: &[&str]) -> Self {
         self.flags
             .extend(flags.iter().map(|flag| (*flag).to_owned()));
         self
     }
 
     /// Uses a different `headcount` binary.
-    pub(crate) fn binary(mut self, program: PathBuf) -> Self {
+    #[must_use]
+    pub fn binary(mut self, program: PathBuf) -> Self {
         self.binary = Some(program);
         self
     }
 
     /// Starts the process and does not wait for anything.
-    pub(crate) fn spawn(&self) -> Node {
+    pub fn spawn(&self) -> Node {
         Node::spawn(self.clone(), self.command())
     }
 
     /// The command that starts the process.
-    pub(crate) fn command(&self) -> Command {
+    pub fn command(&self) -> Command {
         let mut command = self
             .binary
             .as_ref()
@@ -123,7 +123,7 @@ impl Plan {
     }
 
     /// Starts the process and waits until it is ready.
-    pub(crate) fn start(&self) -> Node {
+    pub fn start(&self) -> Node {
         let mut node = self.spawn();
         node.ready();
         node
@@ -131,7 +131,7 @@ impl Plan {
 }
 
 /// Plans in which every node has all the others as seeds.
-pub(crate) fn plans<const N: usize>(names: [&str; N]) -> [Plan; N] {
+pub fn plans<const N: usize>(names: [&str; N]) -> [Plan; N] {
     let bare = names.map(Plan::new);
     bare.clone().map(|plan| {
         let others: Vec<&Plan> = bare
@@ -143,7 +143,7 @@ pub(crate) fn plans<const N: usize>(names: [&str; N]) -> [Plan; N] {
 }
 
 /// Starts nodes and waits until all are ready and see each other as Up.
-pub(crate) fn cluster<const N: usize>(names: [&str; N]) -> [Node; N] {
+pub fn cluster<const N: usize>(names: [&str; N]) -> [Node; N] {
     let mut nodes = plans(names).map(|plan| plan.spawn());
     for node in &mut nodes {
         node.ready();
@@ -159,12 +159,23 @@ pub(crate) fn cluster<const N: usize>(names: [&str; N]) -> [Node; N] {
 }
 
 /// A command for the `headcount` binary, with all `HEADCOUNT_*` variables removed.
-pub(crate) fn program() -> Command {
-    without_settings(Command::new(env!("CARGO_BIN_EXE_headcount")))
+pub fn program() -> Command {
+    without_settings(Command::new(program_path()))
+}
+
+/// Cargo passes the path to the tests that it runs. Without cargo, as in `./test AREA`, the binary
+/// is found beside the directory `deps`, which holds the running test.
+fn program_path() -> PathBuf {
+    if let Some(path) = env::var_os("CARGO_BIN_EXE_headcount") {
+        return path.into();
+    }
+    let test = env::current_exe().unwrap();
+    let path = test.parent().unwrap().with_file_name("headcount");
+    path.with_extension(env::consts::EXE_EXTENSION)
 }
 
 fn without_settings(mut command: Command) -> Command {
-    for (name, _) in std::env::vars_os() {
+    for (name, _) in env::vars_os() {
         if name.to_string_lossy().starts_with("HEADCOUNT_") {
             command.env_remove(name);
         }
@@ -173,7 +184,7 @@ fn without_settings(mut command: Command) -> Command {
 }
 
 /// A node's state in the output of `MEMBERS`. Of two incarnations, the later one counts.
-pub(crate) fn state_of<'a>(lines: &'a [String], name: &str) -> Option<&'a str> {
+pub fn state_of<'a>(lines: &'a [String], name: &str) -> Option<&'a str> {
     let line = lines
         .iter()
         .rfind(|line| line.split_whitespace().next() == Some(name))?;
@@ -182,8 +193,9 @@ pub(crate) fn state_of<'a>(lines: &'a [String], name: &str) -> Option<&'a str> {
 
 /// A running process.
 #[derive(Debug)]
-pub(crate) struct Node {
-    pub(crate) plan: Plan,
+pub struct Node {
+    /// How it was started.
+    pub plan: Plan,
     child: Child,
     stdin: Option<ChildStdin>,
     stdout: Receiver<String>,
@@ -195,7 +207,8 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn spawn(plan: Plan, mut command: Command) -> Self {
+    /// Starts a command, which may differ from the plan's own.
+    pub fn spawn(plan: Plan, mut command: Command) -> Self {
         let log = tempfile::NamedTempFile::new().unwrap();
         command
             .stdin(Stdio::piped())
@@ -222,13 +235,12 @@ impl Node {
     }
 
     /// The process ID.
-    #[cfg(all(feature = "resp", target_os = "linux"))]
-    pub(crate) fn id(&self) -> u32 {
+    pub fn id(&self) -> u32 {
         self.child.id()
     }
 
     /// Waits for the `ready` line and returns it.
-    pub(crate) fn ready(&mut self) -> String {
+    pub fn ready(&mut self) -> String {
         let line = self.next_line();
         assert!(
             line.starts_with("ready "),
@@ -239,7 +251,7 @@ impl Node {
     }
 
     /// Sends a command and returns the lines of its reply.
-    pub(crate) fn ask(&mut self, command: &str) -> Vec<String> {
+    pub fn ask(&mut self, command: &str) -> Vec<String> {
         self.commands_sent += 1;
         let end = format!("end-{}", self.commands_sent);
         self.send(&format!("{command}\nPING {end}\n"));
@@ -262,7 +274,7 @@ impl Node {
     }
 
     /// Repeats a command until its reply satisfies the predicate.
-    pub(crate) fn eventually(
+    pub fn eventually(
         &mut self,
         command: &str,
         what: &str,
@@ -283,7 +295,7 @@ impl Node {
     }
 
     /// Repeats a command until its reply consists of these values, in any order.
-    pub(crate) fn eventually_shows(&mut self, command: &str, expected: &[&str]) {
+    pub fn eventually_shows(&mut self, command: &str, expected: &[&str]) {
         let mut sorted: Vec<&str> = expected.to_vec();
         sorted.sort_unstable();
         self.eventually(command, &format!("shows {sorted:?}"), |lines| {
@@ -292,7 +304,7 @@ impl Node {
     }
 
     /// Returns the next pub/sub message, or else the next line of output.
-    pub(crate) fn message(&mut self) -> String {
+    pub fn message(&mut self) -> String {
         match self.messages.pop_front() {
             Some(message) => message,
             None => self.next_line(),
@@ -300,7 +312,7 @@ impl Node {
     }
 
     /// Writes to standard input.
-    pub(crate) fn send(&mut self, text: &str) {
+    pub fn send(&mut self, text: &str) {
         let stdin = self
             .stdin
             .as_mut()
@@ -318,17 +330,17 @@ impl Node {
     }
 
     /// Closes standard input.
-    pub(crate) fn close_stdin(&mut self) {
+    pub fn close_stdin(&mut self) {
         self.stdin = None;
     }
 
     /// Sends a signal.
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
     /// Pauses the process with SIGSTOP, and returns once all its threads have stopped.
-    pub(crate) fn pause(&self) {
+    pub fn pause(&self) {
         self.signal(Signal::STOP);
         let stopped = waitpid(Some(Pid::from_child(&self.child)), WaitOptions::UNTRACED).unwrap();
         assert!(
@@ -340,19 +352,19 @@ impl Node {
     }
 
     /// Kills the process with SIGKILL, and returns the plan for restarting it.
-    pub(crate) fn kill(mut self) -> Plan {
+    pub fn kill(mut self) -> Plan {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
         self.plan.clone()
     }
 
     /// Whether the process still runs.
-    pub(crate) fn still_running(&mut self) -> bool {
+    pub fn still_running(&mut self) -> bool {
         self.child.try_wait().unwrap().is_none()
     }
 
     /// Waits until the process exits and its log is complete.
-    pub(crate) fn exit(&mut self) -> ExitStatus {
+    pub fn exit(&mut self) -> ExitStatus {
         assert!(
             blocking_poll(|| !self.still_running()),
             "{} did not exit\n{}",
@@ -363,7 +375,7 @@ impl Node {
     }
 
     /// Waits until the log contains `text`.
-    pub(crate) fn logs(&self, text: &str) {
+    pub fn logs(&self, text: &str) {
         assert!(
             blocking_poll(|| self.log().contains(text)),
             "{} never logged {text:?}\n{}",
@@ -373,17 +385,17 @@ impl Node {
     }
 
     /// The listen address.
-    pub(crate) fn address(&self) -> &str {
+    pub fn address(&self) -> &str {
         &self.plan.address
     }
 
     /// The standard error output so far.
-    pub(crate) fn log(&self) -> String {
+    pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap()).into_owned()
     }
 
     /// The log lines that contain `text`.
-    pub(crate) fn log_lines(&self, text: &str) -> Vec<String> {
+    pub fn log_lines(&self, text: &str) -> Vec<String> {
         self.log()
             .lines()
             .filter(|line| line.contains(text))
@@ -392,7 +404,7 @@ impl Node {
     }
 
     /// The error message of an exited process: its log from `error:` onwards.
-    pub(crate) fn error(&self) -> String {
+    pub fn error(&self) -> String {
         let log = self.log();
         let at = log
             .find("error: ")
@@ -430,7 +442,7 @@ impl Drop for Node {
 }
 
 /// The values of a reply without their indices, sorted because sets and hashes are unordered.
-pub(crate) fn values(lines: &[String]) -> Vec<&str> {
+pub fn values(lines: &[String]) -> Vec<&str> {
     let value = |line: &'_ str| -> Option<usize> {
         let (index, _) = line.split_once(") ")?;
         index
@@ -448,6 +460,6 @@ pub(crate) fn values(lines: &[String]) -> Vec<&str> {
 }
 
 /// An address that nothing listens on, neither by TCP nor by UDP.
-pub(crate) fn free_address() -> String {
+pub fn free_address() -> String {
     format!("127.0.0.1:{}", free_port())
 }

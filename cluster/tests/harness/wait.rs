@@ -1,18 +1,15 @@
 //! Polling for a condition, shared by all test suites.
 
-// A suite may use only one form, and may also include this file through a shared harness.
-#![allow(dead_code, clippy::duplicate_mod)]
-
 use std::time::{Duration, Instant};
 
 use headcount_cluster::executor::{sleep, timeout};
 
 /// The time after which a wait counts as hung. Only a failing test reaches it.
-pub(crate) const HUNG_AFTER: Duration = Duration::from_mins(2);
+pub const HUNG_AFTER: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Polls a condition until it holds. Panics after [`HUNG_AFTER`].
-pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let reached = async {
         while !holds().await {
             sleep(POLL_INTERVAL).await;
@@ -25,14 +22,14 @@ pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 
 /// Like [`until`], but blocks the thread.
 #[track_caller]
-pub(crate) fn blocking_until(what: &str, holds: impl FnMut() -> bool) {
+pub fn blocking_until(what: &str, holds: impl FnMut() -> bool) {
     assert!(blocking_poll(holds), "timed out waiting until {what}");
 }
 
 /// Like [`blocking_until`], but returns false on timeout, for a caller that has more to report.
 #[must_use]
 #[allow(clippy::disallowed_methods)] // it waits for real threads and processes
-pub(crate) fn blocking_poll(mut holds: impl FnMut() -> bool) -> bool {
+pub fn blocking_poll(mut holds: impl FnMut() -> bool) -> bool {
     let started = Instant::now();
     while !holds() {
         if started.elapsed() >= HUNG_AFTER {

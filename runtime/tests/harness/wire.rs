@@ -6,12 +6,16 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// A timeout that only a failing test reaches.
-pub(crate) const DEADLINE: Duration = Duration::from_mins(2);
+pub const DEADLINE: Duration = Duration::from_mins(2);
 
+/// A reply in RESP2 or RESP3.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Frame {
+pub enum Frame {
+    /// A reply of one line, with its type character.
     Line(String),
+    /// A bulk or verbatim string.
     Bulk(Vec<u8>),
+    /// An array, set, map or push, with its type character.
     Aggregate(char, Vec<Frame>),
 }
 
@@ -35,7 +39,8 @@ impl fmt::Display for Frame {
 }
 
 impl Frame {
-    pub(crate) fn items(self) -> Vec<Self> {
+    /// The items of an aggregate. Panics on any other reply.
+    pub fn items(self) -> Vec<Self> {
         if let Self::Aggregate(_, items) = self {
             items
         } else {
@@ -43,7 +48,8 @@ impl Frame {
         }
     }
 
-    pub(crate) fn text(self) -> String {
+    /// The text of a bulk string. Panics on any other reply.
+    pub fn text(self) -> String {
         if let Self::Bulk(bytes) = self {
             String::from_utf8(bytes).unwrap()
         } else {
@@ -52,7 +58,8 @@ impl Frame {
     }
 }
 
-pub(crate) fn encode_command(args: &[impl AsRef<[u8]>]) -> Vec<u8> {
+/// Encodes a command as an array of bulk strings.
+pub fn encode_command(args: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let bulk = |arg: &[u8]| [format!("${}\r\n", arg.len()).as_bytes(), arg, b"\r\n"].concat();
     format!("*{}\r\n", args.len())
         .bytes()
@@ -60,10 +67,13 @@ pub(crate) fn encode_command(args: &[impl AsRef<[u8]>]) -> Vec<u8> {
         .collect()
 }
 
-pub(crate) struct Client<S = TcpStream>(pub(crate) BufReader<S>);
+/// A blocking connection.
+#[derive(Debug)]
+pub struct Client<S = TcpStream>(pub BufReader<S>);
 
 impl Client {
-    pub(crate) fn connect(address: SocketAddr) -> Self {
+    /// Connects without TLS.
+    pub fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
         stream.set_read_timeout(Some(DEADLINE)).unwrap();
@@ -73,27 +83,30 @@ impl Client {
 }
 
 impl<S: Read + Write> Client<S> {
-    pub(crate) fn send(&mut self, bytes: impl AsRef<[u8]>) -> &mut Self {
+    /// Sends raw bytes.
+    pub fn send(&mut self, bytes: impl AsRef<[u8]>) -> &mut Self {
         self.0.get_mut().write_all(bytes.as_ref()).unwrap();
         self
     }
 
     /// Sends a command whose arguments are separated by spaces.
-    pub(crate) fn send_command(&mut self, line: &str) -> &mut Self {
+    pub fn send_command(&mut self, line: &str) -> &mut Self {
         self.send(encode_command(&line.split(' ').collect::<Vec<_>>()))
     }
 
-    pub(crate) fn call(&mut self, line: &str) -> String {
+    /// Sends a command and returns its reply.
+    pub fn call(&mut self, line: &str) -> String {
         self.send_command(line).read_reply()
     }
 
-    pub(crate) fn read_reply(&mut self) -> String {
+    /// The next reply as text; `closed` when the connection has ended.
+    pub fn read_reply(&mut self) -> String {
         self.read_frame()
             .map_or_else(|| "closed".to_owned(), |frame| frame.to_string())
     }
 
     /// The next reply; `None` when the connection has ended.
-    pub(crate) fn read_frame(&mut self) -> Option<Frame> {
+    pub fn read_frame(&mut self) -> Option<Frame> {
         let mut line = Vec::new();
         if let Err(error) = self.0.read_until(b'\n', &mut line) {
             assert_ne!(

@@ -15,12 +15,12 @@ const PORTS_PER_BLOCK: u16 = 32;
 const BLOCKS: u16 = 312;
 
 /// A port of 127.0.0.1 that no other test receives while this process runs.
-pub(crate) fn free_port() -> u16 {
+pub fn free_port() -> u16 {
     free_ports(1)
 }
 
 /// The first of `count` consecutive free ports.
-pub(crate) fn free_ports(count: u16) -> u16 {
+pub fn free_ports(count: u16) -> u16 {
     static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
     assert!(count < PORTS_PER_BLOCK, "{count} ports exceed a block");
     let mut unused = UNUSED.lock().unwrap_or_else(PoisonError::into_inner);

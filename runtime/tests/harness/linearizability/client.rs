@@ -1,6 +1,4 @@
 //! Redis clients that run random commands and record their history.
-//!
-//! The tests of real processes include this file and `linearizability.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +9,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::time::sleep;
 
-use super::linearizability::{Event, Operation, check};
+use super::checker::{Event, Operation, check};
 
 /// A string, a counter, and three strings of which each transaction writes two.
 const OBJECTS: usize = 3;
@@ -92,13 +90,15 @@ impl Operation for Call {
 }
 
 /// What all clients have done. It outlives crashes.
-#[derive(Default)]
-pub(super) struct Record {
-    pub(super) is_running: bool,
+#[derive(Debug, Default)]
+pub struct Record {
+    /// The clients send commands only while this is set.
+    pub is_running: bool,
     time: u64,
     /// By object. `None` is a call that certainly had no effect.
     histories: [Vec<Option<Event<Call>>>; OBJECTS],
-    pub(super) errors: Vec<String>,
+    /// The error replies that they received.
+    pub errors: Vec<String>,
 }
 
 impl Record {
@@ -109,7 +109,7 @@ impl Record {
 
     /// Returns the number of calls that have succeeded, or a part of a history that is not
     /// linearizable.
-    pub(super) fn check(&mut self) -> Result<usize, String> {
+    pub fn check(&mut self) -> Result<usize, String> {
         let mut total = 0;
         for history in std::mem::take(&mut self.histories) {
             let history = resolve_unknown_writes(history.into_iter().flatten().collect());
@@ -159,7 +159,7 @@ struct Client<S> {
 }
 
 /// Runs one client until its connection ends.
-pub(super) async fn run(
+pub async fn run(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     record: &Arc<Mutex<Record>>,
     seed: u64,
@@ -183,7 +183,7 @@ pub(super) async fn run(
 }
 
 /// Sends one pipeline on a new connection. Returns the values in its last reply, or the error.
-pub(super) async fn send_once(
+pub async fn send_once(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     commands: &[&str],
 ) -> Result<Vec<u64>, String> {

@@ -18,18 +18,20 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Cuts and heals the network. Clones share their state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Switch {
+pub struct Switch {
     is_cut: Arc<AtomicBool>,
     cuts: Arc<AtomicU64>,
 }
 
 impl Switch {
-    pub(crate) fn cut(&self) {
+    /// Cuts the network, and silences its current connections for good.
+    pub fn cut(&self) {
         self.cuts.fetch_add(1, Ordering::SeqCst);
         self.is_cut.store(true, Ordering::SeqCst);
     }
 
-    pub(crate) fn heal(&self) {
+    /// Lets datagrams and new connections through again.
+    pub fn heal(&self) {
         self.is_cut.store(false, Ordering::SeqCst);
     }
 
@@ -39,13 +41,13 @@ impl Switch {
 }
 
 /// A name that resolves to this host and to an unreachable one.
-pub(crate) const MULTI_HOST_NAME: &str = "several.invalid";
+pub const MULTI_HOST_NAME: &str = "several.invalid";
 
 /// A name that resolves to this host and to an IPv6 address on which the node does not listen.
-pub(crate) const DUAL_STACK_NAME: &str = "both.invalid";
+pub const DUAL_STACK_NAME: &str = "both.invalid";
 
 /// A name that resolves only to that IPv6 address.
-pub(crate) const IPV6_ONLY_NAME: &str = "other.invalid";
+pub const IPV6_ONLY_NAME: &str = "other.invalid";
 
 /// An address from the range reserved for documentation.
 const UNREACHABLE_V6: SocketAddr = SocketAddr::new(
@@ -56,8 +58,9 @@ const UNREACHABLE_V6: SocketAddr = SocketAddr::new(
 /// An address from the range reserved for documentation.
 const UNREACHABLE_V4: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 1);
 
+/// The loopback network, behind a switch.
 #[derive(Debug)]
-pub(crate) struct CutNetwork(pub(crate) Switch);
+pub struct CutNetwork(pub Switch);
 
 impl Network for CutNetwork {
     fn bind_tcp(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {

@@ -1,0 +1,8 @@
+//! Test helpers for all crates of headcount.
+//!
+//! Helpers that need a whole node are in `runtime-harness`. If they were here, each change of the
+//! runtime would recompile the tests of the crates below it.
+
+pub mod cut;
+pub mod ports;
+pub mod wait;
