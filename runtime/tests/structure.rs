@@ -337,6 +337,43 @@ fn only_three_files_outside_the_native_module_allow_unsafe_code() {
     );
 }
 
+/// The Rust files below a path, including tests.
+fn rust_files(path: &Path) -> Vec<PathBuf> {
+    if path.extension().is_some_and(|it| it == "rs") {
+        return vec![path.to_owned()];
+    }
+    if !path.is_dir() || path.ends_with("node_modules") {
+        return Vec::new();
+    }
+    let entries = fs::read_dir(path).unwrap();
+    entries
+        .flat_map(|entry| rust_files(&entry.unwrap().path()))
+        .collect()
+}
+
+#[test]
+fn no_module_is_included_by_its_path() {
+    for folder in [
+        "cluster",
+        "examples",
+        "presence-actor",
+        "runtime",
+        "simulations",
+    ] {
+        let files = rust_files(src(folder).parent().unwrap());
+        assert!(!files.is_empty(), "{folder}");
+        for file in files {
+            let code = fs::read_to_string(&file).unwrap();
+            let mut attributes = code.lines().filter_map(|it| it.trim().strip_prefix("#["));
+            assert!(
+                !attributes.any(|it| it.starts_with("path") || it.contains(", path =")),
+                "{} includes a module by its path: move it to `cluster-harness` or `runtime-harness`",
+                file.display()
+            );
+        }
+    }
+}
+
 /// Cargo allows one Lua in a program, so this default would break servers that embed their own.
 #[test]
 fn lua_is_not_a_default_feature() {
