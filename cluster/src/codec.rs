@@ -221,6 +221,7 @@ impl CodecError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cluster_harness::damage::damage;
     use proptest::prelude::*;
 
     #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -318,7 +319,40 @@ mod tests {
         ));
     }
 
+    #[test]
+    fn a_short_input_cannot_reserve_memory_for_a_long_string() {
+        let mut bytes = Vec::new();
+        append(&(128_u32 << 20), &mut bytes);
+        let used = allocation_counter::measure(|| {
+            assert!(decode_next::<String>(&mut &bytes[..]).is_err())
+        });
+        assert!(used.bytes_max < 1 << 10, "{used:?}");
+    }
+
+    #[test]
+    fn the_values_that_grow_most_when_decoded_are_accepted() {
+        let zeros = vec![0_u128; 20_000];
+        let bytes = encode(&zeros);
+        assert_eq!(decode_next_versioned(&mut &bytes[..]).as_ref(), Ok(&zeros));
+        assert_eq!(decode(&bytes), Ok(zeros));
+    }
+
     proptest! {
+        #[test]
+        fn both_decoders_read_a_damaged_message_alike_and_in_bounded_memory(damage in damage()) {
+            let text = Sample::Text { name: "a".into(), body: vec![1] };
+            let bytes = damage.apply(&encode(&vec![text, Sample::Numbers(vec![300])]));
+            let mut rest = &bytes[..];
+            let mut results = [None, None];
+            let used = allocation_counter::measure(|| {
+                results = [decode::<Vec<Sample>>(&bytes).ok(), decode_next_versioned(&mut rest).ok()];
+            });
+            // Serde reserves up to 1 MiB for each of the two levels of lists.
+            prop_assert!(used.bytes_max < 3 << 20, "{used:?}");
+            let [whole, front] = results;
+            prop_assert_eq!(whole, front.filter(|_| rest.is_empty()));
+        }
+
         #[test]
         fn garbage_is_an_error_or_a_value_but_never_a_panic(mut bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             if let Some(first) = bytes.first_mut() {

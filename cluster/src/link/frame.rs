@@ -321,6 +321,7 @@ pub enum FrameError {
 
 #[cfg(test)]
 mod tests {
+    use cluster_harness::damage::{damage, intact_length};
     use proptest::prelude::*;
 
     use super::*;
@@ -393,13 +394,32 @@ mod tests {
         ));
     }
 
-    #[test]
-    fn control_frames_round_trip() {
-        for frame in [
+    fn control_frames() -> [ControlFrame; 9] {
+        let pong = |correction| ControlFrame::Pong {
+            ping: 1,
+            wall: WallMs(2),
+            correction,
+        };
+        let member = Origin(3);
+        [
             ControlFrame::Heartbeat,
             ControlFrame::Leave,
             ControlFrame::LeaveAck,
-        ] {
+            ControlFrame::Ping(1),
+            pong(None),
+            pong(Some(Correction {
+                by_ms: -5,
+                status: ClockStatus::Compared,
+            })),
+            ControlFrame::Gossip(Bytes::from_static(b"digest")),
+            ControlFrame::CheckRequest { member, check: 4 },
+            ControlFrame::CheckConfirmed { member, check: 4 },
+        ]
+    }
+
+    #[test]
+    fn control_frames_round_trip() {
+        for frame in control_frames() {
             assert_eq!(ControlFrame::parse(&frame.payload()), Ok(frame));
         }
     }
@@ -431,11 +451,40 @@ mod tests {
         }
 
         #[test]
-        fn garbage_never_panics(chunks in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..80), 0..10)) {
-            let mut decoder = FrameDecoder::new(64);
-            for chunk in chunks {
-                decoder.read_buffer().extend_from_slice(&chunk);
-                let _ = drain(&mut decoder);
+        fn a_damaged_stream_yields_its_intact_frames_and_invents_no_bytes(
+            class in any_class(), damage in damage(), chunk_bytes in 1_usize..60,
+        ) {
+            const MAX_FRAME_BYTES: usize = 64;
+            let mut valid = Vec::new();
+            let ends = control_frames().map(|frame| {
+                encode(class, &frame.payload(), &mut valid);
+                valid.len()
+            });
+            let damaged = damage.apply(&valid);
+            let mut decoder = FrameDecoder::new(MAX_FRAME_BYTES);
+            let mut yielded = Vec::new();
+            for chunk in damaged.chunks(chunk_bytes) {
+                decoder.read_buffer().extend_from_slice(chunk);
+                while let Ok(Some((class, payload))) = decoder.next_frame() {
+                    prop_assert!(CLASS_BYTES + payload.len() <= MAX_FRAME_BYTES);
+                    encode(class, &payload, &mut yielded);
+                }
+                prop_assert!(decoder.read_buffer().capacity() <= FrameDecoder::READ_BYTES);
+            }
+            prop_assert!(damaged.starts_with(&yielded));
+            let intact = intact_length(&valid, &damaged);
+            prop_assert!(ends.iter().all(|end| *end > intact || *end <= yielded.len()));
+            let is_partial = damaged.len() - yielded.len() < LENGTH_BYTES + MAX_FRAME_BYTES;
+            prop_assert!(is_partial || decoder.next_frame().is_err());
+        }
+
+        #[test]
+        fn a_damaged_control_frame_is_accepted_only_as_the_encoding_of_another(damage in damage()) {
+            for frame in control_frames() {
+                let payload = damage.apply(&frame.payload());
+                if let Ok(parsed) = ControlFrame::parse(&payload) {
+                    prop_assert_eq!(parsed.payload(), payload);
+                }
             }
         }
     }

@@ -453,10 +453,12 @@ pub enum HandshakeError {
 
 #[cfg(test)]
 mod tests {
+    use cluster_harness::damage::damage;
     use proptest::prelude::*;
 
     use super::*;
     use crate::limits::MAX_SHARED_SETTING_BYTES;
+    use crate::link::client_handshake::{self, ClientHelloReply, Role};
 
     fn member(node: &str, incarnation: u64, port: u16) -> Member {
         Member {
@@ -668,23 +670,98 @@ mod tests {
         }
     }
 
+    /// A message of each type, from nodes and from clients.
+    fn valid_messages() -> [Vec<u8>; 5] {
+        let member = member("game-1", 77, 7946);
+        [
+            encode(&Hello {
+                expected: NodeId::new("me").ok(),
+                notice: Some(GoneNotice::new(&member, None)),
+                ..hello(member.clone(), Intent::Link)
+            }),
+            encode(&HelloReply::Refused(Refusal::NotYou {
+                actual: member.node.clone(),
+            })),
+            client_handshake::encode(&Role::Client {
+                cluster: "demo".into(),
+            }),
+            client_handshake::encode(&ClientHelloReply::Accepted {
+                node: member.node.clone(),
+                max_frame_bytes: 1 << 20,
+            }),
+            encode(&HelloReply::Accepted {
+                member,
+                version: PROTOCOL_MAX,
+            }),
+        ]
+    }
+
+    fn assert_malformed_or_round_trips<T: Serialize + PartialEq + std::fmt::Debug>(
+        decode: fn(&[u8]) -> Result<T, HandshakeError>,
+        body: &[u8],
+    ) {
+        match decode(body) {
+            Ok(message) => assert_eq!(decode(&codec::encode(&message)), Ok(message)),
+            Err(error) => assert!(matches!(error, HandshakeError::Malformed(_)), "{error}"),
+        }
+    }
+
+    #[test]
+    fn a_body_is_accepted_at_the_limit_and_refused_one_byte_past_it() {
+        let limit = MAX_HANDSHAKE_BYTES - PREFIX_BYTES;
+        let decode = |length| {
+            decode_prefix(
+                frame(Versions::OURS, &vec![0; length])
+                    .first_chunk()
+                    .unwrap(),
+            )
+        };
+        assert_eq!(decode(limit), Ok((Versions::OURS, limit)));
+        assert_eq!(
+            decode(limit + 1),
+            Err(HandshakeError::TooLong { bytes: limit + 1 })
+        );
+    }
+
     proptest! {
         #[test]
-        fn garbage_never_panics(prefix in any::<[u8; PREFIX_BYTES]>(), mut body in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let _ = decode_prefix(&prefix);
-            if let Some(version) = body.first_mut() {
-                *version = codec::CODEC_VERSION;
+        fn garbage_never_panics(damage in damage()) {
+            let [valid, ..] = valid_messages();
+            // The first pass damages only what follows the magic bytes.
+            for spared in [MAGIC.len(), 0] {
+                let damaged = damage.apply(&valid[spared..PREFIX_BYTES]);
+                let bytes = [&valid[..spared], &damaged, &valid[PREFIX_BYTES..]].concat();
+                let prefix = bytes.first_chunk().unwrap();
+                match decode_prefix(prefix) {
+                    Ok((versions, length)) => {
+                        let message = frame(versions, &vec![0; length]);
+                        prop_assert!(message.starts_with(prefix));
+                        prop_assert!(message.len() <= MAX_HANDSHAKE_BYTES);
+                    }
+                    Err(HandshakeError::TooLong { bytes }) => {
+                        prop_assert!(PREFIX_BYTES + bytes > MAX_HANDSHAKE_BYTES);
+                    }
+                    Err(_) => prop_assert!(!prefix.starts_with(&MAGIC)),
+                }
             }
-            let _ = decode_hello(&body);
-            let _ = decode_reply(&body);
         }
 
         #[test]
-        fn a_flipped_byte_in_a_hello_is_an_error_or_another_hello(at in 0_usize..60, to in any::<u8>()) {
-            let mut body = codec::encode(&hello(member("game-1", 77, 7946), Intent::Link));
-            let at = at % body.len();
-            body[at] = to;
-            let _ = decode_hello(&body);
+        fn a_damaged_body_is_malformed_or_another_valid_message(damage in damage()) {
+            for valid in valid_messages() {
+                let body = damage.apply(&valid[PREFIX_BYTES..]);
+                assert_malformed_or_round_trips(decode_hello, &body);
+                assert_malformed_or_round_trips(decode_reply, &body);
+                assert_malformed_or_round_trips(client_handshake::decode_role, &body);
+                assert_malformed_or_round_trips(client_handshake::decode_reply, &body);
+                if let Ok(received) = decode_hello(&body)
+                    && decide(&received, |_| ()).is_ok()
+                {
+                    let ours = hello(received.member, received.intent);
+                    prop_assert_eq!(received.cluster, ours.cluster);
+                    prop_assert_eq!(received.shared_settings, ours.shared_settings);
+                }
+            }
         }
     }
 }

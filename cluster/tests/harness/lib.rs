@@ -4,5 +4,7 @@
 //! runtime would recompile the tests of the crates below it.
 
 pub mod cut;
+#[cfg(feature = "damage")]
+pub mod damage;
 pub mod ports;
 pub mod wait;

@@ -23,6 +23,8 @@ mod free_space;
 mod load;
 mod storage;
 mod sync_times;
+#[cfg(test)]
+mod tests;
 mod writer;
 
 pub(crate) use self::consensus_file::ConsensusFile;

@@ -9,6 +9,8 @@
 mod permissions;
 mod protected_keys;
 mod redis_names;
+#[cfg(test)]
+mod tests;
 mod users;
 
 use std::sync::Arc;

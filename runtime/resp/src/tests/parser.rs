@@ -1,5 +1,6 @@
 //! Tests of the request parser, compared with the parser of the `redis` crate.
 
+use cluster_harness::damage::{damage, intact_length};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -82,6 +83,34 @@ proptest! {
             bytes.insert(at.index(bytes.len() + 1), byte);
         }
         prop_assert_eq!(parse_in_chunks(&bytes, &sizes), parse_in_chunks(&bytes, &[usize::MAX]));
+    }
+
+    #[test]
+    fn damage_spares_earlier_requests_and_reserves_no_memory(
+        requests in requests(), damage in damage(), sizes in chunk_sizes(),
+    ) {
+        let valid: Vec<u8> = requests.iter().flat_map(|args| encode_request(args)).collect();
+        let damaged = damage.apply(&valid);
+        let (found, _) = parse_in_chunks(&damaged, &sizes);
+        prop_assert!(found.starts_with(&oracle(&valid[..intact_length(&valid, &damaged)])));
+
+        let mut parser = RequestParser::default();
+        parser.read_buffer().extend_from_slice(&damaged);
+        let _ = parser.parse(ParseLimits { requests: 100, args: 1 << 30, bytes: 1 << 30, ..LIMITS });
+        prop_assert!(parser.memory_bytes() <= 4096 + 16 * damaged.len());
+    }
+
+    #[test]
+    fn a_damaged_inline_command_changes_neither_of_its_neighbours(
+        damage in damage(), sizes in chunk_sizes(),
+    ) {
+        let mut args = damage.apply(br#""a b" 'it\'s' "\x00\n\"" plain"#);
+        args.retain(|byte| *byte != b'\n');
+        let bytes = [b"FIRST\r\nSET ", &args[..], b"\r\nLAST\r\n"].concat();
+        let (found, error) = parse_in_chunks(&bytes, &sizes);
+        let names: Vec<_> = found.iter().map(|it| String::from_utf8_lossy(&it[0])).collect();
+        let expected = if error.is_some() { "FIRST" } else { "FIRST SET LAST" };
+        prop_assert_eq!(names.join(" "), expected);
     }
 }
 
