@@ -6,7 +6,12 @@
 //! unambiguous. bincode is unmaintained (RUSTSEC-2025-0141); replacing it means replacing this file
 //! and raising the version.
 
+use bincode::BorrowDecode as _;
 use bincode::config::{Config, Configuration, Limit, LittleEndian, Varint};
+use bincode::de::read::{BorrowReader, Reader};
+use bincode::de::{Decoder as _, DecoderImpl};
+use bincode::error::DecodeError;
+use bincode::serde::BorrowCompat;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +19,15 @@ use crate::limits::{MAX_DECODED_BYTES, MAX_MESSAGE_BYTES};
 
 /// The version that this build writes and reads.
 pub const CODEC_VERSION: u8 = 1;
+
+/// How many bytes of memory one byte of input can stand for: a `u128` of zero takes one byte.
+const MAX_EXPANSION: usize = 16;
+
+/// Added to the length of an input, so that a truncated value is reported as such.
+const SLACK_BYTES: usize = 4 << 10;
+
+const DECODING: Configuration<LittleEndian, Varint, Limit<MAX_DECODED_BYTES>> =
+    bincode::config::standard().with_limit();
 
 /// Encodes a value.
 ///
@@ -71,13 +85,7 @@ pub fn append<T: Serialize + ?Sized>(value: &T, buffer: &mut Vec<u8>) {
 /// [`CodecError::Malformed`], also for a value beyond the size limit. `input` is then unchanged.
 pub fn decode_next<'a, T: Deserialize<'a>>(input: &mut &'a [u8]) -> Result<T, CodecError> {
     let front = &input[..input.len().min(MAX_MESSAGE_BYTES)];
-    let config = config_with_limit::<MAX_DECODED_BYTES>();
-    let (value, read) =
-        bincode::serde::borrow_decode_from_slice(front, config).map_err(|error| {
-            CodecError::Malformed {
-                reason: error.to_string(),
-            }
-        })?;
+    let (value, read) = decode_front(front, DECODING)?;
     *input = &input[read..];
     Ok(value)
 }
@@ -106,12 +114,7 @@ pub fn decode_next_versioned<'a, T: Deserialize<'a>>(
 /// [`CodecError`] for anything that [`encode`] of the same version did not write; nothing is kept
 /// of it.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    decode_bounded(
-        bytes,
-        config_with_limit::<{ SMALL_INPUT_BYTES * 16 }>(),
-        config_with_limit::<{ MEDIUM_INPUT_BYTES * 16 }>(),
-        config_with_limit::<MAX_DECODED_BYTES>(),
-    )
+    decode_whole(bytes, DECODING)
 }
 
 /// Decodes a value of a user-defined type that fills `bytes` exactly.
@@ -120,27 +123,10 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 /// [`CodecError`] for anything that [`encode_user`] of the same version did not write, and for most
 /// values of another type.
 pub fn decode_user<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    decode_bounded(
-        bytes,
-        config_with_limit::<{ SMALL_INPUT_BYTES * 16 }>().with_fixed_int_encoding(),
-        config_with_limit::<{ MEDIUM_INPUT_BYTES * 16 }>().with_fixed_int_encoding(),
-        config_with_limit::<MAX_DECODED_BYTES>().with_fixed_int_encoding(),
-    )
+    decode_whole(bytes, DECODING.with_fixed_int_encoding())
 }
 
-/// The first size tier, in bytes. Decoding an input up to this length may allocate 16 times this
-/// limit.
-const SMALL_INPUT_BYTES: usize = 4 << 10;
-
-/// The second size tier, in bytes, with the same factor.
-const MEDIUM_INPUT_BYTES: usize = 256 << 10;
-
-fn decode_bounded<T: DeserializeOwned>(
-    bytes: &[u8],
-    small: impl Config,
-    medium: impl Config,
-    large: impl Config,
-) -> Result<T, CodecError> {
+fn decode_whole<T: DeserializeOwned>(bytes: &[u8], config: impl Config) -> Result<T, CodecError> {
     if bytes.len() > MAX_MESSAGE_BYTES {
         return Err(CodecError::TooLong { bytes: bytes.len() });
     }
@@ -148,16 +134,7 @@ fn decode_bounded<T: DeserializeOwned>(
     if version != CODEC_VERSION {
         return Err(CodecError::Version { found: version });
     }
-    let decoded = if body.len() <= SMALL_INPUT_BYTES {
-        bincode::serde::decode_from_slice(body, small)
-    } else if body.len() <= MEDIUM_INPUT_BYTES {
-        bincode::serde::decode_from_slice(body, medium)
-    } else {
-        bincode::serde::decode_from_slice(body, large)
-    };
-    let (value, read) = decoded.map_err(|error| CodecError::Malformed {
-        reason: error.to_string(),
-    })?;
+    let (value, read) = decode_front(body, config)?;
     if read != body.len() {
         return Err(CodecError::Trailing {
             bytes: body.len() - read,
@@ -166,8 +143,56 @@ fn decode_bounded<T: DeserializeOwned>(
     Ok(value)
 }
 
-fn config_with_limit<const N: usize>() -> Configuration<LittleEndian, Varint, Limit<N>> {
-    bincode::config::standard().with_limit::<N>()
+/// Returns the first value, and its encoded length.
+fn decode_front<'a, T: Deserialize<'a>>(
+    bytes: &'a [u8],
+    config: impl Config,
+) -> Result<(T, usize), CodecError> {
+    // bincode allocates a string before it reads it, and its limit is a constant. Claiming the
+    // excess in advance lowers that limit to what this input can need.
+    let allowed = (bytes.len() + SLACK_BYTES) * MAX_EXPANSION;
+    let mut decoder = DecoderImpl::new(Unread(bytes), config, ());
+    let malformed = |error: DecodeError| CodecError::Malformed {
+        reason: error.to_string(),
+    };
+    decoder
+        .claim_bytes_read(MAX_DECODED_BYTES.saturating_sub(allowed))
+        .map_err(malformed)?;
+    let BorrowCompat(value) = BorrowCompat::borrow_decode(&mut decoder).map_err(malformed)?;
+    Ok((value, bytes.len() - decoder.reader().0.len()))
+}
+
+/// The rest of an input. bincode's own reader does not reveal how much is left.
+struct Unread<'a>(&'a [u8]);
+
+impl<'a> BorrowReader<'a> for Unread<'a> {
+    #[inline]
+    fn take_bytes(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
+        let Some((taken, rest)) = self.0.split_at_checked(length) else {
+            let additional = length - self.0.len();
+            return Err(DecodeError::UnexpectedEnd { additional });
+        };
+        self.0 = rest;
+        Ok(taken)
+    }
+}
+
+impl Reader for Unread<'_> {
+    #[inline]
+    fn read(&mut self, into: &mut [u8]) -> Result<(), DecodeError> {
+        into.copy_from_slice(self.take_bytes(into.len())?);
+        Ok(())
+    }
+
+    #[inline]
+    fn peek_read(&mut self, length: usize) -> Option<&[u8]> {
+        self.0.get(..length)
+    }
+
+    #[inline]
+    fn consume(&mut self, length: usize) {
+        self.0 = &self.0[length.min(self.0.len())..];
+    }
 }
 
 /// An encoding or decoding error.
@@ -324,7 +349,7 @@ mod tests {
         let mut bytes = Vec::new();
         append(&(128_u32 << 20), &mut bytes);
         let used = allocation_counter::measure(|| {
-            assert!(decode_next::<String>(&mut &bytes[..]).is_err())
+            assert!(decode_next::<String>(&mut &bytes[..]).is_err());
         });
         assert!(used.bytes_max < 1 << 10, "{used:?}");
     }
