@@ -1,5 +1,7 @@
 //! One user's permissions: commands, key patterns and channel patterns.
 
+use std::borrow::Cow;
+
 use super::protected_keys::is_protected;
 use super::redis_names;
 use crate::commands::{self, prelude::*};
@@ -131,9 +133,10 @@ impl Permissions {
     }
 
     fn set_commands(&mut self, rule: &str, is_allowed: bool) -> Result<(), String> {
+        let shown = without_password(rule);
         if rule.starts_with('@') {
             let category = Categories::parse(rule)
-                .ok_or_else(|| format!("there is no category `{rule}`; ACL CAT lists them"))?;
+                .ok_or_else(|| format!("there is no category `{shown}`; ACL CAT lists them"))?;
             self.set_category(category, is_allowed);
             return Ok(());
         }
@@ -145,7 +148,7 @@ impl Permissions {
                 return Ok(());
             }
             Err(format!(
-                "there is no {kind} `{rule}` in headcount or Redis 7; correct or remove the rule"
+                "there is no {kind} `{shown}` in headcount or Redis 7; correct or remove the rule"
             ))
         };
         let Some(command) = commands::find(name.as_bytes()) else {
@@ -287,6 +290,14 @@ impl Permissions {
             return Some(Denial::Key(key));
         }
         (!is_read && !self.has_dangerous && is_protected(key)).then_some(Denial::ProtectedKey(key))
+    }
+}
+
+/// A word of an ACL file, for an error message. If a space is missing, it ends with a password.
+pub(super) fn without_password(word: &str) -> Cow<'_, str> {
+    match word.find(['>', '<', '#', '!']) {
+        Some(at) => format!("{}...", &word[..=at]).into(),
+        None => word.into(),
     }
 }
 

@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Permissions;
+use super::permissions::{Permissions, without_password};
 use crate::{SettingError, commands};
 
 /// The user name assumed if a client gives none.
@@ -67,6 +67,7 @@ impl Users {
         if settings.is_exposed
             && let Some((name, _)) = by_name.iter().find(|it| it.1.passwords.is_none())
         {
+            let name = without_password(name);
             return Err(SettingError {
                 setting: "resp.listen",
                 reason: format!(
@@ -134,6 +135,7 @@ fn read_file(path: &Path, users: &mut BTreeMap<String, User>) -> Result<(), Stri
             [] => {}
             [first, ..] if first.starts_with('#') => {}
             ["user", name, ..] if users.contains_key(*name) => {
+                let name = without_password(name);
                 return Err(format!(
                     "line {number}: the user {name} is already defined, in this file or by `resp.password` \
                      or `resp.users`; keep one definition, which can have several passwords"
@@ -172,7 +174,10 @@ impl User {
         let initial = || (false, Some(BTreeSet::new()), Permissions::none(name));
         let (mut is_enabled, mut passwords, mut permissions) = initial();
         for (number, rule) in (1..).zip(rules) {
-            let located = |reason| format!("rule {number} of the user {name}: {reason}");
+            let located = |reason| {
+                let name = without_password(name);
+                format!("rule {number} of the user {name}: {reason}")
+            };
             match rule.to_ascii_lowercase().as_str() {
                 "on" => is_enabled = true,
                 "off" => is_enabled = false,
