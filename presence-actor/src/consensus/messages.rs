@@ -3,7 +3,7 @@
 use headcount_cluster::Origin;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Generation, KnownVoters, Position, Snapshot, VoterId};
+use super::{Entry, Generation, KnownVoters, LogRecord, Position, Snapshot, VoterId};
 use crate::limits::MAX_SEQUENCE;
 
 /// What a node reports to all its peers whenever it changes.
@@ -121,6 +121,33 @@ impl Append {
             && is_snapshot_valid
             && are_valid_entries(self.previous, &self.entries, self.term)
             && (self.dependencies.iter()).all(|(_, seq)| *seq <= MAX_SEQUENCE)
+    }
+}
+
+impl LogRecord {
+    /// Whether a correct node could have written it. The rules are those of messages.
+    pub(crate) fn is_valid(&self) -> bool {
+        match self {
+            Self::Start {
+                known,
+                promised,
+                snapshot,
+                ..
+            } => {
+                let numbers = [
+                    known.generation.number,
+                    known.term,
+                    known.index,
+                    promised.number,
+                ];
+                numbers.iter().all(|it| *it <= MAX_SEQUENCE)
+                    && snapshot.position.is_valid_in(MAX_SEQUENCE)
+            }
+            Self::Vote { term, .. } => *term <= MAX_SEQUENCE,
+            Self::Entries { previous, entries } => {
+                are_valid_entries(*previous, entries, MAX_SEQUENCE)
+            }
+        }
     }
 }
 

@@ -88,10 +88,8 @@ impl Backup {
         let now = SystemClock.now();
         let name = NodeId::new(NODE_NAME).map_err(io::Error::other)?;
         let mut restore = Restore::new(name, Limits::default(), now, now.0);
-        for (at, records) in parsed.blocks {
-            restore.read(&records).map_err(|_| corrupt(at))?;
-            progress(at, file.len());
-        }
+        persistence::replay(parsed, &mut restore, |at| progress(at, file.len()))
+            .map_err(corrupt)?;
         Ok(Self {
             shared: Shared::with_actor(restore.into_state(), Arc::new(SystemClock)),
             now,

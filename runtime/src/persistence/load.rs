@@ -43,19 +43,17 @@ pub(crate) async fn read(
             budget: SharedBudget::default(),
         });
     };
+    let parsed = format::parse(format::DATA, &file, &path, Some((cluster, node.whole())))?;
     let format::ParsedFile {
-        blocks,
         complete_from,
         length,
-    } = format::parse(format::DATA, &file, &path, Some((cluster, node.whole())))?;
-    for (at, records) in blocks {
-        let damaged = |_| DiskError::Damaged {
-            path: path.clone(),
-            at,
-            is_whole_before: at >= complete_from,
-        };
-        restore.read(&records).map_err(damaged)?;
-    }
+        ..
+    } = parsed;
+    replay(parsed, restore, |_| ()).map_err(|at| DiskError::Damaged {
+        path: path.clone(),
+        at,
+        is_whole_before: at >= complete_from,
+    })?;
     // The last writes of a killed process may still be only in the page cache.
     let ops = vec![
         StorageOp::Discard,
@@ -77,4 +75,22 @@ pub(crate) async fn read(
         checkpoint_bytes: complete_from as u64,
         budget: SharedBudget::default(),
     })
+}
+
+/// Applies a file's records. `progress` gets the offset of each applied block, and an error is the
+/// offset of the first invalid one.
+pub(crate) fn replay(
+    file: format::ParsedFile,
+    restore: &mut Restore,
+    progress: impl Fn(usize),
+) -> Result<(), usize> {
+    for (at, records) in file.blocks {
+        restore.read(&records).map_err(|_| at)?;
+        // A later snapshot came from a peer, and the running node has dropped it in the same way.
+        if at < file.complete_from && restore.has_dropped_snapshot() {
+            return Err(at);
+        }
+        progress(at);
+    }
+    Ok(())
 }

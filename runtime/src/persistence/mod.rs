@@ -31,7 +31,7 @@ pub(crate) use self::consensus_file::ConsensusFile;
 pub(crate) use self::copies_file::CopiesFile;
 pub use self::error::DiskError;
 pub(crate) use self::file_storage::{FileStorage, write_atomically_via};
-pub(crate) use self::load::read;
+pub(crate) use self::load::{read, replay};
 pub use self::storage::{DiskStorage, FileKind, StorageOp};
 pub(crate) use self::sync_times::SyncTimes;
 pub(crate) use self::writer::{DataFile, DiskHandle, DiskWriter};

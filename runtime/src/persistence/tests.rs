@@ -13,8 +13,9 @@ use cluster_harness::damage::{Damage, damage, intact_length};
 use futures::FutureExt as _;
 use futures::executor::block_on;
 use futures::future::{LocalBoxFuture, ready};
-use headcount_cluster::{ClusterConfig, Incarnation, Member, NodeId, WallMs};
+use headcount_cluster::{ClusterConfig, Incarnation, Member, NodeId, WallMs, codec};
 use headcount_presence::core::{Restore, State, StoredLog};
+use headcount_presence::limits::MAX_SEQUENCE;
 use parking_lot::Mutex;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -335,4 +336,38 @@ fn a_malformed_snapshot_is_refused_unless_it_came_from_a_peer() {
     let received = BACKUP.rewritten(|it| it.push(snapshot));
     assert!(load_data(&received, HomeRequires::Any).is_ok());
     assert!(load_backup(&received).is_ok());
+}
+
+/// Encodes a record that consists of numbers. The first is its kind.
+fn record(numbers: &[u64]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for number in numbers {
+        codec::append(number, &mut bytes);
+    }
+    bytes
+}
+
+#[test]
+fn a_stream_beyond_the_highest_sequence_number_is_refused() {
+    for (seq, is_valid) in [(MAX_SEQUENCE, true), (MAX_SEQUENCE + 1, false)] {
+        let file = BACKUP.rewritten(|it| it.push(record(&[1, 7, seq])));
+        assert_eq!(load_data(&file, HomeRequires::Any).is_ok(), is_valid);
+    }
+}
+
+#[test]
+fn a_log_beyond_the_highest_term_or_index_is_ignored() {
+    let (log, data) = CONSENSUS_FILES[0];
+    let ignored = load_consensus(b"", data);
+    for number in [MAX_SEQUENCE, MAX_SEQUENCE + 1, u64::MAX] {
+        let vote = record(&[1, number, 0]);
+        let entry_after_index = record(&[2, 1, number, 1, 0, 2]);
+        for record in [vote, entry_after_index] {
+            let file = log.rewritten(|it| it.push(record));
+            assert_eq!(
+                load_consensus(&file, data) == ignored,
+                number > MAX_SEQUENCE
+            );
+        }
+    }
 }

@@ -104,7 +104,11 @@ impl StoredLog {
     /// [`CodecError`] if they are malformed.
     pub fn read(&mut self, mut records: &[u8]) -> Result<(), CodecError> {
         while !records.is_empty() {
-            self.0.push(codec::decode_next(&mut records)?);
+            let record: LogRecord = codec::decode_next(&mut records)?;
+            if !record.is_valid() {
+                return Err(CodecError::malformed("an inconsistent Raft record"));
+            }
+            self.0.push(record);
         }
         Ok(())
     }

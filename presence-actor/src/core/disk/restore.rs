@@ -69,7 +69,10 @@ impl Restore {
         while !rest.is_empty() {
             match codec::decode_next(&mut rest)? {
                 JournalRecord::Op => self.read_op(records, &mut rest)?,
-                JournalRecord::Stream(origin, seq) => self.next = Some((origin, seq)),
+                JournalRecord::Stream(origin, seq) => {
+                    wire::check_sequence(seq)?;
+                    self.next = Some((origin, seq));
+                }
                 JournalRecord::Chunk(chunk) => self.chunks.push_back(records.slice_ref(chunk.0)),
                 JournalRecord::Snapshot(covered) => {
                     covered
@@ -89,6 +92,11 @@ impl Restore {
         }
         self.state.replica.repeat_erasures();
         Ok(())
+    }
+
+    /// Whether a snapshot among the records was malformed, so that only a part of it was applied.
+    pub fn has_dropped_snapshot(&self) -> bool {
+        self.state.stats.garbage_frames > 0
     }
 
     /// Returns the restored state, only for reading its data.
