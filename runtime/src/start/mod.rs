@@ -45,6 +45,13 @@ impl NodeBuilder {
     /// # Errors
     /// [`NodeError`]. After an error, or if the future is dropped, nothing is left running.
     pub async fn start(self) -> Result<Node, NodeError> {
+        self.spawn_thread()?
+            .await
+            .unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
+    }
+
+    /// This is not `async`, because every crate that awaited it would compile the main loop again.
+    fn spawn_thread(self) -> Result<oneshot::Receiver<Result<Node, NodeError>>, NodeError> {
         let joining = JoinConfig::new(&self.config)?;
         let mut world = World::real();
         if self.config.resp.is_enabled() {
@@ -75,9 +82,7 @@ impl NodeBuilder {
             );
         });
         thread.map_err(|error| NodeError::Thread(error.to_string()))?;
-        start
-            .await
-            .unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
+        Ok(start)
     }
 
     /// Starts the node on the calling thread, in the current `LocalSet`, with the caller's network

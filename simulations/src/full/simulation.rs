@@ -335,6 +335,16 @@ impl Simulation {
         self,
         scenario: impl FnOnce(&mut World) -> T + Send,
     ) -> Result<T, (Box<FailedRun>, Box<dyn Any + Send>)> {
+        let mut output = None;
+        self.execute_boxed(Box::new(|world| output = Some(scenario(world))))?;
+        Ok(output.expect("the scenario has returned"))
+    }
+
+    /// This is not generic, so that the code for the thread is not compiled for each test.
+    fn execute_boxed(
+        self,
+        scenario: Box<dyn FnOnce(&mut World) + Send + '_>,
+    ) -> Result<(), (Box<FailedRun>, Box<dyn Any + Send>)> {
         isolation::install_panic_hook();
         let builder = thread::Builder::new()
             .name(format!("world-{}", self.seed))
@@ -349,7 +359,7 @@ impl Simulation {
             }
             let outcome = catch_unwind(AssertUnwindSafe(|| scenario(&mut world)));
             outcome
-                .inspect(|_| warn_of_panics(&world))
+                .inspect(|()| warn_of_panics(&world))
                 .map_err(|panic| {
                     let (cause, message) = world.explain(&*panic);
                     (Box::new(world.take_failed_run(cause, message)), panic)
