@@ -9,7 +9,7 @@ const USAGE = `Builds the npm package headcount for this platform. It needs a Ru
 
   runtime/node/build             the release build, for servers
   runtime/node/build --debug     a build that is ready sooner and runs slower
-  runtime/node/build --test      the build that ./test uses
+  runtime/node/build --test      the package of the binaries that ./test has built
   runtime/node/build --for-git   the release build, copied to the top of the repository; npm runs this for a git URL`;
 
 const PACKAGES = ["-p", "headcount", "-p", "headcount-node"];
@@ -20,8 +20,8 @@ const BUILDS = new Map([
   [undefined, RELEASE],
   ["--for-git", RELEASE],
   ["--debug", { directory: "debug", flags: PACKAGES }],
-  // The same profile, packages and features as the Rust tests, so that nothing is compiled twice.
-  ["--test", { directory: "debug", flags: ["--profile", "test", "--workspace", "--exclude", "headcount-bevy", "--all-features", "--bins", "--lib", "--examples"] }],
+  // ./test compiles the Rust tests meanwhile, so cargo would wait for its lock.
+  ["--test", { directory: "debug" }],
 ]);
 
 /** The file names that cargo gives the native module. */
@@ -36,7 +36,7 @@ function main([mode, ...others]) {
     process.exit(2);
   }
   const { directory, flags } = BUILDS.get(mode);
-  run(root, "cargo", ["build", "--locked", ...flags]);
+  if (flags) run(root, "cargo", ["build", "--locked", ...flags]);
   stageSources();
   stageManual();
   npm(staging, "install --include=dev --ignore-scripts");

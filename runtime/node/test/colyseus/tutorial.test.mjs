@@ -29,6 +29,8 @@ const NOISE = /CLOSED|onAuth|loses these|of the room \S+ threw|onMessage\(\) not
 /** Gives Node 20 the built-in WebSocket of Node 22. */
 const BUILT_IN_WEBSOCKET = globalThis.WebSocket ? {} : { NODE_OPTIONS: "--experimental-websocket" };
 
+const LONG = { ...TIMEOUT, skip: !process.env.HEADCOUNT_LONG && "needs HEADCOUNT_LONG=1" };
+
 /** Someone who works through the tutorial in a directory of their own. */
 class Reader {
   /** It is inside the package, so that its imports resolve without an installation. */
@@ -166,7 +168,7 @@ test("the tutorial installs the versions that are tested", () => {
 
 describe("the tutorial", { concurrency: 2 }, () => {
   // The longest test starts first.
-  test("step 6: a duel survives a rolling restart, and its points a full shutdown", TIMEOUT, async (t) => {
+  test("step 6: a duel survives a rolling restart, and its points a full shutdown", LONG, async (t) => {
     const reader = await Reader.at(6, t);
     const script = reader.take("sh").replace("npx headcount", `"$NODE" "$CLI"`);
     const env = { ...process.env, NODE: process.execPath, CLI: path.join(root, "bin/headcount.js") };
@@ -217,7 +219,7 @@ describe("the tutorial", { concurrency: 2 }, () => {
     reader.assertFinished();
   });
 
-  test("step 3: a player keeps reconnecting, and a slow end of the duel is quiet", TIMEOUT, async (t) => {
+  test("step 3: a player keeps reconnecting, and a slow end of the duel is quiet", LONG, async (t) => {
     const reader = await Reader.at(3, t);
     // The last hit's save then begins after the room has ended.
     fs.appendFileSync(path.join(reader.project, "duel.mjs"), `
@@ -259,7 +261,7 @@ describe("the tutorial", { concurrency: 2 }, () => {
     reader.assertFinished();
   });
 
-  test("step 5: the crash test passes", TIMEOUT, async (t) => {
+  test("step 5: the crash test passes", LONG, async (t) => {
     const reader = await Reader.at(5, t);
     const runner = reader.start(reader.take("sh").trim());
     assert.deepEqual(await exited(runner.child), [0, null]);

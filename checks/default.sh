@@ -1,0 +1,112 @@
+# shellcheck shell=bash
+# `./test` and `./test --quick`.
+
+# Tests in real time mostly wait, so two groups of them run at once. Builds and simulations have the lowest priority,
+# and use the processor time that remains.
+default_checks() {
+    start client_checks
+    start example_checks
+    step "build the tests" build_suites 19
+    start simulated_checks
+    finish example_checks
+    real_time_suites
+    finish client_checks
+    finish simulated_checks
+}
+
+quick_checks() {
+    local suite
+    step "lints" cargo clippy --profile test "${workspace_flags[@]}" --all-targets -- -D warnings
+    step "build" build_suites 0 --lib --test conformance --test structure --test manual --test names
+    for suite in $(list_suites); do
+        step "tests: $suite" run_default_tests "$suite"
+    done
+}
+
+build_programs() {
+    start install_missing_tools
+    step "build the programs" build 0 build --bins --lib --examples
+    finish install_missing_tools
+    check_for_redis
+    browser=$(find_browser)
+}
+
+# All npm packages are pinned, and are installed below cargo's target directory.
+build_npm_package() {
+    step "npm package" runtime/node/build --test
+}
+
+client_checks() {
+    if needs "the npm package, Colyseus and Socket.IO" node npm; then
+        build_npm_package
+        step "npm package: tests" npm --prefix "$target/npm/package" test
+        step "npm package: types and lints" npm --prefix "$target/npm/package" run check
+    fi
+    # They come last, because they wait for cargo's lock.
+    step "doctests" cargo test "${workspace_flags[@]}" --no-fail-fast --doc
+}
+
+example_checks() {
+    step "simulations: protocol mutants still apply" "$built/examples/mutate" .
+    step "example: hello" "$built/examples/hello"
+    step "example: game loop" "$built/examples/game_loop"
+    step "example: lobby" "$built/examples/lobby"
+    step "example: seats" env HEADCOUNT_SIMULATION_SEEDS=1..3 "$built/examples/seats"
+    step "example: seats, with a bug that must be found" fails "$built/examples/seats" --with-a-bug
+    step "example: who_is_here" "$built/examples/who_is_here"
+    step "demo" "$built/headcount" demo --seconds 12
+    if needs "the example of Socket.IO" node npm; then
+        step "example: chat, with the real Socket.IO client" examples/chat/play
+    fi
+    if needs "the example of dedicated servers" python3-pip; then
+        step "example: dedicated servers, in Python" examples/dedicated-servers/play
+        step "example: dedicated servers, lints and types" examples/dedicated-servers/lint
+        step "Python tests: lints" "$target/tmp/python-tools/bin/ruff" check --no-cache runtime/tests/{api,platforms}
+    fi
+    if needs "the Redis protocol, with real clients" node npm redis-cli python3-pip; then
+        step "the Redis protocol, with real clients" runtime/tests/resp/clients/play
+    fi
+    if has node npm && [ -n "$browser" ]; then
+        step "the dashboard, in a browser" env CHROMIUM="$browser" runtime/tests/dashboard/play
+    else
+        add_to_summary "SKIPPED        the dashboard in a browser: install chromium, nodejs and npm"
+    fi
+}
+
+real_time_suites() {
+    local suite interop
+    for suite in $(list_suites); do
+        is_simulated "$suite" || step "tests: $suite" run_default_tests "$suite"
+    done
+    if needs "interoperation with @colyseus/redis-presence" node npm redis-server; then
+        # Colyseus' own presence and ours on one Redis.
+        interop=$target/tmp/interop
+        mkdir -p "$interop" && cp runtime/tests/redis/interop/* "$interop"/
+        # Not `npm ci`: it wants an optional dependency's builds for every platform to be in the lock file.
+        step "install @colyseus/redis-presence" \
+            npm install --prefix "$interop" --omit=optional --ignore-scripts --no-audit --no-fund --prefer-offline
+        step "interoperation with @colyseus/redis-presence" run_suite redis interop --ignored
+    fi
+    if has_namespaces; then
+        step "firewalls, in network namespaces" run_suite cluster_process firewall:: --ignored --test-threads 5
+    else
+        add_to_summary "SKIPPED        firewalls: they need Linux with user namespaces, iproute2 and nftables"
+    fi
+}
+
+# A failing seed prints its replay command. The steps that use several cores come last, when the other groups have ended.
+simulated_checks() {
+    local suite simulator=(nice -n 19 "$built/headcount-simulations")
+    step "build the benchmarks" build 19 build --bench '*'
+    step "lints" check_lints
+    if needs "the released API" python3-pip; then
+        step "the API check finds breaking changes" nice -n 19 python3 -B runtime/tests/api/test_check.py
+        step "the released API" check_api
+    fi
+    step "simulations: determinism of the full world" "${simulator[@]}" meta --world full --scenario wide-storm
+    for suite in $(list_suites); do
+        ! is_simulated "$suite" || step "tests: $suite" run_default_tests "$suite"
+    done
+    step "simulations: 4 seeds in the full world" "${simulator[@]}" swarm --world full --seeds 4 --nodes 5 --minutes 1
+    step "simulations: 30 seeds in the core world" "${simulator[@]}" swarm --seeds 30 --nodes 5 --minutes 2
+}
