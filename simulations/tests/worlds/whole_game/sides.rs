@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use headcount::MemberState;
 use headcount_simulations::World;
 
 use super::ledger::{ledger, promises};
@@ -46,7 +47,11 @@ impl Sides {
         let mut servers = world.running();
         servers.retain(|it| world.is_ready(it));
         for server in &servers {
-            let linked = world.node(server).linked();
+            // A link outlasts the failure detection, after which saves no longer wait for the peer.
+            let node = world.node(server);
+            let members = node.members().current();
+            let mut linked = node.linked();
+            linked.retain(|it| members.contains(&(it.clone(), MemberState::Up)));
             let size = 1 + linked
                 .iter()
                 .filter(|it| servers.contains(&it.node.as_str()))
