@@ -5,11 +5,13 @@
 //! Every node votes for the claim that it had before the others arrived, and so the side with the
 //! most members wins. Until then, each node keeps using that claim, and no claim can be changed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use headcount_cluster::NodeId;
 use headcount_presence::Error;
 use headcount_rpc::{IncomingRequest, Requests};
 use serde::{Deserialize, Serialize};
@@ -75,12 +77,13 @@ impl Conflict {
         let replies = nodes
             .iter()
             .map(|node| requests.ask_bytes(node, VOTE_REQUEST, key.clone()));
-        let replies = join_all(replies).await.into_iter().flatten();
-        let votes: Vec<Vote> = replies
-            .filter_map(|it| serde_json::from_slice(&it).ok())
+        let votes: BTreeMap<&NodeId, Vote> = nodes
+            .iter()
+            .zip(join_all(replies).await)
+            .filter_map(|(node, reply)| Some((node, serde_json::from_slice(&reply.ok()?).ok()?)))
             .collect();
         let choices: Vec<_> = votes
-            .iter()
+            .values()
             .filter_map(|vote| PlacementClaim::parse(vote.claim.as_ref()?.as_bytes()))
             .collect();
         // The heal gives hosts new terms, which not every voter has seen yet.
@@ -92,11 +95,18 @@ impl Conflict {
         };
         let is_known =
             |vote: &PlacementClaim| self.claims.iter().any(|it| it.is_same_instance(vote));
-        let winner = self
-            .claims
-            .iter()
-            .max_by_key(|it| (count(it), !it.is_minority, it.epoch, it.to_string()))?;
-        let expected = votes.iter().map(|vote| vote.nodes).max()?;
+        let winner = self.claims.iter().max_by_key(|it| {
+            // A host that has not answered would have voted for its own claim.
+            let lacks_a_vote = !votes.contains_key(&it.node);
+            (
+                count(it),
+                !it.is_minority,
+                lacks_a_vote,
+                it.epoch,
+                it.to_string(),
+            )
+        })?;
+        let expected = votes.values().map(|vote| vote.nodes).max()?;
         Some(Tally {
             winner,
             votes: count(winner),

@@ -26,6 +26,12 @@ use crate::lease::RETRY_BACKOFF;
 /// The minimum interval between snapshots. Seat changes, alarms, awards and awaited saves bypass it.
 pub(super) const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 
+const CONFIRMATION_RETRY: Duration = Duration::from_millis(100);
+
+/// At the memory limit, a saved state may still grow by a quarter, or by this much if that is more.
+/// An actor whose state cannot be saved does not survive its host.
+const MIN_GROWTH_AT_MEMORY_LIMIT_BYTES: usize = 1024;
+
 /// What the first line of a snapshot holds besides the seats. Release 0.1.2 ignores these fields.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -171,10 +177,13 @@ impl<A: Hosted> Here<A> {
         saved_bytes.fetch_add(snapshot.len() as u64, Ordering::Relaxed);
         // The header must be able to grow at the memory limit, or no alarm could be recorded.
         let state_bytes = snapshot.len() - header_bytes;
-        let has_grown = state_bytes > inner.saved_state_bytes.get();
-        let written = encoded.and_then(|()| Ok(cell.save_with(snapshot, reach, !has_grown)?));
+        let base = inner.base_state_bytes.get();
+        let is_exempt = state_bytes <= base + (base / 4).max(MIN_GROWTH_AT_MEMORY_LIMIT_BYTES);
+        let has_room = cell.kind.services.store.read(|view| view.has_room());
+        let written = encoded.and_then(|()| Ok(cell.save_with(snapshot, reach, is_exempt)?));
         match &written {
-            Ok(()) => inner.saved_state_bytes.set(state_bytes),
+            Ok(()) if has_room || !is_exempt => inner.base_state_bytes.set(state_bytes),
+            Ok(()) => {}
             // This fails only if the node has closed.
             Err(error) => drop(cell.kind.mark_outdated(&cell.claim(), &error.to_string())),
         }
@@ -213,7 +222,7 @@ impl<A: Hosted> Here<A> {
             written?;
             let limits = here.0.cell.kind.services.dispatcher.limits();
             let deadline = Instant::now() + limits.home_wait;
-            while !here.is_replicated().await? {
+            while !(here.is_replicated().await? && here.is_claim_protected().await) {
                 if Instant::now() >= deadline {
                     let reason = "not all nodes have confirmed its snapshot";
                     return Err(ActorError::unknown(here.id(), reason));
@@ -293,8 +302,25 @@ impl<A: Hosted> Here<A> {
         if cell.exit().is_some() {
             return Err(self.exited());
         }
-        sleep(SNAPSHOT_INTERVAL / 10).await;
+        sleep(CONFIRMATION_RETRY).await;
         Ok(false)
+    }
+
+    /// Renews the claim if another side of a partition may replace it unnoticed. The host does so
+    /// too, but a second or two after the first save could be confirmed.
+    async fn is_claim_protected(&self) -> bool {
+        let cell = &self.0.cell;
+        let services = &cell.kind.services;
+        if !services.may_be_on_larger_side() {
+            return true;
+        }
+        let claim = cell.claim();
+        let renewal = cell.kind.swap_claim(&cell.id, Some(&claim), Some(&claim));
+        let is_renewed = renewal.await == Ok(true);
+        if !is_renewed {
+            sleep(CONFIRMATION_RETRY).await;
+        }
+        is_renewed
     }
 
     /// Requests an immediate snapshot, and then runs `finish` with its result in a task that does

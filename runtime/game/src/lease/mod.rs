@@ -22,7 +22,7 @@ use std::time::Duration;
 pub(crate) use headcount_cluster::backoff::RETRY_BACKOFF;
 use headcount_cluster::executor::{sleep, timeout, timeout_at};
 use headcount_cluster::{Member, MemberDetails, NodeId, Origin};
-use headcount_presence::{Change, ClusterPresence, Error};
+use headcount_presence::{Change, ClusterPresence, Error, HomeRequires};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -194,6 +194,20 @@ impl NodeServices {
             sleep(backoff.next_span()).await;
         }
         !self.leaving.is_cancelled()
+    }
+
+    /// Whether a minority of the nodes may be running behind a partition, and restoring actors there.
+    pub(crate) fn may_be_on_larger_side(&self) -> bool {
+        let topology = self.topology();
+        self.store.read(|view| {
+            if view.limits().home_requires == HomeRequires::Majority || view.may_be_cut_off() {
+                return false;
+            }
+            // The topology does not show yet that a node has just been marked Down.
+            let running = view.running_nodes();
+            let mut peers = topology.peers.iter();
+            peers.any(|(node, peer)| !running.contains(node) && !view.has_crashed(peer.origin))
+        })
     }
 
     /// Whether this node can reach at most half of the nodes.

@@ -49,6 +49,11 @@ impl<'a> View<'a> {
         self.state.season_end(leaderboard.as_bytes(), self.now)
     }
 
+    /// Whether the memory and the voters' volumes have room for writes that add data.
+    pub(crate) fn has_room(self) -> bool {
+        self.state.replica.check_memory().is_ok()
+    }
+
     getters! {
         // This node
         origin() -> Origin;

@@ -52,6 +52,7 @@ fn sleepers_get_their_alarms_answer_and_end() {
 
             order(world, "n0", "a", Order::SetAlarm(secs(60), secs(1)));
             order(world, "n0", "a", Order::AddAndWait(1));
+            order(world, "n0", "a", Order::Pad(1025));
             let grown = try_order(world, "n0", "a", Order::AddAndWait(10)).unwrap();
             assert!(grown.unwrap_err().contains("max_memory_bytes"));
 
@@ -85,6 +86,28 @@ fn an_actor_restarts_moves_and_fails_over_but_none_is_created() {
         });
         assert!(refused.to_string().contains("max_memory_bytes"));
     });
+}
+
+#[test]
+fn a_state_that_has_grown_a_little_survives_a_crash_but_cannot_keep_growing() {
+    for (padding, growth) in [(0, 1024), (40_000, 10_000)] {
+        run(3, Any, |world| {
+            let host = create(world, "n0", "a");
+            let caller = other_than(world, &[&host]);
+            let save = |world: &mut World, padding| {
+                order(world, &caller, "a", Order::Pad(padding));
+                try_order(world, &caller, "a", Order::AddAndWait(1)).unwrap()
+            };
+            save(world, padding).unwrap();
+            fill_memory(world);
+            save(world, padding + growth / 2).unwrap();
+            let refused = save(world, padding + growth + 30).unwrap_err();
+            assert!(refused.contains("max_memory_bytes"));
+            save(world, padding + growth).unwrap();
+            world.crash(&host);
+            assert_eq!(order(world, &caller, "a", Order::Read).gold, 4);
+        });
+    }
 }
 
 #[test]

@@ -139,14 +139,14 @@ fn an_actor_that_could_be_saved_again_resumes_after_a_crash() {
                     .unwrap();
             });
             world.run_for(secs(1));
-            grow(world, other, 10).unwrap();
+            grow(world, other, 2000).unwrap();
             world.on(other, async |presence| {
                 headcount::Presence::del(&presence, "cache").await.unwrap();
             });
             world.run_for(secs(3));
             world.crash(host);
             world.run_for(secs(15));
-            assert_eq!(grow(world, other, 0).unwrap().0, 20);
+            assert_eq!(grow(world, other, 0).unwrap().0, 2010);
         },
     );
 }

@@ -9,7 +9,7 @@ use headcount_simulations::{Simulation, World, seeds};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
-use super::guild::{IDLE_TIMEOUT, Order, cluster, guilds, persistent};
+use super::guild::{IDLE_TIMEOUT, Order, cluster, guilds, host_of, order, persistent};
 use crate::inspect::secs;
 
 const GRACE_SECONDS: u64 = 10;
@@ -142,6 +142,30 @@ fn the_larger_side_wins_if_a_host_fails_while_it_applies_the_vote() {
             }
             world.run_for(secs(20));
             expect_gold(world, "n3", &Order::Read, 101);
+        });
+    }
+}
+
+#[test]
+fn saves_of_the_larger_side_survive_if_their_host_is_paused_through_the_heal() {
+    for nodes in [3, 4] {
+        run(cluster::<false>(1, nodes), nodes, |world| {
+            // After this, the larger side has only half of the members.
+            NODES[3..nodes].iter().for_each(|node| world.crash(node));
+            world.run_for(secs(2));
+            world.partition(&["n2"], &NODES[..2]);
+            let mut ids = (0..GUILDS).map(|id| id.to_string());
+            let id = ids.find(|id| host_of(world, "n0", id) == "n0").unwrap();
+            order(world, "n0", &id, Order::AddAndWait(100));
+            world.pause("n0");
+            world.until("the other side has restored the actor", secs(9), |world| {
+                host_of(world, "n2", &id) == "n2"
+            });
+            world.heal();
+            world.run_for(secs(8));
+            world.resume("n0");
+            heal(world);
+            assert_eq!(order(world, "n2", &id, Order::Read).gold, 101);
         });
     }
 }

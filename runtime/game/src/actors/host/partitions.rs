@@ -21,7 +21,7 @@ use crate::actors::failed::FailureRecord;
 use crate::actors::placement_record::PlacementClaim;
 
 /// How long after a silent failure the claims are renewed. By then a node that is cut off has marked
-/// all others Down, and knows that it is in a minority.
+/// all others Down, and renews nothing.
 const RENEWAL_DELAY: Duration = Duration::from_secs(1);
 
 /// The same for a node that has stopped, which is usually back before. If it restarts behind a
@@ -76,7 +76,7 @@ impl<A: Hosted> ActorHost<A> {
             }
         });
         missing.retain(|node, _| !present.contains_key(node));
-        if missing.values().any(|at| *at <= now) && !self.is_in_minority() {
+        if missing.values().any(|at| *at <= now) && !services.store.may_be_cut_off() {
             missing.clear();
             *unrenewed = self.cells.by_id.read().keys().cloned().collect();
             pending.extend(unrenewed.iter().map(|id| (Arc::clone(id), now)));
