@@ -21,7 +21,7 @@ use headcount_cluster::{
 use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
 
-use crate::core::peer::readiness::ReadyBy;
+use crate::core::replication::readiness::ReadyBy;
 use crate::core::{State, StateEvent};
 use crate::handle::Shared;
 use crate::log;

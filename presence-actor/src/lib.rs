@@ -134,8 +134,8 @@ pub mod internal {
 
 pub use crate::core::consensus::ForgetError;
 pub use crate::core::notices::MemoryPressure;
-pub use crate::core::peer::readiness::ReadyBy;
 pub use crate::core::replica::inspect::{InspectLimits, KeyInfo, KeyItem};
+pub use crate::core::replication::readiness::ReadyBy;
 pub use ack::Ack;
 pub use api::{Presence, Result};
 pub use args::{Arg, ArgBytes, Args};

@@ -1,12 +1,17 @@
 //! Events that the core emits to its shell.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use headcount_cluster::{GoneReason, NodeId, Origin};
 
 use super::consensus::Shortfall;
 use super::notices::MemoryPressure;
-use super::peer::readiness::ReadyBy;
-use super::peer::startup_quorum::QuorumShortfall;
+use super::replication::readiness::ReadyBy;
+use super::replication::startup_quorum::QuorumShortfall;
+
+/// The events that the shell has yet to poll.
+pub(crate) type Events = VecDeque<StateEvent>;
 
 /// A notification or instruction from the core to its shell.
 #[derive(Debug, Clone, PartialEq, Eq)]

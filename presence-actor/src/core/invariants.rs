@@ -19,7 +19,7 @@
 
 use headcount_cluster::{Origin, WallMs};
 
-use super::State;
+use super::{Replica, State};
 use crate::blob::Blob;
 use crate::dot::OriginIx;
 use crate::origin::{OriginState, Origins};
@@ -92,6 +92,30 @@ impl State {
         assert!(self.closed || self.is_view_current(), "(9)");
     }
 
+    fn check_indices(&self, expected: &Ledger) {
+        for ix in indices(&self.origins) {
+            let is_referenced = expected.entries_of(ix) > 0
+                || self.keyspace.tombstones.references(ix)
+                || self.pending_purge.contains(&ix)
+                || self.incoming.is_blocked(ix)
+                || self
+                    .early_erasures
+                    .iter()
+                    .any(|erasure| erasure.author == ix)
+                || self
+                    .peers
+                    .values()
+                    .any(|peer| peer.link.repairs.iter().any(|repair| repair.origin == ix))
+                || self.me == ix;
+            assert!(
+                !is_referenced || self.origins.find_author(self.origins.name(ix)) == Some(ix),
+                "(7) {ix:?}"
+            );
+        }
+    }
+}
+
+impl Replica {
     fn check_key_state(&self, key: &Blob, key_state: &KeyState) {
         assert!(
             !key_state.is_empty(),
@@ -184,28 +208,6 @@ impl State {
                 ledger.entries_of(ix),
                 expected.entries_of(ix),
                 "(1) entries of {ix:?}"
-            );
-        }
-    }
-
-    fn check_indices(&self, expected: &Ledger) {
-        for ix in indices(&self.origins) {
-            let is_referenced = expected.entries_of(ix) > 0
-                || self.keyspace.tombstones.references(ix)
-                || self.pending_purge.contains(&ix)
-                || self.incoming.is_blocked(ix)
-                || self
-                    .early_erasures
-                    .iter()
-                    .any(|erasure| erasure.author == ix)
-                || self
-                    .peers
-                    .values()
-                    .any(|peer| peer.link.repairs.iter().any(|repair| repair.origin == ix))
-                || self.me == ix;
-            assert!(
-                !is_referenced || self.origins.find_author(self.origins.name(ix)) == Some(ix),
-                "(7) {ix:?}"
             );
         }
     }

@@ -203,7 +203,7 @@ impl State {
         let merged = self
             .peers
             .connected_nodes()
-            .filter(|peer| peer.ready && self.has_merged_data_of(peer));
+            .filter(|peer| peer.ready && peer.is_merged_into(&self.replica));
         merged.map(|peer| peer.member.origin()).collect()
     }
 
@@ -211,7 +211,7 @@ impl State {
     pub fn has_merged_all_peers(&self) -> bool {
         self.peers
             .connected_nodes()
-            .all(|peer| !peer.ready || self.has_merged_data_of(peer))
+            .all(|peer| !peer.ready || peer.is_merged_into(&self.replica))
     }
 
     /// Notifies peers that these origins are Gone.
@@ -226,11 +226,7 @@ impl State {
         } else {
             reason
         };
-        self.broadcast(&Frame::Gone { gone, reason });
-    }
-
-    /// Sends a frame to every linked peer.
-    pub(crate) fn broadcast(&mut self, frame: &Frame) {
-        self.peers.broadcast(Peer::is_linked, frame);
+        self.peers
+            .broadcast(Peer::is_linked, &Frame::Gone { gone, reason });
     }
 }

@@ -28,10 +28,10 @@ mod invariants;
 mod mark_sweep;
 mod membership;
 pub(crate) mod notices;
-pub(crate) mod peer;
 mod peers;
 pub(crate) mod replica;
-mod replication_progress;
+pub(crate) mod replication;
+mod snapshot_scan;
 mod staging;
 #[cfg(test)]
 mod tests;
@@ -40,7 +40,6 @@ mod tools;
 mod topics;
 pub(crate) mod write_mark;
 
-use std::collections::VecDeque;
 use std::ops::Deref;
 
 use bytes::Bytes;
@@ -56,21 +55,21 @@ pub use self::consensus::{
 };
 use self::disk::DiskState;
 pub use self::disk::{Checkpoint, Restore};
+use self::event::Events;
 pub use self::event::StateEvent;
 use self::expiry::ExpiryChecks;
 use self::health_checks::HealthHistory;
 use self::notices::Notices;
-use self::peer::acks::DelayedAcks;
-use self::peer::comparison::Comparison;
-use self::peer::incoming_ops::IncomingOps;
-use self::peer::origin_gc::OriginGc;
-use self::peer::pulls::Pulls;
-use self::peer::readiness::Readiness;
-use self::peer::snapshot_load::SnapshotLoader;
-pub use self::peer::startup_quorum::QuorumShortfall;
 use self::peers::Peers;
 use self::replica::inspect::{InspectLimits, KeyInfo};
 pub use self::replica::{PERSISTENT_NODES_KEY, Replica};
+use self::replication::comparison::Comparison;
+use self::replication::incoming_ops::IncomingOps;
+use self::replication::origin_gc::OriginGc;
+use self::replication::pulls::Pulls;
+use self::replication::readiness::Readiness;
+use self::replication::snapshot_load::SnapshotLoader;
+pub use self::replication::startup_quorum::QuorumShortfall;
 use self::staging::HeldEffects;
 use self::timers::ClockCheck;
 pub use self::tools::{Access, Outage};
@@ -100,7 +99,7 @@ pub struct State {
     interest_version: u64,
     atomic: AtomicState,
     consensus: Consensus,
-    peers: Peers,
+    pub(crate) peers: Peers,
     /// The last local operation that any peer has acknowledged. That peer may be Gone by now.
     max_acked: u64,
     origin_gc: OriginGc,
@@ -116,8 +115,7 @@ pub struct State {
     disk: DiskState,
     gaps: Gaps,
     held: HeldEffects,
-    events: VecDeque<StateEvent>,
-    acks: DelayedAcks,
+    events: Events,
     rng: SmallRng,
     stats: Stats,
     notices: Notices,
@@ -184,8 +182,7 @@ impl State {
             disk: DiskState::default(),
             gaps: Gaps::default(),
             held: HeldEffects::default(),
-            events: VecDeque::new(),
-            acks: DelayedAcks::default(),
+            events: Events::new(),
             rng: SmallRng::seed_from_u64(seed),
             stats: Stats::default(),
             notices: Notices::default(),

@@ -9,16 +9,7 @@ use std::collections::BTreeSet;
 use headcount_cluster::NodeId;
 
 use super::State;
-use super::peers::Peer;
-
-/// From this version of the link protocol on, nodes tell tools from other nodes.
-const LINK_PROTOCOL_WITH_TOOLS: u16 = 8;
-
-/// The node names of the tools before 0.1.5.
-const OLD_TOOL_NAMES: [&str; 4] = ["import", "export", "backup", "restore"];
-
-/// The lowest port that common operating systems assign by themselves.
-const MIN_EPHEMERAL_PORT: u16 = 32_768;
+use super::peers::{LINK_PROTOCOL_WITH_TOOLS, Peer};
 
 /// What a tool does with the cluster's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,23 +44,7 @@ pub enum Outage {
     },
 }
 
-impl Peer {
-    /// Before 0.1.5, a tool had the name of its command. A server may be called `backup` too, but
-    /// it has a configured port.
-    pub(crate) fn is_tool(&self) -> bool {
-        self.member.node.is_tool()
-            || self.known_version < Some(LINK_PROTOCOL_WITH_TOOLS)
-                && self.member.addr.port() >= MIN_EPHEMERAL_PORT
-                && OLD_TOOL_NAMES.contains(&self.member.node.as_str())
-    }
-}
-
 impl State {
-    /// Whether this node is a tool.
-    pub(crate) fn is_tool(&self) -> bool {
-        self.node.as_ref().is_some_and(NodeId::is_tool)
-    }
-
     /// The names of the other tools that are running.
     pub fn running_tools(&self) -> impl Iterator<Item = &NodeId> {
         let tools = self.peers.values().filter(|it| it.up && it.is_tool());
@@ -92,7 +67,7 @@ impl State {
 
     /// Why this tool cannot rely on its replica, if it cannot.
     pub fn outage(&self, access: Access) -> Option<Outage> {
-        let loaded = || (self.sources()).filter(|it| it.ready && self.has_merged_data_of(it));
+        let loaded = || (self.sources()).filter(|it| it.ready && it.is_merged_into(&self.replica));
         if self.sources().next().is_none() {
             Some(Outage::NoNode)
         } else if loaded().next().is_none() {

@@ -65,7 +65,7 @@ impl ClusterPresence {
         let Some(dot) = dot else {
             return Ok(reply);
         };
-        let is_safe = |state: &State| state.has_second_copy(dot);
+        let is_safe = |state: &State| state.peers.has_second_copy(&state.replica, dot);
         let wait = self.read(|state, _| (!is_safe(state)).then(|| state.limits().home_wait));
         if let Some(wait) = wait {
             let shared = &self.scope.shared;
@@ -91,7 +91,7 @@ impl ClusterPresence {
             None
         };
         let registered = self.write(|state, _, now| {
-            let wanted = state.peers_needed(self.ack_policy.ack)?;
+            let wanted = state.peers.needed_for(self.ack_policy.ack)?;
             Ok((
                 state.call(command, now)?,
                 wanted,
@@ -117,7 +117,8 @@ impl ClusterPresence {
         let awaited = dot.map(|dot| shared.write_topics(|state| state.request_acks_of(dot)));
         let element = pop_source.and_then(|(end, key)| Some((end, key, reply.value()?.clone())));
         let mut unconfirmed = UnconfirmedPopGuard { shared, element };
-        let confirmed = |state: &State| awaited.map_or(wanted, |dot| state.count_copies_of(dot));
+        let confirmed =
+            |state: &State| awaited.map_or(wanted, |dot| state.peers.count_copies_of(dot));
         match shared
             .wait_for_peers(self.ack_policy.timeout, wanted, confirmed)
             .await

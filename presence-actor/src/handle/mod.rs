@@ -159,7 +159,7 @@ impl ClusterPresence {
         write: impl FnOnce(&mut Replica, Owner, WallMs) -> Result<R>,
     ) -> Result<PendingWrite<R>> {
         self.write(|state, owner, now| {
-            let wanted = state.peers_needed(self.ack_policy.ack)?;
+            let wanted = state.peers.needed_for(self.ack_policy.ack)?;
             let value = write(&mut state.replica, owner, now)?;
             if wanted > 0 {
                 state.request_acks();
@@ -184,7 +184,7 @@ impl ClusterPresence {
 
     /// Waits until `wanted` peers have applied this node's operations up to `seq`.
     async fn wait_for_acks(&self, wanted: usize, seq: u64) -> Result<()> {
-        let confirmed = |state: &State| state.count_peers_acked(seq);
+        let confirmed = |state: &State| state.peers.count_acked(seq);
         let reached = self
             .scope
             .shared

@@ -38,11 +38,11 @@ impl Shared {
         let timeout = wait.timeout(self.read(|state, _| state.limits().subscribe_wait));
         let is_confirmed = |state: &State| match wait {
             PeerWait::All => state.acked_interest_version() >= version,
-            PeerWait::Responsive => state.have_responsive_peers_acked(version),
+            PeerWait::Responsive => state.peers.have_responsive_acked(&state.replica, version),
         };
         if !self.wait_until(timeout, is_confirmed).await {
             tracing::debug!(version, "not every peer confirmed a subscription in time");
-            self.write_topics(|state| state.mark_interest_overdue(version));
+            self.write_topics(|state| state.peers.mark_interest_overdue(version));
             self.notify_progress();
         }
     }

@@ -294,7 +294,7 @@ impl Shared {
     pub async fn wait_for_replication(&self) {
         let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
         self.write_topics(State::request_acks);
-        self.wait_until(wait, |state| state.is_replicated(seq))
+        self.wait_until(wait, |state| state.peers.is_replicated(&state.replica, seq))
             .await;
     }
 
@@ -305,8 +305,9 @@ impl Shared {
         let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
         self.write_topics(State::request_acks);
         let is_confirmed = |state: &State| {
-            let is_alone = || state.peers_needed(crate::Ack::All) == Ok(0);
-            state.is_replicated(seq) && (state.count_peers_acked(seq) > 0 || is_alone())
+            let is_alone = || state.peers.needed_for(crate::Ack::All) == Ok(0);
+            state.peers.is_replicated(&state.replica, seq)
+                && (state.peers.count_acked(seq) > 0 || is_alone())
         };
         self.wait_until(wait, is_confirmed).await && !self.read(|state, _| state.lacks_majority())
     }

@@ -214,7 +214,8 @@ impl Cursor {
         let mut bytes = 0;
         while self.batch.len() < BATCH_MESSAGES
             && bytes < MAX_OP_BATCH_BYTES
-            && let Some((_, stored)) = unread.pop_if(|(dot, _)| state.has_second_copy(*dot))
+            && let Some((_, stored)) =
+                unread.pop_if(|(dot, _)| state.peers.has_second_copy(&state.replica, *dot))
         {
             bytes += stored.payload.len();
             self.read(&stored, now);
@@ -225,7 +226,7 @@ impl Cursor {
         }
         self.next = match unread.last() {
             None => Next::Change,
-            Some((dot, _)) if state.has_second_copy(*dot) => Next::Batch,
+            Some((dot, _)) if state.peers.has_second_copy(&state.replica, *dot) => Next::Batch,
             Some((dot, _)) => Next::Replication(*dot),
         };
         Ok(())

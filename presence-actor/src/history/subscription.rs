@@ -122,7 +122,7 @@ impl Reader {
             },
             Next::Replication(dot) => {
                 shared.write_topics(State::request_acks);
-                let is_ready = |state: &State| state.has_second_copy(dot);
+                let is_ready = |state: &State| state.peers.has_second_copy(&state.replica, dot);
                 shared.wait_until(REPLICATION_POLL_INTERVAL, is_ready).await;
             }
         }

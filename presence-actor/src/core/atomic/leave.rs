@@ -14,6 +14,7 @@ use headcount_cluster::Hlc;
 
 use super::queue::CallQueue;
 use crate::core::State;
+use crate::core::peers::Peer;
 use crate::error::{Error, Result};
 use crate::wire::Frame;
 
@@ -83,7 +84,8 @@ impl State {
     /// nodes before they serve.
     fn is_handover_replicated(&self) -> bool {
         let applied = self
-            .reachable_peers()
+            .peers
+            .reachable(&self.replica)
             .filter(|peer| peer.ready)
             .map(|peer| peer.applied)
             .min();
@@ -95,11 +97,14 @@ impl State {
 
     pub(super) fn step_down(&mut self) {
         self.atomic.leave_stage = LeaveStage::SteppedDown;
-        self.broadcast(&Frame::LeaseRequest {
-            number: 0,
-            view: NO_VIEW,
-            until: Hlc::default(),
-        });
+        self.peers.broadcast(
+            Peer::is_linked,
+            &Frame::LeaseRequest {
+                number: 0,
+                view: NO_VIEW,
+                until: Hlc::default(),
+            },
+        );
         self.announce_readiness();
     }
 

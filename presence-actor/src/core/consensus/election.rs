@@ -16,7 +16,7 @@ use super::raft::Raft;
 use super::voters::{have_same_setting, is_live};
 use crate::consensus::{Availability, KnownVoters, Position, Role, Status, VoterId};
 use crate::core::atomic::CallQueue;
-use crate::core::peers::{Handshake, Peer};
+use crate::core::peers::Handshake;
 use crate::core::{State, StateEvent};
 use crate::wire::{
     Frame, LINK_PROTOCOL_WITH_LEAVE_ACKS, LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_VOTES,
@@ -99,13 +99,6 @@ impl Status {
     /// Whether its votes and acknowledgements count in its generation.
     pub(super) fn can_vote(&self) -> bool {
         self.promised == self.known.generation && self.availability != Availability::Stalled
-    }
-}
-
-impl Peer {
-    /// Its status, if it is Up and has reported that on the current link.
-    pub(super) fn live_status(&self) -> Option<&Status> {
-        (self.status.as_ref()).filter(|_| self.up && self.link.has_status)
     }
 }
 

@@ -125,7 +125,8 @@ impl State {
             |it: &Peer| it.link.has_status || it.is_before_raft() && self.consensus.known.exists();
         !self.is_tool()
             && self
-                .reachable_peers()
+                .peers
+                .reachable(&self.replica)
                 .all(|it| it.is_tool() || is_heard(it))
             && participants.iter().all(has_no_leader)
             && self.required_names(may_proceed).iter().all(is_present)

@@ -12,7 +12,7 @@ use crate::consensus::{Availability, Configuration, VoterId};
 use crate::core::peers::Peer;
 use crate::core::{State, StateEvent};
 use crate::error::{Error, TryAgain};
-use crate::wire::{Frame, LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_VOTES};
+use crate::wire::{Frame, LINK_PROTOCOL_WITH_VOTES};
 
 /// Why there can be no leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,13 +93,6 @@ pub enum ForgetError {
     /// No node with this name is Down, has timed out, or is an absent persistent node.
     #[error("no node with this name is down or has timed out")]
     Unknown,
-}
-
-impl Peer {
-    /// Whether it runs a release before 0.1.4, which has another protocol for `majority`.
-    pub(crate) fn is_before_raft(&self) -> bool {
-        (self.known_version).is_some_and(|version| version < LINK_PROTOCOL_WITH_RAFT)
-    }
 }
 
 impl State {

@@ -8,7 +8,7 @@
 use crate::batch_sizes::BatchSizes;
 use crate::borrowed_bytes::Raw;
 use crate::core::State;
-use crate::core::peer::snapshot_send::SnapshotScan;
+use crate::core::snapshot_scan::SnapshotScan;
 use crate::journal::JournalRecord;
 
 /// Entries read per lock acquisition. Kept small because a busy node checkpoints often, and its

@@ -114,7 +114,8 @@ impl State {
             self.replica.register_persistent(now);
         }
         let is_behind = |peer: &&Peer| {
-            self.disk.awaited_nodes.contains(&peer.member.node) && !self.has_merged_data_of(peer)
+            self.disk.awaited_nodes.contains(&peer.member.node)
+                && !peer.is_merged_into(&self.replica)
         };
         let returning = self
             .peers
@@ -171,13 +172,6 @@ impl State {
         &self.disk.awaited_nodes
     }
 
-    pub(super) fn has_merged_data_of(&self, peer: &Peer) -> bool {
-        match &peer.link.sync_target {
-            Some(target) => self.has_applied(target),
-            None => peer.is_established() && self.is_caught_up_with(peer),
-        }
-    }
-
     pub(super) fn persistent_absence(&self) -> Duration {
         self.disk
             .absent_since
@@ -192,7 +186,7 @@ impl State {
         if let Some(peer) = self
             .peers
             .get(&leaver)
-            .filter(|peer| is_persisting && self.is_caught_up_with(peer))
+            .filter(|peer| is_persisting && peer.is_covered_by(&self.replica))
         {
             self.replica.unregister_persistent(&peer.member.node, now);
         }

@@ -20,7 +20,12 @@ use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Member, NodeId, Origin};
 
 use super::{FIRST_LINK_ROUNDS, Peer, Peers};
+use crate::core::Replica;
+use crate::dot::OriginIx;
 use crate::limits::TOMBSTONE_RETENTION;
+use crate::origin::OriginState;
+use crate::store::authors::OriginStatus;
+use crate::term_origin;
 use crate::uptime::Uptime;
 
 /// How long a crash is remembered if the node is Gone. By then, its leases have expired anyway.
@@ -191,5 +196,16 @@ impl Peers {
     /// Whether so many nodes are more than half of all that this one knows of.
     pub(crate) fn is_majority_of_known(&self, nodes: usize) -> bool {
         2 * nodes > 1 + self.counted().count() + self.timed_out.len()
+    }
+
+    /// Whether an origin is neither a member nor Gone. It times out after the grace period.
+    pub(crate) fn has_unknown_authors(&self, replica: &Replica) -> bool {
+        let is_unknown = |(ix, state): (OriginIx, &OriginState)| {
+            ix != replica.me
+                && replica.origins.status(ix) != OriginStatus::Gone
+                && !self.contains_key(&state.origin)
+                && !term_origin::is_term(state.origin)
+        };
+        replica.origins.iter().any(is_unknown)
     }
 }

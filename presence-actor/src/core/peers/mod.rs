@@ -1,6 +1,8 @@
 //! The peers: what this node knows about the other nodes, and what it has queued for them.
 //!
 //! - `peer`: one peer and its link
+//! - `acks`: delayed acknowledgements; `fragments`: frames that exceed what a link accepts
+//! - `progress`: which operations and subscriptions the peers have
 //! - `expected_nodes`: which nodes should be present, and the rules that count them
 //!
 //! The shell asks for peers with pending output after every frame, and in a large cluster few have
@@ -8,8 +10,11 @@
 //! with pending output is marked. This holds because peers can only be modified through that type,
 //! and a local write marks all peers.
 
+mod acks;
 mod expected_nodes;
+mod fragments;
 mod peer;
+mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -17,7 +22,12 @@ use std::ops::Deref;
 use bytes::Bytes;
 use headcount_cluster::{Member, NodeId, Origin};
 
-pub(crate) use self::peer::{FIRST_LINK_ROUNDS, Handshake, Peer, SendTurn};
+use self::acks::DelayedAcks;
+pub(crate) use self::fragments::Fragments;
+pub(crate) use self::peer::{
+    CompareRequest, FIRST_LINK_ROUNDS, Handshake, LINK_PROTOCOL_WITH_TOOLS, OutgoingSnapshot, Peer,
+    Repair, SendTurn,
+};
 use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::uptime::Uptime;
 use crate::wire::{self, Frame};
@@ -37,6 +47,7 @@ pub(crate) struct Peers {
     rejoining: BTreeMap<NodeId, Uptime>,
     /// How many times a member has been marked Down.
     suspicions: u64,
+    acks: DelayedAcks,
     dirty: DirtyPeers,
     /// Whether the shell may have something to do.
     has_output: bool,

@@ -5,20 +5,30 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use headcount_cluster::{Member, Origin};
 
+use super::Fragments;
+use super::acks::LinkAcks;
 use crate::atomic::{AtomicCommand, Dot};
 use crate::consensus::Status;
-use crate::core::peer::acks::LinkAcks;
-use crate::core::peer::anti_entropy::Repair;
-use crate::core::peer::comparison::CompareRequest;
-use crate::core::peer::fragments::Fragments;
-use crate::core::peer::snapshot_send::OutgoingSnapshot;
+use crate::core::Replica;
+use crate::core::snapshot_scan::SnapshotScan;
+use crate::dot::OriginIx;
 use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::wire::{
-    KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_VOTES, RedisRole, WireVector,
+    KeyDigests, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_RAFT,
+    LINK_PROTOCOL_WITH_VOTES, RedisRole, WireVector,
 };
 
 /// Gossip rounds to wait for the first link to a peer: three seconds by default.
 pub(crate) const FIRST_LINK_ROUNDS: u64 = 15;
+
+/// From this version of the link protocol on, nodes tell tools from other nodes.
+pub(crate) const LINK_PROTOCOL_WITH_TOOLS: u16 = 8;
+
+/// The node names of the tools before 0.1.5.
+const OLD_TOOL_NAMES: [&str; 4] = ["import", "export", "backup", "restore"];
+
+/// The lowest port that common operating systems assign by themselves.
+const MIN_EPHEMERAL_PORT: u16 = 32_768;
 
 /// The handshake state of the link to a peer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,6 +128,29 @@ pub(crate) struct PeerLink {
     pub(crate) partial_message: Vec<u8>,
     /// For the ordered stream, and for the bulk queue.
     pub(crate) fragments: [Fragments; 2],
+}
+
+/// A range of operations that a peer requested.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Repair {
+    pub(crate) origin: OriginIx,
+    pub(crate) next: u64,
+    pub(crate) until: u64,
+}
+
+/// Digests of a peer that wait until this node has applied their vector.
+#[derive(Debug)]
+pub(crate) struct CompareRequest {
+    pub(crate) id: u64,
+    pub(crate) vector: WireVector,
+    pub(crate) keys: Vec<KeyDigests>,
+}
+
+/// A snapshot that is being sent to a peer.
+#[derive(Debug)]
+pub(crate) struct OutgoingSnapshot {
+    pub(crate) id: u64,
+    pub(crate) scan: SnapshotScan,
 }
 
 impl PeerLink {
@@ -267,6 +300,13 @@ impl Peer {
         }
     }
 
+    pub(crate) fn open_link(&mut self, version: u16) {
+        self.link.handshake = Handshake::Linked;
+        self.link.acks = LinkAcks::new(version);
+        self.link.version = version;
+        self.known_version = Some(version);
+    }
+
     /// Discards the state of the link. Returns how many queued messages are dropped.
     pub(crate) fn reset_link(&mut self) -> u64 {
         self.link = PeerLink::default();
@@ -297,6 +337,49 @@ impl Peer {
     pub(crate) fn report_missed(&mut self, topic: &[u8]) {
         if self.link.version >= LINK_PROTOCOL_WITH_VOTES {
             self.outbox.enqueue_missed(topic);
+        }
+    }
+
+    /// Before 0.1.5, a tool had the name of its command. A server may be called `backup` too, but
+    /// it has a configured port.
+    pub(crate) fn is_tool(&self) -> bool {
+        self.member.node.is_tool()
+            || self.known_version < Some(LINK_PROTOCOL_WITH_TOOLS)
+                && self.member.addr.port() >= MIN_EPHEMERAL_PORT
+                && OLD_TOOL_NAMES.contains(&self.member.node.as_str())
+    }
+
+    /// Whether it runs a release before 0.1.4, which has another protocol for `majority`.
+    pub(crate) fn is_before_raft(&self) -> bool {
+        (self.known_version).is_some_and(|version| version < LINK_PROTOCOL_WITH_RAFT)
+    }
+
+    /// Its status, if it is Up and has reported that on the current link.
+    pub(crate) fn live_status(&self) -> Option<&Status> {
+        (self.status.as_ref()).filter(|_| self.up && self.link.has_status)
+    }
+
+    pub(crate) fn has_unsent_fragments(&self) -> bool {
+        self.link.fragments.iter().any(Fragments::has_unsent)
+    }
+
+    /// Whether it is reachable, and so worth waiting for: it is Up and either has a link or may
+    /// soon get its first one. A peer that has just crashed, or that cannot be linked, therefore
+    /// blocks nothing.
+    pub(crate) fn is_reachable(&self, round: u64) -> bool {
+        self.up && (self.is_linked() || round < self.link.connect_deadline)
+    }
+
+    /// Whether the replica has applied everything in the peer's reported vector.
+    pub(crate) fn is_covered_by(&self, replica: &Replica) -> bool {
+        (self.vector.iter()).all(|(origin, seq)| replica.origins.applied(*origin) >= *seq)
+    }
+
+    /// Whether the replica has the data with which the peer came to this link.
+    pub(crate) fn is_merged_into(&self, replica: &Replica) -> bool {
+        match &self.link.sync_target {
+            Some(target) => replica.has_applied(target),
+            None => self.is_established() && self.is_covered_by(replica),
         }
     }
 }

@@ -42,6 +42,7 @@ mod strings;
 pub(crate) mod table_view;
 mod tracked_sessions;
 mod transaction;
+mod versions;
 mod watches;
 mod write;
 
@@ -342,5 +343,10 @@ impl Replica {
     /// The sequence number of this node's last operation.
     pub fn last_seq(&self) -> u64 {
         self.origins.get(self.me).applied
+    }
+
+    /// Whether this node is a tool.
+    pub(crate) fn is_tool(&self) -> bool {
+        self.node.as_ref().is_some_and(NodeId::is_tool)
     }
 }

@@ -8,7 +8,7 @@ use super::tombstones::{deleted_in_a_partition, heal};
 use super::world::{World, member};
 use crate::batch_sizes::BatchSizes;
 use crate::core::StateEvent;
-use crate::core::peer::comparison::PAUSE_ROUNDS;
+use crate::core::replication::comparison::PAUSE_ROUNDS;
 use crate::dot::Owner;
 use crate::element::End;
 use crate::limits::{Limits, SNAPSHOT_CHUNK_ENTRIES, TOMBSTONE_RETENTION};

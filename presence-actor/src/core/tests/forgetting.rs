@@ -723,7 +723,11 @@ fn nodes_forget_many_dead_origins_at_different_times_without_repair_traffic() {
         "node 1 sends but does not receive"
     );
     assert!(
-        world.nodes[0].vector_for(world.origin(1)).len() >= origin_count,
+        world.nodes[0]
+            .peers
+            .vector_for(&world.nodes[0].replica, world.origin(1))
+            .len()
+            >= origin_count,
         "node 1 is still sent the forgotten origins"
     );
     world.run_rounds(FORGET_ROUNDS);

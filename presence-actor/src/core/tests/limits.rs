@@ -10,6 +10,7 @@ use headcount_cluster::WallMs;
 
 use super::world::{World, member};
 use crate::atomic::{AtomicCommand, AtomicReply, Rejection};
+use crate::core::peers::Peer;
 use crate::core::{State, StateEvent};
 use crate::dot::Owner;
 use crate::element::End;
@@ -378,10 +379,14 @@ fn a_peer_that_reads_nothing_is_overwhelmed_past_the_cap() {
     let peer = world.origin(1);
     let waiting = world.nodes[0].peers[&peer].outbox().len();
     for _ in waiting..MAX_QUEUED_FRAMES {
-        world.nodes[0].broadcast(&Frame::LogTruncated { number: 0 });
+        world.nodes[0]
+            .peers
+            .broadcast(Peer::is_linked, &Frame::LogTruncated { number: 0 });
     }
     assert!(!world.nodes[0].is_peer_overflowing(peer));
-    world.nodes[0].broadcast(&Frame::LogTruncated { number: 0 });
+    world.nodes[0]
+        .peers
+        .broadcast(Peer::is_linked, &Frame::LogTruncated { number: 0 });
     assert!(world.nodes[0].is_peer_overflowing(peer));
 }
 

@@ -10,7 +10,7 @@ use super::world::{World, member};
 use crate::atomic::{AtomicCommand, AtomicReply, Dot};
 use crate::blob::Blob;
 use crate::core::State;
-use crate::core::peer::snapshot_load::SnapshotLoader;
+use crate::core::replication::snapshot_load::SnapshotLoader;
 use crate::dot::Owner;
 use crate::element::{ElementKey, End};
 use crate::limits::Limits;

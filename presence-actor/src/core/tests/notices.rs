@@ -5,7 +5,7 @@ use headcount_cluster::NodeId;
 use super::world::{World, member};
 use crate::core::Shortfall;
 use crate::core::notices::MemoryPressure;
-use crate::core::peer::readiness::ReadyBy;
+use crate::core::replication::readiness::ReadyBy;
 use crate::core::{State, StateEvent};
 use crate::dot::Owner;
 use crate::home_requires::HomeRequires;

@@ -11,7 +11,7 @@ use super::world::{ROUND_MS, World, member};
 use crate::batch_sizes::BatchSizes;
 use crate::borrowed_bytes::Raw;
 use crate::core::State;
-use crate::core::peer::readiness::ReadyBy;
+use crate::core::replication::readiness::ReadyBy;
 use crate::dot::Owner;
 use crate::element::{ElementKey, End};
 use crate::handle::Shared;

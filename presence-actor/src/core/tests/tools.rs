@@ -97,8 +97,8 @@ fn a_tool_is_no_home_node_and_confirms_no_write() {
     assert_eq!(world.get(tool, "key").unwrap(), "value");
     let node = &world.nodes[0];
     assert!((0..50).all(|key| node.is_home(&[key])));
-    assert_eq!(node.count_peers_acked(node.last_seq()), 0);
-    assert_eq!(node.peers_needed(Ack::Majority), Ok(0));
+    assert_eq!(node.peers.count_acked(node.last_seq()), 0);
+    assert_eq!(node.peers.needed_for(Ack::Majority), Ok(0));
 }
 
 #[test]

@@ -17,26 +17,16 @@ use rand::seq::IteratorRandom;
 
 use crate::atomic::Dot;
 use crate::core::State;
-use crate::core::peers::{Peer, SendTurn};
-use crate::dot::OriginIx;
+use crate::core::peers::{Peer, Repair, SendTurn};
 use crate::limits::STALL_TIMEOUT_ROUNDS;
 use crate::origin::OriginState;
 use crate::term_origin;
-use crate::wire;
-use crate::wire::{Frame, WireVector};
+use crate::wire::{self, Frame, WireVector};
 
 /// Gossip rounds for which operations stay in the log although every known peer has them. A node
 /// that this one has not contacted yet may be joining with an older snapshot. Five seconds at the
 /// default interval.
 const LOG_RETENTION_ROUNDS: u64 = 25;
-
-/// A range of operations that a peer requested.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Repair {
-    pub(crate) origin: OriginIx,
-    next: u64,
-    until: u64,
-}
 
 impl State {
     /// Runs one round of anti-entropy: sends the version vector to a peer and pulls missing
@@ -112,7 +102,7 @@ impl State {
         let number = self.pulls.next_number();
         let frame = Frame::Pull {
             number,
-            vector: self.vector_for(from),
+            vector: self.peers.vector_for(&self.replica, from),
         };
         if let Some(peer) = self.peers.get_mut(from).filter(|peer| peer.is_linked()) {
             peer.link.last_pull = Some(number);
@@ -203,23 +193,6 @@ impl State {
                 until: last.seq,
             }),
         }
-    }
-
-    /// Whether a peer lacks history of a Gone origin that only a snapshot can supply. It gets no
-    /// operations until then, or it could keep entries that the origin had removed after all record
-    /// of the removal is lost.
-    pub(crate) fn is_missing_gone_history(&self, known: &BTreeMap<Origin, u64>) -> bool {
-        let lacks = |state: &OriginState| {
-            let next = known.get(&state.origin).copied().unwrap_or(0) + 1;
-            !state.log.covers(next, state.applied)
-        };
-        let forgotten = |(origin, seq): (&Origin, &u64)| {
-            self.origins
-                .forgotten
-                .get(*origin)
-                .is_some_and(|it| it > *seq)
-        };
-        self.origins.gone().any(|(_, state)| lacks(state)) || known.iter().any(forgotten)
     }
 
     /// The next committed operations for a peer that does not get the Raft log, if it is their turn.

@@ -29,9 +29,7 @@ use crate::dot::OriginIx;
 use crate::encoding;
 use crate::journal::JournalRecord;
 use crate::limits::{MAX_FORGOTTEN_ORIGINS, MAX_FORGOTTEN_WITH_PERSISTENCE, TOMBSTONE_RETENTION};
-use crate::origin::OriginState;
 use crate::store::authors::OriginStatus;
-use crate::term_origin;
 use crate::uptime::Uptime;
 use crate::wire::{KnownVersions, WireVector};
 
@@ -80,18 +78,7 @@ impl State {
     /// Whether a node that this one has never contacted may return: the author of a known
     /// operation, or a node that was absent when this one joined.
     pub fn has_unknown_nodes(&self) -> bool {
-        self.peers.timed_out_count() > 0 || self.has_unknown_authors()
-    }
-
-    /// Whether an origin is neither a member nor Gone. It times out after the grace period.
-    fn has_unknown_authors(&self) -> bool {
-        let is_unknown = |(ix, state): (OriginIx, &OriginState)| {
-            ix != self.me
-                && self.origins.status(ix) != OriginStatus::Gone
-                && !self.peers.contains_key(&state.origin)
-                && !term_origin::is_term(state.origin)
-        };
-        self.origins.iter().any(is_unknown)
+        self.peers.timed_out_count() > 0 || self.peers.has_unknown_authors(&self.replica)
     }
 
     /// Every Gone origin that is not forgotten, with the milliseconds during which its node may
@@ -151,7 +138,7 @@ impl State {
             return;
         }
         // Such a node may lack a removal, and takes no part in the agreement.
-        if self.has_unknown_authors() {
+        if self.peers.has_unknown_authors(&self.replica) {
             return;
         }
         match self.origin_gc.batch.take() {
@@ -214,7 +201,7 @@ impl State {
             let barrier = batch.barrier.get_or_insert_with(of_peers);
             // An operation that was lost with the last node that had it will never arrive.
             let will_arrive = |&(origin, seq): &(Origin, u64)| {
-                self.origins.applied(origin) < seq && self.count_peers_with(Dot { origin, seq }) > 0
+                self.origins.applied(origin) < seq && self.peers.count_with(Dot { origin, seq }) > 0
             };
             if barrier.iter().any(will_arrive) {
                 self.origin_gc.batch = Some(batch);
@@ -324,25 +311,9 @@ impl State {
                 known.vector.push(element);
             }
         }
-        known.forgotten.extend(self.forgotten_of(peer));
         known
-    }
-
-    /// This node's full vector, in the form that a peer needs to serve a pull.
-    pub(crate) fn vector_for(&self, peer: Origin) -> WireVector {
-        self.wire_vector()
-            .into_iter()
-            .chain(self.forgotten_of(peer))
-            .collect()
-    }
-
-    /// Origins that a peer still mentions and this node has forgotten.
-    pub(crate) fn forgotten_of(&self, peer: Origin) -> impl Iterator<Item = (Origin, u64)> {
-        let mentioned = self
-            .peers
-            .get(&peer)
-            .into_iter()
-            .flat_map(|peer| peer.vector.keys());
-        mentioned.filter_map(|origin| Some((*origin, self.origins.forgotten.get(*origin)?)))
+            .forgotten
+            .extend(self.peers.forgotten_of(&self.replica, peer));
+        known
     }
 }

@@ -64,15 +64,6 @@ struct UnappliedOps {
 }
 
 impl State {
-    /// The sequence number of an origin's last received operation, whether applied or pending.
-    pub(crate) fn last_received(&self, origin: Origin) -> u64 {
-        let Some(ix) = self.origins.find(origin) else {
-            return 0;
-        };
-        let state = self.origins.get(ix);
-        state.buffer.last().unwrap_or(0).max(state.applied)
-    }
-
     /// Handles a batch of an origin's operations: one slice now, the rest in
     /// [`handle_backlog`](Self::handle_backlog).
     pub(super) fn handle_ops(
@@ -219,7 +210,7 @@ impl State {
         drop(transaction);
         self.observe_stamp(stamp, author, now);
         if author == from {
-            self.schedule_ack(from);
+            self.peers.schedule_ack(&self.replica, from);
         }
         if !tail.is_empty() {
             (run.next, run.ops) = (next, run.ops.slice_ref(tail));
@@ -262,15 +253,6 @@ impl State {
     fn apply_marker(&mut self, author: OriginIx, seq: u64, marker: TransactionMarker) {
         self.replica.log_remote(author, seq, marker.encoded());
         self.stats.remote_ops += 1;
-    }
-
-    /// The approximate number of entries that applying an operation changes.
-    fn cost_of(&self, author: OriginIx, action: &Action<'_>) -> usize {
-        if let Action::EndSession { session } = action {
-            self.keyspace.ledger.location_count(author, *session).max(1)
-        } else {
-            action.weight()
-        }
     }
 
     /// An operation's dependencies normally arrive on their authors' links. If there is no such
@@ -342,23 +324,12 @@ impl State {
                 if state.buffer.is_empty() {
                     state.buffer.waiting_since = None;
                     self.incoming.blocked.remove(&ix);
-                    self.schedule_ack(self.origins.name(ix));
+                    self.peers
+                        .schedule_ack(&self.replica, self.origins.name(ix));
                 }
             }
         }
         Ok(true)
-    }
-
-    /// How many of an origin's buffered operations can be applied together next.
-    fn count_applicable(&self, ix: OriginIx) -> Result<usize, CodecError> {
-        let unit = self.origins.get(ix).buffer.next_unit();
-        let count = unit.len();
-        for mut raw in unit {
-            if !self.has_dependencies_applied(&wire::decode_op(&mut raw)?) {
-                return Ok(0);
-            }
-        }
-        Ok(count)
     }
 
     /// Drops the start of a transaction whose author can no longer send its end. If a peer has the

@@ -9,17 +9,15 @@ use bytes::Bytes;
 use headcount_cluster::codec::{self, CodecError};
 use headcount_cluster::{GoneReason, NodeId, Origin, WallMs};
 
-use super::comparison::CompareRequest;
 use crate::borrowed_bytes::Raw;
 use crate::core::atomic::CallRequest;
-use crate::core::peers::{Handshake, Peer};
+use crate::core::peers::{CompareRequest, Handshake, Peer};
 use crate::core::{State, StateEvent};
 use crate::pubsub::direct;
 use crate::pubsub::interest::SubscriptionKind;
 use crate::store::authors::OriginStatus;
 use crate::term_origin;
-use crate::wire;
-use crate::wire::{Frame, KnownVersions, SubscriberCount};
+use crate::wire::{self, Frame, KnownVersions, SubscriberCount};
 
 type MemberLists = (Vec<(Origin, NodeId)>, Vec<NodeId>);
 
@@ -78,7 +76,10 @@ impl State {
                 self.handle_snapshot(from, id, last, payload.slice(start(tail)..));
             }
             Frame::Fragment { is_bulk, is_last } => {
-                if let Some(frame) = self.reassemble(from, is_bulk, is_last, tail)? {
+                if is_bulk {
+                    self.record_snapshot_progress(from);
+                }
+                if let Some(frame) = self.peers.reassemble(from, is_bulk, is_last, tail)? {
                     self.decode_and_dispatch(from, &frame, now)?;
                 }
             }
@@ -108,7 +109,7 @@ impl State {
                 resync,
             } => return self.handle_vector(from, &known, ready, resync),
             Frame::Applied { seq } => return self.handle_applied(from, seq),
-            Frame::AckRequest { seq } => return self.handle_ack_request(from, seq),
+            Frame::AckRequest { seq } => return self.peers.handle_ack_request(from, seq),
             Frame::InterestApplied { version } => return self.handle_interest_ack(from, version),
             Frame::CompareRequest { id, vector, keys } => {
                 return self.handle_compare(from, CompareRequest { id, vector, keys });
@@ -259,7 +260,12 @@ impl State {
             self.expect_nodes(up);
         }
         self.handle_vector(from, known, ready, true);
-        if self.forgotten_of(from).next().is_some() {
+        if self
+            .peers
+            .forgotten_of(&self.replica, from)
+            .next()
+            .is_some()
+        {
             // This node's `Hello` omitted them, because the peer had not mentioned them
             // yet.
             self.send_vector(from, false);

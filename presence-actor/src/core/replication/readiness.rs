@@ -163,7 +163,7 @@ impl State {
     /// become unreachable.
     pub(crate) fn uncontacted_nodes(&self) -> impl Iterator<Item = &NodeId> {
         let is_contacted = |origin: &Origin| match self.peers.get(origin) {
-            Some(peer) => peer.is_established() || !self.is_reachable(peer),
+            Some(peer) => peer.is_established() || !peer.is_reachable(self.uptime.round()),
             None => *origin == self.origin() || self.origins.is_gone(*origin),
         };
         let expected = self.readiness.expected_nodes.iter().flat_map(|(up, _)| up);
@@ -291,7 +291,7 @@ impl State {
             .is_some_and(|tried| self.uptime.round() >= tried.discovery_deadline);
         if self.is_tool() {
             // It starts no cluster, and takes what the waiting nodes have.
-            let has_loaded = was_found && self.sources().all(|it| self.is_caught_up_with(it));
+            let has_loaded = was_found && self.sources().all(|it| it.is_covered_by(&self.replica));
             let source = established().next().filter(|_| has_loaded)?;
             return Some(ReadyBy::Synchronised {
                 peer: source.member.node.clone(),
@@ -304,24 +304,10 @@ impl State {
         }
         let up = self.peers.counted().filter(|peer| peer.up).count();
         let all_contacted = up > 0 && established().filter(|peer| peer.up).count() == up;
-        let is_caught_up = || established().all(|peer| self.is_caught_up_with(peer));
+        let is_caught_up = || established().all(|peer| peer.is_covered_by(&self.replica));
         let has_waited =
             self.readiness.alone.is_some() && (was_found || self.limits.fleet_size == 0);
         let may_begin = all_contacted && was_found && self.has_contacted_all() || has_waited;
         (may_begin && is_caught_up()).then_some(ReadyBy::First)
-    }
-
-    /// Whether this node has applied everything in a peer's reported vector.
-    pub(crate) fn is_caught_up_with(&self, peer: &Peer) -> bool {
-        peer.vector
-            .iter()
-            .all(|(origin, seq)| self.origins.applied(*origin) >= *seq)
-    }
-
-    /// Whether this node has applied all that a vector covers.
-    pub fn has_applied(&self, vector: &[(Origin, u64)]) -> bool {
-        vector
-            .iter()
-            .all(|(origin, seq)| self.origins.applied(*origin) >= *seq)
     }
 }

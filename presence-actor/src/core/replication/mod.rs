@@ -6,12 +6,11 @@
 //! in a bounded queue and record the local operation that preceded them, so a subscriber can read
 //! what was written before a message was published.
 
-pub(crate) mod acks;
 pub(crate) mod anti_entropy;
 pub(crate) mod comparison;
-pub(crate) mod fragments;
 pub(crate) mod incoming_ops;
 pub(crate) mod origin_gc;
+mod progress;
 pub(crate) mod pulls;
 pub(crate) mod readiness;
 pub(crate) mod receive;
@@ -23,13 +22,12 @@ mod transmit;
 
 use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
 
-use self::acks::LinkAcks;
 use crate::core::State;
-use crate::core::peers::{Handshake, Peer};
+use crate::core::peers::Peer;
 use crate::pubsub::interest::SubscriptionKind;
 use crate::wire::{
     Frame, LINK_PROTOCOL_WITH_CLAIM_VOTES, LINK_PROTOCOL_WITH_FRAGMENTS, LINK_PROTOCOL_WITH_PARTS,
-    LINK_PROTOCOL_WITH_RESTORES, WireVector,
+    LINK_PROTOCOL_WITH_RESTORES,
 };
 
 impl State {
@@ -63,10 +61,7 @@ impl State {
         );
         let peer = self.peers.get_or_add(member);
         peer.broken_links += u32::from(is_replaced);
-        peer.link.handshake = Handshake::Linked;
-        peer.link.acks = LinkAcks::new(version);
-        peer.link.version = version;
-        peer.known_version = Some(version);
+        peer.open_link(version);
         self.peers.queue(member.origin(), |outbox| {
             if let Some(at) = restored_at.filter(|_| version >= LINK_PROTOCOL_WITH_RESTORES) {
                 outbox.send(&Frame::Restored { at });
@@ -175,20 +170,10 @@ impl State {
             .collect()
     }
 
-    /// Whether a peer is reachable, and so worth waiting for: it is Up and either has a link or may
-    /// soon get its first one. A peer that has just crashed, or that cannot be linked, therefore
-    /// blocks nothing.
-    pub(crate) fn is_reachable(&self, peer: &Peer) -> bool {
-        peer.up && (peer.is_linked() || self.uptime.round() < peer.link.connect_deadline)
-    }
-
-    pub(crate) fn reachable_peers(&self) -> impl Iterator<Item = &Peer> {
-        self.peers.values().filter(|peer| self.is_reachable(peer))
-    }
-
     /// The interest version that every reachable peer has acknowledged.
     pub fn acked_interest_version(&self) -> u64 {
-        self.reachable_peers()
+        self.peers
+            .reachable(&self.replica)
             .map(|peer| peer.link.interest_acked)
             .min()
             .unwrap_or(self.interest_version)
@@ -196,26 +181,10 @@ impl State {
 
     /// The reachable peers that have not acknowledged an interest version.
     pub fn peers_lacking_interest(&self, version: u64) -> Vec<NodeId> {
-        self.reachable_peers()
+        self.peers
+            .reachable(&self.replica)
             .filter(|peer| peer.link.interest_acked < version)
             .map(|peer| peer.member.node.clone())
             .collect()
-    }
-
-    /// Whether every reachable peer has acknowledged an interest version, or is known to lag.
-    pub(crate) fn have_responsive_peers_acked(&self, version: u64) -> bool {
-        self.reachable_peers().map(|peer| &peer.link).all(|link| {
-            link.interest_acked >= version || link.interest_acked < link.interest_overdue
-        })
-    }
-
-    pub(crate) fn mark_interest_overdue(&mut self, version: u64) {
-        for peer in self.peers.values_mut() {
-            peer.link.interest_overdue = peer.link.interest_overdue.max(version);
-        }
-    }
-
-    pub(crate) fn wire_vector(&self) -> WireVector {
-        self.origins.vector().dots.into_iter().collect()
     }
 }

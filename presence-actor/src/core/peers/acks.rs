@@ -7,11 +7,12 @@
 
 use headcount_cluster::Origin;
 
-use crate::core::State;
+use super::Peers;
+use crate::core::Replica;
 use crate::wire::{Frame, LINK_PROTOCOL_WITH_AWAITS};
 
 #[derive(Debug, Default)]
-pub(crate) struct DelayedAcks {
+pub(super) struct DelayedAcks {
     /// The last local operation for which acknowledgements were requested.
     requested: Option<(Origin, u64)>,
     has_delayed: bool,
@@ -43,7 +44,7 @@ impl LinkAcks {
             || self.pending.is_some() && self.urgent_through.is_none_or(|urgent| self.sent < urgent)
     }
 
-    pub(super) fn next_frame(&mut self) -> Option<Frame> {
+    pub(crate) fn next_frame(&mut self) -> Option<Frame> {
         self.sent = self.pending.unwrap_or(self.sent);
         let applied = self.pending.take().map(|seq| Frame::Applied { seq });
         applied.or_else(|| self.to_request.take().map(|seq| Frame::AckRequest { seq }))
@@ -54,16 +55,28 @@ impl LinkAcks {
     }
 }
 
-impl State {
+impl Peers {
+    pub(crate) fn has_delayed_acks(&self) -> bool {
+        self.acks.has_delayed
+    }
+
+    pub(crate) fn flush_acks(&mut self) {
+        if std::mem::take(&mut self.acks.has_delayed) {
+            self.wake_shell();
+        }
+        for acks in self.values_mut().map(|peer| &mut peer.link.acks) {
+            acks.expedite(acks.pending.unwrap_or(0));
+        }
+    }
+
     /// Asks peers to acknowledge all local operations so far without delay.
-    pub(crate) fn request_acks(&mut self) {
-        let head = (self.origin(), self.last_seq());
+    pub(crate) fn request_acks(&mut self, replica: &Replica) {
+        let head = (replica.origin(), replica.last_seq());
         if self.acks.requested.replace(head) == Some(head) {
             return;
         }
         let mut is_requested = false;
         for peer in self
-            .peers
             .values_mut()
             .filter(|peer| peer.applied < head.1 && peer.link.acks.urgent_through.is_some())
         {
@@ -71,35 +84,21 @@ impl State {
             is_requested = true;
         }
         if is_requested {
-            self.peers.wake_shell();
+            self.wake_shell();
         }
     }
 
-    pub(super) fn handle_ack_request(&mut self, from: Origin, seq: u64) {
-        if let Some(peer) = self.peers.get_mut(from) {
+    pub(crate) fn handle_ack_request(&mut self, from: Origin, seq: u64) {
+        if let Some(peer) = self.get_mut(from) {
             peer.link.acks.expedite(seq);
         }
     }
 
-    pub(super) fn schedule_ack(&mut self, to: Origin) {
-        if let Some(peer) = self.peers.get_mut(to) {
-            peer.link.acks.pending = Some(self.replica.origins.applied(to));
-            self.acks.has_delayed |= !peer.link.acks.is_due();
-        }
-    }
-
-    /// Whether the shell should call [`flush_acks`](Self::flush_acks) in a few milliseconds.
-    pub fn has_delayed_acks(&self) -> bool {
-        self.acks.has_delayed
-    }
-
-    /// Releases the delayed acknowledgements that have not been sent with another frame.
-    pub fn flush_acks(&mut self) {
-        if std::mem::take(&mut self.acks.has_delayed) {
-            self.peers.wake_shell();
-        }
-        for acks in self.peers.values_mut().map(|peer| &mut peer.link.acks) {
-            acks.expedite(acks.pending.unwrap_or(0));
+    pub(crate) fn schedule_ack(&mut self, replica: &Replica, to: Origin) {
+        if let Some(peer) = self.get_mut(to) {
+            peer.link.acks.pending = Some(replica.origins.applied(to));
+            let is_delayed = !peer.link.acks.is_due();
+            self.acks.has_delayed |= is_delayed;
         }
     }
 }

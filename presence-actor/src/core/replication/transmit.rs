@@ -5,10 +5,11 @@ use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Class, Origin};
 
 use crate::core::State;
-use crate::core::peers::SendTurn;
+use crate::core::event::StateEvent;
+use crate::core::peers::{Fragments, SendTurn};
+use crate::limits::MAX_UNCHUNKED_BYTES;
 use crate::outbox::Due;
-use crate::wire;
-use crate::wire::Frame;
+use crate::wire::{self, Frame, LINK_PROTOCOL_WITH_FRAGMENTS};
 
 /// The byte budget for frames that a calling thread sends itself. No new frame is started beyond
 /// it.
@@ -118,5 +119,31 @@ impl State {
         self.peers
             .get_mut(to)?
             .take_queued(self.batch_sizes.frame_bytes)
+    }
+
+    /// The next frame or fragment for one of a link's queues. `poll` supplies whole frames.
+    pub(super) fn poll_fragmented(
+        &mut self,
+        to: Origin,
+        class: Class,
+        poll: fn(&mut Self, Origin) -> Option<Bytes>,
+    ) -> Option<Bytes> {
+        let (is_bulk, sizes) = (class == Class::Bulk, self.batch_sizes);
+        if !self.peers.get(&to)?.link.fragments[usize::from(is_bulk)].has_unsent() {
+            let frame = poll(self, to)?;
+            if !Fragments::are_needed_for(&frame, sizes) {
+                return Some(frame);
+            }
+            let peer = self.peers.get_mut(to)?;
+            if peer.link.version < LINK_PROTOCOL_WITH_FRAGMENTS {
+                if frame.len() > MAX_UNCHUNKED_BYTES + 1024 * 1024 {
+                    let peer = peer.member.node.clone();
+                    self.events.push_back(StateEvent::ValueTooLong { peer });
+                }
+                return Some(frame);
+            }
+            peer.link.fragments[usize::from(is_bulk)].begin(frame);
+        }
+        Some(self.peers.get_mut(to)?.link.fragments[usize::from(is_bulk)].take_next(is_bulk, sizes))
     }
 }

@@ -23,7 +23,7 @@ use headcount_cluster::Origin;
 use headcount_cluster::knobs::Knob;
 
 use crate::blob::Blob;
-use crate::core::peers::Peer;
+use crate::core::peers::{CompareRequest, Peer};
 use crate::core::{State, StateEvent};
 use crate::limits::STALL_TIMEOUT_ROUNDS;
 use crate::store::scan::ScanCursor;
@@ -78,14 +78,6 @@ struct CompareReply {
     missing: Vec<u32>,
 }
 
-/// Digests of a peer that wait until this node has applied their vector.
-#[derive(Debug)]
-pub(crate) struct CompareRequest {
-    pub(crate) id: u64,
-    pub(crate) vector: WireVector,
-    pub(crate) keys: Vec<KeyDigests>,
-}
-
 impl Comparison {
     /// Begins the next pass without a pause, because a node may have returned from a long absence.
     pub(crate) fn expedite(&mut self) {
@@ -122,8 +114,9 @@ impl State {
     /// vectors.
     fn check_snapshot_caught_up(&mut self) {
         let has_caught_up = || {
-            self.reachable_peers()
-                .all(|peer| self.is_caught_up_with(peer))
+            self.peers
+                .reachable(&self.replica)
+                .all(|peer| peer.is_covered_by(&self.replica))
         };
         let is_over =
             |round| self.uptime.round() >= round + STALL_TIMEOUT_ROUNDS && has_caught_up();
