@@ -27,7 +27,8 @@ impl State {
                 peer, is_graceful, ..
             } => {
                 if !is_graceful {
-                    self.record_broken_link(peer.origin());
+                    self.pubsub
+                        .record_broken_link(&self.replica, &mut self.peers, peer.origin());
                 }
                 self.handle_link_down(peer.origin(), now);
             }
@@ -89,7 +90,7 @@ impl State {
             // survive.
             peer.up = false;
         }
-        self.direct.record_loss(member.origin());
+        self.pubsub.handle_member_down(member.origin());
         if let Some(ix) = self.origins.find(member.origin())
             && self.origins.status(ix) == OriginStatus::Up
         {

@@ -27,6 +27,7 @@ mod health_checks;
 mod invariants;
 mod mark_sweep;
 mod membership;
+mod messaging;
 pub(crate) mod notices;
 mod peers;
 pub(crate) mod replica;
@@ -61,6 +62,7 @@ use self::expiry::ExpiryChecks;
 use self::health_checks::HealthHistory;
 use self::notices::Notices;
 use self::peers::Peers;
+use self::replica::AtomicWrite;
 use self::replica::inspect::{InspectLimits, KeyInfo};
 pub use self::replica::{PERSISTENT_NODES_KEY, Replica};
 use self::replication::comparison::Comparison;
@@ -70,11 +72,9 @@ use self::replication::pulls::Pulls;
 use self::replication::readiness::Readiness;
 use self::replication::snapshot_load::SnapshotLoader;
 pub use self::replication::startup_quorum::QuorumShortfall;
-use self::staging::HeldEffects;
 use self::timers::ClockCheck;
 pub use self::tools::{Access, Outage};
-use self::topics::causal_buffer::CausalBuffer;
-use self::topics::gaps::Gaps;
+use self::topics::PubSub;
 pub use self::write_mark::WriteMark;
 use crate::batch_sizes::BatchSizes;
 use crate::dot::Owner;
@@ -82,9 +82,6 @@ use crate::hot_names::{HotNames, READS_PER_SAMPLE};
 pub use crate::journal::Journal;
 use crate::limits::Limits;
 use crate::op::Action;
-use crate::pubsub::direct::DirectTopics;
-use crate::pubsub::interest::PeerInterest;
-use crate::pubsub::subscription_registry::{HandleId, Topics};
 use crate::stats::Stats;
 
 /// The complete state of one node.
@@ -93,10 +90,7 @@ pub struct State {
     /// The data, and the commands on it.
     pub replica: Replica,
     batch_sizes: BatchSizes,
-    topics: Topics,
-    interest: PeerInterest,
-    direct: DirectTopics,
-    interest_version: u64,
+    pub(crate) pubsub: PubSub,
     atomic: AtomicState,
     consensus: Consensus,
     pub(crate) peers: Peers,
@@ -105,23 +99,18 @@ pub struct State {
     origin_gc: OriginGc,
     pulls: Pulls,
     incoming: IncomingOps,
-    /// Messages that arrived before the writes that preceded them.
-    causal_buffer: CausalBuffer,
     snapshot_loader: SnapshotLoader,
     comparison: Comparison,
     readiness: Readiness,
     clock_check: ClockCheck,
     expiry: ExpiryChecks,
     disk: DiskState,
-    gaps: Gaps,
-    held: HeldEffects,
+    /// The pops of a staged transaction, which are recorded at its commit.
+    held_pops: Vec<AtomicWrite>,
     events: Events,
     rng: SmallRng,
     stats: Stats,
     notices: Notices,
-    /// Counts only messages published on this node, so that the numbers of several nodes can be
-    /// summed.
-    hot_topics: HotNames,
     /// It has its own lock, because readers share the state lock.
     hot_reads: Mutex<HotNames>,
     health: HealthHistory,
@@ -162,17 +151,13 @@ impl State {
         Self {
             replica: Replica::new(origin, node, limits, now, seed),
             batch_sizes: BatchSizes::default(),
-            topics: Topics::new(seed),
-            interest: PeerInterest::new(seed),
-            direct: DirectTopics::default(),
-            interest_version: 0,
+            pubsub: PubSub::new(seed),
             atomic: AtomicState::default(),
             consensus: Consensus::new(origin),
             peers: Peers::default(),
             max_acked: 0,
             origin_gc: OriginGc::default(),
             incoming: IncomingOps::default(),
-            causal_buffer: CausalBuffer::default(),
             snapshot_loader: SnapshotLoader::default(),
             comparison: Comparison::default(),
             pulls: Pulls::default(),
@@ -180,13 +165,11 @@ impl State {
             clock_check: ClockCheck::default(),
             expiry: ExpiryChecks::default(),
             disk: DiskState::default(),
-            gaps: Gaps::default(),
-            held: HeldEffects::default(),
+            held_pops: Vec::new(),
             events: Events::new(),
             rng: SmallRng::seed_from_u64(seed),
             stats: Stats::default(),
             notices: Notices::default(),
-            hot_topics: HotNames::default(),
             hot_reads: Mutex::default(),
             health: HealthHistory::default(),
             mark_cursor: 0,
@@ -234,7 +217,8 @@ impl State {
     /// The keys that this node recently wrote most and the topics that it published to most, each
     /// with its approximate rate per second.
     pub fn hottest(&self, limit: usize) -> [Vec<(Bytes, f64)>; 2] {
-        [&self.hot_keys, &self.hot_topics].map(|hot| hot.top(limit, self.limits.gossip_interval))
+        [&self.hot_keys, self.pubsub.hot_topics()]
+            .map(|hot| hot.top(limit, self.limits.gossip_interval))
     }
 
     /// Counts [`READS_PER_SAMPLE`] reads of a key.
@@ -263,11 +247,6 @@ impl State {
         sizes.chunk_entries = sizes.chunk_entries.min(2 * MAX_ENTRIES);
     }
 
-    /// Allocates the identifier that a new handle shares with its clones.
-    pub(crate) fn new_handle_id(&mut self) -> HandleId {
-        self.topics.next_handle_id()
-    }
-
     /// Ends a session and removes its entries and subscriptions on all nodes.
     pub fn end_session(&mut self, session: Owner, now: WallMs) {
         if self.closed {
@@ -276,9 +255,7 @@ impl State {
         if self.keyspace.ledger.owns_any(self.me, session) {
             self.replica.commit(now, Action::EndSession { session });
         }
-        for (kind, name) in self.topics.remove_session(session) {
-            self.interest_changed(kind, &name);
-        }
+        self.pubsub.end_session(&mut self.peers, session);
         self.replica.release_session(session);
     }
 
@@ -299,7 +276,7 @@ impl State {
     pub fn close(&mut self) {
         self.replica.closed = true;
         self.request_acks();
-        self.topics.close();
+        self.pubsub.close();
         self.close_atomic();
         self.replica.keyspace.watches.close();
     }
@@ -345,7 +322,7 @@ impl State {
             owned_rows: owned_entries,
             type_conflicts: self.keyspace.type_conflicts(),
             origins: self.origins.len(),
-            subscriptions: self.topics.count(),
+            subscriptions: self.pubsub.subscription_count(),
             open_calls: self.open_calls(),
             watches: self.keyspace.watches.count(),
             oplog_bytes: self

@@ -1,22 +1,13 @@
 //! Staged transactions, which can be rolled back as if they had never run.
 //!
 //! The replica can undo its own changes (`replica/transaction.rs`). Effects that cannot be undone
-//! are held here until the commit: messages, and the record of popped elements.
+//! are held until the commit: messages, and the record of popped elements.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use bytes::Bytes;
 use headcount_cluster::WallMs;
 
 use super::State;
-use super::replica::AtomicWrite;
-
-#[derive(Debug, Default)]
-pub(super) struct HeldEffects {
-    /// Topics and payloads.
-    messages: Vec<(Bytes, Bytes)>,
-    pub(super) pops: Vec<AtomicWrite>,
-}
 
 impl State {
     /// Runs `write` as one transaction, which reads its own writes. If it fails or panics, nothing
@@ -33,9 +24,9 @@ impl State {
             "transactions cannot be nested"
         );
         self.notify_removed_expired();
-        let (savepoint, messages) = (self.replica.begin_staging(now), self.held.messages.len());
+        let (savepoint, messages) = (self.replica.begin_staging(now), self.pubsub.held_count());
         let outcome = catch_unwind(AssertUnwindSafe(|| write(self)));
-        let pops = std::mem::take(&mut self.held.pops);
+        let pops = std::mem::take(&mut self.held_pops);
         if let Ok(Ok(_)) = outcome {
             self.replica.commit_staged(&savepoint);
             // The effects of a round wait for its own commit.
@@ -44,27 +35,14 @@ impl State {
                     self.replica.atomic_write = Some(pop);
                     self.process_atomic_write();
                 }
-                for (topic, payload) in self.take_held_messages() {
+                for (topic, payload) in self.pubsub.take_held_messages() {
                     self.fan_out(&topic, &payload, None);
                 }
             }
         } else {
             self.replica.roll_back(savepoint, now);
-            self.held.messages.truncate(messages);
+            self.pubsub.truncate_held(messages);
         }
         outcome.unwrap_or_else(|panic| resume_unwind(panic))
-    }
-
-    pub(super) fn take_held_messages(&mut self) -> Vec<(Bytes, Bytes)> {
-        std::mem::take(&mut self.held.messages)
-    }
-
-    /// Holds a message until the commit. Returns the number of its subscribers.
-    pub(super) fn hold_message(&mut self, topic: &[u8], payload: &[u8]) -> usize {
-        self.replica.staged_bytes += size_of::<(Bytes, Bytes)>() + topic.len() + payload.len();
-        let message = [topic, payload].map(Bytes::copy_from_slice);
-        self.held.messages.push(message.into());
-        let on_peers: u32 = self.interest.subscribed_peers(topic).values().sum();
-        self.topics.count_matching(topic) + on_peers as usize
     }
 }

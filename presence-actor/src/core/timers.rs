@@ -78,9 +78,8 @@ impl State {
         self.replica.commit_transaction();
         self.replica.uptime.handle_round(now);
         self.replica.hot_keys.end_round();
-        self.hot_topics.end_round();
         self.hot_reads.get_mut().end_round();
-        self.notify_gap();
+        self.pubsub.tick(&self.replica);
         self.count_rounds_alone();
         self.anti_entropy_round();
         self.replica.expire_client_graces(now);

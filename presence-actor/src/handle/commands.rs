@@ -54,8 +54,14 @@ impl<T: HasHandle> Presence for T {
 
     async fn unsubscribe(&self, topic: impl Arg) -> Result<usize> {
         let handle_id = self.handle().scope.handle_id;
-        self.handle()
-            .write(|state, _, _| state.unsubscribe_handle(&topic.arg_bytes(), handle_id))
+        self.handle().write(|state, _, _| {
+            state.pubsub.unsubscribe_handle(
+                &state.replica,
+                &mut state.peers,
+                &topic.arg_bytes(),
+                handle_id,
+            )
+        })
     }
 
     async fn publish(&self, topic: impl Arg, message: impl Arg) -> Result<usize> {

@@ -35,7 +35,8 @@ struct HandleScope {
 
 impl HandleScope {
     fn new(shared: &Arc<Shared>, owner: impl FnOnce(&mut State) -> Owner) -> Arc<Self> {
-        let (owner, handle_id) = shared.write(|state, _| (owner(state), state.new_handle_id()));
+        let (owner, handle_id) =
+            shared.write(|state, _| (owner(state), state.pubsub.new_handle_id()));
         Arc::new(Self {
             owner,
             handle_id,

@@ -537,8 +537,7 @@ impl State {
             // A round's operations are processed when they are applied.
             let write = self.replica.atomic_write.take();
             return self
-                .held
-                .pops
+                .held_pops
                 .extend(write.filter(|_| !self.replica.is_in_round()));
         }
         let Some(AtomicWrite {

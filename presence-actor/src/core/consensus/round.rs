@@ -209,7 +209,7 @@ impl State {
             (result, remaining.saturating_sub(chores))
         }));
         let written = self.replica.end_round(savepoint, now);
-        let messages = self.take_held_messages();
+        let messages = self.pubsub.take_held_messages();
         let outcome = outcome.unwrap_or_else(|panic| {
             // The callers send their calls again in the next term.
             self.resign();

@@ -80,4 +80,25 @@ impl Peers {
         }
         Ok(Some(frame.into()))
     }
+
+    /// Adds a part of a large message, and returns the message if it is complete. The buffer grows
+    /// with the bytes received, never by a length that the publisher claims.
+    pub(crate) fn reassemble_message(
+        &mut self,
+        from: Origin,
+        is_last: bool,
+        part: &[u8],
+    ) -> Result<Option<Bytes>, CodecError> {
+        let Some(peer) = self.get_mut(from) else {
+            return Ok(None);
+        };
+        let partial = &mut peer.link.partial_message;
+        if partial.len() + part.len() > MAX_REASSEMBLED_BYTES {
+            return Err(CodecError::malformed(
+                "a message exceeds the maximum length",
+            ));
+        }
+        partial.extend_from_slice(part);
+        Ok(is_last.then(|| std::mem::take(partial).into()))
+    }
 }

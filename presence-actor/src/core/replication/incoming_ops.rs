@@ -147,7 +147,8 @@ impl State {
         }
         self.replica.repeat_erasures();
         self.replica.notify_watchers(Some(self.origin()), now);
-        self.deliver_buffered();
+        self.pubsub
+            .deliver_buffered(&self.replica, &self.peers, &mut self.stats);
         self.resume_dependents();
         Ok(())
     }

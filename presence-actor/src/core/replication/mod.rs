@@ -24,7 +24,6 @@ use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
 
 use crate::core::State;
 use crate::core::peers::Peer;
-use crate::pubsub::interest::SubscriptionKind;
 use crate::wire::{
     Frame, LINK_PROTOCOL_WITH_CLAIM_VOTES, LINK_PROTOCOL_WITH_FRAGMENTS, LINK_PROTOCOL_WITH_PARTS,
     LINK_PROTOCOL_WITH_RESTORES,
@@ -54,11 +53,6 @@ impl State {
             (Vec::new(), Vec::new())
         };
         let restored_at = self.restored_at();
-        let names = self.topics.names().chain(
-            self.direct
-                .local_topics()
-                .map(|topic| (SubscriptionKind::Topic, topic, 1)),
-        );
         let peer = self.peers.get_or_add(member);
         peer.broken_links += u32::from(is_replaced);
         peer.open_link(version);
@@ -73,7 +67,7 @@ impl State {
                 up,
                 absent,
             });
-            outbox.enqueue_all_interest(names, self.interest_version);
+            self.pubsub.send_all_interest(outbox);
             if version >= LINK_PROTOCOL_WITH_PARTS {
                 outbox.enable_chunking(self.batch_sizes.part_bytes);
             }
@@ -112,8 +106,7 @@ impl State {
             return;
         };
         self.stats.messages_dropped += state.reset_link();
-        self.direct.record_loss(peer);
-        self.interest.forget(peer);
+        self.pubsub.reset_link(peer);
         self.abandon_load(peer);
     }
 
@@ -123,12 +116,9 @@ impl State {
         self.adapt_to_oldest_peer();
         self.replica.others.remove(&peer);
         self.readiness.set_peer_ready(peer, false);
-        self.direct.record_loss(peer);
-        self.direct.forget(peer);
-        self.interest.forget(peer);
+        self.pubsub.forget_peer(&mut self.stats, peer);
         self.abandon_load(peer);
         self.pulls.forget_peer(peer);
-        self.drop_buffered(peer);
     }
 
     /// Whether a peer reads so slowly that frames that cannot be dropped have overflowed its queue.
@@ -176,7 +166,7 @@ impl State {
             .reachable(&self.replica)
             .map(|peer| peer.link.interest_acked)
             .min()
-            .unwrap_or(self.interest_version)
+            .unwrap_or(self.pubsub.interest_version())
     }
 
     /// The reachable peers that have not acknowledged an interest version.

@@ -264,7 +264,7 @@ impl State {
             peer.link.repairs.retain(|repair| repair.origin != ix);
         }
         self.pulls.forget_origin(origin);
-        self.causal_buffer.forget(origin);
+        self.pubsub.forget_origin(origin);
         self.replica.keyspace.tombstones.forget_origin(origin);
         self.replica.origins.forget(ix);
         self.replica.record(&JournalRecord::Forgotten(origin));

@@ -6,18 +6,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_cluster::codec::{self, CodecError};
+use headcount_cluster::codec::CodecError;
 use headcount_cluster::{GoneReason, NodeId, Origin, WallMs};
 
-use crate::borrowed_bytes::Raw;
 use crate::core::atomic::CallRequest;
 use crate::core::peers::{CompareRequest, Handshake, Peer};
 use crate::core::{State, StateEvent};
-use crate::pubsub::direct;
-use crate::pubsub::interest::SubscriptionKind;
 use crate::store::authors::OriginStatus;
 use crate::term_origin;
-use crate::wire::{self, Frame, KnownVersions, SubscriberCount};
+use crate::wire::{self, Frame, KnownVersions};
 
 type MemberLists = (Vec<(Origin, NodeId)>, Vec<NodeId>);
 
@@ -65,12 +62,30 @@ impl State {
                 version,
                 reset,
                 count,
-            } => self.handle_interest(from, version, reset, count, tail)?,
+            } => self
+                .pubsub
+                .handle_interest(&mut self.peers, from, version, reset, count, tail)?,
             Frame::Messages { after, .. } => {
-                self.handle_messages(from, after, payload.slice(start(tail)..))?;
+                self.pubsub.handle_messages(
+                    &self.replica,
+                    &self.peers,
+                    &mut self.stats,
+                    from,
+                    after,
+                    payload.slice(start(tail)..),
+                )?;
             }
             Frame::MessagePart { after, is_last } => {
-                self.handle_part(from, after, is_last, tail)?;
+                if let Some(message) = self.peers.reassemble_message(from, is_last, tail)? {
+                    self.pubsub.handle_messages(
+                        &self.replica,
+                        &self.peers,
+                        &mut self.stats,
+                        from,
+                        after,
+                        message,
+                    )?;
+                }
             }
             Frame::Snapshot { id, last, .. } => {
                 self.handle_snapshot(from, id, last, payload.slice(start(tail)..));
@@ -110,7 +125,15 @@ impl State {
             } => return self.handle_vector(from, &known, ready, resync),
             Frame::Applied { seq } => return self.handle_applied(from, seq),
             Frame::AckRequest { seq } => return self.peers.handle_ack_request(from, seq),
-            Frame::InterestApplied { version } => return self.handle_interest_ack(from, version),
+            Frame::InterestApplied { version } => {
+                return self.pubsub.handle_interest_ack(
+                    &self.replica,
+                    &mut self.peers,
+                    &mut self.events,
+                    from,
+                    version,
+                );
+            }
             Frame::CompareRequest { id, vector, keys } => {
                 return self.handle_compare(from, CompareRequest { id, vector, keys });
             }
@@ -125,7 +148,7 @@ impl State {
             }
             Frame::Pull { number, vector } => self.handle_pull(from, number, vector),
             Frame::LogTruncated { number } => self.handle_beyond_log(from, number),
-            Frame::Missed { topic, count } => self.topics.notify_missed(topic.as_deref(), count),
+            Frame::Missed { topic, count } => self.pubsub.handle_missed(topic.as_deref(), count),
             Frame::Gone {
                 gone,
                 reason: GoneReason::GraceOver,
@@ -401,40 +424,6 @@ impl State {
             self.readiness.last_pull_round = Some(self.uptime.round());
             self.pull(from);
         }
-    }
-
-    fn handle_interest(
-        &mut self,
-        from: Origin,
-        version: u64,
-        reset: bool,
-        count: u64,
-        mut tail: &[u8],
-    ) -> Result<(), CodecError> {
-        if reset {
-            self.direct.forget(from);
-            self.interest.forget(from);
-        }
-        let Some(peer) = self.peers.get_mut(from) else {
-            return Ok(());
-        };
-        for _ in 0..count {
-            let SubscriberCount {
-                kind,
-                name: Raw(name),
-                count,
-            } = codec::decode_next(&mut tail)?;
-            match kind {
-                SubscriptionKind::Topic if direct::is_direct(name) => {
-                    self.direct.set_receiver(&peer.member, name, count > 0);
-                }
-                SubscriptionKind::Topic | SubscriptionKind::Pattern => {
-                    self.interest.set(from, kind, name, count);
-                }
-            }
-        }
-        self.peers.send(from, &Frame::InterestApplied { version });
-        Ok(())
     }
 
     /// Declares an origin Gone if it has not been a known member for the grace period. The nodes

@@ -362,7 +362,8 @@ impl State {
         for peer in self.linked_peers() {
             self.send_vector(peer, true);
         }
-        self.deliver_buffered();
+        self.pubsub
+            .deliver_buffered(&self.replica, &self.peers, &mut self.stats);
         self.update_readiness();
     }
 

@@ -462,7 +462,7 @@ fn argument_limits_accept_the_bound_and_reject_one_more() {
         })
     ));
     assert_eq!(node.publish(b"1234", b"1234"), Ok(0));
-    let handle_id = node.new_handle_id();
+    let handle_id = node.pubsub.new_handle_id();
     let kind = crate::pubsub::interest::SubscriptionKind::Topic;
     assert!(node.subscribe(kind, b"t", handle_id, SHARED).is_ok());
     let over_limit = node.subscribe(kind, b"t", handle_id, SHARED);

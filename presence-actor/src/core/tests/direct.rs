@@ -53,7 +53,7 @@ fn receivers(world: &World, node: usize) -> Vec<&NodeId> {
 #[test]
 fn direct_messages_arrive_in_order_and_match_no_pattern() {
     let mut world = World::new(3);
-    let handle_id = world.nodes[1].new_handle_id();
+    let handle_id = world.nodes[1].pubsub.new_handle_id();
     let all = world.nodes[1]
         .subscribe(
             SubscriptionKind::Pattern,

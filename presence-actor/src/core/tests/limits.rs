@@ -194,7 +194,7 @@ fn a_full_subscriber_queue_drops_messages_and_reports_a_gap() {
         },
         0,
     );
-    let handle_id = node.new_handle_id();
+    let handle_id = node.pubsub.new_handle_id();
     let (_, mailbox, _) = node
         .subscribe(SubscriptionKind::Topic, b"t", handle_id, SHARED)
         .unwrap();
@@ -224,7 +224,7 @@ fn a_full_subscriber_queue_drops_messages_and_reports_a_gap() {
 #[test]
 fn a_full_peer_queue_drops_and_counts_messages_but_no_operations() {
     let mut world = World::new(2);
-    let (handle_id, now) = (world.nodes[1].new_handle_id(), world.now);
+    let (handle_id, now) = (world.nodes[1].pubsub.new_handle_id(), world.now);
     world.nodes[1]
         .subscribe(SubscriptionKind::Topic, b"t", handle_id, SHARED)
         .unwrap();

@@ -14,7 +14,7 @@ use crate::pubsub::direct::{DIRECT_PREFIX, DirectEvent};
 use crate::pubsub::{Event, SubscriptionKind};
 
 fn is_interest_acked(world: &World, node: usize) -> bool {
-    world.nodes[node].acked_interest_version() == world.nodes[node].interest_version
+    world.nodes[node].acked_interest_version() == world.nodes[node].pubsub.interest_version()
 }
 
 #[test]

@@ -277,7 +277,7 @@ fn recorded_frames() -> Vec<Bytes> {
         },
     );
     let now = world.now;
-    let handle_id = world.nodes[0].new_handle_id();
+    let handle_id = world.nodes[0].pubsub.new_handle_id();
     for node in &mut world.nodes {
         node.replica
             .sadd(Owner::NODE, b"s", &[b"a", b"b"], now)

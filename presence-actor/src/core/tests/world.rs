@@ -369,7 +369,7 @@ impl World {
 
     /// Subscribes a node to a topic.
     pub(super) fn subscribe(&mut self, node: usize, topic: &str) -> Arc<Mailbox<Event>> {
-        let handle_id = self.nodes[node].new_handle_id();
+        let handle_id = self.nodes[node].pubsub.new_handle_id();
         let (_, mailbox, _) = self.nodes[node]
             .subscribe(
                 SubscriptionKind::Topic,

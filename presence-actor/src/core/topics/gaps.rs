@@ -7,14 +7,17 @@
 
 use headcount_cluster::Origin;
 
-use crate::core::{State, StateEvent};
+use super::PubSub;
+use crate::core::event::Events;
+use crate::core::peers::Peers;
+use crate::core::{Replica, StateEvent};
 
 /// Minimum gossip rounds between two gap notifications: one second at the default interval.
 const GAP_ROUNDS: u64 = 5;
 
 /// Tracks whether there is a gap that has not been reported to subscribers.
 #[derive(Debug, Default)]
-pub(crate) struct Gaps {
+pub(super) struct Gaps {
     is_pending: bool,
     /// The earliest gossip round for the next notification.
     next_round: u64,
@@ -34,42 +37,62 @@ impl Gaps {
     }
 }
 
-impl State {
+impl PubSub {
     /// Records that a link broke. The peer's messages may be lost until it has received this node's
     /// subscriptions again.
-    pub(crate) fn record_broken_link(&mut self, peer: Origin) {
-        if let Some(peer) = self.peers.get_mut(peer).filter(|peer| peer.is_linked()) {
+    pub(crate) fn record_broken_link(
+        &mut self,
+        replica: &Replica,
+        peers: &mut Peers,
+        peer: Origin,
+    ) {
+        if let Some(peer) = peers.get_mut(peer).filter(|peer| peer.is_linked()) {
             peer.broken_links += 1;
-            self.record_gap();
+            self.record_gap(replica);
         }
     }
 
     /// Handles a peer's acknowledgement of this node's subscriptions, up to an interest version.
-    pub(crate) fn handle_interest_ack(&mut self, from: Origin, version: u64) {
-        let Some(peer) = self.peers.get_mut(from) else {
+    pub(crate) fn handle_interest_ack(
+        &mut self,
+        replica: &Replica,
+        peers: &mut Peers,
+        events: &mut Events,
+        from: Origin,
+        version: u64,
+    ) {
+        let Some(peer) = peers.get_mut(from) else {
             return;
         };
         peer.link.interest_acked = peer.link.interest_acked.max(version);
         if std::mem::take(&mut peer.broken_links) > 0 {
             if self.topics.has_listeners() {
                 let peer = peer.member.node.clone();
-                self.events
-                    .push_back(StateEvent::ListenersMissedMessages { peer });
+                events.push_back(StateEvent::ListenersMissedMessages { peer });
             }
-            self.record_gap();
+            self.record_gap(replica);
         }
     }
 
-    fn record_gap(&mut self) {
+    fn record_gap(&mut self, replica: &Replica) {
         self.gaps.is_pending = true;
-        self.notify_gap();
+        self.notify_gap(replica);
     }
 
     /// Notifies all subscribers that messages may be missing, if a notification is due.
-    pub(crate) fn notify_gap(&mut self) {
-        if self.gaps.take_due(self.uptime.round()) {
+    pub(crate) fn notify_gap(&mut self, replica: &Replica) {
+        if self.gaps.take_due(replica.uptime.round()) {
             self.topics.notify_gap();
             self.direct.notify_gap();
         }
+    }
+
+    /// Handles a peer's report that it has dropped messages for this node.
+    pub(crate) fn handle_missed(&mut self, topic: Option<&[u8]>, count: u64) {
+        self.topics.notify_missed(topic, count);
+    }
+
+    pub(crate) fn handle_member_down(&mut self, peer: Origin) {
+        self.direct.record_loss(peer);
     }
 }

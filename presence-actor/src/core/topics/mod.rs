@@ -1,12 +1,13 @@
-//! Pub/sub commands: `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE`, `PUBLISH`, `PUBSUB CHANNELS`.
+//! Pub/sub: the subscriptions of this node and of its peers, and the delivery of messages.
 //!
 //! `direct` sends messages to single nodes, `causal_buffer` buffers messages that arrive before
 //! their publisher's writes, and `gaps` notifies subscribers of lost messages. `notifications`
-//! publishes keyspace notifications.
+//! publishes keyspace notifications, and `interest` exchanges subscriptions with the peers.
 
-pub(super) mod causal_buffer;
+mod causal_buffer;
 mod direct;
-pub(super) mod gaps;
+mod gaps;
+mod interest;
 mod notifications;
 
 use std::collections::BTreeSet;
@@ -14,140 +15,171 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::core::peers::Peer;
-use crate::core::{State, StateEvent};
+use self::causal_buffer::CausalBuffer;
+use self::gaps::Gaps;
+use crate::core::event::Events;
+use crate::core::peers::Peers;
+use crate::core::{Replica, StateEvent};
 use crate::dot::Owner;
 use crate::error::Result;
+use crate::hot_names::HotNames;
 use crate::outbox::EnqueueOutcome;
-use crate::pubsub::interest::SubscriptionKind;
-use crate::pubsub::listener::{MessageListener, SHARD_PREFIX};
-use crate::pubsub::subscription_registry::{HandleId, SubscriptionId};
-use crate::pubsub::{Event, Mailbox, glob, message};
+use crate::pubsub::direct::DirectTopics;
+use crate::pubsub::interest::{PeerInterest, SubscriptionKind};
+use crate::pubsub::listener::MessageListener;
+use crate::pubsub::subscription_registry::{HandleId, SubscriptionId, Topics};
+use crate::pubsub::{Event, Mailbox, message};
+use crate::stats::Stats;
 
-impl State {
-    #[inline]
-    fn check_topic(&self, topic: &[u8]) -> Result<()> {
-        self.check_open()?;
-        self.limits.check_topic(topic)
+/// A node's state for pub/sub.
+#[derive(Debug)]
+pub(crate) struct PubSub {
+    /// The local subscribers.
+    topics: Topics,
+    interest: PeerInterest,
+    /// Counts the changes of the local subscriptions. Peers acknowledge it.
+    interest_version: u64,
+    direct: DirectTopics,
+    causal_buffer: CausalBuffer,
+    gaps: Gaps,
+    /// The topics and payloads that wait for the commit of a transaction or round.
+    held: Vec<(Bytes, Bytes)>,
+    /// Counts only messages published on this node, so that the numbers of several nodes can be
+    /// summed.
+    hot_topics: HotNames,
+}
+
+impl PubSub {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            topics: Topics::new(seed),
+            interest: PeerInterest::new(seed),
+            interest_version: 0,
+            direct: DirectTopics::default(),
+            causal_buffer: CausalBuffer::default(),
+            gaps: Gaps::default(),
+            held: Vec::new(),
+            hot_topics: HotNames::default(),
+        }
+    }
+
+    pub(crate) fn subscription_count(&self) -> usize {
+        self.topics.count()
+    }
+
+    pub(crate) fn hot_topics(&self) -> &HotNames {
+        &self.hot_topics
+    }
+
+    /// Periodic work of a gossip round.
+    pub(crate) fn tick(&mut self, replica: &Replica) {
+        self.hot_topics.end_round();
+        self.notify_gap(replica);
+    }
+
+    /// Ends all subscriptions.
+    pub(crate) fn close(&mut self) {
+        self.topics.close();
+    }
+
+    pub(crate) fn end_session(&mut self, peers: &mut Peers, session: Owner) {
+        for (kind, name) in self.topics.remove_session(session) {
+            self.interest_changed(peers, kind, &name);
+        }
+    }
+
+    /// Allocates the identifier that a new handle shares with its clones.
+    pub(crate) fn new_handle_id(&mut self) -> HandleId {
+        self.topics.next_handle_id()
     }
 
     /// Adds a subscriber. Returns its id, its queue, and the interest version that peers must
     /// acknowledge before delivery is guaranteed.
     pub(crate) fn subscribe(
         &mut self,
+        replica: &Replica,
+        peers: &mut Peers,
         kind: SubscriptionKind,
         name: &[u8],
         handle_id: HandleId,
         session: Owner,
     ) -> Result<(SubscriptionId, Arc<Mailbox<Event>>, u64)> {
-        self.check_topic(name)?;
-        self.limits.check_subscriptions(self.topics.count())?;
-        let mailbox = Arc::new(Mailbox::new(self.limits.subscriber_queue));
+        check_topic(replica, name)?;
+        replica.limits.check_subscriptions(self.topics.count())?;
+        let mailbox = Arc::new(Mailbox::new(replica.limits.subscriber_queue));
         let id = self
             .topics
             .add(kind, name, handle_id, session, Arc::clone(&mailbox));
-        self.interest_changed(kind, name);
+        self.interest_changed(peers, kind, name);
         Ok((id, mailbox, self.interest_version))
     }
 
-    /// Subscribes a listener to all of the names, or to none on error. Returns the subscription ids
-    /// and the interest version that peers must acknowledge.
-    pub fn listen(
+    pub(crate) fn listen(
         &mut self,
+        replica: &Replica,
+        peers: &mut Peers,
         kind: SubscriptionKind,
         names: &[&[u8]],
         listener: &Arc<dyn MessageListener>,
     ) -> Result<(Vec<SubscriptionId>, u64)> {
         for (before, name) in (self.topics.count()..).zip(names) {
-            self.check_topic(name)?;
-            self.limits.check_subscriptions(before)?;
+            check_topic(replica, name)?;
+            replica.limits.check_subscriptions(before)?;
         }
         let listen = |name: &&[u8]| {
             let id = self.topics.add_listener(kind, name, Arc::clone(listener));
-            self.interest_changed(kind, name);
+            self.interest_changed(peers, kind, name);
             id
         };
         Ok((names.iter().map(listen).collect(), self.interest_version))
     }
 
-    /// Ends one subscription.
-    pub fn unsubscribe(&mut self, kind: SubscriptionKind, name: &[u8], id: SubscriptionId) {
+    pub(crate) fn unsubscribe(
+        &mut self,
+        peers: &mut Peers,
+        kind: SubscriptionKind,
+        name: &[u8],
+        id: SubscriptionId,
+    ) {
         if self.topics.remove(kind, name, id) {
-            self.interest_changed(kind, name);
+            self.interest_changed(peers, kind, name);
         }
     }
 
     /// Ends the subscriptions of a handle and its clones to a topic.
     pub(crate) fn unsubscribe_handle(
         &mut self,
+        replica: &Replica,
+        peers: &mut Peers,
         topic: &[u8],
         handle_id: HandleId,
     ) -> Result<usize> {
-        self.check_open()?;
+        replica.check_open()?;
         let ended = self
             .topics
             .remove_by_handle(SubscriptionKind::Topic, topic, handle_id);
         if ended > 0 {
-            self.interest_changed(SubscriptionKind::Topic, topic);
+            self.interest_changed(peers, SubscriptionKind::Topic, topic);
         }
         Ok(ended)
     }
 
-    /// Sends the current local subscriber count of a name to every peer.
-    pub(crate) fn interest_changed(&mut self, kind: SubscriptionKind, name: &[u8]) {
-        self.broadcast_interest(kind, name, self.topics.subscribers(kind, name));
-    }
-
-    /// Sends the given subscriber count of a name to every linked peer.
-    pub(crate) fn broadcast_interest(&mut self, kind: SubscriptionKind, name: &[u8], count: u32) {
-        self.interest_version += 1;
-        let version = self.interest_version;
-        self.peers.queue_for_each(Peer::is_linked, |outbox| {
-            outbox.enqueue_interest(kind, name, count, version);
-        });
-    }
-
-    /// `PUBLISH topic message`.
-    #[inline]
-    pub fn publish(&mut self, topic: &[u8], payload: &[u8]) -> Result<usize> {
-        self.check_publish(topic, payload)?;
-        Ok(self.fan_out(topic, payload, None))
-    }
-
-    #[inline]
-    pub(crate) fn check_publish(&self, topic: &[u8], payload: &[u8]) -> Result<()> {
-        self.check_topic(topic)?;
-        self.limits.check_message(payload)
-    }
-
-    /// Publishes a message that was validated and encoded outside the lock. Its last
-    /// `payload_bytes` bytes are the payload.
-    pub(crate) fn publish_encoded(
+    pub(crate) fn fan_out(
         &mut self,
-        topic: &[u8],
-        message: &Bytes,
-        payload_bytes: usize,
-    ) -> Result<usize> {
-        self.check_open()?;
-        Ok(self.fan_out(
-            topic,
-            &message[message.len() - payload_bytes..],
-            Some(message),
-        ))
-    }
-
-    pub(super) fn fan_out(
-        &mut self,
+        replica: &mut Replica,
+        peers: &mut Peers,
+        stats: &mut Stats,
+        events: &mut Events,
         topic: &[u8],
         payload: &[u8],
         encoded: Option<&Bytes>,
     ) -> usize {
-        if self.is_staging() {
-            return self.hold_message(topic, payload);
+        if replica.is_staging() {
+            return self.hold_message(replica, topic, payload);
         }
-        self.stats.messages_published += 1;
+        stats.messages_published += 1;
         self.hot_topics.record(topic);
-        let mut recipients = self.deliver(topic, payload, |payload| match encoded {
+        let mut recipients = self.deliver(stats, topic, payload, |payload| match encoded {
             Some(message) => message::share_or_copy(message, payload),
             None => Bytes::copy_from_slice(payload),
         });
@@ -156,29 +188,25 @@ impl State {
         }
         let mut encoded = encoded.cloned();
         for (origin, subscribers) in self.interest.subscribed_peers(topic) {
-            self.replica.fence();
-            let after = self.replica.last_seq();
+            replica.fence();
+            let after = replica.last_seq();
             let message = encoded.get_or_insert_with(|| message::encode(topic, &[payload]));
-            let outcome = self.peers.send_message(
-                origin,
-                after,
-                message,
-                self.replica.limits.peer_queue_bytes,
-            );
+            let outcome =
+                peers.send_message(origin, after, message, replica.limits.peer_queue_bytes);
             if outcome == EnqueueOutcome::Queued {
                 recipients += subscribers as usize;
                 continue;
             }
-            let Some(peer) = self.peers.get_mut(origin) else {
+            let Some(peer) = peers.get_mut(origin) else {
                 continue;
             };
             peer.report_missed(topic);
-            self.stats.messages_dropped += 1;
+            stats.messages_dropped += 1;
             if outcome == EnqueueOutcome::TooLong
                 && !std::mem::replace(&mut peer.link.reported_too_long, true)
             {
                 let (peer, limit) = (peer.member.node.clone(), peer.outbox().max_message_bytes());
-                self.events.push_back(StateEvent::MessageTooLong {
+                events.push_back(StateEvent::MessageTooLong {
                     peer,
                     bytes: message.len(),
                     limit,
@@ -193,29 +221,18 @@ impl State {
     #[inline]
     pub(crate) fn deliver(
         &mut self,
+        stats: &mut Stats,
         topic: &[u8],
         payload: &[u8],
         keep: impl FnOnce(&[u8]) -> Bytes,
     ) -> usize {
         let delivered = self.topics.deliver(topic, payload, keep);
-        self.stats.messages_delivered += delivered.subscribers as u64;
-        self.stats.messages_dropped += delivered.dropped as u64;
+        stats.messages_delivered += delivered.subscribers as u64;
+        stats.messages_dropped += delivered.dropped as u64;
         delivered.subscribers
     }
 
-    /// `PUBSUB CHANNELS [pattern]`.
-    pub fn channels(&self, pattern: Option<&[u8]>) -> Result<Vec<Bytes>> {
-        self.check_topic(pattern.unwrap_or_default())?;
-        let is_match = |topic: &[u8]| pattern.is_none_or(|pattern| glob::matches(pattern, topic));
-        let topics = self.subscribed(SubscriptionKind::Topic, |topic| {
-            !topic.starts_with(SHARD_PREFIX) && is_match(topic)
-        });
-        Ok(topics.into_iter().map(Bytes::copy_from_slice).collect())
-    }
-
-    /// The topics or patterns that satisfy `is_match` and have a subscriber anywhere in the
-    /// cluster.
-    pub fn subscribed(
+    pub(crate) fn subscribed(
         &self,
         kind: SubscriptionKind,
         is_match: impl Fn(&[u8]) -> bool,
@@ -231,9 +248,36 @@ impl State {
             .collect()
     }
 
-    /// `PUBSUB NUMSUB topic`, counted across the cluster.
-    pub fn subscribers(&self, topic: &[u8]) -> usize {
+    pub(crate) fn subscribers(&self, topic: &[u8]) -> usize {
         self.topics.subscribers(SubscriptionKind::Topic, topic) as usize
             + self.interest.subscribers(topic)
     }
+
+    /// Holds a message until the commit. Returns the number of its subscribers.
+    fn hold_message(&mut self, replica: &mut Replica, topic: &[u8], payload: &[u8]) -> usize {
+        replica.staged_bytes += size_of::<(Bytes, Bytes)>() + topic.len() + payload.len();
+        let message = [topic, payload].map(Bytes::copy_from_slice);
+        self.held.push(message.into());
+        let on_peers: u32 = self.interest.subscribed_peers(topic).values().sum();
+        self.topics.count_matching(topic) + on_peers as usize
+    }
+
+    pub(crate) fn take_held_messages(&mut self) -> Vec<(Bytes, Bytes)> {
+        std::mem::take(&mut self.held)
+    }
+
+    pub(crate) fn held_count(&self) -> usize {
+        self.held.len()
+    }
+
+    /// Drops the held messages after the first `count`, because their transaction is rolled back.
+    pub(crate) fn truncate_held(&mut self, count: usize) {
+        self.held.truncate(count);
+    }
+}
+
+#[inline]
+pub(super) fn check_topic(replica: &Replica, topic: &[u8]) -> Result<()> {
+    replica.check_open()?;
+    replica.limits.check_topic(topic)
 }

@@ -1,0 +1,238 @@
+//! Pub/sub commands: `SUBSCRIBE`, `PUBLISH`, `PUBSUB` and their relatives, and direct messages.
+//! [`PubSub`](super::topics::PubSub) executes them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headcount_cluster::{NodeId, Origin};
+
+use super::State;
+use super::peers::Peer;
+use super::topics::check_topic;
+use crate::dot::Owner;
+use crate::error::Result;
+use crate::notification_flags::NotificationFlags;
+use crate::pubsub::direct::{DirectEvent, DirectMessage, SendOutcome};
+use crate::pubsub::interest::SubscriptionKind;
+use crate::pubsub::listener::{MessageListener, SHARD_PREFIX};
+use crate::pubsub::subscription_registry::{HandleId, SubscriptionId};
+use crate::pubsub::{Event, Mailbox, glob};
+
+impl State {
+    /// `PUBLISH topic message`.
+    #[inline]
+    pub fn publish(&mut self, topic: &[u8], payload: &[u8]) -> Result<usize> {
+        self.check_publish(topic, payload)?;
+        Ok(self.fan_out(topic, payload, None))
+    }
+
+    #[inline]
+    pub(crate) fn check_publish(&self, topic: &[u8], payload: &[u8]) -> Result<()> {
+        check_topic(&self.replica, topic)?;
+        self.limits.check_message(payload)
+    }
+
+    /// Publishes a message that was validated and encoded outside the lock. Its last
+    /// `payload_bytes` bytes are the payload.
+    pub(crate) fn publish_encoded(
+        &mut self,
+        topic: &[u8],
+        message: &Bytes,
+        payload_bytes: usize,
+    ) -> Result<usize> {
+        self.check_open()?;
+        Ok(self.fan_out(
+            topic,
+            &message[message.len() - payload_bytes..],
+            Some(message),
+        ))
+    }
+
+    /// `PUBSUB CHANNELS [pattern]`.
+    pub fn channels(&self, pattern: Option<&[u8]>) -> Result<Vec<Bytes>> {
+        check_topic(&self.replica, pattern.unwrap_or_default())?;
+        let is_match = |topic: &[u8]| pattern.is_none_or(|pattern| glob::matches(pattern, topic));
+        let topics = self.subscribed(SubscriptionKind::Topic, |topic| {
+            !topic.starts_with(SHARD_PREFIX) && is_match(topic)
+        });
+        Ok(topics.into_iter().map(Bytes::copy_from_slice).collect())
+    }
+
+    /// Whether the named peer is linked, or `None` if there is no such peer. Scans all
+    /// peers.
+    pub fn is_linked(&self, node: &NodeId) -> Option<bool> {
+        self.peers
+            .values()
+            .filter(|peer| peer.member.node == *node)
+            .map(Peer::is_linked)
+            .max()
+    }
+
+    /// Whether the queue to the named peer would be more than half full with a message of this size.
+    pub fn is_congested(&self, node: &NodeId, bytes: usize) -> bool {
+        let peers = self.peers.values().filter(|peer| peer.member.node == *node);
+        peers
+            .map(|peer| peer.outbox().message_bytes())
+            .any(|queued| queued > 0 && queued + bytes > self.limits.peer_queue_bytes / 2)
+    }
+
+    /// Publishes an event about a stored key, if its class is enabled. headcount's own keys have no
+    /// events.
+    pub fn notify_keyspace_event(&mut self, class: NotificationFlags, event: &str, key: &[u8]) {
+        // A command that found the key expired has removed it before its own write.
+        self.notify_removed_expired();
+        self.pubsub.publish_event(
+            &mut self.replica,
+            &mut self.peers,
+            &mut self.stats,
+            &mut self.events,
+            class,
+            event,
+            key,
+        );
+    }
+
+    /// Publishes `expired` for the keys that this node has removed since the last call.
+    #[inline]
+    pub(crate) fn notify_removed_expired(&mut self) {
+        if !self.removed_expired.is_empty() {
+            self.publish_expired();
+        }
+    }
+
+    #[cold]
+    fn publish_expired(&mut self) {
+        for key in std::mem::take(&mut self.replica.removed_expired) {
+            self.pubsub.publish_event(
+                &mut self.replica,
+                &mut self.peers,
+                &mut self.stats,
+                &mut self.events,
+                NotificationFlags::EXPIRED,
+                "expired",
+                &key,
+            );
+        }
+    }
+
+    /// Adds a subscriber. Returns its id, its queue, and the interest version that peers must
+    /// acknowledge before delivery is guaranteed.
+    pub(crate) fn subscribe(
+        &mut self,
+        kind: SubscriptionKind,
+        name: &[u8],
+        handle_id: HandleId,
+        session: Owner,
+    ) -> Result<(SubscriptionId, Arc<Mailbox<Event>>, u64)> {
+        self.pubsub.subscribe(
+            &self.replica,
+            &mut self.peers,
+            kind,
+            name,
+            handle_id,
+            session,
+        )
+    }
+
+    /// Subscribes a listener to all of the names, or to none on error. Returns the subscription ids
+    /// and the interest version that peers must acknowledge.
+    pub fn listen(
+        &mut self,
+        kind: SubscriptionKind,
+        names: &[&[u8]],
+        listener: &Arc<dyn MessageListener>,
+    ) -> Result<(Vec<SubscriptionId>, u64)> {
+        self.pubsub
+            .listen(&self.replica, &mut self.peers, kind, names, listener)
+    }
+
+    /// Ends one subscription.
+    pub fn unsubscribe(&mut self, kind: SubscriptionKind, name: &[u8], id: SubscriptionId) {
+        self.pubsub.unsubscribe(&mut self.peers, kind, name, id);
+    }
+
+    pub(super) fn fan_out(
+        &mut self,
+        topic: &[u8],
+        payload: &[u8],
+        encoded: Option<&Bytes>,
+    ) -> usize {
+        self.pubsub.fan_out(
+            &mut self.replica,
+            &mut self.peers,
+            &mut self.stats,
+            &mut self.events,
+            topic,
+            payload,
+            encoded,
+        )
+    }
+
+    /// The topics or patterns that satisfy `is_match` and have a subscriber anywhere in the
+    /// cluster.
+    pub fn subscribed(
+        &self,
+        kind: SubscriptionKind,
+        is_match: impl Fn(&[u8]) -> bool,
+    ) -> BTreeSet<&[u8]> {
+        self.pubsub.subscribed(kind, is_match)
+    }
+
+    /// `PUBSUB NUMSUB topic`, counted across the cluster.
+    pub fn subscribers(&self, topic: &[u8]) -> usize {
+        self.pubsub.subscribers(topic)
+    }
+
+    /// How many messages from each publisher were dropped here because the writes that preceded
+    /// them did not arrive in time.
+    pub fn messages_dropped_from_peers(&self) -> impl Iterator<Item = (Origin, u64)> {
+        self.pubsub.messages_dropped_from_peers()
+    }
+
+    /// Registers this node as a receiver of a direct topic. Returns the interest version: a peer
+    /// that has acknowledged it knows of the registration.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed).
+    pub fn register_receiver(&mut self, topic: &[u8]) -> Result<u64> {
+        self.pubsub
+            .register_receiver(&self.replica, &mut self.peers, topic)
+    }
+
+    /// Stops receiving a direct topic.
+    pub fn unregister_receiver(&mut self, topic: &[u8]) {
+        self.pubsub.unregister_receiver(&mut self.peers, topic);
+    }
+
+    /// Stops receiving all direct topics. Returns the interest version that includes this change.
+    pub fn unregister_all_receivers(&mut self) -> u64 {
+        self.pubsub.unregister_all_receivers(&mut self.peers)
+    }
+
+    /// The peers that receive a direct topic, except those that are neither linked nor Up.
+    pub fn receivers(&self, topic: &[u8]) -> impl Iterator<Item = (&NodeId, Origin)> {
+        self.pubsub.receivers(&self.peers, topic)
+    }
+
+    /// The named peer's origin if it receives the direct topic, whether or not it is linked.
+    pub fn receiver(&self, topic: &[u8], node: &NodeId) -> Option<Origin> {
+        self.pubsub.receiver(topic, node)
+    }
+
+    /// Publishes a message to one peer, whether or not it receives the topic.
+    pub fn publish_to(&mut self, peer: Origin, message: &DirectMessage) -> SendOutcome {
+        self.pubsub.publish_to(
+            &mut self.replica,
+            &mut self.peers,
+            &mut self.stats,
+            peer,
+            message,
+        )
+    }
+
+    /// Takes what has arrived on direct topics since the last call.
+    pub fn take_arrivals(&mut self) -> Vec<DirectEvent> {
+        self.pubsub.take_arrivals()
+    }
+}
