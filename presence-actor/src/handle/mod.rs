@@ -35,7 +35,8 @@ struct HandleScope {
 
 impl HandleScope {
     fn new(shared: &Arc<Shared>, owner: impl FnOnce(&mut State) -> Owner) -> Arc<Self> {
-        let (owner, handle_id) = shared.write(|state, _| (owner(state), state.new_handle_id()));
+        let (owner, handle_id) =
+            shared.write(|state, _| (owner(state), state.pubsub.new_handle_id()));
         Arc::new(Self {
             owner,
             handle_id,
@@ -159,7 +160,7 @@ impl ClusterPresence {
         write: impl FnOnce(&mut Replica, Owner, WallMs) -> Result<R>,
     ) -> Result<PendingWrite<R>> {
         self.write(|state, owner, now| {
-            let wanted = state.peers_needed(self.ack_policy.ack)?;
+            let wanted = state.peers.needed_for(self.ack_policy.ack)?;
             let value = write(&mut state.replica, owner, now)?;
             if wanted > 0 {
                 state.request_acks();
@@ -184,7 +185,7 @@ impl ClusterPresence {
 
     /// Waits until `wanted` peers have applied this node's operations up to `seq`.
     async fn wait_for_acks(&self, wanted: usize, seq: u64) -> Result<()> {
-        let confirmed = |state: &State| state.count_peers_acked(seq);
+        let confirmed = |state: &State| state.peers.count_acked(seq);
         let reached = self
             .scope
             .shared

@@ -10,6 +10,7 @@ use headcount_cluster::WallMs;
 
 use super::world::{World, member};
 use crate::atomic::{AtomicCommand, AtomicReply, Rejection};
+use crate::core::peers::Peer;
 use crate::core::{State, StateEvent};
 use crate::dot::Owner;
 use crate::element::End;
@@ -193,7 +194,7 @@ fn a_full_subscriber_queue_drops_messages_and_reports_a_gap() {
         },
         0,
     );
-    let handle_id = node.new_handle_id();
+    let handle_id = node.pubsub.new_handle_id();
     let (_, mailbox, _) = node
         .subscribe(SubscriptionKind::Topic, b"t", handle_id, SHARED)
         .unwrap();
@@ -223,7 +224,7 @@ fn a_full_subscriber_queue_drops_messages_and_reports_a_gap() {
 #[test]
 fn a_full_peer_queue_drops_and_counts_messages_but_no_operations() {
     let mut world = World::new(2);
-    let (handle_id, now) = (world.nodes[1].new_handle_id(), world.now);
+    let (handle_id, now) = (world.nodes[1].pubsub.new_handle_id(), world.now);
     world.nodes[1]
         .subscribe(SubscriptionKind::Topic, b"t", handle_id, SHARED)
         .unwrap();
@@ -378,10 +379,14 @@ fn a_peer_that_reads_nothing_is_overwhelmed_past_the_cap() {
     let peer = world.origin(1);
     let waiting = world.nodes[0].peers[&peer].outbox().len();
     for _ in waiting..MAX_QUEUED_FRAMES {
-        world.nodes[0].broadcast(&Frame::LogTruncated { number: 0 });
+        world.nodes[0]
+            .peers
+            .broadcast(Peer::is_linked, &Frame::LogTruncated { number: 0 });
     }
     assert!(!world.nodes[0].is_peer_overflowing(peer));
-    world.nodes[0].broadcast(&Frame::LogTruncated { number: 0 });
+    world.nodes[0]
+        .peers
+        .broadcast(Peer::is_linked, &Frame::LogTruncated { number: 0 });
     assert!(world.nodes[0].is_peer_overflowing(peer));
 }
 

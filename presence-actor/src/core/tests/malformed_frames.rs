@@ -10,7 +10,7 @@ use super::world::{World, member};
 use crate::atomic::{AtomicCommand, AtomicReply, Dot};
 use crate::blob::Blob;
 use crate::core::State;
-use crate::core::peer::snapshot_load::SnapshotLoader;
+use crate::core::replication::snapshot_load::SnapshotLoader;
 use crate::dot::Owner;
 use crate::element::{ElementKey, End};
 use crate::limits::Limits;
@@ -277,7 +277,7 @@ fn recorded_frames() -> Vec<Bytes> {
         },
     );
     let now = world.now;
-    let handle_id = world.nodes[0].new_handle_id();
+    let handle_id = world.nodes[0].pubsub.new_handle_id();
     for node in &mut world.nodes {
         node.replica
             .sadd(Owner::NODE, b"s", &[b"a", b"b"], now)
