@@ -18,6 +18,7 @@ const RENAMES: &[Rename] = &[
         current: "atomic",
         kept_in: &[
             "presence-actor/src/api.rs",
+            "presence-actor/src/core/atomic/calls.rs",
             "presence-actor/src/error.rs",
             "presence-actor/src/handle/commands.rs",
             "presence-actor/src/limits.rs",
@@ -91,7 +92,7 @@ const RENAMES: &[Rename] = &[
 const EXEMPT: &[&str] = &[
     "docs/guides/upgrading.md",
     "examples/tests/names.rs",
-    "presence-actor/src/core",
+    "presence-actor/src/core/tests", // a literal of `Limits` must name its fields
     "runtime/tests/cluster_process/upgrade.rs",
     "runtime/tests/nodes/former_names.rs",
     "runtime/tests/released",

@@ -222,7 +222,7 @@ impl State {
             .map(|origin| (*origin, self.gc_hold_ms(*origin)))
             .collect();
         // A node of version 0.1.0 would not understand the frame.
-        let reason = if reason == GoneReason::WrittenOff {
+        let reason = if reason == GoneReason::Forgotten {
             GoneReason::Left
         } else {
             reason

@@ -187,9 +187,9 @@ impl State {
     }
 
     /// Whether a caller that could wait for one call to end may begin the next instead. Such calls
-    /// take only a small share of `max_homed_calls`, so that they make no other call fail.
+    /// take only a small share of `max_atomic_calls`, so that they make no other call fail.
     pub fn may_overlap_calls(&self) -> bool {
-        !self.peers.is_empty() && self.atomic.calls.open.len() < self.limits.max_homed_calls / 10
+        !self.peers.is_empty() && self.atomic.calls.open.len() < self.limits.max_atomic_calls() / 10
     }
 
     /// Executes a command if this node is its home node and can serve immediately. `None` means
@@ -213,7 +213,7 @@ impl State {
         self.check_atomic(command, now)?;
         self.check_majority()
             .inspect_err(|error| self.count_failure(error))?;
-        let (open, limit) = (self.atomic.calls.open.len(), self.limits.max_homed_calls);
+        let (open, limit) = (self.atomic.calls.open.len(), self.limits.max_atomic_calls());
         if open >= limit {
             return Err(Error::TooMany {
                 what: "pending atomic commands",

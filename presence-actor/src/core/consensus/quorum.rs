@@ -242,7 +242,7 @@ impl State {
             let mut missing = BTreeSet::from_iter(self.peers.absent_nodes());
             missing.extend(self.absent_persistent_nodes());
             absent.extend(missing);
-            let known = self.limits.fleet_size.max(up + absent.len());
+            let known = self.limits.cluster_size().max(up + absent.len());
             let caught_up = 0;
             TryAgain::NotCaughtUp { caught_up, known }
         } else {
@@ -329,7 +329,7 @@ impl State {
         if down.is_empty() && !was_voter && !was_missing && !was_persistent {
             return Err(ForgetError::Unknown);
         }
-        let declare_gone = |origin| StateEvent::DeclareGone(origin, GoneReason::WrittenOff);
+        let declare_gone = |origin| StateEvent::DeclareGone(origin, GoneReason::Forgotten);
         self.events.extend(down.into_iter().map(declare_gone));
         // Nodes of version 0.1.0 would not understand the frame.
         let understands = |peer: &Peer| peer.link.version >= LINK_PROTOCOL_WITH_VOTES;

@@ -1,7 +1,7 @@
-//! Startup quorum: how many nodes must be in contact before a node becomes ready, if `fleet_size`
+//! Startup quorum: how many nodes must be in contact before a node becomes ready, if `cluster_size`
 //! is set.
 //!
-//! More than half of `fleet_size` nodes are required, so a minority cannot start its own cluster,
+//! More than half of `cluster_size` nodes are required, so a minority cannot start its own cluster,
 //! and a rolling update stops at the first node that cannot reach the others. A connection refused
 //! in either direction because of cluster keys or settings shows that an older cluster is running.
 //! A majority then does not justify starting a second one, and the node waits for all nodes or for
@@ -59,7 +59,7 @@ impl fmt::Display for QuorumShortfall {
 impl State {
     /// How far this node is from its startup quorum, or `None` if it is not waiting for one.
     pub fn quorum_shortfall(&self) -> Option<QuorumShortfall> {
-        let size = self.limits.fleet_size;
+        let size = self.limits.cluster_size();
         if size == 0
             || self.is_tool()
             || self.readiness.is_ready()

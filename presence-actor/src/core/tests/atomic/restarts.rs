@@ -128,7 +128,7 @@ fn a_restarted_node_votes_once_the_absent_one_is_forgotten() {
     world.run_rounds_on(&[0, 1], 40);
     assert!(is_refused(ticket(&mut world, 1, &[0, 1])));
     assert_eq!(world.nodes[0].forget_node(&member(2, 1).node), Ok(()));
-    world.remove_node(2, GoneReason::WrittenOff, &[1]);
+    world.remove_node(2, GoneReason::Forgotten, &[1]);
     world.run_rounds_on(&[0, 1], 2);
     assert_eq!(
         ticket(&mut world, 1, &[0, 1]),

@@ -156,7 +156,7 @@ fn a_forgotten_node_no_longer_counts_towards_the_majority() {
             "n{dead} may have a majority with others"
         );
         assert_eq!(world.nodes[0].forget_node(&member(dead, 1).node), Ok(()));
-        world.remove_node(dead, headcount_cluster::GoneReason::WrittenOff, &[0, 1]);
+        world.remove_node(dead, headcount_cluster::GoneReason::Forgotten, &[0, 1]);
         world.run_rounds_on(&[0, 1], 5);
     }
     assert_eq!(
