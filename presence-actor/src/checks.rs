@@ -8,7 +8,7 @@ use headcount_cluster::WallMs;
 
 use crate::database::Database;
 use crate::error::{Error, Result};
-use crate::limits::{Limits, MAX_COUNTED_FIELD_BYTES, MAX_UNFRAGMENTED_BYTES};
+use crate::limits::{Limits, MAX_COUNTED_FIELD_BYTES};
 use crate::pubsub::direct::is_direct;
 
 #[doc(hidden)]
@@ -39,17 +39,7 @@ impl Limits {
     #[doc(hidden)]
     #[inline]
     pub fn check_value_bytes(&self, bytes: usize) -> Result<()> {
-        check_size("value", bytes, self.max_value_bytes, "max_value_bytes")?;
-        self.check_fits_older_peers("value", bytes)
-    }
-
-    #[inline]
-    fn check_fits_older_peers(&self, what: &'static str, bytes: usize) -> Result<()> {
-        if !self.has_peer_before_0_1_4 {
-            return Ok(());
-        }
-        let name = "until all nodes run 0.1.4 or later";
-        check_size(what, bytes, MAX_UNFRAGMENTED_BYTES, name)
+        check_size("value", bytes, self.max_value_bytes, "max_value_bytes")
     }
 
     /// Checks the field of a counter.
@@ -95,8 +85,7 @@ impl Limits {
             bytes,
             self.max_command_bytes,
             "max_command_bytes",
-        )?;
-        self.check_fits_older_peers("command", bytes)
+        )
     }
 
     /// Checks a topic or pattern of a user.
@@ -176,7 +165,12 @@ impl Limits {
 }
 
 #[inline]
-fn check_size(what: &'static str, bytes: usize, limit: usize, name: &'static str) -> Result<()> {
+pub(crate) fn check_size(
+    what: &'static str,
+    bytes: usize,
+    limit: usize,
+    name: &'static str,
+) -> Result<()> {
     if bytes > limit {
         Err(Error::TooLarge {
             what,

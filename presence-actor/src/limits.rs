@@ -250,10 +250,6 @@ pub struct Limits {
     /// Whether this node may become the primary, which follows from the setting `resp.mode`.
     #[doc(hidden)]
     pub is_primary_candidate: bool,
-    /// Whether a member runs such a release, so that [`MAX_UNFRAGMENTED_BYTES`] applies. The node
-    /// maintains this.
-    #[doc(hidden)]
-    pub has_peer_before_0_1_4: bool,
 }
 
 impl Limits {
@@ -313,7 +309,6 @@ impl Default for Limits {
             client_grace: Duration::from_secs(5),
             gossip_interval: Duration::from_millis(200),
             is_primary_candidate: false,
-            has_peer_before_0_1_4: false,
         }
     }
 }

@@ -42,6 +42,7 @@ mod strings;
 pub(crate) mod table_view;
 mod tracked_sessions;
 mod transaction;
+mod value_sizes;
 mod versions;
 mod watches;
 mod write;
@@ -109,6 +110,7 @@ pub struct Replica {
     pub(super) closed: bool,
     /// Whether all peers can resolve [`conflicting_claims`].
     pub(super) reports_conflicts: bool,
+    pub(super) has_peer_before_0_1_4: bool,
     /// Counts only local writes, so that the numbers of several nodes can be summed.
     pub(super) hot_keys: HotNames,
     pub(super) local_ops: u64,
@@ -171,6 +173,7 @@ impl Replica {
             pending_purge: VecDeque::new(),
             closed: false,
             reports_conflicts: true,
+            has_peer_before_0_1_4: false,
             hot_keys: HotNames::default(),
             local_ops: 0,
             last_change_seq: 0,

@@ -68,7 +68,7 @@ impl Replica {
     /// Ends the rule of release 0.1.3 for later writes, once no such node is left. The node must be
     /// ready.
     pub fn end_legacy_sorted_sets(&mut self, now: WallMs) {
-        let applies = self.limits.is_primary_candidate && !self.limits.has_peer_before_0_1_4;
+        let applies = self.limits.is_primary_candidate && !self.has_peer_before_0_1_4;
         if applies && !self.closed && self.marked_since().is_none() {
             self.write_value(Owner::SHARED, MARKED_SINCE_KEY, b"", None, None, now);
         }
@@ -76,7 +76,7 @@ impl Replica {
 
     fn is_legacy_sorted_set(&self, fields: &Fields) -> bool {
         let until = match self.marked_since() {
-            Some(since) if !self.limits.has_peer_before_0_1_4 => since,
+            Some(since) if !self.has_peer_before_0_1_4 => since,
             None if !self.limits.is_primary_candidate => return false,
             Some(_) | None => Hlc(u64::MAX),
         };

@@ -81,8 +81,7 @@ impl State {
 
     /// Turns off what a member of an older release cannot handle.
     fn adapt_to_oldest_peer(&mut self) {
-        self.replica.limits.has_peer_before_0_1_4 =
-            !self.peers.all_support(LINK_PROTOCOL_WITH_FRAGMENTS);
+        self.replica.has_peer_before_0_1_4 = !self.peers.all_support(LINK_PROTOCOL_WITH_FRAGMENTS);
         self.replica.reports_conflicts = self.peers.all_support(LINK_PROTOCOL_WITH_CLAIM_VOTES);
     }
 

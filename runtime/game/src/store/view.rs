@@ -63,6 +63,7 @@ impl<'a> View<'a> {
         is_incomplete() -> bool;
 
         // Membership and partitions
+        has_peer_before_0_1_4() -> bool;
         running_nodes() -> BTreeSet<NodeId>;
         linked_peers() -> Vec<Origin>;
         is_linked(node: &NodeId) -> Option<bool>;

@@ -108,7 +108,7 @@ fn execute(
         return Ok(get_all(&old, operations));
     };
     let len = old.len().max(end.div_ceil(8) as usize);
-    (call.store.limits().check_value_bytes(len)).map_err(explain_limit)?;
+    call.store.check_value_bytes(len).map_err(explain_limit)?;
     call.store.check_value_is_shared(key, None)?;
     let has_grown = len > old.len();
     let mut is_changed = false;
@@ -393,9 +393,9 @@ mod tests {
     use crate::store::Limits;
 
     #[test]
-    fn the_highest_offset_is_lower_beside_an_older_release() {
+    fn the_highest_offset_follows_from_the_exceeded_limit() {
         let mut limits = Limits::default();
-        limits.has_peer_before_0_1_4 = true;
+        limits.max_value_bytes = 4 << 20;
         let ErrorReply(text, _) = explain_limit(limits.check_value_bytes(5 << 20).unwrap_err());
         assert!(text.contains("offset is 33554431"), "{text}");
     }

@@ -100,9 +100,7 @@ impl Session {
             && self.has_script(first)
         {
             if server.leader_inbox.is_none()
-                && server
-                    .store
-                    .read(|store| store.limits().has_peer_before_0_1_4)
+                && server.store.read(|store| store.has_peer_before_0_1_4())
             {
                 return self.fail_next(first, &SCRIPT_NEEDS_UPGRADE);
             }
