@@ -1,5 +1,5 @@
-//! Pub/sub commands: `SUBSCRIBE`, `PUBLISH`, `PUBSUB` and their relatives, and direct messages.
-//! [`PubSub`](super::topics::PubSub) executes them.
+//! Pub/sub commands: `SUBSCRIBE`, `PUBLISH`, `PUBSUB` and their relatives, direct messages and
+//! keyspace notifications. [`PubSub`](super::topics::PubSub) executes them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use headcount_cluster::{NodeId, Origin};
 use super::State;
 use super::peers::Peer;
 use super::topics::check_topic;
+use crate::database::Database;
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::notification_flags::NotificationFlags;
@@ -59,63 +60,6 @@ impl State {
         Ok(topics.into_iter().map(Bytes::copy_from_slice).collect())
     }
 
-    /// Whether the named peer is linked, or `None` if there is no such peer. Scans all
-    /// peers.
-    pub fn is_linked(&self, node: &NodeId) -> Option<bool> {
-        self.peers
-            .values()
-            .filter(|peer| peer.member.node == *node)
-            .map(Peer::is_linked)
-            .max()
-    }
-
-    /// Whether the queue to the named peer would be more than half full with a message of this size.
-    pub fn is_congested(&self, node: &NodeId, bytes: usize) -> bool {
-        let peers = self.peers.values().filter(|peer| peer.member.node == *node);
-        peers
-            .map(|peer| peer.outbox().message_bytes())
-            .any(|queued| queued > 0 && queued + bytes > self.limits.peer_queue_bytes / 2)
-    }
-
-    /// Publishes an event about a stored key, if its class is enabled. headcount's own keys have no
-    /// events.
-    pub fn notify_keyspace_event(&mut self, class: NotificationFlags, event: &str, key: &[u8]) {
-        // A command that found the key expired has removed it before its own write.
-        self.notify_removed_expired();
-        self.pubsub.publish_event(
-            &mut self.replica,
-            &mut self.peers,
-            &mut self.stats,
-            &mut self.events,
-            class,
-            event,
-            key,
-        );
-    }
-
-    /// Publishes `expired` for the keys that this node has removed since the last call.
-    #[inline]
-    pub(crate) fn notify_removed_expired(&mut self) {
-        if !self.removed_expired.is_empty() {
-            self.publish_expired();
-        }
-    }
-
-    #[cold]
-    fn publish_expired(&mut self) {
-        for key in std::mem::take(&mut self.replica.removed_expired) {
-            self.pubsub.publish_event(
-                &mut self.replica,
-                &mut self.peers,
-                &mut self.stats,
-                &mut self.events,
-                NotificationFlags::EXPIRED,
-                "expired",
-                &key,
-            );
-        }
-    }
-
     /// Adds a subscriber. Returns its id, its queue, and the interest version that peers must
     /// acknowledge before delivery is guaranteed.
     pub(crate) fn subscribe(
@@ -152,6 +96,7 @@ impl State {
         self.pubsub.unsubscribe(&mut self.peers, kind, name, id);
     }
 
+    #[inline]
     pub(super) fn fan_out(
         &mut self,
         topic: &[u8],
@@ -234,5 +179,65 @@ impl State {
     /// Takes what has arrived on direct topics since the last call.
     pub fn take_arrivals(&mut self) -> Vec<DirectEvent> {
         self.pubsub.take_arrivals()
+    }
+
+    /// Whether the named peer is linked, or `None` if there is no such peer. Scans all
+    /// peers.
+    pub fn is_linked(&self, node: &NodeId) -> Option<bool> {
+        self.peers
+            .values()
+            .filter(|peer| peer.member.node == *node)
+            .map(Peer::is_linked)
+            .max()
+    }
+
+    /// Whether the queue to the named peer would be more than half full with a message of this size.
+    pub fn is_congested(&self, node: &NodeId, bytes: usize) -> bool {
+        let peers = self.peers.values().filter(|peer| peer.member.node == *node);
+        peers
+            .map(|peer| peer.outbox().message_bytes())
+            .any(|queued| queued > 0 && queued + bytes > self.limits.peer_queue_bytes / 2)
+    }
+
+    /// Publishes an event about a stored key, if its class is enabled. headcount's own keys have no
+    /// events.
+    pub fn notify_keyspace_event(&mut self, class: NotificationFlags, event: &str, key: &[u8]) {
+        // A command that found the key expired has removed it before its own write.
+        self.notify_removed_expired();
+        self.publish_event(class, event, key);
+    }
+
+    /// Publishes `expired` for the keys that this node has removed since the last call.
+    #[inline]
+    pub(crate) fn notify_removed_expired(&mut self) {
+        if !self.removed_expired.is_empty() {
+            self.publish_expired();
+        }
+    }
+
+    #[cold]
+    fn publish_expired(&mut self) {
+        for key in std::mem::take(&mut self.replica.removed_expired) {
+            self.publish_event(NotificationFlags::EXPIRED, "expired", &key);
+        }
+    }
+
+    /// An event is an ordinary message from the one node that caused it, so it reaches each subscriber
+    /// after the write that it reports.
+    fn publish_event(&mut self, class: NotificationFlags, event: &str, stored: &[u8]) {
+        let flags = self.notification_flags();
+        let Some(database) = Database::of(stored).filter(|_| flags.contains(class)) else {
+            return;
+        };
+        let key = database.client_key(stored);
+        let number = database.number();
+        if flags.contains(NotificationFlags::KEYSPACE_CHANNELS) {
+            let channel = [format!("__keyspace@{number}__:").as_bytes(), key].concat();
+            self.fan_out(&channel, event.as_bytes(), None);
+        }
+        if flags.contains(NotificationFlags::KEYEVENT_CHANNELS) {
+            let channel = format!("__keyevent@{number}__:{event}");
+            self.fan_out(channel.as_bytes(), key, None);
+        }
     }
 }

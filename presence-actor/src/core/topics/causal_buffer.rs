@@ -139,7 +139,7 @@ impl PubSub {
             .map(|(origin, count)| (*origin, *count))
     }
 
-    pub(crate) fn deliver_frame(
+    fn deliver_frame(
         &mut self,
         peers: &Peers,
         stats: &mut Stats,
@@ -164,7 +164,7 @@ impl PubSub {
         Ok(())
     }
 
-    pub(crate) fn count_dropped(&mut self, stats: &mut Stats, from: Origin, count: u64) {
+    fn count_dropped(&mut self, stats: &mut Stats, from: Origin, count: u64) {
         if count > 0 {
             *self.causal_buffer.dropped.entry(from).or_default() += count;
             stats.messages_dropped += count;

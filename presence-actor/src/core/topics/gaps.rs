@@ -8,9 +8,9 @@
 use headcount_cluster::Origin;
 
 use super::PubSub;
-use crate::core::event::Events;
+use crate::core::Replica;
+use crate::core::event::{Events, StateEvent};
 use crate::core::peers::Peers;
-use crate::core::{Replica, StateEvent};
 
 /// Minimum gossip rounds between two gap notifications: one second at the default interval.
 const GAP_ROUNDS: u64 = 5;
@@ -80,7 +80,7 @@ impl PubSub {
     }
 
     /// Notifies all subscribers that messages may be missing, if a notification is due.
-    pub(crate) fn notify_gap(&mut self, replica: &Replica) {
+    pub(super) fn notify_gap(&mut self, replica: &Replica) {
         if self.gaps.take_due(replica.uptime.round()) {
             self.topics.notify_gap();
             self.direct.notify_gap();
@@ -88,7 +88,7 @@ impl PubSub {
     }
 
     /// Handles a peer's report that it has dropped messages for this node.
-    pub(crate) fn handle_missed(&mut self, topic: Option<&[u8]>, count: u64) {
+    pub(crate) fn handle_missed(&self, topic: Option<&[u8]>, count: u64) {
         self.topics.notify_missed(topic, count);
     }
 

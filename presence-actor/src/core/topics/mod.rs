@@ -1,14 +1,13 @@
 //! Pub/sub: the subscriptions of this node and of its peers, and the delivery of messages.
 //!
 //! `direct` sends messages to single nodes, `causal_buffer` buffers messages that arrive before
-//! their publisher's writes, and `gaps` notifies subscribers of lost messages. `notifications`
-//! publishes keyspace notifications, and `interest` exchanges subscriptions with the peers.
+//! their publisher's writes, and `gaps` notifies subscribers of lost messages. `interest`
+//! exchanges subscriptions with the peers.
 
 mod causal_buffer;
 mod direct;
 mod gaps;
 mod interest;
-mod notifications;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,9 +16,9 @@ use bytes::Bytes;
 
 use self::causal_buffer::CausalBuffer;
 use self::gaps::Gaps;
-use crate::core::event::Events;
+use crate::core::Replica;
+use crate::core::event::{Events, StateEvent};
 use crate::core::peers::Peers;
-use crate::core::{Replica, StateEvent};
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::hot_names::HotNames;
@@ -164,6 +163,8 @@ impl PubSub {
         Ok(ended)
     }
 
+    /// Delivers a message here and queues it for the peers. Returns the number of its subscribers.
+    #[allow(clippy::too_many_arguments)] // four are the borrowed parts
     pub(crate) fn fan_out(
         &mut self,
         replica: &mut Replica,
@@ -219,8 +220,8 @@ impl PubSub {
     /// Delivers a message to local subscribers. `keep` converts the payload into the buffer that
     /// they retain.
     #[inline]
-    pub(crate) fn deliver(
-        &mut self,
+    fn deliver(
+        &self,
         stats: &mut Stats,
         topic: &[u8],
         payload: &[u8],
