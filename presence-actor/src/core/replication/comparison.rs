@@ -32,8 +32,8 @@ use crate::wire::{EntryDigest, Frame, KeyDigests, LINK_PROTOCOL_WITH_DIGESTS, Wi
 /// Minimum gossip rounds between two passes. One minute at the default interval.
 pub(crate) const PAUSE_ROUNDS: u64 = 300;
 
-/// The length of a pause as a multiple of the preceding pass, unless that pass found a difference.
-const PAUSE_PER_PASS: u64 = 9;
+/// The length of a pause for each batch of the preceding pass, unless that pass found a difference.
+const PAUSE_ROUNDS_PER_BATCH: u64 = 9;
 
 /// This node's side of the comparison.
 #[derive(Debug, Default)]
@@ -54,7 +54,8 @@ pub(crate) struct Comparison {
 /// One scan of all entries.
 #[derive(Debug)]
 struct Pass {
-    start_round: u64,
+    /// How many batches have been compared. Time spent waiting does not lengthen the pause.
+    batches: u64,
     /// All entries before the cursor have been compared.
     cursor: ScanCursor,
     batch: Option<DigestBatch>,
@@ -84,7 +85,7 @@ impl Comparison {
         self.is_urgent = true;
     }
 
-    pub(super) fn record_snapshot(&mut self, round: u64) {
+    pub(crate) fn record_snapshot(&mut self, round: u64) {
         self.merged_round = Some(round);
     }
 }
@@ -157,7 +158,7 @@ impl State {
             && (std::mem::take(&mut comparison.is_urgent) || round >= comparison.next_pass)
         {
             comparison.pass = Some(Pass {
-                start_round: round,
+                batches: 0,
                 cursor: ScanCursor::Start,
                 batch: None,
                 has_differences: false,
@@ -311,13 +312,14 @@ impl State {
             return;
         };
         pass.cursor = cursor;
+        pass.batches += 1;
         let Some(pass) = comparison.pass.take_if(|pass| pass.cursor.is_at_end()) else {
             return;
         };
         let pause = if pass.has_differences {
             0
         } else {
-            (round - pass.start_round) * PAUSE_PER_PASS
+            pass.batches * PAUSE_ROUNDS_PER_BATCH
         };
         comparison.next_pass =
             round + pause.max(Knob::ComparisonPauseRounds.cap_rounds(PAUSE_ROUNDS));

@@ -231,6 +231,24 @@ fn a_node_compares_one_batch_a_round_and_pauses_after_each_pass() {
 }
 
 #[test]
+fn waiting_during_a_pass_does_not_lengthen_the_pause() {
+    let mut world = World::new(2);
+    let entries = 3 * SNAPSHOT_CHUNK_ENTRIES;
+    world.fill(0, "lobby", entries);
+    world.flush();
+    skip_pause(&mut world);
+    // A merged snapshot suspends the pass.
+    for _ in 0..50 {
+        world.run_rounds(1);
+        let node = &mut world.nodes[0];
+        node.comparison.record_snapshot(node.replica.uptime.round());
+    }
+    assert_eq!(world.nodes[0].stats().compared_rows, 0);
+    world.run_rounds(PASS_ROUNDS);
+    assert_eq!(world.nodes[0].stats().compared_rows as usize, 2 * entries);
+}
+
+#[test]
 fn large_values_end_a_batch_early() {
     let mut world = World::new(2);
     (0..3).for_each(|key| world.set(0, &key.to_string(), &"x".repeat(1 << 20)));
