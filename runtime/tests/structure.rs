@@ -215,6 +215,96 @@ fn the_replica_knows_no_other_part_of_the_core() {
     }
 }
 
+/// The parts of the core, in the order of the table in `ARCHITECTURE.md`.
+const CORE_PARTS: [&str; 4] = ["replica", "snapshot_scan", "peers", "topics"];
+
+/// The sources of the core, with paths relative to its folder.
+fn core_sources() -> Vec<(PathBuf, String)> {
+    let core = src("presence-actor").join("core");
+    let relative = |(file, code): (PathBuf, _)| (file.strip_prefix(&core).unwrap().into(), code);
+    sources(&core).into_iter().map(relative).collect()
+}
+
+/// What a file of the core uses although its part may not.
+fn forbidden_uses(file: &Path, code: &str) -> Vec<String> {
+    let module = file.with_extension("");
+    let Some(position) = CORE_PARTS.iter().position(|it| module.starts_with(it)) else {
+        return Vec::new();
+    };
+    let is_allowed = |path: &[&str]| match path {
+        ["core", part, ..] => {
+            CORE_PARTS[..=position].contains(part)
+                || ["Replica", "event", "StateEvent"].contains(part)
+        }
+        _ => true,
+    };
+    let file = Path::new("core").join(file);
+    let paths = referenced_paths(&file, code).into_iter();
+    let state = identifiers(code).find(|word| *word == "State");
+    paths
+        .filter(|path| !is_allowed(path))
+        .map(|path| path.join("::"))
+        .chain(state.map(str::to_owned))
+        .collect()
+}
+
+#[test]
+fn a_part_of_the_core_uses_only_earlier_parts() {
+    let sources = core_sources();
+    for part in CORE_PARTS {
+        let mut modules = sources.iter().map(|(file, _)| file.with_extension(""));
+        assert!(modules.any(|it| it.starts_with(part)), "{part} has moved");
+    }
+    for (file, code) in sources {
+        let uses = forbidden_uses(&file, &code);
+        assert!(uses.is_empty(), "{} uses {uses:?}", file.display());
+    }
+}
+
+#[test]
+fn a_use_of_state_or_of_a_later_part_is_found() {
+    for (file, code) in [
+        ("topics/gaps.rs", "impl State {}"),
+        ("peers/peer.rs", "use crate::core::topics::PubSub;"),
+        ("snapshot_scan.rs", "use super::atomic::AtomicState;"),
+    ] {
+        assert_eq!(forbidden_uses(Path::new(file), code).len(), 1, "{file}");
+    }
+}
+
+/// The bodies of the top-level items that begin with this text.
+fn bodies<'a>(code: &'a str, head: &'a str) -> impl Iterator<Item = &'a str> {
+    let items = code.split(head).skip(1);
+    items.map(|rest| rest.split("\n}").next().unwrap())
+}
+
+#[test]
+fn the_fields_of_the_parts_are_private() {
+    let code: String = core_sources().into_iter().map(|(_, code)| code).collect();
+    for name in ["Peers", "PubSub"] {
+        let head = format!("struct {name} {{");
+        let fields = bodies(&code, &head).next().unwrap();
+        assert!(identifiers(fields).all(|word| word != "pub"), "{name}");
+    }
+}
+
+#[test]
+fn state_stays_within_its_size_limit() {
+    let count_methods = |(_, code): (_, String)| {
+        let words = bodies(&code, "impl State {").flat_map(str::split_whitespace);
+        words.filter(|word| *word == "fn").count()
+    };
+    let counts = sources(&src("presence-actor"))
+        .into_iter()
+        .map(count_methods);
+    let counts: Vec<usize> = counts.filter(|count| *count > 0).collect();
+    let (methods, files) = (counts.iter().sum::<usize>(), counts.len());
+    assert!(
+        (1..=560).contains(&methods) && files <= 49,
+        "`State` has {methods} methods in {files} files: move some to the part that they change"
+    );
+}
+
 /// The files in these crates whose code contains a text.
 fn files_with(text: &str, crates: &[&str]) -> Vec<String> {
     let all = crates.iter().flat_map(|it| sources(&src(it)));
