@@ -44,6 +44,29 @@ static class AccessTests
         Equal(test.Call(test.Client(Trusting(certificate), [ByName(StartNode(test, certificate))]), "PING"), "PONG");
     }
 
+    public static void DisposeDoesNotKeepTryingAWrongPassword(Fixture test)
+    {
+        var node = test.Node("RESP_PASSWORD=secret");
+        var client = test.Client(new ClientOptions { Password = "wrong", NodeTimeout = Fixture.Timeout }, node);
+        var ping = client.Send("PING");
+        client.Dispose();
+        Equal(test.Fails(ping).Kind, ErrorKind.NotSent);
+        test.UntilError("WRONGPASS");
+
+        // Waiting for a node would have taken about fifty attempts.
+        var observer = test.Client(new ClientOptions { Password = "secret", NodeTimeout = Fixture.Timeout }, node);
+        test.UntilReply(observer, "INFO stats", @".*total_connections_received:1?\d\r.*");
+    }
+
+    public static void DisposeTriesEachNodeForWaitingCommands(Fixture test)
+    {
+        var options = new ClientOptions { Password = "new", NodeTimeout = Fixture.Timeout };
+        var client = test.Client(options, test.Node("RESP_PASSWORD=old"), test.Node("RESP_PASSWORD=new"));
+        var ping = client.Send("PING");
+        client.Dispose();
+        Equal(ping.IsCompletedSuccessfully, true);
+    }
+
     public static void WrongCertificatesAreRefused(Fixture test)
     {
         var root = Issue("root", isAuthority: true);

@@ -25,6 +25,7 @@ namespace Headcount
         private readonly object gate = new();
         private int nextNode;
         private volatile Session? current;
+        private volatile bool isClosing;
         private volatile bool isStopped;
 
         public Failover(IEnumerable<string> addresses, ClientOptions options, EventQueue events)
@@ -57,6 +58,12 @@ namespace Headcount
             }
         }
 
+        /// <summary>
+        /// Stops after the last address if no node has ever accepted this client. Its password or addresses are then
+        /// probably wrong, and it has nothing to remove.
+        /// </summary>
+        public void Close() => isClosing = true;
+
         public void Stop()
         {
             lock (gate)
@@ -75,6 +82,9 @@ namespace Headcount
                 var session = NextCandidate();
                 while (session != null)
                     session = Use(session);
+                var wasLastAddress = nextNode == 0 && candidates.Count == 0;
+                if (isClosing && current == null && wasLastAddress)
+                    Stop();
                 Thread.Sleep(random.Next(MaxRetryDelayMs));
             }
         }

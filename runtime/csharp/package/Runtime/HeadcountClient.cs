@@ -168,6 +168,7 @@ namespace Headcount
                 isDisposed = true;
             }
             var closing = Stopwatch.StartNew();
+            failover.Close();
             foreach (var worker in workers)
                 worker.Close();
             foreach (var worker in workers)
