@@ -102,7 +102,17 @@ impl WallClock for ExactClock {
             .ok()
     }
 
-    #[cfg(not(target_os = "linux"))]
+    /// On macOS, `CLOCK_MONOTONIC` continues during sleep, unlike the `CLOCK_UPTIME_RAW` behind
+    /// `Instant`; see its `clock_gettime(3)`.
+    #[cfg(target_os = "macos")]
+    fn monotonic(&self) -> Option<Duration> {
+        rustix::time::clock_gettime(rustix::time::ClockId::Monotonic)
+            .try_into()
+            .ok()
+    }
+
+    /// On Windows, `Instant` reads the performance counter, which continues during sleep.
+    #[cfg(not(any(target_os = "linux", target_os = "macos")))]
     #[allow(clippy::disallowed_methods)] // simulations bring their own clock
     fn monotonic(&self) -> Option<Duration> {
         static FIRST: std::sync::LazyLock<std::time::Instant> =

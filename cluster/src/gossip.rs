@@ -537,10 +537,12 @@ impl Socket for GossipSocket {
         loop {
             let (from, parsed) = match self.next_message().await {
                 Ok(received) => received,
+                // Windows reports each datagram that was sent to a closed port. A delay for each would
+                // let them queue up in front of the peers' gossip.
+                Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => continue,
                 Err(error) => {
-                    // Windows reports a peer's closed port here, and Linux a lack of memory.
-                    // Neither breaks the socket. The delay prevents a busy loop if the socket is
-                    // broken.
+                    // Linux reports a lack of memory here, which does not break the socket. The
+                    // delay prevents a busy loop if the socket is broken.
                     debug!(node = %self.transport.node, %error, "receiving gossip failed");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
@@ -619,6 +621,8 @@ fn digest_ids(bytes: &[u8]) -> Option<Vec<ChitchatId>> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::ErrorKind;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -644,9 +648,11 @@ mod tests {
         }
     }
 
-    struct NoDatagrams;
+    /// Receives these errors, and after them only valid gossip.
+    #[derive(Default)]
+    struct FailingDatagrams(Mutex<Vec<ErrorKind>>);
 
-    impl Datagrams for NoDatagrams {
+    impl Datagrams for FailingDatagrams {
         fn local_addr(&self) -> std::io::Result<SocketAddr> {
             Ok(SocketAddr::from(([127, 0, 0, 1], 1)))
         }
@@ -661,16 +667,24 @@ mod tests {
 
         fn recv_from<'a>(
             &'a self,
-            _: &'a mut [u8],
+            buffer: &'a mut [u8],
         ) -> futures::future::BoxFuture<'a, std::io::Result<(usize, SocketAddr)>> {
-            std::future::pending().boxed()
+            async {
+                if let Some(error) = self.0.lock().unwrap().pop() {
+                    return Err(error.into());
+                }
+                let gossip = syn("demo", (0..1).map(id));
+                buffer[..gossip.len()].copy_from_slice(&gossip);
+                Ok((gossip.len(), self.local_addr()?))
+            }
+            .boxed()
         }
     }
 
     fn transport() -> GossipTransport {
         GossipTransport {
             node: NodeId::new("a").unwrap(),
-            datagrams: Arc::new(NoDatagrams),
+            datagrams: Arc::new(FailingDatagrams::default()),
             counters: Arc::default(),
             known: Arc::default(),
             cluster: "demo".into(),
@@ -696,6 +710,24 @@ mod tests {
         }
         cluster.to_owned().serialize(&mut bytes);
         bytes
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn resets_from_closed_ports_do_not_delay_gossip() {
+        for (error, is_delayed) in [
+            (ErrorKind::ConnectionReset, false),
+            (ErrorKind::OutOfMemory, true),
+        ] {
+            let transport = GossipTransport {
+                datagrams: Arc::new(FailingDatagrams(Mutex::new(vec![error; 100]))),
+                from_links: Arc::new(Mutex::new(Some(mpsc::channel(1).1))),
+                ..transport()
+            };
+            let mut socket = transport.open(([127, 0, 0, 1], 1).into()).await.unwrap();
+            let start = Instant::now();
+            socket.recv().await.unwrap();
+            assert_eq!(Instant::now() > start, is_delayed, "{error}");
+        }
     }
 
     #[test]

@@ -29,6 +29,7 @@
 //! Everything runs on one thread, inside a tokio `LocalSet`, and is deterministic given its
 //! network, clock and seed. The exceptions are for the layers above:
 //! - [`spawner`]: further threads; [`tcp`]: listeners for other protocols
+//! - [`open_files`]: the process's limit on files and sockets
 //! - [`executor`]: timers and tasks for callers outside tokio; [`sync_stream`]: their receivers
 
 pub mod backoff;
@@ -51,6 +52,7 @@ pub mod link;
 pub mod member;
 pub mod net;
 mod network;
+pub mod open_files;
 pub mod ports;
 pub mod probe;
 pub mod rendezvous;

@@ -11,6 +11,8 @@ pub(crate) mod hub;
 pub(crate) mod listener;
 pub(crate) mod session;
 mod tokio;
+#[cfg(windows)]
+mod winsock;
 
 use std::sync::Arc;
 

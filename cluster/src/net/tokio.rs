@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use futures::future::{BoxFuture, FutureExt};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket, lookup_host};
 use tokio::runtime::Handle;
 
 use super::{Datagrams, Listener, Network, Stream};
@@ -40,7 +40,7 @@ impl Network for TokioNetwork {
 
     fn connect(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
         async move {
-            let stream = TcpStream::connect(addr).await?;
+            let stream = outgoing_socket(addr)?.connect(addr).await?;
             stream.set_nodelay(true)?;
             Ok(Box::new(Connection(stream)) as Box<dyn Stream>)
         }
@@ -56,6 +56,19 @@ impl Network for TokioNetwork {
         }
         .boxed()
     }
+}
+
+fn outgoing_socket(to: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = match to {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    // Without this option, a crash is still detected after `detection_time`.
+    #[cfg(windows)]
+    if let Err(error) = super::winsock::disable_syn_retransmissions(&socket) {
+        tracing::debug!(%error, "refused connections may be reported late");
+    }
+    Ok(socket)
 }
 
 /// macOS refuses a datagram that is larger than the socket's send buffer, which has 9,216 bytes by

@@ -9,5 +9,5 @@ const { CLI_FILE_NAME, binaryPath } = require("../dist/platform.js");
 const cli = spawn(binaryPath(CLI_FILE_NAME), process.argv.slice(2), { stdio: "inherit" });
 // On Windows `kill` terminates the CLI before it can leave gracefully, and the console has signalled it already.
 const forward = process.platform === "win32" ? () => {} : (signal) => cli.kill(signal);
-for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, forward);
+for (const signal of ["SIGINT", "SIGTERM", "SIGHUP", "SIGBREAK"]) process.on(signal, forward);
 cli.on("exit", (code, signal) => process.exit(code ?? 128 + constants.signals[signal]));

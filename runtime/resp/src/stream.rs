@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Weak;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{SockRef, Socket};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -41,20 +42,16 @@ impl Stream for tokio::io::DuplexStream {
     }
 }
 
-/// Linux reports the end of the input even while there are unread bytes before it.
-#[cfg(target_os = "linux")]
+/// `poll` reports the end of the input even while there are unread bytes before it. Linux has a flag
+/// for that. macOS and Windows report a hang-up to a reader; see `EV_EOF` in `kqueue(2)`, on which
+/// macOS builds `poll`, and `POLLHUP` in the documentation of `WSAPoll`.
 fn is_closed_by_peer(socket: &Socket) -> bool {
-    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+    #[cfg(target_os = "linux")]
+    let (interest, closed) = (PollFlags::RDHUP, PollFlags::RDHUP | PollFlags::HUP);
+    #[cfg(not(target_os = "linux"))]
+    let (interest, closed) = (PollFlags::IN, PollFlags::HUP);
 
-    let mut sockets = [PollFd::new(socket, PollFlags::RDHUP)];
-    poll(&mut sockets, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
-}
-
-/// Other systems report it once all bytes before it have been read.
-#[cfg(not(target_os = "linux"))]
-fn is_closed_by_peer(socket: &Socket) -> bool {
-    match socket.peek(&mut [std::mem::MaybeUninit::uninit()]) {
-        Ok(bytes) => bytes == 0,
-        Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
-    }
+    let mut sockets = [PollFd::new(socket, interest)];
+    poll(&mut sockets, Some(&Timespec::default())).is_ok()
+        && sockets[0].revents().intersects(closed | PollFlags::ERR)
 }

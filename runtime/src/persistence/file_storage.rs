@@ -237,10 +237,7 @@ fn create_dir(folder: &Path) -> io::Result<()> {
 
 fn sync_dir(folder: &Path) -> io::Result<()> {
     static WARNING: Once = Once::new();
-    if !cfg!(unix) {
-        return Ok(());
-    }
-    match File::open(folder)?.sync_all() {
+    match open_dir(folder).and_then(|directory| directory.sync_all()) {
         Err(error) if is_unsupported(&error) => {
             WARNING.call_once(|| {
                 warn!(
@@ -256,14 +253,40 @@ fn sync_dir(folder: &Path) -> io::Result<()> {
     }
 }
 
+#[cfg(not(windows))]
+fn open_dir(folder: &Path) -> io::Result<File> {
+    File::open(folder)
+}
+
+/// Windows opens a directory only with this flag, and flushes only a handle with write access. The
+/// flush writes the metadata, and with it a rename. See the documentation of `FlushFileBuffers` and
+/// `NtFlushBuffersFileEx`.
+#[cfg(windows)]
+fn open_dir(folder: &Path) -> io::Result<File> {
+    use std::os::windows::fs::OpenOptionsExt as _;
+    const FILE_FLAG_BACKUP_SEMANTICS: u32 = 0x0200_0000;
+    OpenOptions::new()
+        .write(true)
+        .custom_flags(FILE_FLAG_BACKUP_SEMANTICS)
+        .open(folder)
+}
+
 /// Whether `fsync` has failed because the file system has none for directories, as some shared
 /// folders of virtual machines and network mounts do. Postgres tolerates EINVAL and EBADF too.
 fn is_unsupported(error: &io::Error) -> bool {
-    const EBADF: i32 = 9;
+    /// EBADF.
+    #[cfg(not(windows))]
+    const CODES: &[i32] = &[9];
+    /// Invalid function, access denied, sharing violation, and not supported.
+    #[cfg(windows)]
+    const CODES: &[i32] = &[1, 5, 32, 50];
+
     matches!(
         error.kind(),
         ErrorKind::InvalidInput | ErrorKind::Unsupported
-    ) || error.raw_os_error() == Some(EBADF)
+    ) || error
+        .raw_os_error()
+        .is_some_and(|code| CODES.contains(&code))
 }
 
 /// Open options for a file that only its owner can read.

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use actix::Actor;
 use headcount_cluster::clock::ExactClock;
+use headcount_cluster::open_files::{self, NODE_FILES};
 use headcount_cluster::{Member, WallClock, World};
 use headcount_presence::ClusterPresence;
 use headcount_presence::actor::PresenceActor;
@@ -46,6 +47,14 @@ impl NodeBuilder {
     /// [`NodeError`]. After an error, or if the future is dropped, nothing is left running.
     pub async fn start(self) -> Result<Node, NodeError> {
         let joining = JoinConfig::new(&self.config)?;
+        let files = open_files::raise_limit(NODE_FILES);
+        if files < NODE_FILES {
+            tracing::warn!(
+                node = %joining.cluster.node,
+                "the open file limit allows only {files} files and connections; raise it to at least \
+                 {NODE_FILES} (`ulimit -n`, LimitNOFILE)"
+            );
+        }
         let mut world = World::real();
         if self.config.resp.is_enabled() {
             // The whole node uses this clock. Mixed with a coarser one, time would appear to go

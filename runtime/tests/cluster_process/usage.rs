@@ -246,3 +246,32 @@ fn garbage_on_the_port_leaves_the_node_alive() {
     node.ask("SADD lobby alice");
     other.eventually_shows("SMEMBERS lobby", &["\"alice\""]);
 }
+
+#[test]
+fn a_node_raises_a_low_limit_on_open_files_or_warns() {
+    for (limit, warnings) in [("-Sn 256", 0), ("-n 1024", 0), ("-n 1023", 1)] {
+        let plan = Plan::new("a");
+        let direct = plan.command();
+        let mut shell = std::process::Command::new("/bin/sh");
+        shell
+            .env_clear()
+            .args(["-c", &format!(r#"ulimit {limit} && exec "$@""#), "sh"]);
+        shell.arg(direct.get_program()).args(direct.get_args());
+        let mut node = Node::spawn(plan, shell);
+        node.ready();
+        #[cfg(all(feature = "resp", target_os = "linux"))]
+        {
+            let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.id())).unwrap();
+            let (_, files) = limits.split_once("Max open files").unwrap();
+            assert!(
+                files
+                    .trim_start()
+                    .starts_with(&format!("{} ", 1024 - warnings)),
+                "{limits}"
+            );
+        }
+        node.signal(Signal::TERM);
+        node.logs("SIGTERM");
+        assert_eq!(node.log_lines("the open file limit").len(), warnings);
+    }
+}

@@ -23,6 +23,7 @@ use super::stream::Stream;
 use super::{CLIENT_TIMEOUT, ServerState};
 use crate::SettingError;
 use crate::port_health::{AT_LIMIT, PortHealth};
+use headcount_cluster::open_files::{self, NODE_FILES};
 use headcount_cluster::spawner::Spawner;
 
 pub(super) mod tls;
@@ -98,7 +99,7 @@ impl RespListener {
             tracing::info!(%node, "listening for Redis clients on {url}");
         }
         address.inspect(|address| _ = server.handle.address.set(*address));
-        let max_clients = unix::raise_file_limit(settings.max_connections);
+        let max_clients = raise_file_limit(settings.max_connections);
         if max_clients < settings.max_connections {
             tracing::warn!(
                 %node,
@@ -243,4 +244,11 @@ impl Accepted {
             )
         })?))
     }
+}
+
+/// Raises the open file limit to fit `clients` connections, as Redis does. Returns how many fit. Under
+/// a low limit, the rest of the process keeps half of the files.
+fn raise_file_limit(clients: usize) -> usize {
+    let files = open_files::raise_limit(NODE_FILES.saturating_add(clients as u64));
+    clients.min((files - NODE_FILES.min(files / 2)) as usize)
 }

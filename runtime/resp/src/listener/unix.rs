@@ -1,9 +1,9 @@
-//! Unix-specific support: Unix domain sockets and the open file limit.
+//! Unix domain sockets, on the systems that have them.
 
 #[cfg(unix)]
-pub(super) use self::supported::{Accepted, UnixSocket, into_stream, raise_file_limit};
+pub(super) use self::supported::{Accepted, UnixSocket, into_stream};
 #[cfg(not(unix))]
-pub(super) use self::unsupported::{Accepted, UnixSocket, into_stream, raise_file_limit};
+pub(super) use self::unsupported::{Accepted, UnixSocket, into_stream};
 
 #[cfg(unix)]
 mod supported {
@@ -12,14 +12,9 @@ mod supported {
     pub(crate) use std::os::unix::net::UnixStream as Accepted;
     use std::path::{Path, PathBuf};
 
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     use tokio::net::{UnixListener, UnixStream};
 
     use crate::stream::Stream;
-
-    /// File descriptors reserved for links, HTTP and the embedding program, if the limit is at
-    /// least twice this number.
-    const RESERVED_FILES: u64 = 1024;
 
     /// A listening socket that removes its file on drop.
     pub(crate) struct UnixSocket {
@@ -61,26 +56,6 @@ mod supported {
     pub(crate) fn into_stream(stream: Accepted) -> io::Result<Box<dyn Stream>> {
         Ok(Box::new(UnixStream::from_std(stream)?))
     }
-
-    /// Raises the open file limit to fit `clients` connections, as Redis does. Returns how many
-    /// clients fit.
-    pub(crate) fn raise_file_limit(clients: usize) -> usize {
-        let (Rlimit { current, maximum }, wanted) =
-            (getrlimit(Resource::Nofile), clients as u64 + RESERVED_FILES);
-        let Some(current) = current.filter(|current| *current < wanted) else {
-            return clients;
-        };
-        let raised = maximum.map_or(wanted, |maximum| maximum.min(wanted));
-        let files = setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: Some(raised),
-                maximum,
-            },
-        )
-        .map_or(current, |()| raised);
-        clients.min((files - RESERVED_FILES.min(files / 2)) as usize)
-    }
 }
 
 #[cfg(not(unix))]
@@ -101,6 +76,7 @@ mod unsupported {
             ))
         }
 
+        #[allow(clippy::unused_async)] // the same signature as on Unix
         pub(crate) async fn accept(&self) -> io::Result<Accepted> {
             match *self {}
         }
@@ -108,9 +84,5 @@ mod unsupported {
 
     pub(crate) fn into_stream(_: Accepted) -> io::Result<Box<dyn Stream>> {
         Err(ErrorKind::Unsupported.into())
-    }
-
-    pub(crate) fn raise_file_limit(clients: usize) -> usize {
-        clients
     }
 }

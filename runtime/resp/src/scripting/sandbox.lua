@@ -363,6 +363,25 @@ function libraries.string.gsub(text, pattern, replacement, limit)
   return concat(pieces), count
 end
 
+-- Integers, on systems where C's `long` has only 32 bits
+
+if tonumber("100000000", 16) ~= 2 ^ 32 then
+  local format, tonumber = string.format, tonumber
+
+  function libraries.string.format(...)
+    return (format(native.format_integers(...)))
+  end
+
+  function globals.tonumber(...)
+    local text, base = ...
+    local number = tonumber(...)
+    if number and base and math.floor(base) ~= 10 then
+      return native.parse_integer(text, base)
+    end
+    return number
+  end
+end
+
 -- The environment
 
 local cjson = libraries.cjson

@@ -1,5 +1,5 @@
 //! Signal handling: SIGINT (Ctrl-C) and SIGTERM request a graceful leave, and SIGHUP reloads the
-//! TLS certificate.
+//! TLS certificate. On Windows, the console's events request the leave.
 //!
 //! Once a [`Signals`] exists, SIGINT and SIGTERM no longer terminate the process. The caller
 //! decides how to handle both the first signal and a repeated one.
@@ -21,6 +21,14 @@ pub(crate) struct Signals {
     interrupt: tokio::signal::unix::Signal,
     #[cfg(unix)]
     terminate: tokio::signal::unix::Signal,
+    #[cfg(windows)]
+    ctrl_c: tokio::signal::windows::CtrlC,
+    #[cfg(windows)]
+    ctrl_break: tokio::signal::windows::CtrlBreak,
+    #[cfg(windows)]
+    close: tokio::signal::windows::CtrlClose,
+    #[cfg(windows)]
+    shutdown: tokio::signal::windows::CtrlShutdown,
 }
 
 #[cfg(unix)]
@@ -44,19 +52,30 @@ impl Signals {
     }
 }
 
-#[cfg(not(unix))]
+/// After a close or a shutdown, tokio's handler blocks, so that the node can leave until Windows ends
+/// the process. A logoff is not handled, because a service receives that of every user. See
+/// <https://learn.microsoft.com/en-us/windows/console/handlerroutine>.
+#[cfg(windows)]
 impl Signals {
     /// Installs the signal handlers.
-    #[allow(clippy::unnecessary_wraps)] // The same signature as on Unix.
     pub(crate) fn new() -> io::Result<Self> {
-        Ok(Self {})
+        use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close, ctrl_shutdown};
+        Ok(Self {
+            ctrl_c: ctrl_c()?,
+            ctrl_break: ctrl_break()?,
+            close: ctrl_close()?,
+            shutdown: ctrl_shutdown()?,
+        })
     }
 
     /// Waits for the next signal and returns its name.
     pub(crate) async fn next(&mut self) -> &'static str {
-        match tokio::signal::ctrl_c().await {
-            Ok(()) => "Ctrl-C",
-            Err(_) => std::future::pending().await,
+        tokio::select! {
+            biased;
+            _ = self.shutdown.recv() => "CTRL_SHUTDOWN_EVENT",
+            _ = self.close.recv() => "CTRL_CLOSE_EVENT",
+            _ = self.ctrl_break.recv() => "Ctrl-Break",
+            _ = self.ctrl_c.recv() => "Ctrl-C",
         }
     }
 }

@@ -9,6 +9,7 @@ mod pattern;
 mod random;
 mod redis;
 mod strings;
+mod wide_integers;
 
 use mlua::{Error, FromLuaMulti, IntoLuaMulti, Lua, Result, Table};
 
@@ -31,6 +32,8 @@ pub(super) fn all(lua: &Lua) -> Result<Table> {
 pub(super) fn sandbox_functions(lua: &Lua) -> Result<Table> {
     Ok(Library::new(lua)?
         .function("caught", failure::caught)?
+        .function("format_integers", wide_integers::format_integers)?
+        .function("parse_integer", wide_integers::parse_integer)?
         .function("poll", |lua, ()| limits::poll(lua))?
         .function("scan", strings::scan)?
         .function("substitute", strings::substitute)?
