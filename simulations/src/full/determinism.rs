@@ -12,6 +12,7 @@ use std::{env, io};
 
 use super::failure::test_name;
 use super::trace::Trace;
+use crate::entropy;
 
 /// Set in the second process.
 const SECOND_PROCESS_VARIABLE: &str = "HEADCOUNT_SIMULATION_PRINT_TRACE";
@@ -45,8 +46,22 @@ pub(crate) fn print_trace_and_exit(seed: u64, trace: &Trace) -> ! {
 /// Compares two runs with each other, and the first checked run of a test with another process.
 ///
 /// # Errors
-/// The first difference, the events before it and the usual causes.
+/// The first difference, the events before it and the usual causes. If a hook is not in effect, correct
+/// code may differ too, so the difference is only printed.
 pub(crate) fn check(seed: u64, first: &Trace, second: &Trace) -> Result<(), String> {
+    match (
+        compare_runs(seed, first, second),
+        entropy::uncontrolled().warning(),
+    ) {
+        (Err(difference), Some(warning)) => {
+            eprintln!("{difference}\n{warning}");
+            Ok(())
+        }
+        (result, _) => result,
+    }
+}
+
+fn compare_runs(seed: u64, first: &Trace, second: &Trace) -> Result<(), String> {
     if first.hash() != second.hash() {
         return compare(
             &format!("two runs of seed {seed} differ"),

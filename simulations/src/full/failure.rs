@@ -87,7 +87,17 @@ pub(crate) fn replay_command(variable: &str, value: &str) -> String {
             .collect::<Vec<_>>()
             .join(" "),
     };
-    format!("{variable}={} {command}", quote(value))
+    if is_powershell() {
+        let value = value.replace('\'', "''");
+        format!("$env:{variable}='{value}'; & {command}; $env:{variable}=$null")
+    } else {
+        format!("{variable}={} {command}", quote(value))
+    }
+}
+
+/// Whether commands are printed for PowerShell. Git Bash sets `MSYSTEM`.
+fn is_powershell() -> bool {
+    cfg!(windows) && env::var_os("MSYSTEM").is_none()
 }
 
 fn quote(word: &str) -> String {
@@ -96,6 +106,8 @@ fn quote(word: &str) -> String {
         .all(|it| it.is_alphanumeric() || "/._-".contains(it))
     {
         word.to_owned()
+    } else if is_powershell() {
+        format!("'{}'", word.replace('\'', "''"))
     } else {
         format!("'{}'", word.replace('\'', r"'\''"))
     }

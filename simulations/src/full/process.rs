@@ -5,7 +5,7 @@
 //! and its timers fire late.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
@@ -20,8 +20,25 @@ pub(super) struct Process {
     tasks: LocalSet,
     machine: usize,
     clock: Arc<MachineClock>,
-    /// The instant at which the world started.
-    epoch: Instant,
+    start: Start,
+}
+
+/// When a process started, by its runtime's clock and in the world's time.
+#[derive(Clone, Copy)]
+struct Start {
+    instant: Instant,
+    world_time: Duration,
+}
+
+impl Start {
+    /// The world's time according to the current runtime.
+    fn now(self) -> Duration {
+        self.world_time + self.instant.elapsed()
+    }
+
+    fn instant_of(self, world_time: Duration) -> Instant {
+        self.instant + world_time.saturating_sub(self.world_time)
+    }
 }
 
 /// A task of the process has panicked.
@@ -38,20 +55,30 @@ impl Process {
     ) -> Self {
         // A runtime starts at the time of `std`, so both kinds of `Instant` agree.
         let _virtual_time = clock.enter(now);
-        let epoch = Instant::now() - now;
         let (mut builder, mut tasks) = (Builder::new_current_thread(), LocalSet::new());
         make_deterministic(&mut builder, &mut tasks, seed);
         let follower = Arc::clone(clock);
+        let start = Arc::new(OnceLock::<Start>::new());
+        let started = Arc::clone(&start);
         // A paused clock advances only while the runtime is parked.
-        builder.on_thread_unpark(move || follower.show(epoch.elapsed()));
+        builder.on_thread_unpark(move || follower.show(started.get().map_or(now, |it| it.now())));
         let runtime = builder.enable_time().start_paused(true).build();
+        let runtime = runtime.expect("a runtime without I/O needs nothing from the system");
+        // The runtime's own clock is exact even if that of `std` is real, and has advanced meanwhile.
+        let start = *start.get_or_init(|| {
+            let _runtime = runtime.enter();
+            Start {
+                instant: Instant::now(),
+                world_time: now,
+            }
+        });
         tasks.spawn_local(main);
         Self {
-            runtime: runtime.expect("a runtime without I/O needs nothing from the system"),
+            runtime,
             tasks,
             machine,
             clock: Arc::clone(clock),
-            epoch,
+            start,
         }
     }
 
@@ -60,11 +87,11 @@ impl Process {
         let _virtual_time = self.clock.enter(from);
         context::set_machine(Some(self.machine));
         let step = async {
-            let paused_for = from.saturating_sub(self.epoch.elapsed());
+            let paused_for = from.saturating_sub(self.start.now());
             if !paused_for.is_zero() {
                 tokio::time::advance(paused_for).await;
             }
-            let end = tokio::time::sleep_until(self.epoch + until);
+            let end = tokio::time::sleep_until(self.start.instant_of(until));
             self.tasks.run_until(end).await;
         };
         let outcome = catch_unwind(AssertUnwindSafe(|| self.runtime.block_on(step)));

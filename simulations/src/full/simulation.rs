@@ -406,6 +406,9 @@ fn print_failure(run: &FailedRun, needs_page: bool) {
          takes its seeds from `seeds`, with\n{command}",
         run.timeline_text()
     );
+    if let Some(warning) = entropy::uncontrolled().warning() {
+        eprintln!("{warning}");
+    }
     if needs_page {
         eprintln!("{}", run.save_page(&command));
     }
