@@ -318,7 +318,7 @@ fn no_crate_below_runtime_exceeds_its_size_limit() {
 }
 
 #[test]
-fn only_three_files_outside_the_native_module_allow_unsafe_code() {
+fn only_four_modules_outside_the_native_module_allow_unsafe_code() {
     let crates = [
         "cluster",
         "presence-actor",
@@ -333,8 +333,9 @@ fn only_three_files_outside_the_native_module_allow_unsafe_code() {
     ];
     assert_eq!(
         files_with("unsafe_code", &crates),
-        ["actor_future.rs", "current.rs", "entropy.rs"]
+        ["winsock.rs", "actor_future.rs", "current.rs", "mod.rs"]
     );
+    assert!(include_str!("../../simulations/src/entropy/hooks/mod.rs").contains("unsafe_code"));
 }
 
 /// Cargo allows one Lua in a program, so this default would break servers that embed their own.
