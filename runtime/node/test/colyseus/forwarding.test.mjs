@@ -72,23 +72,25 @@ test("clients of any process play in the same room, and receive its close code",
   }
 });
 
-test("onAuth sees the same address and headers as on a direct connection", { skip: process.platform !== "linux" && "needs the address 127.0.0.9" }, async () => {
+test("onAuth sees the same address and headers as on a direct connection", async () => {
+  // An address of its own tells the client from the forwarding process, but macOS has only one on loopback.
+  const localAddress = process.platform === "darwin" ? "127.0.0.1" : "127.0.0.9";
   const auth = async (server, headers) => {
     const seat = await seatAt(owner);
-    const socket = connect(server, seat, { localAddress: "127.0.0.9", headers: { host: "game.example", ...headers } });
+    const socket = connect(server, seat, { localAddress, headers: { host: "game.example", ...headers } });
     await until(() => owner.ask("auth", seat));
     const seen = await owner.ask("auth", seat);
     delete seen.headers["sec-websocket-key"];
     socket.terminate();
     return seen;
   };
-  for (const [headers, ip] of [[{ cookie: "name=caf\u00e9" }, "127.0.0.9"], [{ "x-forwarded-for": "192.0.2.7" }, "192.0.2.7"]]) {
+  for (const [headers, ip] of [[{ cookie: "name=caf\u00e9" }, localAddress], [{ "x-forwarded-for": "192.0.2.7" }, "192.0.2.7"]]) {
     const forwarded = await auth(entry, headers);
     assert.equal(forwarded.ip, ip);
     assert.deepEqual(forwarded, await auth(owner, headers));
   }
   const { secret } = JSON.parse(await node.presence.hget(ANNOUNCEMENTS, owner.processId));
-  for (const server of [entry, owner]) assert.equal((await auth(server, { "Headcount-Forwarded": `${secret},192.0.2.7,1` })).ip, "127.0.0.9");
+  for (const server of [entry, owner]) assert.equal((await auth(server, { "Headcount-Forwarded": `${secret},192.0.2.7,1` })).ip, localAddress);
 });
 
 test("a header that is named like a property of all objects does not crash the room's process", async () => {
