@@ -37,11 +37,13 @@ jobs:
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends redis-server
           CHROMIUM=$(command -v google-chrome) ./test
-      # The simulator needs Linux, and Windows has no redis-server.
+      # Windows has no redis-server, and many other tests need Unix.
       - if: runner.os != 'Linux'
         run: |
           cargo test --locked -p headcount-cluster -p headcount-presence
           cargo test --locked --no-default-features --features cli,http,resp --test nodes --test requests --test conformance
+          cargo test --locked -p headcount-simulations --lib entropy::
+          cargo test --locked -p headcount-examples --features tutorial --test tutorial_simulation
           cargo run --locked -- demo --seconds 12
           node runtime/node/build.mjs --debug
           cd target/npm/package
@@ -89,7 +91,7 @@ jobs:
     strategy:
       matrix:
         # The oldest Ubuntu, so that the binaries run with an older C library.
-        os: [ubuntu-22.04, macos-15, windows-2025]
+        os: [ubuntu-22.04, ubuntu-22.04-arm, macos-15, windows-2025]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 60
     steps:
@@ -110,11 +112,45 @@ jobs:
           tar -czf "assets/$name.tar.gz" --exclude headcount.node LICENSE-APACHE LICENSE-MIT -C "target/npm/package/native/$platform" .
       - uses: actions/upload-artifact@v4
         with:
-          name: ${{ matrix.os }}
+          name: release-${{ matrix.os }}
+          path: assets/
+
+  # Static binaries of the CLI, which run on any Linux, including Alpine.
+  build-musl:
+    if: github.ref_type == 'tag'
+    needs: test
+    strategy:
+      matrix:
+        include:
+          - { os: ubuntu-24.04, target: x86_64-unknown-linux-musl, platform: linux-x64-musl }
+          - { os: ubuntu-24.04-arm, target: aarch64-unknown-linux-musl, platform: linux-arm64-musl }
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
+    env:
+      RUST_TARGET: ${{ matrix.target }}
+      PLATFORM: ${{ matrix.platform }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target "$RUST_TARGET"
+      # The same C compiler and linker as in runtime/tests/platforms/build.
+      - run: pip install ziglang==0.14.1 cargo-zigbuild==0.24.1
+      - run: cargo zigbuild --release --locked --features lua --target "$RUST_TARGET"
+      - name: Run the demo, and pack the binary
+        run: |
+          built=target/$RUST_TARGET/release
+          "$built/headcount" demo --seconds 12
+          mkdir assets
+          tar -czf "assets/headcount-${GITHUB_REF_NAME#v}-$PLATFORM.tar.gz" LICENSE-APACHE LICENSE-MIT -C "$built" headcount
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release-${{ matrix.platform }}
           path: assets/
 
   release:
-    needs: build
+    needs: [build, build-musl]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
@@ -122,6 +158,8 @@ jobs:
       - uses: actions/download-artifact@v4
         with:
           path: assets
+          # Not the manual's site, which is an artifact too.
+          pattern: release-*
           merge-multiple: true
       - run: gh release create "$GITHUB_REF_NAME" assets/* --repo "$GITHUB_REPOSITORY" --notes "See CHANGELOG.md."
         env:
