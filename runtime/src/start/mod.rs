@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use actix::Actor;
 use headcount_cluster::clock::ExactClock;
+use headcount_cluster::open_files::{self, NODE_FILES};
 use headcount_cluster::{Member, WallClock, World};
 use headcount_presence::ClusterPresence;
 use headcount_presence::actor::PresenceActor;
@@ -53,6 +54,14 @@ impl NodeBuilder {
     /// This is not `async`, because every crate that awaited it would compile the main loop again.
     fn spawn_thread(self) -> Result<oneshot::Receiver<Result<Node, NodeError>>, NodeError> {
         let joining = JoinConfig::new(&self.config)?;
+        let files = open_files::raise_limit(NODE_FILES);
+        if files < NODE_FILES {
+            tracing::warn!(
+                node = %joining.cluster.node,
+                "the open file limit allows only {files} files and connections; raise it to at least \
+                 {NODE_FILES} (`ulimit -n`, LimitNOFILE)"
+            );
+        }
         let mut world = World::real();
         if self.config.resp.is_enabled() {
             // The whole node uses this clock. Mixed with a coarser one, time would appear to go
