@@ -6,11 +6,12 @@
 //! none.
 //!
 //! - `replica/`: the data and its commands. A [`Replica`] cannot access any other part
+//! - `snapshot_scan`: reading all data in chunks
 //! - `peers/`: the other nodes, their queues, and the rules that count them
-//! - `topics/`: pub/sub, and direct messages to single nodes
+//! - `topics/`: pub/sub, and direct messages to single nodes; `messaging`: their commands
 //! - `atomic/`: atomic commands, which run on a key's home node
 //! - `consensus/`: Raft, whose leader executes them if a majority is required
-//! - `peer/`: replication, anti-entropy, snapshots and readiness
+//! - `replication/`: frames, anti-entropy, snapshots and readiness
 //! - `expiry`: the removal of expired keys
 //! - `staging`: transactions that can be rolled back
 //! - `disk/`: writing and restoring the data file

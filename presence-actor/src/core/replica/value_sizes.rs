@@ -1,7 +1,7 @@
 //! Size limits of values: the configured ones, and a lower one while a member is older than 0.1.4.
 
+use super::Replica;
 use crate::checks::check_size;
-use crate::core::Replica;
 use crate::error::Result;
 use crate::limits::MAX_UNFRAGMENTED_BYTES;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use headcount_cluster::Origin;
 use headcount_cluster::codec::CodecError;
 
-use crate::core::Replica;
+use super::Replica;
 use crate::dot::OriginIx;
 use crate::error::Result;
 use crate::op::Action;
