@@ -179,7 +179,7 @@ impl<A: Hosted> Here<A> {
         let state_bytes = snapshot.len() - header_bytes;
         let base = inner.base_state_bytes.get();
         let is_exempt = state_bytes <= base + (base / 4).max(MIN_GROWTH_AT_MEMORY_LIMIT_BYTES);
-        let has_room = cell.kind.services.store.read(|view| view.has_room());
+        let has_room = cell.kind.services.store.has_room();
         let written = encoded.and_then(|()| Ok(cell.save_with(snapshot, reach, is_exempt)?));
         match &written {
             Ok(()) if has_room || !is_exempt => inner.base_state_bytes.set(state_bytes),

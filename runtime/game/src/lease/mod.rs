@@ -138,7 +138,7 @@ impl NodeServices {
 
     /// Whether a member runs a release that knows no copies, sleep or alarms.
     pub(crate) fn has_older_peer(&self) -> bool {
-        self.store.read(|view| view.has_peer_before_0_1_4())
+        self.store.has_peer_before_0_1_4()
     }
 
     /// Whether the node runs in a simulation.
