@@ -79,6 +79,8 @@ async fn other_clients_see_plain_keys_and_a_prefix_isolates_deployments() {
 #[tokio::test]
 async fn connects_by_unix_socket_database_number_and_supplied_clients() {
     let server = Server::start().await;
+    // Redis opens its port before its socket, but replies only once it has both.
+    server.presence("first").await.get("k").await.unwrap();
     let by_socket = RedisPresence::builder()
         .unix_socket(server.socket())
         .database(3)
