@@ -2,12 +2,12 @@
 //!
 //! Operations follow the manual. They run one after another, and each stop waits until all servers
 //! are ready, as in Kubernetes. Faults occur at any time, but stop at most a minority of the servers
-//! at once, so that no correct server loses all its copies.
+//! at once, and none that holds the only copy of its writes, so that no correct server loses data.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use headcount::HomeRequires;
+use headcount::{HomeRequires, MemberState};
 
 use crate::full::World;
 use crate::full::machine::node_address;
@@ -131,7 +131,7 @@ impl Operator {
             } else if let Fault::Crash { node } | Fault::PowerOff { node } | Fault::Leave { node } =
                 fault
             {
-                if may_stop(world, node) {
+                if may_stop(world, node) && !hold_only_copies(world, &[node]) {
                     world.inject(&fault);
                 }
             } else {
@@ -155,6 +155,7 @@ impl Operator {
         if !others.is_empty()
             && others.iter().all(|it| is_ready(world, *it))
             && !is_any_leaving(world)
+            && !hold_only_copies(world, &lost)
         {
             for machine in lost {
                 world.power_off_machine(machine);
@@ -334,6 +335,25 @@ fn may_stop(world: &World, machine: usize) -> bool {
         .filter(|it| **it != machine && !is_ready(world, **it))
         .count();
     others == 0 || 2 * (others + 1) < servers.len().min(world.simulation.names.len())
+}
+
+/// Whether these machines have no disks, and confirm writes without any of the other servers.
+fn hold_only_copies(world: &World, machines: &[usize]) -> bool {
+    let config = &world.simulation.config;
+    let is_among_them = |name: &str| machines.iter().any(|it| world.machines[*it].name() == name);
+    let is_cut_off = |machine: &usize| {
+        world.machines[*machine].node().is_some_and(|node| {
+            let members = node.members().current();
+            is_ready(world, *machine)
+                && node.linked().into_iter().all(|peer| {
+                    is_among_them(peer.node.as_str()) || !members.contains(&(peer, MemberState::Up))
+                })
+        })
+    };
+    config.home_requires == HomeRequires::Any
+        && config.data_dir.is_none()
+        && machines.len() < servers(world).len()
+        && machines.iter().any(is_cut_off)
 }
 
 fn set_clients_cut(world: &World, machine: usize, is_cut: bool) {

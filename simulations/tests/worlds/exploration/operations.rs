@@ -7,6 +7,10 @@ use crate::inspect::secs;
 
 /// Runs a plan of one step. `expected` has each final server with the number of its starts.
 fn assert_servers_after(step: &str, simulation: Simulation, expected: &'static str) {
+    assert_servers_after_steps(&format!("[7000, {step}]"), simulation, expected);
+}
+
+fn assert_servers_after_steps(steps: &str, simulation: Simulation, expected: &'static str) {
     type Starts = std::collections::BTreeMap<String, u64>;
 
     let simulation = simulation.tick(secs(1) / 20).node(async |server| {
@@ -29,7 +33,7 @@ fn assert_servers_after(step: &str, simulation: Simulation, expected: &'static s
         assert_eq!(counted, Ok(starts.values().sum::<u64>() as i64));
     });
     exploration.replay(&format!(
-        r#"{{"version": 1, "seed": 1, "storm_ms": 9000, "steps": [[7000, {step}]]}}"#
+        r#"{{"version": 1, "seed": 1, "storm_ms": 9000, "steps": [{steps}]}}"#
     ));
 }
 
@@ -81,6 +85,21 @@ fn a_zone_fails_as_a_whole_but_crashes_spare_the_majority() {
     );
     let crashes = r#"{"faults": [{"crash": {"node": 0}}, {"crash": {"node": 1}}]}"#;
     assert_servers_after(crashes, Simulation::new(0), "n0:2 n1:1 n2:1");
+}
+
+#[test]
+fn a_server_with_the_only_copy_of_its_writes_is_not_stopped() {
+    let cut = r#"{"faults": [{"cut": {"from": 0, "to": 1}}, {"cut": {"from": 1, "to": 0}}]}"#;
+    for stop in [
+        r#"{"faults": [{"crash": {"node": 0}}]}"#,
+        r#"{"lose_zone": {"node": 0, "ms": 500}}"#,
+    ] {
+        let steps = format!("[4000, {cut}], [8500, {stop}]");
+        let simulation = || Simulation::new(0).nodes(2);
+        assert_servers_after_steps(&steps, simulation(), "n0:1 n1:1");
+        let with_disks = simulation().configure(|it| it.data_dir = Some("data".into()));
+        assert_servers_after_steps(&steps, with_disks, "n0:2 n1:1");
+    }
 }
 
 #[test]
