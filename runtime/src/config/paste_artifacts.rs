@@ -1,8 +1,11 @@
-//! Diagnostics for characters that are copied along with settings from a web page, chat or word
-//! processor.
+//! Diagnostics for characters that are copied along with settings from a web page, a chat, a word
+//! processor or a Windows path.
 //!
 //! The TOML parser reports such a character as an error about a key or a value, which is confusing
 //! because the line looks correct.
+
+pub(super) const BACKSLASH_ADVICE: &str = "between double quotes, a backslash begins an escape \
+    sequence; put a Windows path in single quotes, as in 'C:\\games\\data'";
 
 /// Describes the paste artifact in a line that failed to parse, if there is one.
 pub(super) fn describe(line: &str) -> Option<String> {
@@ -20,6 +23,7 @@ pub(super) fn describe(line: &str) -> Option<String> {
     for (column, character) in (1..).zip(line.chars()) {
         is_quoted ^= character == '"';
         let (what, advice) = match character {
+            '\\' if is_quoted && !line.contains(r"\\") => return Some(BACKSLASH_ADVICE.to_owned()),
             _ if is_quoted => continue,
             '#' => break,
             '\u{a0}' | '\u{2007}' | '\u{202f}' => {
@@ -45,6 +49,13 @@ pub(super) fn describe(line: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use crate::config::Layers;
+
+    #[test]
+    fn windows_refuses_a_path_whose_backslashes_happen_to_be_valid_escapes() {
+        let read = |text| Layers::new().text("h.toml", text);
+        assert_eq!(read(r#"data_dir = "C:\temp\new""#).is_err(), cfg!(windows));
+        read(r"data_dir = 'C:\temp\new'").unwrap();
+    }
 
     #[test]
     fn paste_artifacts_are_identified() {
@@ -74,6 +85,8 @@ mod tests {
                 "\u{200b}name = \"a\"",
                 "line 1: column 1 has an invisible character",
             ),
+            (r#"data_dir = "C:\Users\me""#, "in single quotes"),
+            (r#"data_dir = "data\""#, "in single quotes"),
         ] {
             let error = Layers::new().text("h.toml", text).unwrap_err().to_string();
             assert!(error.contains(expected), "{text:?}: {error}");

@@ -16,6 +16,7 @@ use headcount_presence::limits::{
 };
 
 use super::error::ConfigError;
+use super::paste_artifacts::BACKSLASH_ADVICE;
 use super::redis::{DESCRIBED, is_redis_url, redact_url};
 use super::{Config, RespMode};
 
@@ -442,7 +443,7 @@ impl Setting {
                 *field(config) = Some(parse_text(value).ok_or_else(|| invalid("a string"))?);
             }
             Field::Path(field) => {
-                *field(config) = Some(parse_text(value).ok_or_else(|| invalid("a path"))?.into());
+                *field(config) = Some(parse_path(value).map_err(|it| invalid(&it))?);
             }
             Field::Keys(field) => {
                 let redacted = |why: &str| {
@@ -630,6 +631,17 @@ pub(super) fn check_ranges(config: &Config) -> Result<(), ConfigError> {
     SETTINGS
         .iter()
         .try_for_each(|setting| setting.check_range(&mut config))
+}
+
+/// The error says what is allowed.
+fn parse_path(value: &Value) -> Result<PathBuf, String> {
+    let text = parse_text(value).ok_or("a path")?;
+    if cfg!(windows) && text.contains(|it| it < ' ') {
+        return Err(format!(
+            "a path without control characters ({BACKSLASH_ADVICE})"
+        ));
+    }
+    Ok(text.into())
 }
 
 fn parse_text(value: &Value) -> Option<String> {

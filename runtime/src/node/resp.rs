@@ -130,7 +130,7 @@ impl headcount_resp::Node for Served {
             let noun = if keys == 1 { "key" } else { "keys" };
             match flush_copies::keep(disk.path.clone(), reserved, keys, self.0.shared.now()).await {
                 Ok(copy) => {
-                    warn!(%node, "a FLUSHALL or FLUSHDB is deleting {keys} {noun}; `headcount restore {}`, with this node's --config, brings the data back", copy.display());
+                    warn!(%node, "a FLUSHALL or FLUSHDB is deleting {keys} {noun}; `headcount restore \"{}\"`, with this node's --config, brings the data back", copy.display());
                 }
                 Err(error) => {
                     warn!(%node, "a FLUSHALL or FLUSHDB is deleting {keys} {noun}, and this node cannot keep a copy: {error}");

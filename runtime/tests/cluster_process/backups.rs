@@ -294,7 +294,9 @@ fn a_flush_is_logged_disconnects_owners_and_can_be_undone() {
         .unwrap()
         .strip_prefix("headcount ")
         .unwrap();
-    b.tool_succeeds(command, "restored 8 keys");
+    // The path may contain spaces.
+    assert!(command.starts_with("restore \"") && command.ends_with('"'));
+    b.tool_succeeds(&command.replace('"', ""), "restored 8 keys");
     assert_eq!(contents(a.connect()), expected);
 }
 

@@ -15,6 +15,9 @@ pub(super) const MAX_LINE_BYTES: usize = 16 << 20;
 /// The maximum number of lines queued for execution.
 const MAX_QUEUED_LINES: usize = 16;
 
+/// Windows programs put this at the start of a UTF-8 file, and several files may have been joined.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
 /// One line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Line {
@@ -94,6 +97,9 @@ fn read_line(input: &mut impl BufRead, max_bytes: usize) -> io::Result<Option<Li
         return Ok(None);
     }
     if line.len() <= max_bytes || line.ends_with(b"\n") {
+        if line.starts_with(BYTE_ORDER_MARK) {
+            line.drain(..BYTE_ORDER_MARK.len());
+        }
         return Ok(Some(Line::Text(line)));
     }
     input.skip_until(b'\n')?;
@@ -121,6 +127,12 @@ mod tests {
     fn the_last_line_is_read_without_a_trailing_newline() {
         assert_eq!(read(b"a\n\nb", 10), [text("a\n"), text("\n"), text("b")]);
         assert_eq!(read(b"", 10), []);
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_dropped_only_before_a_command() {
+        let lines = read("\u{feff}a\n\u{feff}b \u{feff}".as_bytes(), 10);
+        assert_eq!(lines, [text("a\n"), text("b \u{feff}")]);
     }
 
     #[test]
