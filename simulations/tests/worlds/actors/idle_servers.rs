@@ -1,10 +1,10 @@
 //! What game servers cost while no match begins or ends.
 
-use headcount::actors::{MatchStatus, ServerOptions};
+use headcount::actors::MatchStatus;
 use headcount_simulations::World;
 use serde_json::{Value, json};
 
-use super::servers::{duel, on, queue, run, status};
+use super::servers::{on, run, status};
 use super::tally::spawn;
 use crate::inspect::secs;
 
@@ -55,7 +55,10 @@ fn an_idle_offer_rarely_renews_its_matches_and_each_lasts_for_thirty_seconds() {
 #[cfg(debug_assertions)]
 #[test]
 fn a_pass_does_not_read_the_offers_that_have_not_changed() {
+    use headcount::actors::ServerOptions;
     use headcount_presence::internal::visited_entries;
+
+    use super::servers::{duel, queue};
 
     const SERVERS: u64 = 300;
     run(|world| {
