@@ -184,6 +184,11 @@ impl State {
         self.peers.may_be_cut_off()
     }
 
+    /// Whether more than half of them are.
+    pub fn is_outnumbered(&self) -> bool {
+        self.peers.is_outnumbered()
+    }
+
     /// The nodes that are Up or are about to be Up again, this one included.
     pub fn running_nodes(&self) -> BTreeSet<NodeId> {
         self.peers

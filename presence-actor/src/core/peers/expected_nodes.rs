@@ -9,10 +9,12 @@
 //! | [`up_count`](Peers::up_count) | health | the same |
 //! | [`sees_majority`](Peers::sees_majority) | whether a claim is doubtful | Down |
 //! | [`may_be_cut_off`](Peers::may_be_cut_off) | whether a save is confirmed | Down, unless crashed |
+//! | [`is_outnumbered`](Peers::is_outnumbered) | the same for a durable room, and who loses a tied vote | the same |
 //! | [`overlaps_every_majority`](Peers::overlaps_every_majority) | whether expired keys are removed | Down with data, or timed out while this node was in a minority |
 //! | [`is_majority_of_known`](Peers::is_majority_of_known) | whether Raft may start | Down or timed out |
 //! | [`running_nodes`](Peers::running_nodes) | who votes on conflicting claims | only those that are rejoining |
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -166,11 +168,22 @@ impl Peers {
 
     /// Whether at least half of the members that have not crashed are Down.
     pub(crate) fn may_be_cut_off(&self) -> bool {
-        let running = || {
+        self.compare_sides().is_le()
+    }
+
+    /// Whether more than half of them are.
+    pub(crate) fn is_outnumbered(&self) -> bool {
+        self.compare_sides().is_lt()
+    }
+
+    /// Compares the number of members that are Up with that of the others that have not crashed.
+    fn compare_sides(&self) -> Ordering {
+        let count = |is_up: bool| {
             self.counted()
-                .filter(|peer| !self.has_crashed(peer.member.origin()))
+                .filter(|peer| peer.up == is_up && !self.has_crashed(peer.member.origin()))
+                .count()
         };
-        2 * running().filter(|peer| peer.up).count() < running().count()
+        (1 + count(true)).cmp(&count(false))
     }
 
     /// Whether this node and the selected peers are at least half of the nodes that may have data.

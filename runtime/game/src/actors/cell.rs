@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::actor_future::LayoutCache;
+use super::allowance::Allowance;
 use super::backups::outgoing::Outgoing;
 use super::forwarding::HeldMessages;
 use super::kind::ActorKind;
@@ -136,6 +137,7 @@ pub(super) struct ActorCell<A: Hosted> {
     /// Whether the actor has called `ctx.stop()`. It is set before a reply can reveal that.
     pub(super) is_stopping: AtomicBool,
     pub(super) outgoing: Mutex<Outgoing>,
+    pub(super) allowance: Allowance,
     state: Mutex<CellState<A>>,
 }
 
@@ -183,6 +185,7 @@ impl<A: Hosted> ActorCell<A> {
             thread,
             is_stopping: AtomicBool::new(false),
             outgoing,
+            allowance: Allowance::default(),
             state: Mutex::new(state),
         }
     }

@@ -4,7 +4,10 @@
 //! During a partition no side knows the size of the others, so the decision is made at the heal.
 //! Every node votes for the claim that it had before the others arrived, and so the side with the
 //! most members wins. Until then, each node keeps using that claim, and no claim can be changed.
+//!
+//! A node that stops during the heal can tie the vote. The side that was last outnumbered then loses.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +43,8 @@ struct Vote {
     claim: Option<String>,
     /// How many running nodes the voter knows. The caller may have met only a part of its side.
     nodes: usize,
+    /// When the voter last could not reach most nodes, in Unix milliseconds.
+    outnumbered_at: Option<u64>,
 }
 
 /// The result of a vote.
@@ -84,24 +89,30 @@ impl Conflict {
             .collect();
         let choices: Vec<_> = votes
             .values()
-            .filter_map(|vote| PlacementClaim::parse(vote.claim.as_ref()?.as_bytes()))
+            .filter_map(|vote| {
+                Some((
+                    PlacementClaim::parse(vote.claim.as_ref()?.as_bytes())?,
+                    vote,
+                ))
+            })
             .collect();
         // The heal gives hosts new terms, which not every voter has seen yet.
-        let count = |claim: &PlacementClaim| {
-            choices
-                .iter()
-                .filter(|it| it.is_same_instance(claim))
-                .count()
+        let votes_for = |claim: &PlacementClaim| -> Vec<&Vote> {
+            let matching = choices.iter().filter(|(it, _)| it.is_same_instance(claim));
+            matching.map(|(_, vote)| *vote).collect()
         };
         let is_known =
             |vote: &PlacementClaim| self.claims.iter().any(|it| it.is_same_instance(vote));
         let winner = self.claims.iter().max_by_key(|it| {
             // A host that has not answered would have voted for its own claim.
             let lacks_a_vote = !votes.contains_key(&it.node);
+            let side = votes_for(it);
+            let outnumbered_at = side.iter().filter_map(|vote| vote.outnumbered_at).max();
             (
-                count(it),
+                side.len(),
                 !it.is_minority,
                 lacks_a_vote,
+                Reverse(outnumbered_at),
                 it.epoch,
                 it.to_string(),
             )
@@ -109,18 +120,53 @@ impl Conflict {
         let expected = votes.values().map(|vote| vote.nodes).max()?;
         Some(Tally {
             winner,
-            votes: count(winner),
+            votes: votes_for(winner).len(),
             voters: votes.len(),
-            is_complete: votes.len() >= expected && choices.iter().all(is_known),
+            is_complete: votes.len() >= expected && choices.iter().all(|(it, _)| is_known(it)),
         })
     }
 
-    /// How many claims that share their field of snapshots with this one arrived before it.
-    pub(super) fn position_in_epoch(&self, claim: &PlacementClaim) -> usize {
+    /// The snapshot or pointer that belongs to one of the claims.
+    pub(super) fn snapshot_of(&self, kind: &ActorKind, claim: &PlacementClaim) -> Option<Bytes> {
+        let epoch = self.snapshot_epoch(kind, claim);
         let earlier = self.claims.iter().take_while(|it| *it != claim);
-        earlier
-            .filter(|it| it.epoch == claim.epoch && it.creation_id == claim.creation_id)
-            .count()
+        let position = earlier
+            .filter(|it| {
+                it.creation_id == claim.creation_id && self.snapshot_epoch(kind, it) == epoch
+            })
+            .count();
+        // Only a running instance writes snapshots, so it is the other that has moved one.
+        let is_running = claim.has_host() && epoch == claim.epoch;
+        kind.moved_snapshot(claim, epoch)
+            .filter(|_| !is_running)
+            .or_else(|| {
+                kind.concurrent_snapshots(claim, epoch)
+                    .get(position)
+                    .cloned()
+            })
+            .or_else(|| {
+                kind.nearest_snapshot(&PlacementClaim {
+                    epoch,
+                    ..claim.clone()
+                })
+            })
+    }
+
+    /// A new host makes its claim before it stores a snapshot. Until then the claim has its
+    /// predecessor's, and the other side's epoch may lie between the two.
+    fn snapshot_epoch(&self, kind: &ActorKind, claim: &PlacementClaim) -> u64 {
+        let is_only_of_another_side = |epoch: u64| {
+            self.claims
+                .iter()
+                .any(|it| it.epoch == epoch && it.creation_id == claim.creation_id)
+                && kind.moved_snapshot(claim, epoch).is_none()
+                && kind.concurrent_snapshots(claim, epoch).is_empty()
+        };
+        kind.snapshots(claim)
+            .map(|(epoch, _)| epoch)
+            .filter(|it| *it == claim.epoch || *it < claim.epoch && !is_only_of_another_side(*it))
+            .max()
+            .unwrap_or(claim.epoch)
     }
 }
 
@@ -139,6 +185,7 @@ fn handle_vote(services: &NodeServices, request: IncomingRequest) {
     let vote = Vote {
         claim: claim.map(|it| it.to_string()),
         nodes: services.store.read(|view| view.running_nodes().len()),
+        outnumbered_at: services.outnumbered_at.lock().map(|at| at.0),
     };
     request.responder.reply(json::record(&vote).into());
 }

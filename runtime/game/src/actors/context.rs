@@ -80,8 +80,6 @@ pub(super) struct HereInner<A: Hosted> {
     pub(super) seating: RefCell<Seating>,
     pub(super) wants_snapshot: Flag<bool>,
     pub(super) last_snapshot_at: Flag<Option<Instant>>,
-    /// The size of the actor's own JSON when it was restored, or last saved below the memory limit.
-    pub(super) base_state_bytes: Flag<usize>,
     /// The number of handlers that have not replied yet.
     pub(super) pending_replies: Flag<u32>,
     pub(super) writes: RefCell<Option<Box<PendingWrites>>>,
@@ -115,7 +113,6 @@ impl<A: Hosted> Here<A> {
             seating: RefCell::new(seating),
             wants_snapshot: Flag::default(),
             last_snapshot_at: Flag::default(),
-            base_state_bytes: Flag::default(),
             pending_replies: Flag::default(),
             writes: RefCell::default(),
             desired: Flag::new(DesiredState::Run),

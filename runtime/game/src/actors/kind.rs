@@ -243,27 +243,18 @@ impl ActorKind {
             .map(|(_, snapshot)| snapshot)
     }
 
-    /// The snapshot or pointer of one of several conflicting claims. `position` counts those with the
-    /// same epoch that reached this node before it.
-    pub(super) fn snapshot_in_conflict(
-        &self,
-        claim: &PlacementClaim,
-        position: usize,
-    ) -> Option<Bytes> {
-        let (key, field) = (
-            self.key("saved", &claim.creation_id),
-            claim.epoch.to_string(),
-        );
-        let moved = self.field(claim, &[CONFLICT_FIELD_PREFIX, &field].concat());
-        let values = self
-            .services
+    /// The snapshots of an epoch that several sides of a partition have used, in the order in which
+    /// they reached this node.
+    pub(super) fn concurrent_snapshots(&self, claim: &PlacementClaim, epoch: u64) -> Vec<Bytes> {
+        let (key, field) = (self.key("saved", &claim.creation_id), epoch.to_string());
+        self.services
             .store
-            .read(|view| view.conflicting_values(key.as_bytes(), Some(field.as_bytes())));
-        // Only a running instance writes snapshots, so it is the other that has moved one.
-        moved
-            .filter(|_| !claim.has_host())
-            .or_else(|| values.get(position).cloned())
-            .or_else(|| self.nearest_snapshot(claim))
+            .read(|view| view.conflicting_values(key.as_bytes(), Some(field.as_bytes())))
+    }
+
+    /// The one of those that a running instance has moved aside, in order to store its own.
+    pub(super) fn moved_snapshot(&self, claim: &PlacementClaim, epoch: u64) -> Option<Bytes> {
+        self.field(claim, &format!("{CONFLICT_FIELD_PREFIX}{epoch}"))
     }
 
     /// Stores the snapshot that has won a vote, for a claim that has yet to be made.
@@ -510,7 +501,10 @@ impl ActorKind {
         self.services.store.hdel(key, field).map(drop)
     }
 
-    fn snapshots(&self, claim: &PlacementClaim) -> impl Iterator<Item = (u64, Bytes)> + use<> {
+    pub(super) fn snapshots(
+        &self,
+        claim: &PlacementClaim,
+    ) -> impl Iterator<Item = (u64, Bytes)> + use<> {
         let fields = self
             .services
             .store

@@ -12,6 +12,7 @@
 //!   `conflicts` (the vote after a partition), `stats` (metrics)
 //! - on a host: `host/` (placement), `cell` (the mailbox), `forwarding` (undelivered messages),
 //!   `task`, `driver` and `actor_future` (the actor's task), `snapshot` (saves and awards),
+//!   `confirmation` (when a save counts), `allowance` (saves at the memory limit),
 //!   `supervision` (restarts), `alarm`, `message_registry`, `seat_assignment` (a match's players)
 //! - `backups/`: the copies of periodic snapshots on a few other nodes
 //! - `matchmaking/`: pools, queues and the matchmaker
@@ -20,10 +21,12 @@
 mod actor_future;
 mod actor_ref;
 mod alarm;
+mod allowance;
 #[doc(hidden)] // for the node
 pub mod backups;
 mod cell;
 mod cold_start;
+mod confirmation;
 #[doc(hidden)] // for the node
 pub mod conflicts;
 mod context;

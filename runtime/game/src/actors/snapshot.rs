@@ -17,7 +17,6 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::backups::outgoing::Reach;
-use super::conflicts::Conflict;
 use super::seat_assignment::Seating;
 use super::{ActorError, Here, Hosted, json};
 use crate::leaderboard::award::award;
@@ -25,12 +24,6 @@ use crate::lease::RETRY_BACKOFF;
 
 /// The minimum interval between snapshots. Seat changes, alarms, awards and awaited saves bypass it.
 pub(super) const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
-
-const CONFIRMATION_RETRY: Duration = Duration::from_millis(100);
-
-/// At the memory limit, a saved state may still grow by a quarter, or by this much if that is more.
-/// An actor whose state cannot be saved does not survive its host.
-const MIN_GROWTH_AT_MEMORY_LIMIT_BYTES: usize = 1024;
 
 /// What the first line of a snapshot holds besides the seats. Release 0.1.2 ignores these fields.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -171,21 +164,13 @@ impl<A: Hosted> Here<A> {
         };
         let mut snapshot = header.encode(&inner.seating.borrow());
         snapshot.push(b'\n');
-        let header_bytes = snapshot.len();
         let encoded = append_checked(&mut snapshot, &saved).map_err(ActorError::invalid);
         let saved_bytes = &cell.kind.services.snapshot_bytes;
         saved_bytes.fetch_add(snapshot.len() as u64, Ordering::Relaxed);
-        // The header must be able to grow at the memory limit, or no alarm could be recorded.
-        let state_bytes = snapshot.len() - header_bytes;
-        let base = inner.base_state_bytes.get();
-        let is_exempt = state_bytes <= base + (base / 4).max(MIN_GROWTH_AT_MEMORY_LIMIT_BYTES);
-        let has_room = cell.kind.services.store.has_room();
-        let written = encoded.and_then(|()| Ok(cell.save_with(snapshot, reach, is_exempt)?));
-        match &written {
-            Ok(()) if has_room || !is_exempt => inner.base_state_bytes.set(state_bytes),
-            Ok(()) => {}
+        let written = encoded.and_then(|()| Ok(cell.save(snapshot, reach)?));
+        if let Err(error) = &written {
             // This fails only if the node has closed.
-            Err(error) => drop(cell.kind.mark_outdated(&cell.claim(), &error.to_string())),
+            drop(cell.kind.mark_outdated(&cell.claim(), &error.to_string()));
         }
         // Retry a failed snapshot.
         inner.wants_snapshot.set(written.is_err());
@@ -220,14 +205,7 @@ impl<A: Hosted> Here<A> {
     pub(super) fn begin_save(&self) -> oneshot::Receiver<Result<(), ActorError>> {
         self.begin_write(None, async |here, written| {
             written?;
-            let limits = here.0.cell.kind.services.dispatcher.limits();
-            let deadline = Instant::now() + limits.home_wait;
-            while !(here.is_replicated().await? && here.is_claim_protected().await) {
-                if Instant::now() >= deadline {
-                    let reason = "not all nodes have confirmed its snapshot";
-                    return Err(ActorError::unknown(here.id(), reason));
-                }
-            }
+            here.0.cell.confirm_save().await?;
             // When the partition heals, the other side's instance replaces this one.
             let store = &here.0.cell.kind.services.store;
             if store.may_be_cut_off() {
@@ -265,7 +243,7 @@ impl<A: Hosted> Here<A> {
             _ => Error::OutcomeUnknown,
         };
         written.map_err(not_saved)?;
-        while !self.is_replicated().await.map_err(not_saved)? {}
+        while !self.0.cell.is_replicated().await.map_err(not_saved)? {}
         let services = &self.0.cell.kind.services;
         let creation_id = self.0.cell.claim().creation_id;
         let Award {
@@ -284,43 +262,6 @@ impl<A: Hosted> Here<A> {
                 outcome => return outcome,
             }
         }
-    }
-
-    /// Waits a limited time for the other nodes to apply this node's writes. Fails if the instance
-    /// has exited.
-    async fn is_replicated(&self) -> Result<bool, ActorError> {
-        let cell = &self.0.cell;
-        let store = &cell.kind.services.store;
-        // Without a lease, another host may have restored an earlier snapshot. In a conflict, this
-        // instance may be discarded.
-        if store.confirm_replication().await
-            && cell.can_act()
-            && Conflict::read(&cell.kind, &cell.id).is_none()
-        {
-            return Ok(true);
-        }
-        if cell.exit().is_some() {
-            return Err(self.exited());
-        }
-        sleep(CONFIRMATION_RETRY).await;
-        Ok(false)
-    }
-
-    /// Renews the claim if another side of a partition may replace it unnoticed. The host does so
-    /// too, but a second or two after the first save could be confirmed.
-    async fn is_claim_protected(&self) -> bool {
-        let cell = &self.0.cell;
-        let services = &cell.kind.services;
-        if !services.may_be_on_larger_side() {
-            return true;
-        }
-        let claim = cell.claim();
-        let renewal = cell.kind.swap_claim(&cell.id, Some(&claim), Some(&claim));
-        let is_renewed = renewal.await == Ok(true);
-        if !is_renewed {
-            sleep(CONFIRMATION_RETRY).await;
-        }
-        is_renewed
     }
 
     /// Requests an immediate snapshot, and then runs `finish` with its result in a task that does
@@ -343,7 +284,9 @@ impl<A: Hosted> Here<A> {
         let (sender, receiver) = oneshot::channel();
         let here = self.clone();
         tokio::task::spawn_local(async move {
-            let written = written.await.unwrap_or_else(|_| Err(here.exited()));
+            let written = written
+                .await
+                .unwrap_or_else(|_| Err(here.0.cell.exited_unconfirmed()));
             drop(sender.send(finish(&here, written).await));
             here.end_write(award.as_ref());
         });
@@ -368,13 +311,6 @@ impl<A: Hosted> Here<A> {
             *slot = None;
             self.0.cell.wake();
         }
-    }
-
-    fn exited(&self) -> ActorError {
-        ActorError::unknown(
-            self.id(),
-            "it stopped on this host before its snapshot was confirmed",
-        )
     }
 }
 

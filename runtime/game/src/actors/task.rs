@@ -187,11 +187,9 @@ impl<A: Hosted> ActorTask<A> {
         } = *self.startup.take().expect("a task restores its actor once");
         let (seating, saved) = Seating::parse(&snapshot)?;
         let header = Header::parse(&snapshot)?;
-        let state_bytes = saved.map_or(0, <[u8]>::len);
         let saved = saved.map(serde_json::from_slice).transpose()?;
         let here = Here::new(Arc::clone(&self.cell), seating, data);
         here.0.next_event_number.set(header.next_event.unwrap_or(0));
-        here.0.base_state_bytes.set(state_bytes);
         here.0.has_stopped.set(header.has_stopped);
         let now = self.cell.kind.services.store.now();
         let alarm = AlarmState::restore(&header, self.failures.alarm, now);

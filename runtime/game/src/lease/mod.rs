@@ -21,7 +21,7 @@ use std::time::Duration;
 
 pub(crate) use headcount_cluster::backoff::RETRY_BACKOFF;
 use headcount_cluster::executor::{sleep, timeout, timeout_at};
-use headcount_cluster::{Member, MemberDetails, NodeId, Origin};
+use headcount_cluster::{Member, MemberDetails, NodeId, Origin, WallMs};
 use headcount_presence::{Change, ClusterPresence, Error, HomeRequires};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -70,6 +70,8 @@ pub struct NodeServices {
     /// This node's `zone` setting.
     pub zone: Option<String>,
     topology: Mutex<Arc<Topology>>,
+    /// When this node was last on what may have been the smaller side of a partition.
+    pub(crate) outnumbered_at: Mutex<Option<WallMs>>,
     initial_origin: Origin,
     next_token: AtomicU64,
     instances: Mutex<SharedInstances>,
@@ -87,6 +89,7 @@ impl NodeServices {
     ) -> Self {
         Self {
             topology: Mutex::new(Arc::new(Topology::new(me, zone.as_deref(), &[]))),
+            outnumbered_at: Mutex::default(),
             leases: LeaseState::new(timing, dispatcher.limits().home_requires),
             copies,
             zone,
@@ -129,6 +132,9 @@ impl NodeServices {
     /// Records the current members.
     pub fn update_topology(&self, me: &Member, others: &[MemberDetails]) {
         *self.topology.lock() = Arc::new(Topology::new(me, self.zone.as_deref(), others));
+        if self.store.is_outnumbered() {
+            *self.outnumbered_at.lock() = Some(self.store.now());
+        }
     }
 
     /// The members and their zones, at most one gossip interval ago.

@@ -77,6 +77,7 @@ impl Store {
         is_closed() -> bool;
         running_nodes() -> BTreeSet<NodeId>;
         may_be_cut_off() -> bool;
+        is_outnumbered() -> bool;
         has_room() -> bool;
         has_peer_before_0_1_4() -> bool;
         merged_peers() -> BTreeSet<Origin>;

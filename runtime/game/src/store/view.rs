@@ -71,6 +71,7 @@ impl<'a> View<'a> {
         may_be_rejoining(node: &NodeId) -> bool;
         sees_majority() -> bool;
         may_be_cut_off() -> bool;
+        is_outnumbered() -> bool;
         merged_peers() -> BTreeSet<Origin>;
         has_merged_all_peers() -> bool;
 

@@ -15,6 +15,7 @@ use headcount::{HomeRequires, Node, Presence as _, Watching as _};
 use headcount_simulations::{Simulation, World, seeds};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::full_memory::{LIMIT_BYTES, fill_memory};
 use super::supervision::run_command;
 use super::tally::{NODES, run_scenario};
 use crate::inspect::{field, secs, value};
@@ -175,6 +176,23 @@ fn change(world: &mut World, node: &str, id: &'static str, next: &'static str, s
             room.save(next.as_bytes()).unwrap();
         }
     });
+}
+
+/// Changes the state of a node's only room. Returns whether its snapshot was confirmed.
+fn save_and_confirm(world: &mut World, node: &str, next: &str, needs_all_nodes: bool) -> bool {
+    let (process, next) = (process(node).unwrap(), next.to_owned());
+    world.on(node, async move |_| {
+        let confirming = {
+            let mut rooms = process.rooms.borrow_mut();
+            let (room, state) = rooms.values_mut().next().unwrap();
+            *state = next;
+            if room.save(state.as_bytes()).is_err() {
+                return false;
+            }
+            room.confirm(needs_all_nodes)
+        };
+        confirming.await
+    })
 }
 
 /// Starts the watchdog of each process.
@@ -624,17 +642,8 @@ fn a_confirmed_save_of_a_room_is_on_its_backup_nodes_or_on_all() {
     for needs_all_nodes in [false, true] {
         run_scenario(cluster(1, Any, None).nodes(5), |world| {
             create(world, "n0", "a", "first").unwrap();
-            let host = process("n0").unwrap();
-            let is_confirmed = world.on("n0", async move |_| {
-                let confirming = {
-                    let rooms = host.rooms.borrow();
-                    let (room, _) = rooms.values().next().unwrap();
-                    room.save(b"second").unwrap();
-                    room.confirm(needs_all_nodes)
-                };
-                confirming.await
-            });
-            assert!(is_confirmed);
+            assert!(save_and_confirm(world, "n0", "second", needs_all_nodes));
+
             let has_copy = |node: &&str| world.node(node).stats().presence.actor_copies > 0;
             let copies = world.running().into_iter().filter(has_copy).count();
             let entries = world.read("n1", async |presence| {
@@ -652,6 +661,50 @@ fn a_confirmed_save_of_a_room_is_on_its_backup_nodes_or_on_all() {
                 rooms.values().map(|it| it.1.clone()).collect::<Vec<_>>()
             });
             assert_eq!(restored.collect::<Vec<_>>(), ["second"]);
+        });
+    }
+}
+
+#[test]
+fn an_awaited_save_of_a_room_is_confirmed_only_on_the_larger_side() {
+    run_scenario(cluster(1, Any, None), |world| {
+        create(world, "n0", "a", "first").unwrap();
+        world.partition(&["n2"], &["n0", "n1"]);
+        world.until("both sides run it", secs(9), |_| instances("a").len() == 2);
+        assert!(!save_and_confirm(world, "n2", "discarded", true));
+        assert!(save_and_confirm(world, "n0", "kept", true));
+    });
+}
+
+#[test]
+fn an_awaited_save_of_a_room_survives_if_its_host_is_paused_through_the_heal() {
+    run_scenario(cluster(1, Any, None), |world| {
+        create(world, "n0", "a", "first").unwrap();
+        world.partition(&["n2"], &["n0", "n1"]);
+        assert!((0..9).any(|_| save_and_confirm(world, "n0", "kept", true)));
+        world.pause("n0");
+        world.until("n2 runs it", secs(9), |_| instances("a").len() == 2);
+        world.heal();
+        world.run_for(secs(8));
+        world.resume("n0");
+        world.run_for(secs(7));
+        host_of("a", "kept");
+    });
+}
+
+#[test]
+fn at_the_memory_limit_a_room_is_saved_unless_it_keeps_growing() {
+    // With four nodes, a snapshot first goes to the backup nodes.
+    for nodes in [3, 4] {
+        let simulation = cluster(1, Any, None)
+            .nodes(nodes)
+            .configure(|config| config.limits.max_memory_bytes = LIMIT_BYTES);
+        run_scenario(simulation, |world| {
+            create(world, "n0", "a", &"x".repeat(8000)).unwrap();
+            fill_memory(world);
+            let saved = [9000, 10_100, 10_000]
+                .map(|bytes| save_and_confirm(world, "n0", &"x".repeat(bytes), true));
+            assert_eq!(saved, [true, false, true]);
         });
     }
 }

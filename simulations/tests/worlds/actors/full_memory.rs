@@ -11,7 +11,7 @@ use super::sleep::wait_for_sleep;
 use super::tally::run_scenario;
 use crate::inspect::secs;
 
-const LIMIT_BYTES: usize = 1 << 20;
+pub(super) const LIMIT_BYTES: usize = 1 << 20;
 
 fn run(nodes: usize, home_requires: HomeRequires, scenario: impl FnOnce(&mut World) + Send) {
     let simulation = cluster::<true>(1, nodes).configure(move |config| {
@@ -21,7 +21,7 @@ fn run(nodes: usize, home_requires: HomeRequires, scenario: impl FnOnce(&mut Wor
     run_scenario(simulation, scenario);
 }
 
-fn fill_memory(world: &mut World) {
+pub(super) fn fill_memory(world: &mut World) {
     world.on("n0", async |presence| {
         presence
             .set("ballast", vec![0_u8; LIMIT_BYTES])

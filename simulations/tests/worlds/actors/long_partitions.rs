@@ -1,5 +1,6 @@
 //! The actors of the larger side survive a partition of any length, and lost nodes block nothing.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use futures::future::join_all;
@@ -147,6 +148,35 @@ fn the_larger_side_wins_if_a_host_fails_while_it_applies_the_vote() {
 }
 
 #[test]
+fn a_winner_that_was_changing_hosts_does_not_get_the_losers_snapshot() {
+    run(cluster::<false>(1, 4), 4, |world| {
+        world.partition(&["n3"], &NODES[..3]);
+        world.run_for(secs(8));
+        expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+        expect_gold(world, "n3", &Order::Add(7), 8);
+        world.power_off("n1");
+        // As if it had claimed its actors in the next odd epoch, and stored no snapshot yet.
+        world.on("n0", async |presence| {
+            let mut changed = 0;
+            for key in (0..GUILDS).map(|id| format!("headcount:actor:1:guild:{id}")) {
+                let claim = presence.get(&key).await.unwrap().unwrap();
+                let claim = str::from_utf8(&claim).unwrap();
+                if claim.starts_with("n1 ") && claim.contains(" 1 ") {
+                    presence
+                        .set(&key, claim.replace(" 1 ", " 3 "))
+                        .await
+                        .unwrap();
+                    changed += 1;
+                }
+            }
+            assert!(changed > 0);
+        });
+        heal(world);
+        expect_gold(world, "n3", &Order::Read, 101);
+    });
+}
+
+#[test]
 fn saves_of_the_larger_side_survive_if_their_host_is_paused_through_the_heal() {
     for nodes in [3, 4] {
         run(cluster::<false>(1, nodes), nodes, |world| {
@@ -166,6 +196,51 @@ fn saves_of_the_larger_side_survive_if_their_host_is_paused_through_the_heal() {
             world.resume("n0");
             heal(world);
             assert_eq!(order(world, "n2", &id, Order::Read).gold, 101);
+        });
+    }
+}
+
+#[test]
+fn the_larger_side_wins_if_one_of_its_two_nodes_stops_during_the_heal() {
+    for is_graceful in [true, false] {
+        run(cluster::<false>(1, 3), 3, |world| {
+            world.partition(&["n2"], &NODES[..2]);
+            world.run_for(secs(GRACE_SECONDS + 8));
+            expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+            expect_gold(world, "n2", &Order::AddAndWait(7), 8);
+            world.heal();
+            if is_graceful {
+                world.leave("n1");
+            } else {
+                world.crash("n1");
+            }
+            heal(world);
+            expect_gold(world, "n2", &Order::Read, 101);
+        });
+    }
+}
+
+#[test]
+fn a_save_that_has_waited_for_the_vote_is_confirmed_only_on_the_winning_side() {
+    for seed in seeds(0..2) {
+        let simulation = cluster::<false>(seed, 3).latency(secs(1) / 30..secs(1) / 10);
+        run(simulation, 3, |world| {
+            world.partition(&["n2"], &NODES[..2]);
+            world.run_for(secs(8));
+            expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+            expect_gold(world, "n2", &Order::Add(7), 8);
+            world.heal();
+            let guilds = guilds::<false>(&world.node("n2"));
+            let confirmed = world.on("n2", async move |_| {
+                let save = async |number: u32| {
+                    tokio::time::sleep(secs(1) / 70 * number).await;
+                    let guild = guilds.get((number as usize % GUILDS).to_string());
+                    Some(guild.ask(Order::AddAndWait(0)).await.ok()?.ok()?.gold)
+                };
+                join_all((0..400).map(save)).await
+            });
+            let gold: BTreeSet<u64> = confirmed.into_iter().flatten().collect();
+            assert_eq!(gold, [101].into());
         });
     }
 }

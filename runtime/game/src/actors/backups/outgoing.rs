@@ -118,18 +118,11 @@ impl OutgoingCopy {
 impl<A: Hosted> ActorCell<A> {
     /// Stores the actor's current state.
     pub(in crate::actors) fn save(&self, snapshot: Vec<u8>, reach: Reach) -> Result<(), Error> {
-        self.save_with(snapshot, reach, false)
-    }
-
-    /// Like [`save`](Self::save), and can ignore the memory limit.
-    pub(in crate::actors) fn save_with(
-        &self,
-        snapshot: Vec<u8>,
-        reach: Reach,
-        ignores_memory_limit: bool,
-    ) -> Result<(), Error> {
-        let ignores_memory_limit = ignores_memory_limit || reach == Reach::Final;
         let kind = &self.kind;
+        if kind.services.store.has_room() {
+            self.allowance.reset(&snapshot);
+        }
+        let ignores_memory_limit = reach == Reach::Final || self.allowance.covers(&snapshot);
         let claim = self.claim();
         let plan = kind.outbox.plan();
         let mut outgoing = self.outgoing.lock();
@@ -194,7 +187,9 @@ impl<A: Hosted> ActorCell<A> {
         if outgoing.copy.is_some() && outgoing.needs_all_nodes(&self.kind, &claim) {
             outgoing.replace_pointer(&self.kind, &claim);
         } else if let Some(copy) = outgoing.copy.as_mut().filter(|it| it.replicated < sequence) {
-            (self.kind).store_full(&claim, &encode_full(sequence, &copy.snapshot), false)?;
+            let full = encode_full(sequence, &copy.snapshot);
+            let ignores_memory_limit = self.allowance.covers(&copy.snapshot);
+            self.kind.store_full(&claim, &full, ignores_memory_limit)?;
             copy.replicated = sequence;
         }
         Ok(())

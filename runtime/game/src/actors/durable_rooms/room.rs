@@ -142,15 +142,19 @@ impl DurableRoom {
     pub fn confirm(&self, needs_all_nodes: bool) -> impl Future<Output = bool> + Send + use<> {
         let cell = Arc::clone(&self.run.cell);
         let sequence = cell.last_sequence();
-        let is_sent = !needs_all_nodes || cell.can_act() && cell.replicate_last_snapshot().is_ok();
+        let is_sent = needs_all_nodes && cell.can_act() && cell.replicate_last_snapshot().is_ok();
         async move {
+            let store = &cell.kind.services.store;
+            if needs_all_nodes {
+                // Unlike `save_and_wait`, this succeeds with exactly half of the nodes, as it does in 0.1.4.
+                return is_sent && cell.confirm_save().await.is_ok() && !store.is_outnumbered();
+            }
             let mut backoff = RETRY_BACKOFF;
-            while is_sent && cell.can_act() && !cell.is_backed_up(sequence) {
+            while cell.can_act() && !cell.is_backed_up(sequence) {
                 sleep(backoff.next_span()).await;
             }
-            let store = &cell.kind.services.store;
             // Without a lease, another host may have restored an earlier snapshot.
-            is_sent && store.confirm_replication().await && cell.can_act()
+            store.confirm_replication().await && cell.can_act()
         }
     }
 

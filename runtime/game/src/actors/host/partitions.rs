@@ -186,8 +186,7 @@ impl<A: Hosted> ActorHost<A> {
             if let Some(cell) = &cell {
                 cell.replace_pointer();
             }
-            kind.snapshot_in_conflict(winner, conflict.position_in_epoch(winner))
-                .unwrap_or_default()
+            conflict.snapshot_of(kind, winner).unwrap_or_default()
         };
         // The swap erases the conflict. If this host then fails, the next must still find the winner.
         // Awaited saves wait during a conflict, so none is newer.

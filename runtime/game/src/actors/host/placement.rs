@@ -454,6 +454,10 @@ impl<A: Hosted> ActorHost<A> {
         if !self.acquire_claim(id, Some(old), &new).await? {
             return Ok(false);
         }
+        // If a heal has come in between, the vote needs the snapshots of both sides.
+        if Conflict::read(&self.kind, id).is_some() {
+            return Ok(false);
+        }
         // The previous host may have died while it was stopping the actor as failed.
         let key = self.kind.key("saved", &new.creation_id);
         drop(self.kind.services.store.persist(key));
@@ -504,6 +508,7 @@ impl<A: Hosted> ActorHost<A> {
             term,
             self.runner.thread.clone(),
         ));
+        cell.allowance.reset(&snapshot);
         if self.stop.is_cancelled() {
             cell.request_state(DesiredState::Abort);
         }
