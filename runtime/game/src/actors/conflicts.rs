@@ -6,6 +6,7 @@
 //! most members wins. Until then, each node keeps using that claim, and no claim can be changed.
 //!
 //! A node that stops during the heal can tie the vote. The side that was last outnumbered then loses.
+//! A node that starts empty during the heal belongs to no side, so its vote counts last.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -43,6 +44,7 @@ struct Vote {
     claim: Option<String>,
     /// How many running nodes the voter knows. The caller may have met only a part of its side.
     nodes: usize,
+    was_on_a_side: bool,
     /// When the voter last could not reach most nodes, in Unix milliseconds.
     outnumbered_at: Option<u64>,
 }
@@ -109,10 +111,11 @@ impl Conflict {
             let side = votes_for(it);
             let outnumbered_at = side.iter().filter_map(|vote| vote.outnumbered_at).max();
             (
-                side.len(),
+                side.iter().filter(|vote| vote.was_on_a_side).count(),
                 !it.is_minority,
                 lacks_a_vote,
                 Reverse(outnumbered_at),
+                side.len(),
                 it.epoch,
                 it.to_string(),
             )
@@ -182,11 +185,15 @@ pub fn start(services: &Arc<NodeServices>) {
 
 fn handle_vote(services: &NodeServices, request: IncomingRequest) {
     let claim = own_claim(services, &request.value).ok().flatten();
+    let running = services.store.running_nodes();
+    let side = services.side.lock();
     let vote = Vote {
         claim: claim.map(|it| it.to_string()),
-        nodes: services.store.read(|view| view.running_nodes().len()),
-        outnumbered_at: services.outnumbered_at.lock().map(|at| at.0),
+        nodes: running.len(),
+        was_on_a_side: side.was_on_a_side(&running),
+        outnumbered_at: side.outnumbered_at.map(|at| at.0),
     };
+    drop(side);
     request.responder.reply(json::record(&vote).into());
 }
 

@@ -6,9 +6,11 @@
 //!   renewal
 //! - `threads`: the threads that run their tasks; `watchdog`: reports a blocked actor thread
 //! - `counters`: the metrics of hosted actors; `topology`: the zones of the nodes
+//! - `side`: this node's side of the last partition
 
 pub(crate) mod counters;
 pub mod renewal;
+mod side;
 mod threads;
 pub(crate) mod topology;
 pub(crate) mod watchdog;
@@ -21,7 +23,7 @@ use std::time::Duration;
 
 pub(crate) use headcount_cluster::backoff::RETRY_BACKOFF;
 use headcount_cluster::executor::{sleep, timeout, timeout_at};
-use headcount_cluster::{Member, MemberDetails, NodeId, Origin, WallMs};
+use headcount_cluster::{Member, MemberDetails, NodeId, Origin};
 use headcount_presence::{Change, ClusterPresence, Error, HomeRequires};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -30,6 +32,7 @@ use tokio_util::task::TaskTracker;
 
 use self::counters::KindCounters;
 use self::renewal::{LeaseState, LeaseTiming};
+use self::side::SideHistory;
 pub use self::threads::Threads;
 use self::topology::Topology;
 use crate::copies::CopyStore;
@@ -70,8 +73,7 @@ pub struct NodeServices {
     /// This node's `zone` setting.
     pub zone: Option<String>,
     topology: Mutex<Arc<Topology>>,
-    /// When this node was last on what may have been the smaller side of a partition.
-    pub(crate) outnumbered_at: Mutex<Option<WallMs>>,
+    pub(crate) side: Mutex<SideHistory>,
     initial_origin: Origin,
     next_token: AtomicU64,
     instances: Mutex<SharedInstances>,
@@ -87,14 +89,15 @@ impl NodeServices {
         copies: Arc<CopyStore>,
         zone: Option<String>,
     ) -> Self {
+        let store = Store::new(presence);
         Self {
             topology: Mutex::new(Arc::new(Topology::new(me, zone.as_deref(), &[]))),
-            outnumbered_at: Mutex::default(),
+            side: Mutex::new(SideHistory::new(&store, &me.node)),
             leases: LeaseState::new(timing, dispatcher.limits().home_requires),
             copies,
             zone,
             me: me.node.clone(),
-            store: Store::new(presence),
+            store,
             dispatcher,
             threads,
             leaving: CancellationToken::new(),
@@ -132,9 +135,7 @@ impl NodeServices {
     /// Records the current members.
     pub fn update_topology(&self, me: &Member, others: &[MemberDetails]) {
         *self.topology.lock() = Arc::new(Topology::new(me, self.zone.as_deref(), others));
-        if self.store.is_outnumbered() {
-            *self.outnumbered_at.lock() = Some(self.store.now());
-        }
+        self.side.lock().update(&self.store);
     }
 
     /// The members and their zones, at most one gossip interval ago.

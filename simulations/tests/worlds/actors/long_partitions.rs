@@ -221,6 +221,23 @@ fn the_larger_side_wins_if_one_of_its_two_nodes_stops_during_the_heal() {
 }
 
 #[test]
+fn nodes_that_start_during_the_heal_do_not_outvote_the_larger_side() {
+    for simulation in [cluster::<false>(1, 5), persistent(cluster::<false>(1, 5))] {
+        run(simulation, 3, |world| {
+            world.partition(&["n0", "n3", "n4"], &["n1", "n2"]);
+            world.run_for(secs(GRACE_SECONDS + 8));
+            expect_gold(world, "n1", &Order::AddAndWait(100), 101);
+            expect_gold(world, "n0", &Order::AddAndWait(7), 8);
+            world.boot("n3");
+            world.boot("n4");
+            world.run_for(secs(1) / 4);
+            heal(world);
+            expect_gold(world, "n0", &Order::Read, 101);
+        });
+    }
+}
+
+#[test]
 fn a_save_that_has_waited_for_the_vote_is_confirmed_only_on_the_winning_side() {
     for seed in seeds(0..2) {
         let simulation = cluster::<false>(seed, 3).latency(secs(1) / 30..secs(1) / 10);

@@ -1,0 +1,54 @@
+//! What a node remembers of its side of a partition, for the [vote](crate::actors::conflicts).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use headcount_cluster::{NodeId, WallMs};
+use tokio::time::Instant;
+
+use crate::store::Store;
+
+/// How long a node that has become ready may need to see all running nodes.
+const JOIN_TIME: Duration = Duration::from_secs(2);
+
+pub(crate) struct SideHistory {
+    has_loaded_file: bool,
+    ready_at: Option<Instant>,
+    /// The nodes that have been running ever since this one joined. `None` while it is joining.
+    constant_nodes: Option<BTreeSet<NodeId>>,
+    /// When more than half of the nodes were last unreachable.
+    pub(crate) outnumbered_at: Option<WallMs>,
+}
+
+impl SideHistory {
+    /// Call it before the data of any peer arrives.
+    pub(super) fn new(store: &Store, me: &NodeId) -> Self {
+        Self {
+            has_loaded_file: store.read(|view| view.is_registered_as_persistent(me)),
+            ready_at: None,
+            constant_nodes: None,
+            outnumbered_at: None,
+        }
+    }
+
+    pub(super) fn update(&mut self, store: &Store) {
+        if store.is_outnumbered() {
+            self.outnumbered_at = Some(store.now());
+        }
+        let running = store.running_nodes();
+        if let Some(nodes) = &mut self.constant_nodes {
+            nodes.retain(|node| running.contains(node));
+        } else if store.read(|view| view.is_ready())
+            && self.ready_at.get_or_insert_with(Instant::now).elapsed() >= JOIN_TIME
+        {
+            self.constant_nodes = Some(running);
+        }
+    }
+
+    /// Whether this node has been apart from one of these nodes. If it has not, as when it has
+    /// started empty during the heal, chance has decided whose data it got first.
+    pub(crate) fn was_on_a_side(&self, running: &BTreeSet<NodeId>) -> bool {
+        self.has_loaded_file
+            || (self.constant_nodes.as_ref()).is_some_and(|it| !running.is_subset(it))
+    }
+}
