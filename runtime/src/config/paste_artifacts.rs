@@ -54,7 +54,7 @@ mod tests {
     fn windows_refuses_a_path_whose_backslashes_happen_to_be_valid_escapes() {
         let read = |text| Layers::new().text("h.toml", text);
         assert_eq!(read(r#"data_dir = "C:\temp\new""#).is_err(), cfg!(windows));
-        read(r"data_dir = 'C:\temp\new'").unwrap();
+        assert!(read(r"data_dir = 'C:\temp\new'").is_ok());
     }
 
     #[test]
