@@ -12,7 +12,7 @@
 //! A call that names an unknown machine, or requests something impossible, panics at the calling
 //! line of the scenario.
 
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::fmt;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::LocalBoxFuture;
 use headcount::{ClusterPresence, LeaveReport, Member, MemberState, Node, NodeId};
 
 use super::clock::VirtualTime;
@@ -572,22 +573,26 @@ impl World {
         what: &str,
         job: impl Future<Output = T> + 'static,
     ) -> T {
-        let output = Rc::new(RefCell::new(None));
+        let output = Rc::new(Cell::new(None));
         let slot = Rc::clone(&output);
-        let taken = machine.run(async move {
-            let result = job.await;
-            *slot.borrow_mut() = Some(result);
+        self.complete_on(
+            machine,
+            what,
+            Box::pin(async move { slot.set(Some(job.await)) }),
+        );
+        output.take().expect("the job has completed")
+    }
+
+    /// This is not generic, so that a test does not compile it again for each call.
+    #[track_caller]
+    fn complete_on(&mut self, machine: &Machine, what: &str, job: LocalBoxFuture<'static, ()>) {
+        let is_done = Rc::new(Cell::new(false));
+        let slot = Rc::clone(&is_done);
+        let is_taken = machine.run(job.map(move |()| slot.set(true)));
+        assert!(is_taken, "{} is not running", machine.name());
+        self.until(&format!("{}: {what}", machine.name()), TIMEOUT, |_| {
+            is_done.get()
         });
-        assert!(taken, "{} is not running", machine.name());
-        let what = format!("{}: {what}", machine.name());
-        let taken = RefCell::new(None);
-        self.until(&what, TIMEOUT, |_| {
-            *taken.borrow_mut() = output.take();
-            taken.borrow().is_some()
-        });
-        taken
-            .into_inner()
-            .expect("the wait ends only once there is a result")
     }
 
     /// Whether a member is Up and is the incarnation that is currently running.

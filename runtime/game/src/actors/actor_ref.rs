@@ -11,8 +11,9 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::cell::{ActorTurn, Rejection};
+use super::cell::Rejection;
 use super::forwarding::{self, handle_rejected};
+use super::job::{ActorTurn, Job};
 use super::router::ActorRouter;
 use super::wire::ActorCall;
 use super::{ActorError, Actors, Hosted, Updates, json};
@@ -45,7 +46,7 @@ impl<A: Hosted> ActorRef<A> {
         A: Handler<M>,
         M: Message<Result: DeserializeOwned + Send> + Serialize + Send + 'static,
     {
-        self.ask_as(self.actors.cells.calls.name_of::<M>()?, message)
+        self.ask_as(self.actors.cells.actor_type.calls.name_of::<M>()?, message)
             .await
     }
 
@@ -65,7 +66,7 @@ impl<A: Hosted> ActorRef<A> {
             let (reply, replied) = oneshot::channel();
             cell.push(
                 measure(&message)?,
-                Box::new(move |turn| match turn {
+                Job::new::<A>(move |turn| match turn {
                     Ok(turn) if !reply.is_closed() => {
                         turn.handle(message, |value| drop(reply.send(Ok(value))));
                     }
@@ -116,7 +117,7 @@ impl<A: Hosted> ActorRef<A> {
         A: Handler<M>,
         M: Message + Serialize + Send + 'static,
     {
-        let name = self.actors.cells.calls.name_of::<M>()?;
+        let name = self.actors.cells.actor_type.calls.name_of::<M>()?;
         let Some(cell) = self.actors.cells.for_call(&self.id) else {
             return self.tell_by_name(name, &message);
         };
@@ -126,12 +127,16 @@ impl<A: Hosted> ActorRef<A> {
             Ok(turn) => turn.handle(message, drop),
             Err(rejection) => {
                 let Actors { router, cells, .. } = &actor.actors;
-                handle_rejected(&router.kind, cells, &actor.id, &rejection, || {
-                    Ok(ActorCall::Message(name).encode(&actor.id, &json::encode(&message)?))
-                });
+                handle_rejected(
+                    &router.kind,
+                    &cells.untyped(),
+                    &actor.id,
+                    &rejection,
+                    || Ok(ActorCall::Message(name).encode(&actor.id, &json::encode(&message)?)),
+                );
             }
         };
-        cell.push(bytes, Box::new(job));
+        cell.push(bytes, Job::new(job));
         Ok(())
     }
 
@@ -140,7 +145,7 @@ impl<A: Hosted> ActorRef<A> {
     pub fn tell_by_name(&self, name: &str, message: &impl Serialize) -> Result<(), ActorError> {
         let Actors { router, cells, .. } = &self.actors;
         let request = ActorCall::Message(name).encode(&self.id, &encode(message)?);
-        forwarding::send(&router.kind, cells, &self.id, request)
+        forwarding::send(&router.kind, &cells.untyped(), &self.id, request)
     }
 
     /// Subscribes to the events that the actor emits from now on, without taking a seat.

@@ -10,7 +10,8 @@ use actix::AsyncContext as _;
 use headcount_cluster::WallMs;
 use tokio::time::Instant;
 
-use super::cell::{ActorTurn, DesiredState};
+use super::cell::DesiredState;
+use super::job::ActorTurn;
 use super::snapshot::Header;
 use super::supervision::AlarmRetry;
 use super::{Here, Hosted};

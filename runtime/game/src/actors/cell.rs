@@ -18,11 +18,12 @@ use super::actor_future::LayoutCache;
 use super::allowance::Allowance;
 use super::backups::outgoing::Outgoing;
 use super::forwarding::HeldMessages;
+use super::job::Job;
 use super::kind::ActorKind;
 use super::placement_record::PlacementClaim;
 use super::supervision::Failure;
 use super::wire::CallStatus;
-use super::{Calls, Here, Hosted};
+use super::{Calls, Hosted};
 use crate::lease::renewal::LeaseTerm;
 use crate::lease::watchdog::{ActorName, ActorThread};
 
@@ -30,16 +31,23 @@ use crate::lease::watchdog::{ActorName, ActorThread};
 pub(super) const MAX_MAILBOX_BYTES: usize = 16 << 20;
 
 /// The actors of one kind on this node.
-pub(super) struct ActorCells<A: Hosted> {
-    pub(super) calls: Calls<A>,
-    pub(super) layout: LayoutCache<A>,
-    pub(super) by_id: RwLock<BTreeMap<Arc<str>, Arc<ActorCell<A>>>>,
+pub(super) struct ActorCells<T: ?Sized = dyn Send + Sync> {
+    pub(super) by_id: RwLock<BTreeMap<Arc<str>, Arc<ActorCell>>>,
     pub(super) held: HeldMessages,
     /// The actors whose snapshot this host could not read, by id.
     pub(super) unreadable: Mutex<BTreeMap<Arc<str>, UnreadableSnapshot>>,
     /// The sleeping actors that have been called, until the host takes them from here.
     pub(super) wake_requests: Mutex<BTreeSet<Arc<str>>>,
     pub(super) has_wake_requests: Notify,
+    pub(super) actor_type: T,
+}
+
+/// The same cells, for code that knows the type of their actors.
+pub(super) type TypedCells<A> = ActorCells<ActorType<A>>;
+
+pub(super) struct ActorType<A: Hosted> {
+    pub(super) calls: Calls<A>,
+    pub(super) layout: LayoutCache<A>,
 }
 
 pub(super) struct UnreadableSnapshot {
@@ -48,11 +56,13 @@ pub(super) struct UnreadableSnapshot {
     pub(super) tried_at: Instant,
 }
 
-impl<A: Hosted> ActorCells<A> {
+impl<A: Hosted> TypedCells<A> {
     pub(super) fn for_kind(kind: &ActorKind) -> Arc<Self> {
         kind.services.shared_instance(&kind.name, || Self {
-            calls: Calls::for_actor(),
-            layout: LayoutCache::default(),
+            actor_type: ActorType {
+                calls: Calls::for_actor(),
+                layout: LayoutCache::default(),
+            },
             by_id: RwLock::default(),
             held: HeldMessages::default(),
             unreadable: Mutex::default(),
@@ -61,12 +71,18 @@ impl<A: Hosted> ActorCells<A> {
         })
     }
 
-    pub(super) fn get(&self, id: &str) -> Option<Arc<ActorCell<A>>> {
+    pub(super) fn untyped(self: &Arc<Self>) -> Arc<ActorCells> {
+        Arc::<Self>::clone(self)
+    }
+}
+
+impl<T: ?Sized> ActorCells<T> {
+    pub(super) fn get(&self, id: &str) -> Option<Arc<ActorCell>> {
         self.by_id.read().get(id).cloned()
     }
 
     /// Like [`get`](Self::get), but `None` if a new call would overtake held messages.
-    pub(super) fn for_call(&self, id: &str) -> Option<Arc<ActorCell<A>>> {
+    pub(super) fn for_call(&self, id: &str) -> Option<Arc<ActorCell>> {
         self.get(id).filter(|_| !self.held.contains(id))
     }
 
@@ -78,16 +94,6 @@ impl<A: Hosted> ActorCells<A> {
         }
     }
 }
-
-/// A job's exclusive access to the actor.
-pub(super) struct ActorTurn<'a, A: Hosted> {
-    pub(super) actor: &'a mut A,
-    pub(super) ctx: &'a mut actix::Context<A>,
-    pub(super) here: &'a Here<A>,
-}
-
-/// A queued call. It is invoked with access to the actor, or with the reason why it was rejected.
-pub(super) type Job<A> = Box<dyn FnOnce(Result<ActorTurn<'_, A>, Rejection>) + Send>;
 
 /// Why a call was not delivered.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -130,7 +136,7 @@ pub(super) enum ExitReason {
     Failed(Box<Failure>),
 }
 
-pub(super) struct ActorCell<A: Hosted> {
+pub(super) struct ActorCell {
     pub(super) id: Arc<str>,
     pub(super) kind: Arc<ActorKind>,
     pub(super) thread: Arc<ActorThread>,
@@ -138,12 +144,12 @@ pub(super) struct ActorCell<A: Hosted> {
     pub(super) is_stopping: AtomicBool,
     pub(super) outgoing: Mutex<Outgoing>,
     pub(super) allowance: Allowance,
-    state: Mutex<CellState<A>>,
+    state: Mutex<CellState>,
 }
 
-struct CellState<A: Hosted> {
+struct CellState {
     /// Each with the size of its message.
-    jobs: VecDeque<(Job<A>, usize)>,
+    jobs: VecDeque<(Job, usize)>,
     queued_bytes: usize,
     waker: Waker,
     claim: PlacementClaim,
@@ -154,7 +160,7 @@ struct CellState<A: Hosted> {
     idle_since: Option<Instant>,
 }
 
-impl<A: Hosted> ActorCell<A> {
+impl ActorCell {
     pub(super) fn new(
         id: Arc<str>,
         kind: Arc<ActorKind>,
@@ -191,7 +197,7 @@ impl<A: Hosted> ActorCell<A> {
     }
 
     /// Queues a job whose message has this size, or rejects it.
-    pub(super) fn push(&self, bytes: usize, job: Job<A>) {
+    pub(super) fn push(&self, bytes: usize, job: Job) {
         let limit = self.kind.services.dispatcher.limits().max_handled_requests;
         let mut state = self.state.lock();
         let rejection = if !state.accepts_calls() {
@@ -214,11 +220,11 @@ impl<A: Hosted> ActorCell<A> {
         if matches!(rejection, Rejection::Moving) {
             self.reject_queued();
         }
-        job(Err(rejection));
+        job.reject(rejection);
     }
 
     /// Returns the next job, if the actor may start one.
-    pub(super) fn pop(&self) -> Option<Job<A>> {
+    pub(super) fn pop(&self) -> Option<Job> {
         let mut state = self.state.lock();
         let can_start = !state.jobs.is_empty() && state.accepts_calls() && state.term.is_valid();
         let (job, bytes) = can_start.then(|| state.jobs.pop_front())??;
@@ -318,7 +324,7 @@ impl<A: Hosted> ActorCell<A> {
         let queued = &self.kind.counters().queued;
         queued.fetch_sub(jobs.len() as u64, Ordering::Relaxed);
         for (job, _) in jobs {
-            job(Err(rejection.clone()));
+            job.reject(rejection.clone());
         }
     }
 
@@ -335,14 +341,14 @@ impl<A: Hosted> ActorCell<A> {
         self.state.lock().claim.clone()
     }
 
-    fn update(&self, change: impl FnOnce(&mut CellState<A>)) {
+    fn update(&self, change: impl FnOnce(&mut CellState)) {
         let mut state = self.state.lock();
         change(&mut state);
         state.waker.wake_by_ref();
     }
 }
 
-impl<A: Hosted> ActorName for ActorCell<A> {
+impl ActorName for ActorCell {
     fn name(&self) -> (&str, &str) {
         (&self.kind.name, &self.id)
     }
@@ -354,7 +360,7 @@ impl DesiredState {
     }
 }
 
-impl<A: Hosted> CellState<A> {
+impl CellState {
     fn stay_awake(&mut self) {
         self.idle_since = None;
         if self.desired == DesiredState::SleepWhenIdle {

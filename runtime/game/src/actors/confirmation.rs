@@ -5,13 +5,13 @@ use std::time::Duration;
 use headcount_cluster::executor::{sleep, timeout_at};
 use tokio::time::Instant;
 
+use super::ActorError;
 use super::cell::ActorCell;
 use super::conflicts::Conflict;
-use super::{ActorError, Hosted};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-impl<A: Hosted> ActorCell<A> {
+impl ActorCell {
     /// Waits until the last snapshot that went to all nodes would survive this host, and also a heal
     /// that this side wins. It retries for `home_wait`.
     pub(super) async fn confirm_save(&self) -> Result<(), ActorError> {

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::cell::{Cell as Flag, RefCell};
 use std::fmt;
+use std::marker::PhantomData;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -73,10 +74,10 @@ pub(super) type HostData = Arc<dyn Any + Send + Sync>;
 /// # }
 /// ```
 #[doc(alias = "ActorContext")]
-pub struct Here<A: Hosted>(pub(super) Rc<HereInner<A>>);
+pub struct Here<A: Hosted>(pub(super) Rc<HereInner>, PhantomData<fn(A) -> A>);
 
-pub(super) struct HereInner<A: Hosted> {
-    pub(super) cell: Arc<ActorCell<A>>,
+pub(super) struct HereInner {
+    pub(super) cell: Arc<ActorCell>,
     pub(super) seating: RefCell<Seating>,
     pub(super) wants_snapshot: Flag<bool>,
     pub(super) last_snapshot_at: Flag<Option<Instant>>,
@@ -107,8 +108,8 @@ pub(super) struct HereInner<A: Hosted> {
 pub(super) struct ReplyGuard<A: Hosted>(Here<A>);
 
 impl<A: Hosted> Here<A> {
-    pub(super) fn new(cell: Arc<ActorCell<A>>, seating: Seating, data: HostData) -> Self {
-        Self(Rc::new(HereInner {
+    pub(super) fn new(cell: Arc<ActorCell>, seating: Seating, data: HostData) -> Self {
+        let inner = HereInner {
             cell,
             seating: RefCell::new(seating),
             wants_snapshot: Flag::default(),
@@ -128,7 +129,8 @@ impl<A: Hosted> Here<A> {
             has_warned_of_snapshot: Flag::default(),
             has_warned_of_alarm: Flag::default(),
             has_warned_of_event: Flag::default(),
-        }))
+        };
+        Self(Rc::new(inner), PhantomData)
     }
 
     /// The actor's id.
@@ -340,7 +342,7 @@ impl<A: Hosted> Drop for ReplyGuard<A> {
 
 impl<A: Hosted> Clone for Here<A> {
     fn clone(&self) -> Self {
-        Self(Rc::clone(&self.0))
+        Self(Rc::clone(&self.0), PhantomData)
     }
 }
 

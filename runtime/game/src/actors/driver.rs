@@ -15,7 +15,8 @@ use headcount_presence::Watch;
 use tokio::time::{Instant, Sleep};
 
 use super::actor_future::address;
-use super::cell::{ActorTurn, DesiredState};
+use super::cell::DesiredState;
+use super::job::ActorTurn;
 use super::snapshot::SNAPSHOT_INTERVAL;
 use super::wire::{EventHeader, SeatCall};
 use super::{Here, Hosted};
@@ -59,7 +60,7 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
                 return Poll::Pending;
             };
             here.0.is_in_handler.set(true);
-            job(Ok(turn));
+            job.run(turn);
             here.0.is_in_handler.set(ctx.waiting());
         }
         context.waker().wake_by_ref();

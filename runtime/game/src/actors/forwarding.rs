@@ -19,12 +19,12 @@ use headcount_rpc::{RequestError, Requests};
 use parking_lot::{Mutex, ReentrantMutex};
 use tokio::time::Instant;
 
+use super::ActorError;
 use super::cell::{ActorCells, MAX_MAILBOX_BYTES, Rejection};
 use super::host_status::Hosts;
 use super::kind::ActorKind;
 use super::router::ActorRouter;
 use super::wire::ActorCall;
-use super::{ActorError, Hosted};
 use crate::lease::RETRY_BACKOFF;
 
 /// How long a message waits for its actor.
@@ -84,9 +84,9 @@ impl HeldMessages {
 }
 
 /// Sends a one-way message to its actor's host, or holds it if that is handing the actor over.
-pub(super) fn send<A: Hosted>(
+pub(super) fn send(
     kind: &Arc<ActorKind>,
-    cells: &Arc<ActorCells<A>>,
+    cells: &Arc<ActorCells>,
     id: &str,
     request: Bytes,
 ) -> Result<(), ActorError> {
@@ -103,13 +103,7 @@ pub(super) fn send<A: Hosted>(
     Ok(())
 }
 
-fn send_to<A: Hosted>(
-    host: NodeId,
-    kind: &Arc<ActorKind>,
-    cells: &Arc<ActorCells<A>>,
-    id: &str,
-    request: Bytes,
-) {
+fn send_to(host: NodeId, kind: &Arc<ActorKind>, cells: &Arc<ActorCells>, id: &str, request: Bytes) {
     match kind.send_one_way(host, &request) {
         Ok(()) => {}
         Err(RequestError::NotServed { .. }) => {
@@ -120,9 +114,9 @@ fn send_to<A: Hosted>(
 }
 
 /// Handles a one-way message that was rejected. `encode` returns its request.
-pub(super) fn handle_rejected<A: Hosted>(
+pub(super) fn handle_rejected(
     kind: &Arc<ActorKind>,
-    cells: &Arc<ActorCells<A>>,
+    cells: &Arc<ActorCells>,
     id: &str,
     rejection: &Rejection,
     encode: impl FnOnce() -> Result<Bytes, String>,
@@ -137,9 +131,9 @@ pub(super) fn handle_rejected<A: Hosted>(
     }
 }
 
-fn hold<A: Hosted>(
+fn hold(
     kind: &Arc<ActorKind>,
-    cells: &Arc<ActorCells<A>>,
+    cells: &Arc<ActorCells>,
     id: &str,
     request: Bytes,
 ) -> Result<(), String> {
@@ -165,7 +159,7 @@ fn hold<A: Hosted>(
 }
 
 /// Waits until an actor runs again, and sends it its held messages in order.
-async fn forward<A: Hosted>(kind: &Arc<ActorKind>, cells: &Arc<ActorCells<A>>, id: &str) {
+async fn forward(kind: &Arc<ActorKind>, cells: &Arc<ActorCells>, id: &str) {
     let deadline = Instant::now() + HOLD_TIMEOUT;
     let mut backoff = RETRY_BACKOFF;
     let host = loop {
@@ -215,13 +209,7 @@ async fn forward<A: Hosted>(kind: &Arc<ActorKind>, cells: &Arc<ActorCells<A>>, i
     cells.held.unsent.fetch_sub(1, Ordering::Release);
 }
 
-fn record_dropped<A: Hosted>(
-    kind: &ActorKind,
-    cells: &ActorCells<A>,
-    id: &str,
-    count: u64,
-    reason: &str,
-) {
+fn record_dropped(kind: &ActorKind, cells: &ActorCells, id: &str, count: u64, reason: &str) {
     if kind.is_matchmaker() {
         // Only a cancellation is sent this way, and its ticket times out.
         return;

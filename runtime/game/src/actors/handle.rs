@@ -9,7 +9,7 @@ use headcount_cluster::NodeId;
 use headcount_presence::Error;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::cell::ActorCells;
+use super::cell::TypedCells;
 use super::failed::{self, FailedActor, FailureRecord};
 use super::host::{HostOptions, HostSignals, Runner, start_host};
 use super::kind::ActorKind;
@@ -89,7 +89,7 @@ use crate::lease::NodeServices;
 /// ```
 pub struct Actors<A: Hosted> {
     pub(super) router: ActorRouter,
-    pub(super) cells: Arc<ActorCells<A>>,
+    pub(super) cells: Arc<TypedCells<A>>,
     options: HostOptions,
 }
 
@@ -125,7 +125,7 @@ impl<A: Hosted> Actors<A> {
 
     pub(super) fn for_kind(kind: Arc<ActorKind>) -> Self {
         Self {
-            cells: ActorCells::for_kind(&kind),
+            cells: TypedCells::for_kind(&kind),
             router: ActorRouter::new(kind),
             options: HostOptions::default(),
         }
@@ -207,18 +207,16 @@ impl<A: Hosted> Actors<A> {
             drain: signals.drain.clone(),
             drained: signals.drained.clone(),
         };
-        start_host::<A>(
-            Arc::clone(kind),
+        start_host(
+            Runner::new::<A>(Arc::clone(kind)),
             Arc::new(data),
-            Runner::default(),
             self.options,
             signals,
         )
         .await?;
-        start_host::<Matchmaker>(
-            kind.matchmaker_kind(),
+        start_host(
+            Runner::new::<Matchmaker>(kind.matchmaker_kind()),
             Arc::new(Rules::for_actor::<A>()),
-            Runner::default(),
             HostOptions::for_matchmakers(),
             HostSignals::new(stop),
         )

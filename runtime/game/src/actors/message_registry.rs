@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use super::cell::ActorTurn;
+use super::job::ActorTurn;
 use super::wire::CallStatus;
 use super::{ActorError, Hosted, json};
 use headcount_rpc::Responder;

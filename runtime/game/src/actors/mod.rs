@@ -10,7 +10,7 @@
 //!   `host_status` (the load of each host), `failed` (failed actors), `wire` (formats),
 //!   `epochs` (fencing tokens), `router` (routing), `cold_start` (the wait for data files),
 //!   `conflicts` (the vote after a partition), `stats` (metrics)
-//! - on a host: `host/` (placement), `cell` (the mailbox), `forwarding` (undelivered messages),
+//! - on a host: `host/` (placement), `cell` and `job` (the mailbox), `forwarding` (undelivered messages),
 //!   `task`, `driver` and `actor_future` (the actor's task), `snapshot` (saves and awards),
 //!   `confirmation` (when a save counts), `allowance` (saves at the memory limit),
 //!   `supervision` (restarts), `alarm`, `message_registry`, `seat_assignment` (a match's players)
@@ -43,6 +43,7 @@ mod host;
 #[doc(hidden)] // for the console
 pub mod host_status;
 mod hosted;
+mod job;
 mod kind;
 mod matchmaking;
 mod message_registry;

@@ -9,6 +9,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use headcount_cluster::executor::sleep;
 use headcount_presence::Error;
 use serde::de::DeserializeOwned;
@@ -283,13 +284,15 @@ impl<A: Hosted> Here<A> {
         self.0.cell.wake();
         let (sender, receiver) = oneshot::channel();
         let here = self.clone();
-        tokio::task::spawn_local(async move {
+        let task = async move {
             let written = written
                 .await
                 .unwrap_or_else(|_| Err(here.0.cell.exited_unconfirmed()));
             drop(sender.send(finish(&here, written).await));
             here.end_write(award.as_ref());
-        });
+        };
+        // Boxed, so that all actor types share the code of one tokio task.
+        tokio::task::spawn_local(task.boxed_local());
         receiver
     }
 

@@ -21,7 +21,7 @@ use tokio::time::{Instant, Sleep};
 use super::actor_future::ActorFuture;
 use super::alarm::AlarmState;
 use super::backups::outgoing::Reach;
-use super::cell::{ActorCell, ActorCells, DesiredState, ExitReason};
+use super::cell::{ActorCell, DesiredState, ExitReason, TypedCells};
 use super::context::HostData;
 use super::driver::{Driver, poll_timer};
 use super::kind::ENDED_TOMBSTONE;
@@ -35,17 +35,16 @@ use super::{Here, Hosted};
 const SLOW_HANDLER_TIME: Duration = Duration::from_millis(100);
 
 /// Everything needed to start an actor. Dropping it notifies the host that the actor has exited.
-pub(super) struct ActorTask<A: Hosted> {
-    pub(super) cell: Arc<ActorCell<A>>,
+pub(super) struct ActorTask {
+    pub(super) cell: Arc<ActorCell>,
     /// Boxed and freed at the start, so that an idle actor's task stays small.
-    pub(super) startup: Option<Box<Startup<A>>>,
+    pub(super) startup: Option<Box<Startup>>,
     /// The panics before this start.
     pub(super) failures: PanicCounts,
     exits: mpsc::UnboundedSender<Arc<str>>,
 }
 
-pub(super) struct Startup<A: Hosted> {
-    pub(super) cells: Arc<ActorCells<A>>,
+pub(super) struct Startup {
     pub(super) snapshot: Bytes,
     pub(super) data: HostData,
 }
@@ -57,10 +56,10 @@ struct RunningActor<A: Hosted> {
     snapshot_timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<A: Hosted> ActorTask<A> {
+impl ActorTask {
     pub(super) fn new(
-        cell: Arc<ActorCell<A>>,
-        startup: Startup<A>,
+        cell: Arc<ActorCell>,
+        startup: Startup,
         failures: PanicCounts,
         exits: mpsc::UnboundedSender<Arc<str>>,
     ) -> Self {
@@ -76,30 +75,30 @@ impl<A: Hosted> ActorTask<A> {
     }
 
     /// Runs the actor in `actix`.
-    pub(super) fn start(self) {
+    pub(super) fn start<A: Hosted>(self, cells: Arc<TypedCells<A>>) {
         let cell = Arc::clone(&self.cell);
-        cell.thread.spawner.spawn(move || self.into_task());
+        cell.thread.spawner.spawn(move || self.into_task(cells));
     }
 
-    fn into_task(mut self) -> impl Future<Output = ()> {
+    fn into_task<A: Hosted>(mut self, cells: Arc<TypedCells<A>>) -> impl Future<Output = ()> {
         let started = Instant::now();
         let mut running: Option<RunningActor<A>> = None;
         std::future::poll_fn(move |context| {
             let cell = Arc::clone(&self.cell);
             let polled_at = Instant::now();
             let polled = cell.thread.run(Arc::clone(&cell) as _, || {
-                let polled = catch_unwind(AssertUnwindSafe(|| self.poll(&mut running, context)))
-                    .unwrap_or_else(|panic| {
-                        if let Some(running) = &running {
-                            self.failures.alarm = running.here.0.alarm.get().retry();
-                        }
-                        let site = running
-                            .as_ref()
-                            .map_or(PanicSite::Other, RunningActor::site);
-                        let failure =
-                            Failure::new::<A>(&*panic, site, self.failures, started.elapsed());
-                        Poll::Ready(ExitReason::Failed(Box::new(failure)))
-                    });
+                let poll = || self.poll(&cells, &mut running, context);
+                let polled = catch_unwind(AssertUnwindSafe(poll)).unwrap_or_else(|panic| {
+                    if let Some(running) = &running {
+                        self.failures.alarm = running.here.0.alarm.get().retry();
+                    }
+                    let site = running
+                        .as_ref()
+                        .map_or(PanicSite::Other, RunningActor::site);
+                    let failure =
+                        Failure::new::<A>(&*panic, site, self.failures, started.elapsed());
+                    Poll::Ready(ExitReason::Failed(Box::new(failure)))
+                });
                 if polled.is_ready() {
                     // A panic in a destructor has been printed, and changes nothing.
                     drop(catch_unwind(AssertUnwindSafe(|| drop(running.take()))));
@@ -114,8 +113,9 @@ impl<A: Hosted> ActorTask<A> {
         })
     }
 
-    fn poll(
+    fn poll<A: Hosted>(
         &mut self,
+        cells: &TypedCells<A>,
         running: &mut Option<RunningActor<A>>,
         context: &mut Context<'_>,
     ) -> Poll<ExitReason> {
@@ -132,7 +132,7 @@ impl<A: Hosted> ActorTask<A> {
             None if let Some(reason) = self.cell.kind.restore_obstacle(&self.cell.claim()) => {
                 return Poll::Ready(ExitReason::Failed(Box::new(Failure::permanent(reason))));
             }
-            None => match self.restore(epoch) {
+            None => match self.restore(cells, epoch) {
                 Ok(restored) => running.insert(restored),
                 Err(error) => return Poll::Ready(ExitReason::Unreadable(error.to_string().into())),
             },
@@ -179,12 +179,13 @@ impl<A: Hosted> ActorTask<A> {
         Poll::Ready(ExitReason::Ended)
     }
 
-    fn restore(&mut self, epoch: u64) -> serde_json::Result<RunningActor<A>> {
-        let Startup {
-            cells,
-            snapshot,
-            data,
-        } = *self.startup.take().expect("a task restores its actor once");
+    fn restore<A: Hosted>(
+        &mut self,
+        cells: &TypedCells<A>,
+        epoch: u64,
+    ) -> serde_json::Result<RunningActor<A>> {
+        let Startup { snapshot, data } =
+            *self.startup.take().expect("a task restores its actor once");
         let (seating, saved) = Seating::parse(&snapshot)?;
         let header = Header::parse(&snapshot)?;
         let saved = saved.map(serde_json::from_slice).transpose()?;
@@ -201,7 +202,7 @@ impl<A: Hosted> ActorTask<A> {
         let mut ctx = actix::Context::new();
         ctx.spawn(Driver::new(here.clone()));
         Ok(RunningActor {
-            future: ActorFuture::new(ctx, actor, &cells.layout),
+            future: ActorFuture::new(ctx, actor, &cells.actor_type.layout),
             here,
             epoch,
             snapshot_timer: None,
@@ -209,7 +210,7 @@ impl<A: Hosted> ActorTask<A> {
     }
 }
 
-impl<A: Hosted> Drop for ActorTask<A> {
+impl Drop for ActorTask {
     fn drop(&mut self) {
         self.cell.record_exit(ExitReason::Aborted);
         let kind = &self.cell.kind;

@@ -235,7 +235,7 @@ pub(super) fn spawn<T: 'static>(
     let handle = world.node(node);
     world
         .on(node, async move |_| {
-            (tokio::task::spawn_local(task(handle)),)
+            (tokio::task::spawn_local(task(handle).boxed_local()),)
         })
         .0
 }

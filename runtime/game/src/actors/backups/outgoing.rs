@@ -13,7 +13,6 @@ use tokio::time::Instant;
 
 use super::pointer::{Pointer, encode_full};
 use super::selection::BackupNode;
-use crate::actors::Hosted;
 use crate::actors::cell::ActorCell;
 use crate::actors::kind::ActorKind;
 use crate::actors::placement_record::PlacementClaim;
@@ -115,7 +114,7 @@ impl OutgoingCopy {
     }
 }
 
-impl<A: Hosted> ActorCell<A> {
+impl ActorCell {
     /// Stores the actor's current state.
     pub(in crate::actors) fn save(&self, snapshot: Vec<u8>, reach: Reach) -> Result<(), Error> {
         let kind = &self.kind;

@@ -18,7 +18,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::PUT_REQUEST;
 use super::selection::{BackupNode, Candidate, MAX_NODES_WITHOUT_COPIES, Request, select};
-use crate::actors::Hosted;
 use crate::actors::cell::{ActorCell, ActorCells};
 use crate::actors::kind::ActorKind;
 
@@ -48,9 +47,9 @@ pub(in crate::actors) struct Outbox {
     has_saved: Notify,
 }
 
-pub(in crate::actors) struct Sender<A: Hosted> {
+pub(in crate::actors) struct Sender {
     kind: Arc<ActorKind>,
-    cells: Arc<ActorCells<A>>,
+    cells: Arc<ActorCells>,
     count: usize,
     /// One for each node of the plan.
     queues: BTreeMap<Origin, Queue>,
@@ -82,10 +81,10 @@ enum Fault {
     Refused,
 }
 
-struct Completed<A: Hosted> {
+struct Completed {
     origin: Origin,
     /// Each with the epoch and the sequence number that were sent.
-    sent: Vec<(Arc<ActorCell<A>>, u64, u64)>,
+    sent: Vec<(Arc<ActorCell>, u64, u64)>,
     reply: Result<Result<(), String>, RequestError>,
 }
 
@@ -100,10 +99,10 @@ impl Outbox {
     }
 }
 
-impl<A: Hosted> Sender<A> {
+impl Sender {
     pub(in crate::actors) fn new(
         kind: Arc<ActorKind>,
-        cells: Arc<ActorCells<A>>,
+        cells: Arc<ActorCells>,
         count: usize,
     ) -> Self {
         Self {
@@ -198,7 +197,7 @@ impl<A: Hosted> Sender<A> {
         })
     }
 
-    fn mark_outdated(&mut self, is_outdated: fn(&ActorCell<A>) -> bool) {
+    fn mark_outdated(&mut self, is_outdated: fn(&ActorCell) -> bool) {
         let cells = self.cells.by_id.read();
         let outdated = cells.iter().filter(|(_, cell)| is_outdated(cell));
         (self.outdated).extend(outdated.map(|(id, _)| Arc::clone(id)));
@@ -229,7 +228,7 @@ impl<A: Hosted> Sender<A> {
         self.outdated.extend(paused);
     }
 
-    fn handle_reply(&mut self, completed: Completed<A>) {
+    fn handle_reply(&mut self, completed: Completed) {
         let Completed {
             origin,
             sent,
@@ -269,7 +268,7 @@ impl<A: Hosted> Sender<A> {
     }
 }
 
-impl<A: Hosted> Drop for Sender<A> {
+impl Drop for Sender {
     fn drop(&mut self) {
         *self.kind.outbox.plan.lock() = Arc::default();
     }
@@ -291,11 +290,11 @@ impl Queue {
         }
     }
 
-    fn next_request<A: Hosted>(
+    fn next_request(
         &mut self,
         kind: &ActorKind,
-        cells: &ActorCells<A>,
-    ) -> Option<impl Future<Output = Completed<A>> + use<A>> {
+        cells: &ActorCells,
+    ) -> Option<impl Future<Output = Completed> + use<>> {
         if self.state != QueueState::Ready {
             return None;
         }

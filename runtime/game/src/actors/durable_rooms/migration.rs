@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::room::{self, Room};
 use crate::actors::backups::pointer::Pointer;
-use crate::actors::cell::ActorCells;
+use crate::actors::cell::TypedCells;
 use crate::actors::cold_start::ColdStart;
 use crate::actors::failed::FailureRecord;
 use crate::actors::host::{MAX_CONCURRENT_CLAIMS, MAX_QUEUED_CHANGES, TICK_INTERVAL};
@@ -247,14 +247,14 @@ impl Migration {
 
     /// Whether a room of an old host also runs on this node, as it may after a partition.
     fn runs_twice(&self, old: &OldClaim) -> bool {
-        let cell = ActorCells::<Room>::for_kind(&self.kind).get(&old.room_id);
+        let cell = TypedCells::<Room>::for_kind(&self.kind).get(&old.room_id);
         old.host_term().is_some() && cell.is_some_and(|cell| cell.can_act())
     }
 
     /// Stops one of a room's two instances. The old one survives unless only it was in a minority.
     async fn resolve_conflict(&self, old: &OldClaim, term: &str) -> Result<(), Error> {
         let id = &old.room_id;
-        let Some(cell) = ActorCells::<Room>::for_kind(&self.kind).get(id) else {
+        let Some(cell) = TypedCells::<Room>::for_kind(&self.kind).get(id) else {
             return Ok(());
         };
         if old.is_doubtful && !cell.claim().is_minority {

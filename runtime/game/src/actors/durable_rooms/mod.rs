@@ -120,26 +120,24 @@ impl DurableRooms {
             _stop: self.signals.stop.clone().drop_guard(),
         };
         let has_stopped = CancellationToken::new();
-        let runner = Runner::<Room> {
-            start: Box::new({
-                let sender = sender.clone();
-                let guard = has_stopped.clone().drop_guard();
-                move |task| {
-                    // The host drops this closure when it has stopped.
-                    let _ = &guard;
-                    room::start(task, sender.clone());
-                }
-            }),
-            thread: Some(services.threads.for_node()),
-            retry_unreadable_after: Some(RESTORE_RETRY_INTERVAL),
-        };
+        let mut runner = Runner::new::<Room>(Arc::clone(&self.kind));
+        runner.start = Box::new({
+            let sender = sender.clone();
+            let guard = has_stopped.clone().drop_guard();
+            move |task| {
+                // The host drops this closure when it has stopped.
+                let _ = &guard;
+                room::start(task, sender.clone());
+            }
+        });
+        runner.thread = Some(services.threads.for_node());
+        runner.retry_unreadable_after = Some(RESTORE_RETRY_INTERVAL);
         let options = HostOptions {
             capacity,
             handover_timeout,
             backup_nodes: backup_nodes.unwrap_or(DEFAULT_BACKUP_NODES),
         };
-        let kind = Arc::clone(&self.kind);
-        start_host(kind, Arc::new(()), runner, options, self.signals.clone()).await?;
+        start_host(runner, Arc::new(()), options, self.signals.clone()).await?;
 
         let migration = Migration {
             name: self.name.clone(),

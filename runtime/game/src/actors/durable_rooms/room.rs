@@ -58,7 +58,7 @@ pub enum RoomExit {
 }
 
 struct Run {
-    cell: Arc<ActorCell<Room>>,
+    cell: Arc<ActorCell>,
     /// The failures before this run.
     failures: PanicCounts,
     started_at: Instant,
@@ -67,7 +67,7 @@ struct Run {
 }
 
 /// Starts the task that represents a room.
-pub(super) fn start(mut task: ActorTask<Room>, events: UnboundedSender<RoomEvent>) {
+pub(super) fn start(mut task: ActorTask, events: UnboundedSender<RoomEvent>) {
     let cell = Arc::clone(&task.cell);
     let startup = task.startup.take().expect("a task starts its actor once");
     if let Some(reason) = cell.kind.restore_obstacle(&cell.claim()) {
@@ -263,7 +263,7 @@ impl Run {
 }
 
 /// Ends a room that runs on this node.
-pub(super) fn end(cell: &ActorCell<Room>) {
+pub(super) fn end(cell: &ActorCell) {
     // This may fail: the removal of the claim also signals the end.
     drop(cell.save(ENDED_TOMBSTONE.to_vec(), Reach::Final));
     cell.is_stopping.store(true, Ordering::Release);

@@ -8,8 +8,9 @@ use headcount_cluster::{NodeId, codec};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::actors::cell::{ActorCells, ActorTurn, Rejection};
+use crate::actors::cell::{Rejection, TypedCells};
 use crate::actors::forwarding::handle_rejected;
+use crate::actors::job::{ActorTurn, Job};
 use crate::actors::kind::ActorKind;
 use crate::actors::wire::{ActorCall, CallStatus, SeatCall};
 use crate::actors::{Hosted, json};
@@ -26,9 +27,9 @@ pub(super) struct CreateRequest {
 
 pub(super) fn receiver<A: Hosted>(
     kind: Arc<ActorKind>,
-    cells: Arc<ActorCells<A>>,
     create: mpsc::Sender<CreateRequest>,
 ) -> RequestReceiver {
+    let cells = TypedCells::<A>::for_kind(&kind);
     Arc::new(move |event| {
         let ReceiverEvent::Request(IncomingRequest {
             value: request,
@@ -49,7 +50,7 @@ pub(super) fn receiver<A: Hosted>(
         };
         let value = request.slice_ref(rest);
         match call {
-            ActorCall::Message(name) => match cells.calls.by_name(name) {
+            ActorCall::Message(name) => match cells.actor_type.calls.by_name(name) {
                 Ok(serve) if responder.expects_reply() => {
                     let call = QueuedCall::new(&request, responder, deadline);
                     call.enqueue(&kind, &cells, id, move |turn, responder| {
@@ -106,7 +107,7 @@ pub(super) fn receiver<A: Hosted>(
 /// Queues a one-way message. If it is rejected, it is forwarded or dropped.
 fn enqueue_one_way<A: Hosted>(
     kind: &Arc<ActorKind>,
-    cells: &Arc<ActorCells<A>>,
+    cells: &Arc<TypedCells<A>>,
     id: &str,
     request: Bytes,
     serve: impl FnOnce(ActorTurn<'_, A>) + Send + 'static,
@@ -118,14 +119,14 @@ fn enqueue_one_way<A: Hosted>(
             None if kind.services.leaving.is_cancelled() => Rejection::Moving,
             None => Rejection::NoLease,
         };
-        return handle_rejected(kind, cells, id, &rejection, || Ok(request));
+        return handle_rejected(kind, &cells.untyped(), id, &rejection, || Ok(request));
     };
     let kind = Arc::clone(kind);
-    let cells = Arc::clone(cells);
+    let cells = cells.untyped();
     let id = Arc::clone(&cell.id);
     cell.push(
         request.len(),
-        Box::new(move |turn| match turn {
+        Job::new(move |turn| match turn {
             Ok(turn) => serve(turn),
             Err(rejection) => handle_rejected(&kind, &cells, &id, &rejection, || Ok(request)),
         }),
@@ -151,7 +152,7 @@ impl QueuedCall {
     fn enqueue<A: Hosted>(
         self,
         kind: &ActorKind,
-        cells: &ActorCells<A>,
+        cells: &TypedCells<A>,
         id: &str,
         serve: impl FnOnce(ActorTurn<'_, A>, Responder) + Send + 'static,
     ) {
@@ -173,7 +174,7 @@ impl QueuedCall {
         };
         cell.push(
             bytes,
-            Box::new(move |turn| match turn {
+            Job::new(move |turn| match turn {
                 Ok(turn) if Instant::now() < deadline => serve(turn, responder),
                 Ok(_) => CallStatus::Retry("it was busy".to_owned()).send(responder, &[]),
                 Err(rejection) => rejection.status().send(responder, &[]),

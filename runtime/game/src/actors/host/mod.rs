@@ -10,13 +10,14 @@
 //! - `restore`: waits for missing copies; `sleep`: stops idle actors and wakes them
 //! - `partitions`: keeps the actors of the larger side when a partition heals
 //! - `rebalance`: evens out the load; `sweep`: deletes what a crash left behind
-//! - `stall`: gives up actors whose code is not responding
+//! - `stall`: gives up actors whose code is not responding; `runner`: the actors' type
 
 mod dispatch;
 mod partitions;
 mod placement;
 mod rebalance;
 mod restore;
+mod runner;
 mod sleep;
 mod stall;
 mod sweep;
@@ -28,7 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::WallMs;
 use headcount_cluster::executor::sleep;
@@ -41,19 +42,18 @@ use self::dispatch::CreateRequest;
 use self::partitions::Partitions;
 use self::rebalance::{PlannedMove, REBALANCE_INTERVAL};
 use self::restore::MissingCopies;
+pub(super) use self::runner::Runner;
 use self::sleep::Sleepers;
 pub(super) use self::stall::RunnerState;
 use self::sweep::Sweep;
+use super::ActorError;
 use super::backups::sender::Sender;
 use super::cell::{ActorCells, DesiredState};
 use super::cold_start::ColdStart;
 use super::context::HostData;
 use super::host_status::{HostStatus, Hosts};
 use super::kind::ActorKind;
-use super::task::ActorTask;
-use super::{ActorError, Hosted};
 use crate::lease::renewal::{LEASE_PREFIX, LeaseTerm};
-use crate::lease::watchdog::ActorThread;
 use crate::store::Store;
 use headcount_rpc::{ServeError, Serving};
 
@@ -83,15 +83,6 @@ pub(super) struct HostOptions {
     pub(super) backup_nodes: usize,
 }
 
-/// How a host runs its actors. The default runs them in `actix`.
-pub(super) struct Runner<A: Hosted> {
-    pub(super) start: Box<dyn Fn(ActorTask<A>) + Send>,
-    /// The thread of all tasks, instead of the threads for actors.
-    pub(super) thread: Option<Arc<ActorThread>>,
-    /// When to try an unreadable snapshot again, although it has not changed.
-    pub(super) retry_unreadable_after: Option<Duration>,
-}
-
 /// The signals between a host and its guard.
 #[derive(Clone)]
 pub(super) struct HostSignals {
@@ -105,11 +96,11 @@ pub(super) struct HostSignals {
     pub(super) runner_state: Arc<parking_lot::Mutex<RunnerState>>,
 }
 
-struct ActorHost<A: Hosted> {
+struct ActorHost {
     kind: Arc<ActorKind>,
-    cells: Arc<ActorCells<A>>,
+    cells: Arc<ActorCells>,
     data: HostData,
-    runner: Runner<A>,
+    runner: Runner,
     options: HostOptions,
     stop: CancellationToken,
     drain: CancellationToken,
@@ -174,16 +165,6 @@ impl HostOptions {
     }
 }
 
-impl<A: Hosted> Default for Runner<A> {
-    fn default() -> Self {
-        Self {
-            start: Box::new(ActorTask::start),
-            thread: None,
-            retry_unreadable_after: None,
-        }
-    }
-}
-
 impl HostSignals {
     pub(super) fn new(stop: CancellationToken) -> Self {
         Self {
@@ -195,11 +176,20 @@ impl HostSignals {
     }
 }
 
-/// Starts hosting a kind.
-pub(super) async fn start_host<A: Hosted>(
-    kind: Arc<ActorKind>,
+/// Starts hosting a kind. The future is boxed, because each crate that awaited it would otherwise
+/// compile the whole host again.
+pub(super) fn start_host(
+    runner: Runner,
     data: HostData,
-    runner: Runner<A>,
+    options: HostOptions,
+    signals: HostSignals,
+) -> BoxFuture<'static, Result<(), ActorError>> {
+    spawn_host(runner, data, options, signals).boxed()
+}
+
+async fn spawn_host(
+    runner: Runner,
+    data: HostData,
     options: HostOptions,
     signals: HostSignals,
 ) -> Result<(), ActorError> {
@@ -208,7 +198,8 @@ pub(super) async fn start_host<A: Hosted>(
             "`backup_nodes` must be at least 1, or a crash would lose the host's actors",
         ));
     }
-    let (services, cells) = (Arc::clone(&kind.services), ActorCells::<A>::for_kind(&kind));
+    let (kind, cells) = (Arc::clone(&runner.kind), Arc::clone(&runner.cells));
+    let services = Arc::clone(&kind.services);
     let (create, creations) =
         mpsc::channel(services.dispatcher.limits().max_handled_requests.max(1));
     let claims = services
@@ -220,7 +211,7 @@ pub(super) async fn start_host<A: Hosted>(
         .dispatcher
         .serve(
             &kind.request_name,
-            dispatch::receiver(Arc::clone(&kind), Arc::clone(&cells), create),
+            (runner.receiver)(Arc::clone(&kind), create),
         )
         .await;
     let serving = serving.map_err(|error| match error {
@@ -286,7 +277,7 @@ pub(super) async fn start_host<A: Hosted>(
     Ok(())
 }
 
-impl<A: Hosted> ActorHost<A> {
+impl ActorHost {
     async fn hand_over_on_stop(&self, serving: Serving) {
         self.stop.cancelled().await;
         serving.withdraw();
@@ -448,7 +439,7 @@ impl<A: Hosted> ActorHost<A> {
         let prefix = self.kind.key("actor", "").len();
         let changes = if let Some(WatchEvent::Change(change)) = event {
             self.count_sleeper(&change);
-            if A::IDLE_TIMEOUT.is_some()
+            if self.runner.idle_timeout.is_some()
                 && let Ok(id) = str::from_utf8(&change.key[prefix..])
             {
                 self.sleepers.borrow_mut().note_change(id);

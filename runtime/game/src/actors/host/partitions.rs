@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use super::placement::ReconcileResult;
 use super::{ActorHost, PendingIds};
-use crate::actors::Hosted;
 use crate::actors::cell::ActorCell;
 use crate::actors::conflicts::{Conflict, Tally};
 use crate::actors::failed::FailureRecord;
@@ -48,7 +47,7 @@ pub(super) struct Partitions {
     merged: BTreeSet<Origin>,
 }
 
-impl<A: Hosted> ActorHost<A> {
+impl ActorHost {
     /// Marks all local actors for renewal if a node may be running on the other side of a partition.
     pub(super) fn check_for_partition(&self, pending: &mut PendingIds) {
         let services = &self.kind.services;
@@ -97,11 +96,7 @@ impl<A: Hosted> ActorHost<A> {
     }
 
     /// Writes the records of a running actor again, if that is due.
-    pub(super) async fn renew(
-        &self,
-        cell: &ActorCell<A>,
-        claim: &PlacementClaim,
-    ) -> ReconcileResult {
+    pub(super) async fn renew(&self, cell: &ActorCell, claim: &PlacementClaim) -> ReconcileResult {
         if !self.partitions.borrow().unrenewed.contains(&cell.id) {
             return Ok(true);
         }

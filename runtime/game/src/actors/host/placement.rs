@@ -28,7 +28,7 @@ use crate::actors::snapshot::Header;
 use crate::actors::supervision::{Failure, PanicCounts};
 use crate::actors::task::{ActorTask, Startup};
 use crate::actors::wire::{CallStatus, EventHeader};
-use crate::actors::{ActorError, Hosted, epochs};
+use crate::actors::{ActorError, epochs};
 use crate::lease::renewal::LeaseTerm;
 
 /// How long other hosts wait for an actor's preferred host to take it over. Hosts without room
@@ -41,7 +41,7 @@ pub(super) const HEAL_WINDOW: Duration = Duration::from_secs(30);
 /// Whether reconciliation is complete. Anything but `Ok(true)` is retried.
 pub(super) type ReconcileResult = Result<bool, Error>;
 
-impl<A: Hosted> ActorHost<A> {
+impl ActorHost {
     pub(super) async fn create(
         &self,
         CreateRequest {
@@ -213,11 +213,7 @@ impl<A: Hosted> ActorHost<A> {
     }
 
     /// Reconciles a claim that belongs to a running or exited local instance.
-    async fn reconcile_local(
-        &self,
-        cell: &ActorCell<A>,
-        claim: &PlacementClaim,
-    ) -> ReconcileResult {
+    async fn reconcile_local(&self, cell: &ActorCell, claim: &PlacementClaim) -> ReconcileResult {
         let exit = cell.exit();
         if exit.is_some() {
             cell.replace_pointer();
@@ -404,7 +400,7 @@ impl<A: Hosted> ActorHost<A> {
     /// Resumes an in-memory instance under this node's current term.
     async fn reclaim(
         &self,
-        cell: &ActorCell<A>,
+        cell: &ActorCell,
         old: Option<&PlacementClaim>,
         epoch: u64,
     ) -> ReconcileResult {
@@ -514,7 +510,6 @@ impl<A: Hosted> ActorHost<A> {
         }
         self.cells.by_id.write().insert(id, Arc::clone(&cell));
         let startup = Startup {
-            cells: Arc::clone(&self.cells),
             snapshot,
             data: Arc::clone(&self.data),
         };

@@ -13,7 +13,6 @@ use headcount_cluster::NodeId;
 use tokio::time::Instant;
 
 use super::{ActorHost, FINAL_SNAPSHOT_TIMEOUT, MAX_CONCURRENT_CLAIMS};
-use crate::actors::Hosted;
 use crate::actors::cell::{ActorCell, DesiredState};
 use crate::actors::host_status::{HostStatus, Hosts};
 
@@ -47,11 +46,11 @@ impl PlannedMove {
     }
 }
 
-impl<A: Hosted> ActorHost<A> {
+impl ActorHost {
     /// Runs one round. `cursor` is the last actor that was picked.
     pub(super) fn rebalance(&self, cursor: &mut Arc<str>) {
         self.expire_moves();
-        if !A::REBALANCE || self.is_in_minority() || self.kind.services.term().is_none() {
+        if !self.runner.rebalances || self.is_in_minority() || self.kind.services.term().is_none() {
             return;
         }
         let hosts = Hosts::read(&self.kind);
@@ -98,7 +97,7 @@ impl<A: Hosted> ActorHost<A> {
         moves.len()
     }
 
-    fn request_move(&self, cell: &ActorCell<A>, target: &NodeId) {
+    fn request_move(&self, cell: &ActorCell, target: &NodeId) {
         let planned = PlannedMove::new(MoveTarget::Host(target.clone()));
         (self.moves.borrow_mut()).insert(Arc::clone(&cell.id), planned);
         cell.request_state(DesiredState::MoveWhenIdle);
@@ -125,7 +124,7 @@ fn may_move(own: HostStatus, hosts: &Hosts) -> bool {
     !own.is_draining && !own.is_stalled && hosts.all_have_status()
 }
 
-fn is_movable<A: Hosted>(cell: &ActorCell<A>) -> bool {
+fn is_movable(cell: &ActorCell) -> bool {
     cell.accepts_calls() && !cell.thread.is_blocked()
 }
 

@@ -12,7 +12,6 @@ use headcount_presence::Error;
 use tokio::time::Instant;
 
 use super::ActorHost;
-use crate::actors::Hosted;
 use crate::actors::backups::fetch::{FetchError, Fetched, fetch};
 use crate::actors::failed::FailureRecord;
 use crate::actors::placement_record::PlacementClaim;
@@ -39,7 +38,7 @@ impl MissingCopies {
     }
 }
 
-impl<A: Hosted> ActorHost<A> {
+impl ActorHost {
     /// Returns `None` if the actor cannot be restored now.
     pub(super) async fn fetch_snapshot(
         &self,

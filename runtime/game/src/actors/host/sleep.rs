@@ -15,7 +15,6 @@ use tokio::time::Instant;
 use super::placement::{HEAL_WINDOW, ReconcileResult};
 use super::rebalance::{MoveTarget, PlannedMove};
 use super::{ActorHost, PendingIds};
-use crate::actors::Hosted;
 use crate::actors::placement_record::PlacementClaim;
 use crate::actors::supervision::PanicCounts;
 use crate::actors::wire::ActorCall;
@@ -73,7 +72,7 @@ impl Sleepers {
     }
 }
 
-impl<A: Hosted> ActorHost<A> {
+impl ActorHost {
     /// Updates the number of sleeping actors after a claim has changed.
     pub(super) fn count_sleeper(&self, change: &Change) {
         let [old, new] = [&change.old, &change.new].map(|it| u64::from(is_asleep(it.as_deref())));
@@ -92,7 +91,7 @@ impl<A: Hosted> ActorHost<A> {
 
     /// Asks the actors that have been idle for their timeout to sleep.
     pub(super) fn passivate_idle_actors(&self) {
-        let Some(timeout) = A::IDLE_TIMEOUT else {
+        let Some(timeout) = self.runner.idle_timeout else {
             return;
         };
         self.sleepers

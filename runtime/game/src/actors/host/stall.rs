@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use super::ActorHost;
 use super::rebalance::{MoveTarget, PlannedMove};
-use crate::actors::Hosted;
 use crate::actors::cell::DesiredState;
 use crate::actors::host_status::Hosts;
 
@@ -22,7 +21,7 @@ pub(in crate::actors) enum RunnerState {
     Evacuating,
 }
 
-impl<A: Hosted> ActorHost<A> {
+impl ActorHost {
     pub(super) fn is_stalled(&self) -> bool {
         *self.runner_state.lock() != RunnerState::Responsive
     }

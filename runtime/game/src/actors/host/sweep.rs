@@ -14,7 +14,6 @@ use headcount_presence::{Change, Error, Ttl};
 use tokio::time::Instant;
 
 use super::ActorHost;
-use crate::actors::Hosted;
 use crate::actors::failed::FailureRecord;
 use crate::actors::placement_record::PlacementClaim;
 
@@ -36,7 +35,7 @@ enum Orphan {
     Seat { key: Bytes, id: Bytes },
 }
 
-impl<A: Hosted> ActorHost<A> {
+impl ActorHost {
     pub(super) fn schedule_sweep(&self) {
         let delay = self.kind.services.dispatcher.limits().home_wait + SWEEP_DELAY;
         let mut sweep = self.sweep.borrow_mut();

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::Ticket;
 use super::ticket::players_by_team;
-use crate::actors::cell::ActorTurn;
+use crate::actors::job::ActorTurn;
 use crate::actors::wire::CallStatus;
 use crate::actors::{Here, Hosted};
 

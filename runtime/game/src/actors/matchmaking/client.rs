@@ -118,11 +118,10 @@ impl MatchmakerRef {
         }
         kind.counters();
         let signals = HostSignals::new(services.leaving.child_token());
-        let runner = Runner::<Matchmaker>::default();
+        let runner = Runner::new::<Matchmaker>(Arc::clone(kind));
         match start_host(
-            Arc::clone(kind),
-            Arc::new(()),
             runner,
+            Arc::new(()),
             HostOptions::for_matchmakers(),
             signals,
         )
