@@ -7,10 +7,12 @@ default_checks() {
     start client_checks
     start example_checks
     step "build the tests" build_suites 19
+    start static_checks
     start simulated_checks
     finish example_checks
     real_time_suites
     finish client_checks
+    finish static_checks
     finish simulated_checks
 }
 
@@ -28,7 +30,6 @@ build_programs() {
     step "build the programs" build 0 build --bins --lib --examples
     finish install_missing_tools
     check_for_redis
-    browser=$(find_browser)
 }
 
 # All npm packages are pinned, and are installed below cargo's target directory.
@@ -64,12 +65,7 @@ example_checks() {
         step "Python tests: lints" "$target/tmp/python-tools/bin/ruff" check --no-cache runtime/tests/{api,platforms}
     fi
     if needs "the Redis protocol, with real clients" node npm redis-cli python3-pip; then
-        step "the Redis protocol, with real clients" runtime/tests/resp/clients/play
-    fi
-    if has node npm && [ -n "$browser" ]; then
-        step "the dashboard, in a browser" env CHROMIUM="$browser" runtime/tests/dashboard/play
-    else
-        add_to_summary "SKIPPED        the dashboard in a browser: install chromium, nodejs and npm"
+        step "the Redis protocol, with real clients" runtime/tests/resp/clients/play --without-frameworks
     fi
 }
 
@@ -94,15 +90,18 @@ real_time_suites() {
     fi
 }
 
-# A failing seed prints its replay command. The steps that use several cores come last, when the other groups have ended.
-simulated_checks() {
-    local suite simulator=(nice -n 19 "$built/headcount-simulations")
+static_checks() {
     step "build the benchmarks" build 19 build --bench '*'
     step "lints" check_lints
     if needs "the released API" python3-pip; then
         step "the API check finds breaking changes" nice -n 19 python3 -B runtime/tests/api/test_check.py
         step "the released API" check_api
     fi
+}
+
+# A failing seed prints its replay command. The steps that use several cores come last, when the other groups have ended.
+simulated_checks() {
+    local suite simulator=(nice -n 19 "$built/headcount-simulations")
     step "simulations: determinism of the full world" "${simulator[@]}" meta --world full --scenario wide-storm
     for suite in $(list_suites); do
         ! is_simulated "$suite" || step "tests: $suite" run_default_tests "$suite"

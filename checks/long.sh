@@ -25,17 +25,24 @@ long_slow() {
     step "the slow integration tests" run_slow_integration_tests
     step "simulations: 100 seeds in the core world" "$simulations" swarm --seeds 100 --nodes 5 --minutes 2
     step "simulations: 10 seeds in the full world" "$simulations" swarm --world full --seeds 10 --nodes 5 --minutes 1
+    if needs "frameworks at the Redis port" node npm redis-cli python3-pip; then
+        step "the Redis protocol, with real clients and frameworks" runtime/tests/resp/clients/play
+    fi
     step "example: seats, with all its seeds" "$built/examples/seats"
     step "matchmaking: a rule that does not return" cargo test "${workspace_flags[@]}" --test nodes stuck_rule:: -- --ignored
 }
 
 long_browser() {
+    local browser
+    [ -n "$(find_browser)" ] || install chromium fonts-dejavu-core
+    browser=$(find_browser)
     if has node npm && [ -n "$browser" ]; then
+        step "the dashboard, in a browser" env CHROMIUM="$browser" runtime/tests/dashboard/play
         step "example: game, in a browser" env CHROMIUM="$browser" examples/game/play
         step "example: arena, in a browser" env CHROMIUM="$browser" examples/arena/play
         step "examples of the npm package, in a browser" env CHROMIUM="$browser" examples/node/play
     else
-        add_to_summary "SKIPPED        the examples in a browser: install chromium, nodejs and npm"
+        add_to_summary "SKIPPED        the dashboard and the examples in a browser: install chromium, nodejs and npm"
     fi
 }
 

@@ -60,6 +60,5 @@ install_missing_tools() {
     has ip nft || missing+=(iproute2 nftables)
     has npm || missing+=(npm)
     python3 -m pip --version >/dev/null 2>&1 || missing+=(python3-pip)
-    [ -n "$(find_browser)" ] || missing+=(chromium fonts-dejavu-core)
     install "${missing[@]}"
 }

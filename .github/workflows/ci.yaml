@@ -36,7 +36,8 @@ jobs:
         run: |
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends redis-server
-          CHROMIUM=$(command -v google-chrome) ./test
+          ./test
+          CHROMIUM=$(command -v google-chrome) ./test --long browser
       # Windows has no redis-server, and many other tests need Unix.
       - if: runner.os != 'Linux'
         run: |

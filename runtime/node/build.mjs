@@ -46,6 +46,10 @@ function main([mode, ...others]) {
     const built = ["bin", "dist", "native"];
     remove(root, built);
     copy(staging, built, root);
+  } else if (mode === "--test") {
+    // `npm pack` takes half a minute to compress the debug binaries, and npm accepts a plain archive.
+    const files = ["package.json", ...manifest.files].map((name) => `package/${name}`).join(" ");
+    run(path.dirname(staging), `tar -cf ${path.basename(tarball)} ${files}`, [], { shell: true });
   } else {
     npm(staging, "pack --pack-destination .. --silent");
     console.log(`the package is ${tarball}`);

@@ -50,3 +50,6 @@ export async function pause(child) {
   child.kill("SIGSTOP");
   await until(() => state().startsWith("T"));
 }
+
+/** The releases of Colyseus for tests that start several processes. */
+export const COLYSEUS_CORES = process.env.HEADCOUNT_LONG ? ["@colyseus/core", "colyseus-core-0.17"] : ["@colyseus/core"];

@@ -6,7 +6,7 @@ import { requestFromIPC, subscribeIPC } from "@colyseus/core";
 import { HeadcountPresence } from "headcount/colyseus";
 
 import { NODE_OPTIONS, startNode } from "../nodes.mjs";
-import { HUNG_MS, TIMEOUT, pause, start, stopAll, until } from "../processes.mjs";
+import { COLYSEUS_CORES, HUNG_MS, TIMEOUT, pause, start, stopAll, until } from "../processes.mjs";
 
 /** A paused node is waited for until it is down, which takes as long as the options allow. */
 const PATIENT = { ...NODE_OPTIONS, detectionTime: "20s", limits: { subscribeWait: "300s" } };
@@ -28,7 +28,7 @@ async function serve(topic, handler = (_, [value]) => value) {
 
 await serve("$echo");
 
-for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
+for (const version of COLYSEUS_CORES) {
   test(`${version}: calls need no subscriptions of their own`, TIMEOUT, async () => {
     const { requestFromIPC: request } = await import(version);
     await serve(`$${version}`, () => responder.channels("ipc:*"));

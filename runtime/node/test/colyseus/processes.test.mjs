@@ -6,7 +6,7 @@ import path from "node:path";
 import { after, test } from "node:test";
 
 import { NODE_OPTIONS } from "../nodes.mjs";
-import { TIMEOUT, exited, stopAll, start, until } from "../processes.mjs";
+import { COLYSEUS_CORES, TIMEOUT, exited, stopAll, start, until } from "../processes.mjs";
 
 after(stopAll);
 
@@ -18,7 +18,7 @@ process.env.COLYSEUS_SEAT_RESERVATION_TIME = "2";
 /** In milliseconds. Colyseus takes a process for dead if it does not reply in time (default 2,000). */
 const SLOW_REPLIES = { COLYSEUS_PRESENCE_SHORT_TIMEOUT: "6000" };
 
-for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
+for (const version of COLYSEUS_CORES) {
   const server = (name, seeds, env) => start("colyseus/server.mjs", { ...NODE_OPTIONS, version, name, seeds, env });
   const startCluster = async () => {
     const a = await server("a", [], SLOW_REPLIES);

@@ -206,7 +206,7 @@ describe("the tutorial", { concurrency: 2 }, () => {
     reader.assertFinished();
   });
 
-  test("step 3: a duel continues after its server is killed", TIMEOUT, async (t) => {
+  test("step 3: a duel continues after its server is killed", LONG, async (t) => {
     const reader = await Reader.at(3, t);
     // Colyseus creates a second duel if a process does not reply for two seconds, which a loaded machine may exceed.
     await reader.startAll({ ...CONNECTED, COLYSEUS_PRESENCE_SHORT_TIMEOUT: "60000" });

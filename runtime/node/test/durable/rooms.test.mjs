@@ -209,7 +209,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
     assert.ok(bots.slice(10).every(({ drops }) => drops === 0));
   });
 
-  test("0.17: the tests in one process", async () => {
+  test("0.17: the tests in one process", { skip: !isLong && "needs HEADCOUNT_LONG=1" }, async () => {
     const names = isLong ? ["schema", "comparison", "placeholders", "matchmade", "seats", "losses", "supervision"] : ["schema", "comparison"];
     // Without this variable, the file would report to this test's runner.
     const env = { ...process.env, NODE_TEST_CONTEXT: undefined };
@@ -250,7 +250,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
     assert.deepEqual(bots.map(({ room, id }) => room.state.players.get(id).score), [2, 2]);
   });
 
-  scenario(current, "joins do not wait for the rooms of a persistent node that has not restarted", {}, async (cluster, t) => {
+  scenario(current, "joins do not wait for the rooms of a persistent node that has not restarted", { long: true }, async (cluster, t) => {
     const dataDir = temporaryDirectory(t);
     cluster.prepare(3);
     const server = await cluster.start({ name: "here", dataDir });
