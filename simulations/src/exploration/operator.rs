@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use headcount::{HomeRequires, MemberState};
+use headcount::{HomeRequires, Member, MemberState, Node};
 
 use crate::full::World;
 use crate::full::machine::node_address;
@@ -67,6 +67,14 @@ fn is_any_leaving(world: &World) -> bool {
 
 fn is_ready(world: &World, machine: usize) -> bool {
     world.is_ready(world.machines[machine].name())
+}
+
+/// A link outlasts the failure detection, after which writes no longer wait for the peer.
+fn reachable_peers(node: &Node) -> Vec<Member> {
+    let members = node.members().current();
+    let mut peers = node.linked();
+    peers.retain(|it| members.contains(&(it.clone(), MemberState::Up)));
+    peers
 }
 
 impl Operator {
@@ -209,7 +217,7 @@ impl Operator {
                 .filter(|_| is_ready(world, *machine));
             !world.fabric.is_paused(*machine)
                 && node.is_some_and(|it| {
-                    it.linked().len() + 1 >= servers.len()
+                    reachable_peers(&it).len() + 1 >= servers.len()
                         && (!needs_leader || it.leader().is_some())
                 })
         };
@@ -343,11 +351,10 @@ fn hold_only_copies(world: &World, machines: &[usize]) -> bool {
     let is_among_them = |name: &str| machines.iter().any(|it| world.machines[*it].name() == name);
     let is_cut_off = |machine: &usize| {
         world.machines[*machine].node().is_some_and(|node| {
-            let members = node.members().current();
             is_ready(world, *machine)
-                && node.linked().into_iter().all(|peer| {
-                    is_among_them(peer.node.as_str()) || !members.contains(&(peer, MemberState::Up))
-                })
+                && reachable_peers(&node)
+                    .iter()
+                    .all(|it| is_among_them(it.node.as_str()))
         })
     };
     config.home_requires == HomeRequires::Any

@@ -197,7 +197,7 @@ impl NodeServices {
     /// first.
     pub(crate) async fn wait_until_ready(&self) -> bool {
         let mut backoff = RETRY_BACKOFF;
-        while !self.leaving.is_cancelled() && self.store.read(|view| !view.is_ready()) {
+        while !self.leaving.is_cancelled() && !self.store.is_ready() {
             sleep(backoff.next_span()).await;
         }
         !self.leaving.is_cancelled()

@@ -38,7 +38,7 @@ impl SideHistory {
         let running = store.running_nodes();
         if let Some(nodes) = &mut self.constant_nodes {
             nodes.retain(|node| running.contains(node));
-        } else if store.read(|view| view.is_ready())
+        } else if store.is_ready()
             && self.ready_at.get_or_insert_with(Instant::now).elapsed() >= JOIN_TIME
         {
             self.constant_nodes = Some(running);

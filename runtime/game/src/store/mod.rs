@@ -75,6 +75,7 @@ impl Store {
     getters! {
         origin() -> Origin;
         is_closed() -> bool;
+        is_ready() -> bool;
         running_nodes() -> BTreeSet<NodeId>;
         may_be_cut_off() -> bool;
         is_outnumbered() -> bool;

@@ -100,6 +100,9 @@ fn a_server_with_the_only_copy_of_its_writes_is_not_stopped() {
         let with_disks = simulation().configure(|it| it.data_dir = Some("data".into()));
         assert_servers_after_steps(&steps, with_disks, "n0:2 n1:1");
     }
+    // At this time the peer is Down, but its link has not ended yet.
+    let steps = format!(r#"[4000, {cut}], [7700, {{"lose_disk": {{"node": 0}}}}]"#);
+    assert_servers_after_steps(&steps, Simulation::new(0).nodes(2), "n0:1 n1:1");
 }
 
 #[test]
