@@ -29,6 +29,8 @@ export interface FastPaths {
   incrby(handle: number, key: Data, by: number): number;
   hget(handle: number, key: Data, field: Data): string | null;
   hset(handle: number, key: Data, field: Data, value: Data): boolean;
+  /** For the records without which running rooms cannot be reached. There is one for each room, process or session. */
+  hsetBeyondMemoryLimit(handle: number, key: Data, field: Data, value: Data): boolean;
   sadd(handle: number, key: Data, member: Data): number;
   sismember(handle: number, key: Data, member: Data): boolean;
   publish(handle: number, topic: Data, message: Data): number;

@@ -165,7 +165,7 @@ fn integer_value(sum: i64) -> ReturnValue {
 
 /// The fast paths. Only the last two support handles that may wait; their last argument is the
 /// result's address.
-static FAST_PATHS: [(&str, FastPath); 10] = [
+static FAST_PATHS: [(&str, FastPath); 11] = [
     ("get", |handle, args| {
         args.with_bytes(|[key]| expect_ready(handle.presence.get(key)))
             .map(text_value)
@@ -185,6 +185,17 @@ static FAST_PATHS: [(&str, FastPath); 10] = [
     ("hset", |handle, args| {
         args.with_bytes(|[key, field, value]| expect_ready(handle.presence.hset(key, field, value)))
             .map(ReturnValue::Bool)
+    }),
+    ("hsetBeyondMemoryLimit", |handle, args| {
+        args.with_bytes(|[key, field, value]| {
+            let written = handle.presence.write(|state, owner, now| {
+                state
+                    .replica
+                    .beyond_memory_limit(|it| it.hset(owner, key, &[field, value], now))
+            });
+            written.map_err(|error| command_error(&error))
+        })
+        .map(|added| ReturnValue::Bool(added > 0))
     }),
     ("sadd", |handle, args| {
         args.with_bytes(|[key, member]| expect_ready(handle.presence.sadd(key, member)))

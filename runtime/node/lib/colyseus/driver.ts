@@ -2,6 +2,7 @@
 import { setImmediate, setTimeout } from "node:timers/promises";
 
 import type { HeadcountError } from "../errors.js";
+import { fastPaths } from "../native.js";
 import type { Node } from "../node.js";
 import type { Presence } from "../presence.js";
 import { claim, claimKey } from "./claim.js";
@@ -233,12 +234,14 @@ export class HeadcountDriver {
     }
   }
 
-  async #write(room: Listing, waitsForReplication: boolean): Promise<boolean> {
+  async #write(room: Listing, isNew: boolean): Promise<boolean> {
     const { index, presence, acknowledged } = await this.#open();
     const { roomId } = room;
     if (this.#unlisted.has(room) || this.durableRooms?.mayList(room) === false) return false;
-    const { shared, owned } = waitsForReplication ? acknowledged : { shared: presence, owned: presence.owned() };
-    const written = (room.durable ? shared : owned).hset(ROOMS_KEY, roomId, serializeListing(room));
+    const text = serializeListing(room);
+    let written: Promise<boolean> | undefined;
+    if (isNew) written = (room.durable ? acknowledged.shared : acknowledged.owned).hset(ROOMS_KEY, roomId, text);
+    else fastPaths.hsetBeyondMemoryLimit((room.durable ? presence : presence.owned()).handle, ROOMS_KEY, roomId, text);
     // The next query must see the write even if nobody awaits it.
     try {
       index.read(roomId);

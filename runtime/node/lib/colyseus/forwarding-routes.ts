@@ -31,9 +31,9 @@ export function splitAddress(address: string): [host: string, ports: string] {
   return [address.slice(0, Math.max(colon, 0)).replace(/^\[(.*)]$/, "$1"), address.slice(colon + 1)];
 }
 
-export async function announce(node: Node, processId: string, port: number, secret: string): Promise<void> {
+export function announce(node: Node, processId: string, port: number, secret: string): void {
   const announcement: Announcement = { version: 1, node: node.me().name, port, secret };
-  await node.presence.owned().hset(ANNOUNCEMENTS_KEY, processId, JSON.stringify(announcement));
+  fastPaths.hsetBeyondMemoryLimit(node.presence.owned().handle, ANNOUNCEMENTS_KEY, processId, JSON.stringify(announcement));
 }
 
 export async function withdraw(node: Node, processId: string): Promise<void> {

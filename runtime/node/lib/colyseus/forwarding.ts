@@ -124,7 +124,11 @@ export async function forwardWebSockets(server: { options?: object; transport: u
   };
 
   const announceAs = (processId: string): void => {
-    announce(node, processId, port, listener.secret).catch((error: unknown) => warn("could not announce this process; clients cannot be forwarded to it", error));
+    try {
+      announce(node, processId, port, listener.secret);
+    } catch (error) {
+      warn("could not announce this process; clients cannot be forwarded to it", error);
+    }
   };
   if (shared.processId === undefined) shared.events.once("processId", announceAs);
   else announceAs(shared.processId);

@@ -153,7 +153,7 @@ export class HeadcountPresence {
 
   hset(key: string, field: string, value: Value): Promise<boolean> {
     if (key === PROCESSES_KEY) this.shared.noteProcessId(field);
-    if (isPerProcessKey(key)) return this.shared.run(["hset", key], async (presence) => presence.owned().hset(key, field, toData(value)));
+    if (isPerProcessKey(key)) return this.shared.runNow("hset", key, (presence) => fastPaths.hsetBeyondMemoryLimit(presence.owned().handle, key, toField(field), toData(value)));
     return this.shared.runNow("hset", key, ({ handle }) => fastPaths.hset(handle, key, toField(field), toData(value)));
   }
 

@@ -195,6 +195,21 @@ describe("durable rooms", { concurrency: 3 }, () => {
     });
   }
 
+  scenario(current, "at the memory limit, a client follows its room to a new process", { limits: { maxMemoryBytes: "1MiB" } }, async (cluster) => {
+    cluster.prepare(2);
+    const first = await cluster.start();
+    const roomId = await first.ask("create", "game");
+    const bot = await cluster.join(roomId, "ann");
+    await first.ask("data", "set", "ballast", "x".repeat(1 << 20));
+    const second = await cluster.start();
+    await cluster.stop(first);
+    await assert.rejects(second.ask("data", "set", "more", "x"), /OOM/);
+    assert.ok(await second.ask("data", "hget", "headcount:colyseus:forwarding", second.processId));
+    await until(async () => (await cluster.listing(roomId)).processId === second.processId);
+    bot.point();
+    await cluster.countAll([bot]);
+  });
+
   scenario(current, "rooms are rebalanced with their players, unless they would lose something", { long: true }, async (cluster) => {
     const first = await cluster.start();
     const bots = [];
