@@ -24,6 +24,7 @@ use super::json;
 use super::kind::ActorKind;
 use super::placement_record::PlacementClaim;
 use crate::lease::NodeServices;
+use crate::lease::side::SideMembership;
 
 /// Its value is the key of a claim, and its reply a [`Vote`].
 const VOTE_REQUEST: &str = "headcount:claims:vote";
@@ -44,7 +45,7 @@ struct Vote {
     claim: Option<String>,
     /// How many running nodes the voter knows. The caller may have met only a part of its side.
     nodes: usize,
-    was_on_a_side: bool,
+    membership: Option<SideMembership>,
     /// When the voter last could not reach most nodes, in Unix milliseconds.
     outnumbered_at: Option<u64>,
 }
@@ -110,11 +111,13 @@ impl Conflict {
             let lacks_a_vote = !votes.contains_key(&it.node);
             let side = votes_for(it);
             let outnumbered_at = side.iter().filter_map(|vote| vote.outnumbered_at).max();
+            let members = || side.iter().filter_map(|vote| vote.membership);
             (
-                side.iter().filter(|vote| vote.was_on_a_side).count(),
+                members().count(),
                 !it.is_minority,
                 lacks_a_vote,
                 Reverse(outnumbered_at),
+                members().max(),
                 side.len(),
                 it.epoch,
                 it.to_string(),
@@ -190,7 +193,7 @@ fn handle_vote(services: &NodeServices, request: IncomingRequest) {
     let vote = Vote {
         claim: claim.map(|it| it.to_string()),
         nodes: running.len(),
-        was_on_a_side: side.was_on_a_side(&running),
+        membership: side.membership(&running),
         outnumbered_at: side.outnumbered_at.map(|at| at.0),
     };
     drop(side);

@@ -10,7 +10,7 @@
 
 pub(crate) mod counters;
 pub mod renewal;
-mod side;
+pub(crate) mod side;
 mod threads;
 pub(crate) mod topology;
 pub(crate) mod watchdog;

@@ -4,12 +4,22 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use headcount_cluster::{NodeId, WallMs};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::store::Store;
 
 /// How long a node that has become ready may need to see all running nodes.
 const JOIN_TIME: Duration = Duration::from_secs(2);
+
+/// The greater one has the more recent saves.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum SideMembership {
+    /// The node has only loaded the side's data from its file.
+    Stored,
+    /// It was ready while it was apart from some other nodes.
+    Serving,
+}
 
 pub(crate) struct SideHistory {
     has_loaded_file: bool,
@@ -45,10 +55,12 @@ impl SideHistory {
         }
     }
 
-    /// Whether this node has been apart from one of these nodes. If it has not, as when it has
-    /// started empty during the heal, chance has decided whose data it got first.
-    pub(crate) fn was_on_a_side(&self, running: &BTreeSet<NodeId>) -> bool {
-        self.has_loaded_file
-            || (self.constant_nodes.as_ref()).is_some_and(|it| !running.is_subset(it))
+    /// How this node belongs to a side, in a heal between these nodes. One that has started empty during
+    /// the heal belongs to none, because chance has decided whose data it got first.
+    pub(crate) fn membership(&self, running: &BTreeSet<NodeId>) -> Option<SideMembership> {
+        match &self.constant_nodes {
+            Some(nodes) if !running.is_subset(nodes) => Some(SideMembership::Serving),
+            Some(_) | None => self.has_loaded_file.then_some(SideMembership::Stored),
+        }
     }
 }

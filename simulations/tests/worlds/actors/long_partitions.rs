@@ -238,6 +238,22 @@ fn nodes_that_start_during_the_heal_do_not_outvote_the_larger_side() {
 }
 
 #[test]
+fn of_two_equal_sides_the_one_that_has_kept_serving_wins() {
+    for (serving, stopped) in [("n0", "n1"), ("n1", "n0")] {
+        run(persistent(cluster::<false>(1, 2)), 2, |world| {
+            world.partition(&[serving], &[stopped]);
+            world.run_for(secs(GRACE_SECONDS + 8));
+            expect_gold(world, stopped, &Order::AddAndWait(7), 8);
+            world.leave(stopped);
+            expect_gold(world, serving, &Order::AddAndWait(100), 101);
+            world.boot(stopped);
+            heal(world);
+            expect_gold(world, stopped, &Order::Read, 101);
+        });
+    }
+}
+
+#[test]
 fn a_save_that_has_waited_for_the_vote_is_confirmed_only_on_the_winning_side() {
     for seed in seeds(0..2) {
         let simulation = cluster::<false>(seed, 3).latency(secs(1) / 30..secs(1) / 10);
