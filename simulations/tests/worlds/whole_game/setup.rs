@@ -179,6 +179,8 @@ impl Setup {
             | FaultType::NewNames
             | FaultType::Scaling => true,
             FaultType::FullRestarts => self.has_disks,
+            // After a deploy, a retired machine is the third voter of two nodes. One more is a majority.
+            FaultType::LostDisks if self.home_requires == Majority && self.nodes < 3 => false,
             FaultType::LostDisks | FaultType::SlowDisks | FaultType::FullDisks => {
                 is_storm && self.has_disks
             }
