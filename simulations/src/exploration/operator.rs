@@ -2,7 +2,7 @@
 //!
 //! Operations follow the manual. They run one after another, and each stop waits until all servers
 //! are ready, as in Kubernetes. Faults occur at any time, but stop at most a minority of the servers
-//! at once, and none that holds the only copy of its writes, so that no correct server loses data.
+//! at once, and no isolated one without a disk, which may hold the only copy of its writes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
