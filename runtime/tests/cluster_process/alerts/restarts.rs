@@ -6,9 +6,19 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::promtool::Recording;
+use super::promtool::{Recording, scrape};
 use crate::redis_cluster::{MAJORITY, Server, servers};
 use crate::wait::{blocking_poll, blocking_until};
+
+/// A scrape that stands for minutes must not be from the moment of a join.
+fn wait_for_links(all: &[&Server]) {
+    let is_linked = |server: &Server| {
+        let mut links = scrape(server);
+        links.retain(|series, _| series.starts_with("headcount_member_linked"));
+        links.len() + 1 >= all.len() && links.values().all(|it| *it > 0.0)
+    };
+    assert!(blocking_poll(|| all.iter().copied().all(is_linked)));
+}
 
 /// Moves the leader to the front.
 fn find_leader(all: &mut [Server; 3]) {
@@ -26,6 +36,7 @@ fn no_alert_fires_during_a_rolling_restart_and_its_rollback() {
     all[0].until_diagnosed("no problems");
     find_leader(&mut all);
     let mut recording = Recording::default();
+    wait_for_links(&all.each_ref());
     recording.hold(300, &all.each_ref());
     for _ in 0..2 * all.len() {
         let [restarted, b, c] = &mut all;
@@ -47,6 +58,7 @@ fn no_alert_fires_during_a_rolling_restart_and_its_rollback() {
             restarted.node.logs("listening for Redis clients on");
             recording.hold(15, &[restarted, b, c]);
             restarted.until_diagnosed("no problems");
+            wait_for_links(&[restarted, b, c]);
             recording.hold(30, &[restarted, b, c]);
             is_done.store(true, Relaxed);
         });
