@@ -65,7 +65,7 @@ long_lints() {
     for features in "" cli lua redis resp socketioxide "redis,resp"; do
         step "lints with only the features [$features]" lint_with_features "$features"
     done
-    step "lints of the tests without Redis" lint_with_features cli --tests
+    step "lints of the tests, with the fewest features" lint_with_features cli --tests
 }
 
 # mdBook only warns of faults such as an unclosed HTML tag, which hides text on the site.

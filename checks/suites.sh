@@ -27,6 +27,19 @@ check_for_redis() {
     needs "the tests that start Redis" redis-server || skip_redis=("${redis_tests[@]/#/--skip=}")
 }
 
+# `cargo install` resolves a manifest without its dev-dependencies, which no other command does. It looks for the
+# program afterwards, so asking for an unknown one stops it before it compiles anything.
+check_installable() {
+    local package output
+    for package in runtime simulations; do
+        output=$(cargo install --locked --path "$package" --all-features --root "$logs/install" --bin unknown 2>&1)
+        if [[ $output != *'no bin target named `unknown`'* ]]; then
+            printf '%s\nerror: `cargo install` fails for %s/Cargo.toml\n' "$output" "$package"
+            return 1
+        fi
+    done
+}
+
 # Runs a cargo command on the workspace, and keeps its warnings for `check_lints`.
 build() {
     local niceness=$1 command=$2
