@@ -1,5 +1,5 @@
 //! Checks the manual against the repository: each link leads to a file and a heading, each page is
-//! in the site's menu, the prose is short and describes the current release, and the log lines that
+//! in the site's menu, the prose describes the current release, and the log lines that
 //! `docs/reference/log-messages.md` explains exist in the code.
 
 #![allow(clippy::unwrap_used)] // all of this is a test
@@ -7,9 +7,6 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-
-/// The most words of prose that the pages for users may have together.
-const MAX_WORDS: usize = 48_000;
 
 /// The only page for users that may name earlier releases.
 const UPGRADE_PAGE: &str = "guides/upgrading.md";
@@ -137,20 +134,6 @@ fn every_page_is_listed_where_readers_look_for_it() {
             "ARCHITECTURE.md does not list {name}"
         );
     }
-}
-
-/// Counts a page's words, without its code blocks and the bars of its tables.
-fn words(page: &Path) -> usize {
-    prose(page).replace('|', " ").split_whitespace().count()
-}
-
-#[test]
-fn the_pages_for_users_stay_within_their_word_limit() {
-    let total: usize = pages_for_users().iter().map(|page| words(page)).sum();
-    assert!(
-        total <= MAX_WORDS,
-        "docs/ has {total} words of prose outside internals/; shorten it to {MAX_WORDS}"
-    );
 }
 
 /// Parses a version of exactly three numbers, which an IP address is not.

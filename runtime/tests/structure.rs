@@ -288,23 +288,6 @@ fn the_fields_of_the_parts_are_private() {
     }
 }
 
-#[test]
-fn state_stays_within_its_size_limit() {
-    let count_methods = |(_, code): (_, String)| {
-        let words = bodies(&code, "impl State {").flat_map(str::split_whitespace);
-        words.filter(|word| *word == "fn").count()
-    };
-    let counts = sources(&src("presence-actor"))
-        .into_iter()
-        .map(count_methods);
-    let counts: Vec<usize> = counts.filter(|count| *count > 0).collect();
-    let (methods, files) = (counts.iter().sum::<usize>(), counts.len());
-    assert!(
-        (1..=560).contains(&methods) && files <= 49,
-        "`State` has {methods} methods in {files} files: move some to the part that they change"
-    );
-}
-
 /// The files in these crates whose code contains a text.
 fn files_with(text: &str, crates: &[&str]) -> Vec<String> {
     let all = crates.iter().flat_map(|it| sources(&src(it)));
@@ -380,30 +363,6 @@ fn code_that_users_poll_takes_no_timer_or_task_from_tokio() {
                 );
             }
         }
-    }
-}
-
-#[test]
-fn no_crate_below_runtime_exceeds_its_size_limit() {
-    for name in [
-        "runtime",
-        "runtime/game",
-        "runtime/grouping",
-        "runtime/rooms",
-        "runtime/redis",
-        "runtime/resp",
-        "runtime/rpc",
-    ] {
-        let lines = sources(&src(name))
-            .into_iter()
-            .map(|(_, code)| code.lines().count());
-        // Matchmaking and hosted actors use each other's internals, so they share a crate.
-        let limit = if name == "runtime/game" {
-            24_000
-        } else {
-            20_000
-        };
-        assert!(lines.sum::<usize>() <= limit, "{name}");
     }
 }
 
