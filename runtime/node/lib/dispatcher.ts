@@ -1,4 +1,5 @@
 // Dispatches events from the native module to pending calls and open streams.
+import { CallOrder } from "./call-order.js";
 import { type HeadcountError, createError } from "./errors.js";
 import { type NativeValue, copyIndex } from "./native.js";
 
@@ -47,6 +48,8 @@ export function invokeCallback(call: () => void): void {
 
 /** The pending calls and open streams of one node or emitter. */
 export class Dispatcher {
+  /** @internal All presence handles of a node share it. */
+  readonly order = new CallOrder();
   readonly #closedMessage: string;
   readonly #calls = new Map<number, PendingCall>();
   readonly #streams = new Map<number, StreamListener>();
@@ -62,10 +65,27 @@ export class Dispatcher {
     return this.#isClosed;
   }
 
+  throwIfClosed(): void {
+    if (this.#isClosed) throw this.#closedError();
+  }
+
+  /** Makes a native call that returns its result if it has one at once, and otherwise `undefined`. */
+  call(start: (call: number) => NativeValue): NativeValue | Promise<NativeValue> {
+    const call = nextCallId();
+    const result = start(call);
+    return result === undefined ? this.waitFor(call) : result;
+  }
+
   /** Waits for the result of a call. */
   waitFor(call: number): Promise<NativeValue> {
     if (this.#isClosed) return Promise.reject(this.#closedError());
     return new Promise((resolve, reject) => this.#calls.set(call, { resolve, reject }));
+  }
+
+  /** Resolves a pending call without waiting for its result. */
+  resolve(call: number): void {
+    this.#calls.get(call)?.resolve(null);
+    this.#calls.delete(call);
   }
 
   /** Rejects a pending call without waiting for its result. */

@@ -63,7 +63,7 @@ export interface Native {
   subscribe(handle: number, name: Data, isPattern: boolean, stream: number, isInternal?: boolean): void;
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
   track(handle: number, topic: Data, key: Data, meta: Data, stream: number): void;
-  presences(handle: number, topic: Data, call: number): void;
+  presences(handle: number, topic: Data, call: number): string | undefined;
   watchPresences(handle: number, topic: Data, stream: number): void;
   endStream(stream: number): void;
 

@@ -17,6 +17,9 @@ import { Rooms } from "./rooms.js";
 /** The default timeout for requests and `save`, in milliseconds. */
 const DEFAULT_TIMEOUT_MS = 5_000;
 
+/** How long `leave` waits for the calls that are queued behind atomic commands. It covers a failover. */
+const FLUSH_TIMEOUT_MS = 10_000;
+
 /** Handles a request from another node. If it throws, the request fails, but the error's message is not sent. */
 export type Handler = (value: unknown, from: string) => unknown;
 
@@ -248,8 +251,11 @@ export class Node extends EventEmitter<NodeEvents> {
    */
   async save(nodes = 1, timeout = DEFAULT_TIMEOUT_MS): Promise<void> {
     if (!Number.isInteger(nodes) || nodes < 1) throw createError("BADOPTION", `the number of nodes to save on must be a positive integer, not ${String(nodes)}`);
+    const deadline = performance.now() + timeout;
+    const flushed = this.#dispatcher.order.flush(timeout);
+    if (flushed && !(await flushed)) throw createError("NOTSAVED", "earlier calls are still waiting for atomic commands; save again later");
     const call = nextCallId();
-    native.save(this.#id, nodes, timeout, call);
+    native.save(this.#id, nodes, flushed ? deadline - performance.now() : timeout, call);
     await this.#dispatcher.waitFor(call);
   }
 
@@ -262,6 +268,9 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   async #leave(): Promise<string> {
+    const flushed = this.#dispatcher.order.flush(FLUSH_TIMEOUT_MS);
+    if (flushed) await flushed;
+    if (this.#dispatcher.isClosed) return "it had stopped before";
     for (const flush of this.beforeLeave) flush();
     const call = nextCallId();
     this.#dispatcher.remove(0);

@@ -1,9 +1,12 @@
 // A node's data and pub/sub API. Methods are named after the Redis commands.
+import { setTimeout } from "node:timers/promises";
+
+import { type CallKind, type CallOrder, snapshot } from "./call-order.js";
 import { type Dispatcher, nextCallId } from "./dispatcher.js";
 import { type HeadcountError, createError } from "./errors.js";
 import { History, type HistoryOptions } from "./history.js";
 import { type Data, type NativeValue, fastPaths, native } from "./native.js";
-import { openStream } from "./streams.js";
+import { type StartedStream, openStream, reportGap, startStream, whenActive } from "./streams.js";
 
 export type { Data } from "./native.js";
 
@@ -49,7 +52,7 @@ export interface PresenceDiff {
 export interface Others {
   /** @internal Makes a subscription wait only for the nodes that respond promptly. */
   isInternal?: boolean;
-  /** Called where events were missed, with their number, or `undefined` if it is unknown. */
+  /** Called where events were missed, with their number, or `undefined` if it is unknown. Without it, a gap emits a warning. */
   gap?: (missed: number | undefined) => void;
   end?: (error?: HeadcountError) => void;
 }
@@ -65,44 +68,107 @@ function encodeAckCount(nodes: number | "majority" | "all"): number {
   return nodes === 0 ? -2 : Math.min(nodes, MAX_ACK_COUNT);
 }
 
-/** A handle to a node's data and topics. Promises reject with an error whose `code` identifies the cause. */
+/** No native handle has this number. The native module reuses the numbers of ended ones. */
+const ENDED_HANDLE = 2 ** 32 - 1;
+
+/** The longest interval at which a blocking pop checks whether it has become blocked. */
+const MAX_POP_CHECK_INTERVAL_MS = 100;
+
+/**
+ * A handle to a node's data and topics. Promises reject with an error whose `code` identifies the cause.
+ *
+ * Calls on one key or topic take effect in the order in which they were made, through any handle of the node, whether or
+ * not they are awaited.
+ */
 export class Presence<Value extends string | Buffer = string> {
-  readonly #handle: number;
+  #handle: number;
   readonly #dispatcher: Dispatcher;
+  readonly #order: CallOrder;
   /** Whether commands complete synchronously and return strings, so that the fast paths can be used. */
   readonly #useFastPaths: boolean;
+  readonly #incrementKind: CallKind;
+  /** The number of this handle's calls that wait for earlier ones. */
+  #waitingCalls = 0;
   #owned?: Presence<Value>;
   #atomic?: Presence<Value>;
   #raw?: Presence<Buffer>;
 
   /** @internal */
-  constructor(handle: number, dispatcher: Dispatcher, useFastPaths = true) {
+  constructor(handle: number, dispatcher: Dispatcher, useFastPaths = true, incrementKind: CallKind = "local") {
     this.#handle = handle;
     this.#dispatcher = dispatcher;
+    this.#order = dispatcher.order;
     this.#useFastPaths = useFastPaths;
+    this.#incrementKind = incrementKind;
   }
 
-  #run(...args: Data[]): Promise<NativeValue> | NativeValue {
-    const call = nextCallId();
-    const result = native.run(this.#handle, args, call);
-    return result === undefined ? this.#dispatcher.waitFor(call) : result;
+  /** @internal Whether no earlier call on the key is still to take effect, so that a fast path keeps the order. */
+  isFree(key: Data): boolean {
+    return this.#order.isFree(key);
   }
 
-  async #incrementBigInt(by: bigint, ...args: Data[]): Promise<bigint> {
+  #isFast(key: Data): boolean {
+    return this.#useFastPaths && this.#order.isFree(key);
+  }
+
+  /** @internal Calls `start` with the native handle and `args`, after the earlier calls on the keys. */
+  inOrder<Args extends unknown[], Result>(keys: Data[], kind: CallKind, args: Args, start: (handle: number, args: Args) => Result | Promise<Result>): Result | Promise<Result> {
+    const handle = this.#handle;
+    if (handle === ENDED_HANDLE || keys.every((key) => this.#order.isFree(key, kind))) return this.#holdIfAtomic(keys, kind, start(handle, args));
+    const [keptKeys, keptArgs] = [keys.map(snapshot), args.map(snapshot) as Args];
+    const result = this.#order.enqueue(keptKeys, kind, () => {
+      try {
+        this.#dispatcher.throwIfClosed();
+        return this.#holdIfAtomic(keptKeys, kind, start(handle, keptArgs));
+      } finally {
+        if (--this.#waitingCalls === 0 && this.#handle === ENDED_HANDLE) native.endHandle(handle);
+      }
+    });
+    this.#waitingCalls++;
+    return result;
+  }
+
+  #holdIfAtomic<Result>(keys: Data[], kind: CallKind, result: Result): Result {
+    if (kind === "atomic" && result instanceof Promise) this.#order.hold(keys, kind, result);
+    return result;
+  }
+
+  /** Runs a command whose first argument is its only key. */
+  #run(kind: CallKind, ...args: [command: string, key: Data, ...rest: Data[]]): Promise<NativeValue> | NativeValue {
+    if (kind === "local" && this.#order.isFree(args[1])) return this.#execute(this.#handle, args);
+    return this.#runOn([args[1]], kind, args);
+  }
+
+  #runOn(keys: Data[], kind: CallKind, args: Data[]): Promise<NativeValue> | NativeValue {
+    return this.inOrder(keys, kind, args, (handle, args) => this.#execute(handle, args));
+  }
+
+  #execute(handle: number, args: Data[]): Promise<NativeValue> | NativeValue {
+    return this.#dispatcher.call((call) => native.run(handle, args, call));
+  }
+
+  async #incrementBigInt(by: bigint, command: string, key: Data, ...field: Data[]): Promise<bigint> {
     if (typeof by !== "bigint") throw createError("InvalidArg", `the increment must be a BigInt, such as 5n, but its type is ${typeof by}`);
-    const call = nextCallId();
-    const sum = native.count(this.#handle, [...args, String(by)], call);
-    return BigInt((sum ?? (await this.#dispatcher.waitFor(call))) as string);
+    const sum = this.inOrder([key], this.#incrementKind, [command, key, ...field, String(by)], (handle, args) => this.#dispatcher.call((call) => native.count(handle, args, call)));
+    return BigInt((await sum) as string);
+  }
+
+  async #blockingPop(command: string, keys: Data[], seconds: number): Promise<[string, Value] | null> {
+    return (await this.inOrder(keys, "blockingPop", keys, (handle, keys) => {
+      const popped = this.#execute(handle, [command, ...keys, seconds]);
+      if (popped instanceof Promise && anyExists(handle, keys)) this.#order.hold(keys, "blockingPop", untilServedOrBlocked(handle, keys.map(snapshot), popped));
+      return popped;
+    })) as [string, Value] | null;
   }
 
   /** Returns a handle that writes ephemeral entries, which are removed when this node leaves or crashes. */
   owned(): Presence<Value> {
-    return (this.#owned ??= new Presence(native.derive(this.#handle, "owned"), this.#dispatcher, this.#useFastPaths));
+    return (this.#owned ??= new Presence(native.derive(this.#handle, "owned"), this.#dispatcher, this.#useFastPaths, this.#incrementKind));
   }
 
   /** Returns a handle that writes ephemeral entries, which are removed when `end` is called or this node stops. */
   session(): Presence<Value> & Ending {
-    return new SessionPresence<Value>(native.derive(this.#handle, "session"), this.#dispatcher, this.#useFastPaths);
+    return new SessionPresence<Value>(native.derive(this.#handle, "session"), this.#dispatcher, this.#useFastPaths, this.#incrementKind);
   }
 
   /**
@@ -110,7 +176,7 @@ export class Presence<Value extends string | Buffer = string> {
    * cluster sees the result of all earlier ones.
    */
   atomic(): Presence<Value> {
-    return (this.#atomic ??= new Presence(native.derive(this.#handle, "atomic"), this.#dispatcher, false));
+    return (this.#atomic ??= new Presence(native.derive(this.#handle, "atomic"), this.#dispatcher, false, "atomic"));
   }
 
   /** The former name of {@link atomic}. */
@@ -120,7 +186,7 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Returns a handle that reads values as `Buffer`s instead of strings. */
   raw(): Presence<Buffer> {
-    return (this.#raw ??= new Presence<Buffer>(native.derive(this.#handle, "raw"), this.#dispatcher, false));
+    return (this.#raw ??= new Presence<Buffer>(native.derive(this.#handle, "raw"), this.#dispatcher, false, this.#incrementKind));
   }
 
   /**
@@ -128,59 +194,58 @@ export class Presence<Value extends string | Buffer = string> {
    * acknowledged within `milliseconds` rejects, but is not rolled back. With 0 nodes, writes do not wait.
    */
   acknowledged(nodes: number | "majority" | "all", milliseconds: number): Presence<Value> {
-    return new Presence(native.acknowledged(this.#handle, encodeAckCount(nodes), milliseconds), this.#dispatcher, false);
+    return new Presence(native.acknowledged(this.#handle, encodeAckCount(nodes), milliseconds), this.#dispatcher, false, this.#incrementKind);
   }
 
   async get(key: Data): Promise<Value | null> {
-    return (this.#useFastPaths ? fastPaths.get(this.#handle, key) : await this.#run("GET", key)) as Value | null;
+    return (this.#isFast(key) ? fastPaths.get(this.#handle, key) : await this.#run("local", "GET", key)) as Value | null;
   }
 
   async set(key: Data, value: Data): Promise<void> {
-    if (this.#useFastPaths) fastPaths.set(this.#handle, key, value);
-    else await this.#run("SET", key, value);
+    if (this.#isFast(key)) fastPaths.set(this.#handle, key, value);
+    else await this.#run("local", "SET", key, value);
   }
 
   async setex(key: Data, value: Data, seconds: number): Promise<void> {
-    await this.#run("SETEX", key, seconds, value);
+    await this.#run("local", "SETEX", key, seconds, value);
   }
 
   /** Atomically sets a key if it does not exist. Of concurrent callers in the cluster, only one gets `true`. */
   async setNx(key: Data, value: Data, seconds?: number): Promise<boolean> {
-    return (await this.#run("SET", key, value, "NX", ...(seconds === undefined ? [] : ["EX", seconds]))) !== null;
+    return (await this.#run("atomic", "SET", key, value, "NX", ...(seconds === undefined ? [] : ["EX", seconds]))) !== null;
   }
 
   async getset(key: Data, value: Data): Promise<Value | null> {
-    return (await this.#run("GETSET", key, value)) as Value | null;
+    return (await this.#run("atomic", "GETSET", key, value)) as Value | null;
   }
 
   /**
    * Atomically sets a key to `next` if it holds `expected`, where `null` means no value. Resolves with `true` if so.
    */
   async compareAndSet(key: Data, expected: Data | null, next: Data | null): Promise<boolean> {
-    const call = nextCallId();
-    const result = native.compareAndSet(this.#handle, key, expected, next, call);
-    return (result === undefined ? await this.#dispatcher.waitFor(call) : result) === 1;
+    const args: [Data, Data | null, Data | null] = [key, expected, next];
+    return (await this.inOrder([key], "atomic", args, (handle, args) => this.#dispatcher.call((call) => native.compareAndSet(handle, ...args, call)))) === 1;
   }
 
   async exists(...keys: Data[]): Promise<number> {
-    return (await this.#run("EXISTS", ...keys)) as number;
+    return (await this.#runOn(keys, "local", ["EXISTS", ...keys])) as number;
   }
 
   async del(...keys: Data[]): Promise<number> {
-    return (await this.#run("DEL", ...keys)) as number;
+    return (await this.#runOn(keys, "local", ["DEL", ...keys])) as number;
   }
 
   async expire(key: Data, seconds: number): Promise<boolean> {
-    return (await this.#run("EXPIRE", key, seconds)) === 1;
+    return (await this.#run("local", "EXPIRE", key, seconds)) === 1;
   }
 
   async persist(key: Data): Promise<boolean> {
-    return (await this.#run("PERSIST", key)) === 1;
+    return (await this.#run("local", "PERSIST", key)) === 1;
   }
 
   /** Resolves with the seconds until the key expires, -1 if it has no expiry, or -2 if it does not exist. */
   async ttl(key: Data): Promise<number> {
-    return (await this.#run("TTL", key)) as number;
+    return (await this.#run("local", "TTL", key)) as number;
   }
 
   async incr(key: Data): Promise<number> {
@@ -202,42 +267,42 @@ export class Presence<Value extends string | Buffer = string> {
 
   async sadd(key: Data, ...members: Data[]): Promise<number> {
     const [member] = members;
-    if (this.#useFastPaths && members.length === 1 && member !== undefined) return fastPaths.sadd(this.#handle, key, member);
-    return (await this.#run("SADD", key, ...members)) as number;
+    if (this.#isFast(key) && members.length === 1 && member !== undefined) return fastPaths.sadd(this.#handle, key, member);
+    return (await this.#run("local", "SADD", key, ...members)) as number;
   }
 
   async srem(key: Data, ...members: Data[]): Promise<number> {
-    return (await this.#run("SREM", key, ...members)) as number;
+    return (await this.#run("local", "SREM", key, ...members)) as number;
   }
 
   async smembers(key: Data): Promise<Value[]> {
-    return (await this.#run("SMEMBERS", key)) as Value[];
+    return (await this.#run("local", "SMEMBERS", key)) as Value[];
   }
 
   async sismember(key: Data, member: Data): Promise<boolean> {
-    return this.#useFastPaths ? fastPaths.sismember(this.#handle, key, member) : (await this.#run("SISMEMBER", key, member)) === 1;
+    return this.#isFast(key) ? fastPaths.sismember(this.#handle, key, member) : (await this.#run("local", "SISMEMBER", key, member)) === 1;
   }
 
   async scard(key: Data): Promise<number> {
-    return (await this.#run("SCARD", key)) as number;
+    return (await this.#run("local", "SCARD", key)) as number;
   }
 
   async sinter(...keys: Data[]): Promise<Value[]> {
-    return (await this.#run("SINTER", ...keys)) as Value[];
+    return (await this.#runOn(keys, "local", ["SINTER", ...keys])) as Value[];
   }
 
   /** Sets a hash field. Resolves with `true` if the field is new. */
   async hset(key: Data, field: Data, value: Data): Promise<boolean> {
-    return this.#useFastPaths ? fastPaths.hset(this.#handle, key, field, value) : (await this.#run("HSET", key, field, value)) === 1;
+    return this.#isFast(key) ? fastPaths.hset(this.#handle, key, field, value) : (await this.#run("local", "HSET", key, field, value)) === 1;
   }
 
   async hget(key: Data, field: Data): Promise<Value | null> {
-    return (this.#useFastPaths ? fastPaths.hget(this.#handle, key, field) : await this.#run("HGET", key, field)) as Value | null;
+    return (this.#isFast(key) ? fastPaths.hget(this.#handle, key, field) : await this.#run("local", "HGET", key, field)) as Value | null;
   }
 
   /** Resolves with all fields of a hash. Field names are strings, even on a `raw()` handle. */
   async hgetall(key: Data): Promise<Record<string, Value>> {
-    const pairs = (await this.#run("HGETALL", key)) as Value[];
+    const pairs = (await this.#run("local", "HGETALL", key)) as Value[];
     // Field names are user input, so `__proto__` must be an ordinary field.
     const fields = Object.create(null) as Record<string, Value>;
     for (let index = 0; index < pairs.length; index += 2) fields[String(pairs[index])] = pairs[index + 1] as Value;
@@ -245,15 +310,15 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async hdel(key: Data, ...fields: Data[]): Promise<number> {
-    return (await this.#run("HDEL", key, ...fields)) as number;
+    return (await this.#run("local", "HDEL", key, ...fields)) as number;
   }
 
   async hexists(key: Data, field: Data): Promise<boolean> {
-    return (await this.#run("HEXISTS", key, field)) === 1;
+    return (await this.#run("local", "HEXISTS", key, field)) === 1;
   }
 
   async hlen(key: Data): Promise<number> {
-    return (await this.#run("HLEN", key)) as number;
+    return (await this.#run("local", "HLEN", key)) as number;
   }
 
   async hincrby(key: Data, field: Data, by: number): Promise<number> {
@@ -262,17 +327,21 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** @internal Like `incrby`, but avoids a promise when the result is available synchronously. */
   increment(key: Data, by: number): number | Promise<number> {
-    if (!Number.isSafeInteger(by)) return this.#run("INCRBY", key, by) as number | Promise<number>;
+    if (!Number.isSafeInteger(by) || !this.#order.isFree(key, this.#incrementKind)) return this.#run(this.#incrementKind, "INCRBY", key, by) as number | Promise<number>;
     if (this.#useFastPaths) return fastPaths.incrby(this.#handle, key, by);
     const call = nextCallId();
-    return fastPaths.countKey(this.#handle, key, by, call) ?? (this.#dispatcher.waitFor(call) as Promise<number>);
+    return fastPaths.countKey(this.#handle, key, by, call) ?? this.#waitForSum(key, call);
   }
 
   /** @internal Like `increment`, for `hincrby`. */
   incrementField(key: Data, field: Data, by: number): number | Promise<number> {
-    if (!Number.isSafeInteger(by)) return this.#run("HINCRBY", key, field, by) as number | Promise<number>;
+    if (!Number.isSafeInteger(by) || !this.#order.isFree(key, this.#incrementKind)) return this.#run(this.#incrementKind, "HINCRBY", key, field, by) as number | Promise<number>;
     const call = nextCallId();
-    return fastPaths.countField(this.#handle, key, field, by, call) ?? (this.#dispatcher.waitFor(call) as Promise<number>);
+    return fastPaths.countField(this.#handle, key, field, by, call) ?? this.#waitForSum(key, call);
+  }
+
+  #waitForSum(key: Data, call: number): Promise<number> {
+    return this.#holdIfAtomic([key], this.#incrementKind, this.#dispatcher.waitFor(call) as Promise<number>);
   }
 
   /** @internal */
@@ -282,7 +351,7 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Like `hincrby`, and also sets the key to expire after `seconds`. */
   async hincrbyex(key: Data, field: Data, by: number, seconds: number): Promise<number> {
-    return (await this.#run("HINCRBYEX", key, field, by, seconds)) as number;
+    return (await this.#run(this.#incrementKind, "HINCRBYEX", key, field, by, seconds)) as number;
   }
 
   /** Like [`incrbyBigInt`](Presence.incrbyBigInt), for a hash field. */
@@ -291,61 +360,66 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async rpush(key: Data, ...values: Data[]): Promise<number> {
-    return (await this.#run("RPUSH", key, ...values)) as number;
+    return (await this.#run("local", "RPUSH", key, ...values)) as number;
   }
 
   async lpush(key: Data, ...values: Data[]): Promise<number> {
-    return (await this.#run("LPUSH", key, ...values)) as number;
+    return (await this.#run("local", "LPUSH", key, ...values)) as number;
   }
 
   /** Removes and returns the last element. All pops are atomic: each element goes to one caller in the cluster. */
   async rpop(key: Data): Promise<Value | null> {
-    return (await this.#run("RPOP", key)) as Value | null;
+    return (await this.#run("atomic", "RPOP", key)) as Value | null;
   }
 
   async lpop(key: Data): Promise<Value | null> {
-    return (await this.#run("LPOP", key)) as Value | null;
+    return (await this.#run("atomic", "LPOP", key)) as Value | null;
   }
 
   /**
    * Pops the last element, waiting up to `seconds` for one (0 waits indefinitely). Resolves with the key and the
-   * element, or `null` on timeout.
+   * element, or `null` on timeout. While it waits, later calls on its keys proceed.
    */
   async brpop(keys: Data | Data[], seconds: number): Promise<[string, Value] | null> {
-    return (await this.#run("BRPOP", ...[keys].flat(), seconds)) as [string, Value] | null;
+    return this.#blockingPop("BRPOP", [keys].flat(), seconds);
   }
 
   async blpop(keys: Data | Data[], seconds: number): Promise<[string, Value] | null> {
-    return (await this.#run("BLPOP", ...[keys].flat(), seconds)) as [string, Value] | null;
+    return this.#blockingPop("BLPOP", [keys].flat(), seconds);
   }
 
   async llen(key: Data): Promise<number> {
-    return (await this.#run("LLEN", key)) as number;
+    return (await this.#run("local", "LLEN", key)) as number;
   }
 
   async lrange(key: Data, start: number, stop: number): Promise<Value[]> {
-    return (await this.#run("LRANGE", key, start, stop)) as Value[];
+    return (await this.#run("local", "LRANGE", key, start, stop)) as Value[];
   }
 
   /** Publishes a message. Resolves with the number of subscribers that it was sent to. */
   async publish(topic: Data, message: Data): Promise<number> {
-    return this.#useFastPaths ? fastPaths.publish(this.#handle, topic, message) : ((await this.#run("PUBLISH", topic, message)) as number);
+    return this.#useFastPaths ? fastPaths.publish(this.#handle, topic, message) : ((await this.#execute(this.#handle, ["PUBLISH", topic, message])) as number);
   }
 
   /** Returns a topic that keeps its last messages. These topics are unrelated to those of `publish`. */
   history(topic: Data, options: HistoryOptions = {}): History<Value> {
-    return new History(this.#handle, this.#dispatcher, topic, options);
+    return new History(this, this.#dispatcher, topic, options);
   }
 
   /** Lists the topics that have a subscriber anywhere in the cluster. */
   async channels(pattern?: string): Promise<string[]> {
-    return ((await this.#run("CHANNELS", ...(pattern === undefined ? [] : [pattern]))) as Value[]).map(String);
+    return ((await this.#execute(this.#handle, ["CHANNELS", ...(pattern === undefined ? [] : [pattern])])) as Value[]).map(String);
   }
 
   /** Subscribes to a topic. Resolves once every live node knows about the subscription. */
   async subscribe(topic: Data, listener: (message: Value) => void, callbacks: Others = {}): Promise<Ending> {
-    return this.#openStream((stream) => native.subscribe(this.#handle, topic, false, stream, callbacks.isInternal), callbacks, (item) => {
-      if (typeof item === "number") callbacks.gap?.(item < 0 ? undefined : item);
+    return whenActive(this.startSubscription(topic, listener, callbacks));
+  }
+
+  /** @internal Like `subscribe`, but the subscription can be ended before the other nodes know about it. */
+  startSubscription(topic: Data, listener: (message: Value) => void, callbacks: Others): StartedStream {
+    return startStream(this.#dispatcher, (stream) => native.subscribe(this.#handle, topic, false, stream, callbacks.isInternal), callbacks, (item) => {
+      if (typeof item === "number") reportGap(callbacks, "subscription", topic, item < 0 ? undefined : item);
       else listener(item as Value);
     });
   }
@@ -353,18 +427,21 @@ export class Presence<Value extends string | Buffer = string> {
   /** Subscribes to all topics that match a pattern such as `room:*`. */
   async psubscribe(pattern: Data, listener: (message: Value, topic: string) => void, callbacks: Others = {}): Promise<Ending> {
     return this.#openStream((stream) => native.subscribe(this.#handle, pattern, true, stream, callbacks.isInternal), callbacks, (item) => {
-      if (typeof item === "number") callbacks.gap?.(item < 0 ? undefined : item);
+      if (typeof item === "number") reportGap(callbacks, "subscription", pattern, item < 0 ? undefined : item);
       else listener(...(item as [Value, string]));
     });
   }
 
   /** Calls `listener` for each change to a key or, with `{ prefix: true }`, to any key with that prefix. */
   async watch(key: Data, listener: (change: Change) => void, callbacks: Others & { prefix?: boolean } = {}): Promise<Ending> {
-    return this.#openStream((stream) => native.watch(this.#handle, key, callbacks.prefix ?? false, stream), callbacks, (item) => {
+    const isPrefix = callbacks.prefix ?? false;
+    const receive = (item: NativeValue): void => {
       const change = JSON.parse(item as string) as Change | { missed: number | null };
-      if ("missed" in change) callbacks.gap?.(change.missed ?? undefined);
+      if ("missed" in change) reportGap(callbacks, "watch", key, change.missed ?? undefined);
       else listener(change);
-    });
+    };
+    // The watch of a prefix starts at once, so that it misses no later call without making the other keys wait.
+    return this.inOrder(isPrefix ? [] : [key], "local", [key] as [Data], (handle, [key]) => this.#openStream((stream) => native.watch(handle, key, isPrefix, stream), callbacks, receive));
   }
 
   /** Tracks `key` as present in a topic until `end` is called on the result or the node stops. */
@@ -374,9 +451,7 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Lists the sessions that are present in a topic. */
   async presences(topic: Data): Promise<Sessions> {
-    const call = nextCallId();
-    native.presences(this.#handle, topic, call);
-    return JSON.parse((await this.#dispatcher.waitFor(call)) as string) as Sessions;
+    return JSON.parse((await this.#dispatcher.call((call) => native.presences(this.#handle, topic, call))) as string) as Sessions;
   }
 
   /** Calls `listener` with the joins and leaves in a topic, starting with the sessions that are already present. */
@@ -388,11 +463,22 @@ export class Presence<Value extends string | Buffer = string> {
     return openStream(this.#dispatcher, start, callbacks, item);
   }
 
-  /** @internal */
+  /** @internal If calls are waiting, the last of them ends the native handle. */
   protected endHandle(): void {
-    native.endHandle(this.#handle);
+    if (this.#waitingCalls === 0) native.endHandle(this.#handle);
+    this.#handle = ENDED_HANDLE;
   }
 }
+
+/** Resolves when a blocking pop has its result, or when this node's replica has no element left that it could get. */
+async function untilServedOrBlocked(handle: number, keys: Data[], popped: Promise<unknown>): Promise<void> {
+  const served = popped.then(() => true);
+  for (let interval = 1; ; interval = Math.min(interval * 2, MAX_POP_CHECK_INTERVAL_MS)) {
+    if ((await Promise.race([served, setTimeout(interval, false, { ref: false })])) || !anyExists(handle, keys)) return;
+  }
+}
+
+const anyExists = (handle: number, keys: Data[]): boolean => native.run(handle, ["EXISTS", ...keys], nextCallId()) !== 0;
 
 class SessionPresence<Value extends string | Buffer> extends Presence<Value> implements Ending {
   end(): void {

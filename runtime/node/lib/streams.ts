@@ -1,26 +1,54 @@
 // Opens the native module's streams.
+import { keyName } from "./call-order.js";
 import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
 import type { HeadcountError } from "./errors.js";
-import { type NativeValue, native } from "./native.js";
-import type { Ending } from "./presence.js";
+import { type Data, type NativeValue, native } from "./native.js";
+import type { Ending, Others } from "./presence.js";
+import { warnRarely } from "./warnings.js";
+
+interface StreamCallbacks {
+  end?: (error?: HeadcountError) => void;
+}
+
+/** A stream that can be ended before it is active. */
+export interface StartedStream extends Ending {
+  /** Resolves once the stream is active, or has been ended. */
+  active: Promise<unknown>;
+}
 
 /** Starts a stream, and resolves once it is active. */
-export async function openStream(dispatcher: Dispatcher, start: (stream: number) => void, callbacks: { end?: (error?: HeadcountError) => void }, item: (item: NativeValue) => void): Promise<Ending> {
+export async function openStream(dispatcher: Dispatcher, start: (stream: number) => void, callbacks: StreamCallbacks, item: (item: NativeValue) => void): Promise<Ending> {
+  return whenActive(startStream(dispatcher, start, callbacks, item));
+}
+
+export async function whenActive(stream: StartedStream): Promise<Ending> {
+  await stream.active;
+  return { end: () => stream.end() };
+}
+
+export function startStream(dispatcher: Dispatcher, start: (stream: number) => void, callbacks: StreamCallbacks, item: (item: NativeValue) => void): StartedStream {
   const stream = nextCallId();
   start(stream);
   dispatcher.listen(stream, { item: (value) => invokeCallback(() => item(value)), end: (error) => callbacks.end?.(error) });
-  try {
-    await dispatcher.waitFor(stream);
-  } catch (error) {
+  const end = (): void => {
     dispatcher.remove(stream);
-    throw error;
-  }
-  return {
-    end: () => {
-      dispatcher.remove(stream);
-      native.endStream(stream);
-    },
+    dispatcher.resolve(stream);
+    native.endStream(stream);
   };
+  const active = dispatcher.waitFor(stream);
+  active.catch(end);
+  return { active, end };
+}
+
+/** Reports a gap to its callback or, without one, in a warning. */
+export function reportGap(callbacks: Others, what: "subscription" | "watch", name: Data, missed: number | undefined): void {
+  if (callbacks.gap) callbacks.gap(missed);
+  else warnOfGap(what, name, missed);
+}
+
+export function warnOfGap(what: "subscription" | "watch" | "history subscription", name: Data, missed?: number, remedy = "pass a gap callback"): void {
+  const loss = missed === undefined ? "may have missed messages" : `has missed ${String(missed)} of its messages`;
+  warnRarely(`gap in a ${what}`, `the ${what} for ${JSON.stringify(keyName(name).slice(0, 100))} ${loss}; to recover from that, ${remedy}`);
 }
 
 /** Makes a call that the signal can cancel. */

@@ -1,44 +1,82 @@
 //! Event streams: subscriptions, watches and tracked sessions.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::future::poll_fn;
+use std::sync::{Arc, Weak};
+use std::task::Poll;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use headcount::{
     Change, ChangeKind, Error, Event, NodeId, Presence as _, Presences, Tracked, Tracking as _,
     WatchEvent, Watching as _,
 };
 use napi_derive::napi;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::AbortHandle;
 
+use crate::commands::return_or_queue;
 use crate::event_queue::{CallId, EventQueue, QueuedEvent};
 use crate::js_values::{CodedError, Data, ReturnValue, command_error};
 use crate::presence_handles::{Handle, with_handle};
 use crate::thread_tables::{Table, clear};
 
+/// A stream's work, which either thread may poll or drop. It is `None` once the stream has ended.
+type SharedWork = Mutex<Option<BoxFuture<'static, Result<(), Error>>>>;
+
+struct Stream {
+    task: AbortHandle,
+    /// Set by [`spawn_stream`].
+    work: Option<Weak<SharedWork>>,
+}
+
 thread_local! {
-    static STREAMS: Table<HashMap<CallId, AbortHandle>> = Table::default();
+    static STREAMS: Table<HashMap<CallId, Stream>> = Table::default();
 }
 
 /// Runs `work`, which queues its own events, until [`end_stream`].
+///
+/// The calling thread polls it first, and drops it. A subscription, a watch or a tracked session
+/// therefore begins and ends before JavaScript makes its next call.
 pub(crate) fn spawn_stream(
     stream: CallId,
     handle: &Handle,
     work: impl Future<Output = Result<(), Error>> + Send + 'static,
 ) {
-    spawn_stream_on(stream, &handle.queue, &handle.runtime, async {
-        work.await.map_err(|error| command_error(&error))
+    let _runtime = handle.runtime.enter();
+    let mut work = work.boxed();
+    if let Some(result) = (&mut work).now_or_never() {
+        work = std::future::ready(result).boxed();
+    }
+    let work = Arc::new(Mutex::new(Some(work)));
+    let shared = Some(Arc::downgrade(&work));
+    let polled = poll_fn(move |context| match &mut *work.lock() {
+        Some(work) => work.poll_unpin(context),
+        None => Poll::Pending,
     });
+    let polled = polled.map(|result| result.map_err(|error| command_error(&error)));
+    spawn_task(stream, &handle.queue, &handle.runtime, polled, shared);
 }
 
-/// Like `spawn_stream`, but takes the node's queue and runtime instead of a handle.
+/// Runs `work`, which queues its own events, only on the node's thread, until [`end_stream`].
 pub(crate) fn spawn_stream_on(
     stream: CallId,
     queue: &Arc<EventQueue>,
     runtime: &Runtime,
     work: impl Future<Output = Result<(), CodedError>> + Send + 'static,
+) {
+    spawn_task(stream, queue, runtime, work, None);
+}
+
+fn spawn_task(
+    stream: CallId,
+    queue: &Arc<EventQueue>,
+    runtime: &Runtime,
+    work: impl Future<Output = Result<(), CodedError>> + Send + 'static,
+    shared: Option<Weak<SharedWork>>,
 ) {
     let queue = Arc::clone(queue);
     let task = runtime.spawn(async move {
@@ -47,15 +85,25 @@ pub(crate) fn spawn_stream_on(
             Err(error) => queue.complete(stream, Err(error)),
         }
     });
-    STREAMS.with_borrow_mut(|streams| streams.insert(stream, task.abort_handle()));
+    let spawned = Stream {
+        task: task.abort_handle(),
+        work: shared,
+    };
+    STREAMS.with_borrow_mut(|streams| streams.insert(stream, spawned));
 }
 
 /// Ends a stream. JavaScript ignores its remaining queued items.
 #[napi]
 pub fn end_stream(stream: CallId) {
-    if let Some(task) = STREAMS.with_borrow_mut(|streams| streams.remove(&stream)) {
-        task.abort();
+    let Some(Stream { task, work }) = STREAMS.with_borrow_mut(|streams| streams.remove(&stream))
+    else {
+        return;
+    };
+    // Before the abort, after which the node's thread could be the one to drop it.
+    if let Some(work) = work.and_then(|work| work.upgrade()) {
+        drop(work.lock().take());
     }
+    task.abort();
 }
 
 /// Subscribes to a topic or a pattern. The stream's result arrives once every node knows about the
@@ -202,21 +250,16 @@ pub fn track(
     })
 }
 
-/// Completes `call` with the sessions in a topic, as JSON.
+/// Returns the sessions in a topic, as JSON.
 #[napi]
-pub fn presences(handle_id: u32, topic: Data, call: CallId) -> Result<(), CodedError> {
+pub fn presences(handle_id: u32, topic: Data, call: CallId) -> Result<ReturnValue, CodedError> {
     let topic = Bytes::from(topic);
     with_handle(handle_id, |handle| {
-        let Handle {
-            presence, queue, ..
-        } = handle.clone();
-        handle.runtime.spawn(async move {
-            let present = presence.presences(topic).await;
-            let result =
-                present.map(|present| ReturnValue::Text(sessions_to_json(&present).to_string()));
-            queue.complete(call, result.map_err(|error| command_error(&error)));
-        });
-        Ok(())
+        let presence = handle.presence.clone();
+        return_or_queue(handle, call, async move {
+            let present = presence.presences(topic).await?;
+            Ok(ReturnValue::Text(sessions_to_json(&present).to_string()))
+        })
     })
 }
 
@@ -269,6 +312,6 @@ fn sessions_to_json(present: &Presences) -> Value {
 
 /// Aborts all streams when this JavaScript thread exits.
 pub(crate) fn abort_all() {
-    STREAMS.with_borrow(|streams| streams.values().for_each(AbortHandle::abort));
+    STREAMS.with_borrow(|streams| streams.values().for_each(|stream| stream.task.abort()));
     clear(&STREAMS);
 }

@@ -9,7 +9,7 @@ import { claim, claimKey } from "./claim.js";
 import { LegacyListing } from "./legacy-listing.js";
 import { type IndexEntry, ListingIndex } from "./listing-index.js";
 import { type Listing, type ListingUpdate, ROOMS_KEY, applyUpdate, parseListing, serializeListing } from "./listing.js";
-import { notifyLobbies } from "./lobby.js";
+import { LobbyNotifier } from "./lobby.js";
 import { type Conditions, type SortOptions, type SortableQuery, comparator, matcher } from "./query.js";
 import type { SharedState } from "./shared.js";
 import { isColyseus15, isLegacyColyseus, warnUnlessLegacy } from "./version.js";
@@ -97,7 +97,7 @@ export class HeadcountDriver {
   #open(): Promise<Handles> {
     return (this.#handles ??= this.#provider.node.then(async ({ presence }) => {
       const index = await ListingIndex.open(presence);
-      if (this.#provider.shared) notifyLobbies(index, presence, this.#provider.shared.topics);
+      if (this.#provider.shared) new LobbyNotifier(index, presence, this.#provider.shared.topics).start();
       const acknowledged = (handle: Presence): Presence => handle.acknowledged("all", REPLICATION_TIMEOUT_MS);
       return { index, presence, acknowledged: { shared: acknowledged(presence), owned: acknowledged(presence.owned()) } };
     }));

@@ -6,3 +6,4 @@ export { clearRoomTimer, setRoomTimer } from "./durable/room-timers.js";
 export { type ForwardingOptions, forwardWebSockets } from "./forwarding.js";
 export { type MatchmadeOptions, matchOf, matchmade } from "./matchmade.js";
 export { HeadcountPresence } from "./presence.js";
+export { type Gap, gapTopic } from "./topics.js";

@@ -1,13 +1,6 @@
 // Colyseus inter-process requests. A request is a message `[method, id, arguments]` to a process or a room, and its
 // reply is published on the topic `ipc:id`.
 
-export interface IpcRequest {
-  /** The reply topic. */
-  replyTopic: string;
-  /** How long to wait for a subscriber to appear, in milliseconds. */
-  timeout: number;
-}
-
 /** The timeout reply for an unanswered request. Colyseus would time out by itself after two seconds. */
 export const TIMEOUT_REPLY = JSON.stringify([1, "ipc_timeout"]);
 
@@ -31,9 +24,11 @@ const NEW_ROOM_TIMEOUT_MS = 200; // ms
 /** Colyseus considers a process dead if this request fails, so keep retrying: its link may be about to connect. */
 const HEALTH_CHECK = "healthcheck";
 
-export function parseRequest(topic: string, data: unknown): IpcRequest | undefined {
-  const id = requestIdOf(data);
-  if (id === undefined || !/^(p:|\$)/.test(topic)) return undefined;
-  const [method] = data as unknown[];
-  return { replyTopic: replyTopicOf(id), timeout: method === HEALTH_CHECK ? Infinity : topic.startsWith("$") ? NEW_ROOM_TIMEOUT_MS : 0 };
+/** How long a request waits for a subscriber to appear, in milliseconds. Requests on other topics are not retried. */
+export function retryTimeoutOf(topic: string, [method]: unknown[]): number | undefined {
+  if (!/^(p:|\$)/.test(topic)) return undefined;
+  return method === HEALTH_CHECK ? Infinity : topic.startsWith("$") ? NEW_ROOM_TIMEOUT_MS : 0;
 }
+
+/** Whether this is a topic on which players wait, for about a second, for the room that another request creates. */
+export const isNewRoomTopic = (topic: string): boolean => /^concurrent:[^:]*:/.test(topic);

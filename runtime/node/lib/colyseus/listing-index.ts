@@ -29,6 +29,8 @@ export interface IndexEntry {
 interface IndexEvents {
   added: [room: Listing];
   removed: [room: Listing];
+  /** A listing was added, updated or removed. It precedes the other two events. */
+  changed: [room: Listing];
 }
 
 export class ListingIndex extends EventEmitter<IndexEvents> {
@@ -136,6 +138,8 @@ export class ListingIndex extends EventEmitter<IndexEvents> {
     if (entry) this.#entries.set(roomId, entry);
     else this.#entries.delete(roomId);
     for (const index of this.#byField.values()) index.replace(roomId, previous, entry);
+    const changed = entry ?? previous;
+    if (changed) this.emit("changed", changed.room);
     if (entry && !previous) this.emit("added", entry.room);
     if (previous && !entry) this.emit("removed", previous.room);
   }

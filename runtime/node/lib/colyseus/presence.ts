@@ -1,39 +1,31 @@
 // The Colyseus Presence API, implemented on a headcount node.
 import { EventEmitter } from "node:events";
 
-import { createError } from "../errors.js";
 import { fastPaths } from "../native.js";
 import type { Node, NodeSource } from "../node.js";
-import type { Data } from "../presence.js";
+import { type Value, toData, toDataList, toName, toNumber } from "./arguments.js";
 import { warnIfExitInterrupts } from "./early-exit.js";
 import { isReplyTopic } from "./ipc.js";
 import { PROCESSES_KEY, SharedState } from "./shared.js";
 import type { Callback } from "./topics.js";
 import { isColyseus15, isLegacyColyseus, warnIfUnsupported } from "./version.js";
 
-/** The values that the Redis client of `RedisPresence` accepts. */
-export type Value = Data | boolean | bigint | null | undefined;
-
-const toData = (value: Value): Data => (typeof value === "boolean" || typeof value === "bigint" ? String(value) : (value ?? ""));
-const toDataList = (values: (Value | Value[])[]): Data[] => values.flat().map(toData);
+export type { Value } from "./arguments.js";
 
 /** Whether Colyseus stores per-process data in this hash. Such fields are ephemeral: they go with the process. */
 const isPerProcessKey = (key: unknown): boolean => key === PROCESSES_KEY || (typeof key === "string" && key.startsWith("colyseus:user-rooms:"));
 
 /** Whether Colyseus uses this key to count concurrent requests for the same room. */
-const isRequestCountKey = (key: string): boolean => /^ch:/.test(key);
+const isRequestCountKey = (key: unknown): boolean => typeof key === "string" && key.startsWith("ch:");
 
 /** The same for Colyseus 0.15, whose counts are not fields of a hash. */
-const isLegacyRequestCountKey = (key: string): boolean => isColyseus15 && /^c:/.test(key);
+const isLegacyRequestCountKey = (key: unknown): boolean => isColyseus15 && typeof key === "string" && key.startsWith("c:");
 
 /** Whether this is the list on which early releases of Colyseus 0.16 wait for the room that another request creates. */
 const isNewRoomListKey = (key: unknown): boolean => isLegacyColyseus && !isColyseus15 && typeof key === "string" && key.startsWith("l:");
 
 /** The set in which Colyseus 0.15 and 0.16 list their processes for a proxy. Its members are ephemeral. */
 const ADDRESSES_KEY = "colyseus:nodes";
-
-/** In development mode, Colyseus 0.15 and 0.16 use an undefined host name as a field, which their Redis client sends as "". */
-const toField = (field: string | undefined): string => (isLegacyColyseus ? (field ?? "") : (field as string));
 
 /**
  * A Colyseus presence backed by an embedded node in each process.
@@ -78,160 +70,196 @@ export class HeadcountPresence {
   }
 
   subscribe(topic: string, callback: Function): Promise<this> {
-    const subscribing = this.shared.warnOnFailure(["subscribe", topic], this.shared.topics.add(topic, callback as Callback).then(() => this));
-    return isReplyTopic(topic) ? subscribing.catch(() => this) : subscribing;
+    const name = toName(topic);
+    const subscribing = this.shared.warnOnFailure(["subscribe", name], this.shared.topics.add(name, callback as Callback).then(() => this));
+    return isReplyTopic(name) ? subscribing.catch(() => this) : subscribing;
   }
 
+  // eslint-disable-next-line @typescript-eslint/require-await -- an invalid callback rejects
   async unsubscribe(topic: string, callback?: Function): Promise<this> {
-    await this.shared.topics.remove(topic, callback as Callback | undefined);
+    this.shared.topics.remove(toName(topic), callback as Callback | undefined);
     return this;
   }
 
   publish(topic: string, data: unknown): Promise<void> {
-    return this.shared.publish(topic, data);
+    return this.shared.publish(toName(topic), data);
   }
 
-  channels(pattern?: string): Promise<string[]> {
-    return this.shared.run(["channels"], (presence) => presence.channels(pattern));
+  channels(pattern = "*"): Promise<string[]> {
+    return this.shared.run("channels", pattern, (presence) => presence.channels(toName(pattern)));
   }
 
   /** Whether the key exists. With Colyseus 0.15, as in its own presences, whether the topic has a subscriber. */
   exists(key: string): Promise<boolean> {
-    if (isColyseus15) return this.shared.run(["exists", key], async (presence) => (await presence.channels(key)).length > 0);
-    return this.shared.run(["exists", key], async (presence) => (await presence.exists(key)) === 1);
+    if (isColyseus15) return this.shared.run("exists", key, async (presence) => (await presence.channels(key)).length > 0);
+    const keys = toDataList([key]);
+    return this.shared.run("exists", key, async (presence) => (await presence.exists(...keys)) === 1);
   }
 
   set(key: string, value: Value): Promise<void> {
-    return this.shared.runNow("set", key, ({ handle }) => fastPaths.set(handle, key, toData(value)));
+    const name = toData(key);
+    const data = toData(value);
+    return this.shared.runFast("set", name, ({ handle }) => fastPaths.set(handle, name, data));
   }
 
   setex(key: string, value: Value, seconds: number): Promise<void> {
-    return this.shared.run(["setex", key], (presence) => presence.setex(key, toData(value), seconds));
+    const [name, data] = [toData(key), toData(value)];
+    return this.shared.run("setex", name, (presence) => presence.setex(name, data, toNumber(seconds)));
   }
 
   expire(key: string, seconds: number): Promise<void> {
-    return this.shared.run(["expire", key], async (presence) => {
-      await presence.expire(key, seconds);
+    const name = toData(key);
+    return this.shared.run("expire", name, async (presence) => {
+      await presence.expire(name, toNumber(seconds));
     });
   }
 
   get(key: string): Promise<string | null> {
-    return this.shared.runNow("get", key, ({ handle }) => fastPaths.get(handle, key));
+    const name = toData(key);
+    return this.shared.runFast("get", name, ({ handle }) => fastPaths.get(handle, name));
   }
 
   del(key: string): Promise<void> {
-    return this.shared.run(["del", key], async (presence) => {
-      await presence.del(key);
+    const keys = toDataList([key]);
+    return this.shared.run("del", key, async (presence) => {
+      await presence.del(...keys);
     });
   }
 
   sadd(key: string, value: Value | Value[]): Promise<number> {
-    if (isLegacyColyseus && key === ADDRESSES_KEY) return this.shared.run(["sadd", key], async (presence) => presence.owned().sadd(key, ...toDataList([value])));
-    if (!Array.isArray(value)) return this.shared.runNow("sadd", key, ({ handle }) => fastPaths.sadd(handle, key, toData(value)));
-    return this.shared.run(["sadd", key], (presence) => presence.sadd(key, ...toDataList([value])));
+    const name = toData(key);
+    const isOwned = isLegacyColyseus && key === ADDRESSES_KEY;
+    if (isOwned || Array.isArray(value)) {
+      const members = toDataList([value]);
+      return this.shared.run("sadd", name, (presence) => (isOwned ? presence.owned() : presence).sadd(name, ...members));
+    }
+    const member = toData(value);
+    return this.shared.runFast("sadd", name, ({ handle }) => fastPaths.sadd(handle, name, member));
   }
 
   smembers(key: string): Promise<string[]> {
-    return this.shared.run(["smembers", key], (presence) => presence.smembers(key));
+    const name = toData(key);
+    return this.shared.run("smembers", name, (presence) => presence.smembers(name));
   }
 
   sismember(key: string, member: Value): Promise<number> {
-    return this.shared.runNow("sismember", key, ({ handle }) => Number(fastPaths.sismember(handle, key, toData(member))));
+    const name = toData(key);
+    const data = toData(member);
+    return this.shared.runFast("sismember", name, ({ handle }) => Number(fastPaths.sismember(handle, name, data)));
   }
 
   srem(key: string, value: Value | Value[]): Promise<number> {
-    return this.shared.run(["srem", key], (presence) => presence.srem(key, ...toDataList([value])));
+    const [name, members] = [toData(key), toDataList([value])];
+    return this.shared.run("srem", name, (presence) => presence.srem(name, ...members));
   }
 
   scard(key: string): Promise<number> {
-    return this.shared.run(["scard", key], (presence) => presence.scard(key));
+    const name = toData(key);
+    return this.shared.run("scard", name, (presence) => presence.scard(name));
   }
 
   sinter(...keys: string[]): Promise<string[]> {
-    return this.shared.run(["sinter", ...keys], (presence) => presence.sinter(...keys));
+    const names = toDataList(keys);
+    return this.shared.run("sinter", names[0], (presence) => presence.sinter(...names));
   }
 
   hset(key: string, field: string, value: Value): Promise<boolean> {
     if (key === PROCESSES_KEY) this.shared.noteProcessId(field);
-    if (isPerProcessKey(key)) return this.shared.runNow("hset", key, (presence) => fastPaths.hsetBeyondMemoryLimit(presence.owned().handle, key, toField(field), toData(value)));
-    return this.shared.runNow("hset", key, ({ handle }) => fastPaths.hset(handle, key, toField(field), toData(value)));
+    const name = toData(key);
+    const fieldName = toData(field);
+    const data = toData(value);
+    if (isPerProcessKey(key)) return this.shared.runFast("hset", name, (presence) => fastPaths.hsetBeyondMemoryLimit(presence.owned().handle, name, fieldName, data));
+    return this.shared.runFast("hset", name, ({ handle }) => fastPaths.hset(handle, name, fieldName, data));
   }
 
   hincrby(key: string, field: string, by: number): Promise<number> {
-    if (isLegacyColyseus && isRequestCountKey(key)) return this.shared.requestCounter.add(key, field, by);
-    return this.shared.runNow("hincrby", key, (presence) => presence.atomic().incrementField(key, field, by));
+    if (isLegacyColyseus && isRequestCountKey(key)) return this.shared.requestCounter.add(key, toName(field), by);
+    const name = toData(key);
+    const fieldName = toData(field);
+    return this.shared.run("hincrby", name, (presence) => presence.atomic().incrementField(name, fieldName, toNumber(by)));
   }
 
   hincrbyex(key: string, field: string, by: number, seconds: number): Promise<number> {
-    if (isRequestCountKey(key)) return this.shared.requestCounter.add(key, field, by, seconds);
-    return this.shared.run(["hincrbyex", key], async (presence) => presence.atomic().hincrbyex(key, field, by, seconds));
+    if (isRequestCountKey(key)) return this.shared.requestCounter.add(key, toName(field), by, seconds);
+    const [name, fieldName] = [toData(key), toData(field)];
+    return this.shared.run("hincrbyex", name, (presence) => presence.atomic().hincrbyex(name, fieldName, toNumber(by), toNumber(seconds)));
   }
 
   hget(key: string, field: string): Promise<string | null>;
   /** Makes this class fit the `Presence` of Colyseus 0.15, which omits the `null` from the result. */
   hget<Result extends string | null>(key: string, field: string): Promise<Result>;
   hget(key: string, field: string): Promise<string | null> {
-    return this.shared.runNow("hget", key, ({ handle }) => fastPaths.hget(handle, key, toField(field)));
+    const name = toData(key);
+    const fieldName = toData(field);
+    return this.shared.runFast("hget", name, ({ handle }) => fastPaths.hget(handle, name, fieldName));
   }
 
   hgetall(key: string): Promise<Record<string, string>> {
+    const name = toData(key);
     // Copy into a plain object, because rooms call methods such as `hasOwnProperty` on the result.
-    return this.shared.run(["hgetall", key], async (presence) => ({ ...(await presence.hgetall(key)) }));
+    return this.shared.run("hgetall", name, async (presence) => ({ ...(await presence.hgetall(name)) }));
   }
 
   hdel(key: string, field: string): Promise<boolean> {
-    return this.shared.run(["hdel", key], async (presence) => (await presence.hdel(key, field)) > 0);
+    const [name, fields] = [toData(key), toDataList([field])];
+    return this.shared.run("hdel", name, async (presence) => (await presence.hdel(name, ...fields)) > 0);
   }
 
   hlen(key: string): Promise<number> {
-    return this.shared.run(["hlen", key], (presence) => presence.hlen(key));
+    const name = toData(key);
+    return this.shared.run("hlen", name, (presence) => presence.hlen(name));
   }
 
   incr(key: string): Promise<number> {
     if (isLegacyRequestCountKey(key)) return this.shared.requestCounter.addToKey(key, 1);
-    return this.shared.runNow("incr", key, (presence) => presence.atomic().increment(key, 1));
+    const name = toData(key);
+    return this.shared.run("incr", name, (presence) => presence.atomic().increment(name, 1));
   }
 
   decr(key: string): Promise<number> {
     if (isLegacyRequestCountKey(key)) return this.shared.requestCounter.addToKey(key, -1);
-    return this.shared.runNow("decr", key, (presence) => presence.atomic().increment(key, -1));
+    const name = toData(key);
+    return this.shared.run("decr", name, (presence) => presence.atomic().increment(name, -1));
   }
 
   llen(key: string): Promise<number> {
-    return this.shared.run(["llen", key], (presence) => presence.llen(key));
+    const name = toData(key);
+    return this.shared.run("llen", name, (presence) => presence.llen(name));
   }
 
   rpush(key: string, ...values: (Value | Value[])[]): Promise<number> {
-    return this.shared.run(["rpush", key], (presence) => presence.rpush(key, ...toDataList(values)));
+    const [name, elements] = [toData(key), toDataList(values)];
+    return this.shared.run("rpush", name, (presence) => presence.rpush(name, ...elements));
   }
 
   lpush(key: string, ...values: (Value | Value[])[]): Promise<number> {
-    return this.shared.run(["lpush", key], (presence) => presence.lpush(key, ...toDataList(values)));
+    const [name, elements] = [toData(key), toDataList(values)];
+    return this.shared.run("lpush", name, (presence) => presence.lpush(name, ...elements));
   }
 
   rpop(key: string): Promise<string | null>;
   /** As with `hget`, for early releases of Colyseus 0.16. */
   rpop<Result extends string | null>(key: string): Promise<Result>;
   rpop(key: string): Promise<string | null> {
-    return this.shared.run(["rpop", key], (presence) => presence.rpop(key));
+    const name = toData(key);
+    return this.shared.run("rpop", name, (presence) => presence.rpop(name));
   }
 
   lpop(key: string): Promise<string | null>;
   /** As with `hget`, for early releases of Colyseus 0.16. */
   lpop<Result extends string | null>(key: string): Promise<Result>;
   lpop(key: string): Promise<string | null> {
-    return this.shared.run(["lpop", key], (presence) => presence.lpop(key));
+    const name = toData(key);
+    return this.shared.run("lpop", name, (presence) => presence.lpop(name));
   }
 
   brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null>;
   /** As with `hget`, for early releases of Colyseus 0.16. */
   brpop<Result extends [string, string] | null>(...args: [...keys: string[], timeoutInSeconds: number]): Promise<Result>;
   brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null> {
-    const seconds = args.at(-1);
-    const popping = this.shared.run(["brpop", ...args], async (presence) => {
-      if (typeof seconds !== "number") throw createError("ERR", "the last argument of brpop must be a timeout in seconds");
-      return presence.brpop(args.slice(0, -1), seconds);
-    });
+    const keys = toDataList(args);
+    const seconds = toNumber(keys.pop());
+    const popping = this.shared.run("brpop", keys[0], (presence) => presence.brpop(keys, seconds));
     // Colyseus awaits this where nothing could catch the error. After a timeout, it looks for a room again.
     return isNewRoomListKey(args[0]) ? popping.catch(() => null) : popping;
   }

@@ -4,24 +4,28 @@
 // the id `PREFIX/ID`, and one pattern matches their replies. A responder treats the id as opaque, whatever its release.
 import { randomBytes } from "node:crypto";
 
-import type { Ending, Presence } from "../presence.js";
+import type { Ending } from "../presence.js";
 import { replyTopicOf, requestIdOf } from "./ipc.js";
+import type { WhenReady } from "./shared.js";
 import { warnRarely } from "./warnings.js";
 
-/** So many replies fit into the queue of a subscription, with the default `subscriberQueue`. */
+/** So many replies fit into the queue of a subscription, even with a small `subscriberQueue`. */
 const MAX_EXPECTED = 1_000;
+
+/** Whether this is the reply topic of a request whose id has a prefix. */
+export const isAddressedReply = (topic: string): boolean => /^ipc:[\w-]{12}\/[\w-]{9}$/.test(topic);
 
 export class Replies {
   readonly #prefix = `${randomBytes(9).toString("base64url")}/`;
-  readonly #presence: () => Promise<Presence>;
+  readonly #whenReady: WhenReady;
   readonly #deliver: (topic: string, message: string) => void;
   /** By reply topic, the check that its request was sent. */
   readonly #expected = new Map<string, NodeJS.Immediate>();
   #subscription: Promise<Ending> | undefined;
   #isOpen = false;
 
-  constructor(presence: () => Promise<Presence>, deliver: (topic: string, message: string) => void) {
-    this.#presence = presence;
+  constructor(whenReady: WhenReady, deliver: (topic: string, message: string) => void) {
+    this.#whenReady = whenReady;
     this.#deliver = deliver;
   }
 
@@ -37,7 +41,7 @@ export class Replies {
     const gap = (missed: number | undefined): void => {
       if (missed) warnRarely("lost replies", `${String(missed)} replies to remote room calls were dropped, so those calls time out; make fewer at once, or raise limits.subscriberQueue`);
     };
-    const subscription = this.#presence().then((presence) => presence.psubscribe(`${head}*`, receive, { gap, isInternal: true }));
+    const subscription = Promise.resolve(this.#whenReady((presence) => presence.psubscribe(`${head}*`, receive, { gap, isInternal: true })));
     this.#subscription = subscription;
     subscription.then(
       () => {

@@ -14,6 +14,9 @@ const MAX_FIELD_LENGTH = 4096;
 
 type Counters = Pick<Presence, "incrby" | "hincrby" | "hincrbyex">;
 
+/** Calls `increment` with the handle on which to increment, in order with the process's other calls. */
+type RunIncrement = (increment: (presence: Counters) => Promise<number>) => number | Promise<number>;
+
 interface Count {
   /** The number of requests in this process. */
   local: number;
@@ -24,11 +27,10 @@ interface Count {
 export class RequestCounter {
   readonly #retry = new HomeRetry();
   readonly #counts = new Map<string, Count>();
-  readonly #presence: () => Promise<Counters>;
+  readonly #run: RunIncrement;
 
-  /** `presence` resolves with the handle on which to increment. */
-  constructor(presence: () => Promise<Counters>) {
-    this.#presence = presence;
+  constructor(run: RunIncrement) {
+    this.#run = run;
   }
 
   /** Increments like `HINCRBYEX` or, without `seconds`, like `HINCRBY`. */
@@ -61,7 +63,7 @@ export class RequestCounter {
     }
     const canRetry = (error: HeadcountError): boolean => isRetryable(error) || (by > 0 && isOutcomeUnknown(error));
     try {
-      return await this.#retry.run(async () => increment(await this.#presence()), canRetry);
+      return await this.#retry.run(async () => this.#run(increment), canRetry);
     } catch (error) {
       // With Colyseus 0.15, clients choose the key too.
       const shown = key.slice(0, 100);

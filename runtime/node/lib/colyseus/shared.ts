@@ -3,7 +3,7 @@ import { EventEmitter } from "node:events";
 
 import type { HeadcountError } from "../errors.js";
 import type { Node, NodeSource } from "../node.js";
-import type { Presence } from "../presence.js";
+import type { Data, Presence } from "../presence.js";
 import { resolveReloadedNode } from "./hot-reload.js";
 import { RequestCounter } from "./request-counter.js";
 import { Topics } from "./topics.js";
@@ -11,6 +11,9 @@ import { warn } from "./warnings.js";
 
 /** The hash in which each Colyseus process records its load, under its process id. */
 export const PROCESSES_KEY = "roomcount";
+
+/** Runs a command: immediately if the node is ready, otherwise once it is, in the order of the calls. */
+export type WhenReady = <Result>(command: (presence: Presence) => Result | Promise<Result>) => Result | Promise<Result>;
 
 /** A method, and the keys that it was called with. */
 type Call = [method: string, ...keys: unknown[]];
@@ -30,21 +33,29 @@ export class SharedState {
   readonly #ownsNode: boolean;
   /** Set once the node is ready. */
   #presence?: Presence;
+  /** The commands that wait for the node to be ready. */
+  #backlog: ((presence: Presence) => void)[] | undefined = [];
   #isShutDown = false;
 
   constructor(source: NodeSource, callbacks: EventEmitter) {
     const { node, ownsNode } = resolveReloadedNode(source);
     this.#ownsNode = ownsNode;
     this.node = this.#open(node);
-    this.topics = new Topics(callbacks, () => this.#getPresence());
-    this.requestCounter = new RequestCounter(async () => (await this.#getPresence()).atomic());
+    this.topics = new Topics(callbacks, (command) => this.#whenReady(command));
+    this.requestCounter = new RequestCounter((increment) => this.#whenReady((presence) => increment(presence.atomic())));
   }
 
   async #open(starting: Promise<Node>): Promise<Node> {
-    const node = await starting;
-    await node.ready();
-    this.#presence = node.presence;
-    return node;
+    try {
+      const node = await starting;
+      await node.ready();
+      this.#presence = node.presence;
+      // In this turn, before a later call can run.
+      for (const command of this.#backlog ?? []) command(node.presence);
+      return node;
+    } finally {
+      this.#backlog = undefined;
+    }
   }
 
   /**
@@ -61,29 +72,45 @@ export class SharedState {
     this.events.emit("processId", processId);
   }
 
-  async #getPresence(): Promise<Presence> {
-    return this.#presence ?? (await this.node).presence;
+  #whenReady<Result>(command: (presence: Presence) => Result | Promise<Result>): Result | Promise<Result> {
+    if (this.#presence) return command(this.#presence);
+    return new Promise((resolve, reject) => {
+      // An executor runs at once, and turns an exception into a rejection.
+      this.#backlog?.push((presence) => resolve(new Promise((settle) => settle(command(presence)))));
+      this.node.catch(reject);
+    });
   }
 
-  /** Runs a command: immediately if the node is ready, otherwise once it is. */
-  run<Result>(call: Call, command: (presence: Presence) => Promise<Result>): Promise<Result> {
-    return this.warnOnFailure(call, this.#presence ? command(this.#presence) : this.#getPresence().then(command));
-  }
-
-  /** Like `run`, for commands that usually complete synchronously. It allocates one promise instead of two. */
-  runNow<Result>(method: string, key: string, command: (presence: Presence) => Result | Promise<Result>): Promise<Result> {
+  /** Runs a command once the node is ready. A synchronous result costs only one promise. */
+  run<Result>(method: string, key: unknown, command: (presence: Presence) => Result | Promise<Result>): Promise<Result> {
     try {
-      const result = this.#presence ? command(this.#presence) : this.#getPresence().then(command);
-      return result instanceof Promise ? this.warnOnFailure([method, key], result) : Promise.resolve(result);
+      return this.#toPromise(method, key, this.#whenReady(command));
     } catch (error) {
-      const cause = error as HeadcountError;
-      return this.warnOnFailure([method, key], Promise.reject(cause));
+      return this.#fail(method, key, error);
     }
   }
 
+  /** Like `run`, for a command that calls a fast path, and so does not wait for earlier calls on its key by itself. */
+  runFast<Result>(method: string, key: Data, command: (presence: Presence) => Result): Promise<Result> {
+    if (this.#presence?.isFree(key)) return this.run(method, key, command);
+    return this.run(method, key, (presence) => presence.inOrder([key], "local", [], () => command(presence)));
+  }
+
   publish(topic: string, data: unknown): Promise<void> {
-    if (!this.#presence || this.topics.hasQueuedCalls) return this.warnOnFailure(["publish", topic], this.topics.publish(topic, data));
-    return this.runNow("publish", topic, (presence) => this.topics.publishNow(presence, topic, data));
+    try {
+      return this.#toPromise("publish", topic, this.topics.publish(topic, data));
+    } catch (error) {
+      return this.#fail("publish", topic, error);
+    }
+  }
+
+  #toPromise<Result>(method: string, key: unknown, result: Result | Promise<Result>): Promise<Result> {
+    return result instanceof Promise ? this.warnOnFailure([method, key], result) : Promise.resolve(result);
+  }
+
+  #fail(method: string, key: unknown, error: unknown): Promise<never> {
+    const cause = error as HeadcountError;
+    return this.warnOnFailure([method, key], Promise.reject(cause));
   }
 
   /** Emits a warning if the promise is rejected, because callers may ignore it. */

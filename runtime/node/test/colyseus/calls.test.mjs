@@ -1,6 +1,7 @@
 // Colyseus' requests between processes, and the subscriptions that they need.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 
 import { requestFromIPC, subscribeIPC } from "@colyseus/core";
 import { HeadcountPresence } from "headcount/colyseus";
@@ -52,6 +53,18 @@ test("a burst of replies is not limited by the queue of one subscription", TIMEO
   }
   for (const reply of held) reply();
   assert.deepEqual(await Promise.all(calls), [...calls.keys()]);
+});
+
+test("requests that wait for a new room keep their order", TIMEOUT, async (t) => {
+  // The retries end after 200 ms, which must not pass on a slow machine.
+  const frozen = Date.now();
+  t.mock.method(Date, "now", () => frozen);
+  const served = [];
+  const calls = [call("$starting", 1), call("$starting", 2)];
+  await setImmediate();
+  subscribeIPC(caller, "$starting", (_, [value]) => served.push(value));
+  await Promise.all([...calls, call("$starting", 3)]);
+  assert.deepEqual(served, [1, 2, 3]);
 });
 
 test("an application's own ipc: topics are ordinary ones", TIMEOUT, async () => {

@@ -39,6 +39,14 @@ async function lobbyWith(t, roomId) {
   return { peer, peerDriver, isOffered };
 }
 
+// This test is first, because the crash at the end of each is a gap, after which lobbies follow the listings.
+test("a running process's removal of a room is left for that process to publish", async (t) => {
+  const { peerDriver, isOffered } = await lobbyWith(t, "running");
+  await peerDriver.remove("running");
+  await until(async () => (await driver.query({ name: "game", processId: "running" })).length === 0);
+  assert.ok(isOffered());
+});
+
 test("a lobby stops offering the rooms of a crashed process", async (t) => {
   const { peer, isOffered } = await lobbyWith(t, "crashed");
   (await peer.node).kill();
@@ -57,13 +65,6 @@ test("a lobby offers a room again when its stalled process lists it again", asyn
   assert.ok(isOffered());
 });
 
-test("a running process's removal of a room is left for that process to publish", async (t) => {
-  const { peerDriver, isOffered } = await lobbyWith(t, "running");
-  await peerDriver.remove("running");
-  await until(async () => (await driver.query({ name: "game", processId: "running" })).length === 0);
-  assert.ok(isOffered());
-});
-
 test("a removal does not overtake the update that was published just before it", async (t) => {
   await driver.insert(initializeRoomCache({ name: "game", roomId: "hidden", processId: matchMaker.processId }));
   t.after(() => driver.remove("hidden"));
@@ -75,4 +76,30 @@ test("a removal does not overtake the update that was published just before it",
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50);
   await until(() => offers.length === 2);
   assert.deepEqual(offers, [true, false]);
+});
+
+test("after a gap, a lobby catches up with the changes whose messages were lost", async (t) => {
+  // The crashes of the earlier tests were gaps too, whose repair must be over.
+  const now = performance.now.bind(performance);
+  t.mock.method(performance, "now", () => now() + 60_000);
+  const { peer, peerDriver, isOffered } = await lobbyWith(t, "removed");
+  const offers = [];
+  t.after(await subscribeLobby((roomId, room) => offers.push([roomId, room?.name])));
+  const list = (name, roomId) => peerDriver.insert(initializeRoomCache({ name, roomId, processId: "removed" }));
+  await list("game", "announced");
+  await until(async () => (await peer.channels("$lobby")).length);
+  await peer.publish("$lobby", "announced,0");
+  await until(() => offers.some(([roomId]) => roomId === "announced"));
+
+  await list("not realtime", "hidden");
+  await list("game", "missed");
+  await peerDriver.remove("removed");
+  await until(async () => !(await driver.has("removed")));
+  const crashing = await startNode({}, [node]);
+  await until(async () => (await crashing.presence.channels("$lobby")).length);
+  crashing.kill();
+  await until(() => !isOffered());
+  // A change that is replicated only after the gap.
+  await list("game", "late");
+  await until(() => offers.filter(([roomId, name]) => name && roomId !== "announced"), [["missed", "game"], ["late", "game"]]);
 });

@@ -20,7 +20,7 @@ function fakeHome(...failures) {
     if (error) throw error;
     return state.count;
   };
-  return { state, counts: new RequestCounter(async () => ({ hincrbyex })) };
+  return { state, counts: new RequestCounter((increment) => increment({ hincrbyex })) };
 }
 
 /** Advances the mock timers until the promise settles. */

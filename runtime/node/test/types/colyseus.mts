@@ -3,7 +3,7 @@ import type * as v18 from "@colyseus/core";
 import type * as v15 from "colyseus-core-0.15";
 import type * as v16 from "colyseus-core-0.16";
 import type * as v17 from "colyseus-core-0.17";
-import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
+import { type Gap, HeadcountDriver, HeadcountPresence, gapTopic } from "headcount/colyseus";
 
 const presence = new HeadcountPresence();
 const driver = new HeadcountDriver(presence);
@@ -15,6 +15,9 @@ const driver = new HeadcountDriver(presence);
 
 // @ts-expect-error -- the result may be null, although 0.15 declares otherwise
 (await presence.hget("key", "field")).length.toFixed();
+
+declare const room: v18.Room;
+await room.presence.subscribe(gapTopic("gifts"), ({ missed }: Gap) => missed?.toFixed());
 
 export class Subclass extends HeadcountPresence {
   override hget(key: string, field: string): Promise<string | null> {
