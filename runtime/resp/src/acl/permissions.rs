@@ -13,6 +13,7 @@ use crate::store::matches;
 pub(crate) enum Resource {
     Keys,
     /// Its keys, which it only reads although it is not in `@read`.
+    #[cfg_attr(not(feature = "lua"), allow(dead_code))]
     ReadKeys,
     /// The argument at this index, which is not a stored key but is matched like one.
     Name(usize),
