@@ -144,7 +144,9 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   #execute(handle: number, args: Data[]): Promise<NativeValue> | NativeValue {
-    return this.#dispatcher.call((call) => native.run(handle, args, call));
+    const call = nextCallId();
+    const result = native.run(handle, args, call);
+    return result === undefined ? this.#dispatcher.waitFor(call) : result;
   }
 
   async #incrementBigInt(by: bigint, command: string, key: Data, ...field: Data[]): Promise<bigint> {

@@ -5,7 +5,7 @@
 export const TIMEOUT_REPLY = JSON.stringify([1, "ipc_timeout"]);
 
 /** Whether this is a reply topic, for which Colyseus has its own timeout. */
-export const isReplyTopic = (topic: string): boolean => /^ipc:/.test(topic);
+export const isReplyTopic = (topic: string): boolean => topic.startsWith("ipc:");
 
 export const replyTopicOf = (requestId: string): string => `ipc:${requestId}`;
 

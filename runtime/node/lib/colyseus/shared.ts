@@ -73,7 +73,10 @@ export class SharedState {
   }
 
   #whenReady<Result>(command: (presence: Presence) => Result | Promise<Result>): Result | Promise<Result> {
-    if (this.#presence) return command(this.#presence);
+    return this.#presence ? command(this.#presence) : this.#addToBacklog(command);
+  }
+
+  #addToBacklog<Result>(command: (presence: Presence) => Result | Promise<Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
       // An executor runs at once, and turns an exception into a rejection.
       this.#backlog?.push((presence) => resolve(new Promise((settle) => settle(command(presence)))));
@@ -92,7 +95,11 @@ export class SharedState {
 
   /** Like `run`, for a command that calls a fast path, and so does not wait for earlier calls on its key by itself. */
   runFast<Result>(method: string, key: Data, command: (presence: Presence) => Result): Promise<Result> {
-    if (this.#presence?.isFree(key)) return this.run(method, key, command);
+    return this.#presence?.isFree(key) ? this.run(method, key, command) : this.#runInOrder(method, key, command);
+  }
+
+  // A separate method, because the variables of its closures would be allocated on the fast path too.
+  #runInOrder<Result>(method: string, key: Data, command: (presence: Presence) => Result): Promise<Result> {
     return this.run(method, key, (presence) => presence.inOrder([key], "local", [], () => command(presence)));
   }
 
