@@ -13,9 +13,9 @@ use crate::args::{Arg, Args};
 use crate::core::State;
 use crate::error::Result;
 use crate::handle::ClusterPresence;
-use crate::pubsub::Subscription;
 use crate::pubsub::interest::SubscriptionKind;
 use crate::pubsub::message::MIN_SHARED_BYTES;
+use crate::pubsub::{Delivery, Subscription};
 use crate::reply::Ttl;
 use crate::track::{PresenceDiffs, Presences, Tracked, Tracking};
 use crate::values::Values;
@@ -97,7 +97,8 @@ impl ImmediatePresence {
     }
 
     fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
-        let (subscription, _) = self.with_priority(|| self.0.begin_subscription(kind, name))?;
+        let (subscription, _) =
+            self.with_priority(|| self.0.begin_subscription(kind, name, Delivery::Resumable))?;
         Ok(subscription)
     }
 

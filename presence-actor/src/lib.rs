@@ -26,7 +26,7 @@
 //! - [`pubsub`]: topics, patterns, interest, subscriptions
 //! - [`checks`]: command validation that needs no stored data
 //! - `consensus/`: the log entries and messages of Raft
-//! - `wire`: frames; `chunking`: chunking of large messages; `outbox`: the send queue for each peer
+//! - `wire`: frames; `outbox/`: the send queue for each peer
 //! - `journal`: the records that a node persists
 //! - `store/`: keys and entries, their visibility to readers, and change notifications
 //! - `origin/`: per-origin operation streams, their logs, and causal buffering
@@ -46,7 +46,6 @@ mod batch_sizes;
 mod blob;
 mod borrowed_bytes;
 pub mod checks;
-mod chunking;
 mod consensus;
 pub mod core;
 mod database;

@@ -47,6 +47,10 @@ pub const MAX_UNFRAGMENTED_BYTES: usize = 4 * 1024 * 1024;
 /// and counted.
 pub const MAX_MAILBOX_BYTES: usize = 64 * 1024 * 1024;
 
+/// How long messages are held for a peer without a link. It covers an outage of 30 s, and the time
+/// until the next dial.
+pub const MAX_INTERRUPTION: Duration = Duration::from_secs(40);
+
 /// Entries of one key of which watchers are notified one by one when a command changes them all at
 /// once. Beyond it they get a gap: describing millions of changes would stall the node.
 pub const MAX_WATCHED_ENTRIES: usize = 100_000;
@@ -189,8 +193,11 @@ pub struct Limits {
     /// Most subscriptions on this node. Default 1,000,000.
     pub max_subscriptions: usize,
     /// Messages queued for one subscriber, up to [`MAX_MAILBOX_BYTES`] in total. Beyond it the
-    /// oldest are dropped and counted. Default 1,024.
+    /// oldest are dropped and counted. Default 65,536.
     pub subscriber_queue: usize,
+    /// Bytes in the queues of all subscriptions and sockets of this node. Beyond it, the queues that
+    /// have been behind for longest are replaced by a gap. Default 256 MiB.
+    pub max_subscriber_memory_bytes: usize,
     /// Most watches of keys and prefixes on this node. Default 100,000.
     pub max_watches: usize,
     /// Changes queued for one watcher, up to [`MAX_MAILBOX_BYTES`] in total. Beyond it the oldest
@@ -198,7 +205,8 @@ pub struct Limits {
     pub watcher_queue: usize,
     /// Bytes of messages queued for one peer. Beyond it new ones are dropped and counted. Messages
     /// over [`PART_BYTES`] use a separate queue with the same limit, and an empty queue accepts a
-    /// message of any length. Default 64 MiB.
+    /// message of any length. The messages that are held for all peers without a link share one
+    /// such limit. Default 64 MiB.
     pub peer_queue_bytes: usize,
     /// Bytes of operations that are kept for peers that missed them; a peer that missed more loads
     /// a snapshot. Default 64 MiB.
@@ -215,7 +223,8 @@ pub struct Limits {
     /// How far a peer's clock may be ahead before this node's clock stops following it. Default 60
     /// s.
     pub max_clock_skew: Duration,
-    /// How long `subscribe` waits for peers to confirm. Default 2 s.
+    /// How long `subscribe` waits for a slow peer to confirm. It waits at most half a second for one
+    /// that sends nothing. Default 2 s.
     pub subscribe_wait: Duration,
     /// The former name of [`max_atomic_calls`](Self::max_atomic_calls).
     #[doc(hidden)]
@@ -287,7 +296,8 @@ impl Default for Limits {
             max_topic_bytes: 64 * 1024,
             max_message_bytes: MAX_CONFIGURABLE_MESSAGE_BYTES,
             max_subscriptions: 1_000_000,
-            subscriber_queue: 1024,
+            subscriber_queue: 65_536,
+            max_subscriber_memory_bytes: 256 * 1024 * 1024,
             max_watches: 100_000,
             watcher_queue: 1024,
             peer_queue_bytes: 64 * 1024 * 1024,

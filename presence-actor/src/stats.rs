@@ -34,6 +34,11 @@ pub struct Stats {
     pub oplog_bytes: usize,
     /// Gauge: bytes of messages in the longest queue to a peer; limited by `peer_queue_bytes`.
     pub queued_bytes: usize,
+    /// Gauge: bytes of messages that are kept until peers acknowledge them, or have a link again.
+    pub backlog_bytes: usize,
+    /// Gauge: bytes in the queues of subscriptions and sockets; limited by
+    /// `max_subscriber_memory_bytes`.
+    pub subscriber_memory_bytes: usize,
     /// Gauge: own operations that the slowest live peer has not yet confirmed.
     pub unconfirmed_ops: u64,
     /// Gauge: bytes of this node's file in `data_dir`.

@@ -66,6 +66,9 @@ pub(crate) const LINK_PROTOCOL_WITH_FULL_DISKS: u16 = 8;
 /// The first link protocol version whose nodes vote on conflicting claims of an actor.
 pub(crate) const LINK_PROTOCOL_WITH_CLAIM_VOTES: u16 = 8;
 
+/// The first link protocol version in which messages are acknowledged, and resume on the next link.
+pub(crate) const LINK_PROTOCOL_WITH_RESUMPTION: u16 = 9;
+
 /// A version vector on the wire.
 pub(crate) type WireVector = Vec<(Origin, u64)>;
 
@@ -328,6 +331,16 @@ pub(crate) enum Frame {
     LeaveAck,
     /// Whether the sender's volume has room only for deletions and compaction.
     DiskFull(bool),
+    /// How many messages and `Missed` frames the sender has received from this incarnation of the
+    /// peer. The first on a link follows `Hello`, and the peer resends the rest. This and the next
+    /// go only to nodes that speak [`LINK_PROTOCOL_WITH_RESUMPTION`].
+    Received {
+        count: u64,
+    },
+    /// Asks for `Received`. With `is_last`, the sender is leaving and has sent all its messages.
+    ReceiptRequest {
+        is_last: bool,
+    },
 }
 
 /// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
@@ -480,6 +493,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::AtomicRequest { number: seq, .. }
         | Frame::AtomicReply { number: seq, .. }
         | Frame::Cancel { number: seq }
+        | Frame::Received { count: seq }
         | Frame::Wait { number: seq, .. }
         | Frame::Offer { number: seq, .. }
         | Frame::CancelWait { number: seq } => return check_sequence(*seq).map(|()| frame),
@@ -533,6 +547,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::Status(_)
         | Frame::Raft { .. }
         | Frame::LeaveAck
+        | Frame::ReceiptRequest { .. }
         | Frame::Forget { .. }
         | Frame::RedisRole(_)
         | Frame::Restored { .. }

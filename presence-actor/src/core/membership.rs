@@ -17,7 +17,16 @@ impl State {
     pub fn handle_cluster(&mut self, event: &ClusterEvent, now: WallMs) {
         match event {
             ClusterEvent::MemberUp(member) => self.handle_member_up(member, now),
-            ClusterEvent::MemberCrashed(origin) => self.handle_member_crashed(*origin),
+            ClusterEvent::MemberCrashed(origin) => {
+                self.pubsub.handle_member_crashed(
+                    &self.replica,
+                    &mut self.peers,
+                    &mut self.stats,
+                    *origin,
+                    now,
+                );
+                self.handle_member_crashed(*origin);
+            }
             ClusterEvent::MemberDown(member) => self.handle_member_down(member, now),
             ClusterEvent::MemberGone(member, reason) => {
                 self.handle_member_gone(member, *reason, now);
@@ -140,7 +149,7 @@ impl State {
         }
         self.replica.schedule_purge(ix, now);
         let was_peer = self.peers.contains_key(&origin);
-        self.forget_peer(origin);
+        self.forget_peer(origin, now);
         if was_peer {
             self.update_persistent_nodes(now);
         }
@@ -164,6 +173,8 @@ impl State {
             peer.link.cursor = None;
         }
         self.max_acked = 0;
+        self.pubsub
+            .handle_reincarnated(&self.replica, &mut self.peers, &mut self.stats);
     }
 
     /// Makes a joining node count absent nodes that it has never contacted, as its peers do.

@@ -18,14 +18,24 @@ use crate::pubsub::direct::{DirectEvent, DirectMessage, SendOutcome};
 use crate::pubsub::interest::SubscriptionKind;
 use crate::pubsub::listener::{MessageListener, SHARD_PREFIX};
 use crate::pubsub::subscription_registry::{HandleId, SubscriptionId};
-use crate::pubsub::{Event, Mailbox, glob};
+use crate::pubsub::{Delivery, Event, Mailbox, QueueBudget, glob};
 
 impl State {
     /// `PUBLISH topic message`.
     #[inline]
     pub fn publish(&mut self, topic: &[u8], payload: &[u8]) -> Result<usize> {
+        self.publish_as(topic, payload, Delivery::Resumable)
+    }
+
+    #[inline]
+    pub(crate) fn publish_as(
+        &mut self,
+        topic: &[u8],
+        payload: &[u8],
+        delivery: Delivery,
+    ) -> Result<usize> {
         self.check_publish(topic, payload)?;
-        Ok(self.fan_out(topic, payload, None))
+        Ok(self.fan_out_as(topic, payload, None, delivery))
     }
 
     #[inline]
@@ -41,12 +51,14 @@ impl State {
         topic: &[u8],
         message: &Bytes,
         payload_bytes: usize,
+        delivery: Delivery,
     ) -> Result<usize> {
         self.check_open()?;
-        Ok(self.fan_out(
+        Ok(self.fan_out_as(
             topic,
             &message[message.len() - payload_bytes..],
             Some(message),
+            delivery,
         ))
     }
 
@@ -68,6 +80,7 @@ impl State {
         name: &[u8],
         handle_id: HandleId,
         session: Owner,
+        delivery: Delivery,
     ) -> Result<(SubscriptionId, Arc<Mailbox<Event>>, u64)> {
         self.pubsub.subscribe(
             &self.replica,
@@ -76,17 +89,17 @@ impl State {
             name,
             handle_id,
             session,
+            delivery,
         )
     }
 
-    /// Subscribes a listener to all of the names, or to none on error. Returns the subscription ids
-    /// and the interest version that peers must acknowledge.
+    /// Subscribes a listener to all of the names, or to none on error. Returns the subscription ids.
     pub fn listen(
         &mut self,
         kind: SubscriptionKind,
         names: &[&[u8]],
         listener: &Arc<dyn MessageListener>,
-    ) -> Result<(Vec<SubscriptionId>, u64)> {
+    ) -> Result<Vec<SubscriptionId>> {
         self.pubsub
             .listen(&self.replica, &mut self.peers, kind, names, listener)
     }
@@ -96,12 +109,23 @@ impl State {
         self.pubsub.unsubscribe(&mut self.peers, kind, name, id);
     }
 
+    /// The memory budget of this node's subscriber queues.
+    pub fn queue_budget(&self) -> Arc<QueueBudget> {
+        Arc::clone(self.pubsub.queue_budget())
+    }
+
+    /// Publishes a resumable message that was validated earlier.
+    pub(super) fn fan_out(&mut self, topic: &[u8], payload: &[u8]) {
+        self.fan_out_as(topic, payload, None, Delivery::Resumable);
+    }
+
     #[inline]
-    pub(super) fn fan_out(
+    fn fan_out_as(
         &mut self,
         topic: &[u8],
         payload: &[u8],
         encoded: Option<&Bytes>,
+        delivery: Delivery,
     ) -> usize {
         self.pubsub.fan_out(
             &mut self.replica,
@@ -111,6 +135,7 @@ impl State {
             topic,
             payload,
             encoded,
+            delivery,
         )
     }
 
@@ -121,12 +146,12 @@ impl State {
         kind: SubscriptionKind,
         is_match: impl Fn(&[u8]) -> bool,
     ) -> BTreeSet<&[u8]> {
-        self.pubsub.subscribed(kind, is_match)
+        self.pubsub.subscribed(&self.peers, kind, is_match)
     }
 
     /// `PUBSUB NUMSUB topic`, counted across the cluster.
     pub fn subscribers(&self, topic: &[u8]) -> usize {
-        self.pubsub.subscribers(topic)
+        self.pubsub.subscribers(&self.peers, topic)
     }
 
     /// How many messages from each publisher were dropped here because the writes that preceded
@@ -233,11 +258,11 @@ impl State {
         let number = database.number();
         if flags.contains(NotificationFlags::KEYSPACE_CHANNELS) {
             let channel = [format!("__keyspace@{number}__:").as_bytes(), key].concat();
-            self.fan_out(&channel, event.as_bytes(), None);
+            self.fan_out(&channel, event.as_bytes());
         }
         if flags.contains(NotificationFlags::KEYEVENT_CHANNELS) {
             let channel = format!("__keyevent@{number}__:{event}");
-            self.fan_out(channel.as_bytes(), key, None);
+            self.fan_out(channel.as_bytes(), key);
         }
     }
 }

@@ -150,9 +150,9 @@ impl State {
         seed: u64,
     ) -> Self {
         Self {
+            pubsub: PubSub::new(&limits, seed),
             replica: Replica::new(origin, node, limits, now, seed),
             batch_sizes: BatchSizes::default(),
-            pubsub: PubSub::new(seed),
             atomic: AtomicState::default(),
             consensus: Consensus::new(origin),
             peers: Peers::default(),
@@ -277,7 +277,7 @@ impl State {
     pub fn close(&mut self) {
         self.replica.closed = true;
         self.request_acks();
-        self.pubsub.close();
+        self.pubsub.close(&mut self.peers);
         self.close_atomic();
         self.replica.keyspace.watches.close();
     }
@@ -337,6 +337,10 @@ impl State {
                 .map(|peer| peer.outbox().message_bytes())
                 .max()
                 .unwrap_or(0),
+            backlog_bytes: (self.peers.values())
+                .map(|peer| peer.outbox().backlog_bytes())
+                .sum(),
+            subscriber_memory_bytes: self.pubsub.queue_budget().used_bytes(),
             unconfirmed_ops: self.unacked_ops(),
             disk_behind_seconds: self.disk_lag().as_secs(),
             disks_absent: self.absent_persistent_nodes().len(),

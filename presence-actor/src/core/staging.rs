@@ -36,7 +36,7 @@ impl State {
                     self.process_atomic_write();
                 }
                 for (topic, payload) in self.pubsub.take_held_messages() {
-                    self.fan_out(&topic, &payload, None);
+                    self.fan_out(&topic, &payload);
                 }
             }
         } else {

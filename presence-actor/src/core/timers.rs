@@ -79,7 +79,8 @@ impl State {
         self.replica.uptime.handle_round(now);
         self.replica.hot_keys.end_round();
         self.hot_reads.get_mut().end_round();
-        self.pubsub.tick(&self.replica);
+        self.pubsub
+            .tick(&self.replica, &mut self.peers, &mut self.stats);
         self.count_rounds_alone();
         self.anti_entropy_round();
         self.replica.expire_client_graces(now);

@@ -14,9 +14,8 @@ use crate::blob::Blob;
 use crate::dot::Owner;
 use crate::element::End;
 use crate::error::Result;
-use crate::pubsub::Subscription;
 use crate::pubsub::interest::SubscriptionKind;
-use crate::pubsub::message::{self, MIN_SHARED_BYTES};
+use crate::pubsub::{Delivery, Subscription};
 use crate::reply::Ttl;
 use crate::values::Values;
 
@@ -65,20 +64,11 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn publish(&self, topic: impl Arg, message: impl Arg) -> Result<usize> {
-        let (topic, message, shared) = (
-            topic.arg_bytes(),
-            message.arg_bytes(),
-            &self.handle().scope.shared,
-        );
-        if message.len() < MIN_SHARED_BYTES {
-            return shared
-                .write_topics_and_send(|state| state.publish(&topic, &message))
-                .0;
-        }
-        // Copying a large message takes too long to do under the lock.
-        shared.read(|state, _| state.check_publish(&topic, &message))?;
-        let encoded = message::encode(&topic, &[&message]);
-        shared.write_topics(|state| state.publish_encoded(&topic, &encoded, message.len()))
+        self.handle().publish_as(
+            &topic.arg_bytes(),
+            &message.arg_bytes(),
+            Delivery::Resumable,
+        )
     }
 
     async fn channels(&self, pattern: Option<&str>) -> Result<Vec<Bytes>> {

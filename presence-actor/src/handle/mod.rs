@@ -22,9 +22,10 @@ use crate::ack::AckPolicy;
 use crate::core::{Replica, State};
 use crate::dot::Owner;
 use crate::error::{Error, Result};
-use crate::pubsub::Subscription;
 use crate::pubsub::interest::SubscriptionKind;
+use crate::pubsub::message::{self, MIN_SHARED_BYTES};
 use crate::pubsub::subscription_registry::HandleId;
+use crate::pubsub::{Delivery, Subscription};
 
 /// The owner of a handle's writes, and the handle ID of its subscriptions.
 struct HandleScope {
@@ -224,10 +225,11 @@ impl ClusterPresence {
         &self,
         kind: SubscriptionKind,
         name: &[u8],
+        delivery: Delivery,
     ) -> Result<(Subscription, u64)> {
         let handle_id = self.scope.handle_id;
         let (id, mailbox, version) =
-            self.write(|state, owner, _| state.subscribe(kind, name, handle_id, owner))?;
+            self.write(|state, owner, _| state.subscribe(kind, name, handle_id, owner, delivery))?;
         let (shared, topic): (Weak<Shared>, Box<[u8]>) =
             (Arc::downgrade(&self.scope.shared), name.into());
         let subscription = Subscription::new(mailbox, move || {
@@ -239,10 +241,9 @@ impl ClusterPresence {
     }
 
     async fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
-        let (subscription, version) = self.begin_subscription(kind, name)?;
-        self.shared()
-            .wait_for_interest(version, PeerWait::All)
-            .await;
+        let (subscription, _) = self
+            .subscribe_as(kind, name, Delivery::Resumable, PeerWait::All)
+            .await?;
         Ok(subscription)
     }
 
@@ -258,10 +259,50 @@ impl ClusterPresence {
         } else {
             SubscriptionKind::Topic
         };
-        let (subscription, version) = self.begin_subscription(kind, name)?;
+        self.subscribe_as(kind, name, Delivery::Resumable, PeerWait::Responsive)
+            .await
+    }
+
+    /// Like [`subscribe_internally`](Self::subscribe_internally), for a topic of transient messages.
+    /// It gets a gap whenever a link breaks or returns.
+    #[doc(hidden)]
+    pub async fn subscribe_transient(&self, topic: &[u8]) -> Result<(Subscription, u64)> {
+        let kind = SubscriptionKind::Topic;
+        self.subscribe_as(kind, topic, Delivery::Transient, PeerWait::Responsive)
+            .await
+    }
+
+    async fn subscribe_as(
+        &self,
+        kind: SubscriptionKind,
+        name: &[u8],
+        delivery: Delivery,
+        wait: PeerWait,
+    ) -> Result<(Subscription, u64)> {
+        let subscribed = self.begin_subscription(kind, name, delivery)?;
         self.shared()
-            .wait_for_interest(version, PeerWait::Responsive)
+            .confirm_subscriptions(kind, &[name], wait)
             .await;
-        Ok((subscription, version))
+        Ok(subscribed)
+    }
+
+    /// Publishes a message that is not held for a peer without a link. Only linked peers count.
+    #[doc(hidden)]
+    pub fn publish_transient(&self, topic: &[u8], payload: &[u8]) -> Result<usize> {
+        self.publish_as(topic, payload, Delivery::Transient)
+    }
+
+    #[inline]
+    fn publish_as(&self, topic: &[u8], payload: &[u8], delivery: Delivery) -> Result<usize> {
+        let shared = self.shared();
+        if payload.len() < MIN_SHARED_BYTES {
+            return shared
+                .write_topics_and_send(|state| state.publish_as(topic, payload, delivery))
+                .0;
+        }
+        // Copying a large message takes too long to do under the lock.
+        shared.read(|state, _| state.check_publish(topic, payload))?;
+        let encoded = message::encode(topic, &[payload]);
+        shared.write_topics(|state| state.publish_encoded(topic, &encoded, payload.len(), delivery))
     }
 }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::interest::SubscriptionKind;
 use super::subscription_registry::{HandleId, Topics};
-use super::{Event, Mailbox, Subscription};
+use super::{Delivery, Event, QueueBudget, Subscription};
 use crate::blob::Blob;
 use crate::dot::Owner;
 use crate::error::Result;
@@ -39,7 +39,7 @@ impl Subscribers {
         on_unsubscribed: impl Fn(SubscriptionKind, &[u8]) + Send + Sync + 'static,
     ) -> Arc<Self> {
         Arc::new(Self {
-            topics: Mutex::new(Topics::new(seed)),
+            topics: Mutex::new(Topics::new(&limits, seed)),
             limits,
             on_unsubscribed: Box::new(on_unsubscribed),
         })
@@ -62,14 +62,14 @@ impl Subscribers {
         self.limits.check_topic(name)?;
         let mut topics = self.topics.lock();
         self.limits.check_subscriptions(topics.count())?;
-        let mailbox = Arc::new(Mailbox::new(self.limits.subscriber_queue));
         let is_first = topics.subscribers(kind, name) == 0;
-        let id = topics.add(
+        let (id, mailbox) = topics.add(
             kind,
             name,
             HandleId(handle_id),
             owner_of(session),
-            Arc::clone(&mailbox),
+            Delivery::Resumable,
+            self.limits.subscriber_queue,
         );
         let result = on_added(is_first);
         drop(topics);
@@ -104,6 +104,11 @@ impl Subscribers {
     /// Ends all subscriptions without notifying the backend.
     pub fn close(&self) {
         self.topics.lock().close();
+    }
+
+    /// The memory budget of their queues.
+    pub fn queue_budget(&self) -> Arc<QueueBudget> {
+        Arc::clone(self.topics.lock().budget())
     }
 
     /// Every name with a subscriber.

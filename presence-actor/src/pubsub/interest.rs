@@ -74,19 +74,26 @@ impl PeerInterest {
         subscribed
     }
 
-    /// How many subscribers all peers have to exactly this topic.
-    pub(crate) fn subscribers(&self, topic: &[u8]) -> usize {
+    /// How many subscribers the selected peers have to exactly this topic.
+    pub(crate) fn subscribers(&self, topic: &[u8], is_selected: impl Fn(Origin) -> bool) -> usize {
         self.peers
             .get(SubscriptionKind::Topic, topic)
             .into_iter()
             .flatten()
+            .filter(|(peer, _)| is_selected(**peer))
             .map(|(_, count)| *count as usize)
             .sum()
     }
 
-    /// Topics and patterns that a peer is subscribed to.
-    pub(crate) fn names(&self) -> impl Iterator<Item = (SubscriptionKind, &Blob)> {
-        self.peers.iter().map(|(kind, name, _)| (kind, name))
+    /// Topics and patterns that one of the selected peers is subscribed to.
+    pub(crate) fn names(
+        &self,
+        is_selected: impl Fn(Origin) -> bool,
+    ) -> impl Iterator<Item = (SubscriptionKind, &Blob)> {
+        self.peers
+            .iter()
+            .filter(move |(.., peers)| peers.keys().any(|peer| is_selected(*peer)))
+            .map(|(kind, name, _)| (kind, name))
     }
 
     /// Whether no peer has any subscription.

@@ -11,6 +11,10 @@ use std::sync::Arc;
 /// list it.
 pub const SHARD_PREFIX: &[u8] = b"\0shard:";
 
+/// The channel on which listeners get an empty message whenever subscriptions get a gap of unknown
+/// size.
+pub(crate) const GAP_CHANNEL: &[u8] = b"__headcount__:gap";
+
 /// A callback subscriber. It is called under the state lock, so it must not block or access the
 /// state.
 pub trait MessageListener: Debug + Send + Sync {

@@ -1,54 +1,60 @@
 //! The bounded queue between the state and a subscriber or watcher.
 //!
 //! It is limited in both events and bytes. If the receiver is slow, the oldest events are dropped
-//! and counted, so that it never blocks the writer, the node or another receiver.
+//! and counted, so that it never blocks the writer, the node or another receiver. The queues of
+//! subscribers also share a [`QueueBudget`].
 
 use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
+use super::queue_budget::{Evictable, PAYLOAD_OVERHEAD_BYTES, QueueBudget, SharedCharge};
 use crate::limits::MAX_MAILBOX_BYTES;
 
+/// Charges are rounded down to a multiple of this, so that most calls do not write to the budget,
+/// which all threads share.
+const CHARGE_STEP_BYTES: usize = 1024;
+
+/// The most slots that a queue keeps when it has become empty.
+const MAX_IDLE_SLOTS: usize = 1024;
+
 /// An event type that can represent a gap.
-pub trait MailboxEvent {
+pub trait MailboxEvent: Debug + Send + Sized + 'static {
     /// The event that reports `missed` dropped events.
     fn gap(missed: u64) -> Self;
 
     /// The bytes of the values that it holds.
     fn bytes(&self) -> usize;
-}
 
-#[derive(Debug)]
-struct Queue<E> {
-    events: VecDeque<E>,
-    /// The total bytes of `events`.
-    bytes: usize,
-    missed: u64,
-    closed: bool,
-    waker: Option<Waker>,
-}
-
-impl<E: MailboxEvent> Queue<E> {
-    #[inline]
-    fn push(&mut self, event: E) {
-        self.bytes += event.bytes();
-        self.events.push_back(event);
-    }
-
-    #[inline]
-    fn pop(&mut self) -> Option<E> {
-        let event = self.events.pop_front()?;
-        self.bytes -= event.bytes();
-        Some(event)
-    }
+    /// Drops an event that the budget has evicted. Any lock of the node may be held.
+    fn discard(self) {}
 }
 
 /// A listener's queue.
 #[derive(Debug)]
-pub struct Mailbox<E> {
+pub struct Mailbox<E: MailboxEvent> {
     queue: Mutex<Queue<E>>,
     capacity: usize,
+    /// The budget, and this queue's id in it.
+    budget: Option<(Arc<QueueBudget>, u64)>,
+}
+
+#[derive(Debug)]
+struct Queue<E> {
+    events: VecDeque<(E, Option<SharedCharge>)>,
+    /// The total bytes of `events`.
+    bytes: usize,
+    /// The memory of the payloads that have no shared charge.
+    unshared_bytes: usize,
+    charged_bytes: usize,
+    /// The budget's clock when the queue was last idle.
+    behind_since: u64,
+    missed: u64,
+    closed: bool,
+    waker: Option<Waker>,
 }
 
 impl<E: MailboxEvent> Mailbox<E> {
@@ -57,6 +63,9 @@ impl<E: MailboxEvent> Mailbox<E> {
         let queue = Queue {
             events: VecDeque::new(),
             bytes: 0,
+            unshared_bytes: 0,
+            charged_bytes: 0,
+            behind_since: 0,
             missed: 0,
             closed: false,
             waker: None,
@@ -64,14 +73,41 @@ impl<E: MailboxEvent> Mailbox<E> {
         Self {
             queue: Mutex::new(queue),
             capacity: capacity.max(1),
+            budget: None,
         }
     }
 
-    /// Adds an event, and returns how many older ones were dropped. An empty queue accepts an event
-    /// of any size.
+    /// Like [`new`](Self::new), for a queue whose memory counts towards a budget.
+    pub fn with_budget(capacity: usize, budget: &Arc<QueueBudget>) -> Arc<Self> {
+        let mut mailbox = Self::new(capacity);
+        Arc::new_cyclic(|weak: &Weak<Self>| {
+            mailbox.budget = Some((Arc::clone(budget), budget.register(weak.clone())));
+            mailbox
+        })
+    }
+
+    /// Adds an event, and returns how many older ones were dropped, here or in other queues of the
+    /// budget. An empty queue accepts an event of any size.
     #[inline]
     pub fn push(&self, event: E) -> usize {
+        self.push_charged(event, None)
+    }
+
+    /// Like [`push`](Self::push), for an event whose payload other queues may hold too.
+    #[inline]
+    pub fn push_shared(&self, event: E, charge: &SharedCharge) -> usize {
+        self.push_charged(event, Some(charge.clone()))
+    }
+
+    #[inline]
+    fn push_charged(&self, event: E, charge: Option<SharedCharge>) -> usize {
+        let evicted = (self.budget.as_ref()).map_or(0, |(budget, _)| budget.make_room());
         let mut queue = self.queue.lock();
+        if let Some((budget, _)) = &self.budget
+            && queue.is_idle()
+        {
+            queue.behind_since = budget.clock();
+        }
         let bytes = event.bytes();
         let mut dropped = 0;
         while queue.events.len() >= self.capacity || queue.bytes + bytes > MAX_MAILBOX_BYTES {
@@ -81,25 +117,16 @@ impl<E: MailboxEvent> Mailbox<E> {
             dropped += 1;
         }
         queue.missed += dropped as u64;
-        queue.push(event);
-        let waker = queue.waker.take();
-        drop(queue);
-        if let Some(waker) = waker {
-            waker.wake();
-        }
-        dropped
+        queue.push(event, charge);
+        self.unlock_and_wake(queue);
+        evicted + dropped
     }
 
     /// Adds an event only if the queue is empty and no gap is pending.
-    pub fn push_if_idle(&self, event: E) {
-        let mut queue = self.queue.lock();
-        if queue.events.is_empty() && queue.missed == 0 {
-            queue.push(event);
-            let waker = queue.waker.take();
-            drop(queue);
-            if let Some(waker) = waker {
-                waker.wake();
-            }
+    pub fn push_if_idle(&self, event: E, charge: &SharedCharge) {
+        let is_idle = self.queue.lock().is_idle();
+        if is_idle {
+            self.push_shared(event, charge);
         }
     }
 
@@ -107,14 +134,12 @@ impl<E: MailboxEvent> Mailbox<E> {
     /// dropped.
     pub(crate) fn skip(&self, count: usize) -> usize {
         let mut queue = self.queue.lock();
-        let dropped = queue.events.len() + count;
-        queue.events.clear();
-        queue.bytes = 0;
+        let events = queue.take_all();
+        let dropped = events.len() + count;
         queue.missed += dropped as u64;
-        let waker = queue.waker.take();
-        drop(queue);
-        if let Some(waker) = waker {
-            waker.wake();
+        self.unlock_and_wake(queue);
+        for (event, _) in events {
+            event.discard();
         }
         dropped
     }
@@ -122,24 +147,24 @@ impl<E: MailboxEvent> Mailbox<E> {
     /// Discards the queued events and any pending gap.
     pub fn clear(&self) {
         let mut queue = self.queue.lock();
-        queue.events.clear();
-        queue.bytes = 0;
+        queue.take_all();
         queue.missed = 0;
+        self.update_charge(&mut queue);
     }
 
     /// Frees spare capacity, except for a few events.
     pub(crate) fn shrink(&self) {
         const KEPT_EVENTS: usize = 16;
-        self.queue.lock().events.shrink_to(KEPT_EVENTS);
+        let mut queue = self.queue.lock();
+        queue.events.shrink_to(KEPT_EVENTS);
+        self.update_charge(&mut queue);
     }
 
     /// Closes the queue. Events that are already queued are still delivered.
     pub fn close(&self) {
         let mut queue = self.queue.lock();
         queue.closed = true;
-        if let Some(waker) = queue.waker.take() {
-            waker.wake();
-        }
+        self.unlock_and_wake(queue);
     }
 
     /// The next event. A gap comes before the events that follow it.
@@ -151,6 +176,10 @@ impl<E: MailboxEvent> Mailbox<E> {
             return Poll::Ready(Some(E::gap(missed)));
         }
         if let Some(event) = queue.pop() {
+            if queue.events.is_empty() {
+                queue.events.shrink_to(MAX_IDLE_SLOTS);
+            }
+            self.update_charge(&mut queue);
             return Poll::Ready(Some(event));
         }
         if queue.closed {
@@ -164,6 +193,79 @@ impl<E: MailboxEvent> Mailbox<E> {
             queue.waker = Some(context.waker().clone());
         }
         Poll::Pending
+    }
+
+    #[inline]
+    fn unlock_and_wake(&self, mut queue: MutexGuard<'_, Queue<E>>) {
+        self.update_charge(&mut queue);
+        let waker = queue.waker.take();
+        drop(queue);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    #[inline]
+    fn update_charge(&self, queue: &mut Queue<E>) {
+        let slot_bytes = queue.events.capacity() * size_of::<(E, Option<SharedCharge>)>();
+        let bytes = (slot_bytes + queue.unshared_bytes) / CHARGE_STEP_BYTES * CHARGE_STEP_BYTES;
+        if bytes != queue.charged_bytes
+            && let Some((budget, _)) = &self.budget
+        {
+            budget.change_charge(std::mem::replace(&mut queue.charged_bytes, bytes), bytes);
+        }
+    }
+}
+
+impl<E: MailboxEvent> Evictable for Mailbox<E> {
+    fn behind_since(&self) -> Option<u64> {
+        let queue = self.queue.lock();
+        (!queue.is_idle()).then_some(queue.behind_since)
+    }
+
+    fn evict(&self) -> usize {
+        self.skip(0)
+    }
+}
+
+impl<E: MailboxEvent> Drop for Mailbox<E> {
+    fn drop(&mut self) {
+        if let Some((budget, id)) = &self.budget {
+            // The budget may hold the last reference, during an eviction.
+            self.evict();
+            budget.unregister(*id);
+        }
+    }
+}
+
+impl<E: MailboxEvent> Queue<E> {
+    fn is_idle(&self) -> bool {
+        self.events.is_empty() && self.missed == 0
+    }
+
+    #[inline]
+    fn push(&mut self, event: E, charge: Option<SharedCharge>) {
+        self.bytes += event.bytes();
+        if charge.is_none() {
+            self.unshared_bytes += event.bytes() + PAYLOAD_OVERHEAD_BYTES;
+        }
+        self.events.push_back((event, charge));
+    }
+
+    #[inline]
+    fn pop(&mut self) -> Option<E> {
+        let (event, charge) = self.events.pop_front()?;
+        self.bytes -= event.bytes();
+        if charge.is_none() {
+            self.unshared_bytes -= event.bytes() + PAYLOAD_OVERHEAD_BYTES;
+        }
+        Some(event)
+    }
+
+    fn take_all(&mut self) -> VecDeque<(E, Option<SharedCharge>)> {
+        self.bytes = 0;
+        self.unshared_bytes = 0;
+        std::mem::take(&mut self.events)
     }
 }
 

@@ -9,6 +9,15 @@ use crate::borrowed_bytes::Raw;
 /// Slices of at least this many bytes share their source buffer instead of being copied.
 pub(crate) const MIN_SHARED_BYTES: usize = 32 * 1024;
 
+/// What becomes of a message if the link to a subscriber's node is broken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    /// It is held, and sent on the next link.
+    Resumable,
+    /// It is dropped, because it would do harm if it arrived late, as a request does.
+    Transient,
+}
+
 /// A message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Message<'a> {

@@ -25,8 +25,8 @@ pub enum Event {
         /// The message.
         payload: Bytes,
     },
-    /// Messages were missed at this point, because the subscriber was too slow, or another node or
-    /// the backend was temporarily unreachable.
+    /// Messages were missed at this point, because the subscriber was too slow, another node
+    /// crashed or was unreachable for more than 30 s, or the backend was unreachable.
     Gap {
         /// The number of missed messages. `None` if it is unknown, in which case it may be
         /// zero.
@@ -44,7 +44,7 @@ impl MailboxEvent for Event {
     #[inline]
     fn bytes(&self) -> usize {
         match self {
-            Self::Message { payload, .. } => payload.len(),
+            Self::Message { topic, payload, .. } => topic.len() + payload.len(),
             Self::Gap { .. } => 0,
         }
     }

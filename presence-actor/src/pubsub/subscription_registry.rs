@@ -1,16 +1,18 @@
 //! The registry of this node's subscriptions.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::interest::SubscriptionKind;
-use super::listener::{ListenerMessage, MessageListener};
+use super::listener::{GAP_CHANNEL, ListenerMessage, MessageListener};
 use super::topic_map::TopicMap;
-use super::{Event, Mailbox};
+use super::{Delivery, Event, Mailbox, MailboxEvent as _, QueueBudget};
 use crate::blob::Blob;
 use crate::dot::Owner;
+use crate::limits::Limits;
 
 /// Identifies a subscription on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,6 +27,8 @@ struct Subscriber {
     id: SubscriptionId,
     handle_id: HandleId,
     session: Owner,
+    /// The kind of messages that it expects, which determines when it gets a gap.
+    delivery: Delivery,
     mailbox: Arc<Mailbox<Event>>,
 }
 
@@ -35,19 +39,57 @@ struct SubscriberGroup {
     name: Bytes,
     subscribers: Vec<Subscriber>,
     listeners: BTreeMap<SubscriptionId, Arc<dyn MessageListener>>,
+    /// The interest version with which peers first learn of the name.
+    version: u64,
+    /// Whether a subscription has finished waiting for the peers.
+    has_waited: bool,
 }
 
 impl SubscriberGroup {
-    fn new(name: &[u8]) -> Self {
+    fn new(name: &[u8], version: u64) -> Self {
         Self {
             name: Bytes::copy_from_slice(name),
             subscribers: Vec::new(),
             listeners: BTreeMap::new(),
+            version,
+            has_waited: false,
         }
     }
 
     fn len(&self) -> u32 {
         (self.subscribers.len() + self.listeners.len()) as u32
+    }
+
+    fn notify_gap(&self, delivery: Delivery) {
+        for subscriber in self.subscribers.iter().filter(|it| it.delivery == delivery) {
+            subscriber.mailbox.push(Event::Gap { missed: None });
+        }
+    }
+
+    fn notify_listeners_of_loss(&self) {
+        for listener in self.listeners.values() {
+            listener.on_gap();
+        }
+    }
+
+    /// Reports that a peer did not know of the name for a while. Subscribers of transient messages
+    /// handle that themselves.
+    fn notify_unknown_to_peer(&self) {
+        self.notify_gap(Delivery::Resumable);
+        self.notify_listeners_of_loss();
+    }
+
+    fn pass_to_listeners(&self, topic: &[u8], pattern: Option<&[u8]>, payload: &[u8]) -> usize {
+        let mut message = ListenerMessage {
+            topic,
+            pattern,
+            payload,
+            encoded: Default::default(),
+        };
+        for listener in self.listeners.values() {
+            listener.on_message(&mut message);
+        }
+        self.listeners.len()
     }
 }
 
@@ -65,6 +107,11 @@ pub(crate) struct Delivered {
 pub(crate) struct Topics {
     seed: u64,
     groups: TopicMap<SubscriberGroup>,
+    budget: Arc<QueueBudget>,
+    /// Counts the changes of the subscriptions. Peers acknowledge it.
+    interest_version: u64,
+    /// The names whose wait ended before all peers had confirmed them, by their version.
+    unconfirmed: BTreeMap<u64, (SubscriptionKind, Blob)>,
     by_session: BTreeMap<(Owner, SubscriptionId), (SubscriptionKind, Blob)>,
     count: usize,
     /// The number of subscriptions that belong to listeners.
@@ -75,15 +122,48 @@ pub(crate) struct Topics {
 
 impl Topics {
     /// Creates an empty registry that hashes names with `seed`.
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(limits: &Limits, seed: u64) -> Self {
         Self {
             seed,
             groups: TopicMap::new(seed),
+            budget: QueueBudget::new(limits.max_subscriber_memory_bytes),
+            interest_version: 0,
+            unconfirmed: BTreeMap::new(),
             by_session: BTreeMap::new(),
             count: 0,
             listener_count: 0,
             last_id: 0,
             last_handle_id: 0,
+        }
+    }
+
+    pub(crate) fn budget(&self) -> &Arc<QueueBudget> {
+        &self.budget
+    }
+
+    pub(crate) fn interest_version(&self) -> u64 {
+        self.interest_version
+    }
+
+    /// Allocates the version of a change that is sent to the peers. A new name gets the next one.
+    pub(crate) fn next_interest_version(&mut self) -> u64 {
+        self.interest_version += 1;
+        self.interest_version
+    }
+
+    /// The version that peers must acknowledge for a name, unless a subscription has waited for it.
+    pub(crate) fn pending_version(&self, kind: SubscriptionKind, name: &[u8]) -> Option<u64> {
+        let group = self.groups.get(kind, name)?;
+        (!group.has_waited).then_some(group.version)
+    }
+
+    /// Records that a subscription has stopped waiting, when all peers had acknowledged `acked`.
+    pub(crate) fn end_wait(&mut self, kind: SubscriptionKind, name: &[u8], acked: u64) {
+        if let Some(group) = self.groups.get_mut(kind, name) {
+            group.has_waited = true;
+            if group.version > acked {
+                self.unconfirmed.insert(group.version, (kind, name.into()));
+            }
         }
     }
 
@@ -118,12 +198,9 @@ impl Topics {
     /// all subscribers that messages may have been missed.
     pub(crate) fn notify_missed(&self, topic: Option<&[u8]>, count: u64) {
         let Some(topic) = topic else {
-            let listeners = self
-                .groups
-                .iter()
-                .flat_map(|(_, _, group)| group.listeners.values());
-            listeners.for_each(|listener| listener.on_gap());
-            return self.notify_gap();
+            self.notify_listeners_of_loss();
+            self.notify_gap(Delivery::Resumable);
+            return self.notify_gap(Delivery::Transient);
         };
         for (_, group) in self.matching_groups(topic) {
             for subscriber in &group.subscribers {
@@ -131,10 +208,7 @@ impl Topics {
                     missed: Some(count),
                 });
             }
-            group
-                .listeners
-                .values()
-                .for_each(|listener| listener.on_gap());
+            group.notify_listeners_of_loss();
         }
     }
 
@@ -160,11 +234,41 @@ impl Topics {
         )
     }
 
-    /// Notifies every subscriber of a gap of unknown size.
-    pub(crate) fn notify_gap(&self) {
-        for subscriber in self.all_subscribers() {
-            subscriber.mailbox.push(Event::Gap { missed: None });
+    /// Notifies the subscribers of one kind of message of a gap of unknown size.
+    pub(crate) fn notify_gap(&self, delivery: Delivery) {
+        for (.., group) in self.groups.iter() {
+            group.notify_gap(delivery);
         }
+        if delivery == Delivery::Resumable
+            && let Some(group) = self.groups.get(SubscriptionKind::Topic, GAP_CHANNEL)
+        {
+            group.pass_to_listeners(GAP_CHANNEL, None, b"");
+        }
+    }
+
+    pub(crate) fn notify_listeners_of_loss(&self) {
+        for (.., group) in self.groups.iter() {
+            group.notify_listeners_of_loss();
+        }
+    }
+
+    /// Reports a gap for the names whose versions are after `known` and at most `last`, because a
+    /// peer had no link when they were subscribed.
+    pub(crate) fn notify_subscribed_between(&self, known: u64, last: u64) {
+        for (.., group) in self.groups.iter() {
+            if known < group.version && group.version <= last {
+                group.notify_unknown_to_peer();
+            }
+        }
+    }
+
+    /// Like [`notify_subscribed_between`](Self::notify_subscribed_between), for the names whose wait
+    /// ended without a linked peer's confirmation.
+    pub(crate) fn notify_confirmed_late(&self, known: u64, last: u64) {
+        let late = (self.unconfirmed).range((Bound::Excluded(known), Bound::Unbounded));
+        late.take_while(|(version, _)| **version <= last)
+            .filter_map(|(_, (kind, name))| self.groups.get(*kind, name))
+            .for_each(SubscriberGroup::notify_unknown_to_peer);
     }
 
     fn all_subscribers(&self) -> impl Iterator<Item = &Subscriber> {
@@ -179,24 +283,30 @@ impl Topics {
         name: &[u8],
         handle_id: HandleId,
         session: Owner,
-        mailbox: Arc<Mailbox<Event>>,
-    ) -> SubscriptionId {
+        delivery: Delivery,
+        capacity: usize,
+    ) -> (SubscriptionId, Arc<Mailbox<Event>>) {
         self.last_id += 1;
         self.count += 1;
         let id = SubscriptionId(self.last_id);
         if !session.is_shared() {
             self.by_session.insert((session, id), (kind, name.into()));
         }
-        let group = self
-            .groups
-            .get_or_insert_with(kind, name, || SubscriberGroup::new(name));
-        group.subscribers.push(Subscriber {
+        let mailbox = Mailbox::with_budget(capacity, &self.budget);
+        self.group_mut(kind, name).subscribers.push(Subscriber {
             id,
             handle_id,
             session,
-            mailbox,
+            delivery,
+            mailbox: Arc::clone(&mailbox),
         });
-        id
+        (id, mailbox)
+    }
+
+    fn group_mut(&mut self, kind: SubscriptionKind, name: &[u8]) -> &mut SubscriberGroup {
+        let version = self.interest_version + 1;
+        self.groups
+            .get_or_insert_with(kind, name, || SubscriberGroup::new(name, version))
     }
 
     pub(crate) fn add_listener(
@@ -209,10 +319,7 @@ impl Topics {
         self.count += 1;
         self.listener_count += 1;
         let id = SubscriptionId(self.last_id);
-        self.groups
-            .get_or_insert_with(kind, name, || SubscriberGroup::new(name))
-            .listeners
-            .insert(id, listener);
+        self.group_mut(kind, name).listeners.insert(id, listener);
         id
     }
 
@@ -267,6 +374,7 @@ impl Topics {
         let Some(SubscriberGroup {
             subscribers: list,
             listeners,
+            version,
             ..
         }) = self.groups.get_mut(kind, name)
         else {
@@ -282,6 +390,7 @@ impl Topics {
             keep
         });
         if list.is_empty() && listeners.is_empty() {
+            self.unconfirmed.remove(version);
             self.groups.remove(kind, name);
         }
         self.count -= ended.len();
@@ -296,22 +405,21 @@ impl Topics {
         for subscriber in self.all_subscribers() {
             subscriber.mailbox.close();
         }
-        *self = Self {
-            last_id: self.last_id,
-            last_handle_id: self.last_handle_id,
-            ..Self::new(self.seed)
-        };
+        self.groups = TopicMap::new(self.seed);
+        self.unconfirmed.clear();
+        self.by_session.clear();
+        self.count = 0;
+        self.listener_count = 0;
     }
 
     /// Hands an event to the subscribers of exactly this topic or this pattern.
     pub(crate) fn deliver_to(&self, kind: SubscriptionKind, name: &[u8], event: &Event) {
-        for subscriber in self
-            .groups
-            .get(kind, name)
-            .into_iter()
-            .flat_map(|group| &group.subscribers)
-        {
-            subscriber.mailbox.push(event.clone());
+        let Some(group) = self.groups.get(kind, name) else {
+            return;
+        };
+        let charge = self.budget.share(event.bytes());
+        for subscriber in &group.subscribers {
+            subscriber.mailbox.push_shared(event.clone(), &charge);
         }
     }
 
@@ -342,18 +450,25 @@ impl Topics {
         }
         let topic = exact.map_or_else(|| Bytes::copy_from_slice(topic), |group| group.name.clone());
         let payload = to_owned(payload);
-        let mut push = |mailbox: &Mailbox<Event>, topic, pattern, payload| {
+        if let ([only], []) = (subscribers, &*matching) {
             delivered.subscribers += 1;
-            delivered.dropped += mailbox.push(Event::Message {
+            delivered.dropped += only.mailbox.push(Event::Message {
+                topic,
+                pattern: None,
+                payload,
+            });
+            return delivered;
+        }
+        let charge = self.budget.share(topic.len() + payload.len());
+        let mut push = |mailbox: &Mailbox<Event>, topic, pattern, payload| {
+            let event = Event::Message {
                 topic,
                 pattern,
                 payload,
-            });
+            };
+            delivered.subscribers += 1;
+            delivered.dropped += mailbox.push_shared(event, &charge);
         };
-        if let ([only], []) = (subscribers, &*matching) {
-            push(&only.mailbox, topic, None, payload);
-            return delivered;
-        }
         for one in subscribers {
             push(&one.mailbox, topic.clone(), None, payload.clone());
         }
@@ -372,20 +487,9 @@ impl Topics {
 
     /// Passes a message to every matching listener, and returns their number.
     fn notify_listeners(&self, topic: &[u8], payload: &[u8]) -> usize {
-        let notify = |(pattern, group): (_, &SubscriberGroup)| {
-            let mut message = ListenerMessage {
-                topic,
-                pattern,
-                payload,
-                encoded: Default::default(),
-            };
-            group
-                .listeners
-                .values()
-                .for_each(|listener| listener.on_message(&mut message));
-            group.listeners.len()
-        };
-        self.matching_groups(topic).map(notify).sum()
+        self.matching_groups(topic)
+            .map(|(pattern, group)| group.pass_to_listeners(topic, pattern, payload))
+            .sum()
     }
 }
 
@@ -408,10 +512,13 @@ mod tests {
             }
         }
 
-        let (mut topics, listener) = (Topics::new(0), Arc::new(GapListener::default()));
+        let (mut topics, listener) = (
+            Topics::new(&Limits::default(), 0),
+            Arc::new(GapListener::default()),
+        );
         topics.add_listener(SubscriptionKind::Topic, b"news", Arc::clone(&listener) as _);
         topics.notify_missed(Some(b"other"), 1);
-        topics.notify_gap();
+        topics.notify_gap(Delivery::Resumable);
         assert!(!listener.0.load(Ordering::Relaxed));
         topics.notify_missed(None, 1);
         assert!(listener.0.load(Ordering::Relaxed));

@@ -34,6 +34,8 @@ export interface FastPaths {
   sadd(handle: number, key: Data, member: Data): number;
   sismember(handle: number, key: Data, member: Data): boolean;
   publish(handle: number, topic: Data, message: Data): number;
+  /** Like `publish`, but the message is not held for a node without a link, so it never arrives after an outage. */
+  publishTransient(handle: number, topic: Data, message: Data): number;
   countKey(handle: number, key: Data, by: number, call: number): number | undefined;
   countField(handle: number, key: Data, field: Data, by: number, call: number): number | undefined;
 }

@@ -83,6 +83,7 @@ export interface NodeOptions {
     maxMessageBytes?: Bytes;
     maxSubscriptions?: number;
     subscriberQueue?: number;
+    maxSubscriberMemoryBytes?: Bytes;
     maxWatches?: number;
     watcherQueue?: number;
     peerQueueBytes?: Bytes;

@@ -403,6 +403,12 @@ export class Presence<Value extends string | Buffer = string> {
     return this.#useFastPaths ? fastPaths.publish(this.#handle, topic, message) : ((await this.#execute(this.#handle, ["PUBLISH", topic, message])) as number);
   }
 
+  /** @internal Like `publish`, for a message that must not arrive after an outage. It counts only linked nodes. */
+  // eslint-disable-next-line @typescript-eslint/require-await -- an error must reject, as for `publish`
+  async publishTransient(topic: Data, message: Data): Promise<number> {
+    return fastPaths.publishTransient(this.#handle, topic, message);
+  }
+
   /** Returns a topic that keeps its last messages. These topics are unrelated to those of `publish`. */
   history(topic: Data, options: HistoryOptions = {}): History<Value> {
     return new History(this, this.#dispatcher, topic, options);

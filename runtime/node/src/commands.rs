@@ -165,7 +165,7 @@ fn integer_value(sum: i64) -> ReturnValue {
 
 /// The fast paths. Only the last two support handles that may wait; their last argument is the
 /// result's address.
-static FAST_PATHS: [(&str, FastPath); 11] = [
+static FAST_PATHS: [(&str, FastPath); 12] = [
     ("get", |handle, args| {
         args.with_bytes(|[key]| expect_ready(handle.presence.get(key)))
             .map(text_value)
@@ -208,6 +208,13 @@ static FAST_PATHS: [(&str, FastPath); 11] = [
     ("publish", |handle, args| {
         args.with_bytes(|[topic, message]| expect_ready(handle.presence.publish(topic, message)))
             .map(count_value)
+    }),
+    ("publishTransient", |handle, args| {
+        args.with_bytes(|[topic, message]| {
+            let published = handle.presence.publish_transient(topic, message);
+            published.map_err(|error| command_error(&error))
+        })
+        .map(count_value)
     }),
     ("countKey", |handle, args| {
         let (presence, key, by) = (handle.presence.clone(), args.data(1)?, args.integer(2)?);

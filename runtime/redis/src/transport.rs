@@ -20,6 +20,7 @@ use headcount_cluster::executor::{self, timeout};
 use headcount_cluster::{NodeId, Origin};
 use headcount_presence::Error;
 use headcount_presence::handle::PeerWait;
+use headcount_presence::pubsub::QueueBudget;
 use headcount_presence::pubsub::direct::{DirectEvent, LossCount};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -390,6 +391,10 @@ impl RedisTransport {
 }
 
 impl Transport for RedisTransport {
+    fn queue_budget(&self) -> Arc<QueueBudget> {
+        self.backend.topics.subscribers.queue_budget()
+    }
+
     fn serve<'a>(&'a self, name: &'a str, wait: PeerWait) -> BoxFuture<'a, Result<(), Error>> {
         async move {
             let topic = topic_of(name);

@@ -16,8 +16,8 @@ use headcount_presence::Result;
 pub(crate) use headcount_presence::checks::deadline_at;
 pub(crate) use headcount_presence::core::{Confirmation, RoundStart};
 use headcount_presence::core::{QuorumShortfall, State};
-use headcount_presence::handle::Shared;
 pub(crate) use headcount_presence::handle::{AtomicCall, CallGuard};
+use headcount_presence::handle::{PeerWait, Shared};
 pub(crate) use headcount_presence::integer::parse_integer;
 pub(crate) use headcount_presence::internal::{
     AtomicCommand, AtomicReply, Blob, ClientSession, ClientSlot, Condition, Database, Edit,
@@ -110,6 +110,13 @@ impl Store {
         self.0.wait_until(timeout, holds).await
     }
 
+    /// Waits for a limited time until the peers know of the subscriptions to these topics.
+    pub(crate) async fn confirm_subscriptions(&self, kind: SubscriptionKind, topics: &[Vec<u8>]) {
+        self.0
+            .confirm_subscriptions(kind, topics, PeerWait::All)
+            .await;
+    }
+
     pub(crate) async fn wait_for_replication(&self) {
         self.0.wait_for_replication().await;
     }
@@ -161,7 +168,6 @@ impl<S: Deref<Target = State>> Locked<S> {
         // Topics
         subscribed(kind: SubscriptionKind, is_match: impl Fn(&[u8]) -> bool) -> BTreeSet<&[u8]>;
         subscribers(topic: &[u8]) -> usize;
-        acked_interest_version() -> u64;
         notification_flags() -> NotificationFlags;
         // Transactions and replication
         is_in_staged_transaction() -> bool;
@@ -293,7 +299,7 @@ impl Writer<'_> {
         publish(topic: &[u8], payload: &[u8]) -> Result<usize>;
         notify_keyspace_event(class: NotificationFlags, event: &str, key: Key<'_>);
         listen(kind: SubscriptionKind, names: Names<'_>, listener: &Arc<dyn MessageListener>)
-            -> Result<(Vec<SubscriptionId>, u64)>;
+            -> Result<Vec<SubscriptionId>>;
         unsubscribe(kind: SubscriptionKind, name: &[u8], id: SubscriptionId);
     }
 }

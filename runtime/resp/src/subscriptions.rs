@@ -59,7 +59,7 @@ impl ChannelKind {
         Ok(())
     }
 
-    fn subscription_kind(self) -> SubscriptionKind {
+    pub(super) fn subscription_kind(self) -> SubscriptionKind {
         if self == Self::Pattern {
             SubscriptionKind::Pattern
         } else {
@@ -97,14 +97,13 @@ impl Subscriptions {
         2 * self.name_bytes
     }
 
-    /// Subscribes to all names or to none, and confirms each. Returns the version of the node's
-    /// subscription set that peers must have received before the confirmations are sent.
+    /// Subscribes to all names or to none, and confirms each.
     pub(super) fn add(
         &mut self,
         kind: ChannelKind,
         names: Args<'_>,
         out: &mut ReplyWriter,
-    ) -> RespResult<u64> {
+    ) -> RespResult {
         names.iter().try_for_each(|name| kind.check(name))?;
         let is_new = |name: &&[u8]| !self.by_kind[kind as usize].contains_key(*name);
         let new: BTreeSet<&[u8]> = names.iter().copied().filter(is_new).collect();
@@ -116,7 +115,7 @@ impl Subscriptions {
         let topics: Vec<Cow<'_, [u8]>> = new.iter().map(|name| kind.topic(name)).collect();
         let topics: Vec<&[u8]> = topics.iter().map(|topic| &**topic).collect();
         let listener: Arc<dyn MessageListener> = self.client.clone();
-        let (ids, version) = self
+        let ids = self
             .server
             .store
             .write_topics(|store| store.listen(kind.subscription_kind(), &topics, &listener))?;
@@ -131,7 +130,7 @@ impl Subscriptions {
             confirm(out, kind.reply_names().0, Some(name), self.count(kind));
         }
         self.update_client_info();
-        Ok(version)
+        Ok(())
     }
 
     /// Unsubscribes from `names`, or from everything of this sort if it is empty. Each confirmation

@@ -8,6 +8,7 @@ use headcount_cluster::{NodeId, Origin};
 use headcount_presence::Error;
 use headcount_presence::core::State;
 use headcount_presence::handle::{PeerWait, Shared};
+use headcount_presence::pubsub::QueueBudget;
 use headcount_presence::pubsub::direct::{DirectMessage, SendOutcome};
 
 use super::RequestError;
@@ -29,6 +30,10 @@ impl ClusterTransport {
 }
 
 impl Transport for ClusterTransport {
+    fn queue_budget(&self) -> Arc<QueueBudget> {
+        self.0.read(|state, _| state.queue_budget())
+    }
+
     fn serve<'a>(&'a self, name: &'a str, wait: PeerWait) -> BoxFuture<'a, Result<(), Error>> {
         self.announce(name, wait).boxed()
     }

@@ -16,6 +16,7 @@ use futures::channel::mpsc::UnboundedReceiver;
 use headcount_cluster::codec::CodecError;
 use headcount_cluster::{NodeId, Origin};
 use headcount_presence::handle::PeerWait;
+use headcount_presence::pubsub::QueueBudget;
 use headcount_presence::pubsub::direct::DirectEvent;
 use headcount_presence::{Error, Limits};
 use parking_lot::{Mutex, RwLock};
@@ -47,6 +48,7 @@ pub struct Dispatcher {
     me: NodeId,
     transport: Arc<dyn Transport>,
     limits: Limits,
+    queue_budget: Arc<QueueBudget>,
     pending: Mutex<PendingRequests>,
     /// The number of requests from other nodes that this node has not answered yet.
     pub(super) unanswered: AtomicUsize,
@@ -61,6 +63,7 @@ impl Dispatcher {
     pub fn new(me: NodeId, limits: Limits, transport: Arc<dyn Transport>) -> Arc<Self> {
         Arc::new(Self {
             me,
+            queue_budget: transport.queue_budget(),
             transport,
             limits,
             pending: Mutex::default(),
@@ -68,6 +71,11 @@ impl Dispatcher {
             served: RwLock::default(),
             withdrawn: RwLock::default(),
         })
+    }
+
+    /// The memory budget of the node's subscriber queues.
+    pub fn queue_budget(&self) -> &Arc<QueueBudget> {
+        &self.queue_budget
     }
 
     /// The configured limits.

@@ -4,10 +4,13 @@
 //! passed to [`Dispatcher::dispatch`](super::dispatcher::Dispatcher::dispatch). Messages to one
 //! node arrive in the order in which they were sent.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use headcount_cluster::{NodeId, Origin};
 use headcount_presence::Error;
 use headcount_presence::handle::{PeerWait, SendGuard};
+use headcount_presence::pubsub::QueueBudget;
 use headcount_presence::pubsub::direct::LossCount;
 
 use super::RequestError;
@@ -43,6 +46,9 @@ pub trait Transport: Send + Sync {
     /// Announces that this node serves a name. Returns when the peers know it, or after the
     /// wait's timeout.
     fn serve<'a>(&'a self, name: &'a str, wait: PeerWait) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// The memory budget of the node's subscriber queues.
+    fn queue_budget(&self) -> Arc<QueueBudget>;
 
     /// Withdraws the announcement.
     fn end_serving(&self, name: &str);

@@ -283,6 +283,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         field: Field::Count(|c| &mut c.limits.subscriber_queue, (1, 1_000_000)),
     },
     Setting {
+        key: "limits.max_subscriber_memory_bytes",
+        field: Field::Bytes(
+            |c| &mut c.limits.max_subscriber_memory_bytes,
+            (MIB, 1024 * GIB),
+        ),
+    },
+    Setting {
         key: "limits.max_watches",
         field: Field::Count(|c| &mut c.limits.max_watches, (0, 10_000_000)),
     },

@@ -121,5 +121,9 @@ pub(crate) fn entries(NodeStats { presence, cluster }: &NodeStats) -> Vec<StatEn
             "Size of the buffers of all clients, which max_client_memory_bytes limits.",
         client_evictions = presence.client_evictions => headcount_client_evictions_total
             "Clients disconnected, and forwarded replies dropped, at max_client_memory_bytes.",
+        backlog_bytes = presence.backlog_bytes => headcount_backlog_bytes
+            "Size of the messages that are kept until peers acknowledge them, or have a link again.",
+        subscriber_memory_bytes = presence.subscriber_memory_bytes => headcount_subscriber_memory_bytes
+            "Size of the queues of all subscriptions and sockets, which max_subscriber_memory_bytes limits.",
     }
 }

@@ -21,6 +21,7 @@
 //! - `large_data`: memory use, and commands on very large keys
 //! - `linearizable`: the histories of Redis clients under kills, pauses and partitions
 //! - `log`: logging of dead nodes
+//! - `messages`: subscribers of a paused node
 //! - `restarts`: rolling restarts under load
 //! - `full_shutdown`: full cluster shutdown and recovery from disk
 //! - `http`: probes and routes; `metrics`: latency, sleeping actors and free servers
@@ -74,6 +75,8 @@ mod large_data;
 #[cfg(all(feature = "resp", target_os = "linux"))]
 mod linearizable;
 mod log;
+#[cfg(feature = "resp")]
+mod messages;
 #[cfg(all(feature = "http", feature = "resp"))]
 mod metrics;
 mod mixed_hosts;

@@ -92,6 +92,10 @@ pub(super) fn check(history: &History) -> Verdict {
             &observed.stats.open_calls,
             &observed.stats.open_calls.min(in_doubt),
         );
+        // Messages for a node that has vanished are held for longer than this period.
+        if !has_down_member(last, observed) {
+            check_equal("backlog_bytes", &observed.stats.backlog_bytes, &0);
+        }
         check_equal("unconfirmed_ops", &observed.stats.unconfirmed_ops, &0);
         check_equal(
             "watches",

@@ -16,14 +16,18 @@ use bytes::Bytes;
 use headcount::Event;
 use headcount_cluster::Origin;
 
-use super::Verdict;
-use super::stable_periods::Stability;
+use super::stable_periods::{MAX_HARMLESS_DELAY_MS, Stability, affects_pair};
 use super::topics::{Published, SubscriptionKey, SubscriptionRecord, subscriptions};
+use super::{Verdict, message_outages};
 use crate::history::{History, NodeSample, ReceivedEvent};
+use crate::plan::Fault;
 
 /// The maximum delivery time. A subscription is only sure to receive messages published this long
 /// before it ends.
-const MAX_DELIVERY_MS: u64 = 3_000;
+pub(super) const MAX_DELIVERY_MS: u64 = 3_000;
+
+/// How long `subscribe` waits for a peer that sends nothing.
+const SILENCE_MS: u32 = 450;
 
 /// Counted drops, and how many of them have not been matched to a message yet.
 #[derive(Debug)]
@@ -67,6 +71,7 @@ pub(super) fn check(
         let events = received
             .get(&subscription_key)
             .map_or(&[][..], |events| events);
+        message_outages::check(&stability, published, &subscription, events, verdict);
         let mut lost = Vec::new();
         let messages: BTreeSet<(&[u8], &Bytes)> = events
             .iter()
@@ -85,7 +90,9 @@ pub(super) fn check(
             dropped
                 .entry(direction)
                 .or_insert_with(|| dropped_between(history, direction));
-            if !messages.contains(&(&publish.topic[..], &publish.message)) {
+            if !messages.contains(&(&publish.topic[..], &publish.message))
+                && !is_gap_of_late_confirmation(&stability, publish, &subscription, events)
+            {
                 lost.push((index, direction));
             }
         }
@@ -152,6 +159,34 @@ fn describe_loss(
     )
 }
 
+pub(super) fn is_received(publish: &Published, events: &[&ReceivedEvent]) -> bool {
+    let expected = Some((&publish.topic[..], &publish.message));
+    events.iter().any(|received| message(received) == expected)
+}
+
+/// Whether the subscription may still have been on its way to the publisher, behind a delay that
+/// `subscribe` cannot tell from a pause, and has received a gap for that.
+fn is_gap_of_late_confirmation(
+    stability: &Stability,
+    publish: &Published,
+    subscription: &SubscriptionRecord,
+    events: &[&ReceivedEvent],
+) -> bool {
+    let pair = [publish.request.node, subscription.request.node];
+    let is_slow = |(at, _, fault): (u64, u64, &Fault)| {
+        at <= publish.at
+            && affects_pair(pair, fault)
+            && matches!(fault, Fault::Delay { max_ms, .. } if *max_ms > SILENCE_MS)
+    };
+    let is_gap = |it: &&ReceivedEvent| {
+        it.event == Event::Gap { missed: None }
+            && (publish.request.at..publish.at + MAX_DELIVERY_MS).contains(&it.at)
+    };
+    publish.request.at <= subscription.request.at + u64::from(MAX_HARMLESS_DELAY_MS)
+        && stability.faults().any(is_slow)
+        && events.iter().any(is_gap)
+}
+
 fn message(received: &ReceivedEvent) -> Option<(&[u8], &Bytes)> {
     if let Event::Message { topic, payload, .. } = &received.event {
         Some((&topic[..], payload))
@@ -161,8 +196,7 @@ fn message(received: &ReceivedEvent) -> Option<(&[u8], &Bytes)> {
 }
 
 /// The gaps reported to a subscription, each covering the time since its previous event. A gap of
-/// unknown size follows a broken link and explains nothing here; such losses are allowed based on
-/// the faults between the two nodes.
+/// unknown size follows an outage and explains nothing here.
 fn gaps(events: &[&ReceivedEvent]) -> Vec<Loss> {
     let mut found = Vec::new();
     let mut from = 0;
@@ -265,7 +299,7 @@ fn is_due(stability: &Stability, published: &Published, subscription: &Subscript
 /// Whether the subscriber's node had the publisher's earlier writes by then. Until it does,
 /// messages wait there and may be dropped. Those writes may depend on a third node's writes, which
 /// another node has to supply.
-fn has_caught_up(
+pub(super) fn has_caught_up(
     history: &History,
     published: &Published,
     subscription: &SubscriptionRecord,

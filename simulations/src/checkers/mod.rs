@@ -23,6 +23,7 @@ mod leave;
 mod limits;
 mod liveness;
 mod message_loss;
+mod message_outages;
 mod monotonicity;
 mod orphans;
 mod pops_in_doubt;

@@ -28,7 +28,7 @@ pub(super) const SAMPLE_INTERVAL_MS: u64 = 1_000;
 const LEAVE_TIMEOUT_MS: u64 = LEAVE_DEADLINE.as_millis() as u64;
 
 /// The longest message delay that affects neither links nor the failure detector.
-const MAX_HARMLESS_DELAY_MS: u32 = 500;
+pub(super) const MAX_HARMLESS_DELAY_MS: u32 = 500;
 
 impl Sample {
     /// The running nodes.
@@ -400,7 +400,7 @@ impl Timeline {
 }
 
 /// Whether a fault affects one of these two nodes or the network between them.
-fn affects_pair(pair: [usize; 2], fault: &Fault) -> bool {
+pub(super) fn affects_pair(pair: [usize; 2], fault: &Fault) -> bool {
     let (from, to) = fault.ends();
     pair.contains(&from) && pair.contains(&to)
 }

@@ -1,6 +1,6 @@
 //! G7, pub/sub: a subscription receives the messages published to its topic or pattern at most
 //! once, in order for each publisher and topic, and every missed message is counted
-//! ([`message_loss`]). Messages are identified by payload. For a payload that was published twice,
+//! ([`message_loss`]), also across [outages](super::message_outages). Messages are identified by payload. For a payload that was published twice,
 //! only the number of deliveries is checked.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -51,7 +51,8 @@ impl Default for Settings {
             gossip_ms: config.gossip_interval.as_millis() as u64,
             home_requires: HomeRequires::Any,
             oplog_bytes: config.limits.oplog_bytes,
-            subscriber_queue: config.limits.subscriber_queue,
+            // It also limits watchers, and released plans were generated with this value.
+            subscriber_queue: config.limits.watcher_queue,
             peer_queue_bytes: config.limits.peer_queue_bytes,
             max_memory_bytes: config.limits.max_memory_bytes,
             max_subscriptions: config.limits.max_subscriptions,

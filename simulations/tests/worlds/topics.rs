@@ -126,14 +126,105 @@ fn subscriptions_of_a_node_that_comes_back_from_a_partition_are_known_again() {
             world.on("b", async |presence| {
                 presence.publish("chat", "welcome back").await.unwrap()
             });
-            let gap = "Gap { missed: None }";
-            assert_eq!(
-                receive_all(world, &mut chat, 1),
-                [gap, gap, "welcome back"],
-                "at the end of the link and at the next"
-            );
+            assert_eq!(receive_all(world, &mut chat, 1), ["welcome back"]);
         });
     }
+}
+
+/// Subscribes on a node. Also returns how long that took.
+fn subscribe(world: &mut World, name: &str, topic: &'static str) -> (Subscription, Duration) {
+    world.on(name, async move |presence| {
+        let started_at = tokio::time::Instant::now();
+        let subscription = presence.subscribe(topic).await.unwrap();
+        (subscription, started_at.elapsed())
+    })
+}
+
+#[test]
+fn messages_survive_an_outage_of_30_seconds() {
+    let outages: [fn(&mut World); 4] = [
+        |world| world.pause("a"),
+        |world| world.partition(&["a"], &["b"]),
+        |world| world.cut("a", "b"),
+        |world| world.cut("b", "a"),
+    ];
+    for seed in seeds(&[]) {
+        for (index, begin) in outages.into_iter().enumerate() {
+            Simulation::of(["a", "b"]).seed(seed).run(|world| {
+                world.start_all();
+                world.settle();
+                let (mut chat, _) = subscribe(world, "a", "chat");
+                begin(world);
+                let expected: Vec<String> = (0..60).map(|n| n.to_string()).collect();
+                for message in expected.clone() {
+                    let publish =
+                        async |it: headcount::ClusterPresence| it.publish("chat", message).await;
+                    assert_eq!(world.read("b", publish), Ok(1), "outage {index}");
+                    world.run_for(secs(1) / 2);
+                }
+                if index == 0 {
+                    world.resume("a");
+                }
+                world.heal();
+                assert_eq!(
+                    receive_all(world, &mut chat, 60),
+                    expected,
+                    "outage {index}"
+                );
+            });
+        }
+    }
+}
+
+#[test]
+fn a_burst_of_20_000_messages_reaches_subscribers_that_read_afterwards() {
+    Simulation::of(["a", "b"]).run(|world| {
+        world.start_all();
+        world.settle();
+        let subscriptions = ["a", "b"].map(|name| subscribe(world, name, "chat").0);
+        world.on("a", async |presence| {
+            for n in 0..20_000 {
+                presence.publish("chat", n).await.unwrap();
+            }
+        });
+        world.run_for(secs(2));
+        let expected: Vec<String> = (0..20_000).map(|n| n.to_string()).collect();
+        for mut subscription in subscriptions {
+            assert!(drain_messages(&mut subscription) == expected);
+        }
+    });
+}
+
+#[test]
+fn a_paused_node_delays_only_the_first_new_topic_and_leaves_it_a_gap() {
+    Simulation::of(["a", "b"]).run(|world| {
+        world.start_all();
+        world.settle();
+        let _first = subscribe(world, "a", "old");
+        world.pause("b");
+        let mut subscribed = ["old", "new", "new", "next"].map(|it| subscribe(world, "a", it));
+        let waits = subscribed.each_ref().map(|(_, wait)| wait.as_millis());
+        assert!(matches!(waits, [0, 400..=500, 0, 0]), "{waits:?}");
+        world.resume("b");
+        world.run_for(secs(2));
+        let gaps = subscribed
+            .each_mut()
+            .map(|(it, _)| drain_messages(it).len());
+        assert_eq!(gaps, [0, 1, 1, 1]);
+    });
+}
+
+#[test]
+fn a_subscription_waits_for_a_slow_node_that_keeps_sending() {
+    Simulation::of(["a", "b"]).run(|world| {
+        world.start_all();
+        world.settle();
+        world.slow_link("a", "b", secs(1)..secs(1) * 11 / 10);
+        let (mut chat, wait) = subscribe(world, "a", "chat");
+        assert!(wait >= secs(1), "{wait:?}");
+        world.on("b", async |it| it.publish("chat", "first").await.unwrap());
+        assert_eq!(receive_all(world, &mut chat, 1), ["first"]);
+    });
 }
 
 #[test]

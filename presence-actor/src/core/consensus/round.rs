@@ -362,7 +362,7 @@ impl State {
             self.report_empty(caller, number);
         }
         for (topic, payload) in round.messages {
-            self.fan_out(&topic, &payload, None);
+            self.fan_out(&topic, &payload);
         }
         for sender in round.confirmations {
             let _ = sender.send(());

@@ -39,9 +39,10 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The facts.
 impl Peers {
     pub(crate) fn record_up(&mut self, member: &Member, round: u64) {
-        self.timed_out.remove(&member.node);
+        let had_timed_out = self.timed_out.remove(&member.node).is_some();
         self.crashed.remove(&member.origin());
         let peer = self.get_or_add(member);
+        peer.was_separated |= had_timed_out && peer.interest_acked.is_none();
         if !peer.up {
             peer.up = true;
             peer.link.connect_deadline = round + FIRST_LINK_ROUNDS;

@@ -2,6 +2,7 @@
 //!
 //! - `peer`: one peer and its link
 //! - `acks`: delayed acknowledgements; `fragments`: frames that exceed what a link accepts
+//! - `receipts`: acknowledgements of messages
 //! - `progress`: which operations and subscriptions the peers have
 //! - `expected_nodes`: which nodes should be present, and the rules that count them
 //!
@@ -15,20 +16,22 @@ mod expected_nodes;
 mod fragments;
 mod peer;
 mod progress;
+mod receipts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use bytes::Bytes;
-use headcount_cluster::{Member, NodeId, Origin};
+use headcount_cluster::{Member, NodeId, Origin, WallMs};
 
 use self::acks::DelayedAcks;
 pub(crate) use self::fragments::Fragments;
 pub(crate) use self::peer::{
-    CompareRequest, FIRST_LINK_ROUNDS, Handshake, LINK_PROTOCOL_WITH_TOOLS, OutgoingSnapshot, Peer,
-    Repair, SendTurn,
+    CompareRequest, FIRST_LINK_ROUNDS, Handshake, Interruption, LINK_PROTOCOL_WITH_TOOLS,
+    OutgoingSnapshot, Peer, Repair, SendTurn,
 };
 use crate::outbox::{EnqueueOutcome, PeerOutbox};
+use crate::pubsub::Delivery;
 use crate::uptime::Uptime;
 use crate::wire::{self, Frame};
 
@@ -53,6 +56,7 @@ pub(crate) struct Peers {
     has_output: bool,
     /// A peer with a queued call or message. A second such peer sets `has_output`.
     sole_recipient: Option<Origin>,
+    has_grown_backlog: bool,
 }
 
 /// The peers that may have pending output.
@@ -159,16 +163,54 @@ impl Peers {
         to: Origin,
         after: u64,
         message: &Bytes,
+        delivery: Delivery,
         queue_bytes: usize,
     ) -> EnqueueOutcome {
         let Some(peer) = self.get_mut(to) else {
-            return EnqueueOutcome::Full;
+            return EnqueueOutcome::Unreachable;
         };
-        let outcome = peer.enqueue(after, message, queue_bytes);
+        let outcome = peer.enqueue(after, message, delivery, queue_bytes);
         if outcome == EnqueueOutcome::Queued {
-            self.add_recipient(to);
+            if peer.is_linked() {
+                self.add_recipient(to);
+            } else {
+                self.has_grown_backlog = true;
+            }
         }
         outcome
+    }
+
+    /// Returns whether a message was held for an unlinked peer, and clears that flag.
+    #[inline]
+    pub(crate) fn take_grown_backlog(&mut self) -> bool {
+        std::mem::take(&mut self.has_grown_backlog)
+    }
+
+    /// Stops holding messages for a peer. Returns how many are dropped.
+    pub(crate) fn discard_backlog(&mut self, origin: Origin) -> u64 {
+        (self.get_mut(origin)).map_or(0, |peer| peer.outbox.discard_backlog())
+    }
+
+    pub(crate) fn interruptions_mut(&mut self) -> impl Iterator<Item = &mut Interruption> {
+        let peers = self.by_origin.values_mut();
+        peers.filter_map(|peer| peer.interruption.as_mut())
+    }
+
+    /// Whether this is a peer without a link.
+    pub(crate) fn is_unlinked(&self, origin: Origin) -> bool {
+        self.get(&origin).is_some_and(|peer| !peer.is_linked())
+    }
+
+    /// Records that a frame has arrived. Returns `false` if its link is already closed.
+    #[inline]
+    pub(crate) fn record_frame(&mut self, from: Origin, now: WallMs) -> bool {
+        let peer = self.by_origin.get_mut(&from);
+        let Some(peer) = peer.filter(|peer| peer.is_linked()) else {
+            return false;
+        };
+        peer.link.last_frame_at = now;
+        peer.link.is_silent = false;
+        true
     }
 
     fn add_recipient(&mut self, to: Origin) {

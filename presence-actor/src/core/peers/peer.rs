@@ -3,19 +3,23 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use headcount_cluster::{Member, Origin};
+use headcount_cluster::{Member, Origin, WallMs};
 
 use super::Fragments;
 use super::acks::LinkAcks;
+use super::receipts::Receipts;
 use crate::atomic::{AtomicCommand, Dot};
+use crate::blob::Blob;
 use crate::consensus::Status;
 use crate::core::Replica;
 use crate::core::snapshot_scan::SnapshotScan;
 use crate::dot::OriginIx;
 use crate::outbox::{EnqueueOutcome, PeerOutbox};
+use crate::pubsub::{Delivery, SubscriptionKind};
+use crate::uptime::Uptime;
 use crate::wire::{
     KeyDigests, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_RAFT,
-    LINK_PROTOCOL_WITH_VOTES, RedisRole, WireVector,
+    LINK_PROTOCOL_WITH_RESUMPTION, LINK_PROTOCOL_WITH_VOTES, RedisRole, WireVector,
 };
 
 /// Gossip rounds to wait for the first link to a peer: three seconds by default.
@@ -63,6 +67,7 @@ impl SendTurn {
 
 /// The state of a peer that persists across its links.
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools)] // they are independent
 pub(crate) struct Peer {
     pub(crate) member: Member,
     /// Whether the peer is Up. Otherwise it is Down.
@@ -71,8 +76,16 @@ pub(crate) struct Peer {
     /// The protocol version of its latest link, which is kept after that link has ended.
     pub(crate) known_version: Option<u16>,
     /// How many links to the peer have broken since it last acknowledged this node's subscriptions.
-    /// Its messages may be lost until it does so again.
+    /// Its transient messages may be lost until it does so again.
     pub(crate) broken_links: u32,
+    /// The interest version that the peer has acknowledged, while it keeps this node's interest.
+    pub(crate) interest_acked: Option<u64>,
+    /// Whether one of the two nodes had declared the other Gone, as in a long partition.
+    pub(crate) was_separated: bool,
+    pub(crate) receipts: Receipts,
+    pub(crate) interruption: Option<Interruption>,
+    /// Whether subscribers were notified that it has crashed.
+    pub(crate) has_ended: bool,
     /// What it last reported about Raft.
     pub(crate) status: Option<Status>,
     pub(crate) redis_role: RedisRole,
@@ -87,6 +100,16 @@ pub(crate) struct Peer {
     /// The last local operation that the peer has acknowledged.
     pub(crate) applied: u64,
     pub(super) outbox: PeerOutbox,
+}
+
+/// The time from the break of a link until another one resumes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Interruption {
+    pub(crate) since: Uptime,
+    /// Unlike the uptime, the wall time includes pauses of this process.
+    pub(crate) began_at: WallMs,
+    /// Whether subscribers have had a gap for it.
+    pub(crate) is_reported: bool,
 }
 
 /// Per-link state of a peer. It is reset when the link closes.
@@ -118,8 +141,13 @@ pub(crate) struct PeerLink {
     /// The version of the link protocol; zero without a link.
     pub(crate) version: u16,
     pub(crate) compare_request: Option<CompareRequest>,
-    /// The interest version that the peer has acknowledged.
-    pub(crate) interest_acked: u64,
+    /// The interest version that was sent when the link opened.
+    pub(crate) initial_interest: u64,
+    /// The peer's first set of subscriber counts, until its last frame has arrived.
+    pub(crate) partial_interest: Option<Vec<(SubscriptionKind, Blob, u32)>>,
+    pub(crate) last_frame_at: WallMs,
+    /// Whether the peer has sent nothing since a subscription gave up waiting for it.
+    pub(crate) is_silent: bool,
     /// The latest interest version whose wait has timed out. The peer lags until it acknowledges it.
     pub(crate) interest_overdue: u64,
     /// Whether it has been reported that messages are too long for the peer.
@@ -181,6 +209,11 @@ impl Peer {
             link: PeerLink::default(),
             known_version: None,
             broken_links: 0,
+            interest_acked: None,
+            was_separated: false,
+            receipts: Receipts::default(),
+            interruption: None,
+            has_ended: false,
             status: None,
             redis_role: RedisRole::default(),
             redis_host: None,
@@ -198,6 +231,15 @@ impl Peer {
 
     pub(crate) fn is_established(&self) -> bool {
         self.link.handshake == Handshake::Complete
+    }
+
+    /// Whether the messages to and from the peer resume after a broken link.
+    pub(crate) fn is_resumable(&self) -> bool {
+        self.known_version >= Some(LINK_PROTOCOL_WITH_RESUMPTION)
+    }
+
+    pub(crate) fn has_acked_interest(&self, version: u64) -> bool {
+        self.interest_acked.unwrap_or(0) >= version
     }
 
     /// Whether the peer has pending output, given that `head` is the last local operation.
@@ -284,6 +326,10 @@ impl Peer {
 
     /// Takes the next part of a large message.
     pub(crate) fn take_part(&mut self) -> Option<Bytes> {
+        // Both ends count messages, so a part must not overtake a frame that was taken earlier.
+        if self.link.fragments[0].has_unsent() {
+            return None;
+        }
         self.outbox.take_part().map(Bytes::from)
     }
 
@@ -301,31 +347,55 @@ impl Peer {
     }
 
     pub(crate) fn open_link(&mut self, version: u16) {
+        if self.is_resumable() && version < LINK_PROTOCOL_WITH_RESUMPTION {
+            // This link would never resume the backlog.
+            self.outbox = PeerOutbox::default();
+            self.interruption = None;
+            self.interest_acked = None;
+        }
         self.link.handshake = Handshake::Linked;
         self.link.acks = LinkAcks::new(version);
         self.link.version = version;
         self.known_version = Some(version);
+        self.has_ended = false;
     }
 
     /// Discards the state of the link. Returns how many queued messages are dropped.
     pub(crate) fn reset_link(&mut self) -> u64 {
         self.link = PeerLink::default();
-        self.outbox.clear()
+        if !self.is_resumable() {
+            self.interest_acked = None;
+        }
+        self.outbox.handle_link_down()
+    }
+
+    /// Discards all that was counted or held for this node's former incarnation.
+    /// Returns how many messages are dropped.
+    pub(crate) fn restart_messages(&mut self) -> u64 {
+        self.interest_acked = None;
+        self.was_separated = true;
+        self.receipts = Receipts::default();
+        self.outbox.restart()
     }
 
     /// Queues a message behind the local operation `after`. A message that cannot be queued is
-    /// dropped and counted. Without a link, the queue counts as full.
+    /// dropped and counted. Without a link, only a resumable message is held.
     pub(super) fn enqueue(
         &mut self,
         after: u64,
         message: &Bytes,
+        delivery: Delivery,
         queue_bytes: usize,
     ) -> EnqueueOutcome {
-        let outcome = if self.is_linked() {
-            self.outbox.enqueue_message(after, message, queue_bytes)
-        } else {
-            EnqueueOutcome::Full
-        };
+        if !self.is_linked() {
+            return match delivery {
+                Delivery::Resumable => self.outbox.hold_message(after, message),
+                Delivery::Transient => EnqueueOutcome::Unreachable,
+            };
+        }
+        let outcome = self
+            .outbox
+            .enqueue_message(after, message, delivery, queue_bytes);
         if outcome != EnqueueOutcome::Queued {
             self.outbox.count_dropped();
         }

@@ -1,6 +1,8 @@
 //! Progress of the peers: which operations and subscriptions they are known to have.
 
-use headcount_cluster::Origin;
+use std::time::Duration;
+
+use headcount_cluster::{Origin, WallMs};
 
 use super::{Peer, Peers};
 use crate::ack::Ack;
@@ -56,9 +58,24 @@ impl Peers {
 
     /// Whether every reachable peer has acknowledged an interest version, or is known to lag.
     pub(crate) fn have_responsive_acked(&self, replica: &Replica, version: u64) -> bool {
-        self.reachable(replica).map(|peer| &peer.link).all(|link| {
-            link.interest_acked >= version || link.interest_acked < link.interest_overdue
+        self.reachable(replica).all(|peer| {
+            peer.has_acked_interest(version)
+                || peer.link.is_silent
+                || !peer.has_acked_interest(peer.link.interest_overdue)
         })
+    }
+
+    pub(crate) fn have_acked_or_gone_silent(&self, replica: &Replica, version: u64) -> bool {
+        self.reachable(replica)
+            .all(|peer| peer.has_acked_interest(version) || peer.link.is_silent)
+    }
+
+    /// Marks the peers that lack an interest version, and have sent nothing for `timeout`.
+    pub(crate) fn mark_silent(&mut self, version: u64, timeout: Duration, now: WallMs) {
+        for peer in self.values_mut() {
+            let silence = Duration::from_millis(now.since_ms(peer.link.last_frame_at));
+            peer.link.is_silent |= !peer.has_acked_interest(version) && silence >= timeout;
+        }
     }
 
     pub(crate) fn mark_interest_overdue(&mut self, version: u64) {

@@ -43,6 +43,7 @@ impl State {
             .map(|(origin, _)| *origin);
         if let Some(origin) = established.choose(&mut self.rng) {
             self.send_vector(origin, false);
+            self.peers.send_receipt(origin);
         }
         if !self.readiness.is_ready() {
             let mut ready = self

@@ -26,12 +26,12 @@ use crate::core::State;
 use crate::core::peers::Peer;
 use crate::wire::{
     Frame, LINK_PROTOCOL_WITH_CLAIM_VOTES, LINK_PROTOCOL_WITH_FRAGMENTS, LINK_PROTOCOL_WITH_PARTS,
-    LINK_PROTOCOL_WITH_RESTORES,
+    LINK_PROTOCOL_WITH_RESTORES, LINK_PROTOCOL_WITH_RESUMPTION,
 };
 
 impl State {
     /// Handles a new link to a member, which uses the given protocol `version`. All state of an
-    /// earlier link is discarded.
+    /// earlier link is discarded, except for its resumable messages.
     pub fn handle_link_up(&mut self, member: &Member, version: u16) {
         if self.origins.is_gone(member.origin()) {
             return;
@@ -41,7 +41,7 @@ impl State {
             .peers
             .get(&member.origin())
             .is_some_and(Peer::is_linked);
-        self.reset_link(member.origin());
+        self.reset_link(member.origin(), self.uptime.last_round_at());
         let known = self.vector_report_for(member.origin());
         let gone = self.gone_and_held();
         let ready = self.is_advertised_ready();
@@ -54,8 +54,10 @@ impl State {
         };
         let restored_at = self.restored_at();
         let peer = self.peers.get_or_add(member);
-        peer.broken_links += u32::from(is_replaced);
+        peer.broken_links += u32::from(is_replaced || peer.interruption.is_some());
         peer.open_link(version);
+        peer.link.initial_interest = self.pubsub.interest_version();
+        let receipt = peer.receipts.acknowledge();
         self.peers.queue(member.origin(), |outbox| {
             if let Some(at) = restored_at.filter(|_| version >= LINK_PROTOCOL_WITH_RESTORES) {
                 outbox.send(&Frame::Restored { at });
@@ -67,9 +69,16 @@ impl State {
                 up,
                 absent,
             });
+            if version >= LINK_PROTOCOL_WITH_RESUMPTION {
+                outbox.send(&receipt);
+                outbox.enable_resumption(self.replica.limits.peer_queue_bytes);
+            }
             self.pubsub.send_all_interest(outbox);
             if version >= LINK_PROTOCOL_WITH_PARTS {
                 outbox.enable_chunking(self.batch_sizes.part_bytes);
+            }
+            if self.replica.closed {
+                outbox.finish();
             }
         });
         self.comparison.expedite();
@@ -91,7 +100,7 @@ impl State {
             .peers
             .get(&peer)
             .is_some_and(|peer| peer.link.left_elsewhere);
-        self.reset_link(peer);
+        self.reset_link(peer, now);
         if left {
             self.handle_gone(&[peer], GoneReason::Left, now);
         }
@@ -100,22 +109,20 @@ impl State {
     }
 
     /// Discards the state of a link.
-    fn reset_link(&mut self, peer: Origin) {
-        let Some(state) = self.peers.get_mut(peer) else {
-            return;
-        };
-        self.stats.messages_dropped += state.reset_link();
-        self.pubsub.reset_link(peer);
+    fn reset_link(&mut self, peer: Origin, now: WallMs) {
+        self.pubsub
+            .reset_link(&self.replica, &mut self.peers, &mut self.stats, peer, now);
         self.abandon_load(peer);
     }
 
     /// Forgets a peer that is Gone.
-    pub(crate) fn forget_peer(&mut self, peer: Origin) {
+    pub(crate) fn forget_peer(&mut self, peer: Origin, now: WallMs) {
+        self.pubsub
+            .forget_peer(&self.replica, &mut self.peers, &mut self.stats, peer, now);
         self.peers.remove(peer);
         self.adapt_to_oldest_peer();
         self.replica.others.remove(&peer);
         self.readiness.set_peer_ready(peer, false);
-        self.pubsub.forget_peer(&mut self.stats, peer);
         self.abandon_load(peer);
         self.pulls.forget_peer(peer);
     }
@@ -163,7 +170,7 @@ impl State {
     pub fn acked_interest_version(&self) -> u64 {
         self.peers
             .reachable(&self.replica)
-            .map(|peer| peer.link.interest_acked)
+            .map(|peer| peer.interest_acked.unwrap_or(0))
             .min()
             .unwrap_or(self.pubsub.interest_version())
     }
@@ -172,7 +179,7 @@ impl State {
     pub fn peers_lacking_interest(&self, version: u64) -> Vec<NodeId> {
         self.peers
             .reachable(&self.replica)
-            .filter(|peer| peer.link.interest_acked < version)
+            .filter(|peer| !peer.has_acked_interest(version))
             .map(|peer| peer.member.node.clone())
             .collect()
     }

@@ -10,7 +10,7 @@ use headcount_cluster::codec::CodecError;
 use headcount_cluster::{GoneReason, NodeId, Origin, WallMs};
 
 use crate::core::atomic::CallRequest;
-use crate::core::peers::{CompareRequest, Handshake, Peer};
+use crate::core::peers::{CompareRequest, Handshake};
 use crate::core::{State, StateEvent};
 use crate::store::authors::OriginStatus;
 use crate::term_origin;
@@ -30,7 +30,7 @@ impl State {
         payload: &Bytes,
         now: WallMs,
     ) -> Result<(), CodecError> {
-        if !self.peers.get(&from).is_some_and(Peer::is_linked) {
+        if !self.peers.record_frame(from, now) {
             return Ok(()); // the link is already closed
         }
         if self.has_obsolete_file() {
@@ -65,7 +65,8 @@ impl State {
             } => self
                 .pubsub
                 .handle_interest(&mut self.peers, from, version, reset, count, tail)?,
-            Frame::Messages { after, .. } => {
+            Frame::Messages { after, count } => {
+                self.peers.count_received(from, count);
                 self.pubsub.handle_messages(
                     &self.replica,
                     &self.peers,
@@ -77,6 +78,7 @@ impl State {
             }
             Frame::MessagePart { after, is_last } => {
                 if let Some(message) = self.peers.reassemble_message(from, is_last, tail)? {
+                    self.peers.count_received(from, 1);
                     self.pubsub.handle_messages(
                         &self.replica,
                         &self.peers,
@@ -148,7 +150,14 @@ impl State {
             }
             Frame::Pull { number, vector } => self.handle_pull(from, number, vector),
             Frame::LogTruncated { number } => self.handle_beyond_log(from, number),
-            Frame::Missed { topic, count } => self.pubsub.handle_missed(topic.as_deref(), count),
+            Frame::Missed { topic, count } => {
+                self.peers.count_received(from, 1);
+                self.pubsub.handle_missed(from, topic.as_deref(), count);
+            }
+            Frame::Received { count } => return self.peers.handle_receipt(from, count),
+            Frame::ReceiptRequest { is_last } => {
+                return self.peers.handle_receipt_request(from, is_last);
+            }
             Frame::Gone {
                 gone,
                 reason: GoneReason::GraceOver,

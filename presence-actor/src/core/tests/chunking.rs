@@ -118,7 +118,7 @@ fn a_large_message_comes_after_what_was_written_before_it() {
 }
 
 #[test]
-fn a_partly_sent_message_is_dropped_when_its_link_breaks() {
+fn a_partly_sent_message_is_sent_again_when_its_link_breaks() {
     let mut world = World::new(2);
     let maps = world.subscribe(1, "maps");
     world.flush();
@@ -126,7 +126,7 @@ fn a_partly_sent_message_is_dropped_when_its_link_breaks() {
     world.transmit(0, 2);
     while world.deliver(0, 1, false) {}
     world.cut(0, 1);
-    assert_eq!(world.nodes[0].stats().messages_dropped, 1);
+    assert_eq!(world.nodes[0].stats().messages_dropped, 0);
     world.link(0, 1);
     world.settle();
     world.nodes[0].publish(b"maps", &vec![8; 1 << 20]).unwrap();
@@ -137,7 +137,7 @@ fn a_partly_sent_message_is_dropped_when_its_link_breaks() {
             .iter()
             .map(|payload| payload[0])
             .collect::<Vec<_>>(),
-        [8]
+        [7, 8]
     );
 }
 

@@ -7,6 +7,7 @@ use crate::dot::Owner;
 use crate::element::End;
 use crate::error::Error;
 use crate::limits::{Limits, MAX_CACHED_MEMBERS};
+use crate::pubsub::Delivery;
 use crate::reply::{Ttl, Type};
 
 const NOW: WallMs = WallMs(1_000_000);
@@ -464,8 +465,11 @@ fn argument_limits_accept_the_bound_and_reject_one_more() {
     assert_eq!(node.publish(b"1234", b"1234"), Ok(0));
     let handle_id = node.pubsub.new_handle_id();
     let kind = crate::pubsub::interest::SubscriptionKind::Topic;
-    assert!(node.subscribe(kind, b"t", handle_id, SHARED).is_ok());
-    let over_limit = node.subscribe(kind, b"t", handle_id, SHARED);
+    assert!(
+        node.subscribe(kind, b"t", handle_id, SHARED, Delivery::Resumable)
+            .is_ok()
+    );
+    let over_limit = node.subscribe(kind, b"t", handle_id, SHARED, Delivery::Resumable);
     assert!(matches!(
         over_limit,
         Err(Error::TooMany {

@@ -4,6 +4,7 @@ use headcount_cluster::{NodeId, Origin};
 
 use super::world::World;
 use crate::limits::Limits;
+use crate::pubsub::Delivery;
 use crate::pubsub::direct::{DirectEvent, DirectMessage, LossCount, SendOutcome};
 use crate::pubsub::interest::SubscriptionKind;
 
@@ -60,6 +61,7 @@ fn direct_messages_arrive_in_order_and_match_no_pattern() {
             b"*",
             handle_id,
             crate::Owner::SHARED,
+            Delivery::Resumable,
         )
         .unwrap();
     world.nodes[1].register_receiver(TOPIC).unwrap();

@@ -19,6 +19,7 @@ use crate::limits::{
     Limits, MAX_OBSERVED_BYTES, MAX_OBSERVED_COUNTS, MAX_PARKED_COMMANDS, MAX_POSITION,
     MAX_QUEUED_FRAMES, MAX_SEQUENCE,
 };
+use crate::pubsub::Delivery;
 use crate::pubsub::Event;
 use crate::pubsub::interest::SubscriptionKind;
 use crate::wire;
@@ -196,7 +197,13 @@ fn a_full_subscriber_queue_drops_messages_and_reports_a_gap() {
     );
     let handle_id = node.pubsub.new_handle_id();
     let (_, mailbox, _) = node
-        .subscribe(SubscriptionKind::Topic, b"t", handle_id, SHARED)
+        .subscribe(
+            SubscriptionKind::Topic,
+            b"t",
+            handle_id,
+            SHARED,
+            Delivery::Resumable,
+        )
         .unwrap();
     let waker = futures::task::noop_waker();
     for (published, gap) in [(3_u8, None), (4, Some(1))] {
@@ -226,7 +233,13 @@ fn a_full_peer_queue_drops_and_counts_messages_but_no_operations() {
     let mut world = World::new(2);
     let (handle_id, now) = (world.nodes[1].pubsub.new_handle_id(), world.now);
     world.nodes[1]
-        .subscribe(SubscriptionKind::Topic, b"t", handle_id, SHARED)
+        .subscribe(
+            SubscriptionKind::Topic,
+            b"t",
+            handle_id,
+            SHARED,
+            Delivery::Resumable,
+        )
         .unwrap();
     world.flush();
     assert_eq!(world.nodes[0].publish(b"t", &[0; 100]), Ok(1));

@@ -1,17 +1,30 @@
 //! Broken or missing links: subscribing does not wait for the peer, and subscribers are notified of
-//! a gap.
+//! a gap if the peer's release cannot resume.
 
 use std::sync::Arc;
 
 use headcount_cluster::{ClusterEvent, Incarnation, Member, NodeId};
 
-use super::world::{World, drain};
+use super::world::{World, drain, member};
 use crate::core::StateEvent;
 use crate::core::peers::FIRST_LINK_ROUNDS;
 use crate::internal::{ListenerMessage, MessageListener};
 use crate::limits::Limits;
 use crate::pubsub::direct::{DIRECT_PREFIX, DirectEvent};
 use crate::pubsub::{Event, SubscriptionKind};
+
+/// The link protocol of 0.1.5.
+const WITHOUT_RESUMPTION: u16 = 8;
+
+fn world_without_resumption() -> World {
+    let mut world = World::new(1);
+    world.add_with_peers(member(1, 1), Limits::default(), &[]);
+    for (node, peer) in [(0, 1), (1, 0)] {
+        world.nodes[node].handle_member_up(&world.members[peer], world.now);
+    }
+    world.link_with_version(WITHOUT_RESUMPTION, 0, 1);
+    world
+}
 
 fn is_interest_acked(world: &World, node: usize) -> bool {
     world.nodes[node].acked_interest_version() == world.nodes[node].pubsub.interest_version()
@@ -63,7 +76,7 @@ fn a_restored_link_is_reported_if_a_redis_client_is_subscribed() {
         }
     }
 
-    let mut world = World::new(2);
+    let mut world = world_without_resumption();
     let client: Arc<dyn MessageListener> = Arc::new(RedisClient);
     let subscribed = world.nodes[1].listen(SubscriptionKind::Topic, &[b"t"], &client);
     subscribed.unwrap();
@@ -77,7 +90,7 @@ fn a_restored_link_is_reported_if_a_redis_client_is_subscribed() {
         world.nodes[node].handle_cluster(&broken, world.now);
     }
     world.cut(0, 1);
-    world.link(0, 1);
+    world.link_with_version(WITHOUT_RESUMPTION, 0, 1);
     world.settle();
     let reports = [0, 1].map(|node| {
         let events = std::iter::from_fn(|| world.nodes[node].poll_event());
@@ -89,7 +102,7 @@ fn a_restored_link_is_reported_if_a_redis_client_is_subscribed() {
 
 #[test]
 fn subscribers_get_a_gap_when_a_link_breaks_and_when_it_is_restored() {
-    let mut world = World::new(2);
+    let mut world = world_without_resumption();
     let mailbox = world.subscribe(1, "t");
     world.nodes[1].register_receiver(DIRECT_PREFIX).unwrap();
     world.settle();
@@ -122,7 +135,7 @@ fn subscribers_get_a_gap_when_a_link_breaks_and_when_it_is_restored() {
     world.nodes[1].handle_cluster(&broken, world.now);
     assert_eq!(later(&mut world), (vec![], vec![]), "once");
     world.cut(0, 1);
-    world.link(0, 1);
+    world.link_with_version(WITHOUT_RESUMPTION, 0, 1);
     assert_eq!(
         later(&mut world),
         (vec![], vec![]),

@@ -14,6 +14,7 @@ use crate::core::replication::snapshot_load::SnapshotLoader;
 use crate::dot::Owner;
 use crate::element::{ElementKey, End};
 use crate::limits::Limits;
+use crate::pubsub::Delivery;
 use crate::pubsub::interest::SubscriptionKind;
 use crate::wire;
 use crate::wire::{EntryDigest, EntrySlot, Frame, KeyDigests, KnownVersions};
@@ -180,6 +181,8 @@ fn rare_frames() -> Vec<Frame> {
         Frame::AckRequest { seq: 2 },
         Frame::LeaveAck,
         Frame::DiskFull(true),
+        Frame::Received { count: 3 },
+        Frame::ReceiptRequest { is_last: true },
         Frame::Restored { at: WallMs(1) },
         Frame::RedisHost {
             host: "a".into(),
@@ -253,6 +256,8 @@ fn kind(frame: &Frame) -> usize {
         Frame::Raft { .. } => 42,
         Frame::LeaveAck => 43,
         Frame::DiskFull(_) => 44,
+        Frame::Received { .. } => 45,
+        Frame::ReceiptRequest { .. } => 46,
     }
 }
 
@@ -264,7 +269,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=44).collect());
+    assert_eq!(kinds, (0..=46).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.
@@ -299,7 +304,13 @@ fn recorded_frames() -> Vec<Bytes> {
     }
     // The interest has to be known before the message is published, or no peer is sent it.
     world.nodes[0]
-        .subscribe(SubscriptionKind::Topic, b"chat", handle_id, Owner::SHARED)
+        .subscribe(
+            SubscriptionKind::Topic,
+            b"chat",
+            handle_id,
+            Owner::SHARED,
+            Delivery::Resumable,
+        )
         .unwrap();
     world.settle();
     world.nodes[0].replica.del(&[b"c"], now).unwrap();

@@ -26,6 +26,7 @@ mod ownership;
 mod persistence;
 mod pitfalls;
 mod regressions;
+mod resumption;
 mod rollback;
 mod slices;
 mod slow_network;

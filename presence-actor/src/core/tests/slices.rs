@@ -8,6 +8,7 @@ use super::world::{World, member};
 use crate::dot::Owner;
 use crate::element::End;
 use crate::limits::{Limits, SLICE_ENTRIES};
+use crate::pubsub::Delivery;
 use crate::pubsub::Event;
 use crate::pubsub::interest::SubscriptionKind;
 use crate::pubsub::subscription_registry::HandleId;
@@ -83,7 +84,13 @@ fn a_frame_of_many_operations_is_applied_and_confirmed_in_slices() {
 fn a_message_does_not_overtake_the_rest_of_a_frame() {
     let mut world = World::new(2);
     let (_, mailbox, _) = world.nodes[1]
-        .subscribe(SubscriptionKind::Topic, b"done", HandleId(9), Owner::SHARED)
+        .subscribe(
+            SubscriptionKind::Topic,
+            b"done",
+            HandleId(9),
+            Owner::SHARED,
+            Delivery::Resumable,
+        )
         .unwrap();
     world.flush();
     world.fill(0, "lobby", 3 * SLICE_ENTRIES);

@@ -18,6 +18,7 @@ use crate::batch_sizes::BatchSizes;
 use crate::core::State;
 use crate::dot::Owner;
 use crate::limits::Limits;
+use crate::pubsub::Delivery;
 use crate::pubsub::interest::SubscriptionKind;
 use crate::pubsub::{Event, Mailbox};
 
@@ -376,6 +377,7 @@ impl World {
                 topic.as_bytes(),
                 handle_id,
                 Owner::SHARED,
+                Delivery::Resumable,
             )
             .unwrap();
         mailbox

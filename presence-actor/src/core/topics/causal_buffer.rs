@@ -6,7 +6,7 @@
 //! subscriber can therefore read whatever the publisher wrote before publishing.
 //!
 //! The buffer is bounded, like the queues to peers. Messages that do not fit, and those whose
-//! publisher is Gone, are dropped and counted.
+//! publisher is Gone, are dropped, counted and reported as gaps.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,6 +20,7 @@ use crate::core::Replica;
 use crate::core::peers::Peers;
 use crate::pubsub::direct;
 use crate::pubsub::message::{self, Message};
+use crate::pubsub::missed::MissedMessages;
 use crate::stats::Stats;
 
 /// Buffered messages, by publisher.
@@ -41,9 +42,10 @@ struct PublisherQueue {
 struct BufferedFrame {
     /// The publisher's last operation before these messages.
     after: u64,
-    count: u64,
     /// Encoded, and known to be well-formed.
     messages: Bytes,
+    /// The losses between these messages and the next.
+    missed: MissedMessages,
 }
 
 impl CausalBuffer {
@@ -57,6 +59,23 @@ impl CausalBuffer {
         }
         Some(frame)
     }
+}
+
+impl PublisherQueue {
+    fn missed_mut(&mut self) -> &mut MissedMessages {
+        let last = self.frames.back_mut();
+        &mut last.expect("an empty queue is removed").missed
+    }
+}
+
+/// Adds well-formed messages to `missed`, and returns their number.
+fn add_to_missed(mut messages: &[u8], missed: &mut MissedMessages) -> u64 {
+    let mut count = 0;
+    while let Ok(message) = codec::decode_next::<Message<'_>>(&mut messages) {
+        missed.add(Some(message.topic.0), 1);
+        count += 1;
+    }
+    count
 }
 
 impl PubSub {
@@ -75,18 +94,14 @@ impl PubSub {
             return self.deliver_frame(peers, stats, from, &messages);
         }
         let mut tail = &messages[..];
-        let mut count = 0;
         while !tail.is_empty() {
             codec::decode_next::<Message<'_>>(&mut tail)?;
-            count += 1;
         }
         // An empty queue accepts messages of any length.
-        let waiting = self
-            .causal_buffer
-            .queues
-            .get(&from)
-            .map_or(0, |queue| queue.bytes);
-        if waiting > 0 && waiting + messages.len() > replica.limits.peer_queue_bytes {
+        if let Some(waiting) = self.causal_buffer.queues.get_mut(&from)
+            && waiting.bytes + messages.len() > replica.limits.peer_queue_bytes
+        {
+            let count = add_to_missed(&messages, waiting.missed_mut());
             self.count_dropped(stats, from, count);
             return Ok(());
         }
@@ -94,10 +109,25 @@ impl PubSub {
         waiting.bytes += messages.len();
         waiting.frames.push_back(BufferedFrame {
             after,
-            count,
             messages,
+            missed: MissedMessages::default(),
         });
         Ok(())
+    }
+
+    /// Handles a peer's report that it has dropped messages for this node. The gap follows the
+    /// peer's buffered messages.
+    pub(crate) fn handle_missed(&mut self, from: Origin, topic: Option<&[u8]>, count: u64) {
+        match self.causal_buffer.queues.get_mut(&from) {
+            Some(queue) => queue.missed_mut().add(topic, count),
+            None => self.notify_missed(topic, count),
+        }
+    }
+
+    fn notify_all_missed(&mut self, missed: MissedMessages) {
+        for (topic, count) in missed.into_counts() {
+            self.notify_missed(topic.as_deref(), count);
+        }
     }
 
     /// Delivers the buffered messages whose preceding operations have now been applied.
@@ -118,6 +148,7 @@ impl PubSub {
                 if let Err(error) = self.deliver_frame(peers, stats, from, &frame.messages) {
                     unreachable!("the message was decoded successfully on arrival: {error}");
                 }
+                self.notify_all_missed(frame.missed);
             }
         }
     }
@@ -125,11 +156,14 @@ impl PubSub {
     /// Drops and counts a publisher's buffered messages.
     pub(super) fn drop_buffered(&mut self, stats: &mut Stats, from: Origin) {
         let queue = self.causal_buffer.queues.remove(&from).unwrap_or_default();
-        self.count_dropped(
-            stats,
-            from,
-            queue.frames.iter().map(|frame| frame.count).sum(),
-        );
+        let mut missed = MissedMessages::default();
+        for frame in queue.frames {
+            self.count_dropped(stats, from, add_to_missed(&frame.messages, &mut missed));
+            for (topic, count) in frame.missed.into_counts() {
+                missed.add(topic.as_deref(), count);
+            }
+        }
+        self.notify_all_missed(missed);
     }
 
     pub(crate) fn messages_dropped_from_peers(&self) -> impl Iterator<Item = (Origin, u64)> {

@@ -5,9 +5,10 @@ use headcount_cluster::{NodeId, Origin};
 
 use super::PubSub;
 use crate::core::Replica;
-use crate::core::peers::{Peer, Peers};
+use crate::core::peers::Peers;
 use crate::error::Result;
 use crate::outbox::EnqueueOutcome;
+use crate::pubsub::Delivery;
 use crate::pubsub::direct::{DirectEvent, DirectMessage, SendOutcome};
 use crate::pubsub::interest::SubscriptionKind;
 use crate::stats::Stats;
@@ -24,7 +25,7 @@ impl PubSub {
         if self.direct.subscribe(topic) {
             self.broadcast_interest(peers, SubscriptionKind::Topic, topic, 1);
         }
-        Ok(self.interest_version)
+        Ok(self.interest_version())
     }
 
     pub(crate) fn unregister_receiver(&mut self, peers: &mut Peers, topic: &[u8]) {
@@ -37,7 +38,7 @@ impl PubSub {
         for topic in self.direct.local_topics().cloned().collect::<Vec<_>>() {
             self.unregister_receiver(peers, &topic);
         }
-        self.interest_version
+        self.interest_version()
     }
 
     pub(crate) fn receivers(
@@ -69,16 +70,15 @@ impl PubSub {
     ) -> SendOutcome {
         replica.fence();
         let (after, queue_bytes) = (replica.last_seq(), replica.limits.peer_queue_bytes);
-        if !peers.get(&peer).is_some_and(Peer::is_linked) {
-            return SendOutcome::NotLinked;
-        }
-        let sent = match peers.send_message(peer, after, &message.0, queue_bytes) {
-            EnqueueOutcome::Queued => return self.direct.record_queued(peer),
-            EnqueueOutcome::Full => SendOutcome::Full,
-            EnqueueOutcome::TooLong => SendOutcome::TooLong {
-                limit: peers[&peer].outbox().max_message_bytes(),
-            },
-        };
+        let sent =
+            match peers.send_message(peer, after, &message.0, Delivery::Transient, queue_bytes) {
+                EnqueueOutcome::Queued => return self.direct.record_queued(peer),
+                EnqueueOutcome::Unreachable => return SendOutcome::NotLinked,
+                EnqueueOutcome::Full => SendOutcome::Full,
+                EnqueueOutcome::TooLong => SendOutcome::TooLong {
+                    limit: peers[&peer].outbox().max_message_bytes(),
+                },
+            };
         stats.messages_dropped += 1;
         sent
     }

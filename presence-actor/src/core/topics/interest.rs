@@ -10,12 +10,36 @@ use crate::error::Result;
 use crate::outbox::PeerOutbox;
 use crate::pubsub::direct;
 use crate::pubsub::interest::SubscriptionKind;
-use crate::stats::Stats;
 use crate::wire::{Frame, SubscriberCount};
 
 impl PubSub {
     pub(crate) fn interest_version(&self) -> u64 {
-        self.interest_version
+        self.topics.interest_version()
+    }
+
+    /// The version that peers must acknowledge for these names, unless subscriptions have waited for
+    /// all of them.
+    pub(crate) fn pending_version<'a>(
+        &self,
+        kind: SubscriptionKind,
+        names: impl Iterator<Item = &'a [u8]>,
+    ) -> Option<u64> {
+        names
+            .filter_map(|name| self.topics.pending_version(kind, name))
+            .max()
+    }
+
+    /// Records that subscriptions have stopped waiting, so that a later confirmation is a gap.
+    pub(crate) fn end_wait<'a>(
+        &mut self,
+        peers: &Peers,
+        kind: SubscriptionKind,
+        names: impl Iterator<Item = &'a [u8]>,
+    ) {
+        let acked = peers.values().filter_map(|peer| peer.interest_acked).min();
+        for name in names {
+            self.topics.end_wait(kind, name, acked.unwrap_or(u64::MAX));
+        }
     }
 
     /// Queues all local subscriptions for a new link.
@@ -25,20 +49,7 @@ impl PubSub {
                 .local_topics()
                 .map(|topic| (SubscriptionKind::Topic, topic, 1)),
         );
-        outbox.enqueue_all_interest(names, self.interest_version);
-    }
-
-    pub(crate) fn reset_link(&mut self, peer: Origin) {
-        self.direct.record_loss(peer);
-        self.interest.forget(peer);
-    }
-
-    /// Forgets a peer that is Gone.
-    pub(crate) fn forget_peer(&mut self, stats: &mut Stats, peer: Origin) {
-        self.direct.record_loss(peer);
-        self.direct.forget(peer);
-        self.interest.forget(peer);
-        self.drop_buffered(stats, peer);
+        outbox.enqueue_all_interest(names, self.interest_version());
     }
 
     /// Sends the current local subscriber count of a name to every peer.
@@ -59,8 +70,7 @@ impl PubSub {
         name: &[u8],
         count: u32,
     ) {
-        self.interest_version += 1;
-        let version = self.interest_version;
+        let version = self.topics.next_interest_version();
         peers.queue_for_each(Peer::is_linked, |outbox| {
             outbox.enqueue_interest(kind, name, count, version);
         });
@@ -75,13 +85,18 @@ impl PubSub {
         count: u64,
         mut tail: &[u8],
     ) -> Result<(), CodecError> {
-        if reset {
-            self.direct.forget(from);
-            self.interest.forget(from);
-        }
         let Some(peer) = peers.get_mut(from) else {
             return Ok(());
         };
+        if reset {
+            self.direct.forget(from);
+            if peer.is_resumable() {
+                // The old set stays until the new one is complete, or messages would be lost.
+                peer.link.partial_interest = Some(Vec::new());
+            } else {
+                self.interest.forget(from);
+            }
+        }
         for _ in 0..count {
             let SubscriberCount {
                 kind,
@@ -93,8 +108,19 @@ impl PubSub {
                     self.direct.set_receiver(&peer.member, name, count > 0);
                 }
                 SubscriptionKind::Topic | SubscriptionKind::Pattern => {
-                    self.interest.set(from, kind, name, count);
+                    match &mut peer.link.partial_interest {
+                        Some(names) => names.push((kind, name.into(), count)),
+                        None => self.interest.set(from, kind, name, count),
+                    }
                 }
+            }
+        }
+        // Only the last frame of a set has a version, unless the peer has never subscribed.
+        let is_complete = version > 0 || count == 0;
+        if let Some(names) = peer.link.partial_interest.take_if(|_| is_complete) {
+            self.interest.forget(from);
+            for (kind, name, count) in names {
+                self.interest.set(from, kind, &name, count);
             }
         }
         peers.send(from, &Frame::InterestApplied { version });

@@ -2,12 +2,13 @@
 //!
 //! `direct` sends messages to single nodes, `causal_buffer` buffers messages that arrive before
 //! their publisher's writes, and `gaps` notifies subscribers of lost messages. `interest`
-//! exchanges subscriptions with the peers.
+//! exchanges subscriptions with the peers, and `resumption` handles broken links.
 
 mod causal_buffer;
 mod direct;
 mod gaps;
 mod interest;
+mod resumption;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,18 +17,20 @@ use bytes::Bytes;
 
 use self::causal_buffer::CausalBuffer;
 use self::gaps::Gaps;
+use self::resumption::{Stalls, limit_backlogs};
 use crate::core::Replica;
 use crate::core::event::{Events, StateEvent};
-use crate::core::peers::Peers;
+use crate::core::peers::{Peer, Peers};
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::hot_names::HotNames;
+use crate::limits::Limits;
 use crate::outbox::EnqueueOutcome;
 use crate::pubsub::direct::DirectTopics;
 use crate::pubsub::interest::{PeerInterest, SubscriptionKind};
 use crate::pubsub::listener::MessageListener;
 use crate::pubsub::subscription_registry::{HandleId, SubscriptionId, Topics};
-use crate::pubsub::{Event, Mailbox, message};
+use crate::pubsub::{Delivery, Event, Mailbox, QueueBudget, message};
 use crate::stats::Stats;
 
 /// A node's state for pub/sub.
@@ -36,11 +39,11 @@ pub(crate) struct PubSub {
     /// The local subscribers.
     topics: Topics,
     interest: PeerInterest,
-    /// Counts the changes of the local subscriptions. Peers acknowledge it.
-    interest_version: u64,
     direct: DirectTopics,
     causal_buffer: CausalBuffer,
-    gaps: Gaps,
+    /// Indexed by [`Delivery`].
+    gaps: [Gaps; 2],
+    stalls: Stalls,
     /// The topics and payloads that wait for the commit of a transaction or round.
     held: Vec<(Bytes, Bytes)>,
     /// Counts only messages published on this node, so that the numbers of several nodes can be
@@ -49,14 +52,14 @@ pub(crate) struct PubSub {
 }
 
 impl PubSub {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(limits: &Limits, seed: u64) -> Self {
         Self {
-            topics: Topics::new(seed),
+            topics: Topics::new(limits, seed),
             interest: PeerInterest::new(seed),
-            interest_version: 0,
             direct: DirectTopics::default(),
             causal_buffer: CausalBuffer::default(),
-            gaps: Gaps::default(),
+            gaps: Default::default(),
+            stalls: Stalls::default(),
             held: Vec::new(),
             hot_topics: HotNames::default(),
         }
@@ -66,19 +69,26 @@ impl PubSub {
         self.topics.count()
     }
 
+    pub(crate) fn queue_budget(&self) -> &Arc<QueueBudget> {
+        self.topics.budget()
+    }
+
     pub(crate) fn hot_topics(&self) -> &HotNames {
         &self.hot_topics
     }
 
     /// Periodic work of a gossip round.
-    pub(crate) fn tick(&mut self, replica: &Replica) {
+    pub(crate) fn tick(&mut self, replica: &Replica, peers: &mut Peers, stats: &mut Stats) {
         self.hot_topics.end_round();
-        self.notify_gap(replica);
+        self.stalls.handle_round(replica);
+        self.resumption_round(replica, peers, stats);
+        self.notify_gaps(replica);
     }
 
     /// Ends all subscriptions.
-    pub(crate) fn close(&mut self) {
+    pub(crate) fn close(&mut self, peers: &mut Peers) {
         self.topics.close();
+        peers.finish_messages();
     }
 
     pub(crate) fn end_session(&mut self, peers: &mut Peers, session: Owner) {
@@ -94,6 +104,7 @@ impl PubSub {
 
     /// Adds a subscriber. Returns its id, its queue, and the interest version that peers must
     /// acknowledge before delivery is guaranteed.
+    #[allow(clippy::too_many_arguments)] // two are the borrowed parts
     pub(crate) fn subscribe(
         &mut self,
         replica: &Replica,
@@ -102,15 +113,16 @@ impl PubSub {
         name: &[u8],
         handle_id: HandleId,
         session: Owner,
+        delivery: Delivery,
     ) -> Result<(SubscriptionId, Arc<Mailbox<Event>>, u64)> {
         check_topic(replica, name)?;
         replica.limits.check_subscriptions(self.topics.count())?;
-        let mailbox = Arc::new(Mailbox::new(replica.limits.subscriber_queue));
-        let id = self
+        let capacity = replica.limits.subscriber_queue;
+        let (id, mailbox) = self
             .topics
-            .add(kind, name, handle_id, session, Arc::clone(&mailbox));
+            .add(kind, name, handle_id, session, delivery, capacity);
         self.interest_changed(peers, kind, name);
-        Ok((id, mailbox, self.interest_version))
+        Ok((id, mailbox, self.interest_version()))
     }
 
     pub(crate) fn listen(
@@ -120,7 +132,7 @@ impl PubSub {
         kind: SubscriptionKind,
         names: &[&[u8]],
         listener: &Arc<dyn MessageListener>,
-    ) -> Result<(Vec<SubscriptionId>, u64)> {
+    ) -> Result<Vec<SubscriptionId>> {
         for (before, name) in (self.topics.count()..).zip(names) {
             check_topic(replica, name)?;
             replica.limits.check_subscriptions(before)?;
@@ -130,7 +142,7 @@ impl PubSub {
             self.interest_changed(peers, kind, name);
             id
         };
-        Ok((names.iter().map(listen).collect(), self.interest_version))
+        Ok(names.iter().map(listen).collect())
     }
 
     pub(crate) fn unsubscribe(
@@ -174,9 +186,10 @@ impl PubSub {
         topic: &[u8],
         payload: &[u8],
         encoded: Option<&Bytes>,
+        delivery: Delivery,
     ) -> usize {
         if replica.is_staging() {
-            return self.hold_message(replica, topic, payload);
+            return self.hold_message(replica, peers, topic, payload);
         }
         stats.messages_published += 1;
         self.hot_topics.record(topic);
@@ -192,11 +205,15 @@ impl PubSub {
             replica.fence();
             let after = replica.last_seq();
             let message = encoded.get_or_insert_with(|| message::encode(topic, &[payload]));
-            let outcome =
-                peers.send_message(origin, after, message, replica.limits.peer_queue_bytes);
-            if outcome == EnqueueOutcome::Queued {
-                recipients += subscribers as usize;
-                continue;
+            let queue_bytes = replica.limits.peer_queue_bytes;
+            let outcome = peers.send_message(origin, after, message, delivery, queue_bytes);
+            match outcome {
+                EnqueueOutcome::Queued => {
+                    recipients += subscribers as usize;
+                    continue;
+                }
+                EnqueueOutcome::Unreachable => continue,
+                EnqueueOutcome::Full | EnqueueOutcome::TooLong => {}
             }
             let Some(peer) = peers.get_mut(origin) else {
                 continue;
@@ -213,6 +230,9 @@ impl PubSub {
                     limit,
                 });
             }
+        }
+        if peers.take_grown_backlog() {
+            limit_backlogs(replica, peers, stats);
         }
         recipients
     }
@@ -235,6 +255,7 @@ impl PubSub {
 
     pub(crate) fn subscribed(
         &self,
+        peers: &Peers,
         kind: SubscriptionKind,
         is_match: impl Fn(&[u8]) -> bool,
     ) -> BTreeSet<&[u8]> {
@@ -242,24 +263,36 @@ impl PubSub {
             .topics
             .names()
             .map(|(kind, name, _)| (kind, name))
-            .chain(self.interest.names());
+            .chain(self.interest.names(|peer| !peers.is_unlinked(peer)));
         names
             .filter(|(of, name)| *of == kind && is_match(name))
             .map(|(_, name)| &**name)
             .collect()
     }
 
-    pub(crate) fn subscribers(&self, topic: &[u8]) -> usize {
+    pub(crate) fn subscribers(&self, peers: &Peers, topic: &[u8]) -> usize {
         self.topics.subscribers(SubscriptionKind::Topic, topic) as usize
-            + self.interest.subscribers(topic)
+            + self
+                .interest
+                .subscribers(topic, |peer| !peers.is_unlinked(peer))
     }
 
     /// Holds a message until the commit. Returns the number of its subscribers.
-    fn hold_message(&mut self, replica: &mut Replica, topic: &[u8], payload: &[u8]) -> usize {
+    fn hold_message(
+        &mut self,
+        replica: &mut Replica,
+        peers: &Peers,
+        topic: &[u8],
+        payload: &[u8],
+    ) -> usize {
         replica.staged_bytes += size_of::<(Bytes, Bytes)>() + topic.len() + payload.len();
         let message = [topic, payload].map(Bytes::copy_from_slice);
         self.held.push(message.into());
-        let on_peers: u32 = self.interest.subscribed_peers(topic).values().sum();
+        let accepts = |peer: &Peer| peer.is_linked() || peer.outbox().is_holding();
+        let on_peers: u32 = (self.interest.subscribed_peers(topic).iter())
+            .filter(|(origin, _)| peers.get(origin).is_some_and(accepts))
+            .map(|(_, subscribers)| subscribers)
+            .sum();
         self.topics.count_matching(topic) + on_peers as usize
     }
 

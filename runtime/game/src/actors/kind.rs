@@ -539,7 +539,7 @@ impl ActorKind {
     ) -> Result<(), Error> {
         self.services
             .store
-            .publish(self.key("events", id), with_header(header, value))
+            .publish(&self.key("events", id), &with_header(header, value))
             .map(drop)
     }
 

@@ -106,7 +106,6 @@ impl Store {
         hgetall(key: impl Arg) -> Vec<(Bytes, Bytes)>;
         hdel(key: impl Arg, fields: impl Args) -> usize;
         hlen(key: impl Arg) -> usize;
-        publish(topic: impl Arg, message: impl Arg) -> usize;
         watch(key: impl Arg) -> Watch;
     }
 
@@ -186,9 +185,14 @@ impl Store {
         self.0.shared().confirm_replication().await
     }
 
-    /// Subscribes, and waits only for responsive peers. Also returns the interest version.
+    /// Publishes a transient message: an event of an actor must not follow those of its successor.
+    pub(crate) fn publish(&self, topic: &str, message: &[u8]) -> Result<usize, Error> {
+        self.0.publish_transient(topic.as_bytes(), message)
+    }
+
+    /// Subscribes to transient messages, and waits only for responsive peers. Also returns the interest version.
     pub(crate) async fn subscribe(&self, topic: &str) -> Result<(Subscription, u64), Error> {
-        self.0.subscribe_internally(topic.as_bytes(), false).await
+        self.0.subscribe_transient(topic.as_bytes()).await
     }
 
     /// Waits for at most `subscribe_wait` until a node has confirmed an interest version. Returns

@@ -48,16 +48,15 @@ fn subscribe(session: &mut Session, names: Args<'_>, kind: ChannelKind) -> RespR
             .max_arguments
             .max(session.server.settings.limits.max_subscriptions),
     )?;
-    let version = session.subscriptions.add(kind, names, &mut session.out)?;
+    session.subscriptions.add(kind, names, &mut session.out)?;
+    let topics: Vec<Vec<u8>> = names.iter().map(|name| kind.topic(name).into()).collect();
     let server = Arc::clone(&session.server);
     session.pending_subscribe = Some(Box::pin(async move {
         // Clients do not retry a rejected SUBSCRIBE, so wait while the node is loading.
         if server.node.ready().await {
             server
                 .store
-                .wait_until(server.settings.limits.subscribe_wait, |store| {
-                    store.acked_interest_version() >= version
-                })
+                .confirm_subscriptions(kind.subscription_kind(), &topics)
                 .await;
         }
     }));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cluster_harness::cut::{CutNetwork, Switch};
 use cluster_harness::wait::until;
+use futures::StreamExt as _;
 use headcount_cluster::{NodeId, World, rendezvous};
 use redis::aio::MultiplexedConnection;
 
@@ -132,7 +133,8 @@ async fn lock_during_partition(requires: HomeRequires) -> [String; 2] {
     ] {
         assert_eq!(side.query(member).await, "int(1)");
         side.wait_for_reply("PUBSUB NUMSUB news", receivers).await;
-        assert_eq!(side.query("PUBLISH news x").await, receivers);
+        // The message is held for the other side.
+        assert_eq!(side.query("PUBLISH news x").await, "int(3)");
     }
     a.wait_for_reply("SET warm 1 NX", "nil").await;
     let locks = [
@@ -144,6 +146,9 @@ async fn lock_during_partition(requires: HomeRequires) -> [String; 2] {
     for side in [&a, &b, &c] {
         side.wait_for_reply("SCARD lobby", "int(2)").await;
         side.wait_for_reply("PUBSUB NUMSUB news", "int(3)").await;
+    }
+    for subscriber in &mut subscribers {
+        assert_eq!(subscriber.on_message().take(2).count().await, 2);
     }
     locks
 }

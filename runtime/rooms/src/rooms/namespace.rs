@@ -297,13 +297,14 @@ impl Namespace {
                         round: None,
                     })
                 };
+                let charge = self.dispatcher.queue_budget().share(packet.len());
                 let mut result = CommandResult::default();
                 self.sockets.lock().for_each(&filter, |socket| {
                     result.sockets += 1;
                     if volatile {
-                        socket.mailbox.push_if_idle(event());
+                        socket.mailbox.push_if_idle(event(), &charge);
                     } else {
-                        socket.mailbox.push(event());
+                        socket.mailbox.push_shared(event(), &charge);
                     }
                 });
                 result
@@ -417,6 +418,7 @@ impl Namespace {
                     number: round,
                     responder: Some(responder),
                 });
+                let charge = self.dispatcher.queue_budget().share(packet.len());
                 self.sockets.lock().for_each(&filter, |socket| {
                     let round = Some((Arc::clone(&socket.id), Arc::clone(&round)));
                     let packet = Packet {
@@ -424,7 +426,9 @@ impl Namespace {
                         from: from.clone(),
                         round,
                     };
-                    socket.mailbox.push(SocketEvent::Packet(packet));
+                    socket
+                        .mailbox
+                        .push_shared(SocketEvent::Packet(packet), &charge);
                 });
             }
             command @ RoomCommand::Join { .. } => {

@@ -66,6 +66,13 @@ impl MailboxEvent for SocketEvent {
             Self::Gap { .. } | Self::Moved { .. } => 0,
         }
     }
+
+    fn discard(self) {
+        // The last packet of a round sends its reply when it is dropped, which takes locks.
+        if matches!(&self, Self::Packet(packet) if packet.wants_reply()) {
+            executor::spawn(async move { drop(self) });
+        }
+    }
 }
 
 /// A packet for a socket.
@@ -105,7 +112,10 @@ impl Socket {
     ) -> Result<Self, RoomsError> {
         let (id, mailbox): (Arc<str>, _) = (
             id.into(),
-            Arc::new(Mailbox::new(namespace.dispatcher.limits().subscriber_queue)),
+            Mailbox::with_budget(
+                namespace.dispatcher.limits().subscriber_queue,
+                namespace.dispatcher.queue_budget(),
+            ),
         );
         let session = namespace.directory.session(&id);
         let local = LocalSocket {

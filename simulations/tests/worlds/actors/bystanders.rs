@@ -53,7 +53,7 @@ fn a_follower_waits_for_a_slow_host() {
 }
 
 #[test]
-fn only_the_applications_subscriptions_keep_waiting_for_a_paused_node() {
+fn a_paused_node_delays_no_subscription_for_long() {
     run_default(|world| {
         world.pause("n2");
         let task = spawn(world, "n0", async |node| {
@@ -66,6 +66,6 @@ fn only_the_applications_subscriptions_keep_waiting_for_a_paused_node() {
         });
         let (internal, total) = wait_for_task(world, task);
         assert!(internal < secs(1) * 3 / 4, "{internal:?}");
-        assert!(total > internal + secs(1), "{total:?}");
+        assert!(total <= internal + secs(1) / 2, "{total:?}");
     });
 }

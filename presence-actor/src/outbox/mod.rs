@@ -3,10 +3,18 @@
 //!
 //! Operations are not queued: they stay in this node's log, and each message records the operation
 //! after which it was published. A large message that reaches the front moves to the
-//! [chunk queue](crate::chunking). Messages are bounded in bytes, with a separate budget for large
+//! [chunk queue](chunking). Messages are bounded in bytes, with a separate budget for large
 //! ones so that they cannot crowd out small ones. If messages are dropped, the peer is sent a count
 //! of them in their place. Invariant: the queue is private to this module, so its counters always
 //! match its contents.
+//!
+//! Sent messages stay in [`unacked`] until the peer acknowledges them. When the link breaks, unsent
+//! ones move to the [`backlog`], and both are sent on the next link.
+
+mod backlog;
+mod chunking;
+mod topic_item;
+mod unacked;
 
 use std::collections::VecDeque;
 
@@ -14,16 +22,17 @@ use bytes::Bytes;
 use headcount_cluster::codec;
 use headcount_cluster::knobs::Knob;
 
+use self::backlog::Backlog;
+use self::chunking::ChunkQueue;
+use self::topic_item::TopicItem;
+use self::unacked::Unacked;
 use crate::blob::Blob;
 use crate::borrowed_bytes::Raw;
-use crate::chunking::{ChunkItem, ChunkQueue};
 use crate::limits::{MAX_QUEUED_FRAMES, MAX_REASSEMBLED_BYTES, MAX_UNCHUNKED_BYTES};
 use crate::pubsub::interest::SubscriptionKind;
-use crate::pubsub::message;
+use crate::pubsub::message::{self, Delivery};
+use crate::pubsub::missed::max_missed_topics;
 use crate::wire::{self, Frame, SubscriberCount};
-
-/// Maximum number of topics for which drops at one queue position are reported separately.
-const MAX_MISSED_TOPICS: usize = 64;
 
 /// A queue to one peer.
 #[derive(Debug)]
@@ -39,6 +48,20 @@ pub(crate) struct PeerOutbox {
     /// The number of messages in `items`, including drop notices.
     messages: usize,
     dropped: u64,
+    /// `None` for a peer that does not acknowledge messages.
+    unacked: Option<Unacked>,
+    /// Takes the messages from the break of a link until the next one resumes.
+    backlog: Option<Backlog>,
+    ending: Ending,
+}
+
+/// The progress of this node's graceful leave on one link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    NotLeaving,
+    /// The peer has yet to be notified that it has all messages.
+    Draining,
+    Notified,
 }
 
 impl Default for PeerOutbox {
@@ -51,6 +74,9 @@ impl Default for PeerOutbox {
             large_bytes: 0,
             messages: 0,
             dropped: 0,
+            unacked: None,
+            backlog: None,
+            ending: Ending::NotLeaving,
         }
     }
 }
@@ -63,6 +89,8 @@ pub(crate) enum EnqueueOutcome {
     Full,
     /// The peer is older than 0.1.2, and never accepts a message of this length.
     TooLong,
+    /// The peer has no link, and the message is not held for it.
+    Unreachable,
 }
 
 #[derive(Debug)]
@@ -83,16 +111,19 @@ enum OutboxItem {
         count: u32,
         version: u64,
     },
-    /// A message, encoded, and the last of this node's operations before it.
-    Message {
-        after: u64,
-        bytes: Bytes,
-    },
-    /// Messages for which there was no room: of a topic, or of several.
-    Missed {
-        topic: Option<Blob>,
-        count: u64,
-    },
+    Topic(TopicItem),
+}
+
+impl OutboxItem {
+    fn into_topic_item(self) -> Option<TopicItem> {
+        match self {
+            Self::Topic(item) => Some(item),
+            Self::Frame(_)
+            | Self::Barrier { .. }
+            | Self::InterestReset { .. }
+            | Self::Interest { .. } => None,
+        }
+    }
 }
 
 /// When the next item may be sent.
@@ -117,29 +148,70 @@ impl PeerOutbox {
         self.part_bytes = part_bytes;
     }
 
+    /// Keeps sent messages, up to `limit_bytes`, until the peer acknowledges them. Call it for each
+    /// new link to a peer that does so.
+    pub(crate) fn enable_resumption(&mut self, limit_bytes: usize) {
+        self.unacked
+            .get_or_insert_with(|| Unacked::new(limit_bytes));
+        if let Some(backlog) = &mut self.backlog {
+            backlog.is_discarded = false;
+        }
+    }
+
     /// Queues a message after this node's operation `after`, unless its size class (small or large)
     /// would then exceed `cap` bytes. An empty class accepts a message of any length.
     pub(crate) fn enqueue_message(
         &mut self,
         after: u64,
         message: &Bytes,
+        delivery: Delivery,
         cap: usize,
     ) -> EnqueueOutcome {
         let bytes = message.len();
         if bytes > self.max_message_bytes() {
             return EnqueueOutcome::TooLong;
         }
-        let queued = self.queued_bytes_mut(bytes);
-        if *queued > 0 && *queued + bytes > cap {
+        let queued = match self.backlog {
+            Some(_) => self.backlog_bytes(),
+            None => *self.queued_bytes_mut(bytes),
+        };
+        if queued > 0 && queued + bytes > cap {
             return EnqueueOutcome::Full;
         }
-        *queued += bytes;
-        self.messages += 1;
-        self.items.push_back(OutboxItem::Message {
+        self.push(TopicItem::Message {
             after,
             bytes: message.clone(),
+            delivery,
         });
         EnqueueOutcome::Queued
+    }
+
+    /// Holds a message for a peer without a link. The caller limits the backlogs afterwards.
+    pub(crate) fn hold_message(&mut self, after: u64, message: &Bytes) -> EnqueueOutcome {
+        if !self.is_holding() {
+            if let Some(backlog) = &mut self.backlog {
+                backlog.add_missed(message::topic_of(message));
+            }
+            return EnqueueOutcome::Unreachable;
+        }
+        self.enqueue_message(after, message, Delivery::Resumable, usize::MAX)
+    }
+
+    /// Whether messages are held until a link resumes.
+    pub(crate) fn is_holding(&self) -> bool {
+        self.backlog.as_ref().is_some_and(|it| !it.is_discarded)
+    }
+
+    #[inline]
+    fn push(&mut self, item: TopicItem) {
+        if let Some(backlog) = &mut self.backlog {
+            return backlog.push(item);
+        }
+        if let TopicItem::Message { bytes, .. } = &item {
+            *self.queued_bytes_mut(bytes.len()) += bytes.len();
+        }
+        self.messages += 1;
+        self.items.push_back(OutboxItem::Topic(item));
     }
 
     /// The longest message that the peer takes, its topic included.
@@ -167,28 +239,28 @@ impl PeerOutbox {
 
     /// Queues a notice that a message on a topic was dropped at this position.
     pub(crate) fn enqueue_missed(&mut self, topic: &[u8]) {
-        let max_topics = Knob::MissedTopics.cap(MAX_MISSED_TOPICS);
+        if let Some(backlog) = &mut self.backlog {
+            return backlog.add_missed(topic);
+        }
+        let max_topics = max_missed_topics();
         let recent = self.items.iter().rev().take(max_topics);
         let is_at_limit = recent
-            .take_while(|item| matches!(item, OutboxItem::Missed { .. }))
+            .take_while(|item| matches!(item, OutboxItem::Topic(TopicItem::Missed { .. })))
             .count()
             == max_topics;
         match self.items.back_mut() {
-            Some(OutboxItem::Missed { topic: same, count })
+            Some(OutboxItem::Topic(TopicItem::Missed { topic: same, count }))
                 if same.as_ref().is_none_or(|same| **same == *topic) =>
             {
                 *count += 1;
             }
-            Some(OutboxItem::Missed { topic, count }) if is_at_limit => {
+            Some(OutboxItem::Topic(TopicItem::Missed { topic, count })) if is_at_limit => {
                 (*topic, *count) = (None, *count + 1);
             }
-            _ => {
-                self.messages += 1;
-                self.items.push_back(OutboxItem::Missed {
-                    topic: Some(topic.into()),
-                    count: 1,
-                });
-            }
+            _ => self.push(TopicItem::Missed {
+                topic: Some(topic.into()),
+                count: 1,
+            }),
         }
     }
 
@@ -256,29 +328,112 @@ impl PeerOutbox {
         self.len() - self.messages > Knob::QueuedFrames.cap(MAX_QUEUED_FRAMES)
     }
 
-    /// Discards the queue after the link has closed. Returns the number of messages lost.
-    pub(crate) fn clear(&mut self) -> u64 {
-        let queued = self
-            .items
-            .iter()
-            .filter(|item| matches!(item, OutboxItem::Message { .. }))
-            .count() as u64;
-        let lost = queued + self.chunks.messages();
-        *self = Self {
-            dropped: self.dropped + lost,
-            ..Self::default()
+    /// The memory of the messages that wait for an acknowledgement or for a link to resume.
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        self.unacked.as_ref().map_or(0, Unacked::bytes)
+            + self.backlog.as_ref().map_or(0, Backlog::bytes)
+    }
+
+    /// Whether a message has yet to be acknowledged, or the link has yet to resume.
+    pub(crate) fn awaits_receipt(&self) -> bool {
+        self.backlog.is_some() || self.backlog_bytes() > 0
+    }
+
+    /// Empties the queue after the link has closed, and moves the resumable messages to the backlog.
+    /// Returns the number of messages lost.
+    pub(crate) fn handle_link_down(&mut self) -> u64 {
+        let queued = std::mem::take(&mut self.items)
+            .into_iter()
+            .filter_map(OutboxItem::into_topic_item);
+        let unsent = std::mem::take(&mut self.chunks).into_items().chain(queued);
+        (self.small_bytes, self.large_bytes, self.messages) = (0, 0, 0);
+        if self.ending == Ending::Notified {
+            self.ending = Ending::Draining;
+        }
+        let lost = if self.unacked.is_some() {
+            let backlog = self.backlog.get_or_insert_default();
+            unsent.for_each(|item| backlog.push(item));
+            backlog.drop_transient()
+        } else {
+            unsent.filter(TopicItem::is_message).count() as u64
         };
+        self.dropped += lost;
         lost
+    }
+
+    /// Stops holding messages for a peer without a link. Returns the number of unsent ones.
+    pub(crate) fn discard_backlog(&mut self) -> u64 {
+        if let Some(unacked) = &mut self.unacked {
+            unacked.discard();
+        }
+        let lost = self.backlog.as_mut().map_or(0, Backlog::discard);
+        self.dropped += lost;
+        lost
+    }
+
+    /// Discards all messages, and counts those that are sent from zero. Returns the number of unsent ones.
+    pub(crate) fn restart(&mut self) -> u64 {
+        let lost = self.handle_link_down() + self.discard_backlog();
+        self.unacked = None;
+        lost
+    }
+
+    /// Handles the peer's count of received messages. The first after a break resumes the link.
+    pub(crate) fn handle_receipt(&mut self, count: u64) {
+        let Some(unacked) = &mut self.unacked else {
+            return;
+        };
+        let Some(backlog) = self.backlog.take() else {
+            return unacked.acknowledge(count);
+        };
+        for item in unacked.rewind(count).chain(backlog.into_items()) {
+            self.push(item);
+        }
+        self.request_receipt_if_due();
+    }
+
+    /// Notifies the peer once it has been sent all messages, because this node is leaving.
+    pub(crate) fn finish(&mut self) {
+        self.ending = Ending::Draining;
+        self.request_receipt_if_due();
+    }
+
+    #[inline]
+    fn record_sent(&mut self, item: TopicItem) {
+        if let TopicItem::Message { bytes, .. } = &item {
+            *self.queued_bytes_mut(bytes.len()) -= bytes.len();
+        }
+        if let Some(unacked) = &mut self.unacked {
+            unacked.push(item);
+        }
+    }
+
+    #[inline]
+    fn request_receipt_if_due(&mut self) {
+        let Some(unacked) = self.unacked.as_mut().filter(|_| self.backlog.is_none()) else {
+            return;
+        };
+        let is_last =
+            self.ending == Ending::Draining && self.messages == 0 && self.chunks.is_empty();
+        if is_last {
+            self.ending = Ending::Notified;
+            self.send(&Frame::ReceiptRequest { is_last });
+        } else if unacked.take_request() {
+            let request = wire::encode(&Frame::ReceiptRequest { is_last });
+            self.items.push_front(OutboxItem::Frame(request));
+        }
     }
 
     /// When the next item may be sent; `None` if the queue is empty.
     pub(crate) fn due(&self) -> Option<Due> {
         self.items.front().map(|item| match item {
-            OutboxItem::Message { after, .. } | OutboxItem::Barrier { after } => Due::After(*after),
+            OutboxItem::Topic(TopicItem::Message { after, .. }) | OutboxItem::Barrier { after } => {
+                Due::After(*after)
+            }
             OutboxItem::Frame(_)
             | OutboxItem::InterestReset { .. }
             | OutboxItem::Interest { .. }
-            | OutboxItem::Missed { .. } => Due::Now,
+            | OutboxItem::Topic(TopicItem::Missed { .. }) => Due::Now,
         })
     }
 
@@ -286,28 +441,36 @@ impl PeerOutbox {
     /// that were published before this node's operation `before`.
     pub(crate) fn take(&mut self, before: u64, frame_bytes: usize) -> Option<Vec<u8>> {
         while self.move_to_chunk_queue(before) || self.pass_barrier(before) {}
-        let frame = match self.items.front()? {
-            OutboxItem::Frame(_) | OutboxItem::Missed { .. } => match self.items.pop_front()? {
-                OutboxItem::Missed { topic, count } => {
-                    self.messages -= 1;
-                    wire::encode(&Frame::Missed { topic, count })
-                }
-                OutboxItem::Frame(frame) => frame,
-                OutboxItem::InterestReset { .. }
-                | OutboxItem::Interest { .. }
-                | OutboxItem::Barrier { .. }
-                | OutboxItem::Message { .. } => {
-                    return None;
-                }
-            },
+        let frame = match self.items.front_mut()? {
+            OutboxItem::Frame(frame) => {
+                let frame = std::mem::take(frame);
+                self.items.pop_front();
+                frame
+            }
+            OutboxItem::Topic(TopicItem::Missed { topic, count }) => {
+                let (topic, count) = (topic.clone(), *count);
+                let item = self.pop_topic_item()?;
+                self.record_sent(item);
+                wire::encode(&Frame::Missed { topic, count })
+            }
             OutboxItem::InterestReset { .. } | OutboxItem::Interest { .. } => {
                 self.take_interest(frame_bytes)
             }
-            OutboxItem::Message { .. } => self.take_messages(before, frame_bytes)?,
+            OutboxItem::Topic(TopicItem::Message { .. }) => {
+                self.take_messages(before, frame_bytes)?
+            }
             OutboxItem::Barrier { .. } => return None,
         };
         self.record_overtake(frame.len());
+        self.request_receipt_if_due();
         Some(frame)
+    }
+
+    /// Takes the first item, which is a message or a drop notice.
+    #[inline]
+    fn pop_topic_item(&mut self) -> Option<TopicItem> {
+        self.messages -= 1;
+        self.items.pop_front()?.into_topic_item()
     }
 
     /// Makes the items that are queued next follow a local operation.
@@ -334,8 +497,9 @@ impl PeerOutbox {
     /// The next part of a large message, or what waits behind one.
     pub(crate) fn take_part(&mut self) -> Option<Vec<u8>> {
         let (frame, done) = self.chunks.take(self.part_bytes)?;
-        if let Some(ChunkItem::Message { bytes, .. }) = done {
-            *self.queued_bytes_mut(bytes.len()) -= bytes.len();
+        if let Some(item) = done {
+            self.record_sent(item);
+            self.request_receipt_if_due();
         }
         Some(frame)
     }
@@ -344,23 +508,20 @@ impl PeerOutbox {
     /// did.
     fn move_to_chunk_queue(&mut self, before: u64) -> bool {
         let topic = match self.items.front() {
-            Some(OutboxItem::Message { after, bytes })
+            Some(OutboxItem::Topic(TopicItem::Message { after, bytes, .. }))
                 if *after < before && self.needs_chunk_queue(bytes) =>
             {
                 message::topic_of(bytes)
             }
-            Some(OutboxItem::Missed {
+            Some(OutboxItem::Topic(TopicItem::Missed {
                 topic: Some(topic), ..
-            }) if self.chunks.blocks_topic(topic) => topic,
+            })) if self.chunks.blocks_topic(topic) => topic,
             _ => return false,
         };
         let topic = Blob::from(topic);
-        let item = match self.items.pop_front() {
-            Some(OutboxItem::Message { after, bytes }) => ChunkItem::Message { after, bytes },
-            Some(OutboxItem::Missed { count, .. }) => ChunkItem::Missed { count },
-            _ => return false,
+        let Some(item) = self.pop_topic_item() else {
+            return false;
         };
-        self.messages -= 1;
         self.chunks.push(topic, item);
         true
     }
@@ -412,12 +573,13 @@ impl PeerOutbox {
         let (mut count, mut body_bytes, mut last) = (0, 0, 0);
         for item in &self.items {
             match item {
-                OutboxItem::Message { after, bytes }
+                OutboxItem::Topic(TopicItem::Message { after, bytes, .. })
                     if *after < before
                         && (count == 0 || body_bytes < frame_bytes)
                         && !self.needs_chunk_queue(bytes) =>
                 {
-                    last = *after;
+                    // A resent large message may follow a small one that had overtaken it.
+                    last = last.max(*after);
                     count += 1;
                     body_bytes += bytes.len();
                 }
@@ -427,11 +589,11 @@ impl PeerOutbox {
         let mut frame = wire::encode(&Frame::Messages { after: last, count });
         frame.reserve(body_bytes);
         for _ in 0..count {
-            if let Some(OutboxItem::Message { bytes, .. }) = self.items.pop_front() {
-                *self.queued_bytes_mut(bytes.len()) -= bytes.len();
-                self.messages -= 1;
-                frame.extend_from_slice(&bytes);
+            let item = self.pop_topic_item()?;
+            if let TopicItem::Message { bytes, .. } = &item {
+                frame.extend_from_slice(bytes);
             }
+            self.record_sent(item);
         }
         (count > 0).then_some(frame)
     }

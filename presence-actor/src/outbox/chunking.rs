@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
 use headcount_cluster::knobs::Knob;
 
+use super::topic_item::TopicItem;
 use crate::blob::Blob;
 use crate::limits::MAX_OVERTAKING_BYTES;
 use crate::pubsub::direct::REPLY_TOPIC;
@@ -17,8 +17,8 @@ use crate::wire::{self, Frame};
 
 /// The queue of large messages and of those waiting behind them, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct ChunkQueue {
-    items: VecDeque<(Blob, ChunkItem)>,
+pub(super) struct ChunkQueue {
+    items: VecDeque<(Blob, TopicItem)>,
     /// How many of them each topic has.
     topics: BTreeMap<Blob, usize>,
     /// Bytes of the first message that have been sent.
@@ -27,39 +27,28 @@ pub(crate) struct ChunkQueue {
     overtaking_bytes: usize,
 }
 
-#[derive(Debug)]
-pub(crate) enum ChunkItem {
-    /// A message, encoded, and the last of this node's operations before it.
-    Message { after: u64, bytes: Bytes },
-    /// `count` messages were dropped at this position.
-    Missed { count: u64 },
-}
-
 impl ChunkQueue {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
     /// Whether a message on this topic must queue behind a large one.
-    pub(crate) fn blocks_topic(&self, topic: &[u8]) -> bool {
+    pub(super) fn blocks_topic(&self, topic: &[u8]) -> bool {
         topic != REPLY_TOPIC && self.topics.contains_key(topic)
     }
 
-    pub(crate) fn push(&mut self, topic: Blob, item: ChunkItem) {
+    pub(super) fn push(&mut self, topic: Blob, item: TopicItem) {
         *self.topics.entry(topic.clone()).or_default() += 1;
         self.items.push_back((topic, item));
     }
 
-    /// The number of queued messages, including a partly sent one.
-    pub(crate) fn messages(&self) -> u64 {
-        self.items
-            .iter()
-            .filter(|(_, item)| matches!(item, ChunkItem::Message { .. }))
-            .count() as u64
+    /// The queued items, including a partly sent one.
+    pub(super) fn into_items(self) -> impl Iterator<Item = TopicItem> {
+        self.items.into_iter().map(|(_, item)| item)
     }
 
     /// Records that a frame overtook the chunk queue.
-    pub(crate) fn record_overtake(&mut self, bytes: usize) {
+    pub(super) fn record_overtake(&mut self, bytes: usize) {
         self.overtaking_bytes = if self.is_empty() {
             0
         } else {
@@ -69,19 +58,19 @@ impl ChunkQueue {
 
     /// Whether enough bytes have overtaken the queue that a part must be sent, however busy the
     /// link is.
-    pub(crate) fn is_due(&self) -> bool {
+    pub(super) fn is_due(&self) -> bool {
         self.overtaking_bytes >= Knob::OvertakingBytes.cap(MAX_OVERTAKING_BYTES)
     }
 
     /// Returns the next frame, and the item if that frame completes it.
-    pub(crate) fn take(&mut self, part_bytes: usize) -> Option<(Vec<u8>, Option<ChunkItem>)> {
+    pub(super) fn take(&mut self, part_bytes: usize) -> Option<(Vec<u8>, Option<TopicItem>)> {
         self.overtaking_bytes = 0;
-        let (topic, item) = self.items.front()?;
+        let (_, item) = self.items.front()?;
         let (after, bytes) = match item {
-            ChunkItem::Message { after, bytes } => (*after, bytes),
-            ChunkItem::Missed { count } => {
+            TopicItem::Message { after, bytes, .. } => (*after, bytes),
+            TopicItem::Missed { topic, count } => {
                 let frame = wire::encode(&Frame::Missed {
-                    topic: Some(topic.clone()),
+                    topic: topic.clone(),
                     count: *count,
                 });
                 return Some((frame, self.pop()));
@@ -95,7 +84,7 @@ impl ChunkQueue {
         Some((frame, if is_last { self.pop() } else { None }))
     }
 
-    fn pop(&mut self) -> Option<ChunkItem> {
+    fn pop(&mut self) -> Option<TopicItem> {
         self.sent_bytes = 0;
         let (topic, item) = self.items.pop_front()?;
         if let Some(count) = self.topics.get_mut(&topic) {
