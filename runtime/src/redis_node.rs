@@ -15,6 +15,7 @@ use headcount_presence::Error;
 use headcount_redis::{
     Membership, RedisBuilder, RedisMember, RedisMembers, RedisPresence, RedisStats,
 };
+use headcount_rooms::Application;
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use headcount_rpc::Requests;
 
@@ -115,6 +116,7 @@ impl RedisNode {
         let store = DirectoryStore::Redis(self.presence(), inner.rooms_prefix.clone());
         (self.namespaces)
             .open(
+                &Application::default(),
                 namespace.as_ref(),
                 inner.me.clone(),
                 store,

@@ -11,4 +11,4 @@ export { type Assignment, type AssignmentData, type AssignmentHandler, GameServe
 export { Players, PlayerSession } from "./players.js";
 export type { Bytes, NodeOptions, Time } from "./options.js";
 export { type Change, type Data, type Ending, type Others, Presence, type PresenceDiff, type Session, type Sessions } from "./presence.js";
-export { Chosen, type Hears, Rooms, RoomSocket, type SocketCallbacks, type SocketInfo } from "./rooms.js";
+export { Chosen, type Hears, Rooms, type RoomsOptions, RoomSocket, type SocketCallbacks, type SocketInfo } from "./rooms.js";

@@ -82,8 +82,8 @@ export interface Native {
   online(node: number, accounts: string[]): [string, string][];
   followPlayers(node: number, accounts: string[], stream: number): void;
 
-  openRooms(node: number, namespace: string, call: number): number;
-  connectSocket(rooms: number, id: string, data: Data, stream: number): void;
+  openRooms(node: number, namespace: string, call: number, application: string | undefined): number;
+  connectSocket(rooms: number, id: string, data: Data, stream: number, wantsGaps: boolean): void;
   joinRooms(socket: number, rooms: string[]): void;
   leaveRooms(socket: number, rooms: string[]): void;
   disconnectSocket(socket: number): void;
@@ -144,8 +144,8 @@ export interface Native {
 
   openEmitter(cluster: string, key: string | undefined, nodes: string[], wake: () => void, call: number): number;
   takeForEmitter(emitter: number): NativeValue[];
-  order(emitter: number, namespace: string, to: string[], except: string[], operation: string, args: string[], call: number): void;
-  emitPacket(emitter: number, namespace: string, to: string[], except: string[], isVolatile: boolean, packet: Data, call: number): void;
+  order(emitter: number, namespace: string, to: string[], except: string[], operation: string, args: string[], call: number, application: string): void;
+  emitPacket(emitter: number, namespace: string, to: string[], except: string[], isVolatile: boolean, packet: Data, call: number, application: string): void;
   askServer(emitter: number, name: string, request: Data, call: number): void;
   emitToServers(emitter: number, topic: string, event: Data, call: number): void;
   reservedEvents(): string[];

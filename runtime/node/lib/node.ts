@@ -12,7 +12,7 @@ import { Matchmaking } from "./matchmaking.js";
 import { Players } from "./players.js";
 import { type Ending, Presence } from "./presence.js";
 import { RoomHost } from "./room-host.js";
-import { Rooms } from "./rooms.js";
+import { Rooms, type RoomsOptions } from "./rooms.js";
 
 /** The default timeout for requests and `save`, in milliseconds. */
 const DEFAULT_TIMEOUT_MS = 5_000;
@@ -80,6 +80,8 @@ export class Node extends EventEmitter<NodeEvents> {
   readonly beforeLeave = new Set<() => void>();
   readonly #id: number;
   readonly #dispatcher: Dispatcher;
+  /** The work that `leave` waits for. */
+  readonly #delays = new Set<Promise<unknown>>();
   #leaving?: Promise<string>;
 
   private constructor(id: number, dispatcher: Dispatcher) {
@@ -157,8 +159,8 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /** Opens a namespace of rooms, such as `"/"`, for sending packets to sockets on any node. */
-  rooms(namespace: string): Promise<Rooms> {
-    return this.openRooms(namespace, Rooms);
+  rooms(namespace: string, options: RoomsOptions = {}): Promise<Rooms> {
+    return this.openRooms(namespace, Rooms, options.application);
   }
 
   /** Acquires a cluster-wide lock, waiting until it is available. Waiters on all nodes get it in the order of their calls. */
@@ -182,9 +184,9 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /** @internal */
-  async openRooms<Opened>(namespace: string, Constructor: new (id: number, dispatcher: Dispatcher) => Opened): Promise<Opened> {
+  async openRooms<Opened>(namespace: string, Constructor: new (id: number, dispatcher: Dispatcher) => Opened, application: string | undefined): Promise<Opened> {
     const call = nextCallId();
-    const rooms = native.openRooms(this.#id, namespace, call);
+    const rooms = native.openRooms(this.#id, namespace, call, application);
     await this.#dispatcher.waitFor(call);
     return new Constructor(rooms, this.#dispatcher);
   }
@@ -267,7 +269,14 @@ export class Node extends EventEmitter<NodeEvents> {
     return (this.#leaving ??= this.#leave());
   }
 
+  /** @internal Makes `leave` wait for work that ends soon, and does not fail. */
+  delayLeave(work: Promise<unknown>): void {
+    this.#delays.add(work);
+    void work.then(() => this.#delays.delete(work));
+  }
+
   async #leave(): Promise<string> {
+    for (const work of this.#delays) await work;
     const flushed = this.#dispatcher.order.flush(FLUSH_TIMEOUT_MS);
     if (flushed) await flushed;
     if (this.#dispatcher.isClosed) return "it had stopped before";

@@ -15,12 +15,19 @@ export interface SocketInfo {
 /** The callbacks of a connected client. */
 export interface SocketCallbacks {
   packet(packet: string): void;
+  /** Called when packets may have been lost, with their number if it is known. Without it, a warning is emitted. */
+  gap?(missed: number | undefined): void;
   /** Called when the socket is disconnected from elsewhere, or its node stops. Its `disconnectReason` says which. */
   end?(): void;
 }
 
 /** The former name of {@link SocketCallbacks}. */
 export type Hears = SocketCallbacks;
+
+export interface RoomsOptions {
+  /** The application, which has its own sockets and rooms. It is the Socket.IO adapter's option `key`. Default: `"socket.io"`. */
+  application?: string;
+}
 
 /** A room name. A number is converted to a string. */
 export type Room = string | number;
@@ -114,15 +121,18 @@ export class Chosen {
 
 /** A namespace of rooms. Used as a selection, it selects all of its sockets. */
 export class Rooms extends Chosen {
+  #hasWarned = false;
+
   /** Registers a client with this node. Each connection needs a unique id. */
   connect(id: string, callbacks: SocketCallbacks, data: Data = ""): RoomSocket {
     const socket = nextCallId();
-    native.connectSocket(this.handle, id, data, socket);
+    native.connectSocket(this.handle, id, data, socket, true);
     const connected = new RoomSocket(id, socket, this.dispatcher);
     this.dispatcher.listen(socket, {
       item: (packet) => {
+        if (typeof packet === "number") invokeCallback(() => (callbacks.gap ? callbacks.gap(packet || undefined) : this.#warnOfGap()));
         // An array reports a change of rooms, which can be queried instead.
-        if (!Array.isArray(packet)) invokeCallback(() => callbacks.packet(String(packet)));
+        else if (!Array.isArray(packet)) invokeCallback(() => callbacks.packet(String(packet)));
       },
       end: () => {
         connected.disconnectReason = this.dispatcher.isClosed ? "nodeStopped" : "requested";
@@ -130,5 +140,10 @@ export class Rooms extends Chosen {
       },
     });
     return connected;
+  }
+
+  #warnOfGap(): void {
+    if (!this.#hasWarned) process.emitWarning("sockets may have missed packets; pass a `gap` callback to `connect` to handle that", "headcount");
+    this.#hasWarned = true;
   }
 }

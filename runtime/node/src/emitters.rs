@@ -88,10 +88,12 @@ fn lookup(emitter_id: u32) -> Result<(Emitter, Arc<EventQueue>), CodedError> {
 /// Selects the sockets in the rooms `to`, or all sockets if it is empty.
 fn selection(
     emitter: &Emitter,
+    application: Option<String>,
     namespace: String,
     to: Vec<String>,
     except: Vec<String>,
 ) -> Selection<Emitter> {
+    let emitter = emitter.application(application.unwrap_or_default());
     let all = emitter.namespace(namespace).all().except(except);
     if to.is_empty() { all } else { all.to(to) }
 }
@@ -121,6 +123,7 @@ pub fn ask_server(
 /// Sends a packet to the sockets in the rooms `to`, or to all sockets if it is empty. The result is
 /// their number.
 #[napi]
+#[allow(clippy::too_many_arguments)]
 pub fn emit_packet(
     emitter_id: u32,
     namespace: String,
@@ -129,9 +132,10 @@ pub fn emit_packet(
     is_volatile: bool,
     packet: Data,
     call: CallId,
+    application: Option<String>,
 ) -> Result<(), CodedError> {
     let (emitter, queue) = lookup(emitter_id)?;
-    let selected = selection(&emitter, namespace, to, except);
+    let selected = selection(&emitter, application, namespace, to, except);
     let selected = if is_volatile {
         selected.volatile()
     } else {
@@ -179,6 +183,7 @@ pub fn reserved_events() -> Vec<String> {
 /// Runs `join`, `leave`, `disconnect`, `count` or `fetch` on the sockets in the rooms `to`, or on
 /// all sockets if it is empty.
 #[napi]
+#[allow(clippy::too_many_arguments)]
 pub fn order(
     emitter_id: u32,
     namespace: String,
@@ -187,9 +192,10 @@ pub fn order(
     operation: String,
     arguments: Vec<String>,
     call: CallId,
+    application: Option<String>,
 ) -> Result<(), CodedError> {
     let (emitter, queue) = lookup(emitter_id)?;
-    let selected = selection(&emitter, namespace, to, except);
+    let selected = selection(&emitter, application, namespace, to, except);
     RUNTIME.spawn(async move {
         let result = match operation.as_str() {
             "join" => selected.join(arguments).await.map(|()| ReturnValue::Null),

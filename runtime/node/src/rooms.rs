@@ -61,7 +61,12 @@ fn with_rooms<R>(
 
 /// Opens a namespace and returns its number. `call` completes once it is open.
 #[napi]
-pub fn open_rooms(node: u32, namespace: String, call: CallId) -> Result<u32, CodedError> {
+pub fn open_rooms(
+    node: u32,
+    namespace: String,
+    call: CallId,
+    application: Option<String>,
+) -> Result<u32, CodedError> {
     let (node, queue) = nodes::lookup(node)?;
     let rooms = Arc::new(OnceLock::new());
     let runtime = node.runtime().clone();
@@ -71,7 +76,9 @@ pub fn open_rooms(node: u32, namespace: String, call: CallId) -> Result<u32, Cod
         runtime: runtime.clone(),
     };
     runtime.spawn(async move {
-        let opened = node.rooms(namespace).await;
+        let opened = node
+            .application_rooms(application.unwrap_or_default(), namespace)
+            .await;
         drop(node);
         let result = opened.map(|opened| {
             // This is the only place that sets it.
@@ -96,14 +103,15 @@ pub fn close_rooms(rooms: u32) {
 /// Registers a local socket and its `data` with all nodes.
 ///
 /// Operations from Rust servers and emitters arrive as items of `stream`: a packet, or the rooms
-/// that the socket was added to (1) or removed from (0). The stream ends when they disconnect the
-/// socket.
+/// that the socket was added to (1) or removed from (0). If it `wants_gaps`, a number reports lost
+/// packets, where zero means an unknown count. The stream ends when they disconnect the socket.
 #[napi]
 pub fn connect_socket(
     rooms: u32,
     id: String,
     data: Data,
     stream: CallId,
+    wants_gaps: Option<bool>,
 ) -> Result<(), CodedError> {
     with_rooms(rooms, |rooms, open| {
         let socket = rooms.connect_with_moves(&id, data).now_or_never();
@@ -133,6 +141,9 @@ pub fn connect_socket(
                             ReturnValue::Number(f64::from(u8::from(joined))),
                             ReturnValue::List(rooms),
                         ])
+                    }
+                    SocketEvent::Gap { missed } if wants_gaps == Some(true) => {
+                        ReturnValue::Number(missed as f64)
                     }
                     _ => continue,
                 };

@@ -43,6 +43,7 @@ use headcount_game::actors::{Actors, Hosted, Matchmaking};
 use headcount_game::leaderboard::Leaderboard;
 use headcount_game::lease::NodeServices;
 use headcount_game::{Lock, Players};
+use headcount_rooms::Application;
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{Asked, Dispatcher, Requests};
@@ -164,11 +165,35 @@ impl Node {
     /// # Errors
     /// [`RoomsError::BadName`], [`RoomsError::Serve`].
     pub async fn rooms(&self, namespace: impl AsRef<str>) -> Result<Rooms, RoomsError> {
+        self.open_rooms(Application::default(), namespace.as_ref())
+            .await
+    }
+
+    /// Like [`rooms`](Self::rooms), for one of several applications in this cluster. Applications
+    /// have separate sockets and rooms. The default one is `"socket.io"`, and a Socket.IO server in
+    /// Node.js belongs to the one that its adapter's option `key` names.
+    ///
+    /// # Errors
+    /// [`RoomsError::BadName`], [`RoomsError::Serve`].
+    pub async fn application_rooms(
+        &self,
+        application: impl AsRef<str>,
+        namespace: impl AsRef<str>,
+    ) -> Result<Rooms, RoomsError> {
+        self.open_rooms(Application::new(application.as_ref()), namespace.as_ref())
+            .await
+    }
+
+    async fn open_rooms(
+        &self,
+        application: Application,
+        namespace: &str,
+    ) -> Result<Rooms, RoomsError> {
         let store = DirectoryStore::Cluster(self.presence());
         let me = self.me().node;
         let opening = self
             .namespaces
-            .open(namespace.as_ref(), me, store, &self.dispatcher);
+            .open(&application, namespace, me, store, &self.dispatcher);
         self.with_own_tasks(Box::pin(opening)).await
     }
 

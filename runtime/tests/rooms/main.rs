@@ -5,6 +5,7 @@
 //! - `packets`: recipients and ordering
 //! - `queries`: queries about sockets and rooms from any node; change events
 //! - `emitter`: packets from a process that is not a node
+//! - `applications`: separate sockets and rooms in one cluster
 //! - `cleanup`: cleanup after sockets and nodes end
 //! - `limits`: invalid input, and very many sockets and rooms
 //! - `socketio`: the adapter for `socketioxide`
@@ -31,6 +32,7 @@ macro_rules! cases {
     };
 }
 
+mod applications;
 mod backend;
 mod cleanup;
 mod clients;

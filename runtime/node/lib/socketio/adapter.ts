@@ -6,35 +6,37 @@ import { type BroadcastOptions, Adapter, ClusterAdapter, type ClusterMessage, ty
 import { invokeCallback } from "../dispatcher.js";
 import type { HeadcountError } from "../errors.js";
 import type { Node, NodeSource } from "../node.js";
+import type { NodeOptions } from "../options.js";
 import { type BatchReader, isBatch, readBatch } from "./batch.js";
-import { decode, tryDecode, encode } from "./codec.js";
-import { type Command, type EmitRequest, decodeBatch } from "./emitter-requests.js";
+import { decode, encode } from "./codec.js";
+import { Departures } from "./departures.js";
+import { EmitterCommands } from "./emitter-commands.js";
 import { checkEvent, checkServerEvent } from "./events.js";
 import { Inbox } from "./inbox.js";
 import { Membership } from "./membership.js";
 import { MessageLog } from "./message-log.js";
-import { type Broadcast, EVENT, type Envelope, GREETING, type Message, type Options, type Packet, type ResendRequest, type RoomInterval, type Unaddressed, isPlainBroadcast, decodeEnvelope, encodeEnvelope } from "./messages.js";
+import { type Broadcast, EVENT, type Envelope, GREETING, type Message, type Options, type Packet, type Reply, type ResendRequest, type RoomInterval, type Unaddressed, isExpired, isPlainBroadcast, isTransient, decodeEnvelope, encodeEnvelope } from "./messages.js";
+import { RUN_ID_BYTES } from "./node-inbox.js";
+import { type AdapterOptions, parseArguments } from "./options.js";
 import { Outbox } from "./outbox.js";
 import { Reconciliation } from "./reconciliation.js";
 import { RoomMap, RoomSet, storedForm } from "./room-names.js";
 import { SendBuffer } from "./send-buffer.js";
-import { Servers } from "./servers.js";
+import { type Server, Servers } from "./servers.js";
 import { type StoredSession, Sessions } from "./sessions.js";
-import { type AdapterOptions, SharedNode } from "./shared.js";
+import { SharedNode } from "./shared.js";
 import type { SocketListener } from "./sockets.js";
+import { detectStalls } from "./stalls.js";
 import { tryOrWarn, warn, firstLine } from "./warnings.js";
 
 /** The size of a reply with resent messages, in bytes. */
 const RESEND_BYTES = 256 * 1024;
 
-/** The default timeout for replies from other servers, in milliseconds. */
-const DEFAULT_REQUEST_TIMEOUT_MS = 5_000;
+/** The time after which a volatile packet is late, in milliseconds. A request has at least as long. */
+const VOLATILE_LIFETIME_MS = 1_000;
 
 /** The timeout for greetings and recovery requests, in milliseconds. It is short because a client is waiting. */
 const RECOVERY_TIMEOUT_MS = 1_000;
-
-/** How long an emitter's next call waits for a stalled server to receive the earlier events, in milliseconds. */
-const FLUSH_TIMEOUT_MS = 1_000;
 
 /** A Socket.IO socket. */
 interface Client {
@@ -61,6 +63,7 @@ const fromJson = ({ rooms, except, flags }: Options): BroadcastOptions => ({ roo
 
 /** The socket details that a server reports. */
 interface SocketDetails {
+  id: SocketId;
   data: unknown;
 }
 
@@ -90,15 +93,17 @@ function acknowledgementTimeout(received: number, missing: number): Error {
  *
  * It starts a node with the given options, or uses an existing node, which the caller must then shut down.
  */
-export function createAdapter(source: NodeSource = {}, options: AdapterOptions = {}): (namespace: unknown) => HeadcountAdapter {
-  const shared = new SharedNode(source, options);
+export function createAdapter(source: NodeSource | (NodeOptions & AdapterOptions) = {}, options: AdapterOptions = {}): (namespace: unknown) => HeadcountAdapter {
+  const parsed = parseArguments(source, options);
+  const shared = new SharedNode(parsed.source, parsed.settings);
+  detectStalls();
   // Socket.IO calls this with `new`, so it cannot be an arrow function.
   return function (namespace) {
     return new HeadcountAdapter(namespace as Namespace, shared);
   };
 }
 
-/** The adapter of one namespace. It emits `missed-packets` when messages from other servers are lost for good. */
+/** The adapter of one namespace. It emits `missed-packets` when messages from other servers are or may be lost for good. */
 export class HeadcountAdapter extends ClusterAdapter {
   readonly #namespace: Namespace;
   readonly #shared: SharedNode;
@@ -108,14 +113,19 @@ export class HeadcountAdapter extends ClusterAdapter {
   readonly #reconciliation: Reconciliation;
   readonly #log: MessageLog;
   readonly #inbox: Inbox;
+  readonly #departures: Departures;
   #outbox: Outbox | undefined;
   /** Resolves once the other servers know this one. Undefined until the node is ready. */
   #joining: Promise<void> | undefined;
   #sendBuffer: SendBuffer | undefined = new SendBuffer();
   #membership: Membership | undefined;
   #isClosed = false;
+  #closing: Promise<void> | undefined;
+  #lastDisconnectAt = -Infinity;
+  /** Whether a gap in the packets of Rust servers has just been reported. Every socket gets the same gap. */
+  #hasReportedGap = false;
   /** Identifies this run of the server. It changes at every restart. */
-  readonly #runId = randomUUID().slice(0, 8);
+  readonly #runId = randomUUID().slice(0, RUN_ID_BYTES);
   /** The number of recoverable packets that this server has sent. */
   #sequence = 0;
 
@@ -127,15 +137,20 @@ export class HeadcountAdapter extends ClusterAdapter {
     this.#shared = shared;
     const { connectionStateRecovery, pingInterval = 25_000, pingTimeout = 20_000 } = namespace.server.opts;
     if (connectionStateRecovery) {
-      this.#sessions = new Sessions(namespace.name, this.#runId, connectionStateRecovery.maxDisconnectionDuration ?? 120_000, pingInterval + pingTimeout);
+      this.#sessions = new Sessions(shared.settings.application, namespace.name, this.#runId, connectionStateRecovery.maxDisconnectionDuration ?? 120_000, pingInterval + pingTimeout);
     }
     this.#reconciliation = new Reconciliation(this.#sessions?.packets, this.#servers, (servers) => this.#sendTo(servers, { type: "lost", data: {} }));
     this.#log = new MessageLog(this.#runId, this.#sessions?.packets.duration);
     this.#inbox = new Inbox(this.#log, this.#servers, {
       execute: (envelope, bytes) => tryOrWarn(() => this.#execute(envelope, bytes)),
       requestResend: (server, runId, after) => this.#sendTo([server], { type: "resend", data: { runId, after } }),
-      lost: () => this.#handleLoss(),
+      lost: () => this.#handleLoss(true),
     });
+    this.#departures = new Departures(this.#servers, {
+      isDown: (node) => this.#membership?.isDown(node) ?? false,
+      isReconciling: () => this.#reconciliation.isRunning,
+      lost: (isLikely) => this.#handleLoss(isLikely),
+    }, this.#sessions?.packets.duration);
     shared.join();
     if (shared.ready) this.#joining = this.#join(shared.ready);
     else void this.#start();
@@ -153,35 +168,39 @@ export class HeadcountAdapter extends ClusterAdapter {
     } catch (error) {
       // If the application stopped its node, the server continues alone. Other errors go to the application.
       if (!this.#isClosed && (error as Partial<HeadcountError>).code !== "CLOSED") throw error;
+      if (this.#sendBuffer?.isEmpty === false) warn(new Error(`packets in the namespace ${this.#namespace.name} were not sent to other servers, because the node stopped before it was ready`));
+      this.#sendBuffer = undefined;
     }
   }
 
   async #join(node: Node): Promise<void> {
     const { name } = this.#namespace;
     try {
-      const membership = await Membership.join(node, name, this.#runId, this.#servers, {
+      const membership = await Membership.join(node, name, { application: this.#shared.settings.application, runId: this.#runId }, this.#servers, {
         message: (bytes) => (isBatch(bytes) ? tryOrWarn(() => readBatch(bytes, this.#batchReader)) : this.#receive(bytes)),
-        emitRequested: (bytes) => {
-          this.#broadcastForEmitter(decode(bytes) as EmitRequest);
-          this.#outbox?.flush();
-        },
-        batchRequested: (bytes) => this.#executeBatch(bytes),
-        serverEvent: (bytes) => this.#receiveEmitterEvent(bytes),
+        emitters: this.#createEmitterCommands(),
         interrupted: () => this.#handleInterruption(),
-        leaving: () => this.#finishSending(),
-        joined: (server) => this.#handleArrival(server),
-        left: (runId) => this.#handleDeparture(runId),
+        leaving: () => this.#sendFarewell(),
+        joined: (name, server) => this.#handleArrival(name, server),
+        left: (server) => this.#handleDeparture(server),
+        stopped: () => this.#departures.close(),
+        foreign: (runId) => {
+          this.#log.run(runId).isForeign = true;
+          this.#log.forgetDeparted(this.#servers.runIds());
+        },
+        sockets: () => this.sids,
+        listener: (id) => this.#listener(id),
       });
+      // The id by which other servers address this one.
+      Object.defineProperty(this, "uid", { get: () => membership.id });
+      this.#membership = membership;
+      this.#outbox = new Outbox(membership, this.#servers, this.#log, this.#shared.settings.toMembersOnly);
+      membership.sockets.registerAll();
+      for (const message of this.#sendBuffer?.take() ?? []) tryOrWarn(() => this.#sendBuffered(message));
       if (this.#isClosed) {
-        await membership.leave();
+        await this.#leave();
         return;
       }
-      // The id by which other servers address this one.
-      Object.defineProperty(this, "uid", { value: membership.id });
-      this.#membership = membership;
-      this.#outbox = new Outbox(membership, this.#servers, this.#log, this.#shared.options.toMembersOnly);
-      for (const [id, joined] of this.sids) tryOrWarn(() => membership.sockets.join(id, joined, this.#listener(id)));
-      for (const message of this.#sendBuffer?.take() ?? []) tryOrWarn(() => this.#sendBuffered(message));
       // Once they have replied, everything that they send reaches this server.
       await this.#servers.request(() => this.#greet([...this.#servers.others.keys()]), RECOVERY_TIMEOUT_MS, GREETING);
     } catch (error) {
@@ -195,7 +214,8 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   /** Sends a message that was buffered before this server had its id. */
   #sendBuffered(buffered: Buffer): void {
-    const [, sequence, message] = decode(buffered) as [string, number, ClusterMessage];
+    const [, sequence, message] = decode(buffered) as Envelope;
+    if (isExpired(message)) return;
     message.uid = this.uid;
     this.#outbox?.publish(message, sequence);
   }
@@ -204,33 +224,49 @@ export class HeadcountAdapter extends ClusterAdapter {
    * Sends the current offset to new servers, so that they know which packets they lack. They receive all later ones.
    */
   #greet(servers: string[]): void {
+    const { ended } = this.#departures;
     const { offset = "", knowsAll = false, departed = {} } = this.#sessions?.packets ?? {};
-    this.#sendTo(servers, { type: "greeting", data: { requestId: GREETING, place: offset, knowsAll, departed, progress: this.#log.progress() } });
+    this.#sendTo(servers, { type: "greeting", data: { requestId: GREETING, place: offset, knowsAll, departed, progress: this.#log.progress(), ended } });
   }
 
   /** Handles a server that is new, or returns after a pause or a partition. */
-  #handleArrival(server: string): void {
-    this.#greet([server]);
-    this.#reconciliation.start([server]);
+  #handleArrival(name: string, { runId }: Server): void {
+    if (runId !== undefined) this.#departures.cancel(runId);
+    this.#greet([name]);
+    if (!this.#isClosed) this.#reconciliation.start([name]);
   }
 
   #handleInterruption(): void {
     this.#inbox.interrupt();
+    this.#departures.interrupt();
     // The lost messages may include a request for this server's offset.
     this.#greet([...this.#servers.others.keys()]);
     this.#reconciliation.start();
   }
 
-  #handleDeparture(runId: string | undefined): void {
-    if (runId !== undefined) this.#sessions?.packets.leave(runId);
+  #handleDeparture(server: Server): void {
+    if (server.runId !== undefined) {
+      this.#sessions?.packets.leave(server.runId);
+      this.#departures.begin(server.runId, server);
+    }
     this.#log.forgetDeparted(this.#servers.runIds());
     this.#reconciliation.start();
   }
 
-  #handleLoss(): void {
-    const outcome = this.#sessions ? "they get new sessions" : `enable connectionStateRecovery, or handle the adapter's "missed-packets" event`;
+  /** Handles a gap in the packets that Rust servers send to a socket. They have no positions, and cannot be recovered. */
+  #handleSocketGap(missed: number): void {
+    if (this.#hasReportedGap) return;
+    this.#hasReportedGap = true;
+    setImmediate(() => (this.#hasReportedGap = false));
+    tryOrWarn(() => (missed > 0 || this.#membership?.sockets.mayHaveRustSockets()) && this.#handleLoss(false));
+  }
+
+  /** Reports missed packets. With recovery, clients get new sessions unless the loss is merely possible. */
+  #handleLoss(isLikely: boolean): void {
+    const restartsSessions = isLikely && this.#sessions !== undefined;
+    const outcome = restartsSessions ? "they get new sessions" : `${this.#sessions ? "" : "enable connectionStateRecovery, or "}handle the adapter's "missed-packets" event`;
     warn(new Error(`the clients of this server in the namespace ${this.#namespace.name} may have missed packets of another server; ${outcome}`));
-    if (this.#sessions) for (const id of [...this.#namespace.sockets.keys()]) this.#restartSession(id);
+    if (restartsSessions) for (const id of [...this.#namespace.sockets.keys()]) this.#restartSession(id);
     invokeCallback(() => this.emit("missed-packets"));
   }
 
@@ -240,10 +276,11 @@ export class HeadcountAdapter extends ClusterAdapter {
     invokeCallback(() => this.#namespace.sockets.get(id)?.conn.close());
   }
 
-  #finishSending(): void {
-    this.#outbox?.flush();
-    // Otherwise a server would take the last packets, which were not for it, as lost.
-    if (this.#outbox?.isSelective) this.#greet([...this.#servers.others.keys()]);
+  /** Sends the last position, so that the other servers know whether they have missed anything. */
+  #sendFarewell(): void {
+    this.#outbox?.stopBatching();
+    this.#departures.confirm([this.#runId]);
+    this.#greet([...this.#servers.recipients().keys()]);
   }
 
   /** Handles operations on a socket from Rust servers and emitters. */
@@ -258,25 +295,33 @@ export class HeadcountAdapter extends ClusterAdapter {
         if (joined) socket()?.join(rooms);
         else for (const room of rooms) socket()?.leave(room);
       },
+      gap: (missed) => this.#handleSocketGap(missed),
       disconnected: () => socket()?.disconnect(true),
     };
   }
 
-  override async close(): Promise<void> {
-    if (this.#isClosed) return;
+  /** Stops receiving. Broadcasts still reach the other servers for as long as the node runs. */
+  override close(): Promise<void> {
+    if (this.#closing) return this.#closing;
     this.#isClosed = true;
-    const membership = this.#membership;
-    this.#finishSending();
+    // A server that is still joining sends its buffered messages first, and then leaves.
+    const left = this.#membership ? this.#leave() : Promise.resolve(this.#joining);
+    return (this.#closing = this.#shared.leave(left, this.#lastDisconnectAt));
+  }
+
+  async #leave(): Promise<void> {
+    this.#sendFarewell();
     this.#inbox.close();
-    this.#membership = this.#outbox = this.#sendBuffer = undefined;
-    await membership?.leave();
-    await this.#shared.leave();
+    this.#departures.close();
+    this.#reconciliation.close();
+    await this.#membership?.leave();
   }
 
   /** Resolves with the number of servers in this namespace, including this one. */
   override async serverCount(): Promise<number> {
     await this.#joining;
-    return 1 + this.#servers.others.size;
+    // Socket.IO expects acknowledgements from that many servers, and a closed adapter receives none.
+    return this.#isClosed ? 1 : 1 + this.#servers.others.size;
   }
 
   /** Resolves with the rooms of all servers, including each socket's own room. */
@@ -284,6 +329,12 @@ export class HeadcountAdapter extends ClusterAdapter {
     await this.#joining;
     const clusterRooms = this.#membership?.sockets.all() ?? [];
     return new RoomSet([...this.rooms.keys(), ...clusterRooms.filter((room) => !this.rooms.has(room))]);
+  }
+
+  /** Resolves with the ids of the sockets in any of these rooms, on all servers. `io.allSockets()` calls it. */
+  override async sockets(rooms: Set<Room>): Promise<Set<SocketId>> {
+    const sockets = (await this.fetchSockets({ rooms: new Set(rooms) })) as SocketDetails[];
+    return new Set(sockets.map(({ id }) => id));
   }
 
   // ---- local sockets, registered with all nodes
@@ -298,7 +349,7 @@ export class HeadcountAdapter extends ClusterAdapter {
     if (missed) for (const data of missed) socket?.packet({ type: EVENT, data });
     else this.#restartSession(id);
     void super.addAll(id, rooms);
-    tryOrWarn(() => this.#membership?.sockets.join(id, rooms, this.#listener(id)));
+    tryOrWarn(() => this.#membership?.sockets.join(id, rooms));
   }
 
   override del(id: SocketId, room: Room): void {
@@ -310,6 +361,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   override delAll(id: SocketId): void {
+    this.#lastDisconnectAt = performance.now();
     super.delAll(id);
     this.#sessions?.end(id);
     this.#membership?.sockets.disconnect(id);
@@ -318,6 +370,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   // ---- cluster-wide operations, applied locally at once so that they stay ordered with the application's next calls
 
   override broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {
+    this.#membership?.refreshIfLeft();
     if (this.#isRecoverable(packet, opts)) this.#sequence++;
     const message: Broadcast = { type: MessageType.BROADCAST, uid: this.uid, nsp: this.#namespace.name, data: { packet, opts: toJson(opts) } };
     // A packet with an id is for a single local client.
@@ -364,12 +417,14 @@ export class HeadcountAdapter extends ClusterAdapter {
   // ---- messages between servers
 
   protected override doPublish(message: ClusterMessage): Promise<string> {
+    this.#membership?.refreshIfLeft();
     this.#publish(message);
     return Promise.resolve("");
   }
 
   /** Sends a message to the relevant servers. Returns its encoded form, unless it could not be encoded. */
-  #publish(message: ClusterMessage): Buffer | undefined {
+  #publish(message: ClusterMessage & Message): Buffer | undefined {
+    if (isTransient(message)) message.expiresAt = Date.now() + Math.max(VOLATILE_LIFETIME_MS, this.#timeoutOf(message));
     if (this.#outbox) return this.#outbox.publish(message, this.#sequence);
     let encoded: Buffer | undefined;
     tryOrWarn(() => {
@@ -377,6 +432,13 @@ export class HeadcountAdapter extends ClusterAdapter {
       if (!(isPlainBroadcast(message) && message.data.opts.flags.volatile)) this.#sendBuffer?.add(encoded);
     });
     return encoded;
+  }
+
+  /** How long the sender of a message waits for replies, in milliseconds. */
+  #timeoutOf(message: ClusterMessage): number {
+    const { requestsTimeout } = this.#shared.settings;
+    if (message.type === MessageType.BROADCAST) return message.data.opts.flags.timeout ?? 0;
+    return message.type === MessageType.FETCH_SOCKETS ? (message.data.opts.flags.timeout ?? requestsTimeout) : requestsTimeout;
   }
 
   /** Sends a message to these servers. Returns `false` if it cannot be sent. */
@@ -412,13 +474,20 @@ export class HeadcountAdapter extends ClusterAdapter {
     tryOrWarn(() => {
       const envelope = decodeEnvelope(bytes);
       const message = envelope[2];
-      if (this.#isClosed || message.nsp !== this.#namespace.name) return;
+      if (message.nsp !== this.#namespace.name) return;
+      if (this.#isClosed) {
+        if ("data" in message && "requestId" in message.data) this.#servers.receive(message as Reply);
+        return;
+      }
       this.#trackRun(envelope);
       // These must not be held behind a gap, or two servers could wait for each other.
       if (message.type === "resend") this.#resend(message);
       else if (message.type === "resent") this.#inbox.receiveResent(message);
       else {
-        if (message.type === "greeting") this.#inbox.compare(message);
+        if (message.type === "greeting") {
+          if (message.data.ended?.includes(envelope[0])) this.#servers.markClosed(envelope[0]);
+          this.#inbox.compare(message, (runId) => this.#departures.isAwaited(runId));
+        }
         this.#inbox.receive(envelope, bytes);
       }
     });
@@ -438,19 +507,23 @@ export class HeadcountAdapter extends ClusterAdapter {
       if (countsPackets || sequence > 0) this.#sessions?.packets.observe(runId, sequence, countsPackets ? 0 : 1);
       this.#receiveControl(message);
     }
+    // A message from a server that has closed does not mean that it is back.
+    if (this.#departures.hasEnded(runId)) this.#sessions?.packets.leave(runId);
   }
 
   #trackRun([runId, , { uid: name }, countsPackets, position]: Envelope): void {
     const server = this.#servers.others.get(name);
-    if (!server) return;
+    // The run of a new server is in its record. This message may be one of its predecessor.
+    if (!server || (!server.isOld && server.runId !== runId)) return;
     const previous = server.runId;
     server.runId = runId;
     server.supportsRecovery = countsPackets === 1;
     server.hasPositions = position !== undefined;
+    if (previous === undefined) this.#departures.cancel(runId);
     if (previous === undefined || previous === runId) return;
     // The server crashed and restarted before its failure was detected.
     this.#greet([name]);
-    this.#handleDeparture(previous);
+    this.#handleDeparture({ ...server, runId: previous });
   }
 
   #receiveBroadcast({ data }: Broadcast, runId: string, sequence: number, counted: 0 | 1, bytes: Buffer): void {
@@ -465,7 +538,10 @@ export class HeadcountAdapter extends ClusterAdapter {
     switch (message.type) {
       case "greeting":
         // Clients' offsets must not pass packets that can still be resent.
-        this.#inbox.whenComplete(() => this.#reconciliation.receive(message));
+        this.#inbox.whenComplete(() => {
+          this.#departures.confirm(message.data.ended ?? []);
+          this.#reconciliation.receive(message);
+        });
         this.#servers.receive(message);
         return;
       case "omitted":
@@ -501,51 +577,20 @@ export class HeadcountAdapter extends ClusterAdapter {
     if (event[0] === "error" && this.#namespace.listenerCount("error") === 0) throw new Error(`ignored a server-side "error" event from another process; add an "error" listener to handle it: ${String(event[1])}`);
   }
 
-  async #executeBatch(bytes: Buffer): Promise<void> {
-    const { commands, flush } = decodeBatch(bytes);
-    // Until this server has joined, its messages to the others are only buffered.
-    if (!this.#membership) await this.#joining;
-    await Promise.all(commands.map((command) => this.#executeCommand(command)));
-    // The emitter takes the reply to mean that the events have been sent.
-    this.#outbox?.flush();
-    if (!flush) return;
-    // Servers of every version reply to this, after they have executed the earlier messages. It selects no socket.
-    const send = (requestId: string): void => this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: { rooms: [requestId], except: [], flags: {} }, requestId } });
-    await this.#servers.request(send, FLUSH_TIMEOUT_MS);
-  }
-
-  /** Executes an emitter's command. It takes effect on Node.js servers before the next command does. */
-  async #executeCommand(command: Command): Promise<void> {
-    switch (command.type) {
-      case "emit":
-        this.#broadcastForEmitter(command);
-        return;
-      case "serverSideEmit":
-        this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { packet: decode(command.event as Buffer) as unknown[] } });
-        this.#receiveEmitterEvent(command.event as Buffer);
-        return;
-      case "disconnect": {
-        const { rooms, except } = command;
-        void this.disconnectSockets(fromJson({ rooms, except, flags: {} }), false);
-        const rustNodes = this.#membership?.rustNodesWith(rooms) ?? [];
-        if (rustNodes.length > 0) await this.#membership?.sockets.disconnectOn(rustNodes, rooms, except);
-      }
-    }
-  }
-
-  /** Broadcasts an event on behalf of an emitter, so that it is also kept for recovery. */
-  #broadcastForEmitter({ rooms, except, isVolatile, event }: EmitRequest): void {
-    const data = decode(event as Buffer) as unknown[];
-    checkEvent(data);
-    void this.broadcast({ type: EVENT, data }, fromJson({ rooms, except, flags: isVolatile ? { volatile: true } : {} }));
-  }
-
-  #receiveEmitterEvent(bytes: Buffer): void {
-    tryOrWarn(() => {
-      const event = tryDecode(bytes);
-      if (!Array.isArray(event)) throw new Error("ignored a malformed emitter event; check that no other application publishes to headcount:socket.io topics");
-      this.#checkServerEvent(event);
-      invokeCallback(() => this.#namespace._onServerSideEmit(event));
+  #createEmitterCommands(): EmitterCommands {
+    return new EmitterCommands(this.#servers, {
+      joining: () => (this.#membership ? undefined : this.#joining),
+      broadcast: (packet, opts) => void this.broadcast(packet, opts),
+      disconnect: async (opts) => {
+        void this.disconnectSockets(opts, false);
+        await this.#membership?.sockets.disconnectRust([...opts.rooms], [...(opts.except ?? [])]);
+      },
+      publish: (message) => this.publish(message as ClusterMessage),
+      flush: () => this.#outbox?.flush(),
+      emitLocally: (event) => {
+        this.#checkServerEvent(event);
+        invokeCallback(() => this.#namespace._onServerSideEmit(event));
+      },
     });
   }
 
@@ -555,18 +600,19 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   // ---- requests to all servers
 
-  get #requestTimeout(): number {
-    return this.#shared.options.requestsTimeout ?? DEFAULT_REQUEST_TIMEOUT_MS;
+  async #request(send: (requestId: string) => void, timeout = this.#shared.settings.requestsTimeout): ReturnType<Servers["request"]> {
+    // Once this server has joined, the request is sent at once, and so stays in order with the application's next calls.
+    if (this.#sendBuffer) await this.#joining;
+    return this.#membership?.whileListening(() => this.#servers.request(send, timeout)) ?? { replies: [], missing: 0 };
   }
 
   override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
-    const local = (await Adapter.prototype.fetchSockets.call(this, opts)) as unknown[];
+    const local = Adapter.prototype.fetchSockets.call(this, opts) as Promise<unknown[]>;
     if (opts.flags?.local) return local;
-    await this.#joining;
     const send = (requestId: string): void => this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: toJson(opts), requestId } });
-    const { replies, missing } = await this.#servers.request(send, opts.flags?.timeout ?? this.#requestTimeout);
+    const { replies, missing } = await this.#request(send, opts.flags?.timeout);
     if (missing > 0) throw new Error(`fetchSockets timed out: ${String(missing)} servers did not reply; retry, or raise requestsTimeout`);
-    return local.concat(...replies.map((reply) => (reply.data as { sockets: unknown[] }).sockets));
+    return (await local).concat(...replies.map((reply) => (reply.data as { sockets: unknown[] }).sockets));
   }
 
   override async serverSideEmit(packet: unknown[]): Promise<void> {
@@ -575,10 +621,9 @@ export class HeadcountAdapter extends ClusterAdapter {
       this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { packet } });
       return;
     }
-    await this.#joining;
     const event = packet.slice(0, -1);
     const send = (requestId: string): void => this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: event } });
-    const { replies, missing } = await this.#servers.request(send, this.#requestTimeout);
+    const { replies, missing } = await this.#request(send);
     const responses = replies.map((reply) => (reply.data as { packet: unknown }).packet);
     (callback as (error: Error | null, responses: unknown[]) => void)(missing > 0 ? acknowledgementTimeout(responses.length, missing) : null, responses);
   }
@@ -598,7 +643,7 @@ export class HeadcountAdapter extends ClusterAdapter {
     await this.#joining;
     await this.#reconciliation.finished(RECOVERY_TIMEOUT_MS);
     const membership = this.#membership;
-    if (!membership || !this.#sessions) return null;
+    if (!membership || !this.#sessions || this.#isClosed) return null;
     const session = await this.#sessions.restore(pid, offset, membership.node.presence, (...between) => this.#requestMissed(...between), () => this.#reconciliation.start());
     if (!session) return null;
     // The previous server stores the session before it unregisters the socket, whose id cannot be registered twice.

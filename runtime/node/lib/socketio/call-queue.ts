@@ -14,7 +14,7 @@ const MAX_BATCH_CALLS = 256;
 const MAX_BATCH_BYTES = 256 * 1024;
 
 /** The native module's timeout for a request, in milliseconds. */
-const REQUEST_TIMEOUT_MS = 5_000;
+export const REQUEST_TIMEOUT_MS = 5_000;
 
 export interface QueuedCall<Call> {
   call: Call;

@@ -3,13 +3,20 @@
 // Calls take one of two routes. Events go in batches to one server, which keeps them for recovery and forwards them to
 // the other servers. Room operations go from the node to every node with a selected socket, and are complete when the
 // node replies. A room operation could overtake events that are still being forwarded, so those are flushed first.
+//
+// Old servers ignore `key`, and have the sockets of every application in the default one. New servers mirror theirs
+// there meanwhile, so room operations use the default application until the last old server has left.
 import { Dispatcher, nextCallId } from "../dispatcher.js";
 import { type HeadcountError, createError } from "../errors.js";
 import { type NativeValue, native } from "../native.js";
-import { type CallBatch, CallQueue, type QueuedCall, isUnreachable } from "./call-queue.js";
+import { type CallBatch, CallQueue, type QueuedCall, REQUEST_TIMEOUT_MS, isUnreachable } from "./call-queue.js";
 import { decode, encode } from "./codec.js";
 import type { Batch, Command, EmitRequest, SocketFilter } from "./emitter-requests.js";
-import { batchRequestName, emitRequestName, emitterTopic } from "./membership.js";
+import { DEFAULT_APPLICATION, applicationOf, batchRequestName, emitRequestName, emitterTopic, oldBatchRequestName, upgradedRequestName } from "./names.js";
+import { warn } from "./warnings.js";
+
+/** How long the finding that a namespace has no old server is reused, in milliseconds. */
+const UPGRADED_TTL_MS = 1_000;
 
 /** An operation of the native module on the selected sockets. `disconnect` closes their connections. */
 interface RoomOperation extends SocketFilter {
@@ -43,21 +50,28 @@ export class EmitterConnection {
   });
   /** The namespaces with events that may not have reached every server yet. */
   readonly #unflushed = new Set<string>();
+  readonly #application: string;
+  /** Whether the application is the default one only because the caller has named none, and has not been warned. */
+  #isImplicit: boolean;
+  /** The namespace that was last found to have no old server. */
+  #upgraded = { namespace: "", until: 0 };
   #isClosed = false;
 
-  private constructor(handle: number, dispatcher: Dispatcher) {
+  private constructor(handle: number, dispatcher: Dispatcher, application: string | undefined) {
+    this.#application = applicationOf(application);
+    this.#isImplicit = application === undefined;
     this.#handle = handle;
     this.#dispatcher = dispatcher;
   }
 
   /** Connects to the first of these nodes that responds. */
-  static async open(cluster: string, key: string | undefined, addresses: string[]): Promise<EmitterConnection> {
+  static async open(cluster: string, key: string | undefined, addresses: string[], application: string | undefined): Promise<EmitterConnection> {
     const dispatcher = new Dispatcher();
     const call = nextCallId();
     const handle: number = native.openEmitter(cluster, key, addresses, () => dispatcher.dispatch(native.takeForEmitter(handle)), call);
     try {
       await dispatcher.waitFor(call);
-      return new EmitterConnection(handle, dispatcher);
+      return new EmitterConnection(handle, dispatcher, application);
     } catch (error) {
       native.closeEmitter(handle);
       throw error;
@@ -106,8 +120,35 @@ export class EmitterConnection {
   }
 
   /** Resolves with whether a server has accepted the batch. */
-  #sendBatch(namespace: string, batch: Batch): Promise<boolean> {
-    return this.#askServer(batchRequestName(namespace), batch);
+  async #sendBatch(namespace: string, batch: Batch): Promise<boolean> {
+    const ask = (name: string): Promise<boolean> => this.#askServer(name, { ...batch, application: this.#application, expiresAt: Date.now() + REQUEST_TIMEOUT_MS });
+    const askOwn = (): Promise<boolean> => ask(batchRequestName(this.#application, namespace));
+    if (await askOwn()) return true;
+    if (!(await this.#isServed(upgradedRequestName(namespace)))) return ask(oldBatchRequestName(namespace));
+    // The new server is of another application, unless it has joined just now.
+    if (await askOwn()) return true;
+    if (this.#isImplicit) warn(new Error(`the servers of the namespace ${namespace} have a \`key\`, so this emitter does not reach them; pass that key as its option \`application\``));
+    this.#isImplicit = false;
+    return false;
+  }
+
+  /** Whether any server accepts this request. */
+  async #isServed(name: string): Promise<boolean> {
+    try {
+      return await this.#askServer(name, { commands: [], flush: false, application: this.#application });
+    } catch (error) {
+      if ((error as HeadcountError).code === "UNKNOWN") return true;
+      throw error;
+    }
+  }
+
+  /** Resolves with the application in which all of the namespace's sockets are registered. */
+  async #applicationOfSockets(namespace: string): Promise<string> {
+    const isUpgraded = this.#upgraded.namespace === namespace && performance.now() < this.#upgraded.until;
+    if (isUpgraded || this.#application === DEFAULT_APPLICATION) return this.#application;
+    if (!(await this.#isServed(upgradedRequestName(namespace))) && (await this.#isServed(oldBatchRequestName(namespace)))) return DEFAULT_APPLICATION;
+    this.#upgraded = { namespace, until: performance.now() + UPGRADED_TTL_MS };
+    return this.#application;
   }
 
   /** Resolves the calls of a batch that a server has executed. Each distinct selection is counted once. */
@@ -141,12 +182,14 @@ export class EmitterConnection {
   }
 
   async #sendEvent(namespace: string, command: Exclude<Command, { type: "disconnect" }>): Promise<NativeValue> {
-    if (command.type === "serverSideEmit") return this.#request((call) => native.emitToServers(this.#handle, emitterTopic(namespace), command.event, call));
+    // Version 0.1.2 servers are only in the default application.
+    const isDefault = this.#application === DEFAULT_APPLICATION;
+    if (command.type === "serverSideEmit") return isDefault ? this.#request((call) => native.emitToServers(this.#handle, emitterTopic(namespace), command.event, call)) : null;
     const { rooms, except, isVolatile, event } = command;
-    if (await this.#askServer(emitRequestName(namespace), { rooms, except, isVolatile, event })) return this.#count(namespace, command);
+    if (isDefault && (await this.#askServer(emitRequestName(namespace), { rooms, except, isVolatile, event }))) return this.#count(namespace, command);
     // The sockets of Rust servers expect plain JSON.
     const packet = encode(decode(event as Buffer));
-    return this.#request((call) => native.emitPacket(this.#handle, namespace, rooms, except, isVolatile, packet, call));
+    return this.#request((call) => native.emitPacket(this.#handle, namespace, rooms, except, isVolatile, packet, call, this.#application));
   }
 
   /** Counts the recipients of an event that has been sent. A failure must not suggest that it is safe to send it again. */
@@ -162,8 +205,9 @@ export class EmitterConnection {
     return (await this.#request((call) => native.askServer(this.#handle, name, encode(request), call))) === 1;
   }
 
-  #operate(namespace: string, { rooms, except }: SocketFilter, operation: string, args: string[] = []): Promise<NativeValue> {
-    return this.#request((call) => native.order(this.#handle, namespace, rooms, except, operation, args, call));
+  async #operate(namespace: string, { rooms, except }: SocketFilter, operation: string, args: string[] = []): Promise<NativeValue> {
+    const application = await this.#applicationOfSockets(namespace);
+    return this.#request((call) => native.order(this.#handle, namespace, rooms, except, operation, args, call, application));
   }
 
   #request(start: (call: number) => void): Promise<NativeValue> {

@@ -1,5 +1,6 @@
 // Requests from an emitter to the one server that acts on its behalf.
 import { tryDecode } from "./codec.js";
+import type { Expiring } from "./messages.js";
 
 /** A selection of sockets within a namespace. No `rooms` means all sockets. */
 export interface SocketFilter {
@@ -17,10 +18,12 @@ export interface EmitRequest extends SocketFilter {
 export type Command = ({ type: "emit" } & EmitRequest) | { type: "serverSideEmit"; event: Uint8Array } | ({ type: "disconnect" } & SocketFilter);
 
 /** Commands that the server executes in order. */
-export interface Batch {
+export interface Batch extends Expiring {
   commands: Command[];
   /** Whether to delay the reply until the other servers have executed these commands and all earlier ones. */
   flush: boolean;
+  /** The emitter's application. Emitters up to version 0.1.5 omit it. */
+  application?: string;
 }
 
 function isCommand(value: unknown): boolean {

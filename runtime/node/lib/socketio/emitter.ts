@@ -22,6 +22,8 @@ export interface EmitterOptions {
   cluster?: string;
   /** A cluster key, if the cluster uses one. */
   key?: string;
+  /** The application to send to, which is the option `key` of its servers' adapter. Default `"socket.io"`. */
+  application?: string;
 }
 
 /** The default for an emitter's event types: any name, with any arguments. */
@@ -73,13 +75,13 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
 
   /** Connects to one of the nodes, retrying for up to ten seconds. */
   static async connect<Events extends object = AnyEvents, ServerEvents extends object = AnyEvents>(options: EmitterOptions): Promise<Emitter<Events, ServerEvents>> {
-    const { nodes, cluster = "headcount", key } = (options as EmitterOptions | undefined) ?? { nodes: [] };
+    const { nodes, cluster = "headcount", key, application } = (options as EmitterOptions | undefined) ?? { nodes: [] };
     const addresses = [(nodes as EmitterOptions["nodes"] | undefined) ?? []].flat();
     if (addresses.length === 0) throw createError("BADOPTION", 'an emitter requires the option `nodes`, such as { nodes: ["127.0.0.1:7946"] }');
     const startedAt = Date.now();
     for (;;) {
       try {
-        return new Emitter(await EmitterConnection.open(cluster, key, addresses), { namespace: "/", rooms: [], except: [], isVolatile: false });
+        return new Emitter(await EmitterConnection.open(cluster, key, addresses, application), { namespace: "/", rooms: [], except: [], isVolatile: false });
       } catch (error) {
         if ((error as HeadcountError).code === "BADOPTION" || Date.now() - startedAt >= CONNECT_TIMEOUT_MS) throw error;
       }

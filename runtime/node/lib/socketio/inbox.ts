@@ -1,14 +1,16 @@
 // Ordered delivery of other servers' messages, with gap detection and retransmission.
 //
-// Pub/sub loses messages while a server is paused, cut off or overloaded. Invariant: each numbered message that was
-// sent after `open` is executed once and in its sender's order, or a loss is reported before any later one is executed.
+// Pub/sub loses messages in a long outage, under overload, and when their sender ends. Invariant: each numbered message
+// that was sent after `open` is executed once and in its sender's order, or a loss is reported before any later one is
+// executed. Requests are the exception: their sender has a timeout, and they are never executed late.
 //
 // A gap shows in the position of a sender's next message or, if the sender has left, in another server's greeting.
 // With connection state recovery, later messages are held while the servers are asked in turn for the missing ones.
 import type { MessageLog, Run } from "./message-log.js";
-import { type Envelope, type Greeting, type Positions, type Progress, type ResendReply, decodeEnvelope, positionsOf } from "./messages.js";
+import { type Envelope, type Greeting, type Positions, type Progress, type ResendReply, decodeEnvelope, encodeOmitted, isExpired, isTransient, positionsOf } from "./messages.js";
 import { parseOffset } from "./packet-log.js";
 import type { Servers } from "./servers.js";
+import { hasStalled } from "./stalls.js";
 
 /** How long a server has to resend messages, or a reported message has to arrive, in milliseconds. */
 const RETRY_INTERVAL_MS = 1_000;
@@ -119,17 +121,20 @@ export class Inbox {
     return true;
   }
 
-  /** Looks for messages that the greeting server has, and that their sender will not reveal. */
-  compare({ uid, data }: Greeting): void {
+  /**
+   * Looks for messages that the greeting server has, and that their sender will not reveal. Those of a run that
+   * `isAwaited` may still arrive, so they are fetched if possible, but do not count as lost.
+   */
+  compare({ uid, data }: Greeting, isAwaited: (runId: string) => boolean = () => false): void {
     const running = this.#servers.runIds();
     for (const [runId, position, age] of data.progress ?? this.#estimateProgress(data)) {
       const run = this.#log.run(runId);
       const isRunning = running.has(runId);
-      if (run === this.#log.own || position <= run.position || (isRunning && run.unrecoverable !== undefined)) continue;
+      if (run === this.#log.own || run.isForeign || position <= run.position || (isRunning && run.unrecoverable !== undefined)) continue;
       if (this.#precedesOpening(age)) {
         this.#log.skipTo(run, position, age);
         this.#release(run);
-      } else if (!isRunning) this.#expect(run, position, uid);
+      } else if (!isRunning && (this.#log.keepsMessages || !isAwaited(runId))) this.#expect(run, position, uid);
     }
   }
 
@@ -166,13 +171,16 @@ export class Inbox {
   }
 
   #execute(run: Run, { before, after, envelope, bytes }: Received): void {
+    const message = envelope[2];
     if (after > before) {
-      // Another server has resent it while it was in flight.
+      // Another server has resent it while it was in flight, or it takes the position of a request that has arrived.
       if (after <= run.position) return;
-      this.#log.append(run, bytes);
+      this.#log.append(run, isTransient(message) ? encodeOmitted(envelope) : bytes);
     }
     run.unrecoverable = after - envelope[1];
-    this.#listener.execute(envelope, bytes);
+    // The clocks of two servers can differ, so the deadline counts only where this server has caused a delay.
+    const isLate = message.expiresAt !== undefined && isExpired(message) && (this.#gaps.has(run) || hasStalled());
+    if (!isLate) this.#listener.execute(envelope, bytes);
   }
 
   /** Records that a run's messages up to `end` are missing. */

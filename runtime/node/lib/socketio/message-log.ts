@@ -26,6 +26,8 @@ export interface Run {
   activeAt: number;
   /** How many of its numbered messages are not recoverable packets. Undefined until a message of it is executed. */
   unrecoverable?: number;
+  /** Whether it belongs to another application. Old servers receive its messages, and report its position. */
+  isForeign?: boolean;
 }
 
 interface LoggedMessage {

@@ -9,6 +9,11 @@ interface Addressed {
   nsp: string;
 }
 
+/** When a transient message is of no use any more, in milliseconds since 1970 on its sender's clock. */
+export interface Expiring {
+  expiresAt?: number | undefined;
+}
+
 /**
  * A client's membership of a room, between two offsets. `from` is omitted if the client joined long ago, and `until` if
  * it has not left.
@@ -24,9 +29,10 @@ export type Progress = [runId: string, position: number, age: number];
 
 /**
  * Sends the current offset (`place`) to a server, so that it knows which packets it lacks. `departed` has the
- * milliseconds since each departed run left; version 0.1.2 servers omit it. Those up to 0.1.4 omit `progress`.
+ * milliseconds since each departed run left; version 0.1.2 servers omit it. Those up to 0.1.4 omit `progress`, and
+ * those up to 0.1.5 `ended`, the runs whose last position the sender knows. A *farewell* lists the sender's own run there.
  */
-export type Greeting = Addressed & { type: "greeting"; data: { requestId: typeof GREETING; place: string; knowsAll: boolean; departed?: Record<string, number>; progress?: Progress[] } };
+export type Greeting = Addressed & { type: "greeting"; data: { requestId: typeof GREETING; place: string; knowsAll: boolean; departed?: Record<string, number>; progress?: Progress[]; ended?: string[] } };
 export const GREETING = "greeting";
 
 /** Reports lost messages or a departed server. Each server responds by greeting the sender again. */
@@ -51,11 +57,11 @@ export interface ResentMessages {
 /** Repeats the request. `page` is null if the responding server has no later message. */
 export type ResendReply = Addressed & { type: "resent"; data: ResendRequest["data"] & { page: ResentMessages | null } };
 
-/** Takes the position of a message that could not be encoded, or was too large. */
+/** Takes the position of a message that could not be encoded, was too large, or is a request that must not arrive late. */
 type Omitted = Addressed & { type: "omitted"; data: object };
 
 export type Reply = ClusterResponse | MissedReply | Greeting;
-export type Message = ClusterMessage | Reply | Lost | MissedRequest | ResendRequest | ResendReply | Omitted;
+export type Message = (ClusterMessage | Reply | Lost | MissedRequest | ResendRequest | ResendReply | Omitted) & Expiring;
 export type Unaddressed = Message extends infer Each ? (Each extends Message ? Omit<Each, keyof Addressed> : never) : never;
 export type Broadcast = Extract<ClusterMessage, { type: MessageType.BROADCAST }>;
 
@@ -83,7 +89,7 @@ export interface Options {
 export type Envelope = [runId: string, sequence: number, message: Message, countsPackets?: 1, position?: number];
 
 /** The envelope of the most common message, a plain broadcast of an event. Without keys, it is cheaper to encode and parse. */
-type CompactEnvelope = [runId: string, sequence: number, position: number, uid: string, nsp: string, event: unknown[], rooms: Room[], except: Room[], flags: BroadcastFlags];
+type CompactEnvelope = [runId: string, sequence: number, position: number, uid: string, nsp: string, event: unknown[], rooms: Room[], except: Room[], flags: BroadcastFlags, expiresAt?: number];
 
 /** The sender's positions before and after a message. They are equal unless the message is numbered. */
 export interface Positions {
@@ -96,6 +102,18 @@ const NUMBERED_TYPES = new Set<Message["type"]>([MessageType.SOCKETS_JOIN, Messa
 /** Whether the message has an effect that no server may miss. */
 export const isNumbered = (message: Message): boolean => (message.type === MessageType.BROADCAST ? !message.data.opts.flags.volatile : NUMBERED_TYPES.has(message.type));
 
+/** Whether the message is a volatile packet or a request. It is neither held for a server that is cut off, nor resent. */
+export function isTransient(message: Message): boolean {
+  if (message.type === MessageType.BROADCAST) return message.data.requestId !== undefined || Boolean(message.data.opts.flags.volatile);
+  if (message.type === MessageType.SERVER_SIDE_EMIT) return message.data.requestId !== undefined;
+  return message.type === MessageType.FETCH_SOCKETS || message.type === "missed" || message.type === "resend" || message.type === "lost";
+}
+
+export const isExpired = ({ expiresAt = Infinity }: Expiring): boolean => Date.now() > expiresAt;
+
+/** Encodes the message that takes the position of a request, for servers that miss the request itself. */
+export const encodeOmitted = ([runId, sequence, { uid, nsp }, , position = 0]: Envelope): Buffer => encode([runId, sequence, { type: "omitted", uid, nsp, data: {} }, 1, position] satisfies Envelope);
+
 /** Returns a message's positions, if it has any. With recovery, an older server's sequence number serves as one. */
 export function positionsOf([, sequence, message, countsPackets, position]: Envelope, hasRecovery: boolean): Positions | undefined {
   if (position !== undefined) return { before: isNumbered(message) ? position - 1 : position, after: position };
@@ -105,11 +123,12 @@ export function positionsOf([, sequence, message, countsPackets, position]: Enve
 }
 
 /** Whether the message is a broadcast to clients that needs no acknowledgement. */
-export const isPlainBroadcast = (message: Message): message is Broadcast => message.type === MessageType.BROADCAST && message.data.requestId === undefined;
+export const isPlainBroadcast = (message: Message): message is Broadcast & Expiring => message.type === MessageType.BROADCAST && message.data.requestId === undefined;
 
 const isObject = (value: unknown): value is Record<string, unknown> => typeof value === "object" && value !== null;
 const isOptions = (value: unknown): boolean => isObject(value) && Array.isArray(value["rooms"]) && Array.isArray(value["except"]) && isObject(value["flags"]);
 const isListOf = (value: unknown, isItem: (item: unknown[]) => boolean): boolean => Array.isArray(value) && value.every((item) => Array.isArray(item) && isItem(item));
+const isTextList = (value: unknown): boolean => Array.isArray(value) && value.every((item) => typeof item === "string");
 const isProgress = ([runId, position, age]: unknown[]): boolean => typeof runId === "string" && Number.isSafeInteger(position) && Number.isFinite(age);
 const isPage = (value: unknown): boolean =>
   isObject(value) && Number.isSafeInteger(value["after"]) && Number.isFinite(value["age"]) && isListOf(value["messages"], ([age, bytes]) => Number.isFinite(age) && Buffer.isBuffer(bytes));
@@ -131,7 +150,7 @@ function isMessage(value: unknown): value is Message {
     case MessageType.SERVER_SIDE_EMIT:
       return Array.isArray(data["packet"]);
     case "greeting":
-      return typeof data["place"] === "string" && (data["departed"] === undefined || isObject(data["departed"])) && isListOf(data["progress"] ?? [], isProgress);
+      return typeof data["place"] === "string" && (data["departed"] === undefined || isObject(data["departed"])) && isListOf(data["progress"] ?? [], isProgress) && isTextList(data["ended"] ?? []);
     case "resend":
     case "resent":
       return typeof data["runId"] === "string" && Number.isSafeInteger(data["after"]) && (!data["page"] || isPage(data["page"]));
@@ -147,7 +166,9 @@ export function encodeEnvelope(envelope: Envelope): Buffer {
   const [runId, sequence, message, , position] = envelope;
   if (position !== undefined && isPlainBroadcast(message)) {
     const { packet, opts } = message.data as { packet: Packet; opts: Options };
-    if (packet.type === EVENT) return encodeForClients([runId, sequence, position, message.uid, message.nsp, packet.data, opts.rooms, opts.except, opts.flags] satisfies CompactEnvelope);
+    const compact: CompactEnvelope = [runId, sequence, position, message.uid, message.nsp, packet.data, opts.rooms, opts.except, opts.flags];
+    if (message.expiresAt !== undefined) compact.push(message.expiresAt);
+    if (packet.type === EVENT) return encodeForClients(compact);
   }
   const { type } = message;
   const isForClients = type === MessageType.BROADCAST || type === MessageType.BROADCAST_ACK || type === "missed-answer";
@@ -157,8 +178,8 @@ export function encodeEnvelope(envelope: Envelope): Buffer {
 /** Converts a compact envelope to a full one, and returns any other value as it is. */
 function expand(value: unknown): unknown {
   if (!Array.isArray(value) || typeof value[2] !== "number") return value;
-  const [runId, sequence, position, uid, nsp, data, rooms, except, flags] = value as CompactEnvelope;
-  return [runId, sequence, { type: MessageType.BROADCAST, uid, nsp, data: { packet: { type: EVENT, data }, opts: { rooms, except, flags } } }, 1, position];
+  const [runId, sequence, position, uid, nsp, data, rooms, except, flags, expiresAt] = value as CompactEnvelope;
+  return [runId, sequence, { type: MessageType.BROADCAST, uid, nsp, data: { packet: { type: EVENT, data }, opts: { rooms, except, flags } }, expiresAt }, 1, position];
 }
 
 /** Encodes a message again for servers up to version 0.1.4, which cannot read compact envelopes. */

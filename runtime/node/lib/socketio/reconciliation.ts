@@ -39,6 +39,16 @@ export class Reconciliation {
     this.#ask(servers);
   }
 
+  /** Whether a server has yet to send its offset. */
+  get isRunning(): boolean {
+    return this.#awaited.size > 0;
+  }
+
+  close(): void {
+    this.#awaited.clear();
+    this.#settle();
+  }
+
   /** Takes another server's offset into account. */
   receive({ uid, data }: Greeting): void {
     this.#packets?.mergeOffset(data.place, data.knowsAll, data.departed);

@@ -6,6 +6,9 @@ export function roomToString(room: unknown): string {
   return typeof room === "string" || typeof room === "number" ? String(room) : Object.prototype.toString.call(room);
 }
 
+/** Whether the cluster accepts a room name, apart from its length. Socket.IO accepts any. */
+export const isRegistrable = (room: unknown): boolean => typeof room !== "string" || (room !== "" && !room.includes("\0"));
+
 /** Converts a numeric room name from string to number, or the reverse. */
 function otherForm(room: unknown): unknown {
   if (typeof room === "string") return String(Number(room)) === room ? Number(room) : room;

@@ -8,6 +8,10 @@ export class SendBuffer {
   readonly #messages: Buffer[] = [];
   #bytes = 0;
 
+  get isEmpty(): boolean {
+    return this.#messages.length === 0;
+  }
+
   /** Buffers a message. Throws if the buffer is full. */
   add(message: Buffer): void {
     if (this.#bytes > 0 && this.#bytes + message.length > MAX_BYTES) {

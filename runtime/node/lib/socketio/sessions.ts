@@ -16,15 +16,16 @@ const CATCH_UP_INTERVAL_MS = 10;
 
 /**
  * A stored session. `received` is its server's offset at the time, which servers up to version 0.1.4 do not write.
- * Version 0.1.1 servers do not write `stays`.
+ * Those up to 0.1.5 do not write `application`, and version 0.1.1 servers do not write `stays`.
  */
-export type StoredSession = Pick<Session, "sid" | "pid" | "rooms" | "data"> & { stays?: RoomInterval[]; received?: string };
+export type StoredSession = Pick<Session, "sid" | "pid" | "rooms" | "data"> & { application?: string; stays?: RoomInterval[]; received?: string };
 
 /** Asks other servers for the packets that a client missed between two offsets. */
 type RequestMissed = (after: string, until: string, intervals: RoomInterval[], received?: string) => Promise<unknown[][] | undefined>;
 
 export class Sessions {
   readonly packets: PacketLog;
+  readonly #application: string;
   readonly #namespace: string;
   readonly #history: RoomHistory;
   readonly #ttlSeconds: number;
@@ -34,7 +35,8 @@ export class Sessions {
   readonly #discarded = new Set<SocketId>();
 
   /** `detectionTime` is the longest time to detect a broken connection. Both times are in milliseconds. */
-  constructor(namespace: string, runId: string, maxDisconnection: number, detectionTime: number) {
+  constructor(application: string, namespace: string, runId: string, maxDisconnection: number, detectionTime: number) {
+    this.#application = application;
     this.#namespace = namespace;
     this.#ttlSeconds = Math.max(1, Math.ceil(maxDisconnection / 1000));
     this.packets = new PacketLog(maxDisconnection + detectionTime, runId);
@@ -68,7 +70,7 @@ export class Sessions {
   persist({ sid, pid, rooms, data }: StoredSession, presence: Presence): void {
     if (this.#discarded.has(sid)) return;
     try {
-      const session = encode({ sid, pid, rooms, data, stays: this.#history.of(sid), received: this.packets.offset } satisfies StoredSession);
+      const session = encode({ sid, pid, rooms, data, application: this.#application, stays: this.#history.of(sid), received: this.packets.offset } satisfies StoredSession);
       presence.setex(this.#key(pid), session, this.#ttlSeconds).catch(warn);
     } catch (error) {
       warn(new Error(`a client's session will not be recovered, because its \`socket.data\` cannot be serialized as JSON: ${firstLine(error)}`));
@@ -78,9 +80,10 @@ export class Sessions {
   /** Restores a client's session with the packets that it missed. Resolves with `null` if any would be missing. */
   async restore(pid: string, offset: string, presence: Presence, requestMissed: RequestMissed, reconcile: () => void): Promise<Session | null> {
     const stored = await presence.raw().get(this.#key(pid));
+    if (!stored) return null;
+    const { sid, rooms, data, application = this.#application, stays: intervals, received } = decode(stored) as StoredSession;
     // If two connections resume the same session, only the one that deletes the key gets it.
-    if (!stored || (await presence.del(this.#key(pid))) === 0) return null;
-    const { sid, rooms, data, stays: intervals, received } = decode(stored) as StoredSession;
+    if (application !== this.#application || (await presence.del(this.#key(pid))) === 0) return null;
     const current = rooms.map((room) => ({ room }));
     // The client would get a second time what it has received before this server did.
     for (let check = 0; this.packets.isBehind(offset); check++) {

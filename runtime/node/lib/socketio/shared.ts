@@ -1,30 +1,22 @@
 // State shared by the adapters of all namespaces of a server.
-import { type Node, type NodeSource, resolveNode } from "../node.js";
+import { setTimeout } from "node:timers/promises";
 
-export interface AdapterOptions {
-  /**
-   * Sends a room's packets only to servers with a member in that room. This saves traffic in a large cluster, but a
-   * client that joined in the last few milliseconds may miss a packet. It has no effect when connection state recovery
-   * is enabled. By default every server receives every packet, as with the Redis adapter.
-   */
-  toMembersOnly?: boolean;
-  /** The timeout for replies from other servers, in milliseconds. Default: 5000. */
-  requestsTimeout?: number;
-}
+import { type Node, type NodeSource, resolveNode } from "../node.js";
+import type { Settings } from "./options.js";
 
 /** A node, with a count of the namespaces that use it. */
 export class SharedNode {
-  readonly options: AdapterOptions;
+  readonly settings: Settings;
   /** The node, once it is ready. */
   ready: Node | undefined;
   readonly #node: Promise<Node>;
   readonly #ownsNode: boolean;
   #users = 0;
 
-  constructor(source: NodeSource, options: AdapterOptions) {
+  constructor(source: NodeSource, settings: Settings) {
     const { node, ownsNode } = resolveNode(source);
     this.#node = node;
-    this.options = options;
+    this.settings = settings;
     this.#ownsNode = ownsNode;
   }
 
@@ -38,7 +30,14 @@ export class SharedNode {
     this.#users++;
   }
 
-  async leave(): Promise<void> {
+  /**
+   * Releases the node once a namespace has `left`. Socket.IO does not await `disconnect` handlers, so the node stays
+   * until `closeDelay` after the namespace's last disconnect, whoever makes it leave.
+   */
+  async leave(left: Promise<unknown>, lastDisconnectAt: number): Promise<void> {
+    const remaining = lastDisconnectAt + this.settings.closeDelay - performance.now();
+    this.ready?.delayLeave(Promise.all([left, remaining > 0 && setTimeout(remaining)]));
+    await left;
     this.#users--;
     if (this.#users === 0 && this.#ownsNode) await (await this.#node).leave();
   }

@@ -6,6 +6,7 @@ import { type NativeValue, native } from "../native.js";
 import type { SocketInfo } from "../rooms.js";
 import { tryDecode } from "./codec.js";
 import { roomToString } from "./room-names.js";
+import { warn } from "./warnings.js";
 
 /** How often to check whether another node has unregistered a socket, in milliseconds. */
 const POLL_INTERVAL_MS = 5;
@@ -16,8 +17,18 @@ export interface SocketListener {
   event(event: unknown[]): void;
   /** The socket was added to rooms or removed from them. */
   moved(joined: boolean, rooms: string[]): void;
+  /** Events may have been lost. A count of zero means that a link broke. */
+  gap(missed: number): void;
   /** The socket was disconnected. */
   disconnected(): void;
+}
+
+function changeRoom(change: () => void): void {
+  try {
+    change();
+  } catch (error) {
+    warn(Object.assign(error as Error, { message: `a change of a socket's rooms is seen only by Node.js servers, not by emitters or Rust: ${(error as Error).message}` }));
+  }
 }
 
 /** The sockets of a namespace. */
@@ -37,10 +48,14 @@ export class Sockets {
     let socket = this.#sockets.get(id);
     if (socket === undefined) {
       socket = nextCallId();
-      native.connectSocket(this.#handle, id, "", socket);
+      native.connectSocket(this.#handle, id, "", socket, true);
       this.#sockets.set(id, socket);
       this.#dispatcher.listen(socket, {
         item: (packet) => invokeCallback(() => {
+          if (typeof packet === "number") {
+            listener.gap(packet);
+            return;
+          }
           if (Array.isArray(packet)) {
             const [joined, moved] = packet as [number, string[]];
             listener.moved(joined === 1, moved);
@@ -57,12 +72,13 @@ export class Sockets {
     }
     // The socket's own room needs no entry.
     const others = [...rooms].map(roomToString).filter((room) => room !== id);
-    if (others.length > 0) native.joinRooms(socket, others);
+    // One name that the cluster rejects must not keep the socket out of its other rooms.
+    for (const room of others) changeRoom(() => native.joinRooms(socket, [room]));
   }
 
   leave(id: string, room: unknown): void {
     const socket = this.#sockets.get(id);
-    if (socket !== undefined && room !== id) native.leaveRooms(socket, [roomToString(room)]);
+    if (socket !== undefined && room !== id) changeRoom(() => native.leaveRooms(socket, [roomToString(room)]));
   }
 
   disconnect(id: string): void {
@@ -99,9 +115,9 @@ export class Sockets {
     return native.nodesWith(this.#handle, rooms.map(roomToString));
   }
 
-  /** Sends an event to the sockets of the Rust servers on these nodes. */
-  send(nodes: string[], rooms: unknown[], except: unknown[], event: unknown[]): void {
-    native.sendPacket(this.#handle, nodes, rooms.map(roomToString), except.map(roomToString), JSON.stringify(event));
+  /** Sends an event, as JSON, to the sockets of the Rust servers on these nodes. */
+  send(nodes: string[], rooms: unknown[], except: unknown[], packet: string): void {
+    native.sendPacket(this.#handle, nodes, rooms.map(roomToString), except.map(roomToString), packet);
   }
 
   /** Disconnects the selected sockets of the Rust servers on these nodes. */

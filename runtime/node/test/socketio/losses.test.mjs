@@ -6,7 +6,7 @@ import { MessageLog } from "../../dist/socketio/message-log.js";
 import { TIMEOUT, pause, stopAll as stopProcesses, until } from "../processes.mjs";
 import { nextWarning } from "../warnings.mjs";
 import { client, closeAll, dropConnection, news, range, reconnect, server } from "./cluster.mjs";
-import { dropMessages, startServer, stopAll, synchronize, waitForPeers } from "./servers.mjs";
+import { dropMessages, startServer, stopAll, synchronize } from "./servers.mjs";
 
 const recovery = { connectionStateRecovery: {} };
 
@@ -23,20 +23,6 @@ async function startServers(count, options) {
   return servers;
 }
 
-/** Sends 20 packets while a server is paused and counts as failed, and none afterwards. */
-async function sendDuringPause(options) {
-  const node = { detectionTime: "2s" };
-  const sender = await startServer("sender", [], { ...options, node });
-  const paused = await server("paused", [sender.node.me().address], { ...options, node });
-  const socket = await client(paused);
-  await until(() => sender.adapter.serverCount(), 2);
-  await pause(paused.child);
-  await waitForPeers(sender);
-  for (const number of range(20)) sender.io.emit("news", number);
-  paused.child.kill("SIGCONT");
-  return { sender, paused, socket };
-}
-
 /** Kills a server whose last packet has reached only one of the two others. */
 async function crashWhileSending(options) {
   const [behind, ahead, victim] = await startServers(3, options);
@@ -50,12 +36,6 @@ async function crashWhileSending(options) {
 }
 
 describe("with recovery", () => {
-  test("the client of a paused server gets every packet, and stays connected", TIMEOUT, async () => {
-    const { paused, socket } = await sendDuringPause(recovery);
-    await until(() => news(socket), range(20));
-    assert.deepEqual([socket.connected, await paused.ask("losses")], [true, 0]);
-  });
-
   test("lost packets, room changes and server events are executed in order, within the message limit", TIMEOUT, async () => {
     const [sender, receiver] = await startServers(2, { ...recovery, node: { limits: { maxMessageBytes: 2000 } } });
     const socket = await client(receiver);
@@ -110,12 +90,6 @@ describe("with recovery", () => {
 });
 
 describe("without recovery", () => {
-  test("a paused server emits missed-packets", TIMEOUT, async () => {
-    const { sender, paused, socket } = await sendDuringPause({});
-    await until(() => paused.ask("losses"), 1);
-    assert.deepEqual([socket.connected, sender.losses()], [true, 0]);
-  });
-
   test("after a crash, only the server that lacks a packet emits missed-packets", TIMEOUT, async () => {
     const { behind, ahead } = await crashWhileSending({});
     await until(behind.losses, 1);

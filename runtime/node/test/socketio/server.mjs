@@ -23,6 +23,7 @@ async function overRedis(port) {
   return createRedisAdapter(...clients, adapterOptions);
 }
 
+const notes = [];
 const http = createServer();
 const io = new Server(http, { adapter: redis ? await overRedis(redis) : createAdapter(node, adapterOptions), ...overrides });
 
@@ -38,6 +39,10 @@ io.on("connection", (socket) => {
   });
   socket.on("who", (ack) => ack(node.me().name));
 });
+io.on("note", (text, ack) => {
+  notes.push(text);
+  ack?.();
+});
 io.on("ask", (text, ack) => ack(`${node.me().name} heard ${text}`));
 
 let losses = 0;
@@ -45,6 +50,7 @@ io.of("/").adapter.on("missed-packets", () => losses++);
 
 const commands = {
   losses: () => losses,
+  notes: () => notes,
   /** Chains method calls, such as `["to", "room"], ["emit", "event"]`. Only an array result is returned. */
   async io(...calls) {
     let value = io;

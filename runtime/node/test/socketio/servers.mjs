@@ -13,9 +13,9 @@ import { HUNG_MS, until } from "../processes.mjs";
 const ends = [];
 
 /** Starts a server on a node. `connection` is called with each socket, and `create` makes the adapter. Other options go to Socket.IO. */
-export async function startServerOn(node, { connection = () => {}, requestsTimeout = HUNG_MS, toMembersOnly, create = createAdapter, ...options } = {}) {
+export async function startServerOn(node, { connection = () => {}, requestsTimeout = HUNG_MS, toMembersOnly, key, closeDelay, create = createAdapter, ...options } = {}) {
   const http = createServer();
-  const io = new Server(http, { adapter: create(node, { requestsTimeout, toMembersOnly }), ...options });
+  const io = new Server(http, { adapter: create(node, { requestsTimeout, toMembersOnly, key, closeDelay }), ...options });
   io.on("connection", connection);
   http.listen(0, "127.0.0.1");
   await once(http, "listening");
@@ -54,12 +54,14 @@ export async function synchronize(...servers) {
 /** Drops what a server sends to another while `send` runs. */
 export async function dropMessages(from, to, send) {
   const { presence } = from.node;
-  const publish = presence.publish.bind(presence);
-  const dropping = mock.method(presence, "publish", async (topic, message) => (topic.endsWith(`:${to.adapter.uid}`) ? 0 : publish(topic, message)));
+  const dropping = ["publish", "publishTransient"].filter((name) => presence[name]).map((name) => {
+    const publish = presence[name].bind(presence);
+    return mock.method(presence, name, async (topic, message) => (topic.endsWith(`:${to.adapter.uid}`) ? 0 : publish(topic, message)));
+  });
   await send();
   // A batch is sent at the end of the event-loop turn.
   await setImmediate();
-  dropping.mock.restore();
+  for (const method of dropping) method.mock.restore();
 }
 
 /** Closes all servers, and kills their nodes, because leaving would wait for any node that a test has killed. */

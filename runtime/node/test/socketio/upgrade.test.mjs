@@ -1,43 +1,23 @@
-// A rolling upgrade from release 0.1.4, which knows neither batches nor positions. Its JavaScript is compiled from the
-// repository's history, and runs on the current native module.
+// A rolling upgrade from release 0.1.4, which knows neither batches nor positions.
 import assert from "node:assert/strict";
-import { execFileSync, spawnSync } from "node:child_process";
-import fs from "node:fs";
-import { createRequire } from "node:module";
-import os from "node:os";
-import path from "node:path";
 import { after, afterEach, before, describe, test } from "node:test";
-import { fileURLToPath } from "node:url";
 
 import { Emitter } from "headcount/socket.io";
 
 import { NODE_OPTIONS } from "../nodes.mjs";
 import { TIMEOUT, until } from "../processes.mjs";
 import { client, closeAll, dropConnection, news, range, reconnect } from "./cluster.mjs";
+import { buildRelease, skipWithout } from "./release.mjs";
 import { dropMessages, startServer, startServerOn, stopAll, synchronize } from "./servers.mjs";
 
-const SOURCES = "c76576fe:runtime/node/lib";
-const require = createRequire(import.meta.url);
-const root = fileURLToPath(new URL("../..", import.meta.url));
-const git = (...args) => execFileSync("git", args, { cwd: root, encoding: "utf8" });
-const skip = spawnSync("git", ["cat-file", "-e", SOURCES], { cwd: root }).status !== 0 && "needs a clone with the commit c76576fe";
+const COMMIT = "c76576fe";
+const skip = skipWithout(COMMIT);
 const recovery = { connectionStateRecovery: {} };
 
-function buildRelease(directory) {
-  const { transpile } = require("typescript");
-  fs.mkdirSync(path.join(directory, "dist/socketio"), { recursive: true });
-  for (const name of ["native", "node_modules"]) fs.symlinkSync(path.join(root, name), path.join(directory, name), "junction");
-  for (const file of git("ls-tree", "-r", "--full-tree", "--name-only", SOURCES).trim().split("\n")) {
-    if (file.startsWith("colyseus/")) continue;
-    fs.writeFileSync(path.join(directory, "dist", file.replace(/ts$/, "js")), transpile(git("show", `${SOURCES}/${file}`), { module: "commonjs", target: "es2022" }));
-  }
-  return { ...require(path.join(directory, "dist")), ...require(path.join(directory, "dist/socketio")) };
-}
-
 describe("with a server of 0.1.4", { skip }, () => {
-  let directory, released, oldNode;
-  before(() => (released = buildRelease((directory = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-0.1.4-"))))));
-  after(() => fs.rmSync(directory, { recursive: true }));
+  let released, oldNode;
+  before(() => (released = buildRelease(COMMIT)));
+  after(() => released.remove());
   afterEach(async () => {
     closeAll();
     await stopAll();

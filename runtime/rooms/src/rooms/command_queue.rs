@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::mpsc;
 
-/// The capacity of the queue, in commands.
-const MAX_QUEUED_COMMANDS: usize = 16 * 1024;
+/// The capacity of the queue, in commands. It absorbs the same burst as a subscriber's queue.
+const MAX_QUEUED_COMMANDS: usize = 64 * 1024;
 
 /// The receiving end of the queue.
 pub(crate) struct CommandQueue<T> {

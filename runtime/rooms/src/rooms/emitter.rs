@@ -8,9 +8,10 @@ use bytes::Bytes;
 use headcount_cluster::ClusterKey;
 use serde::de::DeserializeOwned;
 
-use super::command::RoomCommand;
+use super::command::{RoomCommand, SocketFilter};
 use super::relay::{Relay, SocketRecord};
 use super::{Names, Selection, SocketInfo};
+use crate::application::Application;
 use headcount_rpc::client::{ClientError, FailoverPolicy, RpcClient};
 use headcount_rpc::envelope;
 
@@ -49,6 +50,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Emitter {
     client: Arc<RpcClient>,
+    application: Application,
     namespace: Arc<str>,
     within: Duration,
 }
@@ -104,9 +106,21 @@ impl Emitter {
             RpcClient::connect(cluster, key, nodes.names(), FailoverPolicy::Always).await?;
         Ok(Self {
             client: Arc::new(client),
+            application: Application::default(),
             namespace: "/".into(),
             within: DEFAULT_TIMEOUT,
         })
+    }
+
+    /// Returns an emitter for another application that shares this connection. Applications have
+    /// separate sockets and rooms. The default one is `"socket.io"`, and a Socket.IO server in
+    /// Node.js belongs to the one that its adapter's option `key` names.
+    #[must_use]
+    pub fn application(&self, name: impl AsRef<str>) -> Self {
+        Self {
+            application: Application::new(name.as_ref()),
+            ..self.clone()
+        }
     }
 
     /// Returns an emitter for another namespace that shares this connection.
@@ -189,10 +203,20 @@ impl Emitter {
         }
     }
 
+    fn encoded_namespace(&self) -> Vec<u8> {
+        envelope::encode(&self.application.qualify(&self.namespace))
+    }
+
+    /// Sends a query about the selected sockets.
+    async fn query(&self, name: &'static str, filter: &SocketFilter) -> Result<Bytes, ClientError> {
+        let value = [self.encoded_namespace(), envelope::encode(filter)].concat();
+        self.client.call(name, value.into(), self.within).await
+    }
+
     /// Sends a command and returns the number of selected sockets.
     async fn send(&self, command: &RoomCommand, packet: &[u8]) -> Result<u64, ClientError> {
         let value = [
-            &envelope::encode(&self.namespace)[..],
+            &self.encoded_namespace()[..],
             &envelope::encode(command),
             packet,
         ]
@@ -210,6 +234,7 @@ impl fmt::Debug for Emitter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Emitter")
             .field("node", &self.node())
+            .field("application", &self.application)
             .field("namespace", &self.namespace)
             .finish_non_exhaustive()
     }
@@ -266,25 +291,13 @@ impl Selection<Emitter> {
     /// Returns the number of selected sockets.
     #[doc(hidden)] // for the npm package
     pub async fn count(self) -> Result<u64, ClientError> {
-        let Emitter {
-            client,
-            namespace,
-            within,
-        } = self.source;
-        let value = [envelope::encode(&namespace), envelope::encode(&self.filter)].concat();
-        decode_reply(&client.call(Relay::COUNT, value.into(), within).await?)
+        decode_reply(&self.source.query(Relay::COUNT, &self.filter).await?)
     }
 
     /// Returns the details of the selected sockets, sorted by id, from the connected node's
     /// replica.
     pub async fn fetch_sockets(self) -> Result<Vec<SocketInfo>, ClientError> {
-        let Emitter {
-            client,
-            namespace,
-            within,
-        } = self.source;
-        let value = [envelope::encode(&namespace), envelope::encode(&self.filter)].concat();
-        let reply = client.call(Relay::SOCKETS, value.into(), within).await?;
+        let reply = self.source.query(Relay::SOCKETS, &self.filter).await?;
         let sockets: Vec<SocketRecord> = decode_reply(&reply)?;
         Ok(sockets
             .into_iter()

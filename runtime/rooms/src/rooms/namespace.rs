@@ -25,11 +25,12 @@ use super::local_sockets::{LocalSocket, LocalSockets};
 use super::session::{SocketSession, SocketWrite};
 use super::socket::{Packet, SocketEvent};
 use super::{Rooms, RoomsError};
+use crate::application::Application;
 use crate::disconnect_reason::DisconnectReason;
 use headcount_rpc::transport::Recipients;
 use headcount_rpc::{Dispatcher, IncomingRequest, ReceiverEvent, Requests, Serving, envelope};
 
-/// A node's namespaces, by name.
+/// A node's namespaces, by qualified name.
 #[derive(Debug, Default)]
 pub struct Namespaces(tokio::sync::Mutex<BTreeMap<String, Weak<Namespace>>>);
 
@@ -38,12 +39,13 @@ impl Namespaces {
     /// exists.
     pub async fn open(
         &self,
+        application: &Application,
         name: &str,
         me: NodeId,
         store: DirectoryStore,
         dispatcher: &Arc<Dispatcher>,
     ) -> Result<Rooms, RoomsError> {
-        let name = &*normalize_name(name)?;
+        let name = &*application.qualify(&normalize_name(name)?);
         let mut open = self.0.lock().await;
         open.retain(|_, namespace| namespace.strong_count() > 0);
         if let Some(namespace) = open.get(name).and_then(Weak::upgrade) {

@@ -37,7 +37,7 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
             (self.acks_name(), Arc::clone(&self.rounds).receiver()),
             (self.name.clone(), queued(Self::receive)),
             (
-                Relay::socketio_request_name(self.local.path()),
+                Relay::socketio_request_name(&self.namespace),
                 queued(Self::handle_emitter_command),
             ),
         ];

@@ -37,6 +37,7 @@ use tokio::sync::oneshot;
 
 pub use self::acks::Acknowledgements;
 use self::command::{AdapterCommand, encode};
+use crate::application::Application;
 use crate::rooms::ack_collector::{AckRound, AckRounds};
 use headcount_rpc::transport::Recipients;
 use headcount_rpc::{Dispatcher, Replies, RequestError, Requests};
@@ -48,6 +49,7 @@ const FINAL_RESPONSE_MARGIN: Duration = Duration::from_secs(1);
 /// `Node::socketio`.
 #[derive(Debug, Clone)]
 pub struct SocketIoState {
+    application: Application,
     dispatcher: Arc<Dispatcher>,
 }
 
@@ -55,7 +57,18 @@ impl SocketIoState {
     #[doc(hidden)]
     pub fn new(dispatcher: &Arc<Dispatcher>) -> Self {
         Self {
+            application: Application::default(),
             dispatcher: Arc::clone(dispatcher),
+        }
+    }
+
+    /// Selects the server's application. Servers and emitters reach only the clients of their own
+    /// application. The default one is `"socket.io"`.
+    #[must_use]
+    pub fn application(self, name: impl AsRef<str>) -> Self {
+        Self {
+            application: Application::new(name.as_ref()),
+            ..self
         }
     }
 }
@@ -79,6 +92,8 @@ impl SocketIoState {
 pub struct HeadcountAdapter<E: SocketEmitter> {
     local: CoreLocalAdapter<E>,
     dispatcher: Arc<Dispatcher>,
+    /// The qualified name of the namespace.
+    namespace: String,
     /// The request name under which commands from other servers arrive.
     name: String,
     rounds: Arc<AckRounds>,
@@ -169,10 +184,12 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
     type InitRes = ();
 
     fn new(state: &SocketIoState, local: CoreLocalAdapter<E>) -> Self {
-        let name = format!("socketio:{}", local.path());
+        let namespace = state.application.qualify(local.path());
+        let name = format!("socketio:{namespace}");
         Self {
             local,
             dispatcher: Arc::clone(&state.dispatcher),
+            namespace,
             name,
             rounds: Arc::default(),
             open: Mutex::default(),

@@ -366,6 +366,9 @@ pub(crate) struct EmitArgs {
         default_value = "headcount"
     )]
     pub(crate) cluster: String,
+    /// The application of the sockets, which is the option `key` of their Socket.IO adapter
+    #[arg(long, default_value = "socket.io")]
+    pub(crate) application: String,
     /// The namespace of the sockets
     #[arg(long, default_value = "/")]
     pub(crate) namespace: String,

@@ -20,7 +20,7 @@ pub(crate) async fn run(args: EmitArgs) -> Result<ExitCode, Box<dyn Display>> {
         Some(key) => Emitter::connect_with_key(&args.cluster, key, args.connect).await,
         None => Emitter::connect_to(&args.cluster, args.connect).await,
     };
-    let emitter = connected.map_err(boxed)?;
+    let emitter = connected.map_err(boxed)?.application(args.application);
     let node = emitter.node().unwrap_or_default();
     let all = emitter.namespace(args.namespace).except(args.except);
     let selection = if args.room.is_empty() {

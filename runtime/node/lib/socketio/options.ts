@@ -1,0 +1,76 @@
+// The adapter's options, and guidance for those of socket.io-redis.
+import { createError } from "../errors.js";
+import type { NodeSource } from "../node.js";
+import { applicationOf } from "./names.js";
+import { warn } from "./warnings.js";
+
+export interface AdapterOptions {
+  /**
+   * The name of the application, as in socket.io-redis. Applications in one cluster have separate servers, rooms and
+   * packets. Default: `"socket.io"`. It is unrelated to the node's `keys`, which encrypt.
+   */
+  key?: string;
+  /**
+   * Sends a room's packets only to servers with a member in that room. This saves traffic in a large cluster, but a
+   * client that joined in the last few milliseconds may miss a packet. It has no effect when connection state recovery
+   * is enabled. By default every server receives every packet, as with the Redis adapter.
+   */
+  toMembersOnly?: boolean;
+  /** The timeout for replies from other servers, in milliseconds. Default: 5000. */
+  requestsTimeout?: number;
+  /**
+   * How long after the last disconnect a closed server keeps its node in the cluster, so that asynchronous `disconnect`
+   * handlers can still broadcast. In milliseconds. Default: 1000.
+   */
+  closeDelay?: number;
+}
+
+/** The options, with their defaults applied. */
+export interface Settings extends Required<Omit<AdapterOptions, "key">> {
+  application: string;
+}
+
+const OWN_OPTIONS = new Set(["key", "toMembersOnly", "requestsTimeout", "closeDelay"]);
+
+const USE_SEEDS = "headcount needs no Redis; connect the servers with the node's options `listen` and `seeds`";
+
+/** What replaces the options of socket.io-redis, of its successors, and of their Redis clients. */
+const REPLACEMENTS = new Map(
+  Object.entries({
+    "host port path url uri socket pubClient subClient": USE_SEEDS,
+    "password auth_pass user username tls": "authenticate and encrypt with the node's option `keys`",
+    "db database channelPrefix": "separate applications with the option `key`",
+    subscriptionMode: "use the option `toMembersOnly`",
+    parser: "servers exchange JSON values, dates and binary data; set a parser for clients with Socket.IO's own option `parser`",
+    publishOnSpecificResponseChannel: "replies always go only to the requesting server",
+  }).flatMap(([names, replacement]) => names.split(" ").map((name) => [name, replacement] as const)),
+);
+
+/** The longest delay of a timer, in milliseconds. */
+const MAX_DELAY_MS = 2 ** 31 - 1;
+
+/** The text of a cluster key: 32 bytes in Base64. */
+const CLUSTER_KEY = /^[A-Za-z0-9+/]{43}=$/;
+
+/** Separates the node from the adapter's options. As in socket.io-redis, those may be in the first argument too. */
+export function parseArguments(source: NodeSource, options: AdapterOptions | null): { source: NodeSource; settings: Settings } {
+  const given = source as { publish?: unknown; leave?: unknown; then?: unknown } | string | null;
+  if (typeof given === "string" || given?.publish) throw createError("BADOPTION", `createAdapter takes a node or its options, not a Redis client or URL: ${USE_SEEDS}`);
+  const isNodeOptions = typeof given === "object" && given !== null && !(given.leave ?? given.then);
+  const first = isNodeOptions ? Object.entries(given) : [];
+  // A mistyped `keys` must not leave the node unencrypted.
+  if (first.some(([name, value]) => name === "key" && CLUSTER_KEY.test(String(value)))) throw createError("BADOPTION", "the option `key` names an application; pass a cluster key as `keys: [key]`");
+  const isForAdapter = ([name]: [string, unknown]): boolean => OWN_OPTIONS.has(name) || REPLACEMENTS.has(name);
+  const entries = [...first.filter(isForAdapter), ...Object.entries(options ?? {})].filter(([, value]) => value !== undefined && value !== null);
+  for (const [name] of entries) {
+    const advice = REPLACEMENTS.get(name) ?? `its options are ${[...OWN_OPTIONS].join(", ")}, and those of a node belong in the first argument`;
+    if (!OWN_OPTIONS.has(name)) warn(new Error(`the Socket.IO adapter ignores the option \`${name}\`: ${advice}`));
+  }
+  const { key, toMembersOnly = false, requestsTimeout = 0, closeDelay = 1_000 } = Object.fromEntries(entries) as AdapterOptions;
+  if (!(Number.isFinite(closeDelay) && closeDelay >= 0 && closeDelay <= MAX_DELAY_MS)) throw createError("BADOPTION", `closeDelay must be a number of milliseconds, not ${String(closeDelay)}`);
+  return {
+    source: isNodeOptions ? Object.fromEntries(first.filter((entry) => !isForAdapter(entry))) : source,
+    // The Redis adapter also takes a timeout of zero to mean the default.
+    settings: { application: applicationOf(key), toMembersOnly, requestsTimeout: requestsTimeout || 5_000, closeDelay },
+  };
+}
