@@ -6,7 +6,7 @@ export { Leaderboard, type LeaderboardEntry, type LeaderboardOptions } from "./l
 export { type Handler, type Member, Node, type NodeEvents, type NodeSource, type Told } from "./node.js";
 export { History, type HistoryMessage, type HistoryOptions, type HistorySubscribeOptions } from "./history.js";
 export { Lock } from "./lock.js";
-export { type Found, type Matched, Matchmaking, MatchPool, type MatchStatus, type QueueOptions, type QueueStats } from "./matchmaking.js";
+export { type Found, type Matched, Matchmaking, MatchPool, type MatchStatus, type QueueOptions, type QueueStats, type Refusal } from "./matchmaking.js";
 export { type Assignment, type AssignmentData, type AssignmentHandler, GameServer, ServerMatch, type ServerOptions, type Ticket } from "./game-server.js";
 export { Players, PlayerSession } from "./players.js";
 export type { Bytes, NodeOptions, Time } from "./options.js";

@@ -36,13 +36,24 @@ export interface Matched extends Required<Found> {
   reservations?: Record<string, unknown>;
 }
 
-/** Where a player is on the way from the queue to a result. `timeLeft` is in milliseconds. */
-export type MatchStatus =
+/** Why the queue has refused a ticket from {@link MatchPool.enqueue}. */
+export interface Refusal {
+  pool: string;
+  code: string;
+  message: string;
+}
+
+/**
+ * Where a player is on the way from the queue to a result. `timeLeft` is in milliseconds. `refused` stays until the
+ * player queues again or is matched.
+ */
+export type MatchStatus = { refused?: Refusal } & (
   | { state: "idle" }
   | { state: "queued"; pool: string }
   | { state: "readyCheck"; pool: string; timeLeft: number }
   | ({ state: "matched" } & Matched)
-  | { state: "finished"; id: string; result: unknown };
+  | { state: "finished"; id: string; result: unknown }
+);
 
 /** The length and the waiting times of a queue, in milliseconds. The average is over the last 100 matched tickets. */
 export interface QueueStats {
@@ -224,7 +235,7 @@ export class MatchPool {
   /**
    * Queues a party for as long as each of its players is {@link Matchmaking.follow | followed} in some Node.js process,
    * and resolves once it is queued. The ticket survives this process, and keeps its place through gaps of up to 15
-   * seconds. The players' status has the outcome.
+   * seconds. The players' status has the outcome, and `refused` if the queue refuses the ticket later.
    *
    * ```js
    * const following = matchmaking.follow("ann", (status) => client.send("status", status));

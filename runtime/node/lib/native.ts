@@ -50,6 +50,7 @@ export interface Native {
   stats(node: number): string;
   save(node: number, nodes: number, milliseconds: number, call: number): void;
   leave(node: number, call: number): void;
+  takeLeaveLog(): string;
   kill(node: number): void;
 
   presence(node: number): number;

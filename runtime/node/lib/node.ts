@@ -20,6 +20,9 @@ const DEFAULT_TIMEOUT_MS = 5_000;
 /** How long `leave` waits for the calls that are queued behind atomic commands. It covers a failover. */
 const FLUSH_TIMEOUT_MS = 10_000;
 
+/** How long `leave` waits for its warnings to be written, in milliseconds. */
+const LOG_TIMEOUT_MS = 500;
+
 /** Handles a request from another node. If it throws, the request fails, but the error's message is not sent. */
 export type Handler = (value: unknown, from: string) => unknown;
 
@@ -34,6 +37,22 @@ async function sendReply(handle: () => unknown, requestId: number): Promise<void
     native.reply(requestId, null);
     process.emitWarning(error instanceof Error ? error : String(error));
   }
+}
+
+/** Resolves once the lines are written, because the process may exit next, or after a short time if nothing reads them. */
+async function writeLog(lines: string): Promise<void> {
+  if (lines === "") return;
+  let timer: NodeJS.Timeout | undefined;
+  // A closed pipe must not end the process.
+  const ignore = (): void => undefined;
+  process.stderr.once("error", ignore);
+  const error = await new Promise((resolve) => {
+    timer = setTimeout(resolve, LOG_TIMEOUT_MS);
+    // pm2 replaces this method with one that needs all three arguments.
+    process.stderr.write(lines, "utf8", resolve);
+  });
+  clearTimeout(timer);
+  if (!error) process.stderr.off("error", ignore);
 }
 
 /** Parses a node's reply. A Rust handler can reply with any bytes. */
@@ -285,7 +304,9 @@ export class Node extends EventEmitter<NodeEvents> {
     this.#dispatcher.remove(0);
     native.leave(this.#id, call);
     const report = (await this.#dispatcher.waitFor(call)) as string;
+    const logged = writeLog(native.takeLeaveLog());
     this.#end("");
+    await logged;
     return report;
   }
 

@@ -5,7 +5,7 @@
 //! call. Immediate results are returned directly. Everything else (deferred results, messages,
 //! membership changes) goes into a queue, and JavaScript is woken once for each batch.
 //!
-//! - `js_values`: value conversion; `thread_tables`: per-thread tables
+//! - `js_values`: value conversion; `thread_tables`: per-thread tables; `logging`: the log on stderr
 //! - `event_queue`: results and events on their way to JavaScript
 //! - `nodes`: starting, querying and stopping nodes
 //! - `presence_handles`: presence handles; `commands`: their commands; `fast_path`: the fast path
@@ -31,6 +31,7 @@ mod guards;
 mod history;
 mod js_values;
 mod leaderboards;
+mod logging;
 mod matchmaking;
 mod nodes;
 mod presence_handles;
@@ -45,9 +46,6 @@ use std::sync::LazyLock;
 use napi::Env;
 use napi_derive::napi;
 use tokio::runtime::Runtime;
-use tracing_subscriber::layer::SubscriberExt as _;
-use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{EnvFilter, Layer as _};
 
 /// Runs node startup and shutdown, and emitters. Work for a running node runs on that node's own
 /// thread.
@@ -82,38 +80,7 @@ pub fn begin(env: Env) -> napi::Result<u32> {
             presence_handles::drop_all();
             nodes::kill_all();
         })?;
-        init_logging();
+        logging::init();
     }
     Ok(copies)
-}
-
-/// Logs to stderr at the level in `HEADCOUNT_LOG` (warnings by default). If the reader stalls,
-/// lines are dropped rather than blocking a node.
-fn init_logging() {
-    let level = std::env::var("HEADCOUNT_LOG")
-        .unwrap_or_else(|_| "warn".to_owned())
-        .to_lowercase();
-    let directives = if level == "off" || level.contains('=') {
-        level
-    } else {
-        format!("warn,headcount={level}")
-    };
-    let filter = EnvFilter::builder()
-        .parse(directives)
-        .unwrap_or_else(|_| EnvFilter::new("warn"));
-    let (writer, guard) = tracing_appender::non_blocking(std::io::stderr());
-    let lines = tracing_subscriber::fmt::layer()
-        .with_writer(writer)
-        .with_ansi(false)
-        .with_filter(filter);
-    // This fails if another JavaScript thread has already installed the logger.
-    if tracing_subscriber::registry()
-        .with(lines)
-        .with(headcount::LastWarnings)
-        .try_init()
-        .is_ok()
-    {
-        // Keep the writer running until the process exits.
-        std::mem::forget(guard);
-    }
 }

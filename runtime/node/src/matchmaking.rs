@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use headcount::actors::{Matchmaking, ServerInbox};
 use napi_derive::napi;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::actors::{Kind, actor_error};
 use crate::event_queue::CallId;
@@ -78,8 +78,8 @@ pub fn read_matchmaking(
 pub fn follow_status(kind: Kind, player: String, stream: CallId) -> Result<(), CodedError> {
     let mut statuses = kind.matchmaking()?.follow(player).map_err(actor_error)?;
     kind.spawn_call(stream, async move |_, responder| {
-        while let Some(status) = statuses.recv().await {
-            responder.send(json!(status).to_string()).await;
+        while let Some(status) = statuses.recv_json().await {
+            responder.send(status).await;
         }
         Ok(())
     })

@@ -74,6 +74,26 @@ describe("followed tickets", { concurrency: true }, () => {
     await Promise.all([nextWarning(/could not keep the player "bob" in the queue/), matchmaking.pool("ranked", 4).enqueue("bob", 0)]);
   });
 
+  test("each player of a ticket that is refused later learns why, on any node, until the next ticket", async (t) => {
+    const other = await Node.start({ ...OPTIONS, seeds: [node.me().address] });
+    t.after(() => other.leave());
+    await other.ready();
+    const [here, there] = [node, other].map((each) => each.matchmaking("refused"));
+    const latest = {};
+    for (const [matchmaking, player] of [[here, "ann"], [here, "cat"], [there, "dan"]]) matchmaking.follow(player, (status) => (latest[player] = status));
+    await here.pool("ranked", 6).enqueue("ann", 0);
+    await until(() => here.pool("ranked", 6).stats().players, 1);
+    await here.pool("ranked", 4).enqueue(["cat", "dan"], 0);
+    await until(() => [latest.cat, latest.dan].map((status) => [status?.state, status?.refused?.pool, status?.refused?.code]), Array(2).fill(["idle", "ranked", "ERR"]));
+    assert.match(latest.dan.refused.message, /seats/);
+    assert.deepEqual([there.status("dan"), latest.ann], [latest.dan, { state: "queued", pool: "ranked" }]);
+
+    await here.pool("ranked", 6).enqueue(["cat", "dan"], 0);
+    await until(() => here.pool("ranked", 6).stats().players, 3);
+    await here.cancel("cat");
+    await until(() => [latest.cat, latest.dan], Array(2).fill({ state: "idle" }));
+  });
+
   test("a party leaves the queue once any of its players is no longer followed", { skip: !process.env.HEADCOUNT_LONG && "needs HEADCOUNT_LONG=1" }, async () => {
     const matchmaking = node.matchmaking("absent");
     const parties = [["ann", "bob"], ["cat", "dan"], ["eve", "fay"]];

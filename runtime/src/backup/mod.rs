@@ -28,6 +28,8 @@ use crate::{DiskError, Limits, Node, NodeId};
 /// The node name in a backup's header.
 const NODE_NAME: &str = "backup";
 
+const HISTORY_PREFIX: &[u8] = b"headcount:history:1:";
+
 /// A batch ends at this many keys or bytes.
 const BATCH_KEYS: usize = 1000;
 const BATCH_BYTES: usize = 2 << 20;
@@ -217,6 +219,15 @@ impl fmt::Debug for Backup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Backup").finish_non_exhaustive()
     }
+}
+
+/// Whether a replica has an actor, a topic history, or a shared entry in any database.
+pub(crate) fn has_data(shared: &Arc<Shared>) -> bool {
+    let replica = Backup {
+        now: shared.now(),
+        shared: Arc::clone(shared),
+    };
+    !replica.is_empty() || !stored_keys(shared, HISTORY_PREFIX).is_empty()
 }
 
 fn stored_keys(shared: &Shared, prefix: &[u8]) -> Vec<Blob> {

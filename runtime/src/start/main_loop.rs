@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::external_services::ExternalListeners;
+use super::last_copy::{LOG_TARGET, StayingPeers};
 use crate::node::{
     FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, NodeCommand, ReadyBy,
     StopReason,
@@ -176,6 +177,7 @@ impl Runner {
             is_withdrawn() && dispatcher.has_finished(last)
         })
         .await;
+        let staying = StayingPeers::find(&self.node, &self.cluster);
         wait_until(finished_by, || shared.write(|state, _| state.drain_calls())).await;
         services
             .finish_forwarding(flushed_by - FINISH_DEADLINE)
@@ -187,24 +189,20 @@ impl Runner {
         let is_needed = || shared.read(|state, _| state.is_needed_as_voter());
         wait_until(left_by - FINISH_DEADLINE, || !is_needed()).await;
         if is_needed() {
-            tracing::warn!(node = %self.node.me().node, "this node is leaving before it could hand over its vote. If the \
+            tracing::warn!(target: LOG_TARGET, node = %self.node.me().node, "this node is leaving before it could hand over its vote. If the \
                 others report that they have no majority, start it again or run `headcount doctor`");
         }
         let time_left = (left_by - Instant::now()).clamp(FINISH_DEADLINE, LEAVE_DEADLINE / 2);
         let outcome = self.cluster.leave(time_left).await;
-        let has_data =
-            shared.read(|state, _| state.limits().cluster_size() > 1 && state.stats().rows > 0);
+        staying.warn_if_last(&self.node, &outcome);
         if let Some(disk) = &self.node.disk {
             let timeout = (left_by - Instant::now()).max(FINAL_SYNC_TIMEOUT);
             if let Err(error) = self.node.save(1, timeout).await {
-                tracing::error!(node = %self.node.me().node, "this node is leaving with a data file that lacks its \
+                tracing::error!(target: LOG_TARGET, node = %self.node.me().node, "this node is leaving with a data file that lacks its \
                     last writes: {error}");
             } else {
                 disk.is_finalized.store(true, Ordering::Release);
             }
-        } else if has_data && outcome.confirmed.is_empty() {
-            tracing::warn!(node = %self.node.me().node, "no other node acknowledged that this node is leaving; if none \
-                is running, the data is lost when this node stops");
         }
         let unheard_writes = shared.read(|state, _| state.unreplicated_ops());
         LeaveReport {

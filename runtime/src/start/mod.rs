@@ -4,6 +4,7 @@
 //!
 //! - `joining`: binding the port, loading the data file and contacting the seeds
 //! - `main_loop`: the thread's main loop
+//! - `last_copy`: the warning of the last node to leave
 //! - `external_services`: the key file, HTTP and the Redis protocol, of which a simulated node has
 //!   only the last
 //! - `keepalive`: link heartbeats while the node's thread is busy, which a simulated node does not
@@ -12,6 +13,7 @@
 mod external_services;
 mod joining;
 mod keepalive;
+mod last_copy;
 mod main_loop;
 
 use std::sync::Arc;

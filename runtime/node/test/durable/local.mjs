@@ -5,7 +5,7 @@ import { ClientState, Server, matchMaker } from "@colyseus/core";
 import { Schema, type } from "@colyseus/schema";
 import { Client } from "@colyseus/sdk";
 import { WebSocketTransport } from "@colyseus/ws-transport";
-import { HeadcountDriver, HeadcountPresence, durable, forwardWebSockets } from "headcount/colyseus";
+import { HeadcountDriver, HeadcountPresence, durable, forwardWebSockets, saveRoom } from "headcount/colyseus";
 
 import { until } from "../processes.mjs";
 
@@ -54,6 +54,23 @@ export async function create(roomClass, options) {
 export async function successorOf(room) {
   await until(() => (matchMaker.getLocalRoomById(room.roomId) ?? room) !== room);
   return matchMaker.getLocalRoomById(room.roomId);
+}
+
+/** Makes a room return to its last snapshot, as a crash does. Resolves with its successor. */
+export async function crash(room) {
+  room.clock.setTimeout(() => {
+    throw new Error("a crash");
+  }, 0);
+  const successor = await successorOf(room);
+  // It is listed shortly before it runs.
+  await until(() => saveRoom(successor).then(() => true, () => false));
+  return successor;
+}
+
+/** Returns a promise `passed`, and the function `open` that resolves it. */
+export function gate() {
+  let open;
+  return { passed: new Promise((resolve) => (open = resolve)), open };
 }
 
 /** Makes a client reconnect at once, and note its events. */

@@ -225,7 +225,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
   });
 
   test("0.17: the tests in one process", { skip: !isLong && "needs HEADCOUNT_LONG=1" }, async () => {
-    const names = isLong ? ["schema", "comparison", "placeholders", "matchmade", "seats", "losses", "supervision"] : ["schema", "comparison"];
+    const names = isLong ? ["schema", "comparison", "placeholders", "matchmade", "seats", "hooks", "losses", "supervision"] : ["schema", "comparison"];
     // Without this variable, the file would report to this test's runner.
     const env = { ...process.env, NODE_TEST_CONTEXT: undefined };
     for (const name of names) await promisify(execFile)(process.execPath, [`durable/${name}.test.mjs`], { cwd: older.project, env, maxBuffer: Infinity }).catch(({ stdout, stderr }) => assert.fail(stdout + stderr));

@@ -33,4 +33,4 @@ const PUT_REQUEST: &str = "headcount:copies:1:put";
 
 /// Served by all nodes. A request is a record without a snapshot, and its reply is the stored
 /// record, or empty.
-const GET_REQUEST: &str = "headcount:copies:1:get";
+pub const GET_REQUEST: &str = "headcount:copies:1:get";

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::client_json::{parse, parse_fields, parse_reservations, rounded};
 use super::servers::{MatchRecord, Proposal};
-use super::{Matchmaking, Pool, QueueStats, ServerInbox, Ticket, detached};
+use super::{Matchmaking, Pool, QueueStats, ServerInbox, Ticket, detached, status};
 use crate::actors::error::check_name;
 use crate::actors::{ActorError, json};
 
@@ -63,7 +63,10 @@ impl Matchmaking {
             ("queue", [id, pool, ticket]) => {
                 return Ok(self.queue_detached(id, pool, ticket).await?.into());
             }
-            ("status", [player]) => return Ok(reply(&self.status(player)?)),
+            ("status", [player]) => {
+                check_name("the player name", player)?;
+                return Ok(reply(&status::read_for_client(kind, player)?));
+            }
             ("accept", [player]) => return Ok(self.accept(player).await?.into()),
             ("cancel", [player]) => return Ok(self.cancel(player).await?.into()),
             ("stats", [pool]) => return Ok(reply(&QueueStats::read(kind, pool))),

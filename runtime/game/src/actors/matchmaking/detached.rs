@@ -16,7 +16,7 @@ use serde_json::json;
 use super::client::MatchmakerRef;
 use super::protocol::Enqueue;
 use super::servers::PROPOSAL_TTL;
-use super::status::TicketEntry;
+use super::status::{self, Refusal, TicketEntry};
 use super::submission::Submission;
 use super::{Found, MatchStatus, cancellation};
 use crate::actors::kind::ActorKind;
@@ -59,15 +59,16 @@ pub(super) async fn poll(
     submission.is_resumable = true;
     record.set("since", &since.unwrap_or(now).to_string())?;
     record.set("owner", &submission.token)?;
+    let queued = json::record(&MatchStatus::Queued { pool: pool.clone() });
     submission.spawn(async move |submission| {
         if is_reused {
             record.kind.replicate().await;
         }
-        record.run(submission).await;
+        record.run(submission, pool).await;
     });
     // The client's next command may reach another node.
     kind.replicate().await;
-    Ok(json::record(&MatchStatus::Queued { pool }))
+    Ok(queued)
 }
 
 /// Ends a ticket that has no submission, if it is a detached one.
@@ -91,16 +92,23 @@ impl Record {
         }
     }
 
-    async fn run(&self, submission: &mut Submission) {
+    async fn run(&self, submission: &mut Submission, pool: String) {
         let token = submission.token.clone();
-        tokio::select! {
+        let outcome = tokio::select! {
             biased;
-            is_taken_over = self.abandoned(&token) => submission.cancels = !is_taken_over,
-            outcome = submission.run() => match describe(outcome) {
-                // If this fails, the next command asks the matchmaker again.
-                Ok(outcome) => submission.is_resumable = self.set("outcome", &outcome).is_err(),
-                Err(_) => submission.cancels = false,
-            },
+            is_taken_over = self.abandoned(&token) => {
+                submission.cancels = !is_taken_over;
+                return;
+            }
+            outcome = submission.run() => outcome,
+        };
+        if let Some(refusal) = (outcome.as_ref().err()).and_then(|error| refusal(pool, error)) {
+            status::record_refusal(&self.kind, &submission.request.ticket.players, &refusal);
+        }
+        match describe(outcome) {
+            // If this fails, the next command asks the matchmaker again.
+            Ok(outcome) => submission.is_resumable = self.set("outcome", &outcome).is_err(),
+            Err(_) => submission.cancels = false,
         }
     }
 
@@ -135,6 +143,20 @@ impl Record {
             .expire(&self.key, PROPOSAL_TTL.as_secs() as i64)
             .map(drop)
     }
+}
+
+/// Returns `None` if a player has ended the ticket, or another node can continue it.
+fn refusal(pool: String, error: &ActorError) -> Option<Refusal> {
+    let is_by_player = matches!(
+        error,
+        ActorError::Cancelled { .. } | ActorError::Declined { .. } | ActorError::Replaced
+    );
+    let code = error.code().ok().filter(|_| !is_by_player)?;
+    Some(Refusal {
+        pool,
+        code: code.to_owned(),
+        message: error.to_string(),
+    })
 }
 
 /// Returns a ticket's final state as JSON. Fails with an error of this node, after which another

@@ -88,7 +88,7 @@ pub enum MatchStatus {
 
 /// A player's status and its changes. A slow reader gets only the latest status.
 #[must_use = "the player is followed only until this is dropped"]
-pub struct MatchStatuses(SyncStream<MatchStatus>);
+pub struct MatchStatuses(SyncStream<ClientStatus>);
 
 /// A waiting ticket, in the key of each of its players.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,9 +114,29 @@ struct LatestMatch {
 }
 
 /// What a player's latest ticket has got. Release 0.1.4 does not write it.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct LatestTicket {
     found: Option<LatestMatch>,
+    /// Releases before 0.1.6 neither write nor read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    refused: Option<Refusal>,
+}
+
+/// Why a detached ticket was refused. It has no caller that could receive an error.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Refusal {
+    pub(super) pool: String,
+    pub(super) code: String,
+    pub(super) message: String,
+}
+
+/// A status as Redis clients and Node.js get it.
+#[derive(Serialize)]
+pub(super) struct ClientStatus {
+    #[serde(flatten)]
+    status: MatchStatus,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refused: Option<Refusal>,
 }
 
 /// A status, with what a follower needs to know about it.
@@ -126,6 +146,7 @@ struct Reading {
     entry: Option<TicketEntry>,
     /// Whether the player's match has ended, or has not been replicated yet.
     lacks_match: bool,
+    refused: Option<Refusal>,
 }
 
 struct Follower {
@@ -197,8 +218,19 @@ impl TicketEntry {
 /// Keeps an earlier match from showing again when a new ticket is cancelled.
 pub(super) fn forget_matches(kind: &ActorKind, players: &[String]) {
     for player in players {
-        LatestTicket { found: None }.write(kind, player);
+        LatestTicket::default().write(kind, player);
         kind.delete_record(&match_key(kind, player));
+    }
+}
+
+/// Shows a refusal to those players whom no other ticket has got a match, until they queue again.
+pub(super) fn record_refusal(kind: &ActorKind, players: &[String], refusal: &Refusal) {
+    for player in players {
+        let mut latest = LatestTicket::read(kind, player).unwrap_or_default();
+        if latest.found.is_none() {
+            latest.refused = Some(refusal.clone());
+            latest.write(kind, player);
+        }
     }
 }
 
@@ -214,6 +246,7 @@ pub(super) fn enter_match(kind: &ActorKind, players: &[String], found: &Found) {
         drop(kind.write_record(&match_key(kind, player), &latest, MATCH_TTL));
         LatestTicket {
             found: Some(latest),
+            refused: None,
         }
         .write(kind, player);
     }
@@ -272,6 +305,10 @@ pub(super) fn read(kind: &ActorKind, player: &str) -> Result<MatchStatus, Error>
     Ok(Reading::take(kind, player)?.status)
 }
 
+pub(super) fn read_for_client(kind: &ActorKind, player: &str) -> Result<ClientStatus, Error> {
+    Ok(Reading::take(kind, player)?.to_client_status())
+}
+
 impl Reading {
     fn take(kind: &ActorKind, player: &str) -> Result<Self, Error> {
         // The keys are read in the opposite order of their writes.
@@ -288,10 +325,21 @@ impl Reading {
             status,
             entry,
             lacks_match,
+            refused: LatestTicket::read(kind, player).and_then(|it| it.refused),
         })
     }
 
+    fn to_client_status(&self) -> ClientStatus {
+        ClientStatus {
+            status: self.status.clone(),
+            refused: self.refused.clone(),
+        }
+    }
+
     fn repeats(&self, earlier: &Self) -> bool {
+        if self.refused.is_some() && self.refused != earlier.refused {
+            return false;
+        }
         match (&self.status, &earlier.status) {
             (MatchStatus::Matched(a), MatchStatus::Matched(b)) => a.id == b.id,
             (MatchStatus::ReadyCheck { .. }, _) => self.entry == earlier.entry,
@@ -361,7 +409,7 @@ impl LatestMatch {
 }
 
 impl Follower {
-    async fn next(&mut self) -> Option<MatchStatus> {
+    async fn next(&mut self) -> Option<ClientStatus> {
         let mut lacking_since = None;
         while !self.kind.services.leaving.is_cancelled() {
             let mut change = std::pin::pin!(self.listener.next_change());
@@ -373,7 +421,7 @@ impl Follower {
                 continue;
             }
             if !self.reported.as_ref().is_some_and(|it| reading.repeats(it)) {
-                return Some(self.reported.insert(reading).status.clone());
+                return Some(self.reported.insert(reading).to_client_status());
             }
             if let MatchStatus::Matched(Found {
                 id,
@@ -418,6 +466,12 @@ impl MatchStatuses {
         self.next().await
     }
 
+    /// Like [`recv`](Self::recv), as the JSON that `MATCH STATUS` returns.
+    #[doc(hidden)] // for the npm package
+    pub async fn recv_json(&mut self) -> Option<String> {
+        self.0.next().await.as_ref().map(json::record)
+    }
+
     /// Like [`recv`](Self::recv), but never waits.
     ///
     /// # Errors
@@ -431,7 +485,8 @@ impl Stream for MatchStatuses {
     type Item = MatchStatus;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next_unpin(context)
+        let next = self.0.poll_next_unpin(context);
+        next.map(|next| next.map(|it| it.status))
     }
 }
 

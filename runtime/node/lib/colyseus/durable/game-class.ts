@@ -8,8 +8,8 @@ const OPTIONAL_FIELDS = ["state", "presence", "messages", "inputs"];
 const TESTING_FIELDS = ["_waitingForMessage", "_waitingForPatch", "_waitingForTimestep"];
 
 export interface GameClass {
-  /** Whether it calls `allowReconnection`. */
-  allowsReconnection: boolean;
+  /** Whether it names `allowReconnection`. Released programs rely on this as the default of `leaveOnDrop`. */
+  namesAllowReconnection: boolean;
   /** Whether `onRestoreRoom` stops a timer. */
   stopsTimersOnRestore: boolean;
   /** Its private fields, each with its `#`. */
@@ -35,7 +35,7 @@ export function describeClass(roomClass: object): GameClass {
   const saving = new Set(restoring.trim() ? ["onCacheRoom"] : []);
   for (const method of saving) for (const member of membersIn(sourceOf(method))) saving.add(member);
   return {
-    allowsReconnection: source.includes("allowReconnection"),
+    namesAllowReconnection: source.includes("allowReconnection"),
     stopsTimersOnRestore: /\b(clear|pause|clearInterval)\(/.test(restoring),
     privateFields: [...new Set(captures(source, /\bthis\.(#\w+)\b(?!\s*\()/g))],
     handledMembers: new Set([...saving, ...membersIn(restoring)]),

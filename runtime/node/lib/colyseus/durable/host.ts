@@ -35,7 +35,7 @@ const MOVE_POLL_MS = 10;
 /** The hash whose fields are the names of the persistent nodes. A field with a space is not a name. */
 const PERSISTENT_NODES_KEY = "headcount:disks";
 
-type Definition = Pick<RoomSettings, "capacity" | "backupNodes" | "handoverTimeout" | "moveAfterStall" | "isLobby">;
+type Definition = Pick<RoomSettings, "capacity" | "backupNodes" | "handoverTimeout" | "hookTimeout" | "moveAfterStall" | "isLobby">;
 
 export interface HostOptions {
   matchMaker: MatchMaker;
@@ -60,6 +60,8 @@ export class Host implements DurableRooms, RoomOwner {
   readonly #rooms = new Map<string, HostedRoom>();
   /** The rooms that wait for their first claim, by id. */
   readonly #creating = new Map<string, { room: HostedRoom; snapshot: string }>();
+  /** The rooms that have ended, until their `onDispose` has finished. */
+  readonly #disposing = new Set<HostedRoom>();
   /** By room id, the callers of `move` that wait for the room to run again. */
   readonly #moves = new Map<string, { resolve: (room: HostedRoom) => void; reject: (error: Error) => void }>();
   #isDraining = false;
@@ -114,9 +116,9 @@ export class Host implements DurableRooms, RoomOwner {
   #host(name: string): Promise<RoomHost> {
     const begin = async (): Promise<RoomHost> => {
       const host = this.#nativeHost(name);
-      const { capacity, backupNodes, handoverTimeout, moveAfterStall } = this.#options.definitions().get(name) as Definition;
+      const { capacity, backupNodes, handoverTimeout, hookTimeout, moveAfterStall } = this.#options.definitions().get(name) as Definition;
       if (this.#isDraining) host.drain().catch(() => undefined);
-      await host.host({ capacity, backupNodes, moveAfterStall, moveTimeout: handoverTimeout + UNLOAD_TIMEOUT_MS + MOVE_MARGIN_MS, start: (claim, snapshot) => this.#start(name, claim, snapshot) });
+      await host.host({ capacity, backupNodes, moveAfterStall, moveTimeout: handoverTimeout + hookTimeout + UNLOAD_TIMEOUT_MS + MOVE_MARGIN_MS, start: (claim, snapshot) => this.#start(name, claim, snapshot) });
       return host;
     };
     const hosting = this.#hosting.get(name) ?? begin();
@@ -139,12 +141,14 @@ export class Host implements DurableRooms, RoomOwner {
   shuttingDown(): void {
     reportCrashes(false);
     for (const host of this.#nativeHosts.values()) void host.stop();
+    for (const room of this.#disposing) void room.finishDisposal();
   }
 
   async settled(): Promise<void> {
     if (!isShuttingDown(this.#options.matchMaker)) return;
     this.shuttingDown();
     await withTimeout(Promise.all([...this.#nativeHosts.values()].map((host) => host.stop())), RELEASE_TIMEOUT_MS);
+    await Promise.all([...this.#disposing].map((room) => room.finishDisposal()));
   }
 
   // ---- Starting rooms
@@ -162,6 +166,9 @@ export class Host implements DurableRooms, RoomOwner {
   stopped(room: HostedRoom): void {
     const roomId = room.claim?.roomId ?? "";
     if (this.#rooms.get(roomId) === room) this.#rooms.delete(roomId);
+    if (!room.disposed) return;
+    this.#disposing.add(room);
+    void room.disposed.then(() => this.#disposing.delete(room));
   }
 
   mayList(listing: Listing): boolean {

@@ -1,7 +1,7 @@
 // One run of a durable room in this process: its snapshots, and the ways in which it stops.
 //
 // Invariant: the room handles messages, runs timers and sends to clients only while its claim is valid.
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 
 import { createError } from "../../errors.js";
 import type { RoomClaim, RoomExit, RoomRequest } from "../../room-host.js";
@@ -26,6 +26,9 @@ const REPLICATION_TIMEOUT_MS = 500;
 /** How long a move waits for `onUnloadRoom`. */
 export const UNLOAD_TIMEOUT_MS = 2_000;
 
+/** How often a move checks whether the hooks that it waits for have finished. */
+const HOOK_POLL_MS = 5;
+
 /** By default, the SDK does not reconnect during its first five seconds in a room. */
 const SDK_MIN_UPTIME_MS = 6_000;
 
@@ -35,6 +38,7 @@ const reservedIds = new Set<string>();
 export interface RoomSettings extends AdapterOptions, LossOptions {
   saveInterval: number;
   handoverTimeout: number;
+  hookTimeout: number;
   capacity: number | undefined;
   backupNodes: number;
   rebalance: boolean;
@@ -81,6 +85,7 @@ export class HostedRoom implements RoomListener, Supervised {
   #requestedSave: Promise<boolean> | undefined;
   #stopSaving: (() => void) | undefined;
   #unloadHook: Promise<unknown> | undefined;
+  #disposal: Promise<void> | undefined;
 
   constructor(room: Room, matchMaker: MatchMaker, settings: RoomSettings, owner: RoomOwner, restoration: Restoration | undefined) {
     this.room = room;
@@ -116,6 +121,11 @@ export class HostedRoom implements RoomListener, Supervised {
 
   get isMoving(): boolean {
     return this.#phase === "moving";
+  }
+
+  /** For a room whose game is over, resolves after its `onDispose`. */
+  get disposed(): Promise<void> | undefined {
+    return this.#phase === "ended" ? this.#adapter.disposed : undefined;
   }
 
   get #hasStopped(): boolean {
@@ -242,6 +252,10 @@ export class HostedRoom implements RoomListener, Supervised {
     await this.#requestSave().catch(() => undefined);
   }
 
+  playerLeft(): void {
+    this.#requestSave().catch(() => undefined);
+  }
+
   // ---- Snapshots
 
   async saveAndWait(): Promise<void> {
@@ -322,22 +336,54 @@ export class HostedRoom implements RoomListener, Supervised {
     void this.move();
   }
 
-  /** Hands the room over with everything that its clients have sent. */
+  /** Hands the room over with everything that its clients have sent, and the effects of the hooks that are running. */
   async move(): Promise<void> {
     if (this.#phase === "starting") this.unload("aborted");
     if (this.#phase !== "running") return;
     this.#phase = "moving";
-    const { handoverTimeout } = this.#settings;
-    if (!(await withTimeout(this.#adapter.sessions.closeClients(), handoverTimeout))) {
+    const { sessions } = this.#adapter;
+    const { handoverTimeout, hookTimeout } = this.#settings;
+    const isActive = (): boolean => this.isActive;
+    // Each step can start further hooks. They share one time limit.
+    let timeLeft = hookTimeout;
+    const finishHooks = async (): Promise<void> => {
+      // One hook may be about to start the next.
+      await nextTurn();
+      const deadline = performance.now() + timeLeft;
+      while (isActive() && sessions.runningHooks.length > 0 && performance.now() < deadline) await outsideRooms(() => sleep(HOOK_POLL_MS));
+      timeLeft = deadline - performance.now();
+    };
+    sessions.beginMove();
+    await finishHooks();
+    if (!isActive()) return;
+    if (!(await withTimeout(sessions.clientsClosed(), handoverTimeout))) {
       warnRarely("slow clients", `clients of durable rooms did not close within ${String(handoverTimeout)} ms, so their last messages may be lost; see the option \`handoverTimeout\` of durable`);
     }
+    await finishHooks();
     // This queues the messages that wait for the next patch.
     if (this.isMoving) this.room.broadcastPatch();
-    if (!this.isActive) return;
+    if (!isActive()) return;
     // The hook stops timers on purpose.
     this.#losses.stop(false);
     if (!(await withTimeout(this.#callUnloadHook(), UNLOAD_TIMEOUT_MS))) warn(`onUnloadRoom of the room ${this.room.roomId} took more than ${String(UNLOAD_TIMEOUT_MS)} ms; the room moves without waiting for it`);
+    if (sessions.runningHooks.length > 0) await finishHooks();
+    if (isActive()) this.#warnOfHooks(sessions.runningHooks, "the room moves without its later changes, and does not repeat an onDrop or onLeave");
     this.#unloadWithSnapshot();
+  }
+
+  /** Waits for the last hooks of a room that has ended, because the process is about to exit. */
+  finishDisposal(): Promise<void> {
+    return (this.#disposal ??= withTimeout(this.#adapter.disposed, this.#settings.hookTimeout).then((isDisposed) => {
+      if (isDisposed) return;
+      const { runningHooks } = this.#adapter.sessions;
+      this.#warnOfHooks(runningHooks.length > 0 ? runningHooks : ["onDispose"], "the process shuts down without waiting for it");
+      this.#adapter.abandonDisposal();
+    }));
+  }
+
+  #warnOfHooks(names: string[], consequence: string): void {
+    const { roomId, roomName } = this.room;
+    for (const name of names) warnRarely(`${name} ${roomName}`, `${name} of the room ${roomId} did not finish within ${String(this.#settings.hookTimeout)} ms, so ${consequence}; see the option \`hookTimeout\` of durable`);
   }
 
   /** Stops a room whose claim is no longer valid. Its final snapshot counts only if no other process has adopted it. */

@@ -18,6 +18,10 @@ export interface DurableOptions {
   reconnectionTimeout?: number;
   /** How long a move waits for the last messages of slow clients, in milliseconds, from 0 to 60,000. Default 500. */
   handoverTimeout?: number;
+  /** How long a move or a shutdown waits for running hooks such as `onLeave`, in milliseconds, from 0 to 60,000. Default 5,000. */
+  hookTimeout?: number;
+  /** Whether a lost connection calls `onLeave` at once, for a room that calls `allowReconnection` there and has no `onDrop`. By default, if its class names that method. */
+  leaveOnDrop?: boolean;
   /** The names of the room's own fields to save, and of unsynchronized properties of objects in its state. */
   fields?: readonly string[];
   /** The names of fields, handlers and functions whose loss in a move needs no warning. */
@@ -32,14 +36,14 @@ export interface DurableOptions {
   moveAfterStall?: number;
 }
 
-type Options = Omit<RoomSettings, "version" | "gameClass" | "isLobby"> & { matchMaker: MatchMaker };
+type Options = Omit<RoomSettings, "version" | "gameClass" | "isLobby" | "leaveOnDrop"> & { matchMaker: MatchMaker; leaveOnDrop: boolean | undefined };
 
 const MAX_CAPACITY = 2 ** 32 - 1;
 
 /** A stall is not detected sooner. */
 const MIN_STALL_MS = 2_000;
 
-const RANGES = { saveInterval: [50, 60_000], reconnectionTimeout: [100, 86_400_000], handoverTimeout: [0, 60_000] } as const;
+const RANGES = { saveInterval: [50, 60_000], reconnectionTimeout: [100, 86_400_000], handoverTimeout: [0, 60_000], hookTimeout: [0, 60_000] } as const;
 
 /** How often to check whether Colyseus has been given another driver. */
 const SETUP_POLL_MS = 250;
@@ -85,7 +89,9 @@ export function durable<Class extends abstract new (...args: never[]) => object>
     if (isDevMode(matchMaker)) return;
     const host = hostOf(matchMaker);
     // The room's class may be a subclass of the durable one.
-    const hosted = new HostedRoom(room, matchMaker, { version, gameClass: gameClassOf(room.constructor), ...settings }, host ?? NO_HOST, restoration);
+    const gameClass = gameClassOf(room.constructor);
+    const leaveOnDrop = settings.leaveOnDrop ?? gameClass.namesAllowReconnection;
+    const hosted = new HostedRoom(room, matchMaker, { version, gameClass, ...settings, leaveOnDrop }, host ?? NO_HOST, restoration);
     hostedRooms.set(room, hosted);
     if (host) hosts.set(hosted, host);
   });
@@ -194,13 +200,13 @@ function hostOf(matchMaker: MatchMaker): Host | undefined {
 }
 
 function checkOptions(options: DurableOptions | undefined): Options {
-  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, fields = [], ignore = [], capacity = Infinity, backupNodes = 2, rebalance = true, moveAfterStall, ...others } = options ?? {};
+  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, hookTimeout = 5_000, leaveOnDrop, fields = [], ignore = [], capacity = Infinity, backupNodes = 2, rebalance = true, moveAfterStall, ...others } = options ?? {};
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, fields, ignore, capacity, backupNodes, rebalance and moveAfterStall`);
+  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, hookTimeout, leaveOnDrop, fields, ignore, capacity, backupNodes, rebalance and moveAfterStall`);
   if (typeof (matchMaker as Partial<MatchMaker> | undefined)?.handleCreateRoom !== "function") {
     throw createError("BADOPTION", "durable needs the matchMaker that Colyseus exports, as in durable(MyRoom, { matchMaker })");
   }
-  const settings = { saveInterval, reconnectionTimeout, handoverTimeout };
+  const settings = { saveInterval, reconnectionTimeout, handoverTimeout, hookTimeout };
   for (const [name, [min, max]] of Object.entries(RANGES)) {
     const value = settings[name as keyof typeof RANGES];
     if (!Number.isInteger(value) || value < min || value > max) {
@@ -214,7 +220,7 @@ function checkOptions(options: DurableOptions | undefined): Options {
   if (fields.some((name) => name.startsWith("#"))) refuse("fields", "without private #fields, which only onCacheRoom can read");
   if (capacity !== Infinity && !(Number.isInteger(capacity) && capacity >= 0 && capacity <= MAX_CAPACITY)) refuse("capacity", `a number of rooms, not ${JSON.stringify(capacity)}`);
   if (backupNodes !== Infinity && !(Number.isInteger(backupNodes) && backupNodes >= 1)) refuse("backupNodes", `at least 1, or Infinity, not ${JSON.stringify(backupNodes)}`);
-  if (typeof rebalance !== "boolean") refuse("rebalance", "true or false");
+  for (const [name, value] of Object.entries({ rebalance, leaveOnDrop })) if (value !== undefined && typeof value !== "boolean") refuse(name, "true or false");
   if (moveAfterStall !== undefined && !(Number.isSafeInteger(moveAfterStall) && moveAfterStall >= MIN_STALL_MS)) refuse("moveAfterStall", `at least ${String(MIN_STALL_MS)} milliseconds, not ${JSON.stringify(moveAfterStall)}`);
-  return { matchMaker: matchMaker as MatchMaker, ...settings, fields, ignore, capacity: capacity === Infinity ? undefined : capacity, backupNodes: Math.min(backupNodes, MAX_CAPACITY), rebalance, moveAfterStall };
+  return { matchMaker: matchMaker as MatchMaker, ...settings, fields, ignore, capacity: capacity === Infinity ? undefined : capacity, backupNodes: Math.min(backupNodes, MAX_CAPACITY), rebalance, leaveOnDrop, moveAfterStall };
 }

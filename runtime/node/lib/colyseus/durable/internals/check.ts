@@ -93,7 +93,7 @@ function checkCore(roomClass: new () => Room, since18: Check): void {
     _reserveSeat: "own", _onJoin: "own", _onLeave: "own", _onMessage: "own",
   };
   checkMembers(peer, "Room", room, roomTable, source);
-  checkSource(peer, "Room", [`emit("join"`, `emit("leave"`, `once("dispose"`, "skipHandshake", "onleave", "Object.keys(this._reservedSeats)"]);
+  checkSource(peer, "Room", [`emit("join"`, `emit("leave"`, `once("dispose"`, `emit("disconnect"`, "skipHandshake", "onleave", "Object.keys(this._reservedSeats)"]);
   checkMembers(peer, "Room.clients", room.clients, { delete: "own" });
   checkMembers(peer, "Room.onMessageEvents", room.onMessageEvents, { events: "own", emit: "own" } satisfies Record<keyof MessageEvents, Check>);
   checkMembers(peer, "Clock", room.clock, { elapsedTime: "own", currentTime: "own", delayed: "own", tick: "own", setTimeout: "own", setInterval: "own", duration: "own" } satisfies Record<keyof Clock, Check>);

@@ -85,7 +85,7 @@ export interface Serializer {
 }
 
 export interface Reconnection {
-  then(onResolved: () => void, onRejected: () => void): unknown;
+  then(onResolved: (client: Client) => void, onRejected: () => void): unknown;
   catch(onRejected: () => void): unknown;
   resolve?(client: Client): void;
   reject?(reason: unknown): void;
@@ -129,6 +129,7 @@ export interface InputController {
 /** The hooks that a game may define. */
 interface RoomHooks {
   onCreate?: (options: unknown) => unknown;
+  onJoin?: (client: Client, options: unknown, auth: unknown) => unknown;
   onDrop?: (client: Client, code?: number) => unknown;
   onReconnect?: (client: Client) => unknown;
   onLeave?: (client: Client, code?: number) => unknown;

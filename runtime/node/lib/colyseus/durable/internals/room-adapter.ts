@@ -1,6 +1,5 @@
 // Interception of a room's lifecycle and traffic, so that it can move.
 import type { Listing } from "../../listing.js";
-import type { GameClass } from "../game-class.js";
 import { CLIENT, type Client, FRAME, type MatchMaker, type Room, type Serializer, isLobby, isShuttingDown, wrap } from "./core.js";
 import { type Ref, TrackedState, layoutOf, needsDenseIndexes } from "./schema.js";
 import { type SavedSessions, type SessionListener, Sessions } from "./sessions.js";
@@ -34,7 +33,7 @@ export interface AdapterOptions {
   /** The version of Colyseus. */
   version: string;
   reconnectionTimeout: number;
-  gameClass: GameClass;
+  leaveOnDrop: boolean;
 }
 
 /** Intercepts a room's input and output, and reads and restores what Colyseus keeps about it. */
@@ -42,6 +41,8 @@ export class RoomAdapter {
   /** Whether Colyseus calls the driver's `insert`, and so discards a room whose id is taken. */
   readonly isDiscardedIfTaken: boolean;
   readonly sessions: Sessions;
+  /** Resolves when Colyseus has disposed of the room, after `onDispose`. */
+  readonly disposed: Promise<void>;
   readonly #room: Room;
   readonly #matchMaker: MatchMaker;
   readonly #listener: RoomListener;
@@ -52,7 +53,7 @@ export class RoomAdapter {
   #initialSettings: Settings = {};
   #isUnloaded = false;
 
-  constructor(room: Room, matchMaker: MatchMaker, { version, reconnectionTimeout, gameClass }: AdapterOptions, listener: RoomListener) {
+  constructor(room: Room, matchMaker: MatchMaker, { version, reconnectionTimeout, leaveOnDrop }: AdapterOptions, listener: RoomListener) {
     this.#room = room;
     this.#matchMaker = matchMaker;
     this.#listener = listener;
@@ -61,8 +62,8 @@ export class RoomAdapter {
     this.isDiscardedIfTaken = matchMaker.handleCreateRoom.length > 3;
     this.#interceptLifecycle();
     this.#interceptTraffic();
-    const handlesDrops = gameClass.allowsReconnection || room.onDrop !== undefined;
-    this.sessions = new Sessions(room, matchMaker, { reconnectionSeconds: reconnectionTimeout / 1000, handlesDrops, layout: () => this.#layout }, listener);
+    this.disposed = new Promise((resolve) => room._events.once("disconnect", resolve));
+    this.sessions = new Sessions(room, matchMaker, { reconnectionSeconds: reconnectionTimeout / 1000, leaveOnDrop, layout: () => this.#layout }, listener);
   }
 
   get listing(): Listing {
@@ -226,6 +227,11 @@ export class RoomAdapter {
     // Setting the maximum locks a room that is full.
     await room.setMatchmaking({ maxClients, ...(isLockedExplicitly && { locked: true }) });
     this.listing.locked = room.locked;
+  }
+
+  /** Lets Colyseus shut down without waiting any longer for the hooks of a room that has ended. */
+  abandonDisposal(): void {
+    for (const event of ["dispose", "disconnect"]) this.#room._events.emit(event);
   }
 
   /** Removes the room from this process. It stays listed, and none of its hooks is called. */

@@ -2,20 +2,28 @@
 //
 // Invariant: from `onJoin` or `onReconnect` until `onDrop` or `onLeave`, a player is in `room.clients` once, and keeps
 // its position. A client that is there without a connection is a *placeholder*.
-import { warn } from "../../warnings.js";
+//
+// Invariant: a final snapshot never makes another process call an `onLeave` that has begun here, unless that call is
+// waiting for a reconnection. Any other snapshot does, because a crash also undoes what the call has done to the state.
+import { warn, warnRarely } from "../../warnings.js";
 import { Outbox, type SavedOutbox } from "../outbox.js";
-import { RestoredClient, SOCKET, abandonConnection, closeConnection, findClient, holdInPlace, isHeldForAnother, releaseSeat, withWebSocketGlobal } from "./clients.js";
+import { RestoredClient, SOCKET, abandonConnection, closeConnection, createReconnection, findClient, holdInPlace, holdSeat, isHeldForAnother, releaseSeat, setSeatTimeout, withWebSocketGlobal } from "./clients.js";
 import { CLIENT, CLOSE, type Client, FRAME, type MatchMaker, type Reconnection, type Room, ignore, wrap } from "./core.js";
 import type { View } from "./schema.js";
 
 /** How many messages are kept for a client whose reconnection is still in progress. */
 const MAX_EARLY_MESSAGES = 1_000;
 
-/** The close codes of a page or a game that has been closed. */
-const CLOSED_BY_PLAYER: unknown[] = [CLOSE.NORMAL_CLOSURE, CLOSE.GOING_AWAY, CLOSE.NO_STATUS_RECEIVED];
+/** The close codes of a broken connection, and those with which a proxy reports that it has failed or is restarting. */
+const CONNECTION_LOSSES: unknown[] = [CLOSE.ABNORMAL_CLOSURE, CLOSE.MAY_TRY_RECONNECT, 1011, 1012, 1013, 1014];
 
 /** The close reason for a client that cannot decode the state. It may have 123 bytes. */
 const OUTDATED_SCHEMA = "the schema of the room's state has changed; rejoin with client.reconnect(token)";
+
+/** The room classes whose `onLeave` has called `allowReconnection` in this process. */
+const reconnectingInOnLeave = new WeakSet<object>();
+
+type LeaveHook = "onDrop" | "onLeave";
 
 /** A player who has joined, whether connected or not. */
 export interface Session {
@@ -26,6 +34,14 @@ export interface Session {
   until?: number | undefined;
   /** The close code with which `onDrop` or `onLeave` was called, if that is waiting for the reconnection. */
   awaitedCode?: number | undefined;
+  /** The last of those hooks that has been called. Releases before 0.1.6 save neither this nor the next three. */
+  hook?: LeaveHook | undefined;
+  /** The close code for the `onLeave` of a player who is leaving. */
+  code?: number | undefined;
+  /** Until when the game has asked to hold the seat of a placeholder. */
+  heldUntil?: number | undefined;
+  /** The auth data for `onJoin`, if that has not finished and the player has a seat token. */
+  unjoined?: { auth: unknown } | undefined;
   /** The layout of the state that the client has. Release 0.1.3 did not save it. */
   layout?: string | undefined;
   auth: unknown;
@@ -46,21 +62,36 @@ export interface SessionListener {
   mayRun(): boolean;
   /** A client has a new reconnection token. It receives the token when the promise resolves. */
   tokenIssued(): Promise<void>;
+  /** `onLeave` has finished. Until the next snapshot, a crash would repeat it. */
+  playerLeft(): void;
 }
 
 interface SessionOptions {
   reconnectionSeconds: number;
-  /** Whether the game decides in its own hooks what a lost connection means. */
-  handlesDrops: boolean;
+  /** Whether a lost connection calls `onLeave` at once in a room without `onDrop`. */
+  leaveOnDrop: boolean;
   /** Returns a digest of the schemas that a client receives when it joins. */
   layout: () => string;
 }
 
 /** A player who is no longer in `room.clients`, but whose `onLeave` has not finished. */
-interface Absence extends Pick<Session, "awaitedCode"> {
+interface Absence extends Pick<Session, "awaitedCode" | "code"> {
   client: Client;
   until: number;
   reconnection?: Reconnection;
+  /** Whether the seat is held without the game having asked for that. */
+  isDefault?: boolean;
+}
+
+/** What the game has asked for by calling `allowReconnection` for a placeholder. */
+interface Placeholder {
+  heldUntil?: number;
+  reconnection?: Reconnection;
+}
+
+interface HookCall {
+  name: LeaveHook;
+  code: number | undefined;
 }
 
 export class Sessions {
@@ -72,10 +103,15 @@ export class Sessions {
   readonly #listener: SessionListener;
   readonly #outbox: Outbox;
   readonly #onLeave: Room["_onLeave"];
-  readonly #placeholders = new Set<Client>();
+  readonly #placeholders = new Map<Client, Placeholder>();
+  /** When each client became a placeholder, in milliseconds since 1970. */
+  readonly #heldSince = new WeakMap<Client, number>();
   readonly #absent = new Map<string, Absence>();
   /** The clients whose `onDrop` or `onLeave` is running. */
-  readonly #inLeaveHook = new Map<Client, { code: number | undefined; hasAllowedReconnection: boolean }>();
+  readonly #inLeaveHook = new Set<Client>();
+  readonly #lastHooks = new WeakMap<Client, HookCall>();
+  /** By session, the auth data of the players whose `onJoin` has not finished. */
+  readonly #unjoined = new Map<string, { auth: unknown }>();
   /** By session, the layouts of absent clients that cannot decode this version's state. */
   readonly #outdatedLayouts = new Map<string, string>();
   /** By session, the token with which a client last reconnected, until it confirms its new one. */
@@ -89,7 +125,7 @@ export class Sessions {
   #postponed: (() => void)[] | undefined = [];
   /** How many of the process's concurrent users are in this room. */
   #userCount = 0;
-  /** Set once the room has begun to move. */
+  #isMoving = false;
   #onClientClosed: (() => void) | undefined;
   #joinedAt = -Infinity;
   #isUnloaded = false;
@@ -102,7 +138,7 @@ export class Sessions {
     this.#outbox = new Outbox(room);
     this.#onLeave = room._onLeave.bind(room);
     this.#interceptSeats();
-    this.#interceptLeaveHooks();
+    this.#interceptHooks();
   }
 
   get hasPlayers(): boolean {
@@ -120,14 +156,32 @@ export class Sessions {
     return this.#outdatedLayouts.size;
   }
 
+  /** The names of the hooks that are running, except those that wait for a player's reconnection, which may take minutes. */
+  get runningHooks(): string[] {
+    const isWaiting = (client: Client): boolean => {
+      const absence = this.#absent.get(client.sessionId);
+      return absence?.client === client && absence.awaitedCode !== undefined && absence.until > 0;
+    };
+    const leaving = [...this.#inLeaveHook].filter((client) => !isWaiting(client)).map((client) => (this.#lastHooks.get(client) as HookCall).name);
+    const joining = [...this.#joining].map((client) => (this.#unjoined.has(client.sessionId) ? "onJoin" : "onReconnect"));
+    return [...new Set([...leaving, ...joining])];
+  }
+
+  /** Whether the game decides in its own hooks what a lost connection means. */
+  get #handlesDrops(): boolean {
+    return this.#room.onDrop !== undefined || this.#options.leaveOnDrop || reconnectingInOnLeave.has(this.#room.constructor);
+  }
+
   #interceptSeats(): void {
     const room = this.#room;
-    room._events.on("join", () => {
+    room._events.on("join", (client: Client) => {
+      this.#unjoined.delete(client.sessionId);
       this.#userCount++;
       this.#joinedAt = performance.now();
     });
     room._events.on("leave", (client: Client) => {
       this.#userCount--;
+      this.#unjoined.delete(client.sessionId);
       this.#outbox.discard(client.sessionId);
       this.#previousTokens.delete(client.sessionId);
       this.#outdatedLayouts.delete(client.sessionId);
@@ -155,52 +209,106 @@ export class Sessions {
     });
     wrap(room, "_onJoin", (onJoin, client, context, options = {}) => this.#join(client, options, (token) => onJoin(client, context, { ...options, ...(token && { reconnectionToken: token }) })));
     room._onLeave = (client, code) => this.#leave(client, code);
-    wrap(room, "allowReconnection", (allow, client, seconds) => {
-      const reconnection = allow(client, seconds);
-      // A plain promise is a refusal.
-      if (reconnection.reject && !this.#placeholders.has(client)) this.#trackReconnection(client, reconnection, seconds);
-      return reconnection;
+    room.allowReconnection = (client, seconds) => this.#allowReconnection(client, seconds);
+  }
+
+  #interceptHooks(): void {
+    const room = this.#room;
+    for (const name of ["onDrop", "onLeave"] as const) {
+      if (room[name]) wrap(room, name, (call, client, code?: number) => this.#runLeaveHook(client, { name, code }, () => call(client, code)));
+    }
+    wrap(room, "onReconnect", async (onReconnect, client) => {
+      const unjoined = this.#unjoined.get(client.sessionId);
+      if (!unjoined) return await onReconnect(client);
+      client.auth = unjoined.auth;
+      await room.onJoin?.(client, {}, client.auth);
+      this.#unjoined.delete(client.sessionId);
     });
   }
 
-  #trackReconnection(client: Client, reconnection: Reconnection, seconds: number | "manual"): void {
-    const { sessionId } = client;
-    if (this.#absent.get(sessionId)?.reconnection !== reconnection) {
-      // After a move, the code that would end a manual reconnection may no longer be running.
-      const absence: Absence = { client, reconnection, until: Date.now() + (typeof seconds === "number" ? seconds * 1000 : 0) };
-      this.#absent.set(sessionId, absence);
-      const forget = (): boolean => this.#absent.get(sessionId) === absence && this.#absent.delete(sessionId);
-      reconnection.then(forget, () => {
-        absence.until = 0;
-        clearTimeout(this.#room._reservedSeatTimeouts[sessionId]);
-      });
-      for (const name of ["then", "catch"] as const) {
-        wrap(reconnection, name, (subscribe: (...args: unknown[]) => unknown, ...args: unknown[]) => {
-          const hook = this.#inLeaveHook.get(client);
-          if (hook) absence.awaitedCode = hook.code ?? CLOSE.ABNORMAL_CLOSURE;
-          return subscribe(...args);
-        });
-      }
+  async #runLeaveHook(client: Client, hook: HookCall, call: () => unknown): Promise<void> {
+    if (this.#isUnloaded || this.#lastHooks.get(client)?.name === "onLeave") return;
+    const absence = this.#absent.get(client.sessionId);
+    const keepsSeat = hook.name === "onDrop" && this.#isConnectionLoss(client, hook.code);
+    // The seat is also held if the room stops before this hook ends.
+    if (keepsSeat && absence && !absence.reconnection) absence.until = Date.now();
+    this.#lastHooks.set(client, hook);
+    this.#inLeaveHook.add(client);
+    try {
+      await call();
+    } finally {
+      this.#inLeaveHook.delete(client);
+      if (hook.name === "onLeave") this.#listener.playerLeft();
     }
-    const hook = this.#inLeaveHook.get(client);
-    if (hook) hook.hasAllowedReconnection = true;
+    const hasDecided = client.state === CLIENT.RECONNECTED || this.#absent.get(client.sessionId)?.reconnection !== undefined;
+    if (keepsSeat && !hasDecided && this.#listener.mayRun()) this.#hold(client, this.#options.reconnectionSeconds, true).then(ignore, ignore);
   }
 
-  #interceptLeaveHooks(): void {
-    const room = this.#room;
-    for (const name of ["onDrop", "onLeave"] as const) {
-      if (!room[name]) continue;
-      wrap(room, name, async (call, client, code?: number) => {
-        const hook = { code, hasAllowedReconnection: false };
-        this.#inLeaveHook.set(client, hook);
-        try {
-          await call(client, code);
-        } finally {
-          this.#inLeaveHook.delete(client);
-        }
-        if (name === "onDrop" && !hook.hasAllowedReconnection && this.#isConnectionLoss(client, code) && !this.#isUnloaded) room.allowReconnection(client, this.#options.reconnectionSeconds).then(ignore, ignore);
+  // ---- Holding seats
+
+  /** The game has called `allowReconnection`: in a hook, in code that a hook has started, or anywhere else. */
+  #allowReconnection(client: Client, seconds: number | "manual"): Reconnection {
+    const hook = this.#lastHooks.get(client);
+    // A refusal would make the game give up a player whose seat has moved with the room.
+    if (this.#isUnloaded && hook?.name !== "onLeave") return createReconnection();
+    const placeholder = this.#placeholders.get(client);
+    if (placeholder) return this.#allowForPlaceholder(client, placeholder, seconds);
+    if (hook?.name === "onLeave") this.#noteReconnectionInOnLeave();
+    const heldFor = (Date.now() - (this.#heldSince.get(client) ?? Infinity)) / 1000;
+    const reconnection = this.#hold(client, typeof seconds === "number" && heldFor > 0 ? Math.max(0, seconds - heldFor) : seconds);
+    const absence = this.#absent.get(client.sessionId);
+    if (absence?.reconnection !== reconnection) return reconnection;
+    if (absence.isDefault) {
+      Object.assign(absence, { isDefault: false, until: deadlineAfter(seconds) });
+      setSeatTimeout(this.#room, client, seconds);
+    }
+    // Colyseus subscribes to the original itself, so only this object shows whether the game waits for the outcome.
+    const result = Object.create(reconnection) as Reconnection;
+    for (const name of ["then", "catch"] as const) {
+      wrap(result, name, (subscribe: (...args: unknown[]) => unknown, ...args: unknown[]) => {
+        if (hook) absence.awaitedCode = hook.code ?? CLOSE.ABNORMAL_CLOSURE;
+        return subscribe(...args);
       });
     }
+    return result;
+  }
+
+  /** Only a call of `onLeave` shows whether it allows a reconnection, and any other `onLeave` must not be called for a drop. */
+  #noteReconnectionInOnLeave(): void {
+    if (this.#handlesDrops) return;
+    reconnectingInOnLeave.add(this.#room.constructor);
+    warn(`onLeave of the room "${this.#room.roomName}" calls allowReconnection, so from now on this process calls it as soon as a connection is lost, and not after reconnectionTimeout; to have that from the start, pass \`leaveOnDrop: true\` to durable, or move the call to onDrop`);
+  }
+
+  #allowForPlaceholder(client: Client, placeholder: Placeholder, seconds: number | "manual"): Reconnection {
+    if (placeholder.reconnection) return placeholder.reconnection;
+    const reconnection = createReconnection();
+    Object.assign(placeholder, { reconnection, heldUntil: typeof seconds === "number" ? deadlineAfter(seconds) : Infinity });
+    setSeatTimeout(this.#room, client, seconds);
+    reconnection.catch(() => this.#placeholders.has(client) && client.leave(CLOSE.FAILED_TO_RECONNECT));
+    return reconnection;
+  }
+
+  /** Holds the seat of a player who is not a placeholder. */
+  #hold(client: Client, seconds: number | "manual", isDefault = false): Reconnection {
+    const { sessionId } = client;
+    const reconnection = holdSeat(this.#room, client, seconds);
+    // A plain promise is a refusal.
+    if (!reconnection.reject || this.#absent.get(sessionId)?.reconnection === reconnection) return reconnection;
+    const absence: Absence = { client, reconnection, isDefault, code: this.#lastHooks.get(client)?.code, until: deadlineAfter(seconds) };
+    this.#absent.set(sessionId, absence);
+    const forget = (): boolean => this.#absent.get(sessionId) === absence && this.#absent.delete(sessionId);
+    reconnection.then(forget, () => {
+      absence.until = 0;
+      clearTimeout(this.#room._reservedSeatTimeouts[sessionId]);
+    });
+    return reconnection;
+  }
+
+  /** Returns a client's absence if its seat is held, which the game may have asked for while it was connected. */
+  #heldAbsence(client: Client): Absence | undefined {
+    const absence = this.#absent.get(client.sessionId);
+    return absence?.client === client && absence.reconnection && absence.until > 0 ? absence : undefined;
   }
 
   // ---- Joining
@@ -215,7 +323,7 @@ export class Sessions {
   }
 
   async #join(client: Client, { reconnectionToken: token, skipHandshake }: NonNullable<Parameters<Room["_onJoin"]>[2]>, onJoin: (token: string | undefined) => Promise<void>): Promise<void> {
-    if (!this.#listener.mayRun() || (token && this.#onClientClosed)) {
+    if (!this.#listener.mayRun() || (token && this.#isMoving)) {
       closeConnection(client, CLOSE.MAY_TRY_RECONNECT);
       return;
     }
@@ -231,6 +339,9 @@ export class Sessions {
       this.#previousTokens.set(client.sessionId, token);
       this.#reconnected.add(client);
     }
+    const [, auth, isConsumed = true, isHeld] = this.#room._reservedSeats[client.sessionId] ?? [];
+    const isFirstJoin = !isConsumed && !isHeld;
+    if (isFirstJoin) this.#unjoined.set(client.sessionId, { auth });
     const { ref } = client;
     let tokenSent: Promise<void> | undefined;
     wrap(client, "raw", (raw, data, ...rest) => {
@@ -257,8 +368,9 @@ export class Sessions {
       if (!(isReconnection && error instanceof Error && error.message === "reconnection denied")) throw error;
     } finally {
       this.#joining.delete(client);
+      if (isFirstJoin) this.#unjoined.delete(client.sessionId);
     }
-    if (this.#onClientClosed || this.#isUnloaded) this.#askToReconnect(client);
+    if (this.#isMoving || this.#isUnloaded) this.#askToReconnect(client);
   }
 
   /** The SDK sends as soon as its socket is open, but Colyseus listens only once the reconnection is complete. */
@@ -287,7 +399,7 @@ export class Sessions {
   /** A client has confirmed its connection. Colyseus is about to send it the full state, and then its enqueued messages. */
   confirm(client: Client): void {
     this.#previousTokens.delete(client.sessionId);
-    if (!this.#onClientClosed) client._enqueuedMessages?.unshift(...this.#outbox.take(client.sessionId));
+    if (!this.#isMoving) client._enqueuedMessages?.unshift(...this.#outbox.take(client.sessionId));
   }
 
   // ---- Sending
@@ -339,14 +451,14 @@ export class Sessions {
     if (!room.clients.includes(client)) return this.#onLeave(client, code);
     if (!this.#isConnectionLoss(client, code)) return this.#remove(client, code);
     if (this.#dismissed.has(client)) return this.#remove(client, this.#dismissed.get(client));
-    if (this.#onClientClosed) {
+    if (this.#isMoving) {
       this.#holdPlaceholder(client, "manual");
-      this.#onClientClosed();
+      this.#onClientClosed?.();
       return;
     }
     // A client that has not confirmed its first connection may have no token.
     if (client._enqueuedMessages && !this.#reconnected.has(client) && !this.hasSeatTokens) return this.#remove(client, code);
-    if (this.#options.handlesDrops) {
+    if (this.#handlesDrops || this.#heldAbsence(client)) {
       // Colyseus holds no seat for a client that has not confirmed its connection.
       delete client._enqueuedMessages;
       return this.#remove(client, code);
@@ -356,23 +468,33 @@ export class Sessions {
   }
 
   #isConnectionLoss(client: Client, code: number | undefined): boolean {
-    return code === CLOSE.ABNORMAL_CLOSURE || code === CLOSE.MAY_TRY_RECONNECT || (this.hasSeatTokens && CLOSED_BY_PLAYER.includes(code) && !this.#dismissed.has(client));
+    if (CONNECTION_LOSSES.includes(code)) return true;
+    // A player with a seat token can return however the connection has ended. It is still open when the room removes one.
+    const isRefusedByOnJoin = code === CLOSE.WITH_ERROR && this.#joining.has(client) && this.#unjoined.has(client.sessionId);
+    return this.hasSeatTokens && client.readyState !== SOCKET.OPEN && code !== CLOSE.CONSENTED && !this.#dismissed.has(client) && !isRefusedByOnJoin;
   }
 
   /** Takes a client out of `room.clients`, and calls `onDrop` or `onLeave`. */
   async #remove(client: Client, code: number | undefined): Promise<void> {
-    const entry = { client, until: 0 };
-    this.#absent.set(client.sessionId, entry);
-    await this.#onLeave(client, code);
-    if (this.#absent.get(client.sessionId) === entry) this.#absent.delete(client.sessionId);
+    const absence = this.#heldAbsence(client) ?? { client, until: 0, code };
+    this.#absent.set(client.sessionId, absence);
+    const left = this.#onLeave(client, code);
     this.#onClientClosed?.();
+    await left;
+    if (this.#absent.get(client.sessionId) === absence && !absence.reconnection) this.#absent.delete(client.sessionId);
   }
 
   #holdPlaceholder(client: Client, seconds: number | "manual"): void {
-    this.#placeholders.add(client);
+    const placeholder = this.#placeholders.get(client) ?? {};
+    this.#placeholders.set(client, placeholder);
+    this.#heldSince.set(client, Date.now());
     this.#queueMessages(client);
     this.#room._inputController?.freeze(client);
-    holdInPlace(this.#room, client, seconds, { replaced: () => void this.#placeholders.delete(client), expired: () => client.leave(CLOSE.FAILED_TO_RECONNECT) });
+    const replaced = (next: Client): void => {
+      this.#placeholders.delete(client);
+      placeholder.reconnection?.resolve?.(next);
+    };
+    holdInPlace(this.#room, client, seconds, { replaced, expired: () => client.leave(CLOSE.FAILED_TO_RECONNECT) });
   }
 
   async #removePlaceholder(client: Client, code: number | undefined): Promise<void> {
@@ -380,32 +502,40 @@ export class Sessions {
       this.#postponed.push(() => client.leave(code));
       return;
     }
-    if (!this.#listener.mayRun() || !this.#placeholders.delete(client)) return;
+    const placeholder = this.#placeholders.get(client);
+    if (!placeholder || !this.#listener.mayRun()) return;
+    this.#placeholders.delete(client);
+    placeholder.reconnection?.reject?.(false);
     releaseSeat(this.#room, client);
     // Colyseus skips `onDrop` for a reconnecting client.
     client.state = CLIENT.RECONNECTING;
     await this.#remove(client, code);
   }
 
-  /** Holds the seat of a player who is not in `room.clients`, and runs the room's `onLeave` unless the player reconnects in time. */
-  #holdAbsent(client: Client, seconds: number): void {
-    const room = this.#room;
-    // Colyseus frees the seat a few microtasks after the rejection. It skips `onDrop` for a reconnecting client.
-    const expire = (): void => {
-      if (!this.#listener.mayRun()) return;
+  /** Frees the seat of a restored player who is not in `room.clients`, and calls `onLeave` unless that has been called. */
+  #removeAbsent(client: Client, code: number): void {
+    if (this.#postponed) {
+      this.#absent.set(client.sessionId, { client, until: 0, code });
+      this.#postponed.push(() => this.#removeAbsent(client, code));
+    } else if (this.#listener.mayRun()) {
       client.state = CLIENT.RECONNECTING;
-      room.clients.push(client);
-      void room._onLeave(client, CLOSE.FAILED_TO_RECONNECT);
-    };
-    room.allowReconnection(client, seconds).then(ignore, () => process.nextTick(expire));
+      this.#room.clients.push(client);
+      void this.#remove(client, code);
+    }
+  }
+
+  #holdAbsent(client: Client, seconds: number, hook: LeaveHook | undefined): void {
+    if (hook) this.#lastHooks.set(client, { name: hook, code: undefined });
+    // Colyseus frees the seat a few microtasks after the rejection.
+    this.#hold(client, seconds).then(ignore, () => process.nextTick(() => this.#removeAbsent(client, CLOSE.FAILED_TO_RECONNECT)));
   }
 
   /** Holds a seat, and calls the hook that was waiting for it again, because the rest of that call has not moved. */
-  #resumeLeaveHook(client: Client, seconds: number, code: number): void {
-    const room = this.#room;
-    room.allowReconnection(client, seconds).then(ignore, ignore);
+  #resumeLeaveHook(client: Client, seconds: number, code: number, hook: LeaveHook | undefined): void {
+    this.#hold(client, seconds).then(ignore, ignore);
     (this.#absent.get(client.sessionId) as Absence).awaitedCode = code;
-    room.clients.push(client);
+    if (hook === "onLeave") client.state = CLIENT.RECONNECTING;
+    this.#room.clients.push(client);
     void this.#onLeave(client, code);
   }
 
@@ -415,15 +545,15 @@ export class Sessions {
     const room = this.#room;
     const sessions = new Map<string, Session>();
     const currentLayout = this.#options.layout();
-    const present = [...room.clients].map((client) => ({ client, until: this.#dismissed.has(client) ? 0 : undefined, awaitedCode: undefined }));
-    for (const { client, until, awaitedCode } of [...present, ...this.#absent.values()]) {
-      const { sessionId, reconnectionToken, auth, userData, view } = client;
-      if (sessions.has(sessionId)) continue;
+    const present = [...room.clients].map((client) => [client, this.#savePresent(client)] as const);
+    const absent = [...this.#absent.values()].map((absence) => [absence.client, this.#saveAbsent(absence, isFinal)] as const);
+    for (const [{ sessionId, reconnectionToken, auth, userData, view }, seat] of [...present, ...absent]) {
+      if (!seat || sessions.has(sessionId)) continue;
       const previous = this.#previousTokens.get(sessionId);
       const tokens = previous ? [reconnectionToken, previous] : [reconnectionToken];
-      sessions.set(sessionId, { sessionId, tokens, until, awaitedCode, layout: this.#outdatedLayouts.get(sessionId) ?? currentLayout, auth, userData, view });
+      sessions.set(sessionId, { sessionId, tokens, ...seat, layout: this.#outdatedLayouts.get(sessionId) ?? currentLayout, auth, userData, view });
     }
-    const reserved = Object.entries(room._reservedSeats).filter(([sessionId, [, , , isReconnection]]) => !isReconnection && !sessions.has(sessionId));
+    const reserved = Object.entries(room._reservedSeats).filter(([sessionId, [, , , isReconnection]]) => !isReconnection && !sessions.has(sessionId) && !this.#absent.has(sessionId));
     return {
       sessions: [...sessions.values()],
       reservations: reserved.map(([sessionId, [options, auth]]) => [sessionId, options, auth]),
@@ -431,17 +561,35 @@ export class Sessions {
     };
   }
 
+  #savePresent(client: Client): Partial<Session> {
+    if (this.#dismissed.has(client)) return { until: 0, code: this.#dismissed.get(client) };
+    const unjoined = this.#unjoined.get(client.sessionId);
+    // It has no token with which to return. Colyseus has this code for a connection that ends during `onJoin`.
+    if (unjoined && !this.hasSeatTokens) return { until: 0, code: CLOSE.WITH_ERROR };
+    const { heldUntil } = this.#placeholders.get(client) ?? {};
+    return { ...(unjoined && { unjoined }), ...(heldUntil && { heldUntil }) };
+  }
+
+  /** Returns nothing for a player whom the next process must not know. */
+  #saveAbsent({ client, until, awaitedCode, code }: Absence, isFinal: boolean): Partial<Session> | undefined {
+    const hook = this.#lastHooks.get(client)?.name;
+    if (until > 0) return { until, awaitedCode, hook, unjoined: this.#unjoined.get(client.sessionId) };
+    const mustRepeat = !isFinal && this.#inLeaveHook.has(client);
+    if (mustRepeat) return { until, awaitedCode, hook, code };
+    return hook === "onLeave" ? undefined : { until, code };
+  }
+
   /** Fills `room.clients` with placeholders. `restoreSeats` must follow. */
   restoreClients({ sessions, outbox = [] }: SavedSessions): void {
     const room = this.#room;
     for (const [sessionId, messages] of outbox) this.#outbox.open(sessionId, messages);
     // Up to release 0.1.4, a player had a deadline after any lost connection, even if no hook had been called.
-    for (const session of sessions.filter(({ until, awaitedCode }) => until === undefined || (until > 0 && awaitedCode === undefined && !this.#options.handlesDrops))) {
+    for (const session of sessions.filter(({ until, awaitedCode, hook }) => until === undefined || (until > 0 && awaitedCode === undefined && !hook && !this.#handlesDrops))) {
       const client = Object.assign(this.#restoreClient(session), { state: CLIENT.RECONNECTING });
       room.clients.push(client);
       room._inputController?.allocate(client);
       room._inputController?.register(client.sessionId, client);
-      this.#placeholders.add(client);
+      this.#placeholders.set(client, session.heldUntil ? { heldUntil: session.heldUntil } : {});
       this.#outbox.open(client.sessionId);
     }
   }
@@ -450,22 +598,27 @@ export class Sessions {
   restoreSeats(sessions: Session[]): void {
     const room = this.#room;
     const currentLayout = this.#options.layout();
-    const placeholders = new Map([...this.#placeholders].map((client) => [client.sessionId, client]));
+    const placeholders = new Map([...this.#placeholders.keys()].map((client) => [client.sessionId, client]));
     this.#countUsers(sessions.length);
-    if (placeholders.size > 0) {
+    if (sessions.length > 0) {
       // A new room does not end while it waits for its first join, which this one has had.
       clearTimeout(room._autoDisposeTimeout);
       room._autoDisposeTimeout = undefined;
     }
     for (const session of sessions) {
-      const { sessionId, tokens: [, previous], until, awaitedCode, layout = currentLayout } = session;
+      const { sessionId, tokens: [, previous], until, awaitedCode, hook, code = CLOSE.FAILED_TO_RECONNECT, unjoined, layout = currentLayout } = session;
       if (previous && until !== 0) this.#previousTokens.set(sessionId, previous);
       if (layout !== currentLayout) this.#outdatedLayouts.set(sessionId, layout);
-      const seconds = until === 0 ? 0 : Math.max(this.#options.reconnectionSeconds, ((until ?? 0) - Date.now()) / 1000);
+      if (unjoined) this.#unjoined.set(sessionId, unjoined);
+      if (until === 0 && hook) warnRarely(`interrupted ${room.roomName}`, `the room ${room.roomId} has returned to a snapshot that was taken while its ${hook} was running, so that call may be repeated`);
       const placeholder = placeholders.get(sessionId);
+      const { heldUntil = until ?? 0, reconnection } = (placeholder && this.#placeholders.get(placeholder)) ?? {};
+      // A limit that `onRestoreRoom` has just set applies as it is.
+      const seconds = Math.max(until === 0 || reconnection ? 0 : this.#options.reconnectionSeconds, (heldUntil - Date.now()) / 1000);
       if (placeholder) this.#holdPlaceholder(placeholder, seconds);
-      else if (awaitedCode === undefined) this.#holdAbsent(this.#restoreClient(session), seconds);
-      else this.#resumeLeaveHook(this.#restoreClient(session), seconds, awaitedCode);
+      else if (awaitedCode !== undefined) this.#resumeLeaveHook(this.#restoreClient(session), seconds, awaitedCode, hook);
+      else if (until === 0) this.#removeAbsent(this.#restoreClient(session), code);
+      else this.#holdAbsent(this.#restoreClient(session), seconds, hook);
     }
   }
 
@@ -481,12 +634,16 @@ export class Sessions {
     this.#postponed = undefined;
   }
 
-  /** Asks all clients to reconnect. Resolves when they have closed, and so all their messages have been handled. */
-  closeClients(): Promise<void> {
+  /** Asks all clients to reconnect. One that is joining is asked when it has joined. */
+  beginMove(): void {
+    this.#isMoving = true;
+    for (const client of [...this.#room.clients]) if (!this.#joining.has(client)) this.#askToReconnect(client);
+  }
+
+  /** Resolves when the clients that were asked have closed, and so all their messages have been handled. */
+  clientsClosed(): Promise<void> {
     return new Promise((resolve) => {
-      const { clients } = this.#room;
-      this.#onClientClosed = () => (clients.every((client) => this.#placeholders.has(client)) ? resolve() : undefined);
-      for (const client of [...clients]) if (!this.#joining.has(client)) this.#askToReconnect(client);
+      this.#onClientClosed = () => (this.#room.clients.every((client) => this.#placeholders.has(client) || this.#joining.has(client)) ? resolve() : undefined);
       this.#onClientClosed();
     });
   }
@@ -514,6 +671,9 @@ export class Sessions {
     this.#matchMaker.stats.local.ccu += change;
   }
 }
+
+/** A manual reconnection has the present time, because after a move the code that would end it may no longer be running. */
+const deadlineAfter = (seconds: number | "manual"): number => Date.now() + (typeof seconds === "number" ? seconds * 1000 : 0);
 
 /** Whether a frame is from `send` or `broadcast`. Any other is valid only on one connection. */
 const isMessage = (frame: Uint8Array): boolean => frame[0] === FRAME.ROOM_DATA || frame[0] === FRAME.ROOM_DATA_BYTES;
