@@ -93,6 +93,7 @@ real_time_suites() {
 static_checks() {
     step "build the benchmarks" build 19 build --bench '*'
     step "lints" check_lints
+    step "lints with the default features" check_default_features
     if needs "the released API" python3-pip; then
         step "the API check finds breaking changes" nice -n 19 python3 -B runtime/tests/api/test_check.py
         step "the released API" check_api

@@ -139,6 +139,7 @@ csharp_checks() {
     fi
     step "C# client: build and packages" runtime/csharp/tests/build "$output"
     step "C# client: tests" "$output/bin/Tests/release/Tests" "$built/headcount"
+    step "C# client: the frozen program" "$output/bin/Released/release/Released" "$built/headcount"
     local server=$output/bin/Server/release/Server
     play_server "C#" "$server"
     if has_namespaces; then

@@ -58,6 +58,13 @@ check_lints() {
     fi
 }
 
+# The builds have all features, which hides code that is unused in `cargo run` and `cargo install`.
+check_default_features() {
+    local -x DEFAULT_FEATURES LINT_DIR=$logs/lints RUSTDOC=$PWD/checks/lint-default-features
+    DEFAULT_FEATURES=$(cargo tree --locked -p headcount --edges normal --prefix none --format '{p} ,{f},' | grep '^headcount') || return
+    nice -n 19 cargo test "${workspace_flags[@]}" --no-fail-fast --doc
+}
+
 # Builds tests with this niceness, and records the suite, the executable and the package's directory of each.
 build_suites() {
     local package='"manifest_path":"([^"]*)/Cargo.toml"' suite='"target":\{[^}]*"name":"([^"]*)"'

@@ -13,6 +13,7 @@
 //! - `third`: users of the release `813fd2a`, and a data file that it wrote
 //! - `fourth`: users of the release `28a0c01b`, and data files that it wrote
 //! - `fifth`: users of the release `c76576fe`, and data directories and a backup that it wrote
+//! - `sixth`: users of the release `d810fc1e`, and data directories and plans that it wrote
 //! - `api/`: the released Rust API, which `../api/check.py` compares with the current one
 
 #![cfg(unix)]
@@ -31,6 +32,7 @@ mod program;
 mod readme;
 mod second;
 mod settings;
+mod sixth;
 mod third;
 
 use cluster_harness::ports;

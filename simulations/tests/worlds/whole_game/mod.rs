@@ -7,6 +7,7 @@
 //! - the features, each with its properties: `logins`, `chat`, `parties`, `matches`, `awards`,
 //!   `locks`, `guilds`, and `uploads`, which fills the memory
 //! - `baseline`: the keys that may remain; `sweep`: runs the seeds, and reports
+//! - `known_failures`: the saved plans of seeds that fail
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
 
@@ -15,6 +16,7 @@ mod baseline;
 mod chat;
 mod connection;
 mod guilds;
+mod known_failures;
 mod ledger;
 mod locks;
 mod logins;
@@ -41,14 +43,14 @@ use self::setup::Setup;
 fn the_game_keeps_its_promises() {
     if let Some(path) = std::env::var_os("HEADCOUNT_SIMULATION_PLAN") {
         let json = std::fs::read_to_string(path).unwrap();
-        play(&FaultPlan::from_json(&json).unwrap()).unwrap();
+        let plan = FaultPlan::from_json(&json).unwrap();
+        play(Setup::new(plan.seed), &plan).unwrap();
     } else {
         sweep::run(seeds(1..5));
     }
 }
 
-fn play(plan: &FaultPlan) -> Result<Counts, Failure> {
-    let setup = Setup::new(plan.seed);
+fn play(setup: Setup, plan: &FaultPlan) -> Result<Counts, Failure> {
     let promises = Promises::new(setup, plan);
     let counts = Arc::<Mutex<Counts>>::default();
     let final_counts = Arc::clone(&counts);

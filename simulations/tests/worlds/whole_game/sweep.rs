@@ -28,7 +28,8 @@ pub(super) fn run(seeds: Range<u64>) {
     let report = Mutex::new(Report::default());
     let work = || {
         for seed in std::iter::from_fn(|| remaining.lock().next()) {
-            match super::play(&Setup::new(seed).plan()) {
+            let setup = Setup::new(seed);
+            match super::play(setup, &setup.plan()) {
                 Ok(counts) => report.lock().add_pass(seed, counts),
                 Err(failure) => report.lock().add_failure(seed, failure.to_string()),
             }
