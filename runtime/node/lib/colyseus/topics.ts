@@ -177,7 +177,7 @@ export class Topics {
     const message = encode(data);
     const isReply = isReplyTopic(topic) && (isAddressedReply(topic) || this.#unanswered.delete(topic));
     return this.#whenReady(({ handle }) => {
-      if (isReply) fastPaths.publish(handle, topic, message);
+      if (isReply) fastPaths.publishTransient(handle, topic, message);
       else fastPaths.publish(handle, topic, message);
     });
   }
@@ -188,7 +188,7 @@ export class Topics {
     const earlier = this.#unsent.get(topic);
     if (earlier) {
       earlier.push(request);
-    } else if (fastPaths.publish(handle, topic, request.message) === 0 && request.deadline !== undefined) {
+    } else if (fastPaths.publishTransient(handle, topic, request.message) === 0 && request.deadline !== undefined) {
       this.#unsent.set(topic, [request]);
       // Colyseus sets its own timeout after `publish` has returned, and only then can a reply clear it.
       queueMicrotask(() => this.#retry(handle, topic));
@@ -200,7 +200,7 @@ export class Topics {
     const [unsent, failed]: [Request[], Request[]] = [[], []];
     for (const request of this.#unsent.get(topic) ?? []) {
       try {
-        if (!this.has(request.replyTopic) || (unsent.length === 0 && fastPaths.publish(handle, topic, request.message) > 0)) continue;
+        if (!this.has(request.replyTopic) || (unsent.length === 0 && fastPaths.publishTransient(handle, topic, request.message) > 0)) continue;
         (Date.now() >= (request.deadline ?? 0) ? failed : unsent).push(request);
       } catch (error) {
         warn(`a request on ${JSON.stringify(topic.slice(0, 100))} failed`, error);

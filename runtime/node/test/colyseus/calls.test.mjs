@@ -6,6 +6,7 @@ import { setImmediate } from "node:timers/promises";
 import { requestFromIPC, subscribeIPC } from "@colyseus/core";
 import { HeadcountPresence } from "headcount/colyseus";
 
+import { fastPaths } from "../../dist/native.js";
 import { NODE_OPTIONS, startNode } from "../nodes.mjs";
 import { COLYSEUS_CORES, HUNG_MS, TIMEOUT, pause, start, stopAll, until } from "../processes.mjs";
 
@@ -85,19 +86,48 @@ test("a subscription that only looks like that of a reply receives its messages"
   await until(() => isSuccess);
 });
 
-test("only an application's subscriptions wait for a paused third process", TIMEOUT, async () => {
+test("only an application's subscriptions wait for a paused third process, and not until it resumes", TIMEOUT, async () => {
   const { child } = await start("peer.mjs", { ...PATIENT, seeds: [first.me().address] });
   for (const node of [first, second]) await until(() => node.members().filter(({ state }) => state === "up").length, 3);
   await caller.subscribe("linked", () => {});
   await pause(child);
-  let confirmed = 0;
-  for (const topic of ["chat", "p:ann", "$shop", "ipc:own-topic"]) caller.subscribe(topic, () => {}).then(() => confirmed++);
+  const confirmed = [];
+  await Promise.all(["chat", "p:ann", "$shop", "ipc:own-topic", "$lobby"].map((topic) => caller.subscribe(topic, () => {}).then(() => confirmed.push(topic))));
+  assert.equal(confirmed[0], "$lobby");
 
   await serve("$new-room");
-  await caller.subscribe("$lobby", () => {});
   assert.equal(await call("$new-room", 1), 1);
   assert.equal(await call("$new-room", 2, new HeadcountPresence(first)), 2, "also the first call");
-  assert.equal(confirmed, 0);
   child.kill("SIGCONT");
-  await until(() => confirmed, 4);
+});
+
+test("an outage delays an application's messages, but never replays a request", TIMEOUT, async (t) => {
+  const options = { ...NODE_OPTIONS, detectionTime: "2s" };
+  const presence = new HeadcountPresence(options);
+  const node = await presence.node;
+  t.after(() => node.kill());
+  const { child, ask } = await start("colyseus/responder.mjs", { ...options, seeds: [node.me().address] });
+  const waitForTopics = (count) => until(async () => (await presence.channels()).length, count);
+  await waitForTopics(3);
+  await pause(child);
+  await waitForTopics(0);
+  await assert.rejects(call("$room", "abandoned", presence), { message: "ipc_timeout" });
+  await assert.rejects(requestFromIPC(presence, "own channel", "echo", ["abandoned"], 10), { message: "ipc_timeout" });
+  await presence.publish("$shop", ["like a request", "held", []]);
+  child.kill("SIGCONT");
+  await waitForTopics(3);
+  await call("$room", "later", presence);
+  await until(() => ask("received"), { requests: ["later"], messages: ["held"] });
+});
+
+test("replies are transient, with or without the shared subscription", TIMEOUT, async (t) => {
+  const published = t.mock.method(fastPaths, "publishTransient");
+  const fresh = new HeadcountPresence(first);
+  const topics = () => published.mock.calls.map(({ arguments: [, topic] }) => topic.replace(/[\w-]{9,}/g, "ID"));
+  await call("$echo", 1, fresh);
+  assert.deepEqual(topics(), ["$echo", "ipc:ID"]);
+  await until(async () => (await call("$echo", 2, fresh)) && topics().at(-1), "ipc:ID/ID");
+  published.mock.resetCalls();
+  await responder.publish("ipc:broadcast", [0, "like a reply"]);
+  assert.deepEqual(topics(), []);
 });

@@ -150,7 +150,7 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
   });
 
   test(`${version}: a health check is retried until the process is reachable`, async (t) => {
-    const retries = t.mock.method(fastPaths, "publish");
+    const retries = t.mock.method(fastPaths, "publishTransient");
     const request = requestFromIPC(presence, "p:late", "healthcheck", [], 1_000_000);
     await until(() => retries.mock.callCount() > 1);
     await subscribeIPC(presence, "p:late", () => true);
