@@ -264,6 +264,14 @@ impl PeerOutbox {
         }
     }
 
+    /// Queues a notice that messages on any topic may be missing.
+    pub(crate) fn enqueue_gap(&mut self) {
+        self.push(TopicItem::Missed {
+            topic: None,
+            count: 1,
+        });
+    }
+
     /// Queues the local subscriber count of a name.
     pub(crate) fn enqueue_interest(
         &mut self,

@@ -12,6 +12,7 @@ use headcount_cluster::{GoneReason, NodeId, Origin, WallMs};
 use crate::core::atomic::CallRequest;
 use crate::core::peers::{CompareRequest, Handshake};
 use crate::core::{State, StateEvent};
+use crate::outbox::PeerOutbox;
 use crate::store::authors::OriginStatus;
 use crate::term_origin;
 use crate::wire::{self, Frame, KnownVersions};
@@ -279,6 +280,15 @@ impl State {
         };
         peer.link.handshake = Handshake::Complete;
         let ready = members.is_some();
+        // Both have served before their first link, as when one started while the other was paused.
+        let is_late = peer.interest_acked.is_none() && ready && self.readiness.is_ready();
+        if is_late
+            && peer.is_resumable()
+            && !peer.was_separated
+            && self.stats.messages_published > 0
+        {
+            self.peers.queue(from, PeerOutbox::enqueue_gap);
+        }
         if let Some((up, absent)) = members {
             // A node that is Up counts as absent here until this node has contacted it.
             let uncontacted = up

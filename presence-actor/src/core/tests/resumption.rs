@@ -7,7 +7,7 @@ use std::time::Duration;
 use headcount_cluster::{ClusterEvent, GoneReason};
 use proptest::prelude::*;
 
-use super::world::{ROUND_MS, World, drain};
+use super::world::{ROUND_MS, World, drain, member};
 use crate::batch_sizes::BatchSizes;
 use crate::dot::Owner;
 use crate::internal::{ListenerMessage, MessageListener};
@@ -167,6 +167,28 @@ fn subscribers_of_transient_messages_get_a_gap_as_soon_as_a_link_breaks() {
     relink(&mut world, 0, 1);
     assert_eq!(texts(&transient), ["gap"]);
     assert_eq!(drain(&resumable), []);
+}
+
+#[test]
+fn a_node_that_has_published_before_its_first_link_causes_a_gap() {
+    for has_published in [true, false] {
+        let (mut world, mailbox) = subscribed();
+        let client = RedisClient::subscribe(&mut world, b"t");
+        world.isolate(1);
+        world.mark_down(1);
+        let late = world.add_with_peers(member(2, 1), Limits::default(), &[0]);
+        world.run_rounds(30);
+        assert!(world.nodes[late].ready().is_some());
+        if has_published {
+            assert_eq!(world.nodes[late].publish(b"t", b"unwanted"), Ok(0));
+        }
+        for other in [0, late] {
+            world.introduce(other, 1);
+        }
+        world.run_rounds(6);
+        assert_eq!(texts(&mailbox), ["gap"][..usize::from(has_published)]);
+        assert_eq!(client.state(), (0, has_published));
+    }
 }
 
 #[test]

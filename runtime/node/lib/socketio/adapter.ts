@@ -586,6 +586,7 @@ export class HeadcountAdapter extends ClusterAdapter {
         await this.#membership?.sockets.disconnectRust([...opts.rooms], [...(opts.except ?? [])]);
       },
       publish: (message) => this.publish(message as ClusterMessage),
+      sendTo: (servers, message) => void this.#sendTo(servers, message),
       flush: () => this.#outbox?.flush(),
       emitLocally: (event) => {
         this.#checkServerEvent(event);

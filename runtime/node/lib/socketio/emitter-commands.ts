@@ -3,7 +3,7 @@ import { type BroadcastOptions, MessageType } from "socket.io-adapter";
 
 import { decode, tryDecode } from "./codec.js";
 import type { EmitterListener } from "./emitter-handlers.js";
-import type { Batch, Command, EmitRequest, SocketFilter } from "./emitter-requests.js";
+import type { Batch, Command, EmitRequest, RoomOperation, SocketFilter } from "./emitter-requests.js";
 import { checkEvent } from "./events.js";
 import { EVENT, type Packet, type Unaddressed, isExpired } from "./messages.js";
 import type { Servers } from "./servers.js";
@@ -22,6 +22,7 @@ export interface CommandHost {
   disconnect(opts: BroadcastOptions): Promise<void>;
   /** Sends a message to all other servers. */
   publish(message: Unaddressed): void;
+  sendTo(servers: string[], message: Unaddressed): void;
   /** Sends the queued messages. */
   flush(): void;
   /** Calls this server's handlers of a server-side event. */
@@ -49,6 +50,7 @@ export class EmitterCommands implements EmitterListener {
     const joining = this.#host.joining();
     if (joining) await joining;
     await Promise.all(batch.commands.map((command) => this.#execute(command)));
+    if (batch.held) this.#hold(batch.held);
     // The emitter takes the reply to mean that the events have been sent.
     this.#host.flush();
     if (!batch.flush) return;
@@ -78,6 +80,14 @@ export class EmitterCommands implements EmitterListener {
       case "disconnect":
         await this.#host.disconnect(toOptions(command));
     }
+  }
+
+  /** Sends an operation to the servers that may only be paused or cut off. */
+  #hold({ operation, rooms, except, args }: RoomOperation): void {
+    const opts = { rooms, except, flags: {} };
+    const absent = [...this.#servers.recipients().keys()].filter((name) => !this.#servers.others.has(name));
+    if (operation === "disconnect") this.#host.sendTo(absent, { type: MessageType.DISCONNECT_SOCKETS, data: { opts, close: true } });
+    else this.#host.sendTo(absent, { type: operation === "join" ? MessageType.SOCKETS_JOIN : MessageType.SOCKETS_LEAVE, data: { opts, rooms: args } });
   }
 
   /** Broadcasts an event as the server's own, so that it is also kept for recovery. */

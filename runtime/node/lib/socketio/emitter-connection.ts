@@ -3,6 +3,7 @@
 // Calls take one of two routes. Events go in batches to one server, which keeps them for recovery and forwards them to
 // the other servers. Room operations go from the node to every node with a selected socket, and are complete when the
 // node replies. A room operation could overtake events that are still being forwarded, so those are flushed first.
+// The node does not see the sockets of a server that is down, so another server holds the operation for it.
 //
 // Old servers ignore `key`, and have the sockets of every application in the default one. New servers mirror theirs
 // there meanwhile, so room operations use the default application until the last old server has left.
@@ -11,19 +12,12 @@ import { type HeadcountError, createError } from "../errors.js";
 import { type NativeValue, native } from "../native.js";
 import { type CallBatch, CallQueue, type QueuedCall, REQUEST_TIMEOUT_MS, isUnreachable } from "./call-queue.js";
 import { decode, encode } from "./codec.js";
-import type { Batch, Command, EmitRequest, SocketFilter } from "./emitter-requests.js";
+import type { Batch, Command, EmitRequest, RoomOperation, SocketFilter } from "./emitter-requests.js";
 import { DEFAULT_APPLICATION, applicationOf, batchRequestName, emitRequestName, emitterTopic, oldBatchRequestName, upgradedRequestName } from "./names.js";
 import { warn } from "./warnings.js";
 
 /** How long the finding that a namespace has no old server is reused, in milliseconds. */
 const UPGRADED_TTL_MS = 1_000;
-
-/** An operation of the native module on the selected sockets. `disconnect` closes their connections. */
-interface RoomOperation extends SocketFilter {
-  type: "rooms";
-  operation: "join" | "leave" | "disconnect" | "fetch";
-  args: string[];
-}
 
 export type Operation = Command | RoomOperation;
 
@@ -94,7 +88,10 @@ export class EmitterConnection {
     const [first] = batch;
     const { namespace, operation } = first.call;
     if (operation.type === "rooms") {
-      if (operation.operation !== "fetch") await this.#flush();
+      if (operation.operation !== "fetch") {
+        await this.#flush();
+        await this.#sendBatch(namespace, { commands: [], flush: false, held: operation });
+      }
       first.resolve(await this.#operate(namespace, operation, operation.operation, operation.args));
     } else if (operation.type === "disconnect") {
       // Version 0.1.2 servers and Rust servers can only close connections.

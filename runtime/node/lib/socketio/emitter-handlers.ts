@@ -79,7 +79,7 @@ export class EmitterHandlers {
   #executeOld(batch: Batch): Promise<void> {
     const { application = this.#application, commands } = batch;
     // A new emitter has taken this server for an old one, at the moment when it joined.
-    if (application !== this.#application && commands.length > 0) throw new Error(`refused the request of an emitter of the application ${JSON.stringify(application)}`);
+    if (application !== this.#application && (commands.length > 0 || batch.held)) throw new Error(`refused the request of an emitter of the application ${JSON.stringify(application)}`);
     if (batch.application === undefined && this.#application !== DEFAULT_APPLICATION && !this.#hasWarned) {
       this.#hasWarned = true;
       warn(new Error(`an emitter of version 0.1.5 or earlier can send events to the application ${JSON.stringify(application)}, but cannot count its sockets or change their rooms; upgrade it, and pass the option \`application\``));

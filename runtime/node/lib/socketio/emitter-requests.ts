@@ -17,6 +17,13 @@ export interface EmitRequest extends SocketFilter {
 /** A command in a batch. `disconnect` leaves the connections open. */
 export type Command = ({ type: "emit" } & EmitRequest) | { type: "serverSideEmit"; event: Uint8Array } | ({ type: "disconnect" } & SocketFilter);
 
+/** An operation of the native module on the selected sockets. `disconnect` closes their connections. */
+export interface RoomOperation extends SocketFilter {
+  type: "rooms";
+  operation: "join" | "leave" | "disconnect" | "fetch";
+  args: string[];
+}
+
 /** Commands that the server executes in order. */
 export interface Batch extends Expiring {
   commands: Command[];
@@ -24,6 +31,8 @@ export interface Batch extends Expiring {
   flush: boolean;
   /** The emitter's application. Emitters up to version 0.1.5 omit it. */
   application?: string;
+  /** For the servers that are down, whose sockets the emitter's node does not see. Old servers ignore it. */
+  held?: RoomOperation;
 }
 
 function isCommand(value: unknown): boolean {
@@ -33,9 +42,13 @@ function isCommand(value: unknown): boolean {
   return (type === "emit" && hasFilter && hasEvent) || (type === "serverSideEmit" && hasEvent) || (type === "disconnect" && hasFilter);
 }
 
+function isRoomOperation({ rooms, except, args }: Partial<RoomOperation>): boolean {
+  return [rooms, except, args].every(Array.isArray);
+}
+
 /** Decodes and validates a batch. Any application can send a request with the same name. */
 export function decodeBatch(bytes: Buffer): Batch {
   const batch = tryDecode(bytes) as Partial<Batch> | null | undefined;
-  if (Array.isArray(batch?.commands) && batch.commands.every(isCommand)) return batch as Batch;
+  if (Array.isArray(batch?.commands) && batch.commands.every(isCommand) && (!batch.held || isRoomOperation(batch.held))) return batch as Batch;
   throw new Error("ignored a malformed emitter request; check that no other application sends requests named headcount:socket.io");
 }

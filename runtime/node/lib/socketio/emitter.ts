@@ -12,6 +12,9 @@ import { warn } from "./warnings.js";
 const CONNECT_TIMEOUT_MS = 10_000;
 const RETRY_INTERVAL_MS = 200;
 
+/** The characters of a cluster key, without its padding. */
+const MIN_KEY_LENGTH = 43;
+
 export interface EmitterOptions {
   /**
    * Node addresses, as `host:port` or with a port range. The emitter uses the first node that responds, and fails over
@@ -78,6 +81,7 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
     const { nodes, cluster = "headcount", key, application } = (options as EmitterOptions | undefined) ?? { nodes: [] };
     const addresses = [(nodes as EmitterOptions["nodes"] | undefined) ?? []].flat();
     if (addresses.length === 0) throw createError("BADOPTION", 'an emitter requires the option `nodes`, such as { nodes: ["127.0.0.1:7946"] }');
+    if (typeof key === "string" && key.length < MIN_KEY_LENGTH) throw createError("BADOPTION", "an emitter's option `key` is a cluster key from `headcount keygen`, which has 32 bytes in base64; pass the `key` of the servers' adapter as `application`");
     const startedAt = Date.now();
     for (;;) {
       try {

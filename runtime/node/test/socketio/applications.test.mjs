@@ -73,6 +73,7 @@ test("an emitter without an application warns if all servers have a key", TIMEOU
   assert.equal(await (await connectEmitter(context, shop)).emit("news", "default"), 0);
   assert.equal(await (await connectEmitter(context, shop, { application: "game" })).emit("news", "game"), 0);
   await warned;
+  await assert.rejects(connectEmitter(context, shop, { key: "shop" }), /as `application`/);
   shop.io.emit("news", "shop");
   await until(() => news(socket), ["shop"]);
 });

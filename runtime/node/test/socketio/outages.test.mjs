@@ -9,7 +9,7 @@ import { nodeTopic } from "../../dist/socketio/names.js";
 import { startNode } from "../nodes.mjs";
 import { TIMEOUT, pause, stopAll as stopProcesses, until } from "../processes.mjs";
 import { client, closeAll, join, news, range, server } from "./cluster.mjs";
-import { dropMessages, startServer, stopAll, synchronize } from "./servers.mjs";
+import { dropMessages, startServer, stopAll, synchronize, waitForPeers } from "./servers.mjs";
 
 const recovery = { connectionStateRecovery: {} };
 const node = { detectionTime: "3s" };
@@ -62,6 +62,18 @@ describe("a paused server", { concurrency: true }, () => {
       assert.deepEqual([socket.connected, await paused.ask("losses"), sender.losses()], [true, 0, 0]);
     });
   }
+
+  test("gets the room operations of an emitter, in order with its events", TIMEOUT, async (context) => {
+    const { sender, paused, socket } = await startPaused({});
+    const emitter = await Emitter.connect({ nodes: [sender.node.me().address] });
+    context.after(() => emitter.close());
+    await waitForPeers(sender);
+    const calls = [emitter.in("red").socketsJoin("blue"), emitter.to("blue").emit("news", 0), emitter.socketsLeave("red"), emitter.to("red").emit("news", "unwanted")];
+    await Promise.all([...calls, emitter.in(socket.id).disconnectSockets()]);
+    paused.child.kill("SIGCONT");
+    await until(() => socket.connected, false);
+    assert.deepEqual(news(socket), [0]);
+  });
 
   test("does not execute the call of an emitter that has timed out", TIMEOUT, async (context) => {
     const paused = await server("paused", []);
