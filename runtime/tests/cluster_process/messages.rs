@@ -44,12 +44,12 @@ fn subscribers_of_a_paused_node_get_every_message() {
 }
 
 #[test]
-fn a_redis_client_is_disconnected_if_the_publisher_dies_during_the_pause() {
+fn a_redis_client_is_disconnected_if_the_publisher_restarts_during_the_pause() {
     let (mut a, b, mut client) = start();
     b.pause();
     wait_until_unlinked(&mut a);
     a.ask("PUBLISH chat lost");
-    a.kill();
+    let _restarted = a.kill().spawn();
     b.signal(Signal::CONT);
     assert_eq!(client.read_reply(), "closed");
 }

@@ -280,13 +280,11 @@ impl State {
         };
         peer.link.handshake = Handshake::Complete;
         let ready = members.is_some();
+        // A node that is still joining has promised its subscribers nothing.
+        peer.was_separated &= self.readiness.is_ready();
         // Both have served before their first link, as when one started while the other was paused.
         let is_late = peer.interest_acked.is_none() && ready && self.readiness.is_ready();
-        if is_late
-            && peer.is_resumable()
-            && !peer.was_separated
-            && self.stats.messages_published > 0
-        {
+        if is_late && peer.is_resumable() && self.stats.messages_published > 0 {
             self.peers.queue(from, PeerOutbox::enqueue_gap);
         }
         if let Some((up, absent)) = members {

@@ -192,6 +192,22 @@ fn a_node_that_has_published_before_its_first_link_causes_a_gap() {
 }
 
 #[test]
+fn joining_the_nodes_that_a_seed_lists_causes_no_gap() {
+    let mut world = World::new(3);
+    world.settle();
+    let late = world.add_with_peers(member(3, 1), Limits::default(), &[0]);
+    world.settle();
+    for other in [1, 2] {
+        world.introduce(other, late);
+    }
+    world.run_rounds(2);
+    assert!(world.nodes[late].ready().is_some());
+    let mailbox = world.subscribe(late, "t");
+    world.run_rounds(10);
+    assert_eq!(drain(&mailbox), []);
+}
+
+#[test]
 fn after_a_longer_outage_only_the_topics_with_losses_get_their_count() {
     let (mut world, mailbox) = subscribed();
     let quiet = world.subscribe(1, "quiet");
