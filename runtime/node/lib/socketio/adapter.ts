@@ -546,6 +546,9 @@ export class HeadcountAdapter extends ClusterAdapter {
         return;
       case "omitted":
         return;
+      case "held":
+        this.#receiveControl({ ...message, ...message.data } as ClusterMessage);
+        return;
       case "lost":
         this.#greet([message.uid]);
         return;

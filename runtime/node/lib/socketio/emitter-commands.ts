@@ -1,5 +1,5 @@
 // Execution of emitters' commands by the one server that acts on their behalf.
-import { type BroadcastOptions, MessageType } from "socket.io-adapter";
+import { type BroadcastOptions, type ClusterMessage, MessageType } from "socket.io-adapter";
 
 import { decode, tryDecode } from "./codec.js";
 import type { EmitterListener } from "./emitter-handlers.js";
@@ -86,8 +86,9 @@ export class EmitterCommands implements EmitterListener {
   #hold({ operation, rooms, except, args }: RoomOperation): void {
     const opts = { rooms, except, flags: {} };
     const absent = [...this.#servers.recipients().keys()].filter((name) => !this.#servers.others.has(name));
-    if (operation === "disconnect") this.#host.sendTo(absent, { type: MessageType.DISCONNECT_SOCKETS, data: { opts, close: true } });
-    else this.#host.sendTo(absent, { type: operation === "join" ? MessageType.SOCKETS_JOIN : MessageType.SOCKETS_LEAVE, data: { opts, rooms: args } });
+    const type = { join: MessageType.SOCKETS_JOIN, leave: MessageType.SOCKETS_LEAVE, disconnect: MessageType.DISCONNECT_SOCKETS, fetch: undefined }[operation];
+    const data = { type, data: { opts, rooms: args, close: true } };
+    if (type !== undefined) this.#host.sendTo(absent, { type: "held", data: data as Omit<ClusterMessage, "uid" | "nsp"> });
   }
 
   /** Broadcasts an event as the server's own, so that it is also kept for recovery. */

@@ -60,8 +60,11 @@ export type ResendReply = Addressed & { type: "resent"; data: ResendRequest["dat
 /** Takes the position of a message that could not be encoded, was too large, or is a request that must not arrive late. */
 type Omitted = Addressed & { type: "omitted"; data: object };
 
+/** A room operation for one server that is cut off. Unlike the operation itself, it has no position. */
+type Held = Addressed & { type: "held"; data: Omit<ClusterMessage, keyof Addressed> };
+
 export type Reply = ClusterResponse | MissedReply | Greeting;
-export type Message = (ClusterMessage | Reply | Lost | MissedRequest | ResendRequest | ResendReply | Omitted) & Expiring;
+export type Message = (ClusterMessage | Reply | Lost | MissedRequest | ResendRequest | ResendReply | Omitted | Held) & Expiring;
 export type Unaddressed = Message extends infer Each ? (Each extends Message ? Omit<Each, keyof Addressed> : never) : never;
 export type Broadcast = Extract<ClusterMessage, { type: MessageType.BROADCAST }>;
 
