@@ -6,6 +6,7 @@ import { setTimeout } from "node:timers/promises";
 import { Emitter } from "headcount/socket.io";
 
 import { nodeTopic } from "../../dist/socketio/names.js";
+import { hasStalled } from "../../dist/socketio/stalls.js";
 import { startNode } from "../nodes.mjs";
 import { TIMEOUT, pause, stopAll as stopProcesses, until } from "../processes.mjs";
 import { client, closeAll, join, news, range, server } from "./cluster.mjs";
@@ -135,6 +136,8 @@ describe("two servers", () => {
     sender.io.emit("news", 1);
     await until(() => news(socket), [0, 1]);
     await dropMessages(sender, receiver, () => sender.io.emit("news", 2));
+    // The burst above can block this process. A server that has just stalled waits for the sender to return.
+    await until(hasStalled, false);
     sender.node.kill();
     await until(receiver.losses, 1);
     assert.ok(socket.connected);
