@@ -99,6 +99,14 @@ impl Route {
         self.cut || self.bytes_per_second == Some(0)
     }
 
+    /// Whether a fault stops, limits or holds back its streams, or drops all its datagrams.
+    pub(crate) fn is_impaired(&self, now: Duration) -> bool {
+        self.cut
+            || self.bytes_per_second.is_some()
+            || self.loss_percent == 100
+            || self.clogged_until > now
+    }
+
     /// Whether connection attempts are refused.
     pub(crate) fn rejects_streams(&self) -> bool {
         self.rejects && self.blocks_streams()

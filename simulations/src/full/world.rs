@@ -524,6 +524,17 @@ impl World {
             .collect()
     }
 
+    /// Whether the faults let two machines talk: neither is paused, and no direction is cut, limited
+    /// or held back. Unlike [`state_of`](Self::state_of), it does not depend on what a node believes.
+    #[track_caller]
+    pub fn is_connected(&self, one: &str, other: &str) -> bool {
+        let (one, other, now) = (self.index(one), self.index(other), self.now());
+        [(one, other), (other, one)].into_iter().all(|(from, to)| {
+            !self.fabric.is_paused(from)
+                && !self.fabric.update_route(from, to, |it| it.is_impaired(now))
+        })
+    }
+
     /// Whether the cluster is quiescent: the running nodes list exactly each other, all Up, are
     /// linked, have acknowledged each other's writes, and hold the same entries.
     pub fn is_settled(&self) -> bool {

@@ -7,15 +7,17 @@ use headcount_simulations::World;
 
 use super::awards::LEADERBOARD;
 use super::connection::wait_until_empty;
+use super::matches::WINNERS;
 
 /// The prefixes, after `headcount:`, of keys whose number does not grow with the matches or the faults.
-const PERMANENT: [&str; 13] = [
+const PERMANENT: [&str; 14] = [
     "actor:1:battle%pools:",
     "actor:1:raid%servers%pools:",
     "actor:1:janitor:",
     "saved:1:janitor:",
     "awarded:1:",
     "disks",
+    "early:1:",
     "history:",
     "hosts:1",
     "leases:1",
@@ -58,6 +60,6 @@ fn extra_keys(world: &World, server: &str) -> BTreeSet<String> {
 fn is_permanent(key: &str) -> bool {
     match key.strip_prefix("headcount:") {
         Some(rest) => PERMANENT.iter().any(|it| rest.starts_with(it)),
-        None => key == LEADERBOARD,
+        None => [LEADERBOARD, WINNERS].contains(&key),
     }
 }

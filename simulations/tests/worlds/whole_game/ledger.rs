@@ -20,6 +20,8 @@ pub(super) struct Ledger {
     pub(super) awards: BTreeMap<String, awards::Account>,
     pub(super) chat: chat::Transcript,
     pub(super) deposits: Vec<guilds::DepositRecord>,
+    /// Each battle and its winner, as a player has seen them.
+    pub(super) results: Vec<(String, String)>,
     pub(super) tickets: Vec<parties::TicketRecord>,
     /// How many owners each lock or actor has had.
     owners: BTreeMap<String, u64>,

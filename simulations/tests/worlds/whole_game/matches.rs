@@ -1,19 +1,25 @@
 //! Matches: battles run in hosted actors, and raids on dedicated servers.
 
+use std::collections::BTreeMap;
+
 use actix::prelude::*;
+use futures::future::join;
 use headcount::Node;
 use headcount::actors::{
     ActorError, Actors, Assignment, Calls, GameServer, Here, Hosted, MatchStatus, ServerOptions,
 };
-use headcount_simulations::{Client, Server};
+use headcount_simulations::{Client, Server, World};
 
-use super::connection::{CallError, call, pause};
-use super::ledger::count;
+use super::connection::{CallError, call, call_on, pause, servers};
+use super::ledger::{count, ledger, report_anomaly};
 use super::{awards, parties};
 use crate::inspect::secs;
 
 pub(super) const BATTLE: &str = "battle";
 pub(super) const RAID: &str = "raid";
+
+/// A leaderboard with an entry `BATTLE WINNER` for each award, whether or not its battle saw it succeed.
+pub(super) const WINNERS: &str = "winners";
 
 /// It ends a second after its last player has joined, and awards a point to a random clan.
 pub(super) struct Battle {
@@ -38,6 +44,8 @@ impl Actor for Battle {
 impl Hosted for Battle {
     type Saved = BattleState;
     type Event = ();
+
+    const EARLY_TAKEOVER: bool = true;
 
     fn calls(_: &mut Calls<Self>) {}
 
@@ -68,18 +76,24 @@ impl Hosted for Battle {
             .get_or_insert_with(|| format!("clan{}", rand::random_range(0..3)))
             .clone();
         awards::record_attempt(&winner, self.here.id());
-        let award = self.here.award(awards::LEADERBOARD, &winner, 1);
-        let finish = award.into_actor(self).map(move |outcome, battle, ctx| {
-            if outcome.is_ok() {
-                awards::record_confirmation(&winner, battle.here.id());
-            }
-            if outcome.is_ok() && battle.here.set_result(&winner).is_ok() {
-                count("battles");
-                ctx.stop();
-            } else {
-                battle.here.set_alarm(secs(1));
-            }
-        });
+        let entry = format!("{} {winner}", self.here.id());
+        let both = join(
+            self.here.award(awards::LEADERBOARD, &winner, 1),
+            self.here.award(WINNERS, &entry, 1),
+        );
+        let finish = both
+            .into_actor(self)
+            .map(move |(outcome, entry), battle, ctx| {
+                if outcome.is_ok() {
+                    awards::record_confirmation(&winner, battle.here.id());
+                }
+                if outcome.and(entry).is_ok() && battle.here.set_result(&winner).is_ok() {
+                    count("battles");
+                    ctx.stop();
+                } else {
+                    battle.here.set_alarm(secs(1));
+                }
+            });
         ctx.wait(finish);
     }
 }
@@ -105,13 +119,36 @@ pub(super) async fn fight(client: &Client, id: String, player: String) -> Result
         while seat.recv().await.is_some() {}
         tracing::info!("{player} waits for the result of {id}");
         let mut statuses = node.matchmaking(BATTLE).follow(&player)?;
-        while !matches!(
-            statuses.recv().await.expect("the node runs"),
-            MatchStatus::Finished { .. }
-        ) {}
-        Ok(())
+        loop {
+            let status = statuses.recv().await.expect("the node runs");
+            if let MatchStatus::Finished { id, result, .. } = status {
+                let winner = result.as_str().unwrap().to_owned();
+                ledger(|it| it.results.push((id, winner)));
+                return Ok(());
+            }
+        }
     })
     .await
+}
+
+/// Compares the leaderboard with the results that the players have seen.
+pub(super) fn check_winners(world: &mut World) {
+    let entries = call_on(world, &servers(world)[0], async |node| {
+        Ok(node.leaderboard(WINNERS).await?.top(10_000))
+    });
+    let mut winners = BTreeMap::new();
+    for entry in &entries {
+        let (battle, winner) = entry.player.split_once(' ').unwrap();
+        assert_eq!(entry.points, 1, "the award of {battle} has counted twice");
+        if winners.insert(battle, winner).is_some() {
+            report_anomaly(format!("the battle {battle} has two winners"));
+        }
+    }
+    for (battle, winner) in ledger(|it| it.results.clone()) {
+        if winners.get(&*battle) != Some(&&*winner) {
+            report_anomaly(format!("{winner} has won {battle}, but lacks its award"));
+        }
+    }
 }
 
 pub(super) fn offer(server: &Server) -> Result<GameServer, ActorError> {

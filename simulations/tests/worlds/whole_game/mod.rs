@@ -62,10 +62,14 @@ fn play(setup: Setup, plan: &FaultPlan) -> Result<Counts, Failure> {
         .always("the sides of partitions are known", sides::observe)
         .at_end("each alarm rings", guilds::check_alarms)
         .at_end("no awaited save is lost", guilds::check_saves)
+        .at_end("healthy nodes confirm saves", move |_| {
+            guilds::check_availability(setup);
+        })
         .at_end("each error is accurate", |_| guilds::check_errors())
         .at_end("every server can take the lock", locks::check)
         .at_end("a ticket has at most one match", |_| parties::check())
         .at_end("an award counts once", awards::check)
+        .at_end("a battle has one winner", matches::check_winners)
         .at_end("chat arrives once or with a gap", chat::check)
         .at_end("the keys return to their baseline", baseline::check)
         .at_end("the counts are reported", move |_| {

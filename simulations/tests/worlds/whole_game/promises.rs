@@ -13,6 +13,18 @@ pub(super) struct Promises {
     pub(super) uniqueness: bool,
     /// With `any`, each side of a partition continues, and the heal discards the smaller one's actors.
     pub(super) no_split_brain: bool,
+    pub(super) saves: Saves,
+}
+
+/// Which awaited saves are kept, besides those of the largest side of a partition.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) enum Saves {
+    #[default]
+    All,
+    /// All but those of this node, which has started empty and does not know of the other.
+    AllButThoseOf(usize),
+    /// With `any`, a partition is long, or comes with other faults.
+    NoOthers,
 }
 
 impl Promises {
@@ -21,11 +33,28 @@ impl Promises {
         let has_partition = plan.steps.iter().any(|(_, it)| is_partition(it));
         let has_failure = plan.steps.iter().any(|(_, it)| is_crash_or_pause(it));
         Self {
-            calls_succeed: matches!(setup.scenario, Scenario::Operations | Scenario::NewVoters),
+            calls_succeed: matches!(
+                setup.scenario,
+                Scenario::Operations | Scenario::NewVoters | Scenario::NewVersion
+            ),
             uniqueness: has_majority || !(has_partition || has_failure),
             no_split_brain: has_majority || !has_partition,
+            saves: match setup.scenario {
+                _ if has_majority || !has_partition => Saves::All,
+                Scenario::ShortPartition => Saves::All,
+                Scenario::LateServer => Saves::AllButThoseOf(late_server(plan)),
+                _ => Saves::NoOthers,
+            },
         }
     }
+}
+
+fn late_server(plan: &FaultPlan) -> usize {
+    let node = plan.steps.iter().find_map(|(_, step)| match step {
+        Disruption::CutClients { node, .. } => Some(*node),
+        _ => None,
+    });
+    node.unwrap()
 }
 
 /// Whether the step can keep two running nodes from reaching each other for seconds.

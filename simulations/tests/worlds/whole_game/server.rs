@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::ledger::ledger;
-use super::setup::Setup;
+use super::setup::{Scenario, Setup};
 use super::{guilds, matches, uploads};
 use crate::inspect::secs;
 
@@ -24,7 +24,20 @@ pub(super) async fn serve(server: Server, setup: Setup) -> ServerResult {
     let node = server.node();
     node.ready().await?;
     let backups = setup.backup_nodes();
-    let _guilds = guilds::guilds(node).backup_nodes(backups).host().await?;
+    let _guilds = if setup.scenario == Scenario::NewVersion && server.start() > 1 {
+        guilds::guilds::<1>(node)
+            .backup_nodes(backups)
+            .host()
+            .await?
+    } else {
+        guilds::guilds::<0>(node)
+            .backup_nodes(backups)
+            .host()
+            .await?
+    };
+    if setup.scenario == Scenario::LateServer {
+        guilds::create_all(node).await;
+    }
     let _battles = matches::battles(node).backup_nodes(backups).host().await?;
     let _janitors = if setup.has_small_memory {
         Some(uploads::janitors(node).backup_nodes(backups).host().await?)

@@ -1,6 +1,7 @@
 //! The cluster and the faults of a seed. No seed destroys all copies, or the state of most voters.
 
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use headcount::HomeRequires::{self, Any, Majority};
@@ -15,6 +16,10 @@ pub(super) const SMALL_MEMORY_BYTES: usize = 1 << 20;
 
 const TICK: Duration = Duration::from_millis(25);
 const ZONES: usize = 3;
+
+/// When [`Scenario::LostMachines`] loses its first machine, and how long it runs after the last.
+const FIRST_LOSS_MS: u64 = 8_000;
+const AFTER_LOSSES_MS: u64 = 40_000;
 
 /// A seed chooses only a few of the listed types, so these are listed several times.
 const FREQUENT_FAULTS: [FaultType; 5] = [
@@ -37,6 +42,7 @@ pub(super) struct Setup {
     has_zones: bool,
     pub(super) has_small_memory: bool,
     grace: Duration,
+    has_cluster_size: bool,
 }
 
 /// The milder scenarios have stronger promises, which a storm would seldom test.
@@ -50,6 +56,14 @@ pub(super) enum Scenario {
     OneCrash,
     /// A pause, with `any`.
     OnePause,
+    /// A partition of up to 20 s, and no other fault.
+    ShortPartition,
+    /// Half of the machines fall silent one at a time. None of them is a voter.
+    LostMachines,
+    /// A server restarts without a disk behind a partition, and creates the guilds again, with `any`.
+    LateServer,
+    /// A slow rolling deploy that adds a field to the guilds' state.
+    NewVersion,
     /// A partition that outlasts `grace`, and perhaps a graceful restart as it heals.
     LongPartition,
     /// All faults and operations, which overlap.
@@ -65,20 +79,44 @@ impl Setup {
             1 => Scenario::OneCrash,
             2 => Scenario::LongPartition,
             6 => Scenario::OnePause,
+            9 => Scenario::ShortPartition,
+            8 => match seed / 10 % 3 {
+                0 => Scenario::LostMachines,
+                1 => Scenario::LateServer,
+                _ => Scenario::NewVersion,
+            },
             _ => Scenario::Storm,
         };
         let has_majority = rng.percent(match scenario {
-            Scenario::OneCrash | Scenario::OnePause => 0,
+            Scenario::OneCrash | Scenario::OnePause | Scenario::LateServer => 0,
             Scenario::NewVoters => 100,
             Scenario::LongPartition => 25,
-            Scenario::Operations | Scenario::Storm => 50,
+            Scenario::Operations
+            | Scenario::ShortPartition
+            | Scenario::LostMachines
+            | Scenario::NewVersion
+            | Scenario::Storm => 50,
         });
         let replaces_voters = scenario == Scenario::NewVoters;
         // The cost of a seed grows with the square of this.
         let nodes = rng.one(&[2, 2, 3, 3, 3, 3, 3, 4, 4, 5, 6, 7]);
-        let nodes = if replaces_voters { 5 } else { nodes };
+        let needs_non_voters =
+            has_majority && matches!(scenario, Scenario::ShortPartition | Scenario::LostMachines);
+        let nodes = match (scenario, has_majority) {
+            (Scenario::NewVoters, _) | (Scenario::ShortPartition, true) => 5,
+            (Scenario::LostMachines, true) => 6,
+            (Scenario::LostMachines, false) => 4,
+            (Scenario::LateServer, _) => 2,
+            (Scenario::ShortPartition, false) if rng.percent(50) => 2,
+            _ => nodes,
+        };
         let has_short_grace = match scenario {
-            Scenario::OneCrash | Scenario::OnePause => false,
+            Scenario::OneCrash
+            | Scenario::OnePause
+            | Scenario::ShortPartition
+            | Scenario::LostMachines
+            | Scenario::LateServer
+            | Scenario::NewVersion => false,
             Scenario::LongPartition => true,
             Scenario::Operations | Scenario::NewVoters | Scenario::Storm => rng.percent(60),
         };
@@ -87,8 +125,10 @@ impl Setup {
             scenario,
             nodes,
             home_requires: if has_majority { Majority } else { Any },
-            has_named_voters: has_majority && !replaces_voters && nodes >= 3 && rng.percent(40),
-            has_disks: rng.percent(if has_majority { 80 } else { 50 }),
+            has_named_voters: needs_non_voters
+                || has_majority && !replaces_voters && nodes >= 3 && rng.percent(40),
+            has_disks: scenario != Scenario::LateServer
+                && rng.percent(if has_majority { 80 } else { 50 }),
             has_zones: rng.percent(40),
             has_small_memory: scenario == Scenario::Storm && rng.percent(25),
             grace: secs(if has_short_grace {
@@ -96,6 +136,12 @@ impl Setup {
             } else {
                 600
             }),
+            has_cluster_size: match scenario {
+                Scenario::LateServer => false,
+                // Its operations would remove all nodes but one.
+                Scenario::Operations | Scenario::Storm => true,
+                _ => has_majority || rng.percent(50),
+            },
         }
     }
 
@@ -108,7 +154,7 @@ impl Setup {
         }
         simulation.configure(|config| {
             config.home_requires = self.home_requires;
-            config.set_cluster_size(self.nodes);
+            config.set_cluster_size(if self.has_cluster_size { self.nodes } else { 0 });
             config.grace = self.grace;
             config.data_dir = self.has_disks.then(|| "data".into());
             if self.has_named_voters {
@@ -125,6 +171,25 @@ impl Setup {
         ((self.nodes - 1) / 2).max(2)
     }
 
+    /// The time during the faults in which the cluster must confirm saves.
+    pub(super) fn serving_period(self) -> Option<Range<Duration>> {
+        let from = Duration::from_millis(self.losses().last()?.0);
+        (self.scenario == Scenario::LostMachines)
+            .then_some(from + secs(10)..from + Duration::from_millis(AFTER_LOSSES_MS))
+    }
+
+    /// When [`Scenario::LostMachines`] loses which node. Only with `any` must they be a minute apart.
+    fn losses(self) -> impl Iterator<Item = (u64, usize)> {
+        let interval_ms = if self.home_requires == Any {
+            60_000
+        } else {
+            5_000
+        };
+        (FIRST_LOSS_MS..)
+            .step_by(interval_ms)
+            .zip(self.nodes / 2..self.nodes)
+    }
+
     pub(super) fn plan(self) -> FaultPlan {
         let mut builder = PlanBuilder::new("whole-game", self.seed, self.nodes, Duration::ZERO);
         let node = builder.dice.index(self.nodes);
@@ -136,6 +201,36 @@ impl Setup {
             Scenario::Storm => return self.random_plan(secs(35)),
             Scenario::OneCrash => builder.restart(from_ms, until_ms, node),
             Scenario::OnePause => builder.pause(from_ms, until_ms, node),
+            Scenario::ShortPartition => {
+                until_ms += builder.dice.below(10_000);
+                // The first voter usually leads, and is then cut off with most of the nodes.
+                let (one, other) = if self.has_named_voters && builder.dice.percent(70) {
+                    (vec![0, 3, 4], vec![1, 2])
+                } else {
+                    builder.parts()
+                };
+                builder.partition(from_ms, until_ms, &one, &other);
+            }
+            Scenario::LostMachines => {
+                // A plan cannot power off half of the machines, and the others cannot tell the difference.
+                for (at_ms, node) in self.losses() {
+                    builder.fault(at_ms, Fault::Pause { node });
+                    until_ms = at_ms + AFTER_LOSSES_MS;
+                }
+            }
+            Scenario::LateServer => {
+                until_ms = from_ms + 20_000;
+                builder.restart(from_ms, from_ms + 2_000, node);
+                builder.partition(from_ms + 1_000, until_ms, &[0], &[1]);
+            }
+            Scenario::NewVersion => {
+                // It is interrupted before the last node, and begins again.
+                let nodes = (0..self.nodes - 1).chain(0..self.nodes);
+                for (at_ms, node) in (from_ms..).step_by(6_000).zip(nodes) {
+                    until_ms = at_ms + 2_000;
+                    builder.redeploy(at_ms, until_ms, node);
+                }
+            }
             Scenario::LongPartition => {
                 until_ms += (self.grace + secs(10)).as_millis() as u64;
                 let (one, other) = builder.parts();
@@ -149,7 +244,14 @@ impl Setup {
             }
         }
         builder.storm_ms = until_ms + 1;
-        FaultPlan::from(&builder.finish())
+        let mut plan = FaultPlan::from(&builder.finish());
+        if self.scenario == Scenario::LateServer {
+            // No player reaches the late server, so its guilds stay blank until the partition ends.
+            let ms = until_ms - from_ms;
+            plan.steps
+                .insert(0, (from_ms, Disruption::CutClients { node, ms }));
+        }
+        plan
     }
 
     fn random_plan(self, duration: Duration) -> FaultPlan {
@@ -204,6 +306,7 @@ impl fmt::Display for Setup {
         )?;
         let options = [
             (self.has_named_voters, "voters"),
+            (!self.has_cluster_size, "no cluster_size"),
             (self.has_disks, "disks"),
             (self.has_zones, "zones"),
             (self.has_small_memory, "small memory"),

@@ -1,17 +1,16 @@
 //! Which servers were on a side that may lose the heal of a partition: one with at most half of the
-//! running nodes.
+//! running nodes. The injected faults decide that, and not what the nodes believe.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use headcount::MemberState;
 use headcount_simulations::World;
 
-use super::ledger::{ledger, promises};
+use super::ledger::ledger;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A partition is over when all nodes have been linked for this long.
+/// Sides that have declared each other Gone need this long after the faults to meet again.
 const HEAL_TIME: Duration = Duration::from_secs(3);
 
 /// Time is divided into periods, each of which ends at a sample without a partition.
@@ -21,13 +20,14 @@ pub(super) struct Sides {
     outnumbered: BTreeSet<Side>,
     sampled_at: Duration,
     healed_at: Duration,
+    is_faulty: bool,
 }
 
 /// The side that a server was on in one period.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Side {
     period: usize,
-    server: String,
+    pub(super) server: String,
 }
 
 impl Sides {
@@ -42,21 +42,25 @@ impl Sides {
         self.outnumbered.contains(side)
     }
 
+    /// Whether some running servers cannot talk to each other now.
+    pub(super) fn is_faulty(&self) -> bool {
+        self.is_faulty
+    }
+
+    pub(super) fn now(&self) -> Duration {
+        self.sampled_at
+    }
+
     fn sample(&mut self, world: &World) {
         self.sampled_at = world.now();
+        self.is_faulty = false;
         let mut servers = world.running();
         servers.retain(|it| world.is_ready(it));
         for server in &servers {
-            // A link outlasts the failure detection, after which saves no longer wait for the peer.
-            let node = world.node(server);
-            let members = node.members().current();
-            let mut linked = node.linked();
-            linked.retain(|it| members.contains(&(it.clone(), MemberState::Up)));
-            let size = 1 + linked
-                .iter()
-                .filter(|it| servers.contains(&it.node.as_str()))
-                .count();
+            let is_on_side = |other: &&&str| *other == server || world.is_connected(server, other);
+            let size = servers.iter().filter(is_on_side).count();
             if size < servers.len() {
+                self.is_faulty = true;
                 self.healed_at = world.now() + HEAL_TIME;
             }
             if 2 * size <= servers.len() {
@@ -70,9 +74,7 @@ impl Sides {
 }
 
 pub(super) fn observe(world: &World) {
-    if !promises().no_split_brain
-        && world.now() >= ledger(|it| it.sides.sampled_at) + SAMPLE_INTERVAL
-    {
+    if world.now() >= ledger(|it| it.sides.sampled_at) + SAMPLE_INTERVAL {
         ledger(|it| it.sides.sample(world));
     }
 }

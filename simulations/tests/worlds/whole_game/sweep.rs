@@ -8,12 +8,21 @@ use std::thread;
 use headcount::HomeRequires;
 use parking_lot::Mutex;
 
+use super::guilds::SAVES_DURING_FAULTS;
 use super::ledger::Counts;
 use super::setup::{Scenario, Setup};
 
 /// A sweep of this many seeds must reach the situations that not every seed does.
 const SEEDS_FOR_COVERAGE: u64 = 50;
-const RARE_SITUATIONS: [&str; 3] = ["chat gaps", "confirmed cancels", "full memories"];
+const RARE_SITUATIONS: [&str; 4] = [
+    "chat gaps",
+    "confirmed cancels",
+    "donations",
+    "full memories",
+];
+
+/// Without this floor, the check of saves would also pass if none was confirmed or all were excused.
+const MIN_SAVES_DURING_FAULTS_PER_SEED: usize = 3;
 
 #[derive(Default)]
 struct Report {
@@ -85,6 +94,11 @@ impl Report {
             panic!("{first}\n\nthe seeds that fail: {:?}", self.failures.keys());
         }
         if seeds >= SEEDS_FOR_COVERAGE {
+            let saves = self.situations.get(SAVES_DURING_FAULTS).unwrap_or(&0);
+            assert!(
+                *saves >= MIN_SAVES_DURING_FAULTS_PER_SEED * seeds as usize,
+                "there were only {saves} {SAVES_DURING_FAULTS}"
+            );
             for situation in RARE_SITUATIONS {
                 assert!(
                     self.situations.contains_key(situation),
