@@ -185,19 +185,24 @@ impl State {
         }
     }
 
-    /// Whether more than half of the members are Up, this node included.
+    /// Whether more than half of the members are Up, this node included. With `majority`, only the
+    /// voters count.
     pub fn sees_majority(&self) -> bool {
+        if self.requires_majority() {
+            return !self.lacks_majority();
+        }
         self.peers.sees_majority()
     }
 
-    /// Whether at least half of the members that have not crashed are Down.
+    /// Whether at least half of the members that have not crashed are Down. Always `false` with
+    /// `majority`, where the log decides what is confirmed.
     pub fn may_be_cut_off(&self) -> bool {
-        self.peers.may_be_cut_off()
+        !self.requires_majority() && self.peers.may_be_cut_off()
     }
 
     /// Whether more than half of them are.
     pub fn is_outnumbered(&self) -> bool {
-        self.peers.is_outnumbered()
+        !self.requires_majority() && self.peers.is_outnumbered()
     }
 
     /// The nodes that are Up or are about to be Up again, this one included.

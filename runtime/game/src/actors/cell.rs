@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::actor_future::LayoutCache;
 use super::allowance::Allowance;
 use super::backups::outgoing::Outgoing;
+use super::confirmation::Fences;
 use super::forwarding::HeldMessages;
 use super::job::Job;
 use super::kind::ActorKind;
@@ -144,6 +145,7 @@ pub(super) struct ActorCell {
     pub(super) is_stopping: AtomicBool,
     pub(super) outgoing: Mutex<Outgoing>,
     pub(super) allowance: Allowance,
+    pub(super) fences: Fences,
     state: Mutex<CellState>,
 }
 
@@ -192,6 +194,7 @@ impl ActorCell {
             is_stopping: AtomicBool::new(false),
             outgoing,
             allowance: Allowance::default(),
+            fences: Fences::default(),
             state: Mutex::new(state),
         }
     }

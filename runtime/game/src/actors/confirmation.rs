@@ -1,8 +1,17 @@
 //! When the snapshot of an actor or a durable room counts as confirmed.
+//!
+//! With `majority`, the Raft log decides. After its snapshot, the host replaces its claim with
+//! itself, which *fences* the snapshot. The log orders that entry and every takeover. If the fence is
+//! first, the entry depends on the snapshot, so the next host has it. Otherwise the comparison fails.
+//!
+//! With `any`, all reachable nodes must have the snapshot, and no other claim may be able to replace
+//! this one without a [vote](super::conflicts).
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use headcount_cluster::executor::{sleep, timeout_at};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::ActorError;
@@ -11,38 +20,54 @@ use super::conflicts::Conflict;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Numbers the requests for a fence, so that concurrent ones share an atomic command.
+#[derive(Default)]
+pub(super) struct Fences {
+    requested: AtomicU64,
+    /// Locked while a command is in flight.
+    completed: Mutex<u64>,
+}
+
 impl ActorCell {
     /// Waits until the last snapshot that went to all nodes would survive this host, and also a heal
     /// that this side wins. It retries for `home_wait`.
     pub(super) async fn confirm_save(&self) -> Result<(), ActorError> {
         let deadline = Instant::now() + self.kind.services.dispatcher.limits().home_wait;
-        while !(self.is_replicated().await? && self.protect_claim(deadline).await) {
+        loop {
+            let is_confirmed = if self.kind.services.requires_majority() {
+                self.fence(deadline).await
+            } else {
+                self.is_confirmed_by_peers(deadline).await
+            };
+            if is_confirmed {
+                return Ok(());
+            }
+            if self.exit().is_some() {
+                return Err(self.exited_unconfirmed());
+            }
+            sleep(RETRY_INTERVAL).await;
             if Instant::now() >= deadline {
-                let reason = "not all nodes have confirmed its snapshot";
+                let reason = "too few nodes have confirmed its snapshot";
                 return Err(ActorError::unknown(&self.id, reason));
             }
         }
-        Ok(())
-    }
-
-    /// Waits a limited time for the other nodes to apply this node's writes. Fails if the instance
-    /// has exited.
-    pub(super) async fn is_replicated(&self) -> Result<bool, ActorError> {
-        // Without a lease, another host may have restored an earlier snapshot.
-        let store = &self.kind.services.store;
-        if store.confirm_replication().await && self.can_act() && self.has_sole_claim() {
-            return Ok(true);
-        }
-        if self.exit().is_some() {
-            return Err(self.exited_unconfirmed());
-        }
-        sleep(RETRY_INTERVAL).await;
-        Ok(false)
     }
 
     pub(super) fn exited_unconfirmed(&self) -> ActorError {
         let reason = "it stopped on this host before its snapshot was confirmed";
         ActorError::unknown(&self.id, reason)
+    }
+
+    async fn is_confirmed_by_peers(&self, deadline: Instant) -> bool {
+        let services = &self.kind.services;
+        // Without a lease, another host may have restored an earlier snapshot.
+        if !(services.store.confirm_replication().await && self.can_act() && self.has_sole_claim())
+        {
+            return false;
+        }
+        // The other side of a partition must not replace the claim unnoticed. The host renews all its
+        // claims too, but a second or two after the first save could be confirmed.
+        !services.may_be_on_larger_side() || self.fence(deadline).await
     }
 
     /// False during a vote, and from a lost vote until the host has stopped this instance.
@@ -51,18 +76,28 @@ impl ActorCell {
             && matches!(self.kind.claim(&self.id), Ok(Some(it)) if it.is_same_instance(&self.claim()))
     }
 
-    /// Renews the claim if another side of a partition may replace it unnoticed. The host renews all
-    /// its claims too, but a second or two after the first save could be confirmed.
-    async fn protect_claim(&self, deadline: Instant) -> bool {
-        if !self.kind.services.may_be_on_larger_side() {
-            return true;
-        }
-        let claim = self.claim();
-        let renewal = self.kind.swap_claim(&self.id, Some(&claim), Some(&claim));
-        let is_renewed = timeout_at(deadline, renewal).await == Ok(Ok(true));
-        if !is_renewed {
-            sleep(RETRY_INTERVAL).await;
-        }
-        is_renewed
+    /// Writes the claim again, after this node's writes so far. Returns whether it was still there.
+    async fn fence(&self, deadline: Instant) -> bool {
+        let Fences {
+            requested,
+            completed,
+        } = &self.fences;
+        let number = requested.fetch_add(1, Ordering::AcqRel) + 1;
+        let fence = async {
+            let mut completed = completed.lock().await;
+            if *completed < number {
+                let (last, claim) = (requested.load(Ordering::Acquire), self.claim());
+                if self
+                    .kind
+                    .swap_claim(&self.id, Some(&claim), Some(&claim))
+                    .await
+                    == Ok(true)
+                {
+                    *completed = last;
+                }
+            }
+            *completed >= number
+        };
+        timeout_at(deadline, fence).await == Ok(true)
     }
 }

@@ -200,8 +200,11 @@ impl<A: Hosted> Here<A> {
         }
     }
 
-    /// Takes a snapshot as soon as the actor yields, and waits until every reachable node has it.
-    /// A handler that replies only then is never rolled back by the crash of its host.
+    /// Takes a snapshot as soon as the actor yields, and waits until it is confirmed. A handler that
+    /// replies only then is never rolled back by the crash of its host.
+    ///
+    /// With `home_requires = "majority"`, the Raft log confirms it, so it also survives any partition,
+    /// and with `data_dir` a power loss on all nodes. With `any`, every reachable node has it in memory.
     ///
     /// The save continues if the future is dropped.
     ///
@@ -273,7 +276,7 @@ impl<A: Hosted> Here<A> {
     /// player, even across failovers. Transient errors, such as those during membership changes,
     /// are retried.
     ///
-    /// The award takes effect after the other nodes have a snapshot of the state that led to it.
+    /// The award takes effect after a snapshot of the state that led to it is confirmed.
     /// It is completed even if the future is dropped or the actor stops, and by the next host if
     /// this one crashes. The future returns the player's new total.
     pub fn award(

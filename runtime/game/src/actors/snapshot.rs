@@ -1,7 +1,7 @@
 //! Snapshots, and the saves and awards that wait for them.
 //!
-//! Invariant: an award takes effect only after the other nodes have a snapshot that was taken after
-//! the actor made it. That snapshot lists the award until it is done. A host that restores the actor
+//! Invariant: an award takes effect only after a snapshot that was taken after the actor made it is
+//! [confirmed](super::confirmation). That snapshot lists the award until it is done. A host that restores the actor
 //! therefore sees the state that led to the award, and repeats the award, which is idempotent.
 //!
 //! A snapshot is one line of JSON with the seats and the [`Header`], then the actor's own JSON.
@@ -202,7 +202,7 @@ impl<A: Hosted> Here<A> {
         }
     }
 
-    /// Begins a save. The receiver gets the result once the other nodes have the snapshot.
+    /// Begins a save. The receiver gets the result once the snapshot is confirmed.
     pub(super) fn begin_save(&self) -> oneshot::Receiver<Result<(), ActorError>> {
         self.begin_write(None, async |here, written| {
             written?;
@@ -244,7 +244,11 @@ impl<A: Hosted> Here<A> {
             _ => Error::OutcomeUnknown,
         };
         written.map_err(not_saved)?;
-        while !self.0.cell.is_replicated().await.map_err(not_saved)? {}
+        while let Err(error) = self.0.cell.confirm_save().await {
+            if self.0.cell.exit().is_some() {
+                return Err(not_saved(error));
+            }
+        }
         let services = &self.0.cell.kind.services;
         let creation_id = self.0.cell.claim().creation_id;
         let Award {

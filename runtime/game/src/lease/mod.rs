@@ -203,11 +203,15 @@ impl NodeServices {
         !self.leaving.is_cancelled()
     }
 
+    pub(crate) fn requires_majority(&self) -> bool {
+        self.dispatcher.limits().home_requires == HomeRequires::Majority
+    }
+
     /// Whether a minority of the nodes may be running behind a partition, and restoring actors there.
     pub(crate) fn may_be_on_larger_side(&self) -> bool {
         let topology = self.topology();
         self.store.read(|view| {
-            if view.limits().home_requires == HomeRequires::Majority || view.may_be_cut_off() {
+            if view.may_be_cut_off() {
                 return false;
             }
             // The topology does not show yet that a node has just been marked Down.
@@ -217,7 +221,7 @@ impl NodeServices {
         })
     }
 
-    /// Whether this node can reach at most half of the nodes.
+    /// Whether this node may be on a side of a partition that is not the largest.
     pub(crate) fn is_in_minority(&self) -> bool {
         self.store.read(|view| !view.sees_majority())
     }

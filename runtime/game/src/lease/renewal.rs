@@ -312,7 +312,7 @@ impl NodeServices {
     /// The terms of earlier processes with this node's name, if they may be revoked at once. No
     /// peer may have seen those processes end, as after a power loss. Call it before the first term.
     fn terms_of_predecessors(&self) -> BTreeSet<String> {
-        if self.dispatcher.limits().home_requires == HomeRequires::Majority {
+        if self.requires_majority() {
             return BTreeSet::new();
         }
         let has_my_name = |term: &String| {

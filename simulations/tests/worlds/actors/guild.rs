@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::FutureExt as _;
+use futures::future::join_all;
 use headcount::Node;
 use headcount::actors::{ActorError, Actors, Calls, Here, Hosted};
 use headcount_simulations::{Simulation, World};
@@ -14,6 +15,9 @@ use tokio::time::sleep;
 use crate::inspect::secs;
 
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How many guilds [`order_all`] calls.
+pub(super) const GUILDS: usize = 8;
 
 thread_local! {
     /// Each is `ID started`, `ID alarm` or `ID alarm done`.
@@ -43,6 +47,8 @@ pub(crate) enum Order {
     Add(u64),
     AddAndWait(u64),
     AddUnsaved(u64),
+    /// Adds gold, and awards a point to `ID GOLD` on the leaderboard `wins`.
+    AddAndAward(u64),
     Pad(usize),
     /// With a delay, and the time that the handler takes.
     SetAlarm(Duration, Duration),
@@ -115,6 +121,12 @@ impl<const SLEEPS: bool> Handler<Order> for Guild<SLEEPS> {
                 saved = self.here.save_and_wait().boxed_local();
             }
             Order::AddUnsaved(gold) => self.state.gold += gold,
+            Order::AddAndAward(gold) => {
+                self.state.gold += gold;
+                let player = format!("{} {}", self.here.id(), self.state.gold);
+                let award = self.here.award("wins", &player, 1);
+                saved = async { Ok(award.await.map(drop)?) }.boxed_local();
+            }
             Order::Pad(bytes) => {
                 self.state.padding = "x".repeat(bytes);
                 self.here.save();
@@ -171,6 +183,44 @@ pub(super) fn try_order(
 #[track_caller]
 pub(super) fn order(world: &mut World, node: &str, id: &str, order: Order) -> State {
     try_order(world, node, id, order).unwrap().unwrap()
+}
+
+/// Sends an order to each guild, which is created if necessary. Returns their gold.
+pub(super) fn order_all(world: &mut World, node: &str, order: &Order) -> Vec<Result<u64, String>> {
+    let (guilds, order) = (
+        guilds::<false>(&world.node(node)).timeout(secs(8)),
+        order.clone(),
+    );
+    world.on(node, async move |_| {
+        let ask = async |id: usize| {
+            let guild = guilds
+                .create(id.to_string())
+                .await
+                .map_err(|it| it.to_string())?;
+            Ok(guild
+                .ask(order.clone())
+                .await
+                .map_err(|it| it.to_string())??
+                .gold)
+        };
+        join_all((0..GUILDS).map(ask)).await
+    })
+}
+
+#[track_caller]
+pub(super) fn expect_gold(world: &mut World, node: &str, order: &Order, gold: u64) {
+    assert_eq!(order_all(world, node, order), vec![Ok(gold); GUILDS]);
+}
+
+pub(super) fn heal(world: &mut World) {
+    world.heal();
+    world.until("the sides have met", secs(90), |world| {
+        let nodes = world.running();
+        nodes
+            .iter()
+            .all(|it| world.node(it).linked().len() + 1 >= nodes.len())
+    });
+    world.run_for(secs(7));
 }
 
 /// Creates an actor through a node, and returns its host.

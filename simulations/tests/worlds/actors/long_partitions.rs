@@ -10,11 +10,13 @@ use headcount_simulations::{Simulation, World, seeds};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
-use super::guild::{IDLE_TIMEOUT, Order, cluster, guilds, host_of, order, persistent};
+use super::guild::{
+    GUILDS, IDLE_TIMEOUT, Order, cluster, expect_gold, guilds, heal, host_of, order, order_all,
+    persistent,
+};
 use crate::inspect::secs;
 
 const GRACE_SECONDS: u64 = 10;
-const GUILDS: usize = 8;
 const NODES: [&str; 12] = [
     "n0", "n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8", "n9", "n10", "n11",
 ];
@@ -30,44 +32,6 @@ fn run(simulation: Simulation, started: usize, scenario: impl FnOnce(&mut World)
             expect_gold(world, "n0", &Order::AddAndWait(1), 1);
             scenario(world);
         });
-}
-
-/// Sends an order to each guild, which is created if necessary. Returns their gold.
-fn order_all(world: &mut World, node: &str, order: &Order) -> Vec<Result<u64, String>> {
-    let (guilds, order) = (
-        guilds::<false>(&world.node(node)).timeout(secs(8)),
-        order.clone(),
-    );
-    world.on(node, async move |_| {
-        let ask = async |id: usize| {
-            let guild = guilds
-                .create(id.to_string())
-                .await
-                .map_err(|it| it.to_string())?;
-            Ok(guild
-                .ask(order.clone())
-                .await
-                .map_err(|it| it.to_string())??
-                .gold)
-        };
-        join_all((0..GUILDS).map(ask)).await
-    })
-}
-
-#[track_caller]
-fn expect_gold(world: &mut World, node: &str, order: &Order, gold: u64) {
-    assert_eq!(order_all(world, node, order), vec![Ok(gold); GUILDS]);
-}
-
-fn heal(world: &mut World) {
-    world.heal();
-    world.until("the sides have met", secs(90), |world| {
-        let nodes = world.running();
-        nodes
-            .iter()
-            .all(|it| world.node(it).linked().len() + 1 >= nodes.len())
-    });
-    world.run_for(secs(7));
 }
 
 fn wait_for_sleep(world: &mut World, nodes: &[&str]) {

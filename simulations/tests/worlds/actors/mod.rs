@@ -19,6 +19,7 @@
 //! - `guild`: the test actor of `backups` (backup nodes), `regions` and `sleep` (also alarms)
 //! - `alarms`: alarms that are set at each start, or that panic
 //! - `long_partitions`: partitions and losses that outlast the grace period
+//! - `confirmed_saves`: with `majority`, the log confirms saves and awards
 //! - `bystanders`: calls while an uninvolved node is paused
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
@@ -28,6 +29,7 @@ mod backups;
 mod bystanders;
 mod calls;
 mod cancels;
+mod confirmed_saves;
 mod deploys;
 mod durable_rooms;
 mod engine_json;

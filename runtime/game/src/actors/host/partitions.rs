@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::{NodeId, Origin};
-use headcount_presence::HomeRequires;
 use tokio::time::Instant;
 
 use super::placement::ReconcileResult;
@@ -51,7 +50,7 @@ impl ActorHost {
     /// Marks all local actors for renewal if a node may be running on the other side of a partition.
     pub(super) fn check_for_partition(&self, pending: &mut PendingIds) {
         let services = &self.kind.services;
-        if services.dispatcher.limits().home_requires == HomeRequires::Majority {
+        if services.requires_majority() {
             return;
         }
         let (topology, now) = (services.topology(), Instant::now());
