@@ -79,7 +79,10 @@ impl State {
     /// Stops waiting for the leases of a member that has crashed. With `majority` they must expire
     /// instead, because a partition can look like a crash.
     pub fn handle_member_crashed(&mut self, origin: Origin) {
-        if !self.requires_majority() {
+        if self.requires_majority() {
+            self.peers
+                .record_seeming_crash(origin, self.uptime.uptime());
+        } else {
             self.peers.record_crash(origin, self.uptime.uptime());
             self.atomic.lease.release_grant(origin);
             self.wake_atomic();
@@ -90,6 +93,12 @@ impl State {
     /// expire. Always `false` with `majority`.
     pub fn has_crashed(&self, origin: Origin) -> bool {
         self.peers.has_crashed(origin)
+    }
+
+    /// With `majority`, whether an origin has crashed or is behind a firewall that rejects. Only what
+    /// the log fences may act on this.
+    pub fn seems_crashed(&self, origin: Origin) -> bool {
+        self.peers.seems_crashed(origin)
     }
 
     /// Marks a member Down and hides its ephemeral entries.

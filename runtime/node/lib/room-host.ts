@@ -14,6 +14,7 @@ export type RoomExit = "moved" | "unsaved" | "aborted" | "ended" | "threw" | "un
 export interface HostingOptions {
   capacity: number | undefined;
   backupNodes: number;
+  earlyTakeover: boolean;
   /** How long a room may take to stop when it is asked to move, in milliseconds. */
   moveTimeout: number;
   /** How long the event loop may be blocked before the rooms move, in milliseconds. */
@@ -34,8 +35,8 @@ export class RoomHost {
   }
 
   /** Starts hosting. Without that, only `status` and `hasSubscriber` work. */
-  async host({ capacity, backupNodes, moveTimeout, moveAfterStall, start }: HostingOptions): Promise<void> {
-    native.startRoomHost(this.#id, capacity, moveTimeout, backupNodes);
+  async host({ capacity, backupNodes, earlyTakeover, moveTimeout, moveAfterStall, start }: HostingOptions): Promise<void> {
+    native.startRoomHost(this.#id, capacity, moveTimeout, backupNodes, earlyTakeover);
     const handle = (item: NativeValue): void => {
       const [event, number, roomId, snapshot] = item as [RoomRequest | "start" | "ping", number, string, string];
       if (event === "ping") {

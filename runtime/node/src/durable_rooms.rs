@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount::actors::durable_rooms::{
-    DurableRoom, DurableRooms, RoomEvent, RoomExit, RoomStatus,
+    DurableRoom, DurableRooms, RoomEvent, RoomExit, RoomOptions, RoomStatus,
 };
 use napi_derive::napi;
 use parking_lot::Mutex;
@@ -63,15 +63,18 @@ pub fn start_room_host(
     capacity: Option<u32>,
     handover_milliseconds: f64,
     backup_nodes: u32,
+    early_takeover: bool,
 ) -> Result<(), CodedError> {
     let host = host_of(stream)?;
     let (node, queue) = lookup(host.node)?;
     spawn_stream_on(stream, &Arc::clone(&queue), node.runtime(), async move {
-        let capacity = capacity.map(|rooms| rooms as usize);
-        let handover_timeout = timeout_from_millis(handover_milliseconds);
-        let backup_nodes = Some(backup_nodes as usize);
-        let started = (host.handle.host(capacity, handover_timeout, backup_nodes)).await;
-        let mut events = started.map_err(actor_error)?;
+        let options = RoomOptions {
+            capacity: capacity.map(|rooms| rooms as usize),
+            handover_timeout: timeout_from_millis(handover_milliseconds),
+            backup_nodes: Some(backup_nodes as usize),
+            early_takeover,
+        };
+        let mut events = host.handle.host(options).await.map_err(actor_error)?;
         queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
         while let Some(event) = events.recv().await {
             queue.push(stream, QueuedEvent::Item(host.to_item(event)));

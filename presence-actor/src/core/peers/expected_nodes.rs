@@ -41,6 +41,7 @@ impl Peers {
     pub(crate) fn record_up(&mut self, member: &Member, round: u64) {
         let had_timed_out = self.timed_out.remove(&member.node).is_some();
         self.crashed.remove(&member.origin());
+        self.seemingly_crashed.remove(&member.origin());
         let peer = self.get_or_add(member);
         peer.was_separated |= had_timed_out && peer.interest_acked.is_none();
         if !peer.up {
@@ -55,6 +56,10 @@ impl Peers {
 
     pub(crate) fn record_crash(&mut self, origin: Origin, at: Uptime) {
         self.crashed.insert(origin, at);
+    }
+
+    pub(crate) fn record_seeming_crash(&mut self, origin: Origin, at: Uptime) {
+        self.seemingly_crashed.insert(origin, at);
     }
 
     pub(crate) fn record_timeout(&mut self, origin: Origin, at: Uptime) {
@@ -97,9 +102,11 @@ impl Peers {
         self.timed_out.retain(|_, at| now.since(*at) < retention);
         self.rejoining
             .retain(|_, at| now.since(*at) < REJOIN_TIMEOUT);
-        self.crashed.retain(|origin, at| {
-            self.by_origin.contains_key(origin) || now.since(*at) < CRASH_RETENTION
-        });
+        for crashed in [&mut self.crashed, &mut self.seemingly_crashed] {
+            crashed.retain(|origin, at| {
+                self.by_origin.contains_key(origin) || now.since(*at) < CRASH_RETENTION
+            });
+        }
     }
 
     pub(crate) fn suspicions(&self) -> u64 {
@@ -108,6 +115,10 @@ impl Peers {
 
     pub(crate) fn has_crashed(&self, origin: Origin) -> bool {
         self.crashed.contains_key(&origin)
+    }
+
+    pub(crate) fn seems_crashed(&self, origin: Origin) -> bool {
+        self.seemingly_crashed.contains_key(&origin)
     }
 
     pub(crate) fn is_rejoining(&self, node: &NodeId) -> bool {

@@ -45,6 +45,8 @@ pub(crate) struct Peers {
     timed_out: BTreeMap<NodeId, Uptime>,
     /// Origins that have crashed, and when. Empty with `majority`.
     crashed: BTreeMap<Origin, Uptime>,
+    /// The same with `majority`, where a crash is only a hint.
+    seemingly_crashed: BTreeMap<Origin, Uptime>,
     /// Nodes that became Gone while they were Up, and when. After a long partition, each side
     /// reports the nodes of the other as Gone, and they return with new incarnations.
     rejoining: BTreeMap<NodeId, Uptime>,

@@ -106,6 +106,14 @@ pub trait Hosted: Actor<Context = Context<Self>> {
     #[doc(alias("passivation", "collection_age"))]
     const IDLE_TIMEOUT: Option<Duration> = None;
 
+    /// With `home_requires = "majority"`, whether the actor resumes as soon as its host seems to have
+    /// crashed, instead of about four seconds later, when the host's lease has expired.
+    ///
+    /// A firewall that rejects looks like a crash. The old instance then runs beside the new one for
+    /// at most that long. It can answer calls, run timers and emit events, but can confirm no
+    /// [save](Here::save_and_wait) and no [award](Here::award), and its state is discarded.
+    const EARLY_TAKEOVER: bool = false;
+
     /// Registers the messages that callers may send.
     fn calls(calls: &mut Calls<Self>);
 

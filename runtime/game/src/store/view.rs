@@ -68,6 +68,7 @@ impl<'a> View<'a> {
         linked_peers() -> Vec<Origin>;
         is_linked(node: &NodeId) -> Option<bool>;
         has_crashed(origin: Origin) -> bool;
+        seems_crashed(origin: Origin) -> bool;
         may_be_rejoining(node: &NodeId) -> bool;
         sees_majority() -> bool;
         may_be_cut_off() -> bool;

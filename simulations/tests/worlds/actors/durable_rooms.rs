@@ -9,7 +9,7 @@ use std::time::Duration;
 use headcount::HomeRequires::{Any, Majority};
 use headcount::actors::ActorError;
 use headcount::actors::durable_rooms::{
-    DurableRoom, DurableRooms, RoomEvent, RoomExit, RoomStatus,
+    DurableRoom, DurableRooms, RoomEvent, RoomExit, RoomOptions, RoomStatus,
 };
 use headcount::{HomeRequires, Node, Presence as _, Watching as _};
 use headcount_simulations::{Simulation, World, seeds};
@@ -50,7 +50,12 @@ impl Process {
             is_stalled: Cell::default(),
         });
         PROCESSES.with_borrow_mut(|all| all.insert(name.to_owned(), Rc::downgrade(&process)));
-        let mut events = process.handle.host(capacity, secs(2), None).await?;
+        let options = RoomOptions {
+            capacity,
+            handover_timeout: secs(2),
+            ..RoomOptions::default()
+        };
+        let mut events = process.handle.host(options).await?;
         loop {
             match timeout(Duration::from_millis(50), events.recv()).await {
                 Ok(Some(event)) => process.handle_event(event),

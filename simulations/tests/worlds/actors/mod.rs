@@ -20,6 +20,7 @@
 //! - `alarms`: alarms that are set at each start, or that panic
 //! - `long_partitions`: partitions and losses that outlast the grace period
 //! - `confirmed_saves`: with `majority`, the log confirms saves and awards
+//! - `early_takeover`: with `majority`, actors that move before a lease has expired
 //! - `bystanders`: calls while an uninvolved node is paused
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
@@ -32,6 +33,7 @@ mod cancels;
 mod confirmed_saves;
 mod deploys;
 mod durable_rooms;
+mod early_takeover;
 mod engine_json;
 mod events;
 mod failover;

@@ -48,6 +48,17 @@ pub struct DurableRooms {
     awaits_pong: AtomicBool,
 }
 
+/// How a node hosts the rooms with one name. The options are those of [`Actors`](super::Actors) and
+/// [`Hosted`](super::Hosted).
+#[derive(Debug, Clone, Copy, Default)]
+#[allow(missing_docs)]
+pub struct RoomOptions {
+    pub capacity: Option<usize>,
+    pub handover_timeout: Duration,
+    pub backup_nodes: Option<usize>,
+    pub early_takeover: bool,
+}
+
 /// What a host asks of the code that runs its rooms. A number is that of a [`DurableRoom`].
 #[derive(Debug)]
 pub enum RoomEvent {
@@ -99,17 +110,11 @@ impl DurableRooms {
         }
     }
 
-    /// Makes this node a host, until [`stop`](Self::stop). The arguments are those of
-    /// [`Actors`](super::Actors).
+    /// Makes this node a host, until [`stop`](Self::stop).
     ///
     /// # Errors
     /// [`ActorError::Invalid`] if this node already hosts these rooms, or [`ActorError::Node`].
-    pub async fn host(
-        &self,
-        capacity: Option<usize>,
-        handover_timeout: Duration,
-        backup_nodes: Option<usize>,
-    ) -> Result<RoomEvents, ActorError> {
+    pub async fn host(&self, options: RoomOptions) -> Result<RoomEvents, ActorError> {
         let services = &self.kind.services;
         if !services.wait_until_ready().await {
             return Err(Error::Closed.into());
@@ -132,10 +137,11 @@ impl DurableRooms {
         });
         runner.thread = Some(services.threads.for_node());
         runner.retry_unreadable_after = Some(RESTORE_RETRY_INTERVAL);
+        runner.allows_early_takeover = options.early_takeover;
         let options = HostOptions {
-            capacity,
-            handover_timeout,
-            backup_nodes: backup_nodes.unwrap_or(DEFAULT_BACKUP_NODES),
+            capacity: options.capacity,
+            handover_timeout: options.handover_timeout,
+            backup_nodes: options.backup_nodes.unwrap_or(DEFAULT_BACKUP_NODES),
         };
         start_host(runner, Arc::new(()), options, self.signals.clone()).await?;
 

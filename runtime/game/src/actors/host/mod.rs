@@ -8,11 +8,13 @@
 //!
 //! - `dispatch`: dispatches incoming calls; `placement`: reconciles one actor
 //! - `restore`: waits for missing copies; `sleep`: stops idle actors and wakes them
+//! - `early_takeover`: takes over before a crashed host's lease has expired
 //! - `partitions`: keeps the actors of the larger side when a partition heals
 //! - `rebalance`: evens out the load; `sweep`: deletes what a crash left behind
 //! - `stall`: gives up actors whose code is not responding; `runner`: the actors' type
 
 mod dispatch;
+mod early_takeover;
 mod partitions;
 mod placement;
 mod rebalance;
@@ -269,6 +271,7 @@ async fn spawn_host(
             () = sender.run() => {}
             () = host.run(Inputs { claims, leases, creations, exits }) => {}
         }
+        host.prune_announcements(true);
         host.cells.unreadable.lock().clear();
         host.kind.counters().unreadable.store(0, Ordering::Relaxed);
         host.kind.counters().asleep.store(0, Ordering::Relaxed);
@@ -331,6 +334,7 @@ impl ActorHost {
                         self.rebalance(&mut rebalance_cursor);
                         self.evacuate_if_due();
                         self.passivate_idle_actors();
+                        self.prune_announcements(false);
                         self.check_for_partition(&mut pending);
                         if self.check_for_heal() {
                             self.mark_pending(None, &mut claims, &mut pending);
@@ -343,6 +347,7 @@ impl ActorHost {
                             self.schedule_sweep();
                         }
                     }
+                    self.announce_early_takeover();
                     self.report_status();
                     self.sweep_if_due();
                 }
@@ -426,7 +431,7 @@ impl ActorHost {
             .is_some_and(|own| before.is_none_or(|before| before.name != own.name));
         self.live_terms
             .borrow_mut()
-            .extract_if(.., |term| !self.kind.services.is_lease_visible(term))
+            .extract_if(.., |term| !self.is_term_running(term))
             .count()
             > 0
             || is_new

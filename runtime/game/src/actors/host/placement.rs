@@ -164,11 +164,13 @@ impl ActorHost {
     ) -> ReconcileResult {
         if let Some(cell) = self.cells.get(id) {
             let own = cell.claim();
+            // After an early takeover, the successor may already have ended the actor.
+            let may_reclaim = cell.can_act() && !self.allows_early_takeover();
             match &claim {
                 Some(claim) if claim.is_same_instance(&own) => {
                     return self.reconcile_local(&cell, claim).await;
                 }
-                Some(claim) if own.outranks(claim) && cell.can_act() => {
+                Some(claim) if own.outranks(claim) && may_reclaim => {
                     let epoch = self.epoch_after(claim.epoch.max(self.kind.highest_epoch(&own)));
                     let is_claimed = self.reclaim(&cell, Some(claim), epoch).await?;
                     if is_claimed {
@@ -177,7 +179,7 @@ impl ActorHost {
                     return Ok(is_claimed);
                 }
                 // The minority side of a partition has ended its instance and removed the claim.
-                None if cell.can_act() && !self.was_recently_in_minority() => {
+                None if may_reclaim && !self.was_recently_in_minority() => {
                     let epoch = self.epoch_after(self.kind.highest_epoch(&own));
                     return self.reclaim(&cell, None, epoch).await;
                 }
@@ -343,7 +345,7 @@ impl ActorHost {
         if self.stop.is_cancelled() || self.live_terms.borrow().contains(&claim.term) {
             return Ok(true);
         }
-        if claim.has_host() && services.is_lease_visible(&claim.term) {
+        if claim.has_host() && self.is_term_running(&claim.term) {
             self.live_terms.borrow_mut().insert(claim.term.clone());
             return Ok(true);
         }
@@ -366,7 +368,9 @@ impl ActorHost {
         }
         // The second check sees the claims that were begun while this one waited.
         Ok(self.should_take_over(id, claim, since)
-            && (&*claim.term == RELEASED_TERM || services.has_term_ended(&claim.term).await?)
+            && (&*claim.term == RELEASED_TERM
+                || self.may_take_early(&claim.term)
+                || services.has_term_ended(&claim.term).await?)
             && self.should_take_over(id, claim, since)
             && self.take_over(id, claim, PanicCounts::default()).await?)
     }

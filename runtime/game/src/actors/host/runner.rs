@@ -19,6 +19,7 @@ pub(in crate::actors) struct Runner {
     pub(in crate::actors) thread: Option<Arc<ActorThread>>,
     /// When to try an unreadable snapshot again, although it has not changed.
     pub(in crate::actors) retry_unreadable_after: Option<Duration>,
+    pub(in crate::actors) allows_early_takeover: bool,
     pub(super) kind: Arc<ActorKind>,
     pub(super) cells: Arc<ActorCells>,
     pub(super) receiver: fn(Arc<ActorKind>, mpsc::Sender<CreateRequest>) -> RequestReceiver,
@@ -36,6 +37,7 @@ impl Runner {
             start: Box::new(move |task| task.start(Arc::clone(&cells))),
             thread: None,
             retry_unreadable_after: None,
+            allows_early_takeover: A::EARLY_TAKEOVER,
             receiver: dispatch::receiver::<A>,
             idle_timeout: A::IDLE_TIMEOUT,
             rebalances: A::REBALANCE,

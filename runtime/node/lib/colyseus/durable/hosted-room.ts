@@ -41,6 +41,7 @@ export interface RoomSettings extends AdapterOptions, LossOptions {
   hookTimeout: number;
   capacity: number | undefined;
   backupNodes: number;
+  earlyTakeover: boolean;
   rebalance: boolean;
   moveAfterStall: number | undefined;
   isLobby: boolean;
