@@ -103,10 +103,13 @@ impl State {
 
     /// Marks a member Down and hides its ephemeral entries.
     pub fn handle_member_down(&mut self, member: &Member, now: WallMs) {
+        let uptime = self.uptime.uptime();
         if let Some(peer) = self.peers.get_mut(member.origin()) {
             // Keep its subscriptions: they are resent only on a new link, and the current link may
             // survive.
-            peer.up = false;
+            if std::mem::take(&mut peer.up) {
+                peer.down_since = uptime;
+            }
         }
         self.pubsub.handle_member_down(member.origin());
         if let Some(ix) = self.origins.find(member.origin())
@@ -194,8 +197,8 @@ impl State {
         }
     }
 
-    /// Whether more than half of the members are Up, this node included. With `majority`, only the
-    /// voters count.
+    /// Whether no other side of a partition can be larger than this node's, or as large and running.
+    /// With `majority`, only the voters count.
     pub fn sees_majority(&self) -> bool {
         if self.requires_majority() {
             return !self.lacks_majority();
@@ -203,7 +206,7 @@ impl State {
         self.peers.sees_majority()
     }
 
-    /// Whether at least half of the members that have not crashed are Down. Always `false` with
+    /// Whether at least half of the members that may be running are Down. Always `false` with
     /// `majority`, where the log decides what is confirmed.
     pub fn may_be_cut_off(&self) -> bool {
         !self.requires_majority() && self.peers.may_be_cut_off()

@@ -1,20 +1,20 @@
 //! Which nodes should be present, and the rules that count them.
 //!
-//! A node is Up, Down (possibly *crashed*), or has *timed out* after its grace period. A lone node
+//! A node is Up, Down (possibly *crashed*), or has *timed out* after its grace period. One that stays
+//! Down while the others serve, or as the only one, is *written off* within a minute. A lone node
 //! cannot tell a partition from a loss, so each rule chooses which mistake it can afford:
 //!
 //! | rule | decides | counts as missing |
 //! |---|---|---|
 //! | [`connected_nodes`](Peers::connected_nodes) | the startup quorum | what `cluster_size` lacks |
 //! | [`up_count`](Peers::up_count) | health | the same |
-//! | [`sees_majority`](Peers::sees_majority) | whether a claim is doubtful | Down |
-//! | [`may_be_cut_off`](Peers::may_be_cut_off) | whether a save is confirmed | Down, unless crashed |
+//! | [`sees_majority`](Peers::sees_majority) | whether a claim is doubtful | Down, unless written off; half of the nodes may have crashed |
+//! | [`may_be_cut_off`](Peers::may_be_cut_off) | whether a save is confirmed | Down, unless crashed or written off |
 //! | [`is_outnumbered`](Peers::is_outnumbered) | the same for a durable room, and who loses a tied vote | the same |
 //! | [`overlaps_every_majority`](Peers::overlaps_every_majority) | whether expired keys are removed | Down with data, or timed out while this node was in a minority |
 //! | [`is_majority_of_known`](Peers::is_majority_of_known) | whether Raft may start | Down or timed out |
 //! | [`running_nodes`](Peers::running_nodes) | who votes on conflicting claims | only those that are rejoining |
 
-use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -33,6 +33,9 @@ use crate::uptime::Uptime;
 /// How long a crash is remembered if the node is Gone. By then, its leases have expired anyway.
 const CRASH_RETENTION: Duration = Duration::from_mins(10);
 
+/// How long a node is Down before it can be written off. With the detection time, it is under a minute.
+const WRITE_OFF_DELAY: Duration = Duration::from_secs(50);
+
 /// How long a node that became Gone while it was Up is expected back.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -46,6 +49,7 @@ impl Peers {
         peer.was_separated |= had_timed_out && peer.interest_acked.is_none();
         if !peer.up {
             peer.up = true;
+            peer.is_written_off = false;
             peer.link.connect_deadline = round + FIRST_LINK_ROUNDS;
         }
     }
@@ -98,6 +102,11 @@ impl Peers {
 
     /// Forgets the nodes that were lost long ago.
     pub(crate) fn forget_lost_nodes(&mut self, now: Uptime) {
+        if !self.may_be_cut_off() || self.silent_count() == 1 {
+            for peer in self.by_origin.values_mut().filter(|peer| !peer.up) {
+                peer.is_written_off |= now.since(peer.down_since) >= WRITE_OFF_DELAY;
+            }
+        }
         let retention = Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION);
         self.timed_out.retain(|_, at| now.since(*at) < retention);
         self.rejoining
@@ -173,29 +182,30 @@ impl Peers {
             .chain(self.rejoining.keys())
     }
 
-    /// Whether more than half of the members are Up.
+    /// Whether more than half of the members are Up, or half if not all others may be running. A node
+    /// behind a firewall that rejects takes the others for crashed, so fewer never suffice.
     pub(crate) fn sees_majority(&self) -> bool {
-        2 * self.up_count() > 1 + self.counted().count()
+        let members = 1 + self.counted().filter(|peer| !peer.is_written_off).count();
+        2 * self.up_count() >= members && !self.may_be_cut_off()
     }
 
-    /// Whether at least half of the members that have not crashed are Down.
+    /// Whether at least half of the members that may be running are Down.
     pub(crate) fn may_be_cut_off(&self) -> bool {
-        self.compare_sides().is_le()
+        self.silent_count() >= self.up_count()
     }
 
     /// Whether more than half of them are.
     pub(crate) fn is_outnumbered(&self) -> bool {
-        self.compare_sides().is_lt()
+        self.silent_count() > self.up_count()
     }
 
-    /// Compares the number of members that are Up with that of the others that have not crashed.
-    fn compare_sides(&self) -> Ordering {
-        let count = |is_up: bool| {
-            self.counted()
-                .filter(|peer| peer.up == is_up && !self.has_crashed(peer.member.origin()))
-                .count()
-        };
-        (1 + count(true)).cmp(&count(false))
+    /// How many members are Down, and may be running on the other side of a partition.
+    fn silent_count(&self) -> usize {
+        let down = self
+            .counted()
+            .filter(|peer| !peer.up && !peer.is_written_off);
+        down.filter(|peer| !self.has_crashed(peer.member.origin()))
+            .count()
     }
 
     /// Whether this node and the selected peers are at least half of the nodes that may have data.

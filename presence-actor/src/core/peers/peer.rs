@@ -72,6 +72,10 @@ pub(crate) struct Peer {
     pub(crate) member: Member,
     /// Whether the peer is Up. Otherwise it is Down.
     pub(crate) up: bool,
+    /// When it was last marked Down.
+    pub(crate) down_since: Uptime,
+    /// Whether it is Down, and no longer counts as a possible side of a partition.
+    pub(crate) is_written_off: bool,
     pub(crate) link: PeerLink,
     /// The protocol version of its latest link, which is kept after that link has ended.
     pub(crate) known_version: Option<u16>,
@@ -206,6 +210,8 @@ impl Peer {
         Self {
             member,
             up: false,
+            down_since: Uptime::default(),
+            is_written_off: false,
             link: PeerLink::default(),
             known_version: None,
             broken_links: 0,

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::ActorError;
 use super::cell::ActorCell;
 use super::conflicts::Conflict;
+use super::placement_record::PlacementClaim;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -65,14 +66,29 @@ impl ActorCell {
         {
             return false;
         }
+        // The original instance could still outrank this one. Either it does, or the doubt ends first.
+        let claim = self.claim();
+        if claim.is_minority && !services.is_in_minority() {
+            let certain = PlacementClaim {
+                is_minority: false,
+                ..claim.clone()
+            };
+            let swap = self.kind.swap_claim(&self.id, Some(&claim), Some(&certain));
+            if timeout_at(deadline, swap).await == Ok(Ok(true)) {
+                self.replace_claim(&claim, certain);
+            }
+            return false;
+        }
         // The other side of a partition must not replace the claim unnoticed. The host renews all its
         // claims too, but a second or two after the first save could be confirmed.
         !services.may_be_on_larger_side() || self.fence(deadline).await
     }
 
-    /// False during a vote, and from a lost vote until the host has stopped this instance.
+    /// False from the moment that another side is linked until its claims have arrived, during a
+    /// vote, and from a lost vote until the host has stopped this instance.
     fn has_sole_claim(&self) -> bool {
-        Conflict::read(&self.kind, &self.id).is_none()
+        self.kind.services.store.has_merged_all_peers()
+            && Conflict::read(&self.kind, &self.id).is_none()
             && matches!(self.kind.claim(&self.id), Ok(Some(it)) if it.is_same_instance(&self.claim()))
     }
 

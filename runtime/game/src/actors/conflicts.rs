@@ -5,6 +5,8 @@
 //! Every node votes for the claim that it had before the others arrived, and so the side with the
 //! most members wins. Until then, each node keeps using that claim, and no claim can be changed.
 //!
+//! If both sides have created the actor, one that is unchanged since then never wins against the other.
+//!
 //! A node that stops during the heal can tie the vote. The side that was last outnumbered then loses.
 //! A node that starts empty during the heal belongs to no side, so its vote counts last.
 
@@ -23,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::json;
 use super::kind::ActorKind;
 use super::placement_record::PlacementClaim;
+use super::snapshot::has_history;
 use crate::lease::NodeServices;
 use crate::lease::side::SideMembership;
 
@@ -48,6 +51,9 @@ struct Vote {
     membership: Option<SideMembership>,
     /// When the voter last could not reach most nodes, in Unix milliseconds.
     outnumbered_at: Option<u64>,
+    /// When the voter started, in Unix milliseconds. Releases before 0.1.6 do not say.
+    #[serde(default)]
+    started_at: u64,
 }
 
 /// The result of a vote.
@@ -78,7 +84,8 @@ impl Conflict {
         })
     }
 
-    pub(super) async fn vote(&self, services: &NodeServices) -> Option<Tally<'_>> {
+    pub(super) async fn vote(&self, kind: &ActorKind) -> Option<Tally<'_>> {
+        let services = &kind.services;
         let nodes = services.store.running_nodes();
         let requests = Requests::new(&services.dispatcher).timeout(VOTE_TIMEOUT);
         let key = Bytes::from(self.key.clone());
@@ -113,12 +120,14 @@ impl Conflict {
             let outnumbered_at = side.iter().filter_map(|vote| vote.outnumbered_at).max();
             let members = || side.iter().filter_map(|vote| vote.membership);
             (
+                !self.would_erase_history(kind, it),
                 members().count(),
                 !it.is_minority,
                 lacks_a_vote,
                 Reverse(outnumbered_at),
                 members().max(),
                 side.len(),
+                Reverse(side.iter().map(|vote| vote.started_at).min()),
                 it.epoch,
                 it.to_string(),
             )
@@ -130,6 +139,16 @@ impl Conflict {
             voters: votes.len(),
             is_complete: votes.len() >= expected && choices.iter().all(|(it, _)| is_known(it)),
         })
+    }
+
+    /// Whether a claim is that of a blank actor, and another actor with its id has a history.
+    fn would_erase_history(&self, kind: &ActorKind, claim: &PlacementClaim) -> bool {
+        let has_history = |it| {
+            self.snapshot_of(kind, it)
+                .is_some_and(|it| has_history(&it))
+        };
+        let mut namesakes = (self.claims.iter()).filter(|it| it.creation_id != claim.creation_id);
+        namesakes.any(has_history) && !has_history(claim)
     }
 
     /// The snapshot or pointer that belongs to one of the claims.
@@ -195,6 +214,7 @@ fn handle_vote(services: &NodeServices, request: IncomingRequest) {
         nodes: running.len(),
         membership: side.membership(&running),
         outnumbered_at: side.outnumbered_at.map(|at| at.0),
+        started_at: side.started_at.0,
     };
     drop(side);
     request.responder.reply(json::record(&vote).into());

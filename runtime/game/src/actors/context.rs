@@ -16,7 +16,7 @@ use super::alarm::AlarmState;
 use super::cell::{ActorCell, DesiredState, Rejection};
 use super::matchmaking::status;
 use super::seat_assignment::Seating;
-use super::snapshot::{Award, PendingWrites};
+use super::snapshot::{Award, History, PendingWrites};
 use super::wire::{EventHeader, append_sequence_number};
 use super::{ActorError, Actors, Hosted, epochs, json};
 use headcount_rooms::Names;
@@ -96,6 +96,7 @@ pub(super) struct HereInner {
     /// The actor's address in memory, once the driver has seen it.
     pub(super) actor_address: Flag<Option<usize>>,
     pub(super) alarm: Flag<AlarmState>,
+    pub(super) history: Flag<History>,
     /// The last epoch that the actor has read.
     recorded_epoch: Flag<u64>,
     data: HostData,
@@ -124,6 +125,7 @@ impl<A: Hosted> Here<A> {
             next_event_number: Flag::default(),
             actor_address: Flag::default(),
             alarm: Flag::default(),
+            history: Flag::default(),
             recorded_epoch: Flag::default(),
             data,
             has_warned_of_snapshot: Flag::default(),

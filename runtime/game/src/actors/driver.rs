@@ -43,6 +43,7 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
         let here = &self.here.clone();
         here.0.actor_address.set(Some(address(actor)));
         here.0.is_in_handler.set(false);
+        here.finish_start(actor);
         for _ in 0..MAX_JOBS_PER_POLL {
             let mut turn = ActorTurn { actor, ctx, here };
             if !turn.ctx.waiting() {

@@ -9,7 +9,7 @@
 //! - shared by all nodes: `kind` (key layout), `placement_record` (which node runs an actor),
 //!   `host_status` (the load of each host), `failed` (failed actors), `wire` (formats),
 //!   `epochs` (fencing tokens), `router` (routing), `cold_start` (the wait for data files),
-//!   `conflicts` (the vote after a partition), `stats` (metrics)
+//!   `conflicts` (the vote after a partition), `discarded` (the loser's state), `stats` (metrics)
 //! - on a host: `host/` (placement), `cell` and `job` (the mailbox), `forwarding` (undelivered messages),
 //!   `task`, `driver` and `actor_future` (the actor's task), `snapshot` (saves and awards),
 //!   `confirmation` (when a save counts), `allowance` (saves at the memory limit),
@@ -30,6 +30,8 @@ mod confirmation;
 #[doc(hidden)] // for the node
 pub mod conflicts;
 mod context;
+#[doc(hidden)] // for the console
+pub mod discarded;
 mod driver;
 #[doc(hidden)] // for the npm package
 pub mod durable_rooms;

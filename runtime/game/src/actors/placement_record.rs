@@ -26,8 +26,8 @@ pub(super) struct PlacementClaim {
     pub(super) epoch: u64,
     /// A unique token that distinguishes the actor from earlier ones with the same id.
     pub(super) creation_id: Box<str>,
-    /// Whether the host could reach at most half of the nodes when it made the claim, as in a
-    /// minority partition.
+    /// Whether the claim is *doubtful*: its host may have been on the smaller side of a partition when
+    /// it made the claim.
     pub(super) is_minority: bool,
 }
 

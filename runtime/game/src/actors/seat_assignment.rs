@@ -116,10 +116,13 @@ impl Seating {
         ))
     }
 
+    pub(super) fn is_unused(&self) -> bool {
+        self.pool.is_none() && self.players.is_empty() && !self.is_closed
+    }
+
     /// Encodes the first line of a snapshot.
     pub(super) fn encode(&self) -> Vec<u8> {
-        let is_unused = self.pool.is_none() && self.players.is_empty() && !self.is_closed;
-        if is_unused {
+        if self.is_unused() {
             Vec::new()
         } else {
             serde_json::to_vec(self).expect("strings and numbers always serialize to JSON")

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::backups::outgoing::Reach;
 use super::seat_assignment::Seating;
@@ -46,6 +47,21 @@ pub(super) struct Header {
     /// Whether the next host must repeat the delivery of an alarm.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_alarm_running: bool,
+    /// Whether the actor is unchanged since its creation. Releases before 0.1.6 drop this field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_blank: bool,
+}
+
+/// Whether an actor has changed since its creation. That matters only if both sides of a partition
+/// can create it, so a pool's match and an actor with `majority` always count as changed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum History {
+    /// It is blank, and still in `begin` or `started`.
+    Starting,
+    /// It is blank while its JSON has this hash.
+    Blank(u64),
+    #[default]
+    Changed,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,7 +92,7 @@ impl Header {
         #[derive(Serialize)]
         struct Line<'a> {
             #[serde(flatten)]
-            seating: &'a Seating,
+            seating: Option<&'a Seating>,
             #[serde(flatten)]
             header: &'a Header,
         }
@@ -85,11 +101,16 @@ impl Header {
             return seating.encode();
         }
         let line = Line {
-            seating,
+            seating: Some(seating).filter(|it| !it.is_unused()),
             header: self,
         };
         serde_json::to_vec(&line).expect("strings and numbers always serialize to JSON")
     }
+}
+
+/// Whether a snapshot or a pointer has a state that the actor did not have at its creation.
+pub(super) fn has_history(stored: &[u8]) -> bool {
+    !stored.is_empty() && Header::parse(stored).is_ok_and(|header| !header.is_blank)
 }
 
 /// Gives an older snapshot the alarm of a later header, unless it has its own.
@@ -134,6 +155,29 @@ impl<A: Hosted> Here<A> {
             .map(|at| at + SNAPSHOT_INTERVAL)
     }
 
+    /// Notes the state with which a blank actor has started.
+    pub(super) fn finish_start(&self, actor: &A) {
+        if self.0.history.get() == History::Starting {
+            let json = json::encode(&actor.save());
+            let history = json.map_or(History::Changed, |json| History::Blank(xxh3_64(&json)));
+            self.0.history.set(history);
+        }
+    }
+
+    /// Returns whether the actor is still blank, given its JSON.
+    fn update_history(&self, json: &[u8]) -> bool {
+        let is_blank = self.0.seating.borrow().is_unused()
+            && match self.0.history.get() {
+                History::Starting => true,
+                History::Blank(hash) => hash == xxh3_64(json),
+                History::Changed => false,
+            };
+        if !is_blank {
+            self.0.history.set(History::Changed);
+        }
+        is_blank
+    }
+
     /// Writes a snapshot, and returns whether that succeeded.
     pub(super) fn write_snapshot(&self, actor: &A) -> bool {
         let inner = &self.0;
@@ -155,6 +199,7 @@ impl<A: Hosted> Here<A> {
         } else {
             Reach::All
         };
+        let json = encode_checked(&saved).map_err(ActorError::invalid);
         let alarm = inner.alarm.get();
         let header = Header {
             awards,
@@ -162,13 +207,14 @@ impl<A: Hosted> Here<A> {
             has_stopped: inner.has_stopped.get(),
             alarm: alarm.time().map(|at| at.0),
             is_alarm_running: alarm.is_running(),
+            is_blank: json.as_ref().is_ok_and(|json| self.update_history(json)),
         };
-        let mut snapshot = header.encode(&inner.seating.borrow());
-        snapshot.push(b'\n');
-        let encoded = append_checked(&mut snapshot, &saved).map_err(ActorError::invalid);
-        let saved_bytes = &cell.kind.services.snapshot_bytes;
-        saved_bytes.fetch_add(snapshot.len() as u64, Ordering::Relaxed);
-        let written = encoded.and_then(|()| Ok(cell.save(snapshot, reach)?));
+        let written = json.and_then(|json| {
+            let snapshot = [&header.encode(&inner.seating.borrow())[..], b"\n", &json].concat();
+            let saved_bytes = &cell.kind.services.snapshot_bytes;
+            saved_bytes.fetch_add(snapshot.len() as u64, Ordering::Relaxed);
+            Ok(cell.save(snapshot, reach)?)
+        });
         if let Err(error) = &written {
             // This fails only if the node has closed.
             drop(cell.kind.mark_outdated(&cell.claim(), &error.to_string()));
@@ -321,17 +367,13 @@ impl<A: Hosted> Here<A> {
     }
 }
 
-/// Appends an actor's JSON and checks that it can be decoded, so that an unreadable snapshot never
-/// replaces a valid one.
-fn append_checked<T: Serialize + DeserializeOwned>(
-    snapshot: &mut Vec<u8>,
-    saved: &T,
-) -> Result<(), String> {
-    let start = snapshot.len();
-    json::append(snapshot, saved)?;
-    serde_json::from_slice::<T>(&snapshot[start..])
-        .map(drop)
-        .map_err(|error| format!("it cannot be deserialized: {error}"))
+/// Returns an actor's JSON if it can be decoded, so that an unreadable snapshot never replaces a
+/// valid one.
+fn encode_checked<T: Serialize + DeserializeOwned>(saved: &T) -> Result<Vec<u8>, String> {
+    let json = json::encode(saved)?;
+    serde_json::from_slice::<T>(&json)
+        .map_err(|error| format!("it cannot be deserialized: {error}"))?;
+    Ok(json)
 }
 
 #[cfg(test)]
@@ -343,7 +385,7 @@ mod tests {
         #[derive(Serialize, Deserialize)]
         struct Lossy(#[serde(skip_serializing_if = "Vec::is_empty")] Vec<u8>, u8);
 
-        let is_accepted = |list| append_checked(&mut vec![b'x'], &Lossy(list, 1)).is_ok();
+        let is_accepted = |list| encode_checked(&Lossy(list, 1)).is_ok();
         assert_eq!([vec![1], vec![]].map(is_accepted), [true, false]);
     }
 }

@@ -26,7 +26,7 @@ use super::context::HostData;
 use super::driver::{Driver, poll_timer};
 use super::kind::ENDED_TOMBSTONE;
 use super::seat_assignment::Seating;
-use super::snapshot::Header;
+use super::snapshot::{Header, History, has_history};
 use super::supervision::{Failure, PanicCounts, PanicSite};
 use super::wire::EventHeader;
 use super::{Here, Hosted};
@@ -192,7 +192,11 @@ impl ActorTask {
         let here = Here::new(Arc::clone(&self.cell), seating, data);
         here.0.next_event_number.set(header.next_event.unwrap_or(0));
         here.0.has_stopped.set(header.has_stopped);
-        let now = self.cell.kind.services.store.now();
+        let kind = &self.cell.kind;
+        if !has_history(&snapshot) && !kind.services.requires_majority() && !kind.is_matchmaker() {
+            here.0.history.set(History::Starting);
+        }
+        let now = kind.services.store.now();
         let alarm = AlarmState::restore(&header, self.failures.alarm, now);
         here.0.alarm.set(alarm);
         let actor = A::begin(here.clone(), saved);

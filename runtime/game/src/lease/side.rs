@@ -23,6 +23,7 @@ pub(crate) enum SideMembership {
 
 pub(crate) struct SideHistory {
     has_loaded_file: bool,
+    pub(crate) started_at: WallMs,
     ready_at: Option<Instant>,
     /// The nodes that have been running ever since this one joined. `None` while it is joining.
     constant_nodes: Option<BTreeSet<NodeId>>,
@@ -35,6 +36,7 @@ impl SideHistory {
     pub(super) fn new(store: &Store, me: &NodeId) -> Self {
         Self {
             has_loaded_file: store.read(|view| view.is_registered_as_persistent(me)),
+            started_at: store.now(),
             ready_at: None,
             constant_nodes: None,
             outnumbered_at: None,

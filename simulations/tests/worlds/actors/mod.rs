@@ -21,6 +21,7 @@
 //! - `long_partitions`: partitions and losses that outlast the grace period
 //! - `confirmed_saves`: with `majority`, the log confirms saves and awards
 //! - `early_takeover`: with `majority`, actors that move before a lease has expired
+//! - `heals`: with `any`, which saves are confirmed, and which state survives a heal
 //! - `bystanders`: calls while an uninvolved node is paused
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
@@ -40,6 +41,7 @@ mod failover;
 mod fairness;
 mod full_memory;
 pub(crate) mod guild;
+mod heals;
 mod idle_servers;
 mod large_state;
 mod latest_result;

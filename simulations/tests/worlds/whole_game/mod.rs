@@ -7,7 +7,6 @@
 //! - the features, each with its properties: `logins`, `chat`, `parties`, `matches`, `awards`,
 //!   `locks`, `guilds`, and `uploads`, which fills the memory
 //! - `baseline`: the keys that may remain; `sweep`: runs the seeds, and reports
-//! - `known_failures`: the saved plans of seeds that fail
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
 
@@ -16,7 +15,6 @@ mod baseline;
 mod chat;
 mod connection;
 mod guilds;
-mod known_failures;
 mod ledger;
 mod locks;
 mod logins;

@@ -61,7 +61,32 @@ pub(in crate::actors) async fn fetch(
     kind: &ActorKind,
     claim: &PlacementClaim,
 ) -> Result<Fetched, FetchError> {
-    let stored = kind.nearest_snapshot(claim).unwrap_or_default();
+    follow(
+        kind,
+        claim,
+        kind.nearest_snapshot(claim).unwrap_or_default(),
+    )
+    .await
+}
+
+/// Returns the latest snapshot that can be found for a stored one, although a later one may be missing.
+pub(in crate::actors) async fn salvage(
+    kind: &ActorKind,
+    claim: &PlacementClaim,
+    stored: Option<Bytes>,
+) -> Bytes {
+    let stored = stored.unwrap_or_default();
+    let fetched = follow(kind, claim, stored.clone()).await;
+    fetched
+        .unwrap_or(Fetched::without_copies(stored))
+        .into_snapshot(kind, claim)
+}
+
+async fn follow(
+    kind: &ActorKind,
+    claim: &PlacementClaim,
+    stored: Bytes,
+) -> Result<Fetched, FetchError> {
     let Some(pointer) = Pointer::parse(&stored) else {
         return Ok(Fetched::without_copies(stored));
     };

@@ -221,6 +221,18 @@ impl ActorCell {
         }
     }
 
+    /// The last snapshot of this instance.
+    pub(in crate::actors) fn last_snapshot(&self) -> Bytes {
+        let copy = self
+            .outgoing
+            .lock()
+            .copy
+            .as_ref()
+            .map(|it| it.snapshot.clone());
+        copy.or_else(|| self.kind.own_snapshot(&self.claim()))
+            .unwrap_or_default()
+    }
+
     pub(super) fn has_copies(&self) -> bool {
         self.outgoing.lock().copy.is_some()
     }

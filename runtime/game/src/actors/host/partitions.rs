@@ -13,8 +13,10 @@ use tokio::time::Instant;
 
 use super::placement::ReconcileResult;
 use super::{ActorHost, PendingIds};
+use crate::actors::backups::fetch::salvage;
 use crate::actors::cell::ActorCell;
 use crate::actors::conflicts::{Conflict, Tally};
+use crate::actors::discarded;
 use crate::actors::failed::FailureRecord;
 use crate::actors::placement_record::PlacementClaim;
 
@@ -134,7 +136,11 @@ impl ActorHost {
         if !is_overdue && !conflict.claims.iter().any(is_involved) {
             return Ok(false);
         }
-        let tally = conflict.vote(&self.kind.services).await;
+        // A snapshot may arrive after its claim.
+        if !self.kind.services.store.has_merged_all_peers() {
+            return Ok(false);
+        }
+        let tally = conflict.vote(&self.kind).await;
         let Some(tally) = tally.filter(|it| it.is_complete || since.elapsed() >= VOTE_DEADLINE)
         else {
             return Ok(false);
@@ -142,10 +148,20 @@ impl ActorHost {
         // A running instance has more than its last snapshot.
         let host = &tally.winner.node;
         let runs_elsewhere = tally.winner.has_host() && host != me && hosts.contains(host);
-        if (!runs_elsewhere || since.elapsed() >= VOTE_DEADLINE + RESOLVER_WAIT)
-            && self.adopt_winner(id, &conflict, tally.winner).await?
-        {
-            self.log_discarded(id, &conflict, &tally);
+        if runs_elsewhere && since.elapsed() < VOTE_DEADLINE + RESOLVER_WAIT {
+            return Ok(false);
+        }
+        let mut losers = Vec::new();
+        for loser in (conflict.claims.iter()).filter(|it| !it.is_same_instance(tally.winner)) {
+            let stored = conflict.snapshot_of(&self.kind, loser);
+            losers.push((loser, salvage(&self.kind, loser, stored).await));
+        }
+        if self.adopt_winner(id, &conflict, tally.winner).await? {
+            let Tally { votes, voters, .. } = tally;
+            let reason = format!("{votes} of {voters} nodes had the state from {host}");
+            for (loser, snapshot) in losers {
+                discarded::keep(&self.kind, id, loser, &snapshot, &reason);
+            }
         }
         // The next attempt finds an ordinary claim.
         Ok(false)
@@ -208,32 +224,5 @@ impl ActorHost {
             self.delete_snapshots(loser);
         }
         Ok(true)
-    }
-
-    fn log_discarded(&self, id: &str, conflict: &Conflict, tally: &Tally<'_>) {
-        let Tally {
-            winner,
-            votes,
-            voters,
-            ..
-        } = tally;
-        for loser in conflict
-            .claims
-            .iter()
-            .filter(|it| !it.is_same_instance(winner))
-        {
-            let reason = format!(
-                "{votes} of {voters} nodes had the state from {}",
-                winner.node
-            );
-            self.warn_of_discarded_state(id, loser, &reason);
-        }
-    }
-
-    pub(super) fn warn_of_discarded_state(&self, id: &str, loser: &PlacementClaim, reason: &str) {
-        if !self.kind.is_matchmaker() {
-            tracing::warn!(node = %self.kind.services.me, "the actor {id:?} of kind {:?} ran on both sides of a \
-                partition. Its state from {} is discarded, because {reason}", self.kind.name, loser.node);
-        }
     }
 }

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::ActorHost;
 use super::dispatch::CreateRequest;
 use super::rebalance::MoveTarget;
+use crate::actors::backups::fetch::salvage;
 use crate::actors::cell::{ActorCell, DesiredState, ExitReason, Rejection, UnreadableSnapshot};
 use crate::actors::conflicts::Conflict;
 use crate::actors::failed::FailureRecord;
@@ -28,7 +29,7 @@ use crate::actors::snapshot::Header;
 use crate::actors::supervision::{Failure, PanicCounts};
 use crate::actors::task::{ActorTask, Startup};
 use crate::actors::wire::{CallStatus, EventHeader};
-use crate::actors::{ActorError, epochs};
+use crate::actors::{ActorError, discarded, epochs};
 use crate::lease::renewal::LeaseTerm;
 
 /// How long other hosts wait for an actor's preferred host to take it over. Hosts without room
@@ -144,8 +145,17 @@ impl ActorHost {
         if let Some(conflict) = Conflict::read(&self.kind, id) {
             return Box::pin(self.resolve(id, conflict)).await;
         }
-        self.partitions.borrow_mut().conflicts.remove(id);
+        let was_put_to_vote = self.partitions.borrow_mut().conflicts.remove(id).is_some();
         let claim = self.kind.claim(id)?;
+        // The winner of a vote, and an instance that outranks a doubtful one, keep the loser's state.
+        if let (Some(cell), Some(claim), false) = (self.cells.get(id), &claim, was_put_to_vote)
+            && let own = cell.claim()
+            && cell.can_act()
+            && !(own.is_minority || claim.is_minority || claim.is_same_instance(&own))
+        {
+            let reason = format!("{} has taken it over", claim.node);
+            discarded::keep(&self.kind, id, &own, &cell.last_snapshot(), &reason);
+        }
         if !claim.as_ref().is_some_and(PlacementClaim::is_asleep) {
             self.sleepers.borrow_mut().forget(id);
         }
@@ -171,10 +181,13 @@ impl ActorHost {
                     return self.reconcile_local(&cell, claim).await;
                 }
                 Some(claim) if own.outranks(claim) && may_reclaim => {
+                    let stored = self.kind.own_snapshot(claim);
+                    let snapshot = Box::pin(salvage(&self.kind, claim, stored)).await;
                     let epoch = self.epoch_after(claim.epoch.max(self.kind.highest_epoch(&own)));
                     let is_claimed = self.reclaim(&cell, Some(claim), epoch).await?;
                     if is_claimed {
-                        self.warn_of_discarded_state(id, claim, "that node was in a minority");
+                        let reason = "that node was in a minority";
+                        discarded::keep(&self.kind, id, claim, &snapshot, reason);
                     }
                     return Ok(is_claimed);
                 }
@@ -183,12 +196,7 @@ impl ActorHost {
                     let epoch = self.epoch_after(self.kind.highest_epoch(&own));
                     return self.reclaim(&cell, None, epoch).await;
                 }
-                Some(claim) if claim.creation_id == own.creation_id => {
-                    if cell.can_act() && self.was_recently_in_minority() && !own.is_minority {
-                        self.warn_of_discarded_state(id, &own, "that node was in a minority");
-                    }
-                    self.remove(id);
-                }
+                Some(claim) if claim.creation_id == own.creation_id => self.remove(id),
                 // The removal of a failed actor's claim had an unknown outcome.
                 None if let Some(record) = FailureRecord::read(&self.kind, id)
                     && record.creation_id == own.creation_id =>

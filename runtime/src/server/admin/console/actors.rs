@@ -1,4 +1,5 @@
-//! The `ACTORS` command, which lists the hosts of each kind and manages failed actors.
+//! The `ACTORS` command, which lists the hosts of each kind, manages failed actors, and shows
+//! the states that a heal has discarded.
 
 use std::fmt::Write as _;
 
@@ -7,6 +8,7 @@ use headcount_presence::{Error, Reply};
 
 use super::reply;
 use crate::Node;
+use headcount_game::actors::discarded::{self, DiscardedState};
 use headcount_game::actors::failed::{self, FailedActor};
 use headcount_game::actors::host_status::HostStatus;
 
@@ -21,6 +23,10 @@ pub enum ActorsCommand {
     Restart(String, Option<String>),
     /// Deletes the failed actor with this kind and id.
     Discard(String, String),
+    /// Lists the states that have lost a conflict.
+    Conflicts,
+    /// Shows those of the actor with this kind and id.
+    Conflict(String, String),
 }
 
 impl ActorsCommand {
@@ -34,9 +40,13 @@ impl ActorsCommand {
             ("restart", [kind]) => Ok(Self::Restart(text(kind), None)),
             ("restart", [kind, id]) => Ok(Self::Restart(text(kind), Some(text(id)))),
             ("discard", [kind, id]) => Ok(Self::Discard(text(kind), text(id))),
-            (name @ ("failed" | "restart" | "discard"), _) => Err(Error::WrongArity {
-                command: format!("actors|{name}"),
-            }),
+            ("conflicts", []) => Ok(Self::Conflicts),
+            ("conflicts", [kind, id]) => Ok(Self::Conflict(text(kind), text(id))),
+            (name @ ("failed" | "restart" | "discard" | "conflicts"), _) => {
+                Err(Error::WrongArity {
+                    command: format!("actors|{name}"),
+                })
+            }
             _ => Err(Error::Syntax),
         }
     }
@@ -51,6 +61,15 @@ impl ActorsCommand {
             Self::Failed => {
                 let failed = failed::list(services).into_iter().map(failed_row);
                 return table(["KIND", "ID", "HOST", "REASON"], failed);
+            }
+            Self::Conflicts => {
+                let states = discarded::list(services).into_iter().map(conflict_row);
+                return table(["KIND", "ID", "HOST", "AGE", "BYTES"], states);
+            }
+            Self::Conflict(kind, id) => {
+                let mut states = discarded::list(services);
+                states.retain(|it| it.kind == kind && it.id == id);
+                return table(["HOST", "AGE", "SNAPSHOT"], states.iter().map(snapshot_row));
             }
             Self::Restart(kind, id) => {
                 let is_chosen = |actor: &FailedActor| {
@@ -105,6 +124,29 @@ fn host_row((kind, node, status): (String, String, HostStatus)) -> [String; 5] {
 
 fn failed_row(actor: FailedActor) -> [String; 4] {
     [actor.kind, actor.id, actor.node.to_string(), actor.reason].map(|text| quote(&text))
+}
+
+fn conflict_row(state: DiscardedState) -> [String; 5] {
+    let (age, bytes) = (format_age(&state), state.json.len().to_string());
+    [state.kind, state.id, state.node, age, bytes].map(|text| quote(&text))
+}
+
+/// The JSON is not quoted, so that it can be copied. Only characters that a terminal would execute are escaped.
+fn snapshot_row(state: &DiscardedState) -> [String; 3] {
+    let mut json = String::new();
+    for character in String::from_utf8_lossy(&state.json).chars() {
+        if character.is_control() {
+            let _ = write!(json, "\\u{:04x}", u32::from(character));
+        } else {
+            json.push(character);
+        }
+    }
+    [quote(&state.node), format_age(state), json]
+}
+
+fn format_age(state: &DiscardedState) -> String {
+    let minutes = state.age.as_secs() / 60;
+    format!("{}h{:02}m", minutes / 60, minutes % 60)
 }
 
 fn quote(text: &str) -> String {

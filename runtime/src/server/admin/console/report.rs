@@ -36,7 +36,8 @@ Cluster    MEMBERS, FORGET name (removes a node that will not return), STATS, DI
            PROCEED (stops waiting for the startup quorum),
            SAVE [nodes] (waits until this node, or that many nodes, have all writes on disk)
 Actors     ACTORS (the hosts of each kind), ACTORS FAILED, ACTORS RESTART kind [id], ACTORS \
-                        DISCARD kind id
+                        DISCARD kind id,
+           ACTORS CONFLICTS [kind id] (the states that the heal of a partition has discarded)
 Redis      The other commands and options of the Redis port, such as MGET, TYPE, KEYS, SET .. XX \
                         and ZADD (COMMAND lists
            them), except FLUSHDB, FLUSHALL and those that need a connection, such as MULTI.
