@@ -126,7 +126,7 @@ export interface Native {
   closeServer(stream: number): void;
 
   openRoomHost(node: number, name: string, host: number): void;
-  startRoomHost(host: number, capacity: number | undefined, milliseconds: number, backupNodes: number, earlyTakeover: boolean): void;
+  startRoomHost(host: number, capacity: number | undefined, milliseconds: number, backupNodes: number, earlyTakeover: boolean, version: number): void;
   watchRoomHost(host: number, moveMilliseconds: number | undefined): void;
   pongRoomHost(host: number): void;
   drainRoomHost(host: number, call: number): void;

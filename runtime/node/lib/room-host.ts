@@ -15,6 +15,7 @@ export interface HostingOptions {
   capacity: number | undefined;
   backupNodes: number;
   earlyTakeover: boolean;
+  snapshotVersion: number;
   /** How long a room may take to stop when it is asked to move, in milliseconds. */
   moveTimeout: number;
   /** How long the event loop may be blocked before the rooms move, in milliseconds. */
@@ -35,8 +36,8 @@ export class RoomHost {
   }
 
   /** Starts hosting. Without that, only `status` and `hasSubscriber` work. */
-  async host({ capacity, backupNodes, earlyTakeover, moveTimeout, moveAfterStall, start }: HostingOptions): Promise<void> {
-    native.startRoomHost(this.#id, capacity, moveTimeout, backupNodes, earlyTakeover);
+  async host({ capacity, backupNodes, earlyTakeover, snapshotVersion, moveTimeout, moveAfterStall, start }: HostingOptions): Promise<void> {
+    native.startRoomHost(this.#id, capacity, moveTimeout, backupNodes, earlyTakeover, snapshotVersion);
     const handle = (item: NativeValue): void => {
       const [event, number, roomId, snapshot] = item as [RoomRequest | "start" | "ping", number, string, string];
       if (event === "ping") {

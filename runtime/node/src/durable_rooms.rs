@@ -64,6 +64,7 @@ pub fn start_room_host(
     handover_milliseconds: f64,
     backup_nodes: u32,
     early_takeover: bool,
+    version: u32,
 ) -> Result<(), CodedError> {
     let host = host_of(stream)?;
     let (node, queue) = lookup(host.node)?;
@@ -73,6 +74,7 @@ pub fn start_room_host(
             handover_timeout: timeout_from_millis(handover_milliseconds),
             backup_nodes: Some(backup_nodes as usize),
             early_takeover,
+            version,
         };
         let mut events = host.handle.host(options).await.map_err(actor_error)?;
         queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));

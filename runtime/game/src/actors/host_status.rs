@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::kind::{ActorKind, unescape};
 use super::placement_record::PlacementClaim;
+use super::snapshot::Header;
 use crate::lease::NodeServices;
 use crate::lease::topology::Topology;
 use crate::store::Store;
@@ -30,6 +31,8 @@ pub struct HostStatus {
     /// Whether the event loop that runs the host's durable rooms is not responding.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_stalled: bool,
+    /// The version of its snapshots. A release before 0.1.6 has none, and ignores those of others.
+    pub version: Option<u32>,
 }
 
 /// The reachable hosts of a kind.
@@ -46,6 +49,10 @@ impl HostStatus {
             Some(capacity) => capacity.saturating_sub(self.actors),
             None => usize::MAX,
         }
+    }
+
+    pub(super) fn can_restore(&self, version: u32) -> bool {
+        self.version.unwrap_or(0) >= version
     }
 
     /// Whether nothing suggests that the host runs a faulty version.
@@ -107,7 +114,8 @@ impl Hosts {
     }
 
     /// The host that should take over an actor, other than `excluded`. A host that is in another
-    /// region, full or draining is better than none.
+    /// region, full or draining is better than one that is too old for the snapshot, and that is
+    /// better than none.
     pub(super) fn for_actor(
         &self,
         kind: &ActorKind,
@@ -115,24 +123,37 @@ impl Hosts {
         claim: &PlacementClaim,
         excluded: Option<&NodeId>,
     ) -> Option<&NodeId> {
-        self.for_existing(&kind.key("actor", id), claim.region(), excluded)
+        let versions = self
+            .statuses
+            .iter()
+            .map(|(_, it)| it.and_then(|it| it.version).unwrap_or(0));
+        let snapshot =
+            (versions.clone().min() != versions.max()).then(|| kind.nearest_snapshot(claim));
+        let header = snapshot.flatten().and_then(|it| Header::parse(&it).ok());
+        let version = header.map_or(0, |it| it.version);
+        self.for_existing(&kind.key("actor", id), claim.region(), version, excluded)
     }
 
     pub(super) fn for_existing(
         &self,
         key: &str,
         region: Option<&str>,
+        version: u32,
         excluded: Option<&NodeId>,
     ) -> Option<&NodeId> {
         let among = |region, is_suitable: fn(&HostStatus) -> bool| {
             self.choose(key, |node, status| {
-                Some(node) != excluded && is_suitable(status) && self.is_in(region, node)
+                Some(node) != excluded
+                    && status.can_restore(version)
+                    && is_suitable(status)
+                    && self.is_in(region, node)
             })
         };
         among(region, HostStatus::accepts_moves)
             .or_else(|| among(None, HostStatus::accepts_moves))
             .or_else(|| among(None, |status| status.room() > 0))
             .or_else(|| among(None, |_| true))
+            .or_else(|| self.choose(key, |node, _| Some(node) != excluded))
     }
 
     /// Without a region, every node is in it.
@@ -161,6 +182,12 @@ impl Hosts {
 
     pub(super) fn all_have_status(&self) -> bool {
         self.statuses.iter().all(|(_, status)| status.is_some())
+    }
+
+    /// A host whose release would restore a snapshot of any version.
+    pub(super) fn without_versions(&self) -> Option<&NodeId> {
+        let mut statuses = self.statuses.iter();
+        statuses.find_map(|(node, status)| (*status)?.version.is_none().then_some(node))
     }
 
     pub(super) fn contains(&self, node: &NodeId) -> bool {

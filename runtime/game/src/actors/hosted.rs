@@ -1,5 +1,6 @@
 //! The `Hosted` trait, which lets the cluster host an `actix` actor.
 
+use std::error::Error;
 use std::time::Duration;
 
 use actix::{Actor, Context};
@@ -83,12 +84,16 @@ use super::{Calls, Here, Rules};
 #[doc(alias("grain", "virtual_actor"))]
 pub trait Hosted: Actor<Context = Context<Self>> {
     /// The snapshot from which the actor is restored. It is stored as JSON, so a new field needs
-    /// `#[serde(default)]`.
+    /// `#[serde(default)]`, and a higher [`SNAPSHOT_VERSION`](Self::SNAPSHOT_VERSION).
     #[doc(alias = "Snapshot")]
     type Saved: Serialize + DeserializeOwned;
 
     /// The type of the events that [`Here::emit`] sends to players and followers, as JSON.
     type Event: Serialize + DeserializeOwned + Send + 'static;
+
+    /// The version of [`Saved`](Self::Saved). Raise it with each change of that type. An actor never
+    /// runs on a host whose version is lower than its snapshot's, which would drop the new fields.
+    const SNAPSHOT_VERSION: u32 = 0;
 
     /// How long a seat stays reserved for a player who has disconnected.
     #[doc(alias = "reconnect_timeout")]
@@ -124,6 +129,15 @@ pub trait Hosted: Actor<Context = Context<Self>> {
     /// Constructs the actor on a host. `saved` is its latest snapshot, or `None` if there is none.
     #[doc(alias("restore", "activate"))]
     fn begin(here: Here<Self>, saved: Option<Self::Saved>) -> Self;
+
+    /// Converts the JSON of a snapshot that has a lower [`SNAPSHOT_VERSION`](Self::SNAPSHOT_VERSION).
+    /// By default it is read as the current type, which suffices for a new field with a default.
+    ///
+    /// # Errors
+    /// Why it cannot be converted. The actor then waits for a host that can, and keeps its snapshot.
+    fn migrate(_version: u32, json: &str) -> Result<Self::Saved, Box<dyn Error>> {
+        Ok(serde_json::from_str(json)?)
+    }
 
     /// Returns a snapshot. The host calls this after [`Here::save`], when seats change, and before
     /// the actor moves.

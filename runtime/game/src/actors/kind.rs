@@ -72,6 +72,7 @@ pub(super) struct ActorKind {
     pub(super) outbox: Outbox,
     counters: OnceLock<Arc<KindCounters>>,
     warn_once: Once,
+    pub(super) dropped_field_warning: Once,
 }
 
 /// What a field of an actor's snapshots held before a write.
@@ -115,6 +116,7 @@ impl ActorKind {
             outbox: Outbox::default(),
             counters: OnceLock::new(),
             warn_once: Once::new(),
+            dropped_field_warning: Once::new(),
         })
     }
 

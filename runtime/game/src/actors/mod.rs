@@ -12,7 +12,7 @@
 //!   `conflicts` (the vote after a partition), `discarded` (the loser's state), `stats` (metrics)
 //! - on a host: `host/` (placement), `cell` and `job` (the mailbox), `forwarding` (undelivered messages),
 //!   `task`, `driver` and `actor_future` (the actor's task), `snapshot` (saves and awards),
-//!   `confirmation` (when a save counts), `allowance` (saves at the memory limit),
+//!   `confirmation` (when a save counts), `versions` (of snapshots), `allowance` (saves at the memory limit),
 //!   `supervision` (restarts), `alarm`, `message_registry`, `seat_assignment` (a match's players)
 //! - `backups/`: the copies of periodic snapshots on a few other nodes
 //! - `matchmaking/`: pools, queues and the matchmaker
@@ -59,6 +59,7 @@ pub mod stats;
 mod supervision;
 mod task;
 mod updates;
+mod versions;
 mod wire;
 
 use headcount_rpc::json;

@@ -47,9 +47,13 @@ pub(super) struct Header {
     /// Whether the next host must repeat the delivery of an alarm.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_alarm_running: bool,
-    /// Whether the actor is unchanged since its creation. Releases before 0.1.6 drop this field.
+    /// Whether the actor is unchanged since its creation. Releases before 0.1.6 drop this field and
+    /// the next.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_blank: bool,
+    /// The game's [version](super::versions) of the actor's JSON.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) version: u32,
 }
 
 /// Whether an actor has changed since its creation. That matters only if both sides of a partition
@@ -80,6 +84,11 @@ pub(super) struct PendingWrites {
     count: usize,
 }
 
+#[allow(clippy::trivially_copy_pass_by_ref)] // serde passes a reference
+fn is_zero(number: &u32) -> bool {
+    *number == 0
+}
+
 impl Header {
     pub(super) fn parse(snapshot: &[u8]) -> serde_json::Result<Self> {
         match snapshot.split(|byte| *byte == b'\n').next() {
@@ -88,7 +97,7 @@ impl Header {
         }
     }
 
-    fn encode(&self, seating: &Seating) -> Vec<u8> {
+    pub(super) fn encode(&self, seating: &Seating) -> Vec<u8> {
         #[derive(Serialize)]
         struct Line<'a> {
             #[serde(flatten)]
@@ -207,6 +216,7 @@ impl<A: Hosted> Here<A> {
             has_stopped: inner.has_stopped.get(),
             alarm: alarm.time().map(|at| at.0),
             is_alarm_running: alarm.is_running(),
+            version: A::SNAPSHOT_VERSION,
             is_blank: json.as_ref().is_ok_and(|json| self.update_history(json)),
         };
         let written = json.and_then(|json| {

@@ -6,6 +6,7 @@
 //! The task takes the snapshots that are due after each poll, because the driver does not run while
 //! the actor waits or once it has stopped.
 
+use std::error::Error;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use super::seat_assignment::Seating;
 use super::snapshot::{Header, History, has_history};
 use super::supervision::{Failure, PanicCounts, PanicSite};
 use super::wire::EventHeader;
-use super::{Here, Hosted};
+use super::{Here, Hosted, versions};
 
 /// A poll that takes longer than this counts as a slow handler.
 const SLOW_HANDLER_TIME: Duration = Duration::from_millis(100);
@@ -183,12 +184,14 @@ impl ActorTask {
         &mut self,
         cells: &TypedCells<A>,
         epoch: u64,
-    ) -> serde_json::Result<RunningActor<A>> {
+    ) -> Result<RunningActor<A>, Box<dyn Error>> {
         let Startup { snapshot, data } =
             *self.startup.take().expect("a task restores its actor once");
         let (seating, saved) = Seating::parse(&snapshot)?;
         let header = Header::parse(&snapshot)?;
-        let saved = saved.map(serde_json::from_slice).transpose()?;
+        versions::check(&header, A::SNAPSHOT_VERSION)?;
+        let decode = |json| versions::decode::<A>(&self.cell, &header, json);
+        let saved = saved.map(decode).transpose()?;
         let here = Here::new(Arc::clone(&self.cell), seating, data);
         here.0.next_event_number.set(header.next_event.unwrap_or(0));
         here.0.has_stopped.set(header.has_stopped);

@@ -22,6 +22,7 @@
 //! - `confirmed_saves`: with `majority`, the log confirms saves and awards
 //! - `early_takeover`: with `majority`, actors that move before a lease has expired
 //! - `heals`: with `any`, which saves are confirmed, and which state survives a heal
+//! - `versions`: deploys that change an actor's state
 //! - `bystanders`: calls while an uninvolved node is paused
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
@@ -61,3 +62,4 @@ mod sleep;
 mod supervision;
 mod tally;
 mod tickets;
+mod versions;

@@ -209,7 +209,7 @@ impl Migration {
             || FailureRecord::read(kind, id).is_some();
         if !has_migrated && let Some(snapshot) = self.old_snapshot(marked)? {
             let hosts = Hosts::read(kind);
-            let next = hosts.for_existing(&kind.key("actor", id), None, None);
+            let next = hosts.for_existing(&kind.key("actor", id), None, 0, None);
             let claim = PlacementClaim {
                 node: next.unwrap_or(&kind.services.me).clone(),
                 term: RELEASED_TERM.into(),
@@ -218,7 +218,7 @@ impl Migration {
                 creation_id: marked.birth.as_str().into(),
                 is_minority: kind.services.is_in_minority(),
             };
-            kind.write_final_snapshot(&claim, &room::with_header(&snapshot))?;
+            kind.write_final_snapshot(&claim, &room::with_header(0, &snapshot))?;
             if !kind.swap_claim(id, existing.as_ref(), Some(&claim)).await? {
                 return Ok(());
             }

@@ -14,7 +14,7 @@ mod watchdog;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,6 +46,8 @@ pub struct DurableRooms {
     cold_start: Arc<ColdStart>,
     signals: HostSignals,
     awaits_pong: AtomicBool,
+    /// The version of the rooms that this node creates.
+    version: AtomicU32,
 }
 
 /// How a node hosts the rooms with one name. The options are those of [`Actors`](super::Actors) and
@@ -57,6 +59,7 @@ pub struct RoomOptions {
     pub handover_timeout: Duration,
     pub backup_nodes: Option<usize>,
     pub early_takeover: bool,
+    pub version: u32,
 }
 
 /// What a host asks of the code that runs its rooms. A number is that of a [`DurableRoom`].
@@ -106,6 +109,7 @@ impl DurableRooms {
             cold_start: Arc::new(ColdStart::begin(services, claims)),
             signals: HostSignals::new(services.leaving.child_token()),
             awaits_pong: AtomicBool::new(false),
+            version: AtomicU32::new(0),
             kind,
         }
     }
@@ -132,12 +136,14 @@ impl DurableRooms {
             move |task| {
                 // The host drops this closure when it has stopped.
                 let _ = &guard;
-                room::start(task, sender.clone());
+                room::start(task, options.version, sender.clone());
             }
         });
         runner.thread = Some(services.threads.for_node());
         runner.retry_unreadable_after = Some(RESTORE_RETRY_INTERVAL);
         runner.allows_early_takeover = options.early_takeover;
+        runner.version = options.version;
+        self.version.store(options.version, Ordering::Relaxed);
         let options = HostOptions {
             capacity: options.capacity,
             handover_timeout: options.handover_timeout,
@@ -176,7 +182,7 @@ impl DurableRooms {
             return Ok(());
         }
         let router = ActorRouter::new(Arc::clone(&self.kind)).creating_locally();
-        let snapshot = room::with_header(snapshot);
+        let snapshot = room::with_header(self.version.load(Ordering::Relaxed), snapshot);
         // A player is waiting, and the call would retry these two failures until its timeout.
         router.host_for_create(id)?;
         let limit = self.kind.services.dispatcher.limits().max_value_bytes;

@@ -21,13 +21,12 @@ use super::RoomEvent;
 use crate::actors::backups::outgoing::Reach;
 use crate::actors::cell::{ActorCell, DesiredState, ExitReason};
 use crate::actors::kind::ENDED_TOMBSTONE;
+use crate::actors::seat_assignment::Seating;
+use crate::actors::snapshot::Header;
 use crate::actors::supervision::{Failure, PanicCounts, PanicSite};
 use crate::actors::task::ActorTask;
-use crate::actors::{ActorError, Calls, Here, Hosted};
+use crate::actors::{ActorError, Calls, Here, Hosted, versions};
 use crate::lease::RETRY_BACKOFF;
-
-/// The first line of a snapshot, which is empty because rooms manage their own seats.
-const HEADER: &[u8] = b"\n";
 
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
 
@@ -59,6 +58,7 @@ pub enum RoomExit {
 
 struct Run {
     cell: Arc<ActorCell>,
+    version: u32,
     /// The failures before this run.
     failures: PanicCounts,
     started_at: Instant,
@@ -67,15 +67,20 @@ struct Run {
 }
 
 /// Starts the task that represents a room.
-pub(super) fn start(mut task: ActorTask, events: UnboundedSender<RoomEvent>) {
+pub(super) fn start(mut task: ActorTask, version: u32, events: UnboundedSender<RoomEvent>) {
     let cell = Arc::clone(&task.cell);
     let startup = task.startup.take().expect("a task starts its actor once");
     if let Some(reason) = cell.kind.restore_obstacle(&cell.claim()) {
         return cell.record_exit(ExitReason::Failed(Box::new(Failure::permanent(reason))));
     }
+    let header = Header::parse(&startup.snapshot).unwrap_or_default();
+    if let Err(reason) = versions::check(&header, version) {
+        return cell.record_exit(ExitReason::Unreadable(reason.into()));
+    }
     let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
     let run = Arc::new(Run {
         cell: Arc::clone(&cell),
+        version,
         failures: task.failures,
         started_at: Instant::now(),
         exit: Mutex::default(),
@@ -93,12 +98,19 @@ pub(super) fn start(mut task: ActorTask, events: UnboundedSender<RoomEvent>) {
     });
 }
 
-pub(super) fn with_header(snapshot: &[u8]) -> Vec<u8> {
-    [HEADER, snapshot].concat()
+/// The first line has only the version, because rooms manage their own seats. It is empty for version
+/// zero. A release before 0.1.6 takes any other for an unreadable snapshot, and passes the room on.
+pub(super) fn with_header(version: u32, snapshot: &[u8]) -> Vec<u8> {
+    let header = Header {
+        version,
+        ..Header::default()
+    };
+    [&header.encode(&Seating::default())[..], b"\n", snapshot].concat()
 }
 
 pub(super) fn without_header(snapshot: &Bytes) -> Bytes {
-    snapshot.slice_ref(snapshot.strip_prefix(HEADER).unwrap_or(snapshot))
+    let end = snapshot.iter().position(|byte| *byte == b'\n');
+    snapshot.slice(end.map_or(0, |end| end + 1)..)
 }
 
 impl DurableRoom {
@@ -249,7 +261,7 @@ impl Run {
     }
 
     fn write(&self, snapshot: &[u8], reach: Reach) -> Result<(), ActorError> {
-        let snapshot = with_header(snapshot);
+        let snapshot = with_header(self.version, snapshot);
         let bytes = &self.cell.kind.services.snapshot_bytes;
         bytes.fetch_add(snapshot.len() as u64, Ordering::Relaxed);
         let written = self.cell.save(snapshot, reach);

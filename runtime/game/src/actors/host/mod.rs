@@ -73,6 +73,8 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long other hosts avoid this one after an actor has kept panicking on it.
 const FAILING_WINDOW: Duration = Duration::from_mins(5);
 
+const OLD_HOST_WARNING_INTERVAL: Duration = Duration::from_mins(1);
+
 /// Capacity of the queue of claim changes. If it overflows, the host rereads all claims.
 pub(super) const MAX_QUEUED_CHANGES: usize = 1 << 17;
 
@@ -134,6 +136,7 @@ struct ActorHost {
     /// The last actor that could not be restored, so that further attempts are not logged.
     last_unreadable: parking_lot::Mutex<Option<Arc<str>>>,
     in_minority_at: Cell<Option<Instant>>,
+    old_host_warned_at: Cell<Option<Instant>>,
 }
 
 /// The ids to reconcile, each with the time since which it has been pending.
@@ -264,6 +267,7 @@ async fn spawn_host(
             exits: exit,
             live_terms: RefCell::default(),
             in_minority_at: Cell::default(),
+            old_host_warned_at: Cell::default(),
         };
         tokio::select! {
             biased;
@@ -335,6 +339,7 @@ impl ActorHost {
                         self.evacuate_if_due();
                         self.passivate_idle_actors();
                         self.prune_announcements(false);
+                        self.warn_of_hosts_without_versions();
                         self.check_for_partition(&mut pending);
                         if self.check_for_heal() {
                             self.mark_pending(None, &mut claims, &mut pending);
@@ -394,6 +399,20 @@ impl ActorHost {
                 .get()
                 .is_some_and(|at| at.elapsed() < FAILING_WINDOW),
             is_stalled: self.is_stalled(),
+            version: Some(self.runner.version),
+        }
+    }
+
+    fn warn_of_hosts_without_versions(&self) {
+        let is_due = |at: Instant| at.elapsed() >= OLD_HOST_WARNING_INTERVAL;
+        if self.runner.version > 0
+            && self.old_host_warned_at.get().is_none_or(is_due)
+            && let Some(host) = Hosts::read(&self.kind).without_versions()
+        {
+            self.old_host_warned_at.set(Some(Instant::now()));
+            tracing::warn!(node = %self.kind.services.me, "the host {host} of kind {:?} runs a release before 0.1.6, \
+                which ignores the versions of snapshots, and may drop the fields of version {}; upgrade it before \
+                you change the state", self.kind.name, self.runner.version);
         }
     }
 

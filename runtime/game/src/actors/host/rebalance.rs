@@ -78,7 +78,7 @@ impl ActorHost {
         let region_of = |node| hosts.topology.region_of(node);
         // Every other host may choose the same target in this round.
         let mut room: BTreeMap<&NodeId, usize> = (hosts.statuses.iter())
-            .filter_map(|(node, it)| Some((node, it.filter(HostStatus::accepts_moves)?.room())))
+            .filter_map(|(node, it)| Some((node, it.filter(|it| is_target(own, it))?.room())))
             .map(|(node, room)| (node, room.div_ceil(hosts.statuses.len())))
             .collect();
         let cells = displaced.iter().filter_map(|id| self.cells.get(id));
@@ -124,6 +124,11 @@ fn may_move(own: HostStatus, hosts: &Hosts) -> bool {
     !own.is_draining && !own.is_stalled && hosts.all_have_status()
 }
 
+/// The snapshot of a move has this host's version.
+fn is_target(own: HostStatus, other: &HostStatus) -> bool {
+    other.accepts_moves() && other.can_restore(own.version.unwrap_or(0))
+}
+
 fn is_movable(cell: &ActorCell) -> bool {
     cell.accepts_calls() && !cell.thread.is_blocked()
 }
@@ -149,7 +154,7 @@ fn plan(own: HostStatus, hosts: &Hosts) -> Option<(&NodeId, usize)> {
     let weight = |status: HostStatus| status.capacity.filter(|_| is_weighted).unwrap_or(1) as f64;
     let load = |status: HostStatus| status.actors as f64 / weight(status);
     let (target, theirs) = others()
-        .filter(|(_, status)| status.accepts_moves())
+        .filter(|(_, status)| is_target(own, status))
         .min_by(|(_, a), (_, b)| load(*a).total_cmp(&load(*b)))?;
     let share = (own.actors + theirs.actors) as f64 * weight(own) / (weight(own) + weight(theirs));
     let surplus = own.actors.saturating_sub(share.ceil() as usize);
@@ -188,6 +193,10 @@ mod tests {
             unreadable: 1,
             ..empty
         };
+        let newer = HostStatus {
+            version: Some(1),
+            ..host(100, None)
+        };
         for (own, other, expected) in [
             (host(110, None), Some(host(90, None)), 0),
             (host(112, None), Some(host(88, None)), 10),
@@ -203,6 +212,7 @@ mod tests {
             (host(3, Some(0)), Some(host(0, Some(5))), 3),
             (host(100, None), Some(draining), 0),
             (host(100, None), Some(incompatible), 0),
+            (newer, Some(empty), 0),
             (host(100, None), None, 0),
         ] {
             let [me, node] = ["me", "other"].map(|name| NodeId::new(name).unwrap());

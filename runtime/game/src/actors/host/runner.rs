@@ -20,6 +20,7 @@ pub(in crate::actors) struct Runner {
     /// When to try an unreadable snapshot again, although it has not changed.
     pub(in crate::actors) retry_unreadable_after: Option<Duration>,
     pub(in crate::actors) allows_early_takeover: bool,
+    pub(in crate::actors) version: u32,
     pub(super) kind: Arc<ActorKind>,
     pub(super) cells: Arc<ActorCells>,
     pub(super) receiver: fn(Arc<ActorKind>, mpsc::Sender<CreateRequest>) -> RequestReceiver,
@@ -38,6 +39,7 @@ impl Runner {
             thread: None,
             retry_unreadable_after: None,
             allows_early_takeover: A::EARLY_TAKEOVER,
+            version: A::SNAPSHOT_VERSION,
             receiver: dispatch::receiver::<A>,
             idle_timeout: A::IDLE_TIMEOUT,
             rebalances: A::REBALANCE,

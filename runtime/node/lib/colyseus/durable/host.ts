@@ -35,7 +35,7 @@ const MOVE_POLL_MS = 10;
 /** The hash whose fields are the names of the persistent nodes. A field with a space is not a name. */
 const PERSISTENT_NODES_KEY = "headcount:disks";
 
-type Definition = Pick<RoomSettings, "capacity" | "backupNodes" | "earlyTakeover" | "handoverTimeout" | "hookTimeout" | "moveAfterStall" | "isLobby">;
+type Definition = Pick<RoomSettings, "capacity" | "backupNodes" | "earlyTakeover" | "snapshotVersion" | "handoverTimeout" | "hookTimeout" | "moveAfterStall" | "isLobby">;
 
 export interface HostOptions {
   matchMaker: MatchMaker;
@@ -116,9 +116,9 @@ export class Host implements DurableRooms, RoomOwner {
   #host(name: string): Promise<RoomHost> {
     const begin = async (): Promise<RoomHost> => {
       const host = this.#nativeHost(name);
-      const { capacity, backupNodes, earlyTakeover, handoverTimeout, hookTimeout, moveAfterStall } = this.#options.definitions().get(name) as Definition;
+      const { capacity, backupNodes, earlyTakeover, snapshotVersion, handoverTimeout, hookTimeout, moveAfterStall } = this.#options.definitions().get(name) as Definition;
       if (this.#isDraining) host.drain().catch(() => undefined);
-      await host.host({ capacity, backupNodes, earlyTakeover, moveAfterStall, moveTimeout: handoverTimeout + hookTimeout + UNLOAD_TIMEOUT_MS + MOVE_MARGIN_MS, start: (claim, snapshot) => this.#start(name, claim, snapshot) });
+      await host.host({ capacity, backupNodes, earlyTakeover, snapshotVersion, moveAfterStall, moveTimeout: handoverTimeout + hookTimeout + UNLOAD_TIMEOUT_MS + MOVE_MARGIN_MS, start: (claim, snapshot) => this.#start(name, claim, snapshot) });
       return host;
     };
     const hosting = this.#hosting.get(name) ?? begin();

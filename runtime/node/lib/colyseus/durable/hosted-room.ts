@@ -42,6 +42,7 @@ export interface RoomSettings extends AdapterOptions, LossOptions {
   capacity: number | undefined;
   backupNodes: number;
   earlyTakeover: boolean;
+  snapshotVersion: number;
   rebalance: boolean;
   moveAfterStall: number | undefined;
   isLobby: boolean;
@@ -167,7 +168,10 @@ export class HostedRoom implements RoomListener, Supervised {
     const { room } = this;
     this.checkLoaded();
     room.roomId = (this.#claim as RoomClaim).roomId;
-    await this.#supervisor.run(() => applySnapshot(snapshot, room, this.#adapter));
+    const dropped = await this.#supervisor.run(() => applySnapshot(snapshot, room, this.#adapter));
+    if (dropped.length > 0 && this.#settings.snapshotVersion === 0) {
+      warnRarely(`dropped ${room.roomName}`, `the room ${room.roomId} has lost the fields ${dropped.join(", ")}, which its state in this process lacks; if a newer version of the game has added them, raise the option \`snapshotVersion\` of durable with each change of the state`);
+    }
     if (this.#adapter.sessions.outdatedClients === 0) return;
     warnRarely(`schema ${room.roomName}`, `the schema of the room ${room.roomId} has changed, so its clients cannot decode its state and must rejoin; their seats are held for client.reconnect`);
   }

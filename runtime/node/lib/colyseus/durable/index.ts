@@ -27,6 +27,8 @@ export interface DurableOptions {
    * Behind a firewall that rejects, the old room runs on for at most that long, but `saveRoom` confirms nothing there. Default false.
    */
   earlyTakeover?: boolean;
+  /** The version of the room's state. Raise it with each new field, so that no room returns to an older process, which would drop it. Default 0. */
+  snapshotVersion?: number;
   /** The names of the room's own fields to save, and of unsynchronized properties of objects in its state. */
   fields?: readonly string[];
   /** The names of fields, handlers and functions whose loss in a move needs no warning. */
@@ -205,9 +207,9 @@ function hostOf(matchMaker: MatchMaker): Host | undefined {
 }
 
 function checkOptions(options: DurableOptions | undefined): Options {
-  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, hookTimeout = 5_000, leaveOnDrop, fields = [], ignore = [], capacity = Infinity, backupNodes = 2, earlyTakeover = false, rebalance = true, moveAfterStall, ...others } = options ?? {};
+  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, hookTimeout = 5_000, leaveOnDrop, fields = [], ignore = [], capacity = Infinity, backupNodes = 2, earlyTakeover = false, snapshotVersion = 0, rebalance = true, moveAfterStall, ...others } = options ?? {};
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, hookTimeout, leaveOnDrop, fields, ignore, capacity, backupNodes, earlyTakeover, rebalance and moveAfterStall`);
+  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, hookTimeout, leaveOnDrop, fields, ignore, capacity, backupNodes, earlyTakeover, snapshotVersion, rebalance and moveAfterStall`);
   if (typeof (matchMaker as Partial<MatchMaker> | undefined)?.handleCreateRoom !== "function") {
     throw createError("BADOPTION", "durable needs the matchMaker that Colyseus exports, as in durable(MyRoom, { matchMaker })");
   }
@@ -224,8 +226,9 @@ function checkOptions(options: DurableOptions | undefined): Options {
   for (const [name, list] of Object.entries({ fields, ignore })) if (!Array.isArray(list) || list.some((each) => typeof each !== "string")) refuse(name, "an array of names");
   if (fields.some((name) => name.startsWith("#"))) refuse("fields", "without private #fields, which only onCacheRoom can read");
   if (capacity !== Infinity && !(Number.isInteger(capacity) && capacity >= 0 && capacity <= MAX_CAPACITY)) refuse("capacity", `a number of rooms, not ${JSON.stringify(capacity)}`);
+  if (!(Number.isInteger(snapshotVersion) && snapshotVersion >= 0 && snapshotVersion <= MAX_CAPACITY)) refuse("snapshotVersion", `an integer from 0, not ${JSON.stringify(snapshotVersion)}`);
   if (backupNodes !== Infinity && !(Number.isInteger(backupNodes) && backupNodes >= 1)) refuse("backupNodes", `at least 1, or Infinity, not ${JSON.stringify(backupNodes)}`);
   for (const [name, value] of Object.entries({ earlyTakeover, rebalance, leaveOnDrop })) if (value !== undefined && typeof value !== "boolean") refuse(name, "true or false");
   if (moveAfterStall !== undefined && !(Number.isSafeInteger(moveAfterStall) && moveAfterStall >= MIN_STALL_MS)) refuse("moveAfterStall", `at least ${String(MIN_STALL_MS)} milliseconds, not ${JSON.stringify(moveAfterStall)}`);
-  return { matchMaker: matchMaker as MatchMaker, ...settings, fields, ignore, capacity: capacity === Infinity ? undefined : capacity, backupNodes: Math.min(backupNodes, MAX_CAPACITY), earlyTakeover, rebalance, leaveOnDrop, moveAfterStall };
+  return { matchMaker: matchMaker as MatchMaker, ...settings, fields, ignore, capacity: capacity === Infinity ? undefined : capacity, backupNodes: Math.min(backupNodes, MAX_CAPACITY), earlyTakeover, snapshotVersion, rebalance, leaveOnDrop, moveAfterStall };
 }

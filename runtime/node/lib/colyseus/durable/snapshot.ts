@@ -159,10 +159,10 @@ export function parseSnapshot(text: string): Snapshot {
   throw new Error(`its snapshot has the format version ${String(snapshot.version)}, but this release of headcount reads version ${String(VERSION)}`);
 }
 
-/** Applies a snapshot to a room whose `onCreate` has just run, and calls its `onRestoreRoom`. */
-export async function applySnapshot(snapshot: Snapshot, room: Room, adapter: RoomAdapter): Promise<void> {
+/** Applies a snapshot to a room whose `onCreate` has just run, and calls its `onRestoreRoom`. Resolves with the saved fields that its state lacks. */
+export async function applySnapshot(snapshot: Snapshot, room: Room, adapter: RoomAdapter): Promise<string[]> {
   const library = await libraryOf(room.state);
-  const { refs, views, hasOtherFields } = snapshot.state ? applyState(snapshot, snapshot.state, library, adapter) : {};
+  const { refs, views, hasOtherFields, droppedFields = [] } = snapshot.state ? applyState(snapshot, snapshot.state, library, adapter) : {};
   const decode = (json: Json): unknown => decodeValue(json, (link) => follow(link as Link));
   const follow = (link: Link): unknown => ("id" in link ? refs?.get(link.id) : "view" in link ? views?.[link.view] : attach(link, adapter.trackedState(), library, decode));
   const { matchmaking, cache, plainState, fields, timers } = decode(snapshot.details) as Details;
@@ -176,6 +176,7 @@ export async function applySnapshot(snapshot: Snapshot, room: Room, adapter: Roo
   if (hasOtherFields) for (const session of matchmaking.sessions) session.layout ??= OTHER_LAYOUT;
   // Last, so that no seat expires while the room is incomplete.
   await adapter.restoreMatchmaking(matchmaking);
+  return [...droppedFields];
 }
 
 /** The clock pauses during a move, unless clients estimate it: they would then be ahead for many seconds. */
@@ -187,7 +188,8 @@ function restoreClock({ elapsedTime, clockOrigin = Infinity }: Snapshot, { clock
 function applyState(snapshot: Snapshot, saved: SavedState, library: SchemaLibrary, adapter: RoomAdapter): RestoredState & { views: View[] } {
   const state = adapter.trackedState();
   if (!state) throw new Error("its snapshot has a state, but the room has none after onCreate; assign `state` in the class or in onCreate");
-  const { refs, hasOtherFields } = restoreState(state, saved, library, snapshot.isFinal ? 0 : ID_GAP);
+  const restored = restoreState(state, saved, library, snapshot.isFinal ? 0 : ID_GAP);
+  const { refs } = restored;
   const views = snapshot.views.map(({ entries, items, hidden = [] }) => {
     const view = new library.StateView(items !== undefined);
     for (const entry of entries) {
@@ -198,5 +200,5 @@ function applyState(snapshot: Snapshot, saved: SavedState, library: SchemaLibrar
     if (items) view.items = items.flatMap((id) => refs.get(id) ? [refs.get(id) as Ref] : []);
     return view;
   });
-  return { refs, hasOtherFields, views };
+  return { ...restored, views };
 }

@@ -103,6 +103,8 @@ export interface RestoredState {
   refs: Map<number, Ref>;
   /** Whether any of them has other fields than it was saved with. */
   hasOtherFields: boolean;
+  /** The saved fields that their classes no longer have. */
+  droppedFields: Set<string>;
 }
 
 /**
@@ -113,6 +115,7 @@ export function restoreState(state: TrackedState, saved: SavedState, library: Sc
   const refs = new Map<number, Ref>();
   const reused = new Set<unknown>();
   let hasOtherFields = false;
+  const droppedFields = new Set<string>();
   const canReuse = (existing: unknown): existing is Ref => Boolean(existing) && reused.size < reused.add(existing).size;
 
   function shared(id: number): Ref {
@@ -145,7 +148,7 @@ export function restoreState(state: TrackedState, saved: SavedState, library: Sc
       const field = fields.find((candidate) => candidate.name === name);
       const value = values[position] ?? null;
       hasOtherFields ||= field !== fields[position];
-      if (!field) return;
+      if (!field) return void droppedFields.add(name);
       if (typeOf(field) !== type) throw new Error(`the field ${actual.name}.${name} was saved with the type "${type}", but now has the type "${typeOf(field)}"`);
       const restoreElement: ElementRestorer = (element, existing) => {
         if (field.child) return restoreInstance(element as SavedRef, field.child, existing);
@@ -188,7 +191,7 @@ export function restoreState(state: TrackedState, saved: SavedState, library: Sc
     restoreInstance(saved.root, state.root.constructor as SchemaClass, state.root);
     return refs;
   });
-  return { refs, hasOtherFields };
+  return { refs, hasOtherFields, droppedFields };
 }
 
 /** Refuses a value that clients would receive as another, because its field has changed its encoding. */

@@ -109,6 +109,9 @@ fn host_row((kind, node, status): (String, String, HostStatus)) -> [String; 5] {
         "accepting"
     }
     .to_owned();
+    if let Some(version @ 1..) = status.version {
+        let _ = write!(state, ", version {version}");
+    }
     if status.unreadable > 0 {
         let ending = if status.unreadable == 1 { "" } else { "s" };
         let _ = write!(
