@@ -73,7 +73,12 @@ impl<A: Hosted> ActorRef<A> {
                     Ok(_) | Err(_) => drop(reply.send(Err(message))),
                 }),
             );
-            message = match timeout_at(deadline, replied).await {
+            let outcome = tokio::select! {
+                biased;
+                outcome = timeout_at(deadline, replied) => outcome,
+                never = router.watch_for_deadlock(&self.id) => match never {},
+            };
+            message = match outcome {
                 Ok(Ok(Ok(value))) => return Ok(value),
                 Ok(Ok(Err(unhandled))) => unhandled,
                 Ok(Err(_)) => {

@@ -143,6 +143,8 @@ pub(super) struct ActorCell {
     pub(super) thread: Arc<ActorThread>,
     /// Whether the actor has called `ctx.stop()`. It is set before a reply can reveal that.
     pub(super) is_stopping: AtomicBool,
+    /// Whether the actor is in `ctx.wait`, and so handles no message.
+    pub(super) is_waiting: AtomicBool,
     pub(super) outgoing: Mutex<Outgoing>,
     pub(super) allowance: Allowance,
     pub(super) fences: Fences,
@@ -192,6 +194,7 @@ impl ActorCell {
             kind,
             thread,
             is_stopping: AtomicBool::new(false),
+            is_waiting: AtomicBool::new(false),
             outgoing,
             allowance: Allowance::default(),
             fences: Fences::default(),

@@ -92,6 +92,8 @@ pub(super) struct HereInner {
     pub(super) has_stopped: Flag<bool>,
     /// Whether a call's handler is running, or the actor is waiting for it.
     pub(super) is_in_handler: Flag<bool>,
+    /// Whether the driver has run in this poll, which it does unless the actor is in `ctx.wait`.
+    pub(super) was_driven: Flag<bool>,
     pub(super) next_event_number: Flag<u16>,
     /// The actor's address in memory, once the driver has seen it.
     pub(super) actor_address: Flag<Option<usize>>,
@@ -122,6 +124,7 @@ impl<A: Hosted> Here<A> {
             has_stopped: Flag::default(),
             has_called_moving: Flag::default(),
             is_in_handler: Flag::default(),
+            was_driven: Flag::default(),
             next_event_number: Flag::default(),
             actor_address: Flag::default(),
             alarm: Flag::default(),
@@ -302,7 +305,9 @@ impl<A: Hosted> Here<A> {
 
     /// Returns a handle to the actors of a kind, like `Node::actors`.
     pub fn actors<B: Hosted>(&self, kind: &str) -> Actors<B> {
-        Actors::new(&self.0.cell.kind.services, kind)
+        let mut actors = Actors::new(&self.0.cell.kind.services, kind);
+        actors.router.caller = Some(Arc::downgrade(&self.0.cell));
+        actors
     }
 
     /// Returns the value that this host passed to [`Actors::host_with`], if it has type `T`.

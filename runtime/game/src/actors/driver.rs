@@ -53,6 +53,7 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
                 turn.poll_alarm();
             }
             turn.snapshot_if_due();
+            here.0.was_driven.set(!turn.ctx.waiting());
             if turn.ctx.waiting() {
                 return Poll::Pending;
             }

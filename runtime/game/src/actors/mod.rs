@@ -13,7 +13,7 @@
 //! - on a host: `host/` (placement), `cell` and `job` (the mailbox), `forwarding` (undelivered messages),
 //!   `task`, `driver` and `actor_future` (the actor's task), `snapshot` (saves and awards),
 //!   `confirmation` (when a save counts), `versions` (of snapshots), `allowance` (saves at the memory limit),
-//!   `supervision` (restarts), `alarm`, `message_registry`, `seat_assignment` (a match's players)
+//!   `supervision` (restarts), `deadlock` (actors that wait for each other), `alarm`, `message_registry`, `seat_assignment` (a match's players)
 //! - `backups/`: the copies of periodic snapshots on a few other nodes
 //! - `matchmaking/`: pools, queues and the matchmaker
 //! - `durable_rooms/`: the Colyseus rooms of the npm package, as actors
@@ -30,6 +30,7 @@ mod confirmation;
 #[doc(hidden)] // for the node
 pub mod conflicts;
 mod context;
+mod deadlock;
 #[doc(hidden)] // for the console
 pub mod discarded;
 mod driver;

@@ -4,7 +4,7 @@
 //! not run the actor rejects the call, and the caller retries until its deadline. Invariant: a
 //! message that may have reached a handler is never resent.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::ActorError;
 use super::backups::fetch::describe_outage;
+use super::cell::ActorCell;
 use super::error::check_name;
 use super::host_status::Hosts;
 use super::kind::ActorKind;
@@ -40,6 +41,8 @@ pub(super) struct ActorRouter {
     pub(super) timeout: Duration,
     /// Whether new actors start on this node if it has room.
     creates_locally: bool,
+    /// The actor that makes the calls, if any.
+    pub(super) caller: Option<Weak<ActorCell>>,
 }
 
 impl ActorRouter {
@@ -48,6 +51,7 @@ impl ActorRouter {
             kind,
             timeout: DEFAULT_TIMEOUT,
             creates_locally: false,
+            caller: None,
         }
     }
 
@@ -77,8 +81,14 @@ impl ActorRouter {
         let (deadline, request) = (Instant::now() + self.timeout, call.encode(id, value));
         let (mut backoff, mut unknown) = (RETRY_BACKOFF, None);
         let mut unknown_retries = 0;
+        let mut watch = self.watch_for_deadlock(id);
         loop {
-            let error = match self.attempt(id, call, request.clone(), deadline).await {
+            let outcome = tokio::select! {
+                biased;
+                outcome = self.attempt(id, call, request.clone(), deadline) => outcome,
+                never = &mut watch => match never {},
+            };
+            let error = match outcome {
                 Err(error @ ActorError::NotReached { .. }) => error,
                 Err(error @ ActorError::Unknown { .. })
                     if !matches!(call, ActorCall::Message(_))

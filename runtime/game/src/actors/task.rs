@@ -149,6 +149,8 @@ impl ActorTask {
             // Its awards must not take effect unless the next host would know that it has stopped.
             here.request_snapshot_now();
         }
+        let is_waiting = !here.0.was_driven.take();
+        self.cell.is_waiting.store(is_waiting, Ordering::Relaxed);
         let has_stopped = here.0.has_stopped.get();
         self.cell.is_stopping.store(has_stopped, Ordering::Release);
         if here.0.has_moved.get() {

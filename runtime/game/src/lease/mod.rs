@@ -66,6 +66,7 @@ pub struct NodeServices {
     pub(crate) kind_counters: Mutex<BTreeMap<String, Arc<KindCounters>>>,
     /// The escaped kinds of which this node has offered game servers.
     pub(crate) offered_kinds: Mutex<BTreeSet<String>>,
+    pub(crate) deadlock_logged_at: Mutex<Option<Instant>>,
     pub actor_count: AtomicUsize,
     pub snapshot_bytes: AtomicU64,
     /// The snapshots that this node stores as a backup node.
@@ -107,6 +108,7 @@ impl NodeServices {
             handover_timeout: Mutex::default(),
             kind_counters: Mutex::default(),
             offered_kinds: Mutex::default(),
+            deadlock_logged_at: Mutex::default(),
             actor_count: AtomicUsize::new(0),
             snapshot_bytes: AtomicU64::new(0),
             initial_origin: me.origin(),

@@ -23,6 +23,7 @@
 //! - `early_takeover`: with `majority`, actors that move before a lease has expired
 //! - `heals`: with `any`, which saves are confirmed, and which state survives a heal
 //! - `versions`: deploys that change an actor's state
+//! - `deadlocks`: actors that wait for each other
 //! - `bystanders`: calls while an uninvolved node is paused
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
@@ -33,6 +34,7 @@ mod bystanders;
 mod calls;
 mod cancels;
 mod confirmed_saves;
+mod deadlocks;
 mod deploys;
 mod durable_rooms;
 mod early_takeover;
