@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::FutureExt;
-use headcount::{Event, Origin, Presence, Subscription};
+use headcount::console::request::ConsoleRequest;
+use headcount::{Bytes, Event, Origin, Presence, Subscription, console};
 use headcount_simulations::World;
 
 /// A timeout in virtual time that only a failing test reaches.
@@ -61,4 +62,16 @@ pub(crate) fn drain_messages(subscription: &mut Subscription) -> Vec<String> {
         });
     }
     messages
+}
+
+/// Runs a console command, and returns its lines with single spaces between the columns.
+pub(crate) fn run_command(world: &mut World, node: &str, line: &str) -> Vec<String> {
+    let handle = world.node(node);
+    let args: Vec<Bytes> = line.split(' ').map(|it| it.to_owned().into()).collect();
+    let reply = world.on(node, async move |presence| {
+        let request = ConsoleRequest::parse(&args).unwrap();
+        console::execute(&handle, &presence, request).await.unwrap()
+    });
+    let compact = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+    reply.lines().map(compact).collect()
 }

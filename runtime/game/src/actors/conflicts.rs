@@ -6,6 +6,7 @@
 //! most members wins. Until then, each node keeps using that claim, and no claim can be changed.
 //!
 //! If both sides have created the actor, one that is unchanged since then never wins against the other.
+//! Between equal sides, the one that has run for longer wins, because the other has probably started empty.
 //!
 //! A node that stops during the heal can tie the vote. The side that was last outnumbered then loses.
 //! A node that starts empty during the heal belongs to no side, so its vote counts last.
@@ -113,6 +114,8 @@ impl Conflict {
         };
         let is_known =
             |vote: &PlacementClaim| self.claims.iter().any(|it| it.is_same_instance(vote));
+        let is_created_twice =
+            (self.claims.iter()).any(|it| it.creation_id != self.claims[0].creation_id);
         let winner = self.claims.iter().max_by_key(|it| {
             // A host that has not answered would have voted for its own claim.
             let lacks_a_vote = !votes.contains_key(&it.node);
@@ -122,12 +125,12 @@ impl Conflict {
             (
                 !self.would_erase_history(kind, it),
                 members().count(),
+                is_created_twice.then(|| side.iter().map(|vote| Reverse(vote.started_at)).max()),
                 !it.is_minority,
                 lacks_a_vote,
                 Reverse(outnumbered_at),
                 members().max(),
                 side.len(),
-                Reverse(side.iter().map(|vote| vote.started_at).min()),
                 it.epoch,
                 it.to_string(),
             )

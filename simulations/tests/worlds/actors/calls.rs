@@ -162,7 +162,8 @@ fn snapshots_are_limited_to_one_a_second_and_the_last_is_not_lost() {
         });
         world.run_for(secs(2));
         let stats = world.node(host).stats().presence;
-        assert_eq!((log_count("save"), stats.actors), (4, 1));
+        // One more call notes the state with which the actor was created.
+        assert_eq!((log_count("save"), stats.actors), (1 + 4, 1));
         assert!(
             (8..=16).contains(&stats.actor_saved_bytes),
             "{}",

@@ -12,9 +12,8 @@ use headcount_simulations::{Simulation, World, seeds};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::supervision::run_command;
 use super::tally::{NODES, run_scenario, spawn, wait_for_task};
-use crate::inspect::secs;
+use crate::inspect::{run_command, secs};
 use crate::log::{capture_warnings, warnings_with};
 
 const CURRENT: u8 = 0;

@@ -16,9 +16,8 @@ use headcount_simulations::{Simulation, World, seeds};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::full_memory::{LIMIT_BYTES, fill_memory};
-use super::supervision::run_command;
 use super::tally::{NODES, run_scenario};
-use crate::inspect::{field, secs, value};
+use crate::inspect::{field, run_command, secs, value};
 
 const OLD_PREFIX: &str = "headcount:colyseus:durable:1:";
 

@@ -6,8 +6,7 @@ use headcount_simulations::{Simulation, World, seeds};
 
 use super::confirmed_saves::confirmed_gold;
 use super::guild::{GUILDS, Order, cluster, expect_gold, guilds, heal, order_all};
-use super::supervision::run_command;
-use crate::inspect::secs;
+use crate::inspect::{run_command, secs};
 
 /// Runs a scenario in which these nodes have started, and each guild has one gold.
 fn run(simulation: Simulation, nodes: &[&str], scenario: impl FnOnce(&mut World) + Send) {
@@ -92,6 +91,44 @@ fn of_two_nodes_that_have_both_created_an_actor_the_older_wins() {
             expect_gold(world, late, &Order::Read, 1);
         });
     }
+}
+
+#[test]
+fn a_late_server_loses_to_a_node_that_takes_it_for_the_other_side() {
+    run(cluster::<false>(1, 2), &["n0", "n1"], |world| {
+        world.power_off("n0");
+        world.partition(&["n0"], &["n1"]);
+        world.boot("n0");
+        world.run_for(secs(15));
+        // Unlike the claims that `n1` has taken over, those of `n0` are not doubtful.
+        expect_gold(world, "n0", &Order::AddAndWait(7), 7);
+        heal(world);
+        expect_gold(world, "n0", &Order::Read, 1);
+    });
+}
+
+#[test]
+fn an_actor_that_has_ended_does_not_begin_blank_after_its_paused_host_has_crashed() {
+    run(cluster::<false>(1, 3), &["n0", "n1", "n2"], |world| {
+        world.pause("n2");
+        world.partition(&["n2"], &["n0", "n1"]);
+        world.run_for(secs(10));
+        order_all(world, "n0", &Order::Stop);
+        world.resume("n2");
+        world.run_for(secs(8));
+        heal(world);
+        world.crash("n2");
+        world.run_for(secs(2));
+        let guilds = guilds::<false>(&world.node("n0"));
+        let states = world.on("n0", async move |_| {
+            let read = async |id: usize| guilds.get(id.to_string()).ask(Order::Read).await;
+            join_all((0..GUILDS).map(read)).await
+        });
+        let gold: Vec<_> = (states.into_iter().flatten())
+            .map(|it| it.unwrap().gold)
+            .collect();
+        assert!(!gold.is_empty() && !gold.contains(&0), "{gold:?}");
+    });
 }
 
 #[test]

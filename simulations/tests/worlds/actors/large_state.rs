@@ -6,9 +6,8 @@ use headcount::actors::{Actors, Calls, Here, Hosted};
 use headcount_simulations::{Simulation, World};
 use serde::{Deserialize, Serialize};
 
-use super::supervision::run_command;
 use super::tally::{NODES, run_scenario};
-use crate::inspect::secs;
+use crate::inspect::{run_command, secs};
 
 struct Level {
     here: Here<Self>,

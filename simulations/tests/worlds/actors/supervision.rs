@@ -1,28 +1,14 @@
 //! Actors that keep panicking, and mailboxes that overflow.
 
 use headcount::actors::ActorError;
-use headcount::console::request::ConsoleRequest;
-use headcount::{Bytes, console};
 use headcount_simulations::World;
 
 use super::tally::{
     TICK_POISON, TallyCommand, ask, collect_updates, create, log_count, on, run_default, spawn,
     tallies, tally_keys, wait_for_task,
 };
-use crate::inspect::secs;
+use crate::inspect::{run_command, secs};
 use crate::log::{capture_warnings, warnings_with};
-
-/// Runs a console command, and returns its lines with single spaces between the columns.
-pub(super) fn run_command(world: &mut World, node: &str, line: &'static str) -> Vec<String> {
-    let handle = world.node(node);
-    let reply = world.on(node, async move |presence| {
-        let args: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
-        let request = ConsoleRequest::parse(&args).unwrap();
-        console::execute(&handle, &presence, request).await.unwrap()
-    });
-    let compact = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
-    reply.lines().map(compact).collect()
-}
 
 fn failed_ids(world: &World, node: &str) -> Vec<String> {
     let failed = tallies(&world.node(node)).failed();

@@ -329,5 +329,6 @@ pub(super) fn tally_keys(world: &World, node: &str) -> Vec<String> {
     let keys = entries
         .iter()
         .map(|entry| String::from_utf8_lossy(&entry.key).into_owned());
-    keys.filter(|key| key.contains(":tally:")).collect()
+    keys.filter(|key| key.contains(":tally:") && !key.starts_with("headcount:discarded:"))
+        .collect()
 }

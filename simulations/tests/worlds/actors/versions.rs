@@ -11,8 +11,7 @@ use headcount_simulations::{Server, ServerResult, Simulation, World};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::supervision::run_command;
-use crate::inspect::secs;
+use crate::inspect::{run_command, secs};
 use crate::log::{capture_warnings, warnings_with};
 
 const PLAYERS: usize = 40;

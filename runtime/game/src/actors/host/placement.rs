@@ -432,6 +432,11 @@ impl ActorHost {
                     .persist(self.kind.key("saved", &new.creation_id)),
             );
             drop(FailureRecord::remove(&self.kind, &cell.id));
+            // If the other side has ended the actor, this claim survives the heal, and so must its
+            // snapshot. The next host would otherwise begin it blank.
+            if !self.kind.services.requires_majority() {
+                drop(self.kind.rewrite_snapshot(&new));
+            }
             cell.resume(new, term);
         }
         Ok(is_claimed)
