@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use headcount::{Error, HomeRequires, Presence as _};
+use headcount_presence::core::Remedy;
 use headcount_presence::internal::{Condition, Health};
 use headcount_simulations::{Simulation, World, seeds};
 
 use super::connection::{Reply, call};
 use super::{NODES, leader, primary_mode};
-use crate::inspect::secs;
+use crate::inspect::{run_command, secs};
 
 const VOLUME_BYTES: usize = 1_000_000;
 const VALUE_BYTES: usize = VOLUME_BYTES / 100;
@@ -237,5 +238,47 @@ fn an_idle_voter_that_cannot_vote_is_unready_only_while_the_others_have_a_leader
         assert!(health(world, first).is_ready() && health(world, second).is_ready());
         world.crash(second);
         world.until("it is ready", secs(15), |it| health(it, third).is_ready());
+    });
+}
+
+#[test]
+fn doctor_has_a_remedy_if_full_volumes_keep_leaving_voters_from_handing_over() {
+    let (old, new) = (["n0", "n1"], ["n2", "n3"]);
+    let simulation = Simulation::new(0).nodes(4).tick(secs(1) / 50);
+    let simulation = simulation
+        .configure(primary_mode(HomeRequires::Majority))
+        .configure(|config| {
+            config.data_dir = Some("data".into());
+            config.set_cluster_size(2);
+        });
+    simulation.run(|world| {
+        for nodes in [old, new] {
+            for node in nodes {
+                world.boot(node);
+            }
+            world.run_for(secs(8));
+        }
+        set(world, "n2", 0).unwrap();
+        resize(world, &old, 1);
+        for node in old {
+            world.leave(node);
+        }
+        world.run_for(secs(20));
+        assert!(set(world, "n2", 1).is_err());
+        assert!(
+            health(world, "n2")
+                .conditions
+                .contains(&Condition::NoMajority)
+        );
+        let presence = world.presence("n2");
+        for remedy in presence.shared().read(|state, _| state.remedies()) {
+            let Remedy::StartOrForget(name) = remedy else {
+                panic!("{remedy:?} is no command");
+            };
+            run_command(world, "n2", &format!("FORGET {name}"));
+        }
+        world.run_for(secs(10));
+        set(world, "n2", 1).unwrap();
+        assert_eq!(call(world, "n3", "EXISTS 0 1").unwrap(), ["2"]);
     });
 }
