@@ -29,6 +29,8 @@ long_slow() {
         step "the Redis protocol, with real clients and frameworks" runtime/tests/resp/clients/play
     fi
     step "example: seats, with all its seeds" "$built/examples/seats"
+    step "example: trade, with all its seeds" "$built/examples/trade"
+    step "example: trade, with a bug that must be found" fails "$built/examples/trade" --with-a-bug
     step "matchmaking: a rule that does not return" cargo test "${workspace_flags[@]}" --test nodes stuck_rule:: -- --ignored
 }
 
@@ -253,6 +255,14 @@ has_release() {
     return 1
 }
 
+# Runs the tests that match the argument, with a host of the release that `long_releases` has just built.
+upgrade_actors() {
+    cp runtime/tests/cluster_process/mixed_hosts/host.rs "$old/runtime/src/bin/"
+    step "build a host of actors with release $released" "${build_release[@]}" --bin host
+    step "actors of release $released are upgraded" env HEADCOUNT_RELEASED_HOST="$old_target/debug/host" \
+        cargo test "${workspace_flags[@]}" --test cluster_process "$1" -- --ignored
+}
+
 long_releases() {
     # Builds each release below cargo's target directory, and runs it in one cluster with the current build.
     for released in "${releases[@]}"; do
@@ -265,15 +275,14 @@ long_releases() {
         step "build release $released" "${build_release[@]}" --bin headcount
         step "release $released is upgraded node by node" env HEADCOUNT_RELEASED="$old_target/debug/headcount" \
             cargo test "${workspace_flags[@]}" --test cluster_process upgrade -- --ignored --skip mixed_hosts::
-        if [ "$released" = 28a0c01b ]; then
+        if [ "$released" = d810fc1e ]; then
+            upgrade_actors mixed_hosts::
+        elif [ "$released" = 28a0c01b ]; then
             if has_namespaces; then
                 step "the checker finds the anomalies of release $released" env HEADCOUNT_RELEASED="$old_target/debug/headcount" \
                     cargo test "${workspace_flags[@]}" --test cluster_process linearizable::the_checker -- --ignored
             fi
-            cp runtime/tests/cluster_process/mixed_hosts/host.rs "$old/runtime/src/bin/"
-            step "build a host of actors with release $released" "${build_release[@]}" --bin host
-            step "actors of release $released are upgraded" env HEADCOUNT_RELEASED_HOST="$old_target/debug/host" \
-                cargo test "${workspace_flags[@]}" --test cluster_process mixed_hosts:: -- --ignored
+            upgrade_actors mixed_hosts::no_count_is_lost
             needs "durable rooms of release $released" node npm || continue
             step "build the npm package of release $released" env CARGO_TARGET_DIR="$old_target" "$old/runtime/node/build" --debug
             step "durable rooms of release $released are upgraded" env HEADCOUNT_RELEASED_PACKAGE="$old_target/npm/package" \

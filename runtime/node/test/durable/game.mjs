@@ -30,10 +30,10 @@ define(Player, { name: "string", score: "number", secret: "string", plan: "strin
 view()(Player.prototype, "secret");
 view(TEAM_TAG)(Player.prototype, "plan");
 
-/** `roundType` lets a test start a version that cannot read the others' snapshots. */
-export function defineGame({ roundType = "number", note, onPoint }) {
+/** `roundType` lets a test start a version that cannot read the others' snapshots, and `newFields` one that has more. */
+export function defineGame({ roundType = "number", newFields, note, onPoint }) {
   class State extends Schema {}
-  define(State, { players: { map: Player }, log: ["string"], items: { map: Item }, badges: { set: "string" }, leader: Player, winner: "string", round: roundType });
+  define(State, { players: { map: Player }, log: ["string"], items: { map: Item }, badges: { set: "string" }, leader: Player, winner: "string", round: roundType, ...newFields });
 
   return class Game extends Room {
     maxClients = 4;
@@ -48,6 +48,7 @@ export function defineGame({ roundType = "number", note, onPoint }) {
         client.send("counted", score);
       },
       win: (client) => void (this.state.winner = client.sessionId),
+      assign: (_, fields) => void this.state.assign(fields),
       roll: (client, eyes) => void this.dice.set(client.sessionId, { eyes: BigInt(eyes), at: new Date(0) }),
       scout: (client, sessionId) => void client.view.add(this.state.players.get(sessionId), TEAM_TAG),
       tell: (client, secret) => void (client.userData.player.secret = secret),

@@ -249,6 +249,50 @@ describe("durable rooms", { concurrency: 3 }, () => {
     await until(async () => !(await cluster.listing(roomId)).locked);
   });
 
+  /** Creates a room in a server that has a new field, and gives that a value. */
+  async function createWithSkin(cluster, server) {
+    const roomId = await server.ask("create", "game");
+    const { room } = await cluster.join(roomId, "ann");
+    room.send("assign", { skin: "gold" });
+    await until(() => room.state.skin, "gold");
+    return roomId;
+  }
+
+  scenario(current, "a room never returns to a process with a lower snapshotVersion", {}, async (cluster) => {
+    const next = { newFields: { skin: "string" }, settings: { snapshotVersion: 1 } };
+    cluster.prepare(3);
+    const [old, canary] = [await cluster.start(), await cluster.start(next)];
+    const roomId = await createWithSkin(cluster, canary);
+    await cluster.stop(canary);
+    await until(async () => /colyseus\/game.*cannot read 1 snapshot/.test(await ask(old, "ACTORS")));
+    assert.equal((await cluster.rooms()).size, 0);
+    await cluster.start(next);
+    assert.equal((await cluster.room(roomId)).state.skin, "gold");
+  });
+
+  scenario(current, "without a snapshotVersion, a process warns of the fields that it drops", { long: true }, async (cluster) => {
+    const [old, canary] = [await cluster.start(), await cluster.start({ newFields: { skin: "string" } })];
+    await createWithSkin(cluster, canary);
+    await cluster.stop(canary);
+    await until(() => hasNote(old, /has lost the fields skin.*snapshotVersion/));
+  });
+
+  const early = { homeRequires: "majority", settings: { earlyTakeover: true, saveInterval: 60_000 } };
+  scenario(current, "with earlyTakeover, a room resumes with its confirmed saves before the lease has expired", early, async (cluster) => {
+    cluster.prepare(3);
+    const [leader, second] = [await cluster.start(), await cluster.start(), await cluster.start()];
+    await until(async () => (await ask(second, "MEMBERS")).match(/voter|leader/g)?.length >= 3);
+    const roomId = await leader.ask("create", "game");
+    const bot = await cluster.join(roomId, "ann");
+    bot.point("savedPoint");
+    await until(() => bot.counted, 1);
+    const { term } = await claimOf(leader, roomId);
+    await cluster.kill(leader);
+    assert.equal((await cluster.room(roomId)).state.players[bot.id].score, 1);
+    assert.ok(await second.ask("data", "get", `headcount:lease:1:${term}`));
+    await cluster.converge([bot]);
+  });
+
   scenario(current, "rooms survive a full shutdown with dataDir", { long: true }, async (cluster, t) => {
     const dataDir = temporaryDirectory(t);
     const seeds = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);

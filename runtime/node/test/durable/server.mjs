@@ -31,13 +31,13 @@ const commands = { start };
 serveCommands(commands, {});
 
 /** Starts the server. This is a command, so that a process can load its modules before it is needed. */
-async function start({ roundType, settings, publicAddress, gracefullyShutdown = true, ...options }) {
+async function start({ roundType, newFields, settings, publicAddress, gracefullyShutdown = true, ...options }) {
   const notes = [];
   const note = (...words) => notes.push(words.join(" "));
   process.removeAllListeners("warning").on("warning", ({ message }) => note("warning", message));
 
   const pointTimes = [];
-  const Game = defineGame({ roundType, note, onPoint: () => pointTimes.push(Date.now()) });
+  const Game = defineGame({ roundType, newFields, note, onPoint: () => pointTimes.push(Date.now()) });
 
   /** A room with Colyseus' own way of allowing reconnection. */
   class Patient extends Game {

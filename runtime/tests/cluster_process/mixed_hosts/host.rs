@@ -1,4 +1,4 @@
-//! A host of counters. `./test --long releases` also builds this file against release 0.1.3.
+//! A host of counters. `./test --long releases` also builds this file against releases 0.1.3 and 0.1.5.
 //!
 //! For each number on standard input, it adds that number to all counters, and logs their distinct
 //! totals. It leaves when the input ends.
@@ -6,12 +6,15 @@
 use std::collections::BTreeSet;
 
 use actix::prelude::*;
-use headcount::Node;
 use headcount::actors::{Calls, Here, Hosted};
+use headcount::{HomeRequires, Node};
 use serde::{Deserialize, Serialize};
 
 /// The node's name, its address and its seeds, separated by spaces.
 pub(crate) const HOST_ENV: &str = "HOST_OF_COUNTERS";
+
+/// If it is set, the node requires a majority, and awaits each save.
+pub(crate) const MAJORITY_ENV: &str = "COUNTERS_REQUIRE_A_MAJORITY";
 
 const COUNTERS: usize = 30;
 
@@ -47,12 +50,19 @@ impl Hosted for Counter {
 }
 
 impl Handler<Add> for Counter {
-    type Result = u64;
+    type Result = ResponseFuture<u64>;
 
-    fn handle(&mut self, Add(amount): Add, _: &mut Context<Self>) -> u64 {
+    fn handle(&mut self, Add(amount): Add, _: &mut Context<Self>) -> Self::Result {
         self.total += amount;
         self.here.save();
-        self.total
+        let total = self.total;
+        let saved = std::env::var_os(MAJORITY_ENV).map(|_| self.here.save_and_wait());
+        Box::pin(async move {
+            if let Some(saved) = saved {
+                saved.await.unwrap();
+            }
+            total
+        })
     }
 }
 
@@ -61,7 +71,10 @@ pub(crate) async fn main() {
     let settings = std::env::var(HOST_ENV).unwrap();
     let settings: Vec<&str> = settings.split(' ').collect();
     let node = Node::builder(settings[0]).listen(settings[1]);
-    let node = node.seeds(settings[2..].iter().copied());
+    let mut node = node.seeds(settings[2..].iter().copied());
+    if std::env::var_os(MAJORITY_ENV).is_some() {
+        node = node.home_requires(HomeRequires::Majority);
+    }
     let node = node.start().await.unwrap();
     let counters = node.actors::<Counter>("counter");
     let _hosting = counters.host().await.unwrap();

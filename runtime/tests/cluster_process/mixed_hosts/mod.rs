@@ -1,12 +1,14 @@
-//! Processes of release 0.1.3 and of this build host actors together. There are five, so that the
-//! new ones use backup nodes once the last old one has left.
+//! Processes of an earlier release and of this build host actors together. There are five, so that
+//! the new ones use backup nodes once the last old one has left.
 
 mod host;
 
 use std::process::Command;
 use std::time::Duration;
 
-use self::host::HOST_ENV;
+use headcount::HomeRequires;
+
+use self::host::{HOST_ENV, MAJORITY_ENV};
 use crate::process::{Node, Plan, free_address};
 use crate::wait::blocking_until;
 
@@ -19,55 +21,94 @@ enum Build {
     Current,
 }
 
-fn start(index: usize, addresses: &[String], build: Build) -> Node {
-    let mut command = Command::new(match build {
-        Build::Released => std::env::var_os("HEADCOUNT_RELEASED_HOST").unwrap().into(),
-        Build::Current => std::env::current_exe().unwrap(),
-    });
-    let (name, seeds) = (format!("n{index}"), addresses.join(" "));
-    command.args(["mixed_hosts::", "--ignored", "--nocapture"]);
-    command.env(HOST_ENV, format!("{name} {} {seeds}", addresses[index]));
-    let node = Node::spawn(Plan::new(&name), command);
-    node.logs("it hosts");
-    node
+struct Hosts {
+    mode: HomeRequires,
+    addresses: [String; 5],
+    nodes: Vec<Node>,
+    total: u64,
 }
 
-#[test]
-#[ignore = "needs HEADCOUNT_RELEASED_HOST, host.rs built against 0.1.3"]
-fn no_count_is_lost_in_an_upgrade_two_crashes_and_a_downgrade() {
-    if std::env::var_os(HOST_ENV).is_some() {
-        return host::main();
+impl Hosts {
+    /// Starts hosts of the release, and upgrades them one by one.
+    fn upgraded(mode: HomeRequires) -> Self {
+        let mut hosts = Self {
+            mode,
+            addresses: [(); 5].map(|()| free_address()),
+            nodes: Vec::new(),
+            total: 0,
+        };
+        hosts.nodes = (0..5).map(|it| hosts.start(it, Build::Released)).collect();
+        for index in 0..5 {
+            hosts.count_through(index);
+            hosts.replace(index, Build::Current);
+        }
+        hosts
     }
-    let addresses = [(); 5].map(|()| free_address());
-    let mut nodes: Vec<Node> = (0..5)
-        .map(|index| start(index, &addresses, Build::Released))
-        .collect();
-    let mut total = 0;
-    let mut count_through = |node: &mut Node| {
-        total += 1;
+
+    fn start(&self, index: usize, build: Build) -> Node {
+        let mut command = Command::new(match build {
+            Build::Released => std::env::var_os("HEADCOUNT_RELEASED_HOST").unwrap().into(),
+            Build::Current => std::env::current_exe().unwrap(),
+        });
+        let (name, seeds) = (format!("n{index}"), self.addresses.join(" "));
+        command.args(["mixed_hosts::no_count_is_lost", "--ignored", "--nocapture"]);
+        command.env(
+            HOST_ENV,
+            format!("{name} {} {seeds}", self.addresses[index]),
+        );
+        if self.mode == HomeRequires::Majority {
+            command.env(MAJORITY_ENV, "1");
+        }
+        let node = Node::spawn(Plan::new(&name), command);
+        node.logs("it hosts");
+        node
+    }
+
+    fn count_through(&mut self, index: usize) {
+        self.total += 1;
+        let node = &mut self.nodes[index];
         let replies = node.log_lines("totals").len();
         node.send("1\n");
         blocking_until("it replies", || node.log_lines("totals").len() > replies);
         let reply = &node.log_lines("totals")[replies];
-        assert!(reply.ends_with(&format!("{{{total}}}")), "{reply}");
-    };
-    let replace = |nodes: &mut [Node], index: usize, build| {
-        nodes[index].close_stdin();
-        assert!(nodes[index].exit().success());
-        nodes[index] = start(index, &addresses, build);
-    };
-    for index in 0..5 {
-        count_through(&mut nodes[index]);
-        replace(&mut nodes, index, Build::Current);
+        assert!(reply.ends_with(&format!("{{{}}}", self.total)), "{reply}");
     }
+
+    fn replace(&mut self, index: usize, build: Build) {
+        self.nodes[index].close_stdin();
+        assert!(self.nodes[index].exit().success());
+        self.nodes[index] = self.start(index, build);
+    }
+
+    fn crash(&mut self, index: usize, successor: Build) {
+        self.nodes.remove(index).kill();
+        self.nodes.insert(index, self.start(index, successor));
+    }
+}
+
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED_HOST, host.rs built against 0.1.3 or 0.1.5"]
+fn no_count_is_lost_in_an_upgrade_two_crashes_and_a_downgrade() {
+    if std::env::var_os(HOST_ENV).is_some() {
+        return host::main();
+    }
+    let mut hosts = Hosts::upgraded(HomeRequires::Any);
     for (index, successor) in [(4, Build::Released), (3, Build::Current)] {
-        count_through(&mut nodes[0]);
+        hosts.count_through(0);
         std::thread::sleep(SNAPSHOT_LAG);
-        nodes.remove(index).kill();
-        nodes.insert(index, start(index, &addresses, successor));
+        hosts.crash(index, successor);
     }
     for index in 0..4 {
-        replace(&mut nodes, index, Build::Released);
-        count_through(&mut nodes[4]);
+        hosts.replace(index, Build::Released);
+        hosts.count_through(4);
     }
+}
+
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED_HOST, host.rs built against 0.1.5"]
+fn with_a_majority_no_awaited_save_is_lost_in_an_upgrade_and_a_crash() {
+    let mut hosts = Hosts::upgraded(HomeRequires::Majority);
+    hosts.count_through(0);
+    hosts.crash(4, Build::Released);
+    hosts.count_through(4);
 }
