@@ -1,17 +1,19 @@
-//! What a failed server costs its players, after a crash and after a silent failure.
+//! What a failed server costs its players, after a crash and after a silent failure, and what it
+//! costs to confirm a save that survives it.
 //!
 //! `cargo bench -p headcount --all-features -- failover` runs each node as a process on loopback,
 //! and this process is one of the survivors. `SIGSTOP` stands for a silent failure. It needs Unix.
 
 use std::cell::Cell;
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use actix::{Actor, Context, Handler, Message};
+use actix::{Actor, Context, Handler, Message, ResponseFuture};
 use futures::StreamExt as _;
 use futures::future::join_all;
-use headcount::actors::{Actors, Calls, Here, Hosted};
+use headcount::actors::{Actors, Calls, Here, Hosted, Hosting};
 use headcount::{HomeRequires, MemberState, Node, Presence as _, Watching as _};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -21,45 +23,80 @@ use crate::measure::{median, subprocess};
 const VICTIM: &str = "victim";
 const ACTORS: usize = 1_000;
 const ROUNDS: usize = 3;
+const SAVES: usize = 1_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const ROUND_TIMEOUT: Duration = Duration::from_mins(2);
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Case {
     nodes: usize,
     is_silent: bool,
-    needs_majority: bool,
+    mode: Mode,
     detection_ms: u64,
+    /// Contains each node's `data_dir`.
+    directory: Option<PathBuf>,
 }
 
-struct Match;
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Mode {
+    Any,
+    Majority,
+    /// `majority`, with [`Hosted::EARLY_TAKEOVER`].
+    Early,
+}
+
+impl Mode {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Any => "any",
+            Self::Majority => "majority",
+            Self::Early => "majority, early",
+        }
+    }
+}
+
+struct Match<const EARLY: bool>(Here<Self>);
 
 #[derive(Message, Serialize, Deserialize)]
 #[rtype(result = "()")]
 struct Ping;
 
-impl Actor for Match {
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "bool")]
+struct Save;
+
+impl<const EARLY: bool> Actor for Match<EARLY> {
     type Context = Context<Self>;
 }
 
-impl Handler<Ping> for Match {
+impl<const EARLY: bool> Handler<Ping> for Match<EARLY> {
     type Result = ();
 
     fn handle(&mut self, _: Ping, _: &mut Context<Self>) {}
 }
 
-impl Hosted for Match {
+impl<const EARLY: bool> Handler<Save> for Match<EARLY> {
+    type Result = ResponseFuture<bool>;
+
+    fn handle(&mut self, _: Save, _: &mut Context<Self>) -> Self::Result {
+        let saved = self.0.save_and_wait();
+        Box::pin(async { saved.await.is_ok() })
+    }
+}
+
+impl<const EARLY: bool> Hosted for Match<EARLY> {
     type Saved = ();
     type Event = ();
 
     const REBALANCE: bool = false;
+    const EARLY_TAKEOVER: bool = EARLY;
 
     fn calls(calls: &mut Calls<Self>) {
-        calls.on::<Ping>("ping");
+        calls.on::<Ping>("ping").on::<Save>("save");
     }
 
-    fn begin(_: Here<Self>, _: Option<()>) -> Self {
-        Self
+    fn begin(here: Here<Self>, _: Option<()>) -> Self {
+        Self(here)
     }
 
     fn save(&self) {}
@@ -70,33 +107,42 @@ pub(crate) async fn run(args: &[String]) {
     if let [flag, name, case, seeds @ ..] = args
         && flag == "--serve"
     {
-        return serve(name, seeds, serde_json::from_str(case).expect("a case")).await;
+        return serve(name, seeds, &serde_json::from_str(case).expect("a case")).await;
     }
     println!("seconds from the failure, median of {ROUNDS} runs (the longest in parentheses)");
     println!(
-        "nodes  failure  home_requires  detection_time  entries gone  longest atomic  {ACTORS} actors answer"
+        "nodes  failure  home_requires    detection_time  entries gone  longest atomic  {ACTORS} actors answer"
     );
-    for (nodes, is_silent, needs_majority, detection_ms) in [
-        (3, false, false, 3_000),
-        (3, false, true, 3_000),
-        (3, true, true, 3_000),
-        (3, true, false, 3_000),
-        (3, true, false, 1_000),
-        (3, true, false, 400),
-        (30, false, false, 3_000),
-        (30, true, false, 3_000),
+    for (nodes, is_silent, mode, detection_ms) in [
+        (3, false, Mode::Any, 3_000),
+        (3, false, Mode::Early, 3_000),
+        (3, false, Mode::Majority, 3_000),
+        (3, true, Mode::Early, 3_000),
+        (3, true, Mode::Any, 3_000),
+        (3, true, Mode::Any, 1_000),
+        (3, true, Mode::Any, 400),
+        (30, false, Mode::Any, 3_000),
+        (30, true, Mode::Any, 3_000),
     ] {
-        report(Case {
+        let case = Case {
             nodes,
             is_silent,
-            needs_majority,
+            mode,
             detection_ms,
-        })
-        .await;
+            directory: None,
+        };
+        report(&case).await;
+    }
+    println!("\na call that awaits a save, among three nodes");
+    println!("home_requires  data_dir  median in us  saves a second, by {ACTORS} actors");
+    for mode in [Mode::Any, Mode::Majority] {
+        for has_disks in [false, true] {
+            report_saves(mode, has_disks).await;
+        }
     }
 }
 
-async fn report(case: Case) {
+async fn report(case: &Case) {
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
         let round = timeout(ROUND_TIMEOUT, measure_failover(case)).await;
@@ -108,46 +154,61 @@ async fn report(case: Case) {
         format!("{:.2} ({longest:.2})", median(times))
     });
     println!(
-        "{:5}  {:7}  {:13}  {:14}  {entries:12}  {atomic:14}  {actors}",
+        "{:5}  {:7}  {:15}  {:14}  {entries:12}  {atomic:14}  {actors}",
         case.nodes,
         if case.is_silent { "silent" } else { "kill -9" },
-        if case.needs_majority {
-            "majority"
-        } else {
-            "any"
-        },
+        case.mode.name(),
         format!("{} ms", case.detection_ms),
     );
 }
 
-async fn start(name: &str, seeds: &[String], case: Case) -> Node {
-    let requires = if case.needs_majority {
-        HomeRequires::Majority
-    } else {
-        HomeRequires::Any
+async fn start(name: &str, seeds: &[String], case: &Case) -> Node {
+    let requires = match case.mode {
+        Mode::Any => HomeRequires::Any,
+        Mode::Majority | Mode::Early => HomeRequires::Majority,
     };
-    let builder = Node::builder(name)
+    let mut builder = Node::builder(name)
         .listen("127.0.0.1:0")
         .seeds(seeds)
         .home_requires(requires)
         .detection_time(Duration::from_millis(case.detection_ms));
+    if let Some(directory) = &case.directory {
+        builder = builder.data_dir(directory.join(name));
+    }
     let node = builder.start().await.expect("a node");
     node.ready().await.expect("a ready node");
     node
 }
 
-fn matches(node: &Node) -> Actors<Match> {
+fn matches(node: &Node) -> Actors<Match<false>> {
     node.actors("match")
 }
 
+async fn host(node: &Node, case: &Case) -> Hosting {
+    let hosting = match case.mode {
+        Mode::Any | Mode::Majority => matches(node).host().await,
+        Mode::Early => node.actors::<Match<true>>("match").host().await,
+    };
+    hosting.expect("a host")
+}
+
+async fn create_matches(node: &Node) -> Vec<String> {
+    let matches = matches(node);
+    let ids: Vec<String> = (0..ACTORS).map(|id| id.to_string()).collect();
+    for created in join_all(ids.iter().map(|id| matches.create(id.clone()))).await {
+        created.expect("an actor");
+    }
+    ids
+}
+
 /// Runs a host that reports when the victim's player is gone. It ends with its standard input.
-async fn serve(name: &str, seeds: &[String], case: Case) {
+async fn serve(name: &str, seeds: &[String], case: &Case) {
     std::thread::spawn(|| {
         std::io::stdin().lines().for_each(drop);
         std::process::exit(0);
     });
     let node = start(name, seeds, case).await;
-    let _hosting = matches(&node).host().await.expect("a host");
+    let _hosting = host(&node, case).await;
     let presence = node.presence();
     let mut changes = presence.watch("online").await.expect("a watch");
     if name == VICTIM {
@@ -170,8 +231,8 @@ struct Server(Child);
 
 impl Server {
     /// Also returns the node's address.
-    fn start(name: &str, seeds: &[String], case: Case) -> (Self, String) {
-        let case = serde_json::to_string(&case).expect("JSON");
+    fn start(name: &str, seeds: &[String], case: &Case) -> (Self, String) {
+        let case = serde_json::to_string(case).expect("JSON");
         let mut command = subprocess("failover");
         command.args(["--serve", name, &case]).args(seeds);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -201,17 +262,14 @@ impl Drop for Server {
 
 /// Returns the time until the victim's entry is gone on all nodes, the longest atomic command, and
 /// the time until all of the victim's actors have answered.
-async fn measure_failover(case: Case) -> [Duration; 3] {
+async fn measure_failover(case: &Case) -> [Duration; 3] {
     // The victim starts first, so that it leads. It is the only host at first, and gets all actors.
     let (mut victim, address) = Server::start(VICTIM, &[], case);
     let seeds = [address];
     let node = start("observer", &seeds, case).await;
     let matches = matches(&node);
-    let ids: Vec<String> = (0..ACTORS).map(|id| id.to_string()).collect();
-    for created in join_all(ids.iter().map(|id| matches.create(id.clone()))).await {
-        created.expect("an actor");
-    }
-    let _hosting = matches.host().await.expect("a host");
+    let ids = create_matches(&node).await;
+    let _hosting = host(&node, case).await;
     let _others: Vec<Server> = (2..case.nodes)
         .map(|index| Server::start(&format!("n{index}"), &seeds, case).0)
         .collect();
@@ -220,7 +278,7 @@ async fn measure_failover(case: Case) -> [Duration; 3] {
     assert!(members.iter().all(|(_, state)| *state == MemberState::Up));
     assert_eq!(node.stats().presence.actors, 0, "the victim has them all");
     let is_leader = node.leader().is_some_and(|it| it.whole() == VICTIM);
-    assert_eq!(is_leader, case.needs_majority, "the victim leads");
+    assert_eq!(is_leader, case.mode != Mode::Any, "the victim leads");
 
     let presence = node.presence();
     let is_over = Cell::new(false);
@@ -263,4 +321,39 @@ async fn measure_failover(case: Case) -> [Duration; 3] {
     let (_, (entries, actors)) = tokio::join!(counting, failing);
     node.kill();
     [entries, longest.get(), actors]
+}
+
+/// Measures awaited saves on two hosts, of which one leads, through a third node.
+async fn report_saves(mode: Mode, has_disks: bool) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let case = Case {
+        nodes: 3,
+        is_silent: false,
+        mode,
+        detection_ms: 3_000,
+        directory: has_disks.then(|| directory.path().to_owned()),
+    };
+    let (_first, address) = Server::start(VICTIM, &[], &case);
+    let seeds = [address];
+    let _second = Server::start("second", &seeds, &case);
+    let node = start("observer", &seeds, &case).await;
+    sleep(Duration::from_secs(3)).await;
+    let (matches, ids) = (matches(&node), create_matches(&node).await);
+    let save = async |id: &String| {
+        let began = Instant::now();
+        assert_eq!(matches.get(id.clone()).ask(Save).await, Ok(true));
+        began.elapsed().as_secs_f64() * 1e6
+    };
+    let mut times = Vec::new();
+    for id in ids.iter().cycle().take(SAVES) {
+        times.push(save(id).await);
+    }
+    let began = Instant::now();
+    for _ in 0..ROUNDS {
+        join_all(ids.iter().map(save)).await;
+    }
+    let rate = (ROUNDS * ACTORS) as f64 / began.elapsed().as_secs_f64();
+    let (name, time) = (mode.name(), median(times));
+    println!("{name:13}  {has_disks:8}  {time:<12.0}  {rate:.0}");
+    node.kill();
 }
