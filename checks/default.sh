@@ -54,6 +54,7 @@ example_checks() {
     step "example: lobby" "$built/examples/lobby"
     step "example: seats" env HEADCOUNT_SIMULATION_SEEDS=1..3 "$built/examples/seats"
     step "example: seats, with a bug that must be found" fails "$built/examples/seats" --with-a-bug
+    step "example: trade" env HEADCOUNT_SIMULATION_SEEDS=1..3 "$built/examples/trade"
     step "example: who_is_here" "$built/examples/who_is_here"
     step "demo" "$built/headcount" demo --seconds 12
     if needs "the example of Socket.IO" node npm; then
