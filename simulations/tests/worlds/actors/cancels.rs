@@ -88,6 +88,25 @@ fn a_matchmaker_that_was_just_cut_off_confirms_no_cancellation() {
 }
 
 #[test]
+fn a_side_without_most_voters_confirms_no_cancellation() {
+    let simulation = simulation(1).nodes(5).configure(|it| {
+        it.home_requires = HomeRequires::Majority;
+        it.voters = ["n0", "n1", "n2"].map(String::from).into();
+    });
+    run_scenario(simulation, |world| {
+        queue(world, "n0", duel, "first").abort();
+        let party = queue(world, "n1", duel, "ann bob");
+        world.partition(&["n0", "n3", "n4"], &["n1", "n2"]);
+        let cancelling = spawn(world, "n0", async |node| {
+            node.matchmaking("arena").cancel("ann").await
+        });
+        let _matches = serve(world, "n2", ServerOptions::new("s"));
+        wait_for_task(world, party).unwrap();
+        assert_ne!(wait_for_task(world, cancelling), Ok(true));
+    });
+}
+
+#[test]
 fn cancelling_settles_the_assignment_of_a_ticket_whose_node_has_crashed() {
     for is_accepted_first in [false, true] {
         run(|world| {

@@ -78,10 +78,17 @@ pub(super) async fn commit(kind: &ActorKind, ticket: &str, offer: &Offer) -> boo
     if written.is_err() {
         return false;
     }
-    if let Ok(true) = timeout(CONFIRMATION_TIMEOUT, store.confirm_replication()).await {
+    // With `majority` only the log decides, because all reachable nodes may be a minority.
+    if !kind.services.requires_majority()
+        && timeout(CONFIRMATION_TIMEOUT, store.confirm_replication()).await == Ok(true)
+    {
         return true;
     }
     // One silent node must not hold up all cancellations.
     let swap = store.compare_and_set_ex(&key, Some(record.as_bytes()), &record, TTL_SECS);
+    if kind.services.requires_majority() {
+        // A round on slow disks may take longer, and `home_wait` limits it.
+        return swap.await == Ok(true);
+    }
     matches!(timeout(CONFIRMATION_TIMEOUT, swap).await, Ok(Ok(true)))
 }
