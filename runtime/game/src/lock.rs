@@ -5,14 +5,18 @@
 //!
 //! Callers that find the lock taken wait in a [queue](super::wait_queue), in which an entry counts
 //! only while its node's lease exists. An uncontended lock writes nothing to the queue.
+//!
+//! With `any`, an acquisition whose reply is lost in a partition can run on both sides. The holder
+//! releases its own side's copy, and the heal brings back the other. So a node that has used locks
+//! watches them, and releases each of its values that no [`Lock`] holds.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use headcount_cluster::executor::{sleep, timeout};
-use headcount_presence::{Error, TryAgain};
+use headcount_presence::{Error, TryAgain, Watch, WatchEvent};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -22,6 +26,11 @@ use crate::wait_queue::{QueueEntry, WaitQueue, Wakeups};
 
 /// How long an attempt with an unknown outcome may still turn out to have acquired the lock.
 const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_mins(1);
+
+const KEY_PREFIX: &str = "headcount:lock:1:";
+
+/// How many changes to locks are queued. Beyond it, the node scans all its keys for locks.
+const MAX_QUEUED_CHANGES: usize = 65_536;
 
 /// A cluster-wide lock, held until this value is dropped or the node is gone.
 ///
@@ -114,6 +123,8 @@ impl Lock {
             services.unique_token(),
             services.me.as_str()
         );
+        watch_for_orphans(services);
+        services.locks.lock().values.insert(value.clone());
         // Create the guard first, so that it releases the lock if the caller cancels this future.
         let mut lock = Self {
             services: Arc::clone(services),
@@ -151,6 +162,7 @@ impl Drop for Lock {
             std::mem::take(&mut self.key),
             std::mem::take(&mut self.value),
         );
+        services.locks.lock().values.remove(&value);
         let is_outcome_known = self.is_outcome_known;
         self.services.threads.node.spawn(async move || {
             let mut backoff = RETRY_BACKOFF;
@@ -162,19 +174,60 @@ impl Drop for Lock {
                 };
                 let _ = timeout(LATE_OUTCOME_TIMEOUT, visible).await;
             }
-            // Home nodes older than 0.1.3 do not make the next holder wait for this holder's
-            // writes.
-            services.store.wait_for_replication().await;
-            while has_value(&services, &key, &value)
-                && services
-                    .store
-                    .compare_and_set(&key, Some(value.as_bytes()), None)
-                    .await
-                    .is_err()
-            {
-                sleep(backoff.next_span()).await;
-            }
+            release(&services, &key, &value).await;
         });
+    }
+}
+
+async fn release(services: &NodeServices, key: &str, value: &str) {
+    // Home nodes older than 0.1.3 do not make the next holder wait for this holder's writes.
+    services.store.wait_for_replication().await;
+    let (store, mut backoff) = (&services.store, RETRY_BACKOFF);
+    while has_value(services, key, value)
+        && (store
+            .compare_and_set(key, Some(value.as_bytes()), None)
+            .await)
+            .is_err()
+    {
+        sleep(backoff.next_span()).await;
+    }
+}
+
+/// Starts [`release_orphans`] once. Beyond `max_watches`, the next acquisition tries again.
+fn watch_for_orphans(services: &Arc<NodeServices>) {
+    let (mut locks, prefix) = (services.locks.lock(), KEY_PREFIX.as_bytes());
+    if !locks.is_watched
+        && !services.requires_majority()
+        && let Ok(watch) = (services.store).watch_prefix_with_queue(prefix, MAX_QUEUED_CHANGES)
+    {
+        locks.is_watched = true;
+        let weak = Arc::downgrade(services);
+        (services.threads.node).spawn(async move || release_orphans(weak, watch).await);
+    }
+}
+
+/// Releases each value of this node that appears although no [`Lock`] holds it.
+async fn release_orphans(services: Weak<NodeServices>, mut watch: Watch) {
+    while let Some(event) = watch.recv().await
+        && let Some(services) = services.upgrade()
+    {
+        let changes = match event {
+            WatchEvent::Change(change) => vec![change],
+            _ => watch.current().unwrap_or_default(),
+        };
+        for change in changes {
+            let [key, value] = [change.key, change.new.unwrap_or_default()]
+                .map(|it| String::from_utf8_lossy(&it).into_owned());
+            if value
+                .split(' ')
+                .nth(1)
+                .is_some_and(|it| services.is_own_token(it))
+                && !services.locks.lock().values.contains(&value)
+            {
+                let owner = Arc::clone(&services);
+                (services.threads.node).spawn(async move || release(&owner, &key, &value).await);
+            }
+        }
     }
 }
 
@@ -299,7 +352,7 @@ fn final_outcome(attempt: Result<Option<Lock>, Error>) -> Option<Result<Lock, Er
 }
 
 fn lock_key(name: &str) -> String {
-    format!("headcount:lock:1:{name}")
+    format!("{KEY_PREFIX}{name}")
 }
 
 fn queue_key(name: &str) -> String {

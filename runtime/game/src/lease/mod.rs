@@ -46,6 +46,14 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type SharedInstances = BTreeMap<(TypeId, String), Weak<dyn Any + Send + Sync>>;
 
+/// The locks that this node holds or is acquiring.
+#[derive(Default)]
+pub(crate) struct HeldLocks {
+    pub(crate) values: BTreeSet<String>,
+    /// Whether a task releases this node's other values.
+    pub(crate) is_watched: bool,
+}
+
 pub struct NodeServices {
     pub(crate) me: NodeId,
     pub(crate) store: Store,
@@ -67,6 +75,7 @@ pub struct NodeServices {
     /// The escaped kinds of which this node has offered game servers.
     pub(crate) offered_kinds: Mutex<BTreeSet<String>>,
     pub(crate) deadlock_logged_at: Mutex<Option<Instant>>,
+    pub(crate) locks: Mutex<HeldLocks>,
     pub actor_count: AtomicUsize,
     pub snapshot_bytes: AtomicU64,
     /// The snapshots that this node stores as a backup node.
@@ -109,6 +118,7 @@ impl NodeServices {
             kind_counters: Mutex::default(),
             offered_kinds: Mutex::default(),
             deadlock_logged_at: Mutex::default(),
+            locks: Mutex::default(),
             actor_count: AtomicUsize::new(0),
             snapshot_bytes: AtomicU64::new(0),
             initial_origin: me.origin(),
@@ -203,6 +213,11 @@ impl NodeServices {
             sleep(backoff.next_span()).await;
         }
         !self.leaving.is_cancelled()
+    }
+
+    /// Whether [`unique_token`](Self::unique_token) has returned this in this process.
+    pub(crate) fn is_own_token(&self, token: &str) -> bool {
+        token.starts_with(&format!("{:016x}", self.initial_origin.0))
     }
 
     pub(crate) fn requires_majority(&self) -> bool {

@@ -95,6 +95,24 @@ fn an_acquire_cancelled_at_any_step_leaves_the_lock_free() {
     });
 }
 
+/// A heal does this if the acquisition has also run on the other side.
+#[test]
+fn a_released_lock_that_comes_back_is_released_again() {
+    run_default(|world| {
+        let held = hold(world, "n0");
+        world.run_for(secs(1));
+        let copy = value(world, "n1", "headcount:lock:1:boss").unwrap();
+        drop(held);
+        world.run_for(secs(1));
+        world
+            .node("n1")
+            .immediate()
+            .set("headcount:lock:1:boss", copy)
+            .unwrap();
+        let _next = hold(world, "n1");
+    });
+}
+
 /// Waits for the lock, and appends a mark to a string while it holds the lock.
 fn spawn_waiter(world: &mut World, node: &str, mark: char) -> JoinHandle<()> {
     let task = spawn(world, node, async move |node| {
