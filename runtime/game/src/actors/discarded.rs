@@ -48,7 +48,8 @@ pub(super) fn keep(
         return;
     }
     let outcome = if !has_history(snapshot) {
-        "It had saved no change".to_owned()
+        "This node has no saved change of it; ACTORS CONFLICTS shows any that others have kept"
+            .to_owned()
     } else if !has_room(&kind.services, snapshot.len()) {
         "Memory is too full to keep its snapshot".to_owned()
     } else {
