@@ -11,7 +11,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, ActorFutureExt as _, AsyncContext, Context, StreamHandler, WrapFuture as _};
+use actix::{
+    Actor, ActorFutureExt as _, AsyncContext, Context, Message, StreamHandler, WrapFuture as _,
+};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use headcount_cluster::codec::CodecError;
@@ -25,7 +27,11 @@ use crate::core::replication::readiness::ReadyBy;
 use crate::core::{State, StateEvent};
 use crate::handle::Shared;
 use crate::log;
+use crate::parsed_command::Command;
+use crate::presences::{CountUpdate, Diff};
+use crate::pubsub::Event;
 use crate::pubsub::direct::DirectEvent;
+use crate::reply::Reply;
 
 /// How often expiry is processed. Readers do not depend on it: they hide expired keys immediately.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
@@ -386,6 +392,23 @@ impl Actor for PresenceActor {
         context.run_interval(TICK_INTERVAL, Self::start_work);
         self.schedule_gossip(context);
     }
+}
+
+// The messages of `PresenceService` and its recipients. Only this crate can implement the trait.
+impl Message for Command {
+    type Result = crate::Result<Reply>;
+}
+
+impl Message for Event {
+    type Result = ();
+}
+
+impl Message for Diff {
+    type Result = ();
+}
+
+impl Message for CountUpdate {
+    type Result = ();
 }
 
 /// The core may have something to send.

@@ -216,6 +216,15 @@ pub enum Error {
         /// The name of one such voter.
         node: String,
     },
+    /// A page of presences was requested with no players, or with too many.
+    #[error(
+        "ERR the size of a page must be from 1 to {limit} players; read a larger topic in several \
+         pages"
+    )]
+    InvalidPageSize {
+        /// The largest size.
+        limit: usize,
+    },
 }
 
 impl Error {

@@ -3,6 +3,7 @@
 //! It is a type of its own, so that a call that waits only once the cluster has a second node does
 //! not compile.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,7 +18,9 @@ use crate::pubsub::interest::SubscriptionKind;
 use crate::pubsub::message::MIN_SHARED_BYTES;
 use crate::pubsub::{Delivery, Subscription};
 use crate::reply::Ttl;
-use crate::track::{PresenceDiffs, Presences, Tracked, Tracking};
+use crate::track::{
+    CountUpdates, PresenceCount, PresenceDiffs, PresencePage, Presences, Present, Tracked, Tracking,
+};
 use crate::values::Values;
 use crate::watch::{Watch, Watching};
 
@@ -118,8 +121,13 @@ impl ImmediatePresence {
     }
 
     fn execute<T>(&self, command: impl Future<Output = T>) -> T {
-        let reply = self.with_priority(|| command.now_or_never());
-        reply.expect("a local command without acknowledgement completes immediately")
+        let mut command = pin!(command);
+        // A command is pending only between the steps that build the presence index.
+        loop {
+            if let Some(reply) = self.with_priority(|| command.as_mut().now_or_never()) {
+                return reply;
+            }
+        }
     }
 
     fn with_priority<T>(&self, call: impl FnOnce() -> T) -> T {
@@ -171,5 +179,11 @@ impl ImmediatePresence {
         presences(topic: impl Arg) -> Presences;
         shared_presences(topic: impl Arg) -> Arc<Presences>;
         watch_presences(topic: impl Arg) -> PresenceDiffs;
+        presence_count(topic: impl Arg) -> PresenceCount;
+        presences_of(topic: impl Arg, key: impl Arg) -> Vec<Present>;
+        presence_page(topic: impl Arg, after: Option<&[u8]>, size: usize) -> PresencePage;
+        topics_of(key: impl Arg) -> Vec<Bytes>;
+        presence_counts(prefix: impl Arg) -> Vec<PresenceCount>;
+        watch_presence_counts(prefix: impl Arg) -> CountUpdates;
     }
 }

@@ -28,9 +28,9 @@
 //! - `consensus/`: the log entries and messages of Raft
 //! - `wire`: frames; `outbox/`: the send queue for each peer
 //! - `journal`: the records that a node persists
+//! - `presences/`: how tracked sessions are stored as entries, and indexed
 //! - `store/`: keys and entries, their visibility to readers, and change notifications
 //! - `origin/`: per-origin operation streams, their logs, and causal buffering
-//! - `presences/`: how tracked sessions are stored as entries
 //! - [`core`]: the state machine that combines the above
 //! - [`api`]: the command trait; [`tokenizer`], [`parsed_command`]: commands parsed from text
 //! - `log`: log messages
@@ -119,7 +119,11 @@ pub mod internal {
     pub use crate::hot_names::READS_PER_SAMPLE;
     pub use crate::message_id::StreamId;
     pub use crate::notification_flags::NotificationFlags;
-    pub use crate::presences::keys::client_presence_location;
+    pub use crate::presences::keys::{
+        COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX, client_presence_location, session_field,
+        topic_key,
+    };
+    pub use crate::presences::presences_from_fields;
     pub use crate::pubsub::glob::matches;
     pub use crate::pubsub::listener::{ListenerMessage, MessageListener, SHARD_PREFIX};
     pub use crate::pubsub::subscription_registry::SubscriptionId;
@@ -151,6 +155,9 @@ pub use parsed_command::Command;
 pub use pubsub::{Event, Subscribers, Subscription};
 pub use reply::{Reply, Ttl, Type};
 pub use stats::Stats;
-pub use track::{Diff, PresenceDiffs, PresenceRef, Presences, Present, Tracked, Tracking};
+pub use track::{
+    CountUpdate, CountUpdates, Diff, PresenceCount, PresenceDiffs, PresencePage, PresenceRef,
+    Presences, Present, Tracked, Tracking,
+};
 pub use values::Values;
 pub use watch::{Author, Change, ChangeKind, Watch, WatchEvent, Watching};

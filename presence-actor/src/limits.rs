@@ -55,6 +55,9 @@ pub const MAX_INTERRUPTION: Duration = Duration::from_secs(40);
 /// once. Beyond it they get a gap: describing millions of changes would stall the node.
 pub const MAX_WATCHED_ENTRIES: usize = 100_000;
 
+/// Most players in one page of presences, which is read in one lock acquisition.
+pub const MAX_PAGE_PLAYERS: usize = 10_000;
+
 /// Maximum length of a counter's field name. Removing a counter repeats the name for each node that
 /// incremented it.
 pub const MAX_COUNTED_FIELD_BYTES: usize = 64 * 1024;

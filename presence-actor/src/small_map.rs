@@ -25,7 +25,7 @@ type Split<K, V> = fn(&(K, V)) -> (&K, &V);
 pub(crate) type Iter<'a, K, V> =
     Counted<Chain<Map<slice::Iter<'a, (K, V)>, Split<K, V>>, btree_map::Iter<'a, K, V>>>;
 
-impl<K: Ord + Copy, V> SmallMap<K, V> {
+impl<K: Ord, V> SmallMap<K, V> {
     pub(crate) fn len(&self) -> usize {
         self.small.len() + self.large.len()
     }
@@ -59,7 +59,10 @@ impl<K: Ord + Copy, V> SmallMap<K, V> {
     }
 
     /// The entries after `key`, or all entries for `None`.
-    pub(crate) fn after(&self, key: Option<K>) -> impl Iterator<Item = (&K, &V)> {
+    pub(crate) fn after(&self, key: Option<K>) -> impl Iterator<Item = (&K, &V)>
+    where
+        K: Copy,
+    {
         let start = self.small.partition_point(|(known, _)| Some(*known) <= key);
         let large = self
             .large
@@ -67,8 +70,18 @@ impl<K: Ord + Copy, V> SmallMap<K, V> {
         work::counted(self.small[start..].iter().map(split).chain(large))
     }
 
+    /// The entries from `key` on.
+    pub(crate) fn starting_at(&self, key: &K) -> impl Iterator<Item = (&K, &V)> + use<'_, K, V> {
+        let start = self.small.partition_point(|(known, _)| known < key);
+        let small = self.small[start..].iter().map(split);
+        work::counted(small.chain(self.large.range(key..)))
+    }
+
     /// The entries in a range of keys, which may be inverted.
-    pub(crate) fn range(&self, keys: Range<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+    pub(crate) fn range(&self, keys: Range<K>) -> impl DoubleEndedIterator<Item = (&K, &V)>
+    where
+        K: Copy,
+    {
         let keys = keys.start..keys.end.max(keys.start);
         let index = |key: K| self.small.partition_point(|(known, _)| *known < key);
         let small = &self.small[index(keys.start)..index(keys.end)];
@@ -142,7 +155,7 @@ impl<K, V> Default for SmallMap<K, V> {
     }
 }
 
-impl<'a, K: Ord + Copy, V> IntoIterator for &'a SmallMap<K, V> {
+impl<'a, K: Ord, V> IntoIterator for &'a SmallMap<K, V> {
     type Item = (&'a K, &'a V);
     type IntoIter = Iter<'a, K, V>;
 
@@ -173,6 +186,7 @@ mod tests {
                 }
                 prop_assert!(map.iter().eq(&model) && map.iter().rev().eq(model.iter().rev()));
                 prop_assert!(map.after(None).eq(&model) && map.after(Some(key)).eq(model.range(key + 1..)));
+                prop_assert!(map.starting_at(&key).eq(model.range(key..)));
                 prop_assert!(map.range(3..key).eq(model.range(3..key.max(3))));
                 prop_assert_eq!((map.len(), map.get(&key)), (model.len(), model.get(&key)));
                 prop_assert_eq!(map.first_key_value(), model.first_key_value());

@@ -291,6 +291,7 @@ impl State {
     /// Does one bounded slice of background work. Returns whether more remains.
     pub fn work(&mut self, now: WallMs) -> bool {
         self.work_on_backlog(now);
+        self.replica.sweep_presences(self.batch_sizes.slice_entries);
         self.replica
             .purge_gone_entries(self.batch_sizes.slice_entries);
         self.end_expired_clients(now);
@@ -301,6 +302,7 @@ impl State {
         let due = self.keyspace.deadlines.is_due(now) || self.has_atomic_work(now);
         due || self.has_backlog()
             || !self.pending_purge.is_empty()
+            || !self.keyspace.watches.presences.sweeps.is_empty()
             || self.has_expired_client(now)
             || self.snapshot_loader.is_merging()
     }

@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use headcount_cluster::executor;
 use headcount_cluster::link::direct_write::DirectWriter;
 use headcount_cluster::{Origin, WallClock, WallMs};
@@ -24,6 +23,7 @@ use crate::blob::Blob;
 use crate::core::State;
 use crate::histogram::Histogram;
 use crate::message_id::MessageId;
+use crate::store::presence_watches::PresenceSelector;
 
 /// How many times a writer tries the lock before it blocks.
 const LOCK_ATTEMPTS: u32 = 4;
@@ -52,8 +52,8 @@ pub struct Shared {
     /// When subscribers on this node first saw each branch that a partition has left in a history,
     /// by the history's key and the branch's last message.
     pub(crate) history_branches: Mutex<BTreeMap<(Blob, MessageId), MessageId>>,
-    /// What the diff streams of each presence topic share, by its key. `track` defines the type.
-    pub(crate) watched_topics: Mutex<BTreeMap<Bytes, Weak<dyn Any + Send + Sync>>>,
+    /// What the streams of each presence topic or prefix share. `track` defines the types.
+    pub(crate) presence_feeds: Mutex<BTreeMap<PresenceSelector, Weak<dyn Any + Send + Sync>>>,
     /// How long atomic commands waited, unless this node could execute them at once.
     pub atomic_waits: Histogram,
 }
@@ -80,7 +80,7 @@ impl Shared {
             direct_writers: Mutex::default(),
             progress: watch::Sender::new(()),
             history_branches: Mutex::default(),
-            watched_topics: Mutex::default(),
+            presence_feeds: Mutex::default(),
             atomic_waits: Histogram::default(),
         })
     }

@@ -9,13 +9,18 @@ use crate::limits::Limits;
 /// The prefix of every topic's key.
 pub(crate) const KEY_PREFIX: &[u8] = b"headcount:presence:";
 
+/// The channel on which the Redis port and the console send a topic's diffs.
+pub const DIFFS_CHANNEL_PREFIX: &[u8] = KEY_PREFIX;
+/// The channel on which they send the counts of the topics with a prefix.
+pub const COUNTS_CHANNEL_PREFIX: &[u8] = b"headcount:presence-counts:";
+
 /// The key of a topic's entries.
-pub(crate) fn topic_key(topic: &[u8]) -> Bytes {
+pub fn topic_key(topic: &[u8]) -> Bytes {
     [KEY_PREFIX, topic].concat().into()
 }
 
 /// The field of a session that is tracked under a key.
-pub(crate) fn session_field(reference: PresenceRef, key: &[u8]) -> Bytes {
+pub fn session_field(reference: PresenceRef, key: &[u8]) -> Bytes {
     [reference.to_string().as_bytes(), key].concat().into()
 }
 

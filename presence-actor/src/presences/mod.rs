@@ -1,13 +1,18 @@
-//! Storage format of tracked sessions.
+//! Storage format of tracked sessions, their public types, and their index.
 //!
 //! A topic is a hash whose key is `headcount:presence:` followed by the topic's name, which may
 //! contain any bytes. Each tracked session is one field: the 32 digits of its [`PresenceRef`],
 //! followed by the tracking key that the application gave it, such as a user id. The value is its
 //! metadata. Keys that begin with `headcount:presence:` are reserved.
 
+pub(crate) mod index;
+mod json;
 pub(crate) mod keys;
+mod query_results;
 mod topic_copy;
 mod types;
 
+pub use self::query_results::{CountUpdate, PresenceCount, PresencePage};
 pub(crate) use self::topic_copy::TopicCopy;
+pub use self::topic_copy::presences_from_fields;
 pub use self::types::{Diff, PresenceRef, Presences, Present};

@@ -101,6 +101,15 @@ impl TopicCopy {
     }
 }
 
+/// The sessions in a topic's hash, as another backend has read it. They have no node.
+pub fn presences_from_fields(fields: &[(Bytes, Bytes)]) -> Presences {
+    let mut copy = TopicCopy::with_capacity(fields.len());
+    for (field, meta) in fields {
+        copy.add(field, meta, None, || None);
+    }
+    copy.presences()
+}
+
 impl CopiedSession<'_> {
     fn to_present(&self) -> Present {
         Present {

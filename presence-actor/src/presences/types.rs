@@ -5,7 +5,10 @@ use std::fmt;
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin};
+use serde::Serialize;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::json;
 
 /// The identifier of a tracked session: unique in the cluster, and stable while the session is
 /// tracked. Identifiers sort by node, then by age, except those of Redis clients.
@@ -16,8 +19,11 @@ impl PresenceRef {
     /// The length of the text form.
     pub(crate) const DIGITS: usize = 32;
 
+    pub(crate) const MIN: Self = Self(0);
+
     /// The identifier of the session whose entry was first written by operation `seq` of `origin`.
-    pub(crate) fn new(origin: Origin, seq: u64) -> Self {
+    #[doc(hidden)]
+    pub fn new(origin: Origin, seq: u64) -> Self {
         Self(u128::from(origin.0) << 64 | u128::from(seq))
     }
 
@@ -57,8 +63,8 @@ impl fmt::Debug for PresenceRef {
 pub struct Present {
     /// The session's identifier.
     pub reference: PresenceRef,
-    /// The node on which it is tracked; `None` for a presence without a cluster, and for one of a
-    /// Redis client, which may reconnect to any node.
+    /// The node on which it is tracked; `None` without a cluster, on the Redis backend, and for a
+    /// client of the Redis port, which may reconnect to any node.
     pub node: Option<NodeId>,
     /// Application-defined metadata, for example a name or a status.
     pub meta: Bytes,
@@ -84,20 +90,71 @@ pub type Presences = BTreeMap<Bytes, Vec<Present>>;
 /// A session that joined and left between two diffs is not reported. One whose metadata was
 /// [updated](crate::Tracked::update) appears in `leaves` with the old metadata and in `joins` with
 /// the new.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+///
+/// # JSON
+/// A diff is serialized as the Redis port sends it. To send a whole list, convert it to a diff.
+///
+/// ```
+/// # use headcount_presence::{Diff, LocalPresence, Tracking};
+/// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+/// let presence = LocalPresence::new();
+/// let alice = presence.track("room:1", "alice", "level 7").await?;
+/// let list = Diff::from(presence.presences("room:1").await?);
+/// assert_eq!(serde_json::json!(list), serde_json::json!({
+///     "arrived": ["alice"],
+///     "gone": [],
+///     "joins": { "alice": [{ "meta": "level 7", "reference": alice.reference().to_string() }] },
+///     "leaves": {},
+///     "snapshot": true,
+/// }));
+/// # Ok::<(), headcount_presence::Error>(())
+/// # }).unwrap();
+/// ```
+#[derive(Debug, Clone, Default, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Diff {
-    /// Sessions that joined. Their key may already have had other sessions.
-    pub joins: Presences,
-    /// Sessions that left. Their key may still have other sessions.
-    pub leaves: Presences,
     /// Keys that had no session and now have one, in byte order.
+    #[serde(serialize_with = "json::texts")]
     pub arrived: Vec<Bytes>,
     /// Keys that had a session and now have none, in byte order.
+    #[serde(serialize_with = "json::texts")]
     pub gone: Vec<Bytes>,
+    /// Sessions that joined. Their key may already have had other sessions.
+    #[serde(serialize_with = "json::presences")]
+    pub joins: Presences,
+    /// Sessions that left. Their key may still have other sessions.
+    #[serde(serialize_with = "json::presences")]
+    pub leaves: Presences,
+    #[serde(rename = "snapshot")]
+    pub(crate) is_snapshot: bool,
+}
+
+/// Compares the changes only, so that a first diff equals a later one with the same joins.
+impl PartialEq for Diff {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.arrived, &self.gone, &self.joins, &self.leaves)
+            == (&other.arrived, &other.gone, &other.joins, &other.leaves)
+    }
+}
+
+/// A whole list, in the form of a stream's first diff.
+impl From<Presences> for Diff {
+    fn from(presences: Presences) -> Self {
+        Self {
+            arrived: presences.keys().cloned().collect(),
+            joins: presences,
+            is_snapshot: true,
+            ..Self::default()
+        }
+    }
 }
 
 impl Diff {
+    /// Whether it lists the whole topic, as the first diff of a stream does.
+    pub fn is_snapshot(&self) -> bool {
+        self.is_snapshot
+    }
+
     /// Whether no session joined, left or changed its metadata. If so, `arrived` and `gone` are
     /// empty too.
     pub fn is_empty(&self) -> bool {

@@ -60,6 +60,21 @@ impl Subscribers {
         on_added: impl FnOnce(bool) -> R,
     ) -> Result<(Subscription, R)> {
         self.limits.check_topic(name)?;
+        self.subscribe_reserved(kind, name, handle_id, session, on_added)
+    }
+
+    /// Like [`subscribe`](Self::subscribe), for a name that the backend itself has chosen.
+    ///
+    /// # Errors
+    /// [`Error::TooMany`](crate::Error::TooMany).
+    pub fn subscribe_reserved<R>(
+        self: &Arc<Self>,
+        kind: SubscriptionKind,
+        name: &[u8],
+        handle_id: u64,
+        session: u32,
+        on_added: impl FnOnce(bool) -> R,
+    ) -> Result<(Subscription, R)> {
         let mut topics = self.topics.lock();
         self.limits.check_subscriptions(topics.count())?;
         let is_first = topics.subscribers(kind, name) == 0;

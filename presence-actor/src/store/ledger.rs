@@ -148,19 +148,6 @@ impl Ledger {
         locations.map(|(location, _)| location).collect()
     }
 
-    /// All locations of the entries of an origin's selected owners.
-    pub(crate) fn locations_of(
-        &self,
-        origin: OriginIx,
-        is_selected: impl Fn(Owner) -> bool,
-    ) -> impl Iterator<Item = (Blob, OwnedSlot)> {
-        self.owned
-            .owners(origin)
-            .filter(move |owner| is_selected(*owner))
-            .flat_map(move |owner| self.owned.locations(origin, owner))
-            .map(|(location, _)| location)
-    }
-
     /// The keys in which the selected origins have ephemeral entries, at least once for each owner.
     /// Does not visit every entry.
     pub(crate) fn keys_owned_by(
@@ -189,7 +176,6 @@ impl Ledger {
     }
 
     /// Where each owner's entries are.
-    #[cfg(test)]
     pub(crate) fn owned(&self) -> &OwnerIndex {
         &self.owned
     }

@@ -21,6 +21,7 @@ pub(crate) mod list;
 pub(crate) mod memory_cost;
 mod owner_counts;
 pub(crate) mod owner_index;
+pub(crate) mod presence_watches;
 pub(crate) mod register;
 pub(crate) mod scan;
 pub(crate) mod set;

@@ -9,11 +9,13 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, btree_map};
+use std::ops::Bound::{Excluded, Unbounded};
 
 use super::memory_cost;
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner};
 use crate::element::ElementKey;
+use crate::presences::keys::KEY_PREFIX;
 
 /// The location of an ephemeral entry within its key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +26,14 @@ pub(crate) enum OwnedSlot {
     /// Boxed, because an element's key is larger than the other variants and elements are rarely
     /// ephemeral.
     Element(Box<ElementKey>),
+}
+
+/// The entry of a tracked session.
+#[derive(Debug, Clone)]
+pub(crate) struct PresenceLocation {
+    owner: Owner,
+    pub(crate) hash_key: Blob,
+    pub(crate) field: Blob,
 }
 
 /// The locations of all owners' entries.
@@ -44,6 +54,8 @@ struct Group {
     key: Blob,
     /// Stored here and not with each name, which keeps a [`Name`] as small as a [`Blob`].
     is_set: bool,
+    /// Whether the key is a presence topic. A scan so avoids a cache miss for each key.
+    is_topic: bool,
 }
 
 /// A slot within its [`Group`].
@@ -146,6 +158,49 @@ impl OwnerIndex {
         })
     }
 
+    /// The locations of the entries of an origin's selected owners, with or without those in presence
+    /// topics.
+    pub(crate) fn locations_of(
+        &self,
+        origin: OriginIx,
+        is_selected: impl Fn(Owner) -> bool,
+        includes_topics: bool,
+    ) -> impl Iterator<Item = (Blob, OwnedSlot)> {
+        let (first, _) = Group::of(origin, Owner::SHARED, b"", OwnedSlot::String);
+        let groups = self.groups.range(first..);
+        groups
+            .take_while(move |(group, _)| group.origin == origin)
+            .filter(move |(group, _)| {
+                (includes_topics || !group.is_topic) && is_selected(group.owner)
+            })
+            .flat_map(|(group, names)| {
+                (names.iter()).map(|(name, _)| (group.key.clone(), group.slot(name)))
+            })
+    }
+
+    /// An origin's tracked sessions after a location, or from the start for `None`.
+    pub(crate) fn presences_after(
+        &self,
+        origin: OriginIx,
+        last: Option<&PresenceLocation>,
+    ) -> impl Iterator<Item = PresenceLocation> {
+        let (owner, key) = last.map_or((Owner::SHARED, &[][..]), |it| (it.owner, &it.hash_key));
+        let (first, _) = Group::of(origin, owner, key, OwnedSlot::String);
+        let groups = self.groups.range(first..);
+        groups
+            .take_while(move |(group, _)| group.origin == origin)
+            .filter(|(group, _)| group.is_topic && !group.is_set)
+            .flat_map(move |(group, names)| {
+                let last = last.filter(|it| it.owner == group.owner && it.hash_key == group.key);
+                let fields = names.fields_after(last.map(|it| &it.field));
+                fields.map(|field| PresenceLocation {
+                    owner: group.owner,
+                    hash_key: group.key.clone(),
+                    field: field.clone(),
+                })
+            })
+    }
+
     fn groups(&self, origin: OriginIx, owner: Owner) -> impl Iterator<Item = (&Group, &Names)> {
         let (first, _) = Group::of(origin, owner, b"", OwnedSlot::String);
         self.groups
@@ -162,6 +217,7 @@ impl Group {
             owner,
             key: key.into(),
             is_set: matches!(slot, OwnedSlot::Member(_)),
+            is_topic: key.starts_with(KEY_PREFIX),
         };
         let name = match slot {
             OwnedSlot::String => Name::String,
@@ -195,6 +251,19 @@ impl Names {
             Self::Many(names) => (None, Some(names.iter())),
         };
         one.into_iter().chain(many.into_iter().flatten())
+    }
+
+    fn fields_after(&self, last: Option<&Blob>) -> impl Iterator<Item = &Blob> + use<'_> {
+        let last = last.cloned().map_or(Name::String, Name::MemberOrField);
+        let (one, many) = match self {
+            Self::One(name, _) => (Some(name).filter(|name| **name > last), None),
+            Self::Many(names) => (None, Some(names.range((Excluded(last), Unbounded)))),
+        };
+        let many = many.into_iter().flatten().map(|(name, _)| name);
+        one.into_iter().chain(many).filter_map(|name| match name {
+            Name::MemberOrField(field) => Some(field),
+            Name::String | Name::Element(_) => None,
+        })
     }
 
     fn add(&mut self, name: Name) {

@@ -6,7 +6,8 @@
 //! anything invisible. Code that is about to change a watched key first *touches* it, which records
 //! the affected slots (`before_image.rs`) for comparison afterwards. Watched keys are not copied,
 //! so watching a million keys costs nothing until they change, and a change costs only what it
-//! touches. Without watchers the overhead is a single check.
+//! touches. Without watchers the overhead is a single check. Readers of presence topics are
+//! served more cheaply, by `presence_watches`.
 //!
 //! Invariant: by the time the core has finished processing an input, every touched key has been
 //! reported. Watchers then agree with readers, except that a key's expiry may not have been
@@ -23,10 +24,12 @@ use super::before_image::{BeforeImage, WatchedSlot};
 use super::change::{Change, WatchEvent};
 use super::key_state::KeyState;
 use super::owner_index::OwnedSlot;
+use super::presence_watches::PresenceWatches;
 use crate::blob::Blob;
 use crate::element::ElementKey;
 use crate::limits::MAX_WATCHED_ENTRIES;
 use crate::op::Action;
+use crate::presences::keys::KEY_PREFIX;
 use crate::pubsub::Mailbox;
 use crate::segmented_map::SegmentedMap;
 
@@ -53,6 +56,11 @@ impl Selector {
             Self::Key(name) => **name == *key,
             Self::Prefix(prefix) => key.starts_with(prefix),
         }
+    }
+
+    /// Whether it may cover the key of a presence topic.
+    fn covers_topics(&self) -> bool {
+        self.bytes().starts_with(KEY_PREFIX) || self.covers(KEY_PREFIX)
     }
 }
 
@@ -90,6 +98,9 @@ pub(crate) struct Watches {
     /// How many of the prefixes have this length: a key is looked up once for each.
     lengths: BTreeMap<usize, usize>,
     count: usize,
+    /// How many watchers may observe presence topics.
+    topic_watchers: usize,
+    pub(crate) presences: PresenceWatches,
     last_id: u64,
     touched: BTreeMap<Blob, BeforeImage>,
     /// A key whose changes are not recorded while one command makes very many.
@@ -113,6 +124,8 @@ impl Watches {
             prefixes: SegmentedMap::new(seed),
             lengths: BTreeMap::new(),
             count: 0,
+            topic_watchers: 0,
+            presences: PresenceWatches::new(seed),
             last_id: 0,
             touched: BTreeMap::new(),
             muted: None,
@@ -125,11 +138,21 @@ impl Watches {
 
     /// How many watchers there are.
     pub(crate) fn count(&self) -> usize {
-        self.count
+        self.count + self.presences.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.count == 0
+        self.count == 0 && self.presences.is_empty()
+    }
+
+    /// Whether a watcher needs before-images.
+    pub(crate) fn has_key_watchers(&self) -> bool {
+        self.count > 0
+    }
+
+    /// Whether a watcher may need before-images of presence topics.
+    pub(crate) fn has_topic_watchers(&self) -> bool {
+        self.topic_watchers > 0
     }
 
     pub(crate) fn add(
@@ -140,6 +163,7 @@ impl Watches {
     ) -> WatchId {
         self.last_id += 1;
         self.count += 1;
+        self.topic_watchers += usize::from(selector.covers_topics());
         let id = WatchId(self.last_id);
         let map = match selector {
             Selector::Key(_) => &mut self.keys,
@@ -168,7 +192,9 @@ impl Watches {
         };
         let before = watchers.len();
         watchers.retain(|watcher| watcher.id != id);
-        self.count -= before - watchers.len();
+        let removed = before - watchers.len();
+        self.count -= removed;
+        self.topic_watchers -= removed * usize::from(selector.covers_topics());
         if watchers.is_empty() {
             map.remove(name);
             if let (Selector::Prefix(_), Some(count)) =
@@ -178,7 +204,7 @@ impl Watches {
                 self.lengths.retain(|_, count| *count > 0);
             }
             let mut expired = std::mem::take(&mut self.expired);
-            expired.retain(|key| self.covers(key));
+            expired.retain(|key| self.has_watcher(key));
             self.expired = expired;
         }
     }
@@ -190,6 +216,7 @@ impl Watches {
             .chain(self.prefixes.values())
             .flatten()
             .for_each(|watcher| watcher.mailbox.close());
+        self.presences.close();
         *self = Self {
             last_id: self.last_id,
             ..Self::new(self.seed)
@@ -203,15 +230,15 @@ impl Watches {
         self.keys.get(key).into_iter().chain(prefixes).flatten()
     }
 
-    /// Whether any watcher observes a key.
+    /// Whether a key must be touched before it changes.
     #[inline]
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
-        !self.is_empty() && self.has_watcher(key)
+        !self.is_empty() && (self.has_watcher(key) || self.presences.covers(key))
     }
 
     #[inline(never)] // so that an unwatched write pays only for the check in `covers`
     fn has_watcher(&self, key: &[u8]) -> bool {
-        self.muted.as_deref() != Some(key) && self.watchers(key).next().is_some()
+        self.count > 0 && self.muted.as_deref() != Some(key) && self.watchers(key).next().is_some()
     }
 
     /// Stops recording changes to a key until [`unmute`](Self::unmute).
@@ -228,7 +255,7 @@ impl Watches {
 
     /// So many entries of a key change that its watchers get a gap instead.
     pub(crate) fn skip(&mut self, key: &[u8], items: usize) {
-        if self.covers(key) {
+        if self.has_watcher(key) {
             self.touched
                 .insert(key.into(), BeforeImage::skipping(items));
         }
@@ -318,7 +345,13 @@ impl Watches {
         slot: Option<WatchedSlot>,
         authors: &Authors,
     ) {
-        if self.covers(key) {
+        match &slot {
+            Some(WatchedSlot::Field(field)) => self.presences.invalidate(key, Some(field)),
+            Some(WatchedSlot::String | WatchedSlot::Member(_) | WatchedSlot::Element(_)) | None => {
+                self.presences.invalidate(key, None);
+            }
+        }
+        if self.has_watcher(key) {
             let state = keys.get(key);
             let before = self.before_image(key, state, authors);
             if let Some(slot) = slot {
@@ -334,7 +367,8 @@ impl Watches {
         key: &[u8],
         authors: &Authors,
     ) {
-        if !self.covers(key) {
+        self.presences.invalidate(key, None);
+        if !self.has_watcher(key) {
             return;
         }
         let state = keys.get(key);

@@ -1,28 +1,32 @@
-//! The changes of a roster that some diff stream has not read yet.
+//! The changes of a view that some stream has not read yet.
 //!
 //! Each stream has a position. The changes between two neighbouring positions are stored once, and
 //! merged, however many streams have yet to read them.
 
 use std::collections::BTreeMap;
 
-use super::roster::Changes;
+use super::changes::Changes;
 
-#[derive(Default)]
-pub(super) struct Backlog(BTreeMap<u64, Span>);
+pub(super) struct Backlog<V>(BTreeMap<u64, Span<V>>);
 
-/// The state of the roster that a stream last reported. It must be [released](Backlog::release).
+/// The state of the view that a stream last reported. It must be [released](Backlog::release).
 pub(super) struct Position(u64);
 
-#[derive(Default)]
-struct Span {
+struct Span<V> {
     /// The number of streams at its start; at least one.
     readers: usize,
     /// Up to the next span, or to the present.
-    changes: Changes,
+    changes: Changes<V>,
 }
 
-impl Backlog {
-    pub(super) fn push(&mut self, changes: &Changes) {
+impl<V> Default for Backlog<V> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<V: Clone + PartialEq> Backlog<V> {
+    pub(super) fn push(&mut self, changes: &Changes<V>) {
         if let Some(last) = self.0.values_mut().next_back() {
             last.changes.extend(changes);
         }
@@ -35,11 +39,15 @@ impl Backlog {
             Some((last, _)) => last + 1,
             None => 0,
         };
-        self.0.entry(number).or_default().readers += 1;
+        let span = self.0.entry(number).or_insert_with(|| Span {
+            readers: 0,
+            changes: Changes::default(),
+        });
+        span.readers += 1;
         Position(number)
     }
 
-    pub(super) fn since(&self, position: &Position) -> Changes {
+    pub(super) fn since(&self, position: &Position) -> Changes<V> {
         let mut changes = Changes::default();
         for (_, span) in self.0.range(position.0..) {
             changes.extend(&span.changes);

@@ -5,19 +5,26 @@
 //! it is hidden while its node is Down and removed when the node is Gone. Several sessions under
 //! one tracking key, such as a user id, are separate hash fields.
 //!
-//! A diff stream watches the hash that stores the topic, but uses each change only to learn which
-//! entry to read. A diff compares the current entries with those at the previous diff, so a slow
-//! reader gets fewer, larger diffs and never a gap. The streams of one topic share that work and its
-//! memory (`watched_topic`).
+//! A stream keeps a copy of a topic's sessions (`roster`) or of a prefix's `counts`, and reads again
+//! what the core invalidates. An item compares that copy with its state at the previous item, so a
+//! slow reader gets fewer, larger items and never a gap. The streams of one topic or prefix share
+//! that work and its memory (`feed`). `queries` reads the core's index.
 
 mod backlog;
+mod changes;
+mod counts;
 mod diffs;
+mod feed;
+mod leave_delay;
+mod queries;
 pub(crate) mod roster;
 mod tracked;
 mod tracking;
-mod watched_topic;
 
+pub use self::counts::CountUpdates;
 pub use self::diffs::PresenceDiffs;
-pub use self::tracked::Tracked;
+pub use self::tracked::{Tracked, TrackedEntry};
 pub use self::tracking::Tracking;
-pub use crate::presences::{Diff, PresenceRef, Presences, Present};
+pub use crate::presences::{
+    CountUpdate, Diff, PresenceCount, PresencePage, PresenceRef, Presences, Present,
+};

@@ -4,27 +4,22 @@
 //! Sessions are counted by key, so the cost of a diff depends on the number of changes, not on the
 //! number of sessions.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 
+use super::changes::{Changes, Outdated};
+use super::feed::View;
+use crate::blob::Blob;
 use crate::core::State;
+use crate::handle::Shared;
 use crate::presences::{Diff, Presences, Present};
+use crate::store::presence_watches::PresenceSelector;
 
 /// A session, and the key it is tracked under.
 type Session = Arc<(Bytes, Present)>;
-
-/// Which entries may have changed since the last refresh.
-#[derive(Debug)]
-pub(crate) enum Changed {
-    /// Any of them.
-    All,
-    /// Those of these fields.
-    Fields(BTreeSet<Bytes>),
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
@@ -34,68 +29,25 @@ pub(crate) struct Roster {
     counts: BTreeMap<Bytes, usize>,
 }
 
-/// The difference between two states of a roster, by field.
-#[derive(Debug, Default)]
-pub(super) struct Changes(BTreeMap<Bytes, Change>);
+impl View for Roster {
+    type Value = Session;
+    type Item = Diff;
 
-#[derive(Debug, Clone)]
-struct Change {
-    old: Option<Session>,
-    new: Option<Session>,
-}
+    fn selector(hash_key: Blob) -> PresenceSelector {
+        PresenceSelector::Sessions(hash_key)
+    }
 
-impl Roster {
-    /// Reads the changed entries from the replica.
-    pub(super) fn refresh(
+    fn refresh(
         &mut self,
-        state: &State,
+        shared: &Shared,
         hash_key: &[u8],
-        changed: Changed,
-        now: WallMs,
-    ) -> Changes {
-        let mut found = Changes::default();
-        let (fields, mut current) = match changed {
-            Changed::All => {
-                let Ok(current) = state.presences(hash_key, now) else {
-                    return found;
-                };
-                let fields = self.sessions.keys().chain(current.keys());
-                (fields.cloned().collect(), current)
-            }
-            Changed::Fields(fields) => {
-                let session =
-                    |field: &Bytes| Some((field.clone(), state.presence_at(hash_key, field, now)?));
-                let current = fields.iter().filter_map(session).collect();
-                (fields, current)
-            }
-        };
-        for field in fields {
-            let new = current.remove(&field).map(Arc::new);
-            if self.sessions.get(&field) != new.as_ref() {
-                let old = self.replace(&field, new.clone());
-                found.0.insert(field, Change { old, new });
-            }
-        }
-        found
+        outdated: Outdated,
+    ) -> Changes<Session> {
+        let current = shared.read(|state, now| read_sessions(state, hash_key, &outdated, now));
+        current.map_or_else(Changes::default, |current| self.apply(outdated, current))
     }
 
-    fn replace(&mut self, field: &Bytes, new: Option<Session>) -> Option<Session> {
-        let old = match new {
-            Some(new) => {
-                *self.counts.entry(new.0.clone()).or_default() += 1;
-                self.sessions.insert(field.clone(), new)
-            }
-            None => self.sessions.remove(field),
-        }?;
-        match self.counts.get_mut(&old.0) {
-            Some(count) if *count > 1 => *count -= 1,
-            Some(_) | None => _ = self.counts.remove(&old.0),
-        }
-        Some(old)
-    }
-
-    /// The diff of changes that lead to the roster's present state.
-    pub(super) fn diff_of(&self, changes: &Changes) -> Diff {
+    fn item_of(&self, changes: &Changes<Session>) -> Diff {
         let mut diff = Diff {
             joins: by_key(changes.0.values().filter_map(|it| it.new.as_ref())),
             leaves: by_key(changes.0.values().filter_map(|it| it.old.as_ref())),
@@ -114,53 +66,59 @@ impl Roster {
         diff
     }
 
-    /// The sessions that were present before the latest changes, as joins.
-    pub(super) fn snapshot_before(&self, latest: &Changes) -> Diff {
-        let unchanged = self
-            .sessions
-            .iter()
-            .filter(|(field, _)| !latest.0.contains_key(*field));
-        let replaced = latest.0.values().filter_map(|it| it.old.as_ref());
-        let mut joins = by_key(unchanged.map(|(_, session)| session).chain(replaced));
+    fn snapshot_before(&self, latest: &Changes<Session>) -> Diff {
+        let mut joins = by_key(latest.undo(&self.sessions).map(|(_, session)| session));
         for sessions in joins.values_mut() {
             sessions.sort_by_key(|it| it.reference);
         }
-        Diff {
-            arrived: joins.keys().cloned().collect(),
-            joins,
-            ..Diff::default()
-        }
-    }
-
-    /// Refreshes the roster, and returns what has changed.
-    #[cfg(test)]
-    pub(crate) fn diff(
-        &mut self,
-        state: &State,
-        hash_key: &[u8],
-        changed: Changed,
-        now: WallMs,
-    ) -> Diff {
-        let found = self.refresh(state, hash_key, changed, now);
-        self.diff_of(&found)
+        Diff::from(joins)
     }
 }
 
-impl Changes {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+impl Roster {
+    fn apply(
+        &mut self,
+        outdated: Outdated,
+        current: BTreeMap<Bytes, (Bytes, Present)>,
+    ) -> Changes<Session> {
+        let current = current.into_iter().map(|(field, it)| (field, Arc::new(it)));
+        let changes = Changes::apply(&mut self.sessions, outdated, current.collect());
+        for change in changes.0.values() {
+            if let Some(new) = &change.new {
+                *self.counts.entry(new.0.clone()).or_default() += 1;
+            }
+            if let Some(old) = &change.old {
+                match self.counts.get_mut(&old.0) {
+                    Some(count) if *count > 1 => *count -= 1,
+                    Some(_) | None => _ = self.counts.remove(&old.0),
+                }
+            }
+        }
+        changes
     }
 
-    /// Adds the changes that follow these. A change and its reversal cancel out.
-    pub(super) fn extend(&mut self, later: &Self) {
-        for (field, change) in &later.0 {
-            match self.0.entry(field.clone()) {
-                Entry::Vacant(slot) => _ = slot.insert(change.clone()),
-                Entry::Occupied(earlier) if earlier.get().old == change.new => {
-                    earlier.remove();
-                }
-                Entry::Occupied(earlier) => earlier.into_mut().new.clone_from(&change.new),
-            }
+    /// Reads the whole topic, and returns what has changed.
+    #[cfg(test)]
+    pub(crate) fn diff(&mut self, state: &State, hash_key: &[u8], now: WallMs) -> Diff {
+        let current = read_sessions(state, hash_key, &Outdated::All, now).unwrap();
+        let changes = self.apply(Outdated::All, current);
+        self.item_of(&changes)
+    }
+}
+
+/// The changed sessions that are present, by field. `None` if the node has stopped.
+fn read_sessions(
+    state: &State,
+    hash_key: &[u8],
+    outdated: &Outdated,
+    now: WallMs,
+) -> Option<BTreeMap<Bytes, (Bytes, Present)>> {
+    match outdated {
+        Outdated::All => state.presences(hash_key, now).ok(),
+        Outdated::Names(fields) => {
+            let session =
+                |field: &Bytes| Some((field.clone(), state.presence_at(hash_key, field, now)?));
+            Some(fields.iter().filter_map(session).collect())
         }
     }
 }

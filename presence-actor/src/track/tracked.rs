@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
 use crate::args::Arg;
 use crate::dot::Owner;
@@ -15,10 +16,29 @@ use crate::presences::PresenceRef;
 #[must_use = "the session leaves when this guard is dropped: keep it with `let _seat = ..`, as \
               `let _ = ..` drops it at once"]
 pub struct Tracked {
+    reference: PresenceRef,
+    entry: Entry,
+}
+
+enum Entry {
+    Replica(ReplicaEntry),
+    Backend(Box<dyn TrackedEntry>),
+}
+
+/// The entry of a session in another backend. Dropping it removes the entry.
+#[doc(hidden)]
+pub trait TrackedEntry: Send + Sync {
+    /// Replaces the metadata.
+    fn update(&self, meta: Bytes) -> BoxFuture<'_, Result<()>>;
+
+    /// Replaces the metadata in the background.
+    fn set_meta(&self, meta: Bytes) -> Result<()>;
+}
+
+struct ReplicaEntry {
     presence: ClusterPresence,
     hash_key: Bytes,
     field: Bytes,
-    reference: PresenceRef,
 }
 
 impl Tracked {
@@ -34,14 +54,19 @@ impl Tracked {
         let (reference, field) = written.value.clone();
         // From here on the guard removes the entry, also when the confirmation fails or the caller
         // drops this future.
-        let tracked = Self {
+        let entry = Entry::Replica(ReplicaEntry {
             presence: presence.clone(),
             hash_key,
             field,
-            reference,
-        };
+        });
         presence.confirm(Ok(written)).await?;
-        Ok(tracked)
+        Ok(Self { reference, entry })
+    }
+
+    #[doc(hidden)] // for the Redis backend
+    pub fn from_entry(reference: PresenceRef, entry: impl TrackedEntry + 'static) -> Self {
+        let entry = Entry::Backend(Box::new(entry));
+        Self { reference, entry }
     }
 
     /// The identifier of this session in lists and diffs.
@@ -50,30 +75,44 @@ impl Tracked {
     }
 
     /// Replaces the session's metadata. Watchers of the topic get one diff with the old metadata in
-    /// `leaves` and the new in `joins`. Dropping the future after its first poll does not undo the
-    /// update.
+    /// `leaves` and the new in `joins`. In a cluster, dropping the future after its first poll does not
+    /// undo the update.
     ///
     /// # Errors
     /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed), and
     /// with an acknowledging handle [`Error::NotConfirmed`](crate::Error::NotConfirmed), which
     /// keeps the new meta.
     pub async fn update(&self, meta: impl Arg) -> Result<()> {
-        self.presence
-            .confirm(self.write_meta(&meta))
-            .await
-            .map(drop)
+        match &self.entry {
+            Entry::Replica(entry) => {
+                let written = entry.write_meta(&meta);
+                entry.presence.confirm(written).await.map(drop)
+            }
+            Entry::Backend(entry) => {
+                let meta = Bytes::copy_from_slice(&meta.arg_bytes());
+                entry.update(meta).await
+            }
+        }
     }
 
-    /// Like [`update`](Self::update), but never waits for acknowledgements.
+    /// Like [`update`](Self::update), but never waits for acknowledgements. On Redis, it queues the
+    /// write and retries it until it succeeds or is replaced.
     ///
     /// # Errors
     /// As [`update`](Self::update).
     #[allow(clippy::needless_pass_by_value)] // like every other argument of a command
     pub fn set_meta(&self, meta: impl Arg) -> Result<()> {
-        let priority = &self.presence.shared().loop_priority;
-        priority.call(|| self.write_meta(&meta)).map(drop)
+        match &self.entry {
+            Entry::Replica(entry) => {
+                let priority = &entry.presence.shared().loop_priority;
+                priority.call(|| entry.write_meta(&meta)).map(drop)
+            }
+            Entry::Backend(entry) => entry.set_meta(Bytes::copy_from_slice(&meta.arg_bytes())),
+        }
     }
+}
 
+impl ReplicaEntry {
     fn write_meta(&self, meta: &impl Arg) -> Result<PendingWrite<usize>> {
         self.presence.begin_write(|replica, owner, now| {
             let pair: [&[u8]; 2] = [&self.field, &meta.arg_bytes()];
@@ -91,7 +130,7 @@ fn ephemeral_owner(handle: Owner) -> Owner {
     }
 }
 
-impl Drop for Tracked {
+impl Drop for ReplicaEntry {
     fn drop(&mut self) {
         // This fails only after the node has left, and its peers then drop its ephemeral entries
         // anyway.

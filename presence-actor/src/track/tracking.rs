@@ -1,19 +1,21 @@
-//! The presence tracking API. It is separate from [`Presence`](crate::Presence) because, like
-//! [`Watching`](crate::Watching), it cannot be implemented by the Redis backend.
+//! The presence tracking API. It is separate from [`Presence`](crate::Presence) because it needs a
+//! local replica. The Redis backend has methods of the same names for one topic.
 
 use std::future::Future;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::counts::CountUpdates;
 use super::diffs::PresenceDiffs;
+use super::queries::{occupied_topics, query};
 use super::tracked::Tracked;
-use super::watched_topic::WatchedTopic;
 use crate::args::Arg;
+use crate::blob::Blob;
 use crate::error::Result;
 use crate::handle::HasHandle;
-use crate::presences::Presences;
 use crate::presences::keys::topic_key;
+use crate::presences::{PresenceCount, PresencePage, Presences, Present};
 
 /// Tracking which sessions are present, for handles of a node and of
 /// [`LocalPresence`](crate::LocalPresence).
@@ -34,6 +36,32 @@ use crate::presences::keys::topic_key;
 ///
 /// drop(at_her_desk);
 /// assert_eq!(room.recv().await.expect("the node runs").gone, ["alice"]);
+/// # Ok::<(), headcount_presence::Error>(())
+/// # }).unwrap();
+/// ```
+///
+/// # Queries
+/// Counts, pages and lookups use an index, and cost what they return. A node builds the index at
+/// its first such query, which takes time in proportion to its keys and sessions and blocks no other
+/// call. It then keeps the index, which counts towards `max_memory_bytes`.
+///
+/// ```
+/// # use headcount_presence::{LocalPresence, Tracking};
+/// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+/// let presence = LocalPresence::new();
+/// let _phone = presence.track("room:1", "alice", "phone").await?;
+/// let _desk = presence.track("room:1", "alice", "desk").await?;
+/// let _bob = presence.track("room:1", "bob", "").await?;
+///
+/// let count = presence.presence_count("room:1").await?;
+/// assert_eq!((count.players, count.sessions), (2, 3));
+/// assert_eq!(presence.presences_of("room:1", "alice").await?.len(), 2);
+/// assert_eq!(presence.topics_of("bob").await?, ["room:1"]);
+/// assert_eq!(presence.presence_counts("room:").await?, [count]);
+///
+/// let first = presence.presence_page("room:1", None, 1).await?;
+/// let second = presence.presence_page("room:1", first.next.as_deref(), 1).await?;
+/// assert!(second.presences.contains_key("bob".as_bytes()) && second.next.is_none());
 /// # Ok::<(), headcount_presence::Error>(())
 /// # }).unwrap();
 /// ```
@@ -125,7 +153,118 @@ pub trait Tracking: HasHandle {
         topic: impl Arg,
     ) -> impl Future<Output = Result<PresenceDiffs>> + Send {
         let hash_key = topic_key(&topic.arg_bytes());
-        async move { WatchedTopic::open(self.handle(), hash_key).map(PresenceDiffs::new) }
+        async move { PresenceDiffs::open(self.handle().shared(), &hash_key) }
+    }
+
+    /// The numbers of players and of sessions in a topic.
+    ///
+    /// # Errors
+    /// [`Error::Closed`](crate::Error::Closed).
+    fn presence_count(
+        &self,
+        topic: impl Arg,
+    ) -> impl Future<Output = Result<PresenceCount>> + Send {
+        let topic = Bytes::copy_from_slice(&topic.arg_bytes());
+        async move {
+            let occupancy = query(self.handle().shared(), |it| it.occupancy(&topic)).await?;
+            Ok(PresenceCount::new(topic, occupancy))
+        }
+    }
+
+    /// One player's sessions in a topic. Empty if the player is not there.
+    ///
+    /// # Errors
+    /// [`Error::Closed`](crate::Error::Closed).
+    fn presences_of(
+        &self,
+        topic: impl Arg,
+        key: impl Arg,
+    ) -> impl Future<Output = Result<Vec<Present>>> + Send {
+        let (topic, key) = (Blob::from(topic.arg_bytes()), Blob::from(key.arg_bytes()));
+        query(self.handle().shared(), move |it| {
+            it.sessions_of(&topic, &key)
+        })
+    }
+
+    /// Up to `size` players of a topic, in the byte order of their keys. `after` is `None` for the
+    /// first page, and then the previous page's [`next`](PresencePage::next). A player who stays
+    /// while the pages are read is in exactly one of them.
+    ///
+    /// # Errors
+    /// [`Error::InvalidPageSize`](crate::Error::InvalidPageSize) unless `size` is 1 to 10,000, and
+    /// [`Error::Closed`](crate::Error::Closed).
+    fn presence_page(
+        &self,
+        topic: impl Arg,
+        after: Option<&[u8]>,
+        size: usize,
+    ) -> impl Future<Output = Result<PresencePage>> + Send {
+        let (topic, after) = (Blob::from(topic.arg_bytes()), after.map(Blob::from));
+        async move {
+            PresencePage::check_size(size)?;
+            let shared = self.handle().shared();
+            query(shared, |it| it.page(&topic, after.as_deref(), size)).await
+        }
+    }
+
+    /// The topics in which a player has a session, in byte order.
+    ///
+    /// # Errors
+    /// [`Error::Closed`](crate::Error::Closed).
+    fn topics_of(&self, key: impl Arg) -> impl Future<Output = Result<Vec<Bytes>>> + Send {
+        let key = Blob::from(key.arg_bytes());
+        query(self.handle().shared(), move |it| it.topics_of(&key))
+    }
+
+    /// The counts of the occupied topics that begin with `prefix`, in byte order. The prefix is not
+    /// a pattern, and may be empty.
+    ///
+    /// # Errors
+    /// [`Error::Closed`](crate::Error::Closed).
+    fn presence_counts(
+        &self,
+        prefix: impl Arg,
+    ) -> impl Future<Output = Result<Vec<PresenceCount>>> + Send {
+        let prefix = Blob::from(prefix.arg_bytes());
+        async move {
+            let shared = self.handle().shared();
+            query(shared, |_| ()).await?;
+            let topics = occupied_topics(shared, &prefix)?.into_iter();
+            Ok((topics.map(|(topic, it)| PresenceCount::new(topic, it))).collect())
+        }
+    }
+
+    /// Streams the counts of the topics that begin with `prefix`, starting with all that are
+    /// occupied.
+    ///
+    /// ```
+    /// # use headcount_presence::{LocalPresence, Tracking};
+    /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+    /// let presence = LocalPresence::new();
+    /// let alice = presence.track("room:1", "alice", "").await?;
+    /// let mut rooms = presence.watch_presence_counts("room:").await?;
+    /// assert_eq!(rooms.recv().await.expect("the node runs").counts[0].players, 1);
+    ///
+    /// drop(alice);
+    /// assert_eq!(rooms.recv().await.expect("the node runs").counts[0].players, 0);
+    /// # Ok::<(), headcount_presence::Error>(())
+    /// # }).unwrap();
+    /// ```
+    ///
+    /// # Errors
+    /// As [`watch`](crate::Watching::watch).
+    fn watch_presence_counts(
+        &self,
+        prefix: impl Arg,
+    ) -> impl Future<Output = Result<CountUpdates>> + Send {
+        let prefix = Blob::from(prefix.arg_bytes());
+        async move {
+            let shared = self.handle().shared();
+            // A refusal does not wait for the index.
+            let updates = CountUpdates::open(shared, prefix)?;
+            query(shared, |_| ()).await?;
+            Ok(updates)
+        }
     }
 }
 

@@ -102,11 +102,6 @@ impl Watch {
         self.mailbox.shrink();
     }
 
-    /// Makes the next poll start a new timer. Returns whether there was one.
-    pub(crate) fn cancel_timer(&mut self) -> bool {
-        self.timer.take().is_some()
-    }
-
     /// Waits for the next expiry that this watch must process itself. Ready once its deadline has
     /// passed.
     fn poll_deadlines(&mut self, context: &mut Context<'_>) -> Poll<()> {

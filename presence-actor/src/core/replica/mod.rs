@@ -32,6 +32,7 @@ mod notifications;
 mod observe;
 mod overwrite;
 mod persistent_nodes;
+pub(crate) mod presence_queries;
 mod renewed_keys;
 pub(crate) mod rewrite;
 mod round;
@@ -53,6 +54,7 @@ use headcount_cluster::{Hlc, HlcClock, Member, NodeId, Origin, WallMs};
 
 use self::client_sessions::ClientSessions;
 pub use self::persistent_nodes::PERSISTENT_NODES_KEY;
+use self::presence_queries::Indexer;
 use self::transaction::TransactionStage;
 use self::write::EarlyErasure;
 pub(super) use self::write::{AtomicWrite, CallContext};
@@ -146,6 +148,8 @@ pub struct Replica {
     /// The numbers of the sessions in this process.
     pub(super) sessions: SessionNumbers,
     pub(super) clients: ClientSessions,
+    /// `None` until the first presence query.
+    presence_indexer: Option<Box<Indexer>>,
 }
 
 impl Replica {
@@ -195,6 +199,7 @@ impl Replica {
             freshness: Freshness::Current,
             sessions: SessionNumbers::new(Owner::SESSIONS),
             clients: ClientSessions::default(),
+            presence_indexer: None,
         }
     }
 

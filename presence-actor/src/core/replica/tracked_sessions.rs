@@ -86,6 +86,13 @@ impl Replica {
         self.read_presence(field, key_state.hash()?.registers.get(field)?)
     }
 
+    /// Whether the session of a field is present.
+    pub(super) fn is_present(&self, topic_key: &[u8], field: &[u8], now: WallMs) -> bool {
+        let hash = self.fields(topic_key, now).ok().flatten();
+        let register = hash.and_then(|hash| hash.registers.get(field));
+        register.is_some_and(|register| self.visible_meta(register).is_some())
+    }
+
     fn read_presence(&self, field: &[u8], register: &Register) -> Option<(Bytes, Present)> {
         let (reference, key) = parse_field(field)?;
         let (author, meta) = self.visible_meta(register)?;

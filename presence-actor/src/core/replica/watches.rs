@@ -9,12 +9,17 @@ use super::Replica;
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner};
 use crate::error::{Error, Result};
-use crate::limits::MAX_WATCHED_ENTRIES;
+use crate::limits::{MAX_WATCHED_ENTRIES, SLICE_ENTRIES};
 use crate::pubsub::Mailbox;
 use crate::store::authors::OriginStatus;
 use crate::store::before_image::BeforeImage;
 use crate::store::change::{Author, Change, WatchEvent};
+use crate::store::keyspace::Keyspace;
+use crate::store::presence_watches::{Invalidations, PresenceSelector};
 use crate::store::watches::{Isolation, Notification, Selector, WatchId};
+
+/// Topics that are queued for the streams of a prefix's counts. Beyond it they read all its topics.
+const MAX_QUEUED_TOPICS: usize = 65_536;
 
 impl Replica {
     /// Adds a watcher. Returns its id and its queue.
@@ -38,17 +43,7 @@ impl Replica {
         isolation: Isolation,
         now: WallMs,
     ) -> Result<(WatchId, Arc<Mailbox<WatchEvent>>)> {
-        self.check_open()?;
-        self.limits.check_key(selector.bytes())?;
-        let (count, limit) = (self.keyspace.watches.count() + 1, self.limits.max_watches);
-        if count > limit {
-            return Err(Error::TooMany {
-                what: "watches",
-                count,
-                limit,
-                name: "max_watches",
-            });
-        }
+        self.check_new_watch(selector.bytes())?;
         self.notify_expired(now);
         let mailbox = Arc::new(Mailbox::new(queue));
         let id = self
@@ -72,6 +67,42 @@ impl Replica {
             self.keyspace.watches.set_expired(&key, true);
         }
         Ok((id, mailbox))
+    }
+
+    fn check_new_watch(&self, name: &[u8]) -> Result<()> {
+        self.check_open()?;
+        self.limits.check_key(name)?;
+        let (count, limit) = (self.keyspace.watches.count() + 1, self.limits.max_watches);
+        if count > limit {
+            return Err(Error::TooMany {
+                what: "watches",
+                count,
+                limit,
+                name: "max_watches",
+            });
+        }
+        Ok(())
+    }
+
+    /// Adds the queue of a topic's or a prefix's streams.
+    pub(crate) fn watch_presences(&mut self, selector: &PresenceSelector) -> Result<Invalidations> {
+        let (name, capacity) = match selector {
+            PresenceSelector::Sessions(key) => {
+                self.limits.check_topic_key(key)?;
+                (key, self.limits.watcher_queue)
+            }
+            PresenceSelector::Counts(prefix) => {
+                (prefix, Knob::WatchedEntries.cap(MAX_QUEUED_TOPICS))
+            }
+        };
+        self.check_new_watch(name)?;
+        let queue = Arc::new(Mailbox::new(capacity));
+        (self.keyspace.watches.presences).add(selector, Arc::clone(&queue));
+        Ok(queue)
+    }
+
+    pub(crate) fn unwatch_presences(&mut self, selector: &PresenceSelector, queue: &Invalidations) {
+        self.keyspace.watches.presences.remove(selector, queue);
     }
 
     /// Ends a watch.
@@ -121,6 +152,11 @@ impl Replica {
     /// `author`.
     pub(crate) fn notify_watchers(&mut self, author: Option<Origin>, now: WallMs) {
         if self.keyspace.watches.is_empty() {
+            return;
+        }
+        self.update_presence_index(now);
+        self.changes_missed += std::mem::take(&mut self.keyspace.watches.presences.missed);
+        if !self.keyspace.watches.has_key_watchers() {
             return;
         }
         let author = author.map(|origin| self.author(origin));
@@ -207,11 +243,35 @@ impl Replica {
         now: WallMs,
     ) {
         self.notify_expired(now);
-        if !self.keyspace.watches.is_empty() {
-            for slot in self.keyspace.ledger.locations_of(ix, is_affected) {
-                self.keyspace
-                    .watches
-                    .touch_location(&self.keyspace.keys, &slot, &self.origins);
+        let Keyspace {
+            keys,
+            ledger,
+            watches,
+            ..
+        } = &mut self.keyspace;
+        if watches.has_key_watchers() {
+            let includes_topics = watches.has_topic_watchers();
+            for slot in (ledger.owned()).locations_of(ix, is_affected, includes_topics) {
+                watches.touch_location(keys, &slot, &self.origins);
+            }
+        }
+        if !watches.presences.is_empty() {
+            watches.presences.sweeps.insert(ix, None);
+            self.sweep_presences(Knob::SliceEntries.cap(SLICE_ENTRIES));
+        }
+    }
+
+    /// Invalidates up to `budget` sessions of an origin whose entries have been hidden or shown.
+    pub(crate) fn sweep_presences(&mut self, budget: usize) {
+        let presences = &mut self.keyspace.watches.presences;
+        let Some((origin, last)) = presences.sweeps.pop_first() else {
+            return;
+        };
+        let locations = (self.keyspace.ledger.owned()).presences_after(origin, last.as_ref());
+        for (number, location) in (1..=budget).zip(locations) {
+            presences.invalidate(&location.hash_key, Some(&location.field));
+            if number == budget {
+                presences.sweeps.insert(origin, Some(location));
             }
         }
     }

@@ -17,7 +17,7 @@ use crate::presences::keys::{client_presence_location, topic_key};
 use crate::pubsub::Mailbox;
 use crate::store::change::WatchEvent;
 use crate::store::watches::Selector;
-use crate::track::roster::{Changed, Roster};
+use crate::track::roster::Roster;
 
 const ALICE: Option<&[u8]> = Some(b"alice");
 
@@ -87,9 +87,7 @@ impl Observer {
             events += 1;
         }
         let state = &world.nodes[self.node];
-        let diff = self
-            .roster
-            .diff(state, &topic_key(b"room"), Changed::All, world.now);
+        let diff = self.roster.diff(state, &topic_key(b"room"), world.now);
         (events, diff.joins.len() + diff.leaves.len())
     }
 }

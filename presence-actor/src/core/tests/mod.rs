@@ -25,6 +25,7 @@ mod overwrite;
 mod ownership;
 mod persistence;
 mod pitfalls;
+mod presence_queries;
 mod regressions;
 mod resumption;
 mod rollback;

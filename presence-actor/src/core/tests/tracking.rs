@@ -20,7 +20,7 @@ use crate::handle::{ClusterPresence, HasHandle, Shared};
 use crate::limits::Limits;
 use crate::local::LocalPresence;
 use crate::presences::{Diff, PresenceRef, Presences, keys};
-use crate::track::roster::{Changed, Roster};
+use crate::track::roster::Roster;
 use crate::track::{PresenceDiffs, Tracked, Tracking};
 
 fn track(world: &mut World, node: usize, owner: Owner, key: &str, meta: &str) -> PresenceRef {
@@ -71,12 +71,7 @@ fn describe_present(world: &World, node: usize) -> String {
 
 /// The next diff for a subscriber on a node: joins, then leaves.
 fn next_diff(world: &World, node: usize, roster: &mut Roster) -> (String, String) {
-    let diff = roster.diff(
-        &world.nodes[node],
-        &keys::topic_key(b"room"),
-        Changed::All,
-        world.now,
-    );
+    let diff = roster.diff(&world.nodes[node], &keys::topic_key(b"room"), world.now);
     (describe(&diff.joins), describe(&diff.leaves))
 }
 
@@ -156,12 +151,7 @@ fn the_sessions_of_a_node_leave_with_it_and_join_again_when_it_returns() {
 
 /// The players that the next diff adds to the room and removes from it.
 fn player_changes(world: &World, node: usize, roster: &mut Roster) -> (Vec<Bytes>, Vec<Bytes>) {
-    let diff = roster.diff(
-        &world.nodes[node],
-        &keys::topic_key(b"room"),
-        Changed::All,
-        world.now,
-    );
+    let diff = roster.diff(&world.nodes[node], &keys::topic_key(b"room"), world.now);
     (diff.arrived, diff.gone)
 }
 
