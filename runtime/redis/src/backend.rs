@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use headcount_cluster::executor::{timeout, timeout_at};
 use headcount_presence::internal::SessionNumbers;
@@ -9,6 +10,7 @@ use headcount_presence::{Error, Limits, Type};
 use parking_lot::Mutex;
 use redis::{Cmd, Value};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::unconstrained;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -20,6 +22,7 @@ use super::owned_cache::{OwnedCache, session_suffix};
 use super::scripts::{PreparedScript, ScriptCall, Scripts};
 
 use super::pubsub::RedisPubSub;
+use super::topic_mirror::Mirrors;
 
 /// The owner of the entries that a handle writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +71,9 @@ pub(super) struct Backend {
     /// The prefix of the ownership records' keys.
     pub(super) meta_prefix: Vec<u8>,
     pub(super) name: String,
+    /// A random number, which makes the references of tracked sessions unique.
+    pub(super) id: u64,
+    pub(super) lease: Duration,
     pub(super) limits: Limits,
     pub(super) timeouts: Timeouts,
     pub(super) link: Arc<RedisLink>,
@@ -75,6 +81,7 @@ pub(super) struct Backend {
     pub(super) publish_link: Option<Arc<RedisLink>>,
     pub(super) scripts: Scripts,
     pub(super) topics: RedisPubSub,
+    pub(super) mirrors: Mirrors,
     pub(super) pops: PopPool,
     pub(super) owned_cache: Mutex<OwnedCache>,
     pub(super) lease_state: watch::Sender<RedisLeaseState>,
@@ -97,6 +104,7 @@ impl Drop for Backend {
     fn drop(&mut self) {
         // End the open subscriptions.
         self.topics.subscribers.close();
+        self.mirrors.close();
     }
 }
 
@@ -106,6 +114,7 @@ impl Backend {
         let is_first = !self.closed.swap(true, Ordering::AcqRel);
         drop(self.lease_task.lock().take());
         self.topics.close();
+        self.mirrors.close();
         is_first
     }
 
@@ -286,7 +295,11 @@ impl Backend {
     async fn wait_for_origin(&self, deadline: Instant) -> Result<String, Error> {
         let mut lease_state = self.lease_state.subscribe();
         // After a timeout, the current state gives the reason.
-        let _ = timeout_at(deadline, lease_state.wait_for(RedisLeaseState::is_held)).await;
+        let _ = timeout_at(
+            deadline,
+            unconstrained(lease_state.wait_for(RedisLeaseState::is_held)),
+        )
+        .await;
         let lease_state = lease_state.borrow();
         match &*lease_state {
             RedisLeaseState::Held { origin } => Ok(origin.clone()),

@@ -235,6 +235,7 @@ impl PopTask {
     /// Waits for an element, or until the caller cancels.
     async fn run(self, keys: Vec<Vec<u8>>, mut sender: oneshot::Sender<PopResult>) {
         let started_at = Instant::now();
+        let mut failover = std::pin::pin!(self.link.wait_for_failover());
         loop {
             let remaining = if self.timeout.is_zero() {
                 Duration::MAX
@@ -253,6 +254,11 @@ impl PopTask {
                 biased;
                 result = executor::timeout(wait + self.grace + TIMEOUT_SLACK, &mut popping) => result.ok(),
                 () = sender.closed() => None,
+                // What the old primary pops from now on is still in the new one's list.
+                () = &mut failover => {
+                    let fault = RedisFault::Disconnected("Redis has failed over".into());
+                    return drop(sender.send(Err(fault)));
+                }
             };
             let Some(result) = result else {
                 // Either Redis timed out, or the caller has cancelled and this error goes nowhere.

@@ -11,9 +11,9 @@ use redis::aio::ConnectionLike as _;
 use redis::{Cmd, Pipeline, Value};
 
 use crate::connect::Connection;
-use crate::error::RedisFault;
+use crate::error::{RedisFault, backend_error};
 use crate::options::{RedisBuilder, connect_error};
-use crate::server_checks::reject_redis_cluster;
+use crate::server_checks::{info_field, reject_partial_server};
 use crate::{command_connection, reply};
 
 /// The minimum command timeout, because a large key is copied in one step.
@@ -45,7 +45,7 @@ impl BulkConnection {
         let info = info.ok().flatten().unwrap_or_default();
         let info = String::from_utf8_lossy(&info);
         // A node of a Redis Cluster would report its share of the keys as if it were all of them.
-        reject_redis_cluster(&info).map_err(|fault| redis.error(fault))?;
+        reject_partial_server(&info).map_err(|fault| redis.error(fault))?;
         let major = info.lines().find_map(|it| {
             it.strip_prefix("redis_version:")?
                 .split('.')
@@ -55,6 +55,46 @@ impl BulkConnection {
         });
         redis.is_version_7 = major >= Some(7_u32);
         Ok(redis)
+    }
+
+    /// Fails if the server is a replica that may lack its primary's data. Otherwise returns a
+    /// replica's replication id, which changes if it loads other data.
+    pub(crate) async fn check_synchronized(&self) -> Result<Option<String>, Error> {
+        let reason = match self
+            .query(redis::cmd("INFO").arg("replication"))
+            .await
+            .and_then(reply::bulk)
+        {
+            Ok(info) => {
+                let info = String::from_utf8_lossy(info.as_deref().unwrap_or_default());
+                match info_field(&info, "master_link_status") {
+                    None => return Ok(None),
+                    Some("up") => return Ok(info_field(&info, "master_replid").map(str::to_owned)),
+                    Some(_) => "is not synchronized with its primary",
+                }
+            }
+            Err(RedisFault::Rejected { .. }) if !self.is_replica().await => return Ok(None),
+            Err(RedisFault::Rejected { .. }) => {
+                "does not allow INFO, so it may not be synchronized"
+            }
+            Err(fault) => return Err(self.error(fault)),
+        };
+        Err(self.incomplete_replica(reason))
+    }
+
+    /// Every user may run `HELLO`.
+    async fn is_replica(&self) -> bool {
+        let hello = self.query(&redis::cmd("HELLO")).await;
+        let role = ["role", "replica"].map(|text| Value::BulkString(text.into()));
+        (hello.and_then(reply::value_pairs)).is_ok_and(|pairs| pairs.contains(&role.into()))
+    }
+
+    pub(crate) fn incomplete_replica(&self, reason: &str) -> Error {
+        backend_error(format!(
+            "{} is a replica that {reason}, and keys may be missing; use the primary, wait for \
+             `master_link_status:up`, or accept its data as it is with `REPLICAOF NO ONE`",
+            self.description
+        ))
     }
 
     pub(crate) async fn query(&self, command: &Cmd) -> Result<Value, RedisFault> {

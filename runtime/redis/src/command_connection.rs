@@ -6,9 +6,13 @@
 //! is available. Commands that were in flight during a failure are not resent, because their
 //! outcome is unknown.
 //!
+//! A command ignores tokio's cooperative budget. Otherwise the concurrent commands of a task would
+//! be deferred once it is used up, and then be sent in reverse.
+//!
 //! If Redis rejects writes because it has become a replica, the task opens a new connection, which
 //! reaches the primary once the address points to it. The old connection serves reads until it is
-//! replaced.
+//! replaced. With Sentinel, the task also asks for the primary regularly, because an old primary
+//! accepts writes until Sentinel reaches it.
 //!
 //! The `redis` crate's connection manager is not used because it gives up permanently on errors
 //! other than network errors, and a restarting Redis replies `LOADING` for a while.
@@ -22,12 +26,14 @@ use futures::future::BoxFuture;
 use headcount_cluster::executor::{self, timeout_at};
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::sync::{mpsc, watch};
+use tokio::task::unconstrained;
 use tokio::time::Instant;
 use tokio::time::error::Elapsed;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::connect::{Connection, Dialer};
 use super::error::{RedisFault, is_permanent};
+use super::sentinel::Address;
 
 /// The initial and the maximum reconnection delay.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
@@ -45,6 +51,9 @@ const LOST_REASON: &str = "the connection was lost";
 /// Attempts to reach a new primary within this interval belong to one search, which shares its
 /// backoff and is logged only once.
 const PRIMARY_SEARCH_WINDOW: Duration = Duration::from_secs(10);
+
+/// How often the Sentinels are asked for the primary.
+const SENTINEL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The connection state.
 #[derive(Debug, Clone)]
@@ -70,6 +79,8 @@ pub(super) struct LinkConnection {
 #[derive(Debug)]
 pub(super) struct RedisLink {
     state: watch::Receiver<LinkState>,
+    /// Changes whenever the link has followed a failover.
+    failovers: watch::Receiver<()>,
     problems: mpsc::UnboundedSender<LinkProblem>,
     /// The number of the latest connection found to be broken. The task may not have handled the
     /// report yet.
@@ -85,6 +96,10 @@ enum LinkProblem {
     Broken(u64),
     /// The server is a read-only replica.
     Replica(u64),
+    /// The link that this one accompanies has a new connection, perhaps to another server.
+    Outdated {
+        is_failover: bool,
+    },
 }
 
 /// The backend's timeouts.
@@ -97,15 +112,18 @@ pub(super) struct Timeouts {
 }
 
 impl RedisLink {
-    /// Connects. When this link reconnects to leave a replica, it makes `companion` reconnect too,
-    /// which cannot detect a replica itself because replicas accept `PUBLISH`.
+    /// Connects. When this link reconnects, it makes `companion` reconnect too, which cannot detect a
+    /// replica itself because replicas accept `PUBLISH`. After a failover, it publishes on
+    /// `failover_channel`.
     pub(super) async fn connect(
         dialer: Dialer,
         timeouts: Timeouts,
         companion: Option<Arc<Self>>,
+        failover_channel: Vec<u8>,
     ) -> Result<Self, RedisError> {
         let connection = first_connection(&dialer, timeouts.startup).await?;
-        let reconnector = Reconnector::new(dialer, connection, companion);
+        let reconnector = Reconnector::new(dialer, connection, companion, failover_channel);
+        let failovers = reconnector.failovers.subscribe();
         let state = reconnector.state.subscribe();
         let (problems, reported) = mpsc::unbounded_channel();
         let task = AbortOnDropHandle::new(executor::spawn(reconnector.run(reported)));
@@ -113,6 +131,7 @@ impl RedisLink {
         let latest_broken = AtomicU64::new(0);
         Ok(Self {
             state,
+            failovers,
             problems,
             latest_broken,
             command_timeout: timeouts.command,
@@ -135,7 +154,7 @@ impl RedisLink {
         mut link: LinkConnection,
         command: &Cmd,
     ) -> Result<Value, RedisFault> {
-        let reply = command.query_async(&mut link.connection);
+        let reply = unconstrained(command.query_async(&mut link.connection));
         self.handle_result(link.generation, timeout_at(link.deadline, reply).await)
     }
 
@@ -214,9 +233,15 @@ impl RedisLink {
         }
     }
 
-    /// Reconnects, in case the address now points to another server.
-    fn reconnect(&self) {
-        self.report(LinkProblem::Replica(self.generation()));
+    /// Returns when the link next follows a failover.
+    pub(super) fn wait_for_failover(&self) -> impl Future<Output = ()> + use<> {
+        let mut failovers = self.failovers.clone();
+        failovers.mark_unchanged();
+        async move {
+            if failovers.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
     }
 
     /// Returns the current connection, waiting for one until `deadline`. The same deadline applies
@@ -228,7 +253,7 @@ impl RedisLink {
         };
         let is_up = |state: &LinkState| matches!(state, LinkState::Up { generation, connection } if is_usable(*generation, connection));
         // After a timeout, the current state gives the reason.
-        let _ = timeout_at(deadline, state.wait_for(is_up)).await;
+        let _ = timeout_at(deadline, unconstrained(state.wait_for(is_up))).await;
         let state = state.borrow();
         let reason = match &*state {
             LinkState::Up {
@@ -297,10 +322,22 @@ struct Reconnector {
     companion: Option<Arc<RedisLink>>,
     /// The time of the latest attempt to reach a new primary, and that search's backoff.
     primary_search: Option<(Instant, ReconnectBackoff)>,
+    /// The primary that Sentinel had named for the latest connection.
+    primary: Option<Address>,
+    failovers: watch::Sender<()>,
+    failover_channel: Vec<u8>,
+    /// Whether a failover has yet to be announced on that channel.
+    is_notice_due: bool,
 }
 
 impl Reconnector {
-    fn new(dialer: Dialer, connection: Connection, companion: Option<Arc<RedisLink>>) -> Self {
+    fn new(
+        dialer: Dialer,
+        connection: Connection,
+        companion: Option<Arc<RedisLink>>,
+        failover_channel: Vec<u8>,
+    ) -> Self {
+        let primary = connection.primary.clone();
         let closed = connection.wait_closed().boxed();
         let state = watch::Sender::new(LinkState::Up {
             generation: 1,
@@ -316,6 +353,10 @@ impl Reconnector {
             backoff,
             companion,
             primary_search: None,
+            primary,
+            failovers: watch::Sender::new(()),
+            failover_channel,
+            is_notice_due: false,
         }
     }
 
@@ -327,11 +368,15 @@ impl Reconnector {
                     None => return,
                     Some(LinkProblem::Broken(generation)) if generation == self.generation => self.reconnect().await,
                     Some(LinkProblem::Replica(generation)) if generation == self.generation => self.find_primary().await,
+                    Some(LinkProblem::Outdated { is_failover }) => self.replace(is_failover).await,
                     // The report is about a connection that has been replaced.
                     Some(LinkProblem::Broken(_) | LinkProblem::Replica(_)) => {}
                 },
                 // Redis (with its `timeout` setting) or a proxy may close an idle connection.
                 () = &mut self.closed => self.reconnect().await,
+                () = wait_for_other_primary(&self.dialer, self.primary.as_ref()) => {
+                    self.replace(true).await;
+                }
             }
         }
     }
@@ -354,7 +399,7 @@ impl Reconnector {
                     if is_logged {
                         tracing::info!("reconnected to Redis");
                     }
-                    return self.install(connection);
+                    return self.install(connection, false).await;
                 }
                 Err(error) => reason = error.to_string(),
             }
@@ -384,24 +429,67 @@ impl Reconnector {
             |(_, backoff)| backoff,
         );
         executor::sleep(backoff.next_delay()).await;
-        match self.dialer.open().await {
-            Ok(connection) => self.install(connection),
-            // The next rejected write triggers another attempt.
-            Err(error) => tracing::debug!(%error, "the Redis address cannot be reached"),
-        }
+        self.replace(true).await;
         self.primary_search = Some((Instant::now(), backoff));
-        if let Some(companion) = &self.companion {
-            companion.reconnect();
+    }
+
+    /// Replaces a connection that still works. If that fails, the next rejected write or answer of a
+    /// Sentinel triggers another attempt.
+    async fn replace(&mut self, is_failover: bool) {
+        match self.dialer.open().await {
+            Ok(connection) => self.install(connection, is_failover).await,
+            Err(error) => tracing::debug!(%error, "the Redis address cannot be reached"),
         }
     }
 
-    fn install(&mut self, connection: Connection) {
+    async fn install(&mut self, mut connection: Connection, mut is_failover: bool) {
+        if let Some((host, port)) = connection
+            .primary
+            .as_ref()
+            .filter(|it| Some(*it) != self.primary.as_ref())
+        {
+            tracing::warn!(
+                "Sentinel has failed over; this node now uses the primary at {host}:{port}"
+            );
+            self.primary.clone_from(&connection.primary);
+            is_failover = true;
+        }
+        self.is_notice_due |= is_failover;
+        if self.is_notice_due {
+            let mut notice = redis::cmd("PUBLISH");
+            notice.arg(&self.failover_channel).arg("");
+            let sent = self
+                .dialer
+                .with_timeout(notice.exec_async(&mut connection))
+                .await;
+            self.is_notice_due = sent.is_err_and(|error| error.code().is_none());
+        }
+        if let Some(companion) = &self.companion {
+            companion.report(LinkProblem::Outdated { is_failover });
+        }
+        // First, so that nobody consults a connection to the old primary, which may be frozen.
+        if is_failover {
+            self.failovers.send_replace(());
+        }
         self.generation += 1;
         (self.connected_at, self.closed) = (Instant::now(), connection.wait_closed().boxed());
         self.state.send_replace(LinkState::Up {
             generation: self.generation,
             connection,
         });
+    }
+}
+
+/// Returns when the Sentinels name another primary, and never without Sentinel.
+async fn wait_for_other_primary(dialer: &Dialer, current: Option<&Address>) {
+    let Some(sentinels) = dialer.sentinels() else {
+        return std::future::pending().await;
+    };
+    loop {
+        executor::sleep(SENTINEL_POLL_INTERVAL).await;
+        if (sentinels.primary().await).is_ok_and(|primary| Some(&primary) != current) {
+            return;
+        }
     }
 }
 

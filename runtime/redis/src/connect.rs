@@ -18,13 +18,15 @@ use redis::{
     RedisFuture, RedisResult, Value,
 };
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+
+use super::sentinel::{Address, Sentinels};
 
 /// TCP keepalive: the idle time, the probe interval, and the number of failed probes that close the
 /// connection. This detects, for example, a firewall that has dropped the connection's state.
@@ -43,6 +45,17 @@ pub(super) struct Dialer {
     info: ConnectionInfo,
     mode: DialMode,
     timeout: Duration,
+    /// If set, they name the host and the port.
+    sentinels: Option<Arc<Sentinels>>,
+}
+
+/// Certificates and keys for TLS, in PEM format.
+#[derive(Clone, Default)]
+pub(super) struct TlsFiles {
+    /// Trusted in addition to the system's roots.
+    pub(super) roots: Option<Vec<u8>>,
+    /// The client's certificate chain and its private key.
+    pub(super) identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 #[derive(Clone)]
@@ -66,6 +79,8 @@ impl std::fmt::Debug for DialMode {
 #[derive(Debug, Clone)]
 pub(super) struct Connection {
     commands: MultiplexedConnection,
+    /// The address that Sentinel had named.
+    pub(super) primary: Option<Address>,
     closed: CancellationToken,
     _driver: Arc<AbortOnDropHandle<()>>,
 }
@@ -83,6 +98,7 @@ impl Connection {
         });
         Self {
             commands,
+            primary: None,
             closed,
             _driver: Arc::new(AbortOnDropHandle::new(task)),
         }
@@ -129,14 +145,14 @@ impl Dialer {
             info,
             mode,
             timeout,
+            sentinels: None,
         }
     }
 
-    /// Creates a dialer for an address. With TLS, certificates are verified against the system's
-    /// roots and the PEM certificates in `roots`.
+    /// Creates a dialer for an address. `tls` applies only if the address asks for TLS.
     pub(super) fn from_info(
         info: ConnectionInfo,
-        roots: Option<&[u8]>,
+        tls: &TlsFiles,
         timeout: Duration,
     ) -> io::Result<Self> {
         let mode = match info.addr() {
@@ -146,19 +162,33 @@ impl Dialer {
                     "certificates are always verified; remove `#insecure`",
                 ));
             }
-            ConnectionAddr::TcpTls { .. } => DialMode::Tls(tls_connector(roots)?),
+            ConnectionAddr::TcpTls { .. } => DialMode::Tls(tls_connector(tls)?),
             _ => DialMode::Plain,
         };
         Ok(Self {
             info,
             mode,
             timeout,
+            sentinels: None,
         })
     }
 
-    /// Host and port, or a path.
+    /// Makes it connect to the primary that these Sentinels name.
+    pub(super) fn with_sentinels(mut self, sentinels: Sentinels) -> Self {
+        self.sentinels = Some(Arc::new(sentinels));
+        self
+    }
+
+    pub(super) fn sentinels(&self) -> Option<&Sentinels> {
+        self.sentinels.as_deref()
+    }
+
+    /// Host and port, a path, or the name by which Sentinel knows the primary.
     pub(super) fn endpoint(&self) -> String {
-        self.info.addr().to_string()
+        match &self.sentinels {
+            Some(sentinels) => format!("{} (through Sentinel)", sentinels.primary_name),
+            None => self.info.addr().to_string(),
+        }
     }
 
     pub(super) fn database(&self) -> i64 {
@@ -167,6 +197,33 @@ impl Dialer {
 
     /// Opens a connection for commands.
     pub(super) async fn open(&self) -> RedisResult<Connection> {
+        let Some(primary) = self.find_primary().await? else {
+            return self.open_at(None).await;
+        };
+        let mut connection = self.open_at(Some(&primary)).await?;
+        let role = redis::cmd("ROLE");
+        // If the ACL denies this, a rejected write reveals a replica.
+        if let Ok(Value::Array(role)) = self.with_timeout(role.query_async(&mut connection)).await
+            && role.first() != Some(&Value::BulkString(b"master".into()))
+        {
+            let (host, port) = primary;
+            let reason = format!("Sentinel names {host}:{port}, which is not a primary yet");
+            return Err(io::Error::other(reason).into());
+        }
+        connection.primary = Some(primary);
+        Ok(connection)
+    }
+
+    /// `None` without Sentinel.
+    async fn find_primary(&self) -> RedisResult<Option<Address>> {
+        match &self.sentinels {
+            Some(sentinels) => Box::pin(sentinels.primary()).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Opens a connection for commands to this address, or else to the configured one.
+    pub(super) async fn open_at(&self, address: Option<&Address>) -> RedisResult<Connection> {
         // Commands have their own timeouts.
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(self.timeout))
@@ -182,9 +239,13 @@ impl Dialer {
                 ));
             }
             let settings = self.info.redis_settings();
-            let (commands, driver) =
-                MultiplexedConnection::new_with_config(settings, self.open_stream().await?, config)
-                    .await?;
+            let stream = self.open_stream(address).await?;
+            let opened = MultiplexedConnection::new_with_config(settings, stream, config).await;
+            let (commands, driver) = opened.map_err(|error| match self.mode {
+                // With TLS 1.3, a server refuses a client only after the handshake.
+                DialMode::Tls(_) if error.is_io_error() => refused_client(&error).into(),
+                DialMode::Tls(_) | DialMode::Plain | DialMode::Client(_) => error,
+            })?;
             Ok(Connection::new(commands, driver))
         })
         .await
@@ -192,27 +253,32 @@ impl Dialer {
 
     /// Opens a pub/sub connection.
     pub(super) async fn open_pubsub(&self) -> RedisResult<PubSub> {
+        let primary = self.find_primary().await?;
         self.with_timeout(async {
             match &self.mode {
                 DialMode::Client(client) => client.get_async_pubsub().await,
                 DialMode::Plain | DialMode::Tls(_) => {
-                    PubSub::new(self.info.redis_settings(), self.open_stream().await?).await
+                    let stream = self.open_stream(primary.as_ref()).await?;
+                    PubSub::new(self.info.redis_settings(), stream).await
                 }
             }
         })
         .await
     }
 
-    async fn with_timeout<T>(&self, open: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
+    pub(super) async fn with_timeout<T>(
+        &self,
+        open: impl Future<Output = RedisResult<T>>,
+    ) -> RedisResult<T> {
         timeout(self.timeout, executor::with_runtime(Box::pin(open)))
             .await
             .unwrap_or_else(|_| Err(io::Error::from(ErrorKind::TimedOut).into()))
     }
 
-    async fn open_stream(&self) -> io::Result<Box<dyn Stream>> {
+    async fn open_stream(&self, address: Option<&Address>) -> io::Result<Box<dyn Stream>> {
         let (host, port) = match self.info.addr() {
             ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
-                (host, *port)
+                address.map_or((host, *port), |(host, port)| (host, *port))
             }
             #[cfg(unix)]
             ConnectionAddr::Unix(path) => {
@@ -232,8 +298,21 @@ impl Dialer {
         };
         let name = ServerName::try_from(host.clone())
             .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
-        Ok(Box::new(connector.connect(name, stream).await?))
+        match connector.connect(name, stream).await {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(error) => match error.get_ref().and_then(|it| it.downcast_ref()) {
+                Some(rustls::Error::AlertReceived(_)) => Err(refused_client(&error)),
+                Some(_) | None => Err(error),
+            },
+        }
     }
+}
+
+fn refused_client(cause: &impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!(
+        "it has ended the TLS connection ({cause}), perhaps because it requires a client \
+         certificate that it trusts (`tls-auth-clients`): set `client_certificate` and `client_key`"
+    ))
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -267,12 +346,17 @@ async fn ping_until_closed(mut commands: MultiplexedConnection) {
     }
 }
 
-fn tls_connector(roots: Option<&[u8]>) -> io::Result<TlsConnector> {
+fn tls_connector(files: &TlsFiles) -> io::Result<TlsConnector> {
     let invalid = |error: rustls::Error| io::Error::new(ErrorKind::InvalidInput, error);
     let mut store = RootCertStore::empty();
     // System certificates that cannot be parsed are skipped, and so not trusted.
     store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    for certificate in roots.into_iter().flat_map(CertificateDer::pem_slice_iter) {
+    for certificate in files
+        .roots
+        .as_deref()
+        .into_iter()
+        .flat_map(CertificateDer::pem_slice_iter)
+    {
         let certificate = certificate
             .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error.to_string()))?;
         store.add(certificate).map_err(invalid)?;
@@ -282,7 +366,20 @@ fn tls_connector(roots: Option<&[u8]>) -> io::Result<TlsConnector> {
     let config = config
         .with_safe_default_protocol_versions()
         .map_err(invalid)?;
-    Ok(TlsConnector::from(Arc::new(
-        config.with_root_certificates(store).with_no_client_auth(),
-    )))
+    let config = config.with_root_certificates(store);
+    let Some((chain, key)) = &files.identity else {
+        return Ok(Arc::new(config.with_no_client_auth()).into());
+    };
+    let unusable = |what: &str| io::Error::new(ErrorKind::InvalidInput, what.to_owned());
+    let chain = CertificateDer::pem_slice_iter(chain).collect::<Result<Vec<_>, _>>();
+    let chain = (chain.ok().filter(|chain| !chain.is_empty()))
+        .ok_or_else(|| unusable("`client_certificate` contains no certificate in PEM format"))?;
+    let key = PrivateKeyDer::from_pem_slice(key)
+        .map_err(|_| unusable("`client_key` contains no unencrypted private key in PEM format"))?;
+    let config = config.with_client_auth_cert(chain, key).map_err(|error| {
+        unusable(&format!(
+            "`client_key` does not fit `client_certificate`: {error}"
+        ))
+    })?;
+    Ok(Arc::new(config).into())
 }

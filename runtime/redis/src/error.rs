@@ -132,8 +132,8 @@ pub(super) fn backend_error(message: impl Into<String>) -> Error {
 }
 
 const REDIS_CLUSTER_ADVICE: &str = "it is a node of a Redis Cluster, which headcount does not \
-                                    support; use the address of a standalone Redis, or of a proxy \
-                                    that hides the cluster";
+                                    support; use the address of a primary with cluster mode \
+                                    disabled, or Sentinel, or run headcount's own cluster";
 
 fn server_error(code: &str, detail: &str, description: &str) -> Error {
     let mentions = |what: &str| detail.contains(what);
@@ -146,6 +146,10 @@ fn server_error(code: &str, detail: &str, description: &str) -> Error {
         _ if mentions("increment or decrement would overflow") => return Error::Overflow,
         _ if mentions("SELECT is not allowed in cluster mode") => REDIS_CLUSTER_ADVICE,
         "MOVED" | "ASK" | "CLUSTERDOWN" | "CROSSSLOT" => REDIS_CLUSTER_ADVICE,
+        "SENTINEL" => {
+            "list it in `sentinels`, and set `primary_name`; for an import or export, use the \
+             address of the primary"
+        }
         "NOAUTH" | "WRONGPASS" | "NOPERM" => {
             "check the user and password, and the user's ACL permissions"
         }

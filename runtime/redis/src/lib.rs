@@ -11,11 +11,13 @@
 //! # Layout
 //! - `options`: [`RedisBuilder`]; `presence`: [`RedisPresence`]; `commands`: its commands;
 //!   `backend`: the state shared by all handles
-//! - `connect`: opening connections; `server_checks`: startup checks; `command_connection`: the
+//! - `connect`: opening connections; `sentinel`: finding the primary
+//! - `server_checks`: startup checks; `command_connection`: the
 //!   command connection; `pubsub`: the pub/sub connection; `pubsub_queue`: its queue;
 //!   `blocking_pops`: connections for blocking pops; `reply`: reply parsing; `error`: errors
 //! - `scripts` and `lua/`: atomic updates of ephemeral entries; `owned_cache`: the ownership cache;
 //!   `removal_guard`: removals from it; `lease`: renewal, recovery and sweeping
+//! - `tracking`: presence tracking; `topic_mirror`: local copies of watched topics
 //! - `membership`: the backend's part of a `RedisNode`; `members`: the member list; `transport`:
 //!   the request transport
 //! - `import`: [`Import`], which copies Redis data into any presence; `export`: the opposite
@@ -44,7 +46,10 @@ mod pubsub_queue;
 mod removal_guard;
 mod reply;
 mod scripts;
+mod sentinel;
 mod server_checks;
+mod topic_mirror;
+mod tracking;
 mod transport;
 
 pub use self::export::Export;

@@ -8,13 +8,16 @@ use headcount_presence::{Error, Limits};
 use redis::{Client, ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
 use super::command_connection::Timeouts;
-use super::connect::Dialer;
+use super::connect::{Dialer, TlsFiles};
 use super::error::{BACKEND, RedisFault, backend_error};
 use super::presence::RedisPresence;
+use super::sentinel::Sentinels;
 use headcount_cluster::NodeId;
 
 /// The header line of a PEM certificate.
 const PEM_HEADER: &[u8] = b"-----BEGIN CERTIFICATE-----";
+
+const SENTINEL_PORT: u16 = 26379;
 
 /// Caller-supplied Redis clients, one for each role. Each client opens its own connections.
 #[derive(Debug, Clone)]
@@ -48,7 +51,9 @@ pub struct RedisBuilder {
     password: Option<String>,
     database: Option<i64>,
     tls: bool,
-    root_certificates: Option<Vec<u8>>,
+    tls_files: TlsFiles,
+    /// The primary's name, and the Sentinels' addresses.
+    sentinel: Option<(String, Vec<String>)>,
     clients: Option<RedisClients>,
     pub(super) key_prefix: Vec<u8>,
     pub(super) key: String,
@@ -69,7 +74,8 @@ impl Default for RedisBuilder {
             password: None,
             database: None,
             tls: false,
-            root_certificates: None,
+            tls_files: TlsFiles::default(),
+            sentinel: None,
             clients: None,
             key_prefix: Vec::new(),
             key: "socket.io".into(),
@@ -101,7 +107,8 @@ impl From<String> for RedisBuilder {
 
 impl RedisBuilder {
     /// Sets the Redis URL: `redis://user:password@host:port/database`, `rediss://` for TLS, or
-    /// `unix:///path?db=0`. The default is `redis://127.0.0.1:6379/0`. The other methods override
+    /// `unix:///path?db=0`. `valkey://` and `valkeys://` mean the same.
+    /// The default is `redis://127.0.0.1:6379/0`. The other methods override
     /// the corresponding parts of the URL.
     pub fn url(mut self, url: impl Into<String>) -> Self {
         self.url = url.into();
@@ -156,7 +163,33 @@ impl RedisBuilder {
 
     /// Trusts these PEM root certificates in addition to the system's. Implies TLS.
     pub fn root_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        (self.tls, self.root_certificates) = (true, Some(pem.into()));
+        (self.tls, self.tls_files.roots) = (true, Some(pem.into()));
+        self
+    }
+
+    /// Presents this certificate chain, with its private key, both in PEM format. Redis requires one
+    /// unless `tls-auth-clients` is `no`. Implies TLS.
+    pub fn client_certificate(
+        mut self,
+        chain: impl Into<Vec<u8>>,
+        key: impl Into<Vec<u8>>,
+    ) -> Self {
+        (self.tls, self.tls_files.identity) = (true, Some((chain.into(), key.into())));
+        self
+    }
+
+    /// Asks Sentinel for the host and port of the primary with this name, and follows its failovers.
+    ///
+    /// A Sentinel is `host:port`, which uses TLS if the primary does, or a URL such as
+    /// `redis://:password@host:26379`. The user, password and database of this builder apply only to
+    /// the primary.
+    pub fn sentinel(
+        mut self,
+        primary_name: impl Into<String>,
+        sentinels: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Self {
+        let sentinels = sentinels.into_iter().map(Into::into).collect();
+        self.sentinel = Some((primary_name.into(), sentinels));
         self
     }
 
@@ -255,7 +288,7 @@ impl RedisBuilder {
                 data,
             });
         }
-        let roots = self.root_certificates.as_deref();
+        let roots = self.tls_files.roots.as_deref();
         if roots.is_some_and(|pem| {
             !pem.windows(PEM_HEADER.len())
                 .any(|window| window == PEM_HEADER)
@@ -278,9 +311,11 @@ impl RedisBuilder {
                  `?` %3F, `@` %40 and `%` %25; or set the password separately (`password`)"
             ))
         })?;
-        let data = Dialer::from_info(info, roots, self.timeouts.connect);
-        let data =
-            data.map_err(|error| backend_error(format!("its address cannot be used: {error}")))?;
+        let sentinels = self.sentinels(info.addr())?;
+        let mut data = self.dialer(info)?;
+        if let Some(sentinels) = sentinels {
+            data = data.with_sentinels(sentinels);
+        }
         Ok(Dialers {
             publish: None,
             subscribe: data.clone(),
@@ -288,15 +323,51 @@ impl RedisBuilder {
         })
     }
 
+    fn dialer(&self, info: ConnectionInfo) -> Result<Dialer, Error> {
+        Dialer::from_info(info, &self.tls_files, self.timeouts.connect)
+            .map_err(|error| backend_error(format!("its address cannot be used: {error}")))
+    }
+
+    fn sentinels(&self, primary: &ConnectionAddr) -> Result<Option<Sentinels>, Error> {
+        let Some((name, addresses)) = &self.sentinel else {
+            return Ok(None);
+        };
+        let scheme = match primary {
+            ConnectionAddr::Tcp(..) if !addresses.is_empty() => "redis",
+            ConnectionAddr::TcpTls { .. } if !addresses.is_empty() => "rediss",
+            _ => {
+                return Err(backend_error(
+                    "Sentinel needs at least one address, and no Unix socket",
+                ));
+            }
+        };
+        let dialers = addresses.iter().zip(1..).map(|(address, number)| {
+            let has_port = address
+                .rsplit_once(':')
+                .is_some_and(|it| it.1.parse::<u16>().is_ok());
+            let url = match (address.contains("://"), has_port) {
+                (true, _) => address.clone(),
+                (false, true) => format!("{scheme}://{address}"),
+                (false, false) => format!("{scheme}://{address}:{SENTINEL_PORT}"),
+            };
+            // The address is not shown, because it may contain a password.
+            self.dialer(parse_url(&url).map_err(|_| {
+                backend_error(format!(
+                    "the address of Sentinel number {number} cannot be used; the format is \
+                     host:port, or redis://user:password@host:port"
+                ))
+            })?)
+        });
+        let dialers = dialers.collect::<Result<_, _>>()?;
+        Ok(Some(Sentinels::new(
+            name.clone(),
+            dialers,
+            self.timeouts.connect,
+        )))
+    }
+
     fn connection_info(&self) -> redis::RedisResult<ConnectionInfo> {
-        // Reject an unescaped `?` or `#` in a password: the text before it would be taken for the
-        // host and shown.
-        let is_truncated = self
-            .url
-            .split_once(['?', '#'])
-            .is_some_and(|(_, rest)| rest.contains('@'));
-        let url = if is_truncated { "" } else { self.url.as_str() };
-        let info = url.into_connection_info()?;
+        let info = parse_url(&self.url)?;
         let mut settings = info.redis_settings().clone();
         if let Some(user) = &self.user {
             settings = settings.set_username(user);
@@ -340,6 +411,13 @@ impl RedisBuilder {
             ConnectionAddr::Tcp(host, port)
         }
     }
+}
+
+fn parse_url(url: &str) -> redis::RedisResult<ConnectionInfo> {
+    // Reject an unescaped `?` or `#` in a password: the text before it would be taken for the host
+    // and shown.
+    let is_truncated = (url.split_once(['?', '#'])).is_some_and(|(_, rest)| rest.contains('@'));
+    if is_truncated { "" } else { url }.into_connection_info()
 }
 
 /// Whether `text` is a host name or an IP address. Only an address may contain colons.

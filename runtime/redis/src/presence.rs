@@ -25,9 +25,10 @@ use super::error::backend_error;
 use super::lease::{self, LeaseManager, RedisLeaseState};
 use super::options::{Dialers, RedisBuilder, connect_error};
 use super::owned_cache::OwnedCache;
-use super::pubsub::RedisPubSub;
+use super::pubsub::{FAILOVER_TOPIC, RedisPubSub};
 use super::scripts::Scripts;
 use super::server_checks::check_server;
+use super::topic_mirror::Mirrors;
 #[cfg(doc)]
 use headcount_presence::Presence;
 
@@ -36,8 +37,8 @@ use headcount_presence::Presence;
 ///
 /// It differs from a cluster node in four ways: [`acknowledged`](Presence::acknowledged) accepts
 /// only [`Ack::Local`], because there are no peers; list elements cannot be ephemeral;
-/// [`atomic`](Presence::atomic) has no effect; and [`Tracking`](headcount_presence::Tracking) and
-/// [`Watching`](headcount_presence::Watching) are not implemented.
+/// [`atomic`](Presence::atomic) has no effect; and it can neither watch keys nor query presences
+/// across topics. It has the other methods of [`Tracking`](headcount_presence::Tracking) as its own.
 ///
 /// Dropping the last clone looks like a crash to other nodes: this node's ephemeral entries remain
 /// until its lease expires. Call [`leave`](Self::leave) to remove them immediately.
@@ -89,8 +90,9 @@ impl RedisPresence {
         let timeouts = options.timeouts;
         let connect_link = |dialer, companion| {
             let description = &description;
+            let failover_channel = [&options.key_prefix[..], FAILOVER_TOPIC].concat();
             async move {
-                let link = RedisLink::connect(dialer, timeouts, companion).await;
+                let link = RedisLink::connect(dialer, timeouts, companion, failover_channel).await;
                 link.map(Arc::new)
                     .map_err(|error| connect_error(description, &error))
             }
@@ -105,7 +107,11 @@ impl RedisPresence {
         let no_lease = RedisLeaseState::Lost {
             reason: "the node has not acquired one yet".into(),
         };
+        let publishing = Arc::clone(publish_link.as_ref().unwrap_or(&link));
         let backend = Arc::new(Backend {
+            id: super::random(),
+            lease: options.lease,
+            mirrors: Mirrors::default(),
             meta_prefix: [&options.key_prefix[..], b"headcount:"].concat(),
             name: options
                 .name
@@ -116,6 +122,7 @@ impl RedisPresence {
             scripts: Scripts::new(),
             topics: RedisPubSub::start(
                 dialers.subscribe,
+                publishing,
                 &options.key_prefix,
                 limits.clone(),
                 timeouts,
@@ -200,6 +207,16 @@ impl RedisPresence {
         backend_error(format!(
             "{} does not report changes, so keys cannot be watched; poll them, or use the cluster \
              backend",
+            self.backend().description
+        ))
+    }
+
+    /// The error for a presence query that concerns more than one topic.
+    #[doc(hidden)]
+    pub fn index_unsupported(&self) -> Error {
+        backend_error(format!(
+            "{} has no index of presences across topics; query or watch each topic, or use the \
+             cluster backend",
             self.backend().description
         ))
     }

@@ -5,6 +5,10 @@
 //! [`Gap`](Event::Gap) of unknown size, because messages published in the meantime are lost.
 //! Subscribers also get a gap when the [`pubsub_queue`](super::pubsub_queue) overflows. A
 //! subscription is confirmed only after Redis has confirmed it.
+//!
+//! A demoted primary keeps serving subscribers, so this connection cannot notice a failover. It
+//! follows those of the publishing connection, and whenever either is new for another reason, the
+//! task checks that both lead to the same server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -22,10 +26,22 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backend::Backend;
-use super::command_connection::{ReconnectBackoff, Timeouts};
+use super::command_connection::{ReconnectBackoff, RedisLink, Timeouts};
 use super::connect::Dialer;
 use super::error::RedisFault;
 use super::pubsub_queue::{IncomingItem, IncomingQueue};
+use super::reply;
+
+/// A node publishes here when it has followed a failover. What it has published since then went to
+/// the old primary, so subscribers get a gap.
+pub(super) const FAILOVER_TOPIC: &[u8] = b"\0headcount:failover:1";
+
+/// The prefix of the channels that notify watchers of presence topics.
+const PRESENCE_PREFIX: &[u8] = b"\0headcount:presence:";
+
+/// How often in a row the task reconnects to reach the publishing connection's server. It then stays,
+/// because the two may be meant to differ, as with a subscriber on a replica.
+const MAX_FOLLOW_ATTEMPTS: u32 = 5;
 
 type TopicKey = (SubscriptionKind, Bytes);
 type ConfirmSender = oneshot::Sender<Result<(), RedisFault>>;
@@ -53,7 +69,13 @@ pub(super) struct RedisPubSub {
 }
 
 impl RedisPubSub {
-    pub(super) fn start(dialer: Dialer, prefix: &[u8], limits: Limits, timeouts: Timeouts) -> Self {
+    pub(super) fn start(
+        dialer: Dialer,
+        publishing: Arc<RedisLink>,
+        prefix: &[u8],
+        limits: Limits,
+        timeouts: Timeouts,
+    ) -> Self {
         let queue_bytes = limits.peer_queue_bytes;
         let (commands, receiver) = mpsc::unbounded_channel();
         let unsubscribe_sender = commands.clone();
@@ -66,6 +88,9 @@ impl RedisPubSub {
         });
         let worker = PubSubTask {
             dialer,
+            checked_generation: publishing.generation(),
+            publishing,
+            follow_attempts_left: 0,
             queue_bytes,
             timeouts,
             prefix: prefix.to_vec(),
@@ -130,6 +155,10 @@ impl RedisPubSub {
 /// The state of the connection task.
 struct PubSubTask {
     dialer: Dialer,
+    publishing: Arc<RedisLink>,
+    /// The number of the latest publishing connection whose server has been compared with this one's.
+    checked_generation: u64,
+    follow_attempts_left: u32,
     /// The size limit of the incoming queue.
     queue_bytes: usize,
     timeouts: Timeouts,
@@ -143,18 +172,29 @@ struct PubSubTask {
     direct: Option<DirectListener>,
 }
 
+enum ConnectionEnd {
+    /// The backend has stopped.
+    Closed,
+    /// The publishing connection leads to another server.
+    WrongServer,
+}
+
 impl PubSubTask {
     async fn run(mut self, mut commands: mpsc::UnboundedReceiver<PubSubCommand>) {
         let mut backoff = ReconnectBackoff::new();
         loop {
             match self.connect().await {
                 Ok((sink, stream)) => {
-                    backoff = ReconnectBackoff::new();
-                    let Err(error) = self.run_connection(sink, stream, &mut commands).await else {
-                        return;
-                    };
-                    tracing::warn!(%error, "the pub/sub connection was lost; this node is reconnecting and notifies \
-                        its subscribers of a gap");
+                    match self.run_connection(sink, stream, &mut commands).await {
+                        Ok(ConnectionEnd::Closed) => return,
+                        Ok(ConnectionEnd::WrongServer) => self.follow_attempts_left -= 1,
+                        Err(error) => {
+                            backoff = ReconnectBackoff::new();
+                            self.follow_attempts_left = MAX_FOLLOW_ATTEMPTS;
+                            tracing::warn!(%error, "the pub/sub connection was lost; this node is reconnecting and \
+                                notifies its subscribers of a gap");
+                        }
+                    }
                 }
                 Err(error) => {
                     tracing::debug!(%error, "the pub/sub connection is not established yet");
@@ -186,6 +226,9 @@ impl PubSubTask {
         let mut names: BTreeSet<TopicKey> = subscribers.names().into_iter().collect();
         let direct = self.direct.iter().flat_map(|direct| &direct.topics);
         names.extend(direct.map(|topic| (SubscriptionKind::Topic, Bytes::copy_from_slice(topic))));
+        // An ACL that refuses this channel only costs the notices.
+        let failovers = (SubscriptionKind::Topic, Bytes::from_static(FAILOVER_TOPIC));
+        drop(self.subscribe(&mut sink, &failovers).await?);
         let mut rejected = BTreeMap::new();
         for name in &names {
             if let Err(fault) = self.subscribe(&mut sink, name).await? {
@@ -210,20 +253,38 @@ impl PubSubTask {
         mut sink: PubSubSink,
         stream: PubSubStream,
         commands: &mut mpsc::UnboundedReceiver<PubSubCommand>,
-    ) -> Result<(), RedisError> {
+    ) -> Result<ConnectionEnd, RedisError> {
         let incoming = Arc::new(IncomingQueue::new(self.queue_bytes));
         let queue = Arc::clone(&incoming);
         let _filling =
             AbortOnDropHandle::new(executor::spawn(async move { queue.fill(stream).await }));
         let mut ping_interval = tokio::time::interval(self.timeouts.command * 2);
+        if self.follow_attempts_left > 0 && self.is_on_same_server(&mut sink).await? == Some(false)
+        {
+            return Ok(ConnectionEnd::WrongServer);
+        }
+        let mut failover = std::pin::pin!(self.publishing.wait_for_failover());
+        let mut reconnected = Box::pin(self.publishing.wait_for_reconnect(self.checked_generation));
         loop {
             tokio::select! {
                 // Poll messages last, so that a flood of them cannot starve subscribe commands.
                 biased;
+                () = &mut failover => break,
                 // Ping, because the server may have disappeared without closing the connection.
-                _ = ping_interval.tick() => drop(with_timeout(self.timeouts.command * 3, sink.ping::<redis::Value>()).await?),
+                _ = ping_interval.tick() => tokio::select! {
+                    pong = with_timeout(self.timeouts.command * 3, sink.ping::<redis::Value>()) => drop(pong?),
+                    () = &mut failover => break,
+                },
+                () = &mut reconnected => {
+                    self.checked_generation = self.publishing.generation();
+                    self.follow_attempts_left = MAX_FOLLOW_ATTEMPTS;
+                    reconnected.set(self.publishing.wait_for_reconnect(self.checked_generation));
+                    if self.is_on_same_server(&mut sink).await? != Some(true) {
+                        return Ok(ConnectionEnd::WrongServer);
+                    }
+                }
                 command = commands.recv() => match command {
-                    None => return Ok(()),
+                    None => return Ok(ConnectionEnd::Closed),
                     Some(command) => self.handle_command(&mut sink, command).await?,
                 },
                 next = incoming.recv() => match next {
@@ -233,6 +294,29 @@ impl PubSubTask {
                 },
             }
         }
+        self.follow_attempts_left = MAX_FOLLOW_ATTEMPTS;
+        Ok(ConnectionEnd::WrongServer)
+    }
+
+    /// Subscribes to a random channel, and looks for it on the publishing connection. `None` if that
+    /// fails.
+    async fn is_on_same_server(&self, sink: &mut PubSubSink) -> Result<Option<bool>, RedisError> {
+        let probe = format!("\0headcount:probe:{:016x}", super::random::<u64>());
+        let probe = (SubscriptionKind::Topic, Bytes::from(probe));
+        if self.subscribe(sink, &probe).await?.is_err() {
+            return Ok(None);
+        }
+        let mut lookup = redis::cmd("PUBSUB");
+        lookup
+            .arg("CHANNELS")
+            .arg(escape_glob(&self.prefixed(&probe)));
+        let found = self.publishing.query(&lookup).await.and_then(reply::bulks);
+        with_timeout(
+            self.timeouts.command * 3,
+            sink.unsubscribe(self.prefixed(&probe)),
+        )
+        .await?;
+        Ok(found.ok().map(|channels| !channels.is_empty()))
     }
 
     /// Notifies the subscribers of these names that messages may have been lost.
@@ -347,10 +431,11 @@ impl PubSubTask {
                 payload,
             };
             subscribers.deliver(SubscriptionKind::Pattern, &pattern, &event);
-        } else if let Some(direct) = self
-            .direct
-            .as_ref()
-            .filter(|_| topic.starts_with(DIRECT_PREFIX))
+        } else if topic == FAILOVER_TOPIC {
+            self.notify_gap(&self.confirmed);
+        } else if let Some(direct) = &self.direct
+            && topic.starts_with(DIRECT_PREFIX)
+            && !topic.starts_with(PRESENCE_PREFIX)
         {
             (direct.on_message)(Some(payload));
         } else {

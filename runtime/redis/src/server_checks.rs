@@ -1,7 +1,7 @@
 //! Startup checks of the Redis server's configuration, run once when connecting.
 //!
-//! A Redis Cluster node is rejected because it holds only some of the keys. Two other findings are
-//! logged as warnings: an eviction policy that may remove leases and ownership records, and a
+//! A Redis Cluster node is rejected because it holds only some of the keys, and a Sentinel because
+//! it holds none. Two other findings are logged as warnings: any eviction policy, and a
 //! non-default database without a key prefix, because databases do not isolate pub/sub. If the ACL
 //! denies `INFO`, the checks that need it are skipped.
 
@@ -30,36 +30,50 @@ pub(super) async fn check_server(
         return Ok(());
     };
     let info = String::from_utf8_lossy(&info);
-    reject_redis_cluster(&info).map_err(|fault| fault.into_error(description))?;
+    reject_partial_server(&info).map_err(|fault| fault.into_error(description))?;
     if let Some(policy) = evicting_policy(&info) {
+        let victims = if policy.starts_with("volatile-") {
+            "with an expiry"
+        } else {
+            "at all, such as the lease of a live node,"
+        };
         tracing::warn!(
-            "{description} may evict any key when its memory is full (maxmemory-policy {policy}), \
-             including the leases of nodes, and a live node without its lease is considered dead; \
-             set `maxmemory-policy noeviction` or one of volatile-*, or give headcount a \
-             dedicated Redis"
+            "{description} may evict any key {victims} when its memory is full (maxmemory-policy \
+             {policy}), so a lock from `set_nx_ex` can vanish while it is held; set \
+             `maxmemory-policy noeviction`, or give headcount a dedicated Redis"
         );
     }
     Ok(())
 }
 
-/// Rejects a Redis Cluster node, based on its `INFO` output.
-pub(super) fn reject_redis_cluster(info: &str) -> Result<(), RedisFault> {
+/// Rejects a Redis Cluster node and a Sentinel, based on its `INFO` output.
+pub(super) fn reject_partial_server(info: &str) -> Result<(), RedisFault> {
     if info_field(info, "cluster_enabled") == Some("1") {
         return Err(RedisFault::Rejected {
             code: "MOVED".into(),
             detail: "it holds only a subset of the keys".into(),
         });
     }
+    // Valkey has renamed the field.
+    if ["redis_mode", "server_mode"]
+        .map(|it| info_field(info, it))
+        .contains(&Some("sentinel"))
+    {
+        return Err(RedisFault::Rejected {
+            code: "SENTINEL".into(),
+            detail: "it is a Sentinel, which stores no data".into(),
+        });
+    }
     Ok(())
 }
 
-/// Returns the eviction policy if it can evict keys without an expiry and `maxmemory` is set.
+/// Returns the eviction policy if it can evict keys and `maxmemory` is set.
 fn evicting_policy(info: &str) -> Option<&str> {
     let policy = info_field(info, "maxmemory_policy")?;
-    (policy.starts_with("allkeys-") && info_field(info, "maxmemory")? != "0").then_some(policy)
+    (policy != "noeviction" && info_field(info, "maxmemory")? != "0").then_some(policy)
 }
 
-fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
         .map(str::trim_end)

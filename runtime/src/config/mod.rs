@@ -511,6 +511,9 @@ impl Config {
             options = user.iter().fold(options, crate::RedisBuilder::user);
             options = password.iter().fold(options, crate::RedisBuilder::password);
         }
+        if !self.redis.sentinels.is_empty() {
+            options = options.sentinel(&self.redis.primary_name, &self.redis.sentinels);
+        }
         Ok(Some(options))
     }
 
@@ -536,6 +539,10 @@ impl Config {
             ("redis.unix_socket", unix_socket.is_some() && !is_described),
             ("redis.database", database.is_some() && !is_described),
             ("redis.tls", *tls && !is_described),
+            (
+                "redis.sentinels",
+                !self.redis.sentinels.is_empty() && url.is_none(),
+            ),
             ("redis.user", user.is_some() && has_credentials),
             ("redis.password", password.is_some() && has_credentials),
         ];
@@ -559,18 +566,45 @@ impl Config {
         let options = options
             .lease(self.redis.lease)
             .wait_for_redis(self.redis.wait_for_redis);
-        let options = options
+        let mut options = options
             .connect_timeout(self.redis.connect_timeout)
             .command_timeout(self.redis.command_timeout);
-        let Some(file) = &self.redis.root_certificates else {
-            return Ok(options);
+        let read = |setting: &'static str, file: Option<&String>, contents: &str| {
+            let outcome = file.map(|file| std::fs::read(file).map_err(|reason| (file, reason)));
+            outcome.transpose().map_err(|(file, reason)| {
+                let given = format!("{file:?}, which cannot be read: {reason}");
+                ConfigError::bad_value(
+                    setting,
+                    given,
+                    format!("a file with {contents} in PEM format"),
+                )
+            })
         };
-        match std::fs::read(file) {
-            Ok(pem) => Ok(options.root_certificates(pem)),
-            Err(reason) => Err(ConfigError::bad_value(
-                "redis.root_certificates",
-                format!("{file:?}, which cannot be read: {reason}"),
-                "a file with certificates in PEM format",
+        let redis = &self.redis;
+        if let Some(pem) = read(
+            "redis.root_certificates",
+            redis.root_certificates.as_ref(),
+            "certificates",
+        )? {
+            options = options.root_certificates(pem);
+        }
+        let chain = read(
+            "redis.client_certificate",
+            redis.client_certificate.as_ref(),
+            "certificates",
+        )?;
+        let key = read(
+            "redis.client_key",
+            redis.client_key.as_ref(),
+            "a private key",
+        )?;
+        match (chain, key) {
+            (Some(chain), Some(key)) => Ok(options.client_certificate(chain, key)),
+            (None, None) => Ok(options),
+            (Some(_), None) | (None, Some(_)) => Err(ConfigError::bad_value(
+                "redis.client_key",
+                "only one of it and `redis.client_certificate`".to_owned(),
+                "both settings, or neither",
             )),
         }
     }

@@ -44,6 +44,14 @@ pub struct RedisConfig {
     /// A PEM file with root certificates for verifying the server, in addition to those of the
     /// system.
     pub root_certificates: Option<String>,
+    /// A PEM file with the certificate chain that this node presents. It needs `client_key`.
+    pub client_certificate: Option<String>,
+    /// A PEM file with the private key of that certificate.
+    pub client_key: Option<String>,
+    /// The Sentinels that name the primary's host and port, each as `host:port` or as a URL.
+    pub sentinels: Vec<String>,
+    /// The name under which they monitor the primary. Default `mymaster`.
+    pub primary_name: String,
 }
 
 impl Default for RedisConfig {
@@ -63,6 +71,10 @@ impl Default for RedisConfig {
             connect_timeout: Duration::from_secs(5),
             command_timeout: Duration::from_secs(2),
             root_certificates: None,
+            client_certificate: None,
+            client_key: None,
+            sentinels: Vec::new(),
+            primary_name: "mymaster".to_owned(),
         }
     }
 }
@@ -84,6 +96,17 @@ impl fmt::Debug for RedisConfig {
             .field("connect_timeout", &self.connect_timeout)
             .field("command_timeout", &self.command_timeout)
             .field("root_certificates", &self.root_certificates)
+            .field("client_certificate", &self.client_certificate)
+            .field("client_key", &self.client_key)
+            .field(
+                "sentinels",
+                &self
+                    .sentinels
+                    .iter()
+                    .map(|it| redact_url(it))
+                    .collect::<Vec<_>>(),
+            )
+            .field("primary_name", &self.primary_name)
             .finish()
     }
 }
@@ -93,9 +116,17 @@ pub const DESCRIBED: &str = "redis:";
 
 /// Whether `text` begins with a Redis URL scheme.
 pub(super) fn is_redis_url(text: &str) -> bool {
-    ["redis://", "rediss://", "unix://", "redis+unix://"]
-        .iter()
-        .any(|scheme| text.starts_with(scheme))
+    [
+        "redis://",
+        "rediss://",
+        "unix://",
+        "redis+unix://",
+        "valkey://",
+        "valkeys://",
+        "valkey+unix://",
+    ]
+    .iter()
+    .any(|scheme| text.starts_with(scheme))
 }
 
 /// Returns the URL with its user name and password redacted.

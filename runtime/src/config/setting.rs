@@ -242,6 +242,22 @@ pub(super) const SETTINGS: &[Setting] = &[
         field: Field::OptionalText(|c| &mut c.redis.root_certificates),
     },
     Setting {
+        key: "redis.client_certificate",
+        field: Field::OptionalText(|c| &mut c.redis.client_certificate),
+    },
+    Setting {
+        key: "redis.client_key",
+        field: Field::OptionalText(|c| &mut c.redis.client_key),
+    },
+    Setting {
+        key: "redis.sentinels",
+        field: Field::Secrets(|c| &mut c.redis.sentinels),
+    },
+    Setting {
+        key: "redis.primary_name",
+        field: Field::Text(|c| &mut c.redis.primary_name),
+    },
+    Setting {
         key: "limits.max_key_bytes",
         field: Field::Bytes(|c| &mut c.limits.max_key_bytes, (1, 64 * KIB)),
     },

@@ -269,13 +269,17 @@ async fn settings_without_effect_over_redis_are_logged() {
 }
 
 #[tokio::test]
-async fn only_a_policy_known_to_evict_leases_causes_a_startup_warning() {
+async fn only_a_policy_known_to_evict_causes_a_startup_warning() {
     const WARNING: &str = "maxmemory-policy noeviction";
     let server =
         Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]).await;
     let node = start("a", &server);
     node.logs(WARNING);
     assert_eq!(node.log().matches(WARNING).count(), 1);
+    server
+        .other(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"])
+        .await;
+    start("d", &server).logs("a lock from `set_nx_ex` can vanish");
     server
         .other(&[
             "ACL", "SETUSER", "player", "on", ">pw", "~*", "&*", "+@all", "-info", "-config",
@@ -287,11 +291,7 @@ async fn only_a_policy_known_to_evict_leases_causes_a_startup_warning() {
     )
     .start();
     assert!(!player.log().contains("WARN"), "{}", player.log());
-    for (policy, maxmemory) in [
-        ("noeviction", "100mb"),
-        ("volatile-lru", "100mb"),
-        ("allkeys-lru", "0"),
-    ] {
+    for (policy, maxmemory) in [("noeviction", "100mb"), ("allkeys-lru", "0")] {
         server
             .other(&[
                 "CONFIG",

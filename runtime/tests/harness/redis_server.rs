@@ -51,6 +51,32 @@ impl Server {
         }
     }
 
+    /// Starts a Sentinel that monitors `primary` as `game`, and fails over with a quorum of two.
+    pub async fn start_sentinel(primary: &Self) -> Self {
+        let (port, directory) = (free_port(), tempfile::tempdir().unwrap());
+        let file = directory.path().join("sentinel.conf");
+        let settings = [
+            format!(
+                "port {port}\nbind 127.0.0.1\ndir {}",
+                directory.path().display()
+            ),
+            format!("sentinel monitor game 127.0.0.1 {} 2", primary.port),
+            "sentinel down-after-milliseconds game 2000\nsentinel failover-timeout game 4000"
+                .into(),
+        ];
+        std::fs::write(&file, settings.join("\n")).unwrap();
+        let mut command = Command::new(program());
+        command.arg(file).arg("--sentinel").stdout(Stdio::null());
+        let sentinel = Self {
+            process: command.spawn().unwrap(),
+            port,
+            directory,
+            extra_args: Vec::new(),
+        };
+        sentinel.wait_until_listening().await;
+        sentinel
+    }
+
     /// Kills it like a crash, which loses all unsaved data.
     pub fn kill(&mut self) {
         self.process.kill().unwrap();
@@ -196,11 +222,13 @@ impl Drop for Server {
     }
 }
 
+/// The variable selects another server binary, for example a different version.
+fn program() -> std::ffi::OsString {
+    std::env::var_os("HEADCOUNT_REDIS_SERVER").unwrap_or_else(|| "redis-server".into())
+}
+
 fn spawn(port: u16, directory: &TempDir, extra_args: &[String]) -> Child {
-    // This selects another server binary, for example a different version.
-    let program =
-        std::env::var_os("HEADCOUNT_REDIS_SERVER").unwrap_or_else(|| "redis-server".into());
-    let mut command = Command::new(program);
+    let mut command = Command::new(program());
     command.args([
         "--bind",
         "127.0.0.1",

@@ -188,6 +188,7 @@ impl Import {
             ImportSource::connect(self, target.is_none_or(|it| it.replica().is_some()), now)
                 .await?;
         let describe = |fault| source.redis.error(fault);
+        let replication_id = source.redis.check_synchronized().await?;
         report.total = source.total().await.map_err(describe)?;
         progress(report);
         let (source, report) = (&source, &Mutex::new(report));
@@ -203,6 +204,11 @@ impl Import {
         let mut copies = copies.try_buffer_unordered(CONCURRENT_PAGES).boxed();
         while copies.try_next().await?.is_some() {
             progress(&report.lock());
+        }
+        if source.redis.check_synchronized().await? != replication_id {
+            return Err(
+                (source.redis).incomplete_replica("has changed its primary during the import")
+            );
         }
         Ok(())
     }

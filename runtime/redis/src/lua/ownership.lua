@@ -18,6 +18,14 @@ local function origin_of(who) return string.match(who, '^[^#]+') end
 local function slot_of(key, entry) return #key .. ':' .. key .. entry end
 local function tick() return call('INCR', meta .. 'seq') end
 
+-- Tells the watchers of a presence topic that a field has changed, or with '' that all may have.
+local function announce(key, field)
+  local topics = meta .. 'presence:'
+  if string.sub(key, 1, #topics) ~= topics then return end
+  local prefix_length = #meta - #'headcount:'
+  redis.pcall('PUBLISH', string.sub(key, 1, prefix_length) .. '\0' .. string.sub(key, prefix_length + 1), field)
+end
+
 local function parse_slot(slot)
   local length, start = string.match(slot, '^(%d+):()')
   return string.sub(slot, start, start + length - 1), string.sub(slot, start + length)
@@ -145,6 +153,7 @@ local function remove_entry(key, entry)
   if kind == 's' then redis.pcall('SREM', key, name)
   elseif kind == 'h' then redis.pcall('HDEL', key, name)
   else call('DEL', key) end
+  announce(key, name)
 end
 
 local function add_to(key, entry, by)

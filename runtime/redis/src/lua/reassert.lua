@@ -22,6 +22,7 @@ local function obstacle(outcome)
 end
 
 local function write_value(key, entry, value)
+  announce(key, string.sub(entry, 2))
   if string.sub(entry, 1, 1) == 'h' then return redis.pcall('HSET', key, string.sub(entry, 2), value) end
   return redis.pcall('SET', key, value, 'KEEPTTL')
 end
