@@ -18,6 +18,7 @@ const RENAMES: &[Rename] = &[
         current: "atomic",
         kept_in: &[
             "presence-actor/src/api.rs",
+            "runtime/src/any_presence.rs",
             "presence-actor/src/core/atomic/calls.rs",
             "presence-actor/src/error.rs",
             "presence-actor/src/handle/commands.rs",

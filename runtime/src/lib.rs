@@ -39,7 +39,9 @@
 //! | pass arguments, or commands as values | [`Arg`], [`Command`] | [`Args`], [`ArgBytes`], [`Bytes`], [`Names`], [`Reply`] |
 //! | publish and subscribe | [`Presence::subscribe`] | [`Subscription`], [`Event`] |
 //! | resume a topic's history | [`History`] | [`HistorySubscription`], [`HistoryEvent`], [`HistoryMessage`], [`MessageId`] |
-//! | track who is present | [`Tracking`] | [`Tracked`], [`Presences`], [`Present`], [`PresenceRef`], [`PresenceDiffs`], [`Diff`] |
+//! | track who is present | [`Tracking`] | [`Tracked`], [`Presences`], [`Present`], [`PresenceRef`], [`PresenceDiffs`], [`Diff`], [`PresenceCount`], [`PresencePage`], [`CountUpdates`], [`CountUpdate`] |
+//! | choose the backend by a setting | [`AnyNode`] | [`AnyPresence`] |
+//! | send messages from actix actors | [`service::PresenceService`] |  |
 //! | watch a key | [`Watching`] | [`Watch`], [`WatchEvent`], [`Change`], [`ChangeKind`], [`Author`] |
 //! | log players in | [`Players`] | [`PlayerSession`], [`StatusChanges`], [`StatusChange`], [`DisconnectReason`] |
 //! | broadcast to clients | [`Rooms`], [`Emitter`] | [`Socket`], [`SocketEvent`], [`SocketInfo`], [`Selection`], [`Packet`], [`Acks`], [`RoomChanges`], [`RoomChange`], [`RoomsError`] |
@@ -165,6 +167,7 @@
 //! - `persistence/`: the data file in the node's data directory
 //! - [`node`]: [`Node`] and its builder; `redis_node`: their equivalents for the Redis
 //!   backend
+//! - `any_presence`, `any_node`: either backend, chosen at run time; [`service`]: an actix actor
 //! - `backup/`: backup and restore; `doctor/`: checks of settings and of a running cluster
 //! - `metrics/`: counters and gauges, and their export
 //! - `server/`: servers for processes that are not cluster members
@@ -178,6 +181,8 @@
 //! `headcount-redis` (the Redis backend), `headcount-rooms` ([`Rooms`]), `headcount-game` ([actors]
 //! and the other game features) and `headcount-resp` (the Redis protocol server).
 
+mod any_node;
+mod any_presence;
 #[doc(hidden)] // for the CLI
 pub mod backup;
 mod call;
@@ -190,6 +195,7 @@ mod persistence;
 #[cfg(feature = "redis")]
 mod redis_node;
 mod server;
+pub mod service;
 mod start;
 
 /// Storage backends: implementations of [`Presence`] that do not use a cluster of nodes.
@@ -218,6 +224,8 @@ pub mod disk {
     pub use crate::persistence::{DiskError, DiskStorage, FileKind, StorageOp};
 }
 
+pub use any_node::AnyNode;
+pub use any_presence::AnyPresence;
 pub use bytes::Bytes;
 pub use call::{Call, block_on};
 pub use config::{Config, ConfigError, RespMode};
@@ -233,10 +241,10 @@ pub use headcount_game::{
 };
 #[doc(inline)]
 pub use headcount_presence::{
-    Ack, Arg, ArgBytes, Args, Author, Change, ChangeKind, Command, Diff, Error, Event, ForgetError,
-    HomeRequires, ImmediatePresence, Limits, LocalPresence, Presence, PresenceDiffs, PresenceRef,
-    Presences, Present, Reply, Stats, Subscription, Tracked, Tracking, TryAgain, Ttl, Type, Values,
-    Watch, WatchEvent, Watching,
+    Ack, Arg, ArgBytes, Args, Author, Change, ChangeKind, Command, CountUpdate, CountUpdates, Diff,
+    Error, Event, ForgetError, HomeRequires, ImmediatePresence, Limits, LocalPresence, Presence,
+    PresenceCount, PresenceDiffs, PresencePage, PresenceRef, Presences, Present, Reply, Stats,
+    Subscription, Tracked, Tracking, TryAgain, Ttl, Type, Values, Watch, WatchEvent, Watching,
 };
 #[doc(inline)]
 pub use headcount_presence::{

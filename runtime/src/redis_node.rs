@@ -3,7 +3,7 @@
 //!
 //! It combines a `RedisPresence`, which holds a lease, with the list of the other nodes that hold
 //! one. `RedisPresence` is a different type from a cluster node's presence handle because it
-//! supports neither `track` nor `watch`. The node has no links and no digest for comparing
+//! has no local replica. The node has no links and no digest for comparing
 //! replicas, because Redis holds the only copy of the data. As with a cluster node, dropping the
 //! last handle is equivalent to a crash, and [`RedisNode::leave`] leaves gracefully.
 

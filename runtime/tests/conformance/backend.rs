@@ -1,12 +1,12 @@
 //! The interface between the suite and a backend.
 
-use headcount::{Limits, Presence};
+use headcount::{AnyPresence, Limits, Presence};
 
 use crate::behaviour::Behaviour;
 
 /// A backend with one node or several, started for one case and stopped with it.
 pub(crate) trait Backend: Sized + Send + Sync + 'static {
-    type Presence: Presence;
+    type Presence: Presence + Into<AnyPresence>;
 
     /// Its column heading in the manual.
     #[cfg(feature = "redis")]

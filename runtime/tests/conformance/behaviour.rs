@@ -39,11 +39,13 @@ aspects! {
     Owned { SingleNode => "yes", HiddenThenDropped => "hidden when the owner is Down, deleted when it is Gone", Leased => "deleted when the lease expires" }
     /// Whether an element of a list can have an owner.
     OwnedElements { Yes => "yes", Refused => "an error: Redis list elements have no identity" }
-    /// Whether `track` and `watch` are available.
+    /// Whether `watch` is available.
     Watches {
         Yes => "yes",
-        Unsupported => "compile error: `RedisPresence` does not implement these traits",
+        Unsupported => "compile error: `RedisPresence` does not implement `Watching`",
     }
+    /// What answers presence queries.
+    PresenceQueries { Indexed => "yes, from an index", WholeTopic => "yes, by reading the whole topic" }
 }
 
 /// The behaviour of one backend.
@@ -60,6 +62,7 @@ pub(crate) struct Behaviour {
     pub(crate) owned: Owned,
     pub(crate) owned_elements: OwnedElements,
     pub(crate) watches: Watches,
+    pub(crate) presence_queries: PresenceQueries,
     /// Whether `max_memory_bytes` is enforced. Otherwise the backend has its own limit.
     pub(crate) limits_memory: bool,
 }

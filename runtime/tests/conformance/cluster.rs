@@ -7,7 +7,7 @@ use headcount::{Ack, ClusterPresence, Config, Limits, Node, Presence};
 use crate::backend::Backend;
 use crate::behaviour::{
     AckLevels, AtomicCommands, AtomicMode, Behaviour, BlockingPops, Increments, Owned,
-    OwnedElements, PublishCount, Watches, Writes,
+    OwnedElements, PresenceQueries, PublishCount, Watches, Writes,
 };
 use crate::fixture::TIMEOUT;
 use crate::wait::until;
@@ -54,6 +54,7 @@ impl Backend for Cluster {
         owned: Owned::HiddenThenDropped,
         owned_elements: OwnedElements::Yes,
         watches: Watches::Yes,
+        presence_queries: PresenceQueries::Indexed,
         limits_memory: true,
     };
 

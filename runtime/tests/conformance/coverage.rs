@@ -7,10 +7,10 @@ use std::marker::PhantomData;
 use headcount::{Tracking, Watching};
 
 use crate::backend::Backend;
-use crate::behaviour::{Behaviour, Watches};
+use crate::behaviour::{Behaviour, PresenceQueries, Watches};
 
 /// The source text of all cases.
-const CASES: [&str; 12] = [
+const CASES: [&str; 13] = [
     include_str!("blocking_pops.rs"),
     include_str!("counters.rs"),
     include_str!("hashes.rs"),
@@ -21,6 +21,7 @@ const CASES: [&str; 12] = [
     include_str!("sets.rs"),
     include_str!("strings.rs"),
     include_str!("topics.rs"),
+    include_str!("tracking.rs"),
     include_str!("types.rs"),
     include_str!("parsed_commands.rs"),
 ];
@@ -116,8 +117,21 @@ const TABLE: [Row; 14] = [
     },
 ];
 
-/// The row for methods outside the `Presence` trait.
-const WATCH_ROW: Row = row("track watch", |behaviour| behaviour.watches.doc());
+/// The rows for methods outside the `Presence` trait.
+const OTHER_ROWS: [Row; 4] = [
+    row("track presences watch_presences", |_| "yes"),
+    row("presence_count presences_of presence_page", |behaviour| {
+        behaviour.presence_queries.doc()
+    }),
+    row(
+        "topics_of presence_counts watch_presence_counts",
+        |behaviour| match behaviour.presence_queries {
+            PresenceQueries::Indexed => "yes",
+            PresenceQueries::WholeTopic => "an error",
+        },
+    ),
+    row("watch", |behaviour| behaviour.watches.doc()),
+];
 
 /// The methods that a trait's source declares.
 fn methods(source: &str) -> BTreeSet<&str> {
@@ -236,7 +250,7 @@ fn the_manuals_table_matches_the_suite() {
         .lines()
         .take_while(|line| line.starts_with('|'))
         .collect();
-    let rows = TABLE.iter().chain([&WATCH_ROW]).map(|row| {
+    let rows = TABLE.iter().chain(&OTHER_ROWS).map(|row| {
         let methods: Vec<String> = row
             .methods
             .split(' ')

@@ -8,7 +8,7 @@ use headcount_cluster::SystemClock;
 use crate::backend::Backend;
 use crate::behaviour::{
     AckLevels, AtomicCommands, AtomicMode, Behaviour, BlockingPops, Increments, Owned,
-    OwnedElements, PublishCount, Watches, Writes,
+    OwnedElements, PresenceQueries, PublishCount, Watches, Writes,
 };
 
 pub(crate) struct Local(LocalPresence);
@@ -29,6 +29,7 @@ impl Backend for Local {
         owned: Owned::SingleNode,
         owned_elements: OwnedElements::Yes,
         watches: Watches::Yes,
+        presence_queries: PresenceQueries::Indexed,
         limits_memory: true,
     };
 

@@ -52,9 +52,11 @@ mod limits;
 mod lists;
 mod ownership;
 mod parsed_commands;
+mod service;
 mod sets;
 mod strings;
 mod topics;
+mod tracking;
 mod types;
 
 #[cfg(feature = "redis")]

@@ -5,7 +5,7 @@ use headcount::{Limits, RedisPresence};
 use crate::backend::Backend;
 use crate::behaviour::{
     AckLevels, AtomicCommands, AtomicMode, Behaviour, BlockingPops, Increments, Owned,
-    OwnedElements, PublishCount, Watches, Writes,
+    OwnedElements, PresenceQueries, PublishCount, Watches, Writes,
 };
 use crate::redis_server::Server;
 
@@ -31,6 +31,7 @@ impl Backend for OverRedis {
         owned: Owned::Leased,
         owned_elements: OwnedElements::Refused,
         watches: Watches::Unsupported,
+        presence_queries: PresenceQueries::WholeTopic,
         limits_memory: false,
     };
 

@@ -242,3 +242,19 @@ async fn every_reply_type_is_parsed_in_resp2_and_resp3() {
         );
     }
 }
+
+#[tokio::test]
+async fn the_concurrent_calls_of_a_task_keep_their_order() {
+    let server = Server::start().await;
+    let presence = server.options().lease(DEADLINE).connect().await.unwrap();
+    for handle in [presence.clone(), presence.owned()] {
+        // Loads the script.
+        handle.hset("hash", "field", "first").await.unwrap();
+        let writes = (0..200).map(|number| handle.hset("hash", "field", number));
+        futures::future::try_join_all(writes).await.unwrap();
+        assert_eq!(handle.hget("hash", "field").await.unwrap().unwrap(), "199");
+    }
+    let pushes = (0..200).map(|number| presence.rpush("list", number));
+    let lengths = futures::future::try_join_all(pushes).await.unwrap();
+    assert!(lengths.into_iter().eq(1..=200));
+}

@@ -269,8 +269,7 @@ fn start_rejecting_server(error_reply: &'static str) -> u16 {
 
 #[tokio::test]
 async fn an_unusable_redis_is_reported_with_the_cause_and_the_remedy() {
-    let cluster =
-        "Redis Cluster, which headcount does not support; use the address of a standalone Redis";
+    let cluster = "Redis Cluster, which headcount does not support; use the address of a primary";
     let table = [
         ("MOVED 3999 127.0.0.1:6381", cluster),
         ("ASK 3999 127.0.0.1:6381", cluster),
@@ -485,10 +484,9 @@ async fn a_demoted_primary_is_left_for_the_new_one_at_the_same_address() {
         a.publish("t", "m").await == Ok(1)
     })
     .await;
-    assert!(matches!(
-        next(&mut received).await,
-        Some(Event::Message { .. })
-    ));
+    // What it has published meanwhile went to the replica.
+    assert_eq!(next(&mut received).await, Some(Event::Gap { missed: None }));
+    while !matches!(next(&mut received).await.unwrap(), Event::Message { .. }) {}
 }
 
 /// What one writer knows about its own field.

@@ -476,3 +476,47 @@ async fn an_import_can_be_spawned() {
     let task = tokio::spawn(async move { import.run(&LocalPresence::new(), |_| {}).await });
     assert_eq!(task.await.unwrap().unwrap().copied(), 1);
 }
+
+#[tokio::test]
+async fn a_replica_is_imported_only_while_it_is_synchronized() {
+    let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]).await;
+    primary.other(&["SET", "key", "value"]).await;
+    let unreachable = crate::ports::free_port().to_string();
+    let blind_user = ["--user", "blind", "on", ">pw", "~*", "+@all", "-info"];
+    let replica = Server::start_with(
+        &[&["--replicaof", "127.0.0.1", &unreachable][..], &blind_user].concat(),
+    )
+    .await;
+    let blind = Import::from(replica.options().user("blind").password("pw"));
+    let target = LocalPresence::new();
+    for (import, reason) in [
+        (import(&replica), "is not synchronized"),
+        (blind, "does not allow INFO"),
+    ] {
+        for result in [
+            import.dry_run(|_| {}).await,
+            import.run(&target, |_| {}).await,
+        ] {
+            let error = result.unwrap_err().to_string();
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+    replica.replicate_from(&primary).await;
+    run(&import(&replica), &target).await;
+    assert_eq!(target.exists("key").await, Ok(1));
+
+    // It loses its primary after the first check.
+    let mut client = redis::Client::open(("127.0.0.1", replica.port)).unwrap();
+    let mut detach = redis::cmd("REPLICAOF");
+    detach.arg("127.0.0.1").arg(&unreachable);
+    let import = import(&replica);
+    let result = import
+        .run(&target, |_| detach.exec(&mut client).unwrap())
+        .await;
+    assert!(
+        result
+            .unwrap_err()
+            .to_string()
+            .contains("is not synchronized")
+    );
+}

@@ -6,6 +6,7 @@
 mod acl;
 mod commands;
 mod data_loss;
+mod failover;
 mod faults;
 mod import;
 mod interop;
@@ -17,6 +18,7 @@ mod requests;
 mod sweeping;
 mod tls;
 mod topics;
+mod tracking;
 
 use cluster_harness::ports;
 use runtime_harness::redis_server;

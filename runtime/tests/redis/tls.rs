@@ -30,6 +30,11 @@ fn install_broken_provider() {
 }
 
 async fn start_tls_server() -> TlsServer {
+    start_trusting(None).await
+}
+
+/// Starts a server that requires this client certificate, if there is one.
+async fn start_trusting(client: Option<&str>) -> TlsServer {
     install_broken_provider();
     let files = tempfile::tempdir().unwrap();
     let generated = certificate();
@@ -40,8 +45,13 @@ async fn start_tls_server() -> TlsServer {
     std::fs::write(&certificate, generated.cert.pem()).unwrap();
     std::fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
     let port = free_port();
-    let port_args =
-        ["--tls-port", &port.to_string(), "--tls-auth-clients", "no"].map(str::to_owned);
+    let trusted = files.path().join("client.pem");
+    std::fs::write(&trusted, client.unwrap_or_default()).unwrap();
+    let (option, value) = match client {
+        Some(_) => ("--tls-ca-cert-file", trusted.to_str().unwrap()),
+        None => ("--tls-auth-clients", "no"),
+    };
+    let port_args = ["--tls-port", &port.to_string(), option, value].map(str::to_owned);
     let file_args = [
         "--tls-cert-file",
         certificate.to_str().unwrap(),
@@ -168,4 +178,57 @@ async fn a_node_takes_the_certificates_from_the_file_that_its_settings_name() {
         error.contains("redis.root_certificates") && error.contains("cannot be read"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn a_client_certificate_is_presented_and_a_missing_one_is_named() {
+    let [client, stranger] = [(); 2].map(|()| certificate());
+    let tls = start_trusting(Some(&client.cert.pem())).await;
+    let file = |name: &str| tls.files.path().join(name);
+    std::fs::write(file("client.key"), client.signing_key.serialize_pem()).unwrap();
+    let settings = |with_key: bool| {
+        let text = format!("backend = 'valkeys://127.0.0.1:{}'", tls.port);
+        let mut config = Layers::new()
+            .text("h.toml", &text)
+            .unwrap()
+            .finish()
+            .unwrap();
+        let path = |name: &str| Some(file(name).display().to_string());
+        config.redis.root_certificates = path("certificate.pem");
+        config.redis.client_certificate = path("client.pem");
+        config.redis.client_key = path("client.key").filter(|_| with_key);
+        config.redis_options()
+    };
+    let presence = settings(true).unwrap().unwrap().connect().await.unwrap();
+    let _chat = presence.subscribe("chat").await.unwrap();
+    assert_eq!(presence.publish("chat", "hello").await, Ok(1));
+    assert!(
+        settings(false)
+            .unwrap_err()
+            .to_string()
+            .contains("both settings, or neither")
+    );
+
+    let options = RedisPresence::builder()
+        .host("127.0.0.1", tls.port)
+        .root_certificates(tls.certificate.as_str());
+    let present = |chain: String, key: String| options.clone().client_certificate(chain, key);
+    for (options, advice) in [
+        (options.clone(), "requires a client certificate"),
+        (
+            present(stranger.cert.pem(), stranger.signing_key.serialize_pem()),
+            "client certificate that it trusts",
+        ),
+        (
+            present(client.cert.pem(), stranger.signing_key.serialize_pem()),
+            "does not fit",
+        ),
+        (
+            present(client.cert.pem(), "no key".into()),
+            "no unencrypted private key",
+        ),
+    ] {
+        let error = options.connect().await.unwrap_err();
+        assert!(message(&error).contains(advice), "{error}");
+    }
 }

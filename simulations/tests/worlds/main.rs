@@ -11,6 +11,7 @@
 //! - `plans`: each kind of fault in a plan
 //! - `servers`: user-defined servers; `exploration`: their clients, sockets and bugs
 //! - `topics`: messages; `history`: topics that keep them; `players`: sessions and friends
+//! - `presence`: presence queries, and the address for actix applications
 //! - `requests`: requests between nodes; `rooms`: sockets and packets to them
 //! - `redis_clients`: primary mode, checked for linearizability
 //! - `storm`: all of it at random; `whole_game`: every game feature under random faults
@@ -38,6 +39,7 @@ mod partition;
 mod persistence;
 mod plans;
 mod players;
+mod presence;
 mod redis_clients;
 mod requests;
 mod rooms;

@@ -1,0 +1,193 @@
+//! A presence handle of any backend, without generics.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use headcount_presence::handle::HasHandle as _;
+use headcount_presence::{
+    Ack, Arg, Args, ClusterPresence, CountUpdates, LocalPresence, Presence, PresenceCount,
+    PresenceDiffs, PresencePage, Presences, Present, Result, Subscription, Tracked, Tracking, Ttl,
+    Values,
+};
+#[cfg(feature = "redis")]
+use headcount_redis::RedisPresence;
+
+/// A handle to the data, pub/sub and presence tracking of any backend, from
+/// [`AnyNode::presence`](crate::AnyNode::presence) or by `From`. Clones are cheap.
+///
+/// It implements [`Presence`], and has the methods of [`Tracking`] as its own.
+///
+/// ```
+/// use headcount::{AnyPresence, LocalPresence, Presence};
+///
+/// async fn join(presence: &AnyPresence, name: &str) -> Result<headcount::Tracked, headcount::Error> {
+///     presence.incr("visits").await?;
+///     presence.track("lobby", name, "").await
+/// }
+///
+/// let presence = AnyPresence::from(LocalPresence::new());
+/// let _alice = headcount::block_on(join(&presence, "alice"))?;
+/// # Ok::<(), headcount::Error>(())
+/// ```
+#[derive(Debug, Clone)]
+pub struct AnyPresence(Backend);
+
+#[derive(Debug, Clone)]
+enum Backend {
+    Replica(ClusterPresence),
+    #[cfg(feature = "redis")]
+    Redis(RedisPresence),
+}
+
+/// Defines methods that call those of the same name on the backend. A future for Redis is boxed, so
+/// that a replica's stays small.
+macro_rules! delegate {
+    ($($(#[$doc:meta])* $visibility:vis fn $name:ident($($arg:ident: $type:ty),*) -> $reply:ty;)*) => {$(
+        $(#[$doc])*
+        $visibility async fn $name(&self, $($arg: $type),*) -> Result<$reply> {
+            match &self.0 {
+                Backend::Replica(presence) => presence.$name($($arg),*).await,
+                #[cfg(feature = "redis")]
+                Backend::Redis(presence) => Box::pin(presence.$name($($arg),*)).await,
+            }
+        }
+    )*};
+}
+
+/// Defines methods that return another handle of the same backend.
+macro_rules! derive_handles {
+    ($(fn $name:ident($($arg:ident: $type:ty),*);)*) => {$(
+        fn $name(&self, $($arg: $type),*) -> Self {
+            match &self.0 {
+                Backend::Replica(presence) => presence.$name($($arg),*).into(),
+                #[cfg(feature = "redis")]
+                Backend::Redis(presence) => presence.$name($($arg),*).into(),
+            }
+        }
+    )*};
+}
+
+/// On Redis, these can also fail with [`Error::Backend`](crate::Error::Backend).
+#[allow(clippy::missing_errors_doc)] // those of `Tracking`
+impl AnyPresence {
+    delegate! {
+        /// Like [`Tracking::track`].
+        pub fn track(topic: impl Arg, key: impl Arg, meta: impl Arg) -> Tracked;
+        /// Like [`Tracking::presences`].
+        pub fn presences(topic: impl Arg) -> Presences;
+        /// Like [`Tracking::watch_presences`].
+        pub fn watch_presences(topic: impl Arg) -> PresenceDiffs;
+        /// Like [`Tracking::presence_count`]. On Redis, it reads the whole topic.
+        pub fn presence_count(topic: impl Arg) -> PresenceCount;
+        /// Like [`Tracking::presences_of`]. On Redis, it reads the whole topic.
+        pub fn presences_of(topic: impl Arg, key: impl Arg) -> Vec<Present>;
+        /// Like [`Tracking::presence_page`]. On Redis, it reads the whole topic.
+        pub fn presence_page(topic: impl Arg, after: Option<&[u8]>, size: usize) -> PresencePage;
+    }
+
+    /// Like [`Tracking::topics_of`]. It always fails on Redis.
+    pub async fn topics_of(&self, key: impl Arg) -> Result<Vec<Bytes>> {
+        self.indexed()?.topics_of(key).await
+    }
+
+    /// Like [`Tracking::presence_counts`]. It always fails on Redis.
+    pub async fn presence_counts(&self, prefix: impl Arg) -> Result<Vec<PresenceCount>> {
+        self.indexed()?.presence_counts(prefix).await
+    }
+
+    /// Like [`Tracking::watch_presence_counts`]. It always fails on Redis.
+    pub async fn watch_presence_counts(&self, prefix: impl Arg) -> Result<CountUpdates> {
+        self.indexed()?.watch_presence_counts(prefix).await
+    }
+
+    /// The handle to the local replica, for the features that need one. `None` on Redis.
+    pub fn cluster(&self) -> Option<&ClusterPresence> {
+        self.indexed().ok()
+    }
+
+    #[cfg_attr(not(feature = "redis"), allow(clippy::unnecessary_wraps))]
+    fn indexed(&self) -> Result<&ClusterPresence> {
+        match &self.0 {
+            Backend::Replica(presence) => Ok(presence),
+            #[cfg(feature = "redis")]
+            Backend::Redis(presence) => Err(presence.index_unsupported()),
+        }
+    }
+}
+
+impl Presence for AnyPresence {
+    fn as_replica(&self) -> Option<&dyn std::any::Any> {
+        self.cluster()?.as_replica()
+    }
+
+    delegate! {
+        fn subscribe(topic: impl Arg) -> Subscription;
+        fn psubscribe(pattern: impl Arg) -> Subscription;
+        fn unsubscribe(topic: impl Arg) -> usize;
+        fn publish(topic: impl Arg, message: impl Arg) -> usize;
+        fn channels(pattern: Option<&str>) -> Vec<Bytes>;
+        fn exists(keys: impl Args) -> usize;
+        fn set(key: impl Arg, value: impl Arg) -> ();
+        fn setex(key: impl Arg, value: impl Arg, seconds: i64) -> ();
+        fn expire(key: impl Arg, seconds: i64) -> bool;
+        fn persist(key: impl Arg) -> bool;
+        fn ttl(key: impl Arg) -> Ttl;
+        fn get(key: impl Arg) -> Option<Bytes>;
+        fn del(keys: impl Args) -> usize;
+        fn sadd(key: impl Arg, members: impl Args) -> usize;
+        fn smembers(key: impl Arg) -> Values;
+        fn sismember(key: impl Arg, member: impl Arg) -> bool;
+        fn srem(key: impl Arg, members: impl Args) -> usize;
+        fn scard(key: impl Arg) -> usize;
+        fn sinter(keys: impl Args) -> Vec<Bytes>;
+        fn hset(key: impl Arg, field: impl Arg, value: impl Arg) -> bool;
+        fn hset_multiple(key: impl Arg, pairs: &[(impl Arg + Sync, impl Arg + Sync)]) -> usize;
+        fn hincrby(key: impl Arg, field: impl Arg, by: i64) -> i64;
+        fn hincrbyex(key: impl Arg, field: impl Arg, by: i64, seconds: i64) -> i64;
+        fn hget(key: impl Arg, field: impl Arg) -> Option<Bytes>;
+        fn hgetall(key: impl Arg) -> Vec<(Bytes, Bytes)>;
+        fn hexists(key: impl Arg, field: impl Arg) -> bool;
+        fn hdel(key: impl Arg, fields: impl Args) -> usize;
+        fn hlen(key: impl Arg) -> usize;
+        fn incrby(key: impl Arg, by: i64) -> i64;
+        fn rpush(key: impl Arg, values: impl Args) -> usize;
+        fn lpush(key: impl Arg, values: impl Args) -> usize;
+        fn rpop(key: impl Arg) -> Option<Bytes>;
+        fn lpop(key: impl Arg) -> Option<Bytes>;
+        fn brpop(keys: impl Args, timeout: Duration) -> Option<(Bytes, Bytes)>;
+        fn blpop(keys: impl Args, timeout: Duration) -> Option<(Bytes, Bytes)>;
+        fn llen(key: impl Arg) -> usize;
+        fn lrange(key: impl Arg, start: i64, stop: i64) -> Vec<Bytes>;
+        fn set_nx(key: impl Arg, value: impl Arg) -> bool;
+        fn set_nx_ex(key: impl Arg, value: impl Arg, seconds: i64) -> bool;
+        fn getset(key: impl Arg, value: impl Arg) -> Option<Bytes>;
+        fn compare_and_set(key: impl Arg, expected: Option<&[u8]>, new: Option<&[u8]>) -> bool;
+        fn compare_and_set_ex(key: impl Arg, expected: Option<&[u8]>, new: impl Arg, seconds: i64) -> bool;
+    }
+
+    derive_handles! {
+        fn homed();
+        fn acknowledged(ack: Ack, timeout: Duration);
+        fn owned();
+        fn session();
+    }
+}
+
+impl From<ClusterPresence> for AnyPresence {
+    fn from(presence: ClusterPresence) -> Self {
+        Self(Backend::Replica(presence))
+    }
+}
+
+impl From<LocalPresence> for AnyPresence {
+    fn from(presence: LocalPresence) -> Self {
+        presence.handle().clone().into()
+    }
+}
+
+#[cfg(feature = "redis")]
+impl From<RedisPresence> for AnyPresence {
+    fn from(presence: RedisPresence) -> Self {
+        Self(Backend::Redis(presence))
+    }
+}

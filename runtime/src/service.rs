@@ -1,0 +1,395 @@
+//! An address for actix applications: [`PresenceService`] and its messages.
+//!
+//! | message | result | the recipient gets |
+//! |---|---|---|
+//! | [`Command`] | its [`Reply`] | |
+//! | [`Track`] | a [`Tracked`] guard | |
+//! | [`Subscribe`] | [`Forwarding`] | [`Event`] |
+//! | [`WatchPresences`] | [`Forwarding`] | [`Diff`] |
+//! | [`WatchPresenceCounts`] | [`Forwarding`] | [`CountUpdate`] |
+//!
+//! ```
+//! use actix::prelude::*;
+//! use headcount::service::{PresenceService, Subscribe};
+//! use headcount::{Command, Event, LocalPresence, Reply};
+//!
+//! struct Chat;
+//!
+//! impl Actor for Chat {
+//!     type Context = Context<Self>;
+//! }
+//!
+//! impl Handler<Event> for Chat {
+//!     type Result = ();
+//!
+//!     fn handle(&mut self, event: Event, _: &mut Context<Self>) {
+//!         println!("{event:?}");
+//!     }
+//! }
+//!
+//! # System::new().block_on(async {
+//! let service = PresenceService::new(LocalPresence::new()).start(); // or `node.presence()`
+//! service.send(Subscribe::topic("chat", Chat.start().recipient())).await??;
+//! let publish = Command::Publish { topic: "chat".into(), message: "hello all".into() };
+//! assert_eq!(service.send(publish).await??, Reply::Integer(1));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! # }).unwrap();
+//! ```
+
+use std::time::Duration;
+
+use actix::dev::MessageResponse;
+use actix::fut::wrap_future;
+use actix::{
+    Actor, AsyncContext as _, Context, Handler, Message, Recipient, ResponseFuture, WrapFuture as _,
+};
+use bytes::Bytes;
+use futures::{FutureExt as _, Stream, StreamExt as _};
+use headcount_presence::{
+    Arg, Command, CountUpdate, Diff, Error, Event, Presence as _, Reply, Result, Tracked,
+};
+use tokio::sync::oneshot;
+use tokio::task::{AbortHandle, JoinHandle, yield_now};
+use tokio::time::timeout;
+
+use crate::any_presence::AnyPresence;
+
+/// After this many messages, the service lets its thread's other tasks run. actix itself would empty
+/// the mailbox first.
+const MESSAGES_PER_TURN: u32 = 64;
+
+/// How often a blocking pop checks whether it is blocked, after which later messages may run.
+const POP_CHECK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// How often a silent stream checks whether its recipient has stopped.
+const RECIPIENT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// An actor that executes messages on a presence handle of any backend.
+///
+/// It runs on the thread that starts it, so start one in each actix-web worker. It holds no data:
+/// replication is the job of the node's own actor, which has another mailbox and another thread.
+///
+/// Messages take effect in the order of their arrival, also with `do_send`. Each [`Command`] and
+/// [`Track`] finishes before the next message starts, except for a pop that finds its lists empty and
+/// blocks.
+#[derive(Debug)]
+pub struct PresenceService {
+    presence: AnyPresence,
+    handled: u32,
+}
+
+impl PresenceService {
+    /// Creates a service, whose writes have the owner and the acknowledgement level of `presence`.
+    pub fn new(presence: impl Into<AnyPresence>) -> Self {
+        Self {
+            presence: presence.into(),
+            handled: 0,
+        }
+    }
+
+    /// Runs `work` before any later message.
+    fn in_order<T: 'static>(
+        &mut self,
+        context: &mut Context<Self>,
+        work: impl Future<Output = Result<T>> + 'static,
+    ) -> ResponseFuture<Result<T>> {
+        let (sender, result) = oneshot::channel();
+        // The caller may have used `do_send`.
+        context.wait(work.map(|it| drop(sender.send(it))).into_actor(self));
+        self.yield_if_due(context);
+        Box::pin(result.map(|it| it.unwrap_or(Err(Error::Closed))))
+    }
+
+    /// Starts `work` now, and lets later messages run while it waits.
+    fn in_background<T: 'static>(
+        &mut self,
+        context: &mut Context<Self>,
+        work: impl Future<Output = T> + 'static,
+    ) -> ResponseFuture<T> {
+        self.yield_if_due(context);
+        let mut work = Box::pin(work);
+        match work.as_mut().now_or_never() {
+            Some(result) => Box::pin(std::future::ready(result)),
+            None => work,
+        }
+    }
+
+    /// Returns whether the thread's other tasks are due.
+    fn count_message(&mut self) -> bool {
+        self.handled = self.handled.wrapping_add(1);
+        self.handled.is_multiple_of(MESSAGES_PER_TURN)
+    }
+
+    fn yield_if_due(&mut self, context: &mut Context<Self>) {
+        if self.count_message() {
+            context.wait(yield_now().into_actor(self));
+        }
+    }
+}
+
+impl Actor for PresenceService {
+    type Context = Context<Self>;
+}
+
+impl Handler<Command> for PresenceService {
+    type Result = CommandResponse;
+
+    fn handle(&mut self, command: Command, _: &mut Context<Self>) -> Self::Result {
+        CommandResponse {
+            command,
+            presence: self.presence.clone(),
+            ends_turn: self.count_message(),
+        }
+    }
+}
+
+/// A command that has yet to run. Unlike actix's own responses, it notices that its caller has gone.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct CommandResponse {
+    command: Command,
+    presence: AnyPresence,
+    ends_turn: bool,
+}
+
+impl MessageResponse<PresenceService, Command> for CommandResponse {
+    fn handle(
+        self,
+        context: &mut Context<PresenceService>,
+        caller: Option<oneshot::Sender<Result<Reply>>>,
+    ) {
+        context.wait(wrap_future(async move {
+            if self.ends_turn {
+                yield_now().await;
+            }
+            if let Command::Blpop { keys, .. } | Command::Brpop { keys, .. } = &self.command {
+                let keys = keys.clone();
+                let pop = actix::spawn(execute_pop(self.command, self.presence.clone(), caller));
+                return wait_until_served_or_blocked(pop, &self.presence, &keys).await;
+            }
+            let reply = self.command.execute(&self.presence).await;
+            drop(caller.map(|caller| caller.send(reply)));
+        }));
+    }
+}
+
+/// Cancels the pop if its caller stops waiting, so that it takes no element.
+async fn execute_pop(
+    pop: Command,
+    presence: AnyPresence,
+    caller: Option<oneshot::Sender<Result<Reply>>>,
+) {
+    let Some(mut caller) = caller else {
+        return drop(pop.execute(&presence).await);
+    };
+    tokio::select! {
+        biased;
+        () = caller.closed() => {}
+        reply = pop.execute(&presence) => drop(caller.send(reply)),
+    }
+}
+
+/// Returns when a pop has its result, or its lists have no element that it could get.
+async fn wait_until_served_or_blocked(
+    mut pop: JoinHandle<()>,
+    presence: &AnyPresence,
+    keys: &[Bytes],
+) {
+    while timeout(POP_CHECK_INTERVAL, &mut pop).await.is_err()
+        && presence.exists(keys).await.is_ok_and(|lists| lists > 0)
+    {}
+}
+
+/// Marks a key as present in a topic, as [`track`](AnyPresence::track) does. Use `send`, and keep the
+/// result: the session ends when that guard is dropped.
+#[derive(Debug, Message)]
+#[rtype(result = "Result<Tracked>")]
+pub struct Track {
+    topic: Bytes,
+    key: Bytes,
+    meta: Bytes,
+}
+
+#[allow(clippy::needless_pass_by_value)] // like the arguments of a command
+impl Track {
+    /// The arguments are those of [`track`](AnyPresence::track).
+    pub fn new(topic: impl Arg, key: impl Arg, meta: impl Arg) -> Self {
+        Self {
+            topic: copy(&topic),
+            key: copy(&key),
+            meta: copy(&meta),
+        }
+    }
+}
+
+impl Handler<Track> for PresenceService {
+    type Result = ResponseFuture<Result<Tracked>>;
+
+    fn handle(&mut self, track: Track, context: &mut Context<Self>) -> Self::Result {
+        let presence = self.presence.clone();
+        self.in_order(context, async move {
+            presence.track(track.topic, track.key, track.meta).await
+        })
+    }
+}
+
+/// Sends the messages of a topic or a pattern to a recipient. A slow recipient gets an [`Event::Gap`].
+#[derive(Debug, Message)]
+#[rtype(result = "Result<Forwarding>")]
+pub struct Subscribe {
+    name: Bytes,
+    is_pattern: bool,
+    recipient: Recipient<Event>,
+}
+
+#[allow(clippy::needless_pass_by_value)] // like the arguments of a command
+impl Subscribe {
+    /// Subscribes to one topic.
+    pub fn topic(topic: impl Arg, recipient: Recipient<Event>) -> Self {
+        Self {
+            name: copy(&topic),
+            is_pattern: false,
+            recipient,
+        }
+    }
+
+    /// Subscribes to all topics that match a pattern.
+    pub fn pattern(pattern: impl Arg, recipient: Recipient<Event>) -> Self {
+        Self {
+            is_pattern: true,
+            ..Self::topic(pattern, recipient)
+        }
+    }
+}
+
+impl Handler<Subscribe> for PresenceService {
+    type Result = ResponseFuture<Result<Forwarding>>;
+
+    fn handle(&mut self, subscribe: Subscribe, context: &mut Context<Self>) -> Self::Result {
+        let presence = self.presence.clone();
+        let work = async move {
+            let events = if subscribe.is_pattern {
+                presence.psubscribe(subscribe.name).await?
+            } else {
+                presence.subscribe(subscribe.name).await?
+            };
+            Ok(Forwarding::start(events, subscribe.recipient))
+        };
+        // A node subscribes at once, and then only waits for its peers. With Redis, a later message
+        // could overtake it on another connection.
+        if self.presence.cluster().is_some() {
+            self.in_background(context, work)
+        } else {
+            self.in_order(context, work)
+        }
+    }
+}
+
+/// Sends a topic's joins and leaves to a recipient, starting with all who are present. A slow
+/// recipient gets fewer, larger diffs.
+#[derive(Debug, Message)]
+#[rtype(result = "Result<Forwarding>")]
+pub struct WatchPresences {
+    topic: Bytes,
+    leave_delay: Option<Duration>,
+    recipient: Recipient<Diff>,
+}
+
+#[allow(clippy::needless_pass_by_value)] // like the arguments of a command
+impl WatchPresences {
+    /// Watches one topic.
+    pub fn new(topic: impl Arg, recipient: Recipient<Diff>) -> Self {
+        Self {
+            topic: copy(&topic),
+            leave_delay: None,
+            recipient,
+        }
+    }
+
+    /// Like [`PresenceDiffs::delay_leaves`](crate::PresenceDiffs::delay_leaves).
+    #[must_use]
+    pub fn delay_leaves(mut self, delay: Duration) -> Self {
+        self.leave_delay = Some(delay);
+        self
+    }
+}
+
+impl Handler<WatchPresences> for PresenceService {
+    type Result = ResponseFuture<Result<Forwarding>>;
+
+    fn handle(&mut self, watch: WatchPresences, context: &mut Context<Self>) -> Self::Result {
+        let presence = self.presence.clone();
+        self.in_background(context, async move {
+            let mut diffs = presence.watch_presences(watch.topic).await?;
+            if let Some(delay) = watch.leave_delay {
+                diffs = diffs.delay_leaves(delay);
+            }
+            Ok(Forwarding::start(diffs, watch.recipient))
+        })
+    }
+}
+
+/// Sends the counts of all topics with a prefix to a recipient. It fails on Redis.
+#[derive(Debug, Message)]
+#[rtype(result = "Result<Forwarding>")]
+pub struct WatchPresenceCounts {
+    prefix: Bytes,
+    recipient: Recipient<CountUpdate>,
+}
+
+#[allow(clippy::needless_pass_by_value)] // like the arguments of a command
+impl WatchPresenceCounts {
+    /// Watches the topics that begin with `prefix`.
+    pub fn new(prefix: impl Arg, recipient: Recipient<CountUpdate>) -> Self {
+        Self {
+            prefix: copy(&prefix),
+            recipient,
+        }
+    }
+}
+
+impl Handler<WatchPresenceCounts> for PresenceService {
+    type Result = ResponseFuture<Result<Forwarding>>;
+
+    fn handle(&mut self, watch: WatchPresenceCounts, context: &mut Context<Self>) -> Self::Result {
+        let presence = self.presence.clone();
+        self.in_background(context, async move {
+            let updates = presence.watch_presence_counts(watch.prefix).await?;
+            Ok(Forwarding::start(updates, watch.recipient))
+        })
+    }
+}
+
+/// A subscription that delivers to a recipient, one message at a time. It lasts until it is
+/// [cancelled](Self::cancel), the recipient stops, or the node does. Dropping this does not end it.
+///
+/// It holds the recipient's address, so that actor stops only by calling `stop`.
+#[derive(Debug, Clone)]
+pub struct Forwarding(AbortHandle);
+
+impl Forwarding {
+    fn start<M: Message<Result = ()> + Send + 'static>(
+        mut items: impl Stream<Item = M> + Unpin + 'static,
+        recipient: Recipient<M>,
+    ) -> Self {
+        let task = actix::spawn(async move {
+            while recipient.connected() {
+                match timeout(RECIPIENT_CHECK_INTERVAL, items.next()).await {
+                    Ok(Some(item)) => drop(recipient.send(item).await),
+                    Ok(None) => return,
+                    Err(_) => {}
+                }
+            }
+        });
+        Self(task.abort_handle())
+    }
+
+    /// Ends the subscription. A message that is already in the recipient's mailbox still arrives.
+    pub fn cancel(&self) {
+        self.0.abort();
+    }
+}
+
+fn copy(arg: &impl Arg) -> Bytes {
+    Bytes::copy_from_slice(&arg.arg_bytes())
+}
