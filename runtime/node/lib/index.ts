@@ -10,5 +10,5 @@ export { type Found, type Matched, Matchmaking, MatchPool, type MatchStatus, typ
 export { type Assignment, type AssignmentData, type AssignmentHandler, GameServer, ServerMatch, type ServerOptions, type Ticket } from "./game-server.js";
 export { Players, PlayerSession } from "./players.js";
 export type { Bytes, NodeOptions, Time } from "./options.js";
-export { type Change, type Data, type Ending, type Others, Presence, type PresenceDiff, type Session, type Sessions } from "./presence.js";
+export { type Change, type CountUpdate, type Data, type Ending, type Others, Presence, type PresenceCount, type PresenceDiff, type PresencePage, type Session, type Sessions } from "./presence.js";
 export { Chosen, type Hears, Rooms, type RoomsOptions, RoomSocket, type SocketCallbacks, type SocketInfo } from "./rooms.js";

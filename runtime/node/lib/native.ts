@@ -67,7 +67,13 @@ export interface Native {
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
   track(handle: number, topic: Data, key: Data, meta: Data, stream: number): void;
   presences(handle: number, topic: Data, call: number): string | undefined;
-  watchPresences(handle: number, topic: Data, stream: number): void;
+  presenceCount(handle: number, topic: Data, call: number): string | undefined;
+  presencesOf(handle: number, topic: Data, key: Data, call: number): string | undefined;
+  presencePage(handle: number, topic: Data, after: Data | undefined, size: number, call: number): string | undefined;
+  topicsOf(handle: number, key: Data, call: number): string | undefined;
+  presenceCounts(handle: number, prefix: Data, call: number): string | undefined;
+  watchPresences(handle: number, topic: Data, delayMs: number, stream: number): void;
+  watchPresenceCounts(handle: number, prefix: Data, stream: number): void;
   endStream(stream: number): void;
 
   historyPublish(handle: number, topic: Data, maxLen: number | undefined, maxAge: number | undefined, message: Data, call: number): string | undefined;

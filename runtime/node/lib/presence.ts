@@ -46,6 +46,29 @@ export interface PresenceDiff {
   gone: string[];
   joins: Sessions;
   leaves: Sessions;
+  /** `true` in the first diff, which lists everyone who is present. */
+  snapshot?: boolean;
+}
+
+/** How many are present in a topic. A player has one session for each call of `track`. */
+export interface PresenceCount {
+  topic: string;
+  players: number;
+  sessions: number;
+}
+
+/** The topics whose counts have changed. A count of zero means that the topic has become empty. */
+export interface CountUpdate {
+  counts: PresenceCount[];
+  /** `true` in the first update, which lists all occupied topics. */
+  snapshot: boolean;
+}
+
+/** Some of a topic's players, in the byte order of their keys. */
+export interface PresencePage {
+  players: { key: string; sessions: Session[] }[];
+  /** The `after` of the next page, or `null` on the last. It is a `Buffer` only if the last key is not valid UTF-8. */
+  next: Data | null;
 }
 
 /** Optional callbacks of a subscription or watch: `gap` for missed events, and `end` for when the node stops. */
@@ -459,12 +482,58 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Lists the sessions that are present in a topic. */
   async presences(topic: Data): Promise<Sessions> {
-    return JSON.parse((await this.#dispatcher.call((call) => native.presences(this.#handle, topic, call))) as string) as Sessions;
+    return this.#query((call) => native.presences(this.#handle, topic, call));
   }
 
-  /** Calls `listener` with the joins and leaves in a topic, starting with the sessions that are already present. */
-  async watchPresences(topic: Data, listener: (diff: PresenceDiff) => void, callbacks: Pick<Others, "end"> = {}): Promise<Ending> {
-    return this.#openStream((stream) => native.watchPresences(this.#handle, topic, stream), callbacks, (item) => listener(JSON.parse(item as string) as PresenceDiff));
+  /** Counts the players and the sessions in a topic. */
+  async presenceCount(topic: Data): Promise<PresenceCount> {
+    return this.#query((call) => native.presenceCount(this.#handle, topic, call));
+  }
+
+  /** Lists one player's sessions in a topic. */
+  async presencesOf(topic: Data, key: Data): Promise<Session[]> {
+    return this.#query((call) => native.presencesOf(this.#handle, topic, key, call));
+  }
+
+  /** Returns up to `size` players of a topic, from 1 to 10,000 and by default 100. `after` is the previous page's `next`. */
+  async presencePage(topic: Data, options: { after?: Data | null | undefined; size?: number } = {}): Promise<PresencePage> {
+    const { after, size = 100, ...unknown } = options;
+    if (typeof options !== "object" || Object.keys(unknown).length > 0) throw createError("BADOPTION", "the options of presencePage are { after, size }");
+    // The native module would round a fraction and wrap a large number, but refuses zero.
+    const checkedSize = size === size >>> 0 ? size : 0;
+    const { players, next } = await this.#query<Omit<PresencePage, "next"> & { next: string | number[] | null }>((call) => native.presencePage(this.#handle, topic, after ?? undefined, checkedSize, call));
+    return { players, next: Array.isArray(next) ? Buffer.from(next) : next };
+  }
+
+  /** Lists the topics in which a player has a session, in byte order. */
+  async topicsOf(key: Data): Promise<string[]> {
+    return this.#query((call) => native.topicsOf(this.#handle, key, call));
+  }
+
+  /** Counts each occupied topic that begins with `prefix`, in byte order. */
+  async presenceCounts(prefix: Data = ""): Promise<PresenceCount[]> {
+    return this.#query((call) => native.presenceCounts(this.#handle, prefix, call));
+  }
+
+  /**
+   * Calls `listener` with the joins and leaves in a topic, starting with the sessions that are already present. With
+   * `delayLeaves`, a player who returns within that many milliseconds is neither `gone` nor `arrived`.
+   */
+  async watchPresences(topic: Data, listener: (diff: PresenceDiff) => void, callbacks: Pick<Others, "end"> & { delayLeaves?: number } = {}): Promise<Ending> {
+    checkListener(listener);
+    const { delayLeaves = 0 } = callbacks;
+    if (!(Number.isFinite(delayLeaves) && delayLeaves >= 0)) throw createError("BADOPTION", `delayLeaves must be a non-negative number of milliseconds, not ${String(delayLeaves)}`);
+    return this.#openStream((stream) => native.watchPresences(this.#handle, topic, delayLeaves, stream), callbacks, (item) => listener(JSON.parse(item as string) as PresenceDiff));
+  }
+
+  /** Calls `listener` with the counts of the topics that begin with `prefix`, starting with all that are occupied. */
+  async watchPresenceCounts(prefix: Data, listener: (update: CountUpdate) => void, callbacks: Pick<Others, "end"> = {}): Promise<Ending> {
+    checkListener(listener);
+    return this.#openStream((stream) => native.watchPresenceCounts(this.#handle, prefix, stream), callbacks, (item) => listener(JSON.parse(item as string) as CountUpdate));
+  }
+
+  async #query<Result>(start: (call: number) => string | undefined): Promise<Result> {
+    return JSON.parse((await this.#dispatcher.call(start)) as string) as Result;
   }
 
   #openStream(start: (stream: number) => void, callbacks: Others, item: (item: NativeValue) => void): Promise<Ending> {
@@ -476,6 +545,10 @@ export class Presence<Value extends string | Buffer = string> {
     if (this.#waitingCalls === 0) native.endHandle(this.#handle);
     this.#handle = ENDED_HANDLE;
   }
+}
+
+function checkListener(listener: unknown): void {
+  if (typeof listener !== "function") throw createError("BADOPTION", "the second argument must be a function, which is called with each change");
 }
 
 /** Resolves when a blocking pop has its result, or when this node's replica has no element left that it could get. */

@@ -11,8 +11,8 @@
 //! - `presence_handles`: presence handles; `commands`: their commands; `fast_path`: the fast path
 //!   for calling them
 //! - `leaderboards`: scores and ranks
-//! - `streams`: subscriptions, watches and tracked sessions; `rooms`: this process's sockets;
-//!   `emitters`: sending to sockets from outside the cluster
+//! - `streams`: subscriptions and watches; `tracking`: presence tracking
+//! - `rooms`: this process's sockets; `emitters`: sending to sockets from outside the cluster
 //! - `requests`: requests between nodes; `actors`: calls to hosted actors; `matchmaking`: queues
 //! - `durable_rooms`: the hosts of durable Colyseus rooms
 //! - `history`: topic history; `guards`: locks and player sessions; `friends`: online status
@@ -39,6 +39,7 @@ mod requests;
 mod rooms;
 mod streams;
 mod thread_tables;
+mod tracking;
 
 use std::cell::Cell;
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! Event streams: subscriptions, watches and tracked sessions.
+//! Event streams: subscriptions and watches.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -9,8 +9,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use headcount::{
-    Change, ChangeKind, Error, Event, NodeId, Presence as _, Presences, Tracked, Tracking as _,
-    WatchEvent, Watching as _,
+    Change, ChangeKind, Error, Event, NodeId, Presence as _, WatchEvent, Watching as _,
 };
 use napi_derive::napi;
 use parking_lot::Mutex;
@@ -18,7 +17,6 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::AbortHandle;
 
-use crate::commands::return_or_queue;
 use crate::event_queue::{CallId, EventQueue, QueuedEvent};
 use crate::js_values::{CodedError, Data, ReturnValue, command_error};
 use crate::presence_handles::{Handle, with_handle};
@@ -194,7 +192,7 @@ pub fn watch(handle_id: u32, key: Data, is_prefix: bool, stream: CallId) -> Resu
     })
 }
 
-fn lossy_string(bytes: &Bytes) -> String {
+pub(crate) fn lossy_string(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
@@ -225,89 +223,6 @@ fn change_to_json(event: &WatchEvent) -> Value {
 
 fn kind_name(kind: ChangeKind) -> String {
     format!("{kind:?}").to_lowercase()
-}
-
-/// Tracks a session in a topic until the stream is ended.
-#[napi]
-pub fn track(
-    handle_id: u32,
-    topic: Data,
-    key: Data,
-    meta: Data,
-    stream: CallId,
-) -> Result<(), CodedError> {
-    let [topic, key, meta] = [topic, key, meta].map(Bytes::from);
-    with_handle(handle_id, |handle| {
-        let Handle {
-            presence, queue, ..
-        } = handle.clone();
-        spawn_stream(stream, handle, async move {
-            let _tracked: Tracked = presence.track(topic, key, meta).await?;
-            queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
-            std::future::pending().await
-        });
-        Ok(())
-    })
-}
-
-/// Returns the sessions in a topic, as JSON.
-#[napi]
-pub fn presences(handle_id: u32, topic: Data, call: CallId) -> Result<ReturnValue, CodedError> {
-    let topic = Bytes::from(topic);
-    with_handle(handle_id, |handle| {
-        let presence = handle.presence.clone();
-        return_or_queue(handle, call, async move {
-            let present = presence.presences(topic).await?;
-            Ok(ReturnValue::Text(sessions_to_json(&present).to_string()))
-        })
-    })
-}
-
-/// Streams the joins and leaves in a topic.
-#[napi]
-pub fn watch_presences(handle_id: u32, topic: Data, stream: CallId) -> Result<(), CodedError> {
-    let topic = Bytes::from(topic);
-    with_handle(handle_id, |handle| {
-        let Handle {
-            presence, queue, ..
-        } = handle.clone();
-        spawn_stream(stream, handle, async move {
-            let mut diffs = presence.watch_presences(topic).await?;
-            drop(presence);
-            queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
-            while let Some(diff) = diffs.recv().await {
-                queue.wait_for_capacity().await;
-                let names = |keys: &[Bytes]| keys.iter().map(lossy_string).collect::<Vec<_>>();
-                let diff = json!({
-                    "arrived": names(&diff.arrived),
-                    "gone": names(&diff.gone),
-                    "joins": sessions_to_json(&diff.joins),
-                    "leaves": sessions_to_json(&diff.leaves),
-                });
-                queue.push(
-                    stream,
-                    QueuedEvent::Item(ReturnValue::Text(diff.to_string())),
-                );
-            }
-            Ok(())
-        });
-        Ok(())
-    })
-}
-
-/// Converts sessions to JSON, grouped by key.
-fn sessions_to_json(present: &Presences) -> Value {
-    let sessions = present.iter().map(|(key, sessions)| {
-        let sessions = sessions.iter().map(|session| {
-            json!({
-                "reference": session.reference.to_string(),
-                "node": session.node.as_ref().map(NodeId::whole),
-                "meta": lossy_string(&session.meta),
-            })
-        });
-        (lossy_string(key), sessions.collect())
-    });
-    Value::Object(sessions.collect())
 }
 
 /// Aborts all streams when this JavaScript thread exits.

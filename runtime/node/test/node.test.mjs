@@ -105,6 +105,47 @@ test("a tracked key is present until its session ends, and watchers see the chan
   watching.end();
 });
 
+test("presence queries count, page and look up players, and a stream follows the counts", async () => {
+  const updates = [];
+  const counting = await b.presence.watchPresenceCounts("hall:", (update) => updates.push(update));
+  await until(() => updates, [{ counts: [], snapshot: true }]);
+  const seats = await Promise.all([["hall:1", "10"], ["hall:1", "9"], ["hall:1", "9"], ["hall:1", Buffer.from([0xfe])], ["hall:1", Buffer.from([0xff])], ["hall:2", "9"]].map(([topic, key]) => a.presence.track(topic, key, "here")));
+  const counts = [{ topic: "hall:1", players: 4, sessions: 5 }, { topic: "hall:2", players: 1, sessions: 1 }];
+  await until(() => b.presence.presenceCounts("hall:"), counts);
+  assert.deepEqual(await b.presence.presenceCount("hall:1"), counts[0]);
+  assert.deepEqual(await b.presence.topicsOf("9"), ["hall:1", "hall:2"]);
+  assert.deepEqual((await b.presence.presencesOf("hall:1", "9")).map(({ node, meta }) => [node, meta]), [["a", "here"], ["a", "here"]]);
+  const keys = [];
+  for (let after; after !== null; ) {
+    const { players, next } = await b.presence.presencePage("hall:1", { after, size: 3 });
+    keys.push(players.map(({ key }) => key));
+    after = next;
+  }
+  assert.deepEqual(keys, [["10", "9", "\ufffd"], ["\ufffd"]]);
+  for (const size of [0, -1, 1.5, 10_001, 2 ** 32 + 1, "3"]) await assert.rejects(b.presence.presencePage("hall:1", { size }), /from 1 to 10000/);
+  for (const call of [b.presence.presencePage("hall:1", 1), b.presence.presencePage("hall:1", { limit: 1 }), b.presence.watchPresenceCounts("hall:")]) await assert.rejects(call, { code: "BADOPTION" });
+  const latest = (topic) => updates.flatMap((update) => update.counts).findLast((count) => count.topic === topic)?.players;
+  await until(() => latest("hall:2"), 1);
+  for (const seat of seats) seat.end();
+  await until(() => [latest("hall:1"), latest("hall:2")], [0, 0]);
+  counting.end();
+});
+
+test("a watcher that delays leaves reports no player who returns in time", async () => {
+  const [prompt, delayed] = [[], []];
+  let seat = await a.presence.track("porch", "ann");
+  const watch = (diffs, delayLeaves) => a.presence.watchPresences("porch", (diff) => diffs.push(diff), { delayLeaves });
+  const watches = [await watch(prompt, 1), await watch(delayed, 3_600_000)];
+  await until(() => [prompt, delayed].map((diffs) => diffs[0]?.snapshot), [true, true]);
+  seat.end();
+  await until(() => prompt[1]?.gone, ["ann"]);
+  seat = await a.presence.track("porch", "ann", "back");
+  await until(() => delayed.at(-1).joins.ann?.[0].meta, "back");
+  assert.deepEqual(delayed.flatMap(({ arrived, gone }) => [...arrived, ...gone]), ["ann"]);
+  await assert.rejects(a.presence.watchPresences("porch", () => {}, { delayLeaves: "5s" }), { code: "BADOPTION" });
+  for (const ending of [seat, ...watches]) ending.end();
+});
+
 test("nodes send requests to each other", async () => {
   const ends = [];
   for (const node of [a, b]) ends.push(await node.serve("size", (value, from) => ({ from, length: value.length })));

@@ -1,16 +1,17 @@
-//! Presence channels, on which a subscriber receives a topic's joins and leaves as JSON.
+//! Presence channels, on which a subscriber receives a topic's joins and leaves, or the counts of
+//! the topics with a prefix, as JSON.
 //!
-//! Nothing is published between nodes. Each channel has one diff stream on the local replica, so it
+//! Nothing is published between nodes. Each channel has one stream on the local replica, so it
 //! reports the same changes as `watch_presences`, including those of failed nodes. A task encodes
-//! each diff once, for all subscribers. Lock order: a channel's subscribers, then the node's state.
+//! each item once, for all subscribers. Lock order: a channel's subscribers, then the node's state.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -20,11 +21,9 @@ use super::ServerState;
 use super::clients::Client;
 use super::error::RespResult;
 use crate::store::{
-    Diff, Error, ListenerMessage, MessageListener as _, PresenceDiffs, Presences, Tracking as _,
+    COUNTS_CHANNEL_PREFIX, ClusterPresence, CountUpdates, DIFFS_CHANNEL_PREFIX, Error,
+    ListenerMessage, MessageListener as _, PresenceDiffs, Tracking as _,
 };
-
-/// The prefix of a presence channel. The topic follows it.
-const CHANNEL_PREFIX: &[u8] = b"headcount:presence:";
 
 /// The presence channels that one client subscribes to, by name.
 #[derive(Default)]
@@ -54,9 +53,14 @@ struct Subscribers {
 struct Delivery {
     name: Box<[u8]>,
     subscribers: Arc<Mutex<Subscribers>>,
-    diffs: PresenceDiffs,
+    source: Source,
     /// The payload for new subscribers, until the topic changes.
     snapshot: Option<Box<[u8]>>,
+}
+
+enum Source {
+    Diffs(PresenceDiffs),
+    Counts(CountUpdates),
 }
 
 impl PresenceChannels {
@@ -66,9 +70,9 @@ impl PresenceChannels {
         server: &Arc<ServerState>,
         new: &BTreeSet<&[u8]>,
     ) -> RespResult<Self> {
-        let channels = new
-            .iter()
-            .filter_map(|channel| Some((*channel, channel.strip_prefix(CHANNEL_PREFIX)?)));
+        let prefixes = [DIFFS_CHANNEL_PREFIX, COUNTS_CHANNEL_PREFIX];
+        let channels =
+            (new.iter().copied()).filter(|name| prefixes.iter().any(|it| name.starts_with(it)));
         let count = self.0.len() + channels.clone().count();
         let limit = server.settings.max_presence_subscriptions;
         if count > limit {
@@ -81,10 +85,8 @@ impl PresenceChannels {
             .into());
         }
         let mut opened = Self::default();
-        for (name, topic) in channels {
-            opened
-                .0
-                .insert(name.into(), Channel::open(server, name, topic)?);
+        for name in channels {
+            opened.0.insert(name.into(), Channel::open(server, name)?);
         }
         Ok(opened)
     }
@@ -111,25 +113,24 @@ impl PresenceChannels {
 }
 
 impl Channel {
-    fn open(server: &Arc<ServerState>, name: &[u8], topic: &[u8]) -> RespResult<Arc<Self>> {
+    fn open(server: &Arc<ServerState>, name: &[u8]) -> RespResult<Arc<Self>> {
         let mut channels = server.presence_channels.0.lock();
         if let Some(channel) = channels.get(name).and_then(Weak::upgrade) {
             return Ok(channel);
         }
-        let diffs = server.presence.watch_presences(topic).now_or_never();
-        let delivery = Delivery {
-            name: name.into(),
-            subscribers: Arc::default(),
-            diffs: diffs.expect("starting a watch waits for nothing")?,
-            snapshot: None,
-        };
+        let opening = Source::open(&server.presence, name)?;
+        let subscribers = Arc::default();
+        let delivery = Delivery::run(
+            Arc::clone(server),
+            name.into(),
+            Arc::clone(&subscribers),
+            opening,
+        );
         let channel = Arc::new(Self {
             server: Arc::clone(server),
             name: name.into(),
-            subscribers: Arc::clone(&delivery.subscribers),
-            _delivery: AbortOnDropHandle::new(tokio::task::spawn_local(
-                delivery.run(Arc::clone(server)),
-            )),
+            subscribers,
+            _delivery: AbortOnDropHandle::new(tokio::task::spawn_local(delivery)),
         });
         channels.insert(name.into(), Arc::downgrade(&channel));
         Ok(channel)
@@ -150,38 +151,50 @@ impl Drop for Channel {
 }
 
 impl Delivery {
-    async fn run(mut self, server: Arc<ServerState>) {
+    async fn run(
+        server: Arc<ServerState>,
+        name: Box<[u8]>,
+        subscribers: Arc<Mutex<Subscribers>>,
+        opening: Opening,
+    ) {
         // A node that is still loading would report an empty topic.
         if !server.node.ready().await {
             return;
         }
-        while poll_fn(|context| self.poll(context)).await {
+        let Ok(source) = opening.await else {
+            return; // the node has stopped
+        };
+        let mut delivery = Self {
+            name,
+            subscribers,
+            source,
+            snapshot: None,
+        };
+        while poll_fn(|context| delivery.poll(context)).await {
             // A topic that changes constantly must not keep the thread from its connections.
             tokio::task::yield_now().await;
         }
     }
 
-    /// Delivers the next diff, and then the snapshots, which so include their subscribers' earlier
+    /// Delivers the next item, and then the snapshots, which so include their subscribers' earlier
     /// writes. Returns `false` once the node has stopped.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<bool> {
         let mut subscribers = self.subscribers.lock();
         subscribers.delivery = Some(context.waker().clone());
-        let next = self.diffs.poll_next_unpin(context);
-        if let Poll::Ready(Some(diff)) = &next {
+        let next = self.source.poll_json(context);
+        if let Poll::Ready(Some(payload)) = &next {
             self.snapshot = None;
-            if !subscribers.current.is_empty() {
-                send(&subscribers.current, &self.name, &encode(diff, false));
-            }
+            send(&subscribers.current, &self.name, payload);
         }
         let new = std::mem::take(&mut subscribers.new);
         if !new.is_empty() {
             let snapshot = self
                 .snapshot
-                .get_or_insert_with(|| encode(&self.diffs.snapshot(), true).into());
+                .get_or_insert_with(|| self.source.snapshot_json().into());
             send(&new, &self.name, snapshot);
             subscribers.current.extend(new);
         }
-        next.map(|diff| diff.is_some())
+        next.map(|payload| payload.is_some())
     }
 }
 
@@ -197,49 +210,45 @@ fn send(clients: &BTreeMap<u64, Arc<Client>>, channel: &[u8], payload: &[u8]) {
     }
 }
 
-#[derive(Serialize)]
-struct DiffJson<'a> {
-    arrived: Vec<Cow<'a, str>>,
-    gone: Vec<Cow<'a, str>>,
-    joins: PresencesJson<'a>,
-    leaves: PresencesJson<'a>,
-    snapshot: bool,
-}
+/// A source that may still wait for the node's presence index.
+type Opening = BoxFuture<'static, Result<Source, Error>>;
 
-type PresencesJson<'a> = BTreeMap<Cow<'a, str>, Vec<SessionJson<'a>>>;
-
-#[derive(Serialize)]
-struct SessionJson<'a> {
-    meta: Cow<'a, str>,
-    reference: String,
-}
-
-fn encode(diff: &Diff, is_snapshot: bool) -> Vec<u8> {
-    let json = DiffJson {
-        arrived: encode_keys(&diff.arrived),
-        gone: encode_keys(&diff.gone),
-        joins: encode_presences(&diff.joins),
-        leaves: encode_presences(&diff.leaves),
-        snapshot: is_snapshot,
-    };
-    serde_json::to_vec(&json).expect("all keys are strings")
-}
-
-fn encode_keys(keys: &[Bytes]) -> Vec<Cow<'_, str>> {
-    keys.iter()
-        .map(|key| String::from_utf8_lossy(key))
-        .collect()
-}
-
-fn encode_presences(presences: &Presences) -> PresencesJson<'_> {
-    let mut by_key = PresencesJson::new();
-    for (key, sessions) in presences {
-        let sessions = sessions.iter().map(|session| SessionJson {
-            meta: String::from_utf8_lossy(&session.meta),
-            reference: session.reference.to_string(),
-        });
-        let key = String::from_utf8_lossy(key);
-        by_key.entry(key).or_default().extend(sessions);
+impl Source {
+    /// Fails at once if the node refuses the stream.
+    fn open(presence: &ClusterPresence, channel: &[u8]) -> Result<Opening, Error> {
+        let (presence, channel) = (presence.clone(), Bytes::copy_from_slice(channel));
+        let mut opening = async move {
+            if let Some(prefix) = channel.strip_prefix(COUNTS_CHANNEL_PREFIX) {
+                return presence
+                    .watch_presence_counts(prefix)
+                    .await
+                    .map(Self::Counts);
+            }
+            let topic = &channel[DIFFS_CHANNEL_PREFIX.len()..];
+            presence.watch_presences(topic).await.map(Self::Diffs)
+        }
+        .boxed();
+        Ok(match (&mut opening).now_or_never().transpose()? {
+            Some(source) => std::future::ready(Ok(source)).boxed(),
+            None => opening,
+        })
     }
-    by_key
+
+    fn poll_json(&mut self, context: &mut Context<'_>) -> Poll<Option<Vec<u8>>> {
+        match self {
+            Self::Diffs(diffs) => diffs.map(|it| encode(&it)).poll_next_unpin(context),
+            Self::Counts(counts) => counts.map(|it| encode(&it)).poll_next_unpin(context),
+        }
+    }
+
+    fn snapshot_json(&self) -> Vec<u8> {
+        match self {
+            Self::Diffs(diffs) => encode(&diffs.snapshot()),
+            Self::Counts(counts) => encode(&counts.snapshot()),
+        }
+    }
+}
+
+fn encode(item: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(item).expect("all keys are strings")
 }

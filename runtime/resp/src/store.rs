@@ -20,18 +20,19 @@ pub(crate) use headcount_presence::handle::{AtomicCall, CallGuard};
 use headcount_presence::handle::{PeerWait, Shared};
 pub(crate) use headcount_presence::integer::parse_integer;
 pub(crate) use headcount_presence::internal::{
-    AtomicCommand, AtomicReply, Blob, ClientSession, ClientSlot, Condition, Database, Edit,
-    ElementKey, End, Health, Isolation, ListEdit, ListenerMessage, LiveIndex, MessageListener,
-    NamedValue, NewEntry, NewEntryId, NotificationFlags, PrimaryStatus, READS_PER_SAMPLE,
-    ReplacePolicy, ReplaceScore, SHARD_PREFIX, Score, ScoreUpdate, SetExpiry, SortedScores,
-    StreamEntry, StreamId, StreamTrim, StreamView, SubscriptionId, Table, TrimThreshold,
-    WriteCondition, WriteMark, client_presence_location, matches,
+    AtomicCommand, AtomicReply, Blob, COUNTS_CHANNEL_PREFIX, ClientSession, ClientSlot, Condition,
+    DIFFS_CHANNEL_PREFIX, Database, Edit, ElementKey, End, Health, Isolation, ListEdit,
+    ListenerMessage, LiveIndex, MessageListener, NamedValue, NewEntry, NewEntryId,
+    NotificationFlags, PrimaryStatus, READS_PER_SAMPLE, ReplacePolicy, ReplaceScore, SHARD_PREFIX,
+    Score, ScoreUpdate, SetExpiry, SortedScores, StreamEntry, StreamId, StreamTrim, StreamView,
+    SubscriptionId, Table, TrimThreshold, WriteCondition, WriteMark, client_presence_location,
+    matches,
 };
 pub(crate) use headcount_presence::internal::{Histogram, HistogramTotals, Symptom};
 pub(crate) use headcount_presence::limits::SLICE_ENTRIES;
 pub(crate) use headcount_presence::pubsub::SubscriptionKind;
 pub(crate) use headcount_presence::{
-    ClusterPresence, Diff, Error, Limits, Owner, Presence, PresenceDiffs, Presences, Stats,
+    ClusterPresence, CountUpdates, Error, Limits, Owner, Presence, PresenceDiffs, Presences, Stats,
     Tracking, TryAgain, Type, Watch, tokenizer,
 };
 

@@ -64,6 +64,11 @@ fn commands_keys_and_channels_are_checked_at_any_node() {
     let file = acl_file(USERS);
     let [primary, other] = primary_and_other(&file);
     for node in &[start_with_users(&file), primary, other] {
+        let presence = node.immediate();
+        let _seats = ["shop", "game:room"].map(|topic| presence.track(topic, "alice", "").unwrap());
+        until("the other node's presences have ended", || {
+            presence.presence_count("game:room").unwrap().sessions == 1
+        });
         assert_replies(
             &mut log_in(node, "game"),
             r#"SET game:a 1 -> +OK
@@ -78,6 +83,12 @@ fn commands_keys_and_channels_are_checked_at_any_node() {
             OWNED SADD shop x -> -NOPERM..
             RECLAIM SADD shop x -> -NOPERM..
             TRACK shop alice {} -> -NOPERM..
+            PRESENCECOUNT shop -> -NOPERM..
+            PRESENCEOF shop alice -> -NOPERM..
+            PRESENCEPAGE shop 1 -> -NOPERM..
+            PRESENCETOPICS alice -> *["game:room"]
+            PRESENCECOUNTS game -> *[*["game:room" :1 :1]]
+            PRESENCECOUNTS shop -> *[]
             PUBLISH chat:1 x -> :0
             SUBSCRIBE chat:1 news -> -NOPERM User game has no permissions to access the 'news' channel
             PSUBSCRIBE * -> -NOPERM..

@@ -6,7 +6,7 @@ use super::*;
 
 /// The commands that only make sense on a connection that stays open.
 const NEED_CONNECTION: &str = "acl auth client discard exec hello multi readonly readwrite reclaim \
-                               reset sentinel ssubscribe sunsubscribe track untrack unwatch watch";
+                               reset sentinel ssubscribe sunsubscribe unwatch watch";
 
 async fn console(node: &Node) -> RemoteConsole {
     RemoteConsole::connect(&Config::default().cluster, None, node.me().addr.to_string())
@@ -293,4 +293,34 @@ async fn a_blocked_command_delays_no_other_and_ends_with_its_console() {
         &[("RPUSH jobs x", "(integer) 1"), ("LINDEX jobs 0", "\"x\"")],
     )
     .await;
+}
+
+#[tokio::test]
+async fn the_console_tracks_and_queries_presences() {
+    let node = without_port();
+    let console = console(&node).await;
+    expect(
+        &console,
+        &[
+            ("TRACK room ann phone", "(integer) 1"),
+            ("TRACK room ann desk ID 2", "(integer) 1"),
+            ("TRACK room ann away", "(integer) 0"),
+            ("PRESENCECOUNT room", "1) (integer) 1\n2) (integer) 2"),
+            ("UNTRACK room ann ID 2", "(integer) 1"),
+            (
+                "TRACK room ann",
+                "(error) ERR wrong number of arguments for 'track' command",
+            ),
+            ("UNTRACK room ann 2", "(error) ERR syntax error"),
+        ],
+    )
+    .await;
+    for (channel, text) in [("presence:room", "away"), ("presence-counts:ro", "players")] {
+        console
+            .ask(format!("SUBSCRIBE headcount:{channel}"))
+            .await
+            .unwrap();
+        let message = console.messages().await.unwrap();
+        assert!(message.contains(text), "{message}");
+    }
 }

@@ -99,3 +99,51 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn queries_count_page_and_look_up_players() {
+    let node = single_node();
+    assert_replies(
+        &mut connect(&node),
+        r#"TRACK room:1 bob phone -> :1
+        TRACK room:1 bob desk ID 2 -> :1
+        TRACK room:1 ann here -> :1
+        TRACK room:2 ann here -> :1
+        PRESENCECOUNT room:1 -> *[:2 :3]
+        PRESENCECOUNT room -> *[:0 :0]
+        PRESENCEOF room:1 ann -> *[*["ann" "here" ..
+        PRESENCEOF room:1 an -> *[]
+        PRESENCEPAGE room:1 1 -> *["ann" *[*["ann" "here" ..
+        PRESENCEPAGE room:1 1 AFTER ann -> *[$-1 *[*["bob" ..
+        PRESENCEPAGE room:1 0 -> -ERR the size of a page must be from 1 to 10000..
+        PRESENCEPAGE room:1 -1 -> -ERR the size of a page..
+        PRESENCEPAGE room:1 1 BEFORE ann -> -ERR syntax error
+        PRESENCETOPICS ann -> *["room:1" "room:2"]
+        UNTRACK room:1 bob -> :1
+        PRESENCECOUNTS room: -> *[*["room:1" :2 :2] *["room:2" :1 :1]]"#,
+    );
+}
+
+#[test]
+fn a_channel_of_counts_shows_rooms_filling_and_emptying() {
+    let node = single_node();
+    let mut player = connect(&node);
+    player.call("TRACK room:1 ann here");
+    let update = |topic: &str, count: usize, is_snapshot: bool| json!({ "counts": [{ "topic": topic, "players": count, "sessions": count }], "snapshot": is_snapshot });
+    let mut subscribers = [(); 2].map(|()| {
+        let mut subscriber = connect(&node);
+        subscriber.call("SUBSCRIBE headcount:presence-counts:room:");
+        assert_eq!(next_diff(&mut subscriber), update("room:1", 1, true));
+        subscriber
+    });
+    player.call("TRACK shop ann here");
+    for (command, topic, count) in [
+        ("TRACK room:2 ann here", "room:2", 1),
+        ("UNTRACK room:1 ann", "room:1", 0),
+    ] {
+        player.call(command);
+        for subscriber in &mut subscribers {
+            assert_eq!(next_diff(subscriber), update(topic, count, false));
+        }
+    }
+}

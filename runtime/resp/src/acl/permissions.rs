@@ -208,6 +208,10 @@ impl Permissions {
                 && other.globs.iter().all(|it| own.globs.contains(it))
     }
 
+    pub(crate) fn may_read(&self, key: &[u8]) -> bool {
+        self.key_denial(key, true).is_none()
+    }
+
     #[inline]
     pub(super) fn allows(&self, command: &CommandSpec, args: Args<'_>) -> bool {
         if self.commands[command.index] == u32::MAX && command.has_only_first_key() {

@@ -1,19 +1,15 @@
-//! Ephemeral entries and presence tracking: `OWNED`, `RECLAIM`, `TRACK`, `UNTRACK`, `PRESENCES`.
+//! Ephemeral entries and presence tracking: `OWNED`, `RECLAIM`, `TRACK`, `UNTRACK`.
 //!
 //! These commands run on the client's own node in both modes, because the session that owns the
 //! entries is there.
 
 use std::collections::BTreeSet;
 
-use futures::FutureExt as _;
-
 use super::arguments::Lowercase;
 use super::prelude::*;
 use crate::error::excerpt;
 use crate::session::Session;
-use crate::store::{
-    ClientSlot, Error, Owner, Score, Tracking as _, Writer, client_presence_location,
-};
+use crate::store::{ClientSlot, Error, Owner, Score, Writer, client_presence_location};
 
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandSpec] = &[
@@ -22,8 +18,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     standalone("track", -4, Keys::NONE, &[WRITE, FAST], track).with(&[NEEDS_CONNECTION, ANY_DATABASE])
         .resource(Resource::Name(0)),
     standalone("untrack", -3, Keys::NONE, &[WRITE, FAST], untrack).with(&[NEEDS_CONNECTION, ANY_DATABASE])
-        .resource(Resource::Name(0)),
-    standalone("presences", 2, Keys::NONE, &[READ], presences).with(&[ANY_DATABASE])
         .resource(Resource::Name(0)),
 ];
 
@@ -87,20 +81,6 @@ fn untrack(session: &mut Session, args: Args<'_>) -> RespResult {
     let (key, field) = client_presence_location(args[0], args[1], parse_id(&args[2..])?);
     session.server.settings.limits.check_topic_key(&key)?;
     remove(session, &key, &[ClientSlot::Field(&field)])
-}
-
-fn presences(session: &mut Session, args: Args<'_>) -> RespResult {
-    let presences = session.server.presence.presences(args[0]).now_or_never();
-    let presences = presences.expect("reading the local replica waits for nothing")?;
-    let out = session.out.array(presences.values().map(Vec::len).sum());
-    for (key, sessions) in &presences {
-        for present in sessions {
-            let reference = present.reference.to_string();
-            out.array(3)
-                .put_all([&key[..], &present.meta[..], reference.as_bytes()])?;
-        }
-    }
-    Ok(())
 }
 
 fn unsupported(prefix: &str, command: &[u8], supported: &str) -> ErrorReply {

@@ -32,6 +32,7 @@ mod lists;
 mod matchmaking;
 mod multi_key;
 mod pops;
+mod presence_queries;
 mod primary_pops;
 mod pubsub;
 mod scan;
@@ -88,6 +89,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     sorted_set_ranges::COMMANDS,
     sorted_set_operations::COMMANDS,
     ephemeral::COMMANDS,
+    presence_queries::COMMANDS,
     matchmaking::COMMANDS,
     pubsub::COMMANDS,
     #[cfg(feature = "lua")]

@@ -31,6 +31,12 @@ Topics     SUBSCRIBE topic.., PSUBSCRIBE pattern.., UNSUBSCRIBE [topic..], PUNSU
                         [pattern..],
            PUBLISH topic message, CHANNELS [pattern]
 Presence   OWNED command..   the same command, but its entries are removed when this node leaves
+           TRACK topic key meta [ID id] (until this node leaves), UNTRACK topic key [ID id]
+Queries    PRESENCES topic, PRESENCECOUNT topic, PRESENCEOF topic key, PRESENCEPAGE topic n [AFTER \
+                        key],
+           PRESENCETOPICS key, PRESENCECOUNTS prefix,
+           SUBSCRIBE headcount:presence:TOPIC, SUBSCRIBE headcount:presence-counts:PREFIX.
+           Not with the Redis backend or without feature resp.
 Cluster    MEMBERS, FORGET name (removes a node that will not return), STATS, DIGEST, PING \
                         [message],
            PROCEED (stops waiting for the startup quorum),

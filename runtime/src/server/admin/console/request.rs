@@ -7,6 +7,7 @@
 use std::num::NonZeroUsize;
 
 use bytes::Bytes;
+use headcount_presence::internal::client_presence_location;
 
 use super::actors::ActorsCommand;
 use super::subscriptions::SubscriptionType;
@@ -92,6 +93,8 @@ impl ConsoleRequest {
             ("psubscribe", 1..) => Self::Subscribe(SubscriptionType::Pattern, args.to_vec()),
             ("unsubscribe", _) => Self::Unsubscribe(SubscriptionType::Topic, args.to_vec()),
             ("punsubscribe", _) => Self::Unsubscribe(SubscriptionType::Pattern, args.to_vec()),
+            ("track", 3..) => parse_track(&args[..2], Some(&args[2]), &args[3..])?,
+            ("untrack", 2..) => parse_track(&args[..2], None, &args[2..])?,
             ("members", 0) => Self::Members,
             ("forget", 1) => Self::Forget(String::from_utf8_lossy(&args[0]).into_owned()),
             ("stats" | "info", 0) => Self::Stats,
@@ -111,7 +114,8 @@ impl ConsoleRequest {
             ("quit" | "exit", 0) => Self::Quit,
             (
                 "owned" | "atomic" | "homed" | "subscribe" | "psubscribe" | "members" | "forget"
-                | "stats" | "digest" | "proceed" | "save" | "ping" | "quit" | "exit",
+                | "stats" | "digest" | "proceed" | "save" | "ping" | "quit" | "exit" | "track"
+                | "untrack",
                 _,
             ) => {
                 return Err(Error::WrongArity { command: name });
@@ -149,6 +153,27 @@ fn wrong_prefix(error: Error, prefix: &str, scope: &str) -> Result<ConsoleReques
             "{error}: the prefix {prefix} applies only to {scope}"
         ))),
         error => Err(error),
+    }
+}
+
+/// Converts `TRACK`, or without `meta` `UNTRACK`, to a command on the topic's hash. A console has no
+/// lasting connection, so the node owns the presence.
+fn parse_track(
+    topic_and_key: &[Bytes],
+    meta: Option<&Bytes>,
+    options: &[Bytes],
+) -> Result<ConsoleRequest, Error> {
+    let id = match options {
+        [] => &[][..],
+        [option, id] if option.eq_ignore_ascii_case(b"id") => id,
+        _ => return Err(Error::Syntax),
+    };
+    let (key, field) = client_presence_location(&topic_and_key[0], &topic_and_key[1], id);
+    match meta {
+        Some(meta) => {
+            Command::parse(&["hset".into(), key, field, meta.clone()]).map(ConsoleRequest::RunOwned)
+        }
+        None => Command::parse(&["hdel".into(), key, field]).map(ConsoleRequest::Run),
     }
 }
 

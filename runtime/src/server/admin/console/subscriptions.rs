@@ -7,10 +7,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use headcount_presence::internal::{COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX};
+use serde::Serialize;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::reply;
-use crate::{Error, Event, Presence, Subscription};
+use crate::{ClusterPresence, Error, Event, Presence, Tracking as _};
 
 /// The destination of a console's output.
 pub trait LineSink: Clone + Send + 'static {
@@ -73,11 +77,11 @@ impl<P: Presence, O: LineSink> ConsoleSubscriptions<P, O> {
         let mut text = String::new();
         for topic in topics {
             if !self.tasks.contains_key(&(kind, topic.clone())) {
-                let subscription = match kind {
-                    SubscriptionType::Topic => self.presence.subscribe(&topic).await?,
-                    SubscriptionType::Pattern => self.presence.psubscribe(&topic).await?,
+                let events = match kind {
+                    SubscriptionType::Topic => subscribe(&self.presence, topic.clone()).await?,
+                    SubscriptionType::Pattern => self.presence.psubscribe(&topic).await?.boxed(),
                 };
-                let task = tokio::spawn(forward(subscription, topic.clone(), self.output.clone()));
+                let task = tokio::spawn(forward(events, topic.clone(), self.output.clone()));
                 self.tasks
                     .insert((kind, topic.clone()), AbortOnDropHandle::new(task));
             }
@@ -131,9 +135,40 @@ impl<P: Presence, O: LineSink> ConsoleSubscriptions<P, O> {
     }
 }
 
+type Events = BoxStream<'static, Event>;
+
+/// Subscribes to a topic or, as at the Redis port, to a presence channel.
+async fn subscribe(presence: &impl Presence, name: Bytes) -> Result<Events, Error> {
+    let replica: Option<&ClusterPresence> = presence.as_replica().and_then(|it| it.downcast_ref());
+    if let Some((replica, topic)) = replica.zip(name.strip_prefix(DIFFS_CHANNEL_PREFIX)) {
+        let diffs = replica.watch_presences(topic).await?;
+        return Ok(diffs.map(move |it| json_message(&name, &it)).boxed());
+    }
+    if let Some((replica, prefix)) = replica.zip(name.strip_prefix(COUNTS_CHANNEL_PREFIX)) {
+        let updates = replica.watch_presence_counts(prefix).await?;
+        return Ok(updates.map(move |it| json_message(&name, &it)).boxed());
+    }
+    if name.starts_with(DIFFS_CHANNEL_PREFIX) || name.starts_with(COUNTS_CHANNEL_PREFIX) {
+        return Err(Error::Backend {
+            backend: "redis",
+            message: "only a cluster node has presence channels; use `watch_presences`".into(),
+        });
+    }
+    Ok(presence.subscribe(name).await?.boxed())
+}
+
+fn json_message(topic: &Bytes, item: &impl Serialize) -> Event {
+    let payload = serde_json::to_vec(item).expect("all keys are strings");
+    Event::Message {
+        topic: topic.clone(),
+        pattern: None,
+        payload: payload.into(),
+    }
+}
+
 /// Writes a subscription's events to the output until the subscription ends.
-async fn forward(mut subscription: Subscription, subscribed: Bytes, output: impl LineSink) {
-    while let Some(event) = subscription.recv().await {
+async fn forward(mut events: Events, subscribed: Bytes, output: impl LineSink) {
+    while let Some(event) = events.next().await {
         output.write_lines(format_event(&event, &subscribed)).await;
     }
 }
