@@ -51,14 +51,15 @@ example_checks() {
     step "simulations: protocol mutants still apply" "$built/examples/mutate" .
     step "example: hello" "$built/examples/hello"
     step "example: game loop" "$built/examples/game_loop"
-    step "example: lobby" "$built/examples/lobby"
     step "example: seats" env HEADCOUNT_SIMULATION_SEEDS=1..3 "$built/examples/seats"
     step "example: seats, with a bug that must be found" fails "$built/examples/seats" --with-a-bug
     step "example: trade" env HEADCOUNT_SIMULATION_SEEDS=1..3 "$built/examples/trade"
-    step "example: who_is_here" "$built/examples/who_is_here"
     step "demo" "$built/headcount" demo --seconds 12
     if needs "the example of Socket.IO" node npm; then
         step "example: chat, with the real Socket.IO client" examples/chat/play
+    fi
+    if needs "the example of a lobby" node npm redis-server; then
+        step "example: lobby, alone, as a cluster and on Redis" examples/lobby/play
     fi
     if needs "the example of dedicated servers" python3-pip; then
         step "example: dedicated servers, in Python" examples/dedicated-servers/play

@@ -42,6 +42,7 @@ long_browser() {
         step "the dashboard, in a browser" env CHROMIUM="$browser" runtime/tests/dashboard/play
         step "example: game, in a browser" env CHROMIUM="$browser" examples/game/play
         step "example: arena, in a browser" env CHROMIUM="$browser" examples/arena/play
+        step "example: lobby, in a browser" env CHROMIUM="$browser" examples/lobby/play --browser
         step "examples of the npm package, in a browser" env CHROMIUM="$browser" examples/node/play
     else
         add_to_summary "SKIPPED        the dashboard and the examples in a browser: install chromium, nodejs and npm"

@@ -5,14 +5,14 @@
 //! - `game`: players on three servers, one of which may die
 //! - `game_loop`: a lobby with chat on three processes, without `async`
 //! - `hello`: two nodes share a set and a topic
-//! - `lobby`: who is online on each node, and what happens when a node crashes
+//! - `lobby`: rooms, presence and chat in actix-web, in a cluster or on Redis
 //! - `seats`: testing your own server against crashes and partitions; it needs
 //!   `--features simulations`
-//! - `who_is_here`: tracking who joins and leaves a room, across nodes
+//! - `trade`: a trade between two actors that survives faults; it needs that feature too
 //!
 //! Run one with `cargo run -p headcount-examples --example hello`. Most exit by themselves, and
-//! fail if their assertions do not hold. Arena, chat and game run until Ctrl-C; the `play` script
-//! in each of their folders tests them.
+//! fail if their assertions do not hold. Arena, chat, game and lobby run until Ctrl-C; the `play`
+//! script in each of their folders tests them.
 //!
 //! `tutorial/` builds and tests the code of `docs/tutorial/rust.md`, with `--features tutorial`.
 
@@ -38,6 +38,8 @@ mod manual {
         GettingStarted: "../docs/guides/getting-started.md",
         GameLoop: "../docs/guides/game-loop.md",
         Presence: "../docs/guides/presence.md",
+        PresenceQueries: "../docs/guides/presence-queries.md",
+        Actix: "../docs/guides/actix.md",
         Rooms: "../docs/guides/rooms.md",
         History: "../docs/guides/topic-history.md",
         Players: "../docs/guides/player-sessions.md",
