@@ -18,6 +18,7 @@ mod disk;
 mod failover;
 mod history;
 mod presence;
+mod queries;
 mod requests;
 mod resp;
 mod rooms;
@@ -39,7 +40,7 @@ use crate::measure::{BENCH_FLAG, subprocess};
 /// A benchmark's entry point. It takes the arguments that follow its name.
 type Run = fn(&[String]);
 
-const BENCHMARKS: [(&str, Run); 14] = [
+const BENCHMARKS: [(&str, Run); 15] = [
     ("actors", actors::run),
     ("atomic", atomic::run),
     ("backends", backends::run),
@@ -50,6 +51,7 @@ const BENCHMARKS: [(&str, Run); 14] = [
     ("failover", failover::run),
     ("history", history::run),
     ("presence", |_| presence::run()),
+    ("queries", |_| queries::run()),
     ("requests", |_| requests::run()),
     ("resp", resp::run),
     ("rooms", |_| rooms::run()),
