@@ -15,7 +15,7 @@ use tokio::time::{Instant, Sleep};
 use super::feed::Reader;
 use super::leave_delay::LeaveDelay;
 use super::roster::Roster;
-use crate::error::Result;
+use crate::error::Error;
 use crate::handle::Shared;
 use crate::presences::Diff;
 
@@ -30,7 +30,7 @@ pub struct PresenceDiffs {
     reader: Reader<Roster>,
     delayed: Option<Box<DelayedLeaves>>,
     /// What keeps another backend's copy of the topic up to date.
-    _source: Option<Arc<dyn Any + Send + Sync>>,
+    source: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 #[derive(Default)]
@@ -40,22 +40,20 @@ struct DelayedLeaves {
 }
 
 impl PresenceDiffs {
-    pub(super) fn open(shared: &Arc<Shared>, hash_key: &[u8]) -> Result<Self> {
+    pub(super) fn open(shared: &Arc<Shared>, hash_key: &[u8]) -> Result<Self, Error> {
         Ok(Self {
             reader: Reader::open(shared, hash_key.into())?,
             delayed: None,
-            _source: None,
+            source: None,
         })
     }
 
     /// Keeps `source` until the stream is dropped.
     #[doc(hidden)] // for the Redis backend
     #[must_use]
-    pub fn with_source(self, source: Arc<dyn Any + Send + Sync>) -> Self {
-        Self {
-            _source: Some(source),
-            ..self
-        }
+    pub fn with_source(mut self, source: Arc<dyn Any + Send + Sync>) -> Self {
+        self.source = Some(source);
+        self
     }
 
     /// Reports that a player has gone only if they have not returned after `delay`. A page reload,
@@ -119,6 +117,13 @@ impl Stream for PresenceDiffs {
             Some(delayed) => delayed.poll_next(&mut diffs.reader, context),
             None => diffs.reader.poll_next(context.waker()),
         }
+    }
+}
+
+// The released API has this implementation.
+impl Drop for PresenceDiffs {
+    fn drop(&mut self) {
+        self.source = None;
     }
 }
 

@@ -59,8 +59,9 @@ impl Tracked {
             hash_key,
             field,
         });
+        let tracked = Self { reference, entry };
         presence.confirm(Ok(written)).await?;
-        Ok(Self { reference, entry })
+        Ok(tracked)
     }
 
     #[doc(hidden)] // for the Redis backend
@@ -130,13 +131,16 @@ fn ephemeral_owner(handle: Owner) -> Owner {
     }
 }
 
-impl Drop for ReplicaEntry {
+impl Drop for Tracked {
     fn drop(&mut self) {
+        let Entry::Replica(entry) = &self.entry else {
+            return;
+        };
         // This fails only after the node has left, and its peers then drop its ephemeral entries
         // anyway.
-        let _ = self.presence.shared().loop_priority.call(|| {
-            self.presence
-                .write(|state, _, now| state.replica.hdel(&self.hash_key, &[&self.field], now))
+        let _ = entry.presence.shared().loop_priority.call(|| {
+            (entry.presence)
+                .write(|state, _, now| state.replica.hdel(&entry.hash_key, &[&entry.field], now))
         });
     }
 }
