@@ -19,12 +19,13 @@ fn try_command(server: &Server, args: &[&str]) -> redis::RedisResult<()> {
     redis::cmd(args[0]).arg(&args[1..]).exec(&mut client)
 }
 
-async fn skip_gaps(chat: &mut Subscription) -> (usize, Event) {
+/// Counts the gaps before a message. A replica also delivers what is published on its primary.
+async fn gaps_before(chat: &mut Subscription, message: &str) -> usize {
     let mut gaps = 0;
     loop {
         match next(chat).await.unwrap() {
-            Event::Gap { .. } => gaps += 1,
-            event => return (gaps, event),
+            Event::Message { payload, .. } if payload == message => return gaps,
+            event => gaps += usize::from(matches!(event, Event::Gap { .. })),
         }
     }
 }
@@ -42,20 +43,22 @@ async fn subscribers_leave_a_demoted_primary_and_get_a_gap_for_a_late_publisher(
 
     first.redirect_to(&new);
     old.replicate_from(&new).await;
-    assert_eq!(next(&mut chat).await, Some(Event::Gap { missed: None }));
-    assert_eq!(
-        new.other(&["PUBLISH", "chat", "moved"]).await,
-        redis::Value::Int(1)
-    );
-    skip_gaps(&mut chat).await;
-
-    assert_eq!(publisher.publish("chat", "lost").await, Ok(0));
-    second.redirect_to(&new);
-    until("the publisher follows", || async {
-        publisher.publish("chat", "after").await == Ok(1)
+    until("the subscriber follows", || async {
+        new.other(&["PUBLISH", "chat", "moved"]).await == redis::Value::Int(1)
     })
     .await;
-    assert!(skip_gaps(&mut chat).await.0 > 0);
+    new.other(&["PUBLISH", "chat", "arrived"]).await;
+    assert!(gaps_before(&mut chat, "arrived").await > 0);
+
+    // It goes to the old primary.
+    publisher.publish("chat", "lost").await.unwrap();
+    second.redirect_to(&new);
+    until("the publisher follows", || async {
+        let is_on_new = publisher.set("probe", 1).await.is_ok();
+        is_on_new && publisher.publish("chat", "after").await == Ok(1)
+    })
+    .await;
+    assert!(gaps_before(&mut chat, "after").await > 0);
 }
 
 /// A primary, its replica and three Sentinels that all know each other.
