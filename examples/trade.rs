@@ -1,6 +1,6 @@
 //! A trade between two actors that neither creates nor destroys gold, whatever crashes.
 //!
-//! The buyer puts the price aside and saves that, before the seller hears of the trade. The seller
+//! The buyer puts the price aside and saves that, before it sends its request. The seller
 //! decides once for each trade, and saves that before it replies. Until the buyer has the reply, its
 //! alarm asks again. An exploration runs this under random faults, and then counts gold and swords.
 //! With `--with-a-bug`, the actors do not wait for their saves. That run is expected to fail.

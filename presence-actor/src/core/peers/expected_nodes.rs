@@ -1,15 +1,15 @@
 //! Which nodes should be present, and the rules that count them.
 //!
 //! A node is Up, Down (possibly *crashed*), or has *timed out* after its grace period. One that stays
-//! Down while the others serve, or as the only one, is *written off* within a minute. A lone node
+//! Down while the others serve, or as the only one, is *presumed dead* within a minute. A lone node
 //! cannot tell a partition from a loss, so each rule chooses which mistake it can afford:
 //!
 //! | rule | decides | counts as missing |
 //! |---|---|---|
 //! | [`connected_nodes`](Peers::connected_nodes) | the startup quorum | what `cluster_size` lacks |
 //! | [`up_count`](Peers::up_count) | health | the same |
-//! | [`sees_majority`](Peers::sees_majority) | whether a claim is doubtful | Down, unless written off; half of the nodes may have crashed |
-//! | [`may_be_cut_off`](Peers::may_be_cut_off) | whether a save is confirmed | Down, unless crashed or written off |
+//! | [`sees_majority`](Peers::sees_majority) | whether a claim is doubtful | Down, unless presumed dead; half of the nodes may have crashed |
+//! | [`may_be_cut_off`](Peers::may_be_cut_off) | whether a save is confirmed | Down, unless crashed or presumed dead |
 //! | [`is_outnumbered`](Peers::is_outnumbered) | the same for a durable room, and who loses a tied vote | the same |
 //! | [`overlaps_every_majority`](Peers::overlaps_every_majority) | whether expired keys are removed | Down with data, or timed out while this node was in a minority |
 //! | [`is_majority_of_known`](Peers::is_majority_of_known) | whether Raft may start | Down or timed out |
@@ -33,8 +33,8 @@ use crate::uptime::Uptime;
 /// How long a crash is remembered if the node is Gone. By then, its leases have expired anyway.
 const CRASH_RETENTION: Duration = Duration::from_mins(10);
 
-/// How long a node is Down before it can be written off. With the detection time, it is under a minute.
-const WRITE_OFF_DELAY: Duration = Duration::from_secs(50);
+/// How long a node is Down before it can be presumed dead. With the detection time, it is under a minute.
+const PRESUMED_DEAD_AFTER: Duration = Duration::from_secs(50);
 
 /// How long a node that became Gone while it was Up is expected back.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ impl Peers {
         peer.was_separated |= had_timed_out && peer.interest_acked.is_none();
         if !peer.up {
             peer.up = true;
-            peer.is_written_off = false;
+            peer.is_presumed_dead = false;
             peer.link.connect_deadline = round + FIRST_LINK_ROUNDS;
         }
     }
@@ -104,7 +104,7 @@ impl Peers {
     pub(crate) fn forget_lost_nodes(&mut self, now: Uptime) {
         if !self.may_be_cut_off() || self.silent_count() == 1 {
             for peer in self.by_origin.values_mut().filter(|peer| !peer.up) {
-                peer.is_written_off |= now.since(peer.down_since) >= WRITE_OFF_DELAY;
+                peer.is_presumed_dead |= now.since(peer.down_since) >= PRESUMED_DEAD_AFTER;
             }
         }
         let retention = Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION);
@@ -185,7 +185,7 @@ impl Peers {
     /// Whether more than half of the members are Up, or half if not all others may be running. A node
     /// behind a firewall that rejects takes the others for crashed, so fewer never suffice.
     pub(crate) fn sees_majority(&self) -> bool {
-        let members = 1 + self.counted().filter(|peer| !peer.is_written_off).count();
+        let members = 1 + self.counted().filter(|peer| !peer.is_presumed_dead).count();
         2 * self.up_count() >= members && !self.may_be_cut_off()
     }
 
@@ -203,7 +203,7 @@ impl Peers {
     fn silent_count(&self) -> usize {
         let down = self
             .counted()
-            .filter(|peer| !peer.up && !peer.is_written_off);
+            .filter(|peer| !peer.up && !peer.is_presumed_dead);
         down.filter(|peer| !self.has_crashed(peer.member.origin()))
             .count()
     }

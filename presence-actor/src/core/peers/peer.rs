@@ -75,7 +75,7 @@ pub(crate) struct Peer {
     /// When it was last marked Down.
     pub(crate) down_since: Uptime,
     /// Whether it is Down, and no longer counts as a possible side of a partition.
-    pub(crate) is_written_off: bool,
+    pub(crate) is_presumed_dead: bool,
     pub(crate) link: PeerLink,
     /// The protocol version of its latest link, which is kept after that link has ended.
     pub(crate) known_version: Option<u16>,
@@ -211,7 +211,7 @@ impl Peer {
             member,
             up: false,
             down_since: Uptime::default(),
-            is_written_off: false,
+            is_presumed_dead: false,
             link: PeerLink::default(),
             known_version: None,
             broken_links: 0,
