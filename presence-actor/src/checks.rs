@@ -66,15 +66,12 @@ impl Limits {
                 command: command.to_owned(),
             });
         }
-        if values.len() > self.max_arguments {
-            let (count, limit) = (values.len(), self.max_arguments);
-            return Err(Error::TooMany {
-                what: "arguments",
-                count,
-                limit,
-                name: "max_arguments",
-            });
-        }
+        check_count(
+            "arguments",
+            values.len(),
+            self.max_arguments,
+            "max_arguments",
+        )?;
         let mut bytes = 0;
         for value in values {
             self.check_value(value)?;
@@ -134,16 +131,12 @@ impl Limits {
     /// # Errors
     /// [`Error::TooMany`].
     pub fn check_subscriptions(&self, existing: usize) -> Result<()> {
-        let (count, limit) = (existing + 1, self.max_subscriptions);
-        if count > limit {
-            return Err(Error::TooMany {
-                what: "subscriptions",
-                count,
-                limit,
-                name: "max_subscriptions",
-            });
-        }
-        Ok(())
+        check_count(
+            "subscriptions",
+            existing + 1,
+            self.max_subscriptions,
+            "max_subscriptions",
+        )
     }
 
     /// Checks that another blocked pop is allowed when `existing` already exist.
@@ -151,15 +144,30 @@ impl Limits {
     /// # Errors
     /// [`Error::TooMany`].
     pub fn check_blocked_pops(&self, existing: usize) -> Result<()> {
-        let (count, limit) = (existing + 1, self.max_blocked_pops);
-        if count > limit {
-            return Err(Error::TooMany {
-                what: "blocked pops",
-                count,
-                limit,
-                name: "max_blocked_pops",
-            });
-        }
+        check_count(
+            "blocked pops",
+            existing + 1,
+            self.max_blocked_pops,
+            "max_blocked_pops",
+        )
+    }
+}
+
+#[inline]
+pub(crate) fn check_count(
+    what: &'static str,
+    count: usize,
+    limit: usize,
+    name: &'static str,
+) -> Result<()> {
+    if count > limit {
+        Err(Error::TooMany {
+            what,
+            count,
+            limit,
+            name,
+        })
+    } else {
         Ok(())
     }
 }

@@ -7,8 +7,9 @@ use headcount_cluster::{Origin, WallMs};
 
 use super::Replica;
 use crate::blob::Blob;
+use crate::checks::check_count;
 use crate::dot::{OriginIx, Owner};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::limits::{MAX_WATCHED_ENTRIES, SLICE_ENTRIES};
 use crate::pubsub::Mailbox;
 use crate::store::authors::OriginStatus;
@@ -72,16 +73,8 @@ impl Replica {
     fn check_new_watch(&self, name: &[u8]) -> Result<()> {
         self.check_open()?;
         self.limits.check_key(name)?;
-        let (count, limit) = (self.keyspace.watches.count() + 1, self.limits.max_watches);
-        if count > limit {
-            return Err(Error::TooMany {
-                what: "watches",
-                count,
-                limit,
-                name: "max_watches",
-            });
-        }
-        Ok(())
+        let count = self.keyspace.watches.count() + 1;
+        check_count("watches", count, self.limits.max_watches, "max_watches")
     }
 
     /// Adds the queue of a topic's or a prefix's streams.
