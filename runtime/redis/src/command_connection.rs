@@ -166,7 +166,7 @@ impl RedisLink {
         let mut link = self
             .connection(Instant::now() + self.command_timeout)
             .await?;
-        let replies = commands.query_async(&mut link.connection);
+        let replies = unconstrained(commands.query_async(&mut link.connection));
         self.handle_result(link.generation, timeout_at(link.deadline, replies).await)
     }
 
@@ -368,14 +368,14 @@ impl Reconnector {
                     None => return,
                     Some(LinkProblem::Broken(generation)) if generation == self.generation => self.reconnect().await,
                     Some(LinkProblem::Replica(generation)) if generation == self.generation => self.find_primary().await,
-                    Some(LinkProblem::Outdated { is_failover }) => self.replace(is_failover).await,
+                    Some(LinkProblem::Outdated { is_failover }) => self.follow(is_failover).await,
                     // The report is about a connection that has been replaced.
                     Some(LinkProblem::Broken(_) | LinkProblem::Replica(_)) => {}
                 },
                 // Redis (with its `timeout` setting) or a proxy may close an idle connection.
                 () = &mut self.closed => self.reconnect().await,
                 () = wait_for_other_primary(&self.dialer, self.primary.as_ref()) => {
-                    self.replace(true).await;
+                    self.replace().await;
                 }
             }
         }
@@ -429,15 +429,26 @@ impl Reconnector {
             |(_, backoff)| backoff,
         );
         executor::sleep(backoff.next_delay()).await;
-        self.replace(true).await;
+        self.replace().await;
         self.primary_search = Some((Instant::now(), backoff));
+    }
+
+    /// Replaces a companion's connection. Nothing would trigger another attempt, and the old primary
+    /// would swallow its messages, so it gives up that connection if the first one fails.
+    async fn follow(&mut self, is_failover: bool) {
+        if let Ok(connection) = self.dialer.open().await {
+            self.install(connection, is_failover).await;
+        } else {
+            self.is_notice_due |= is_failover;
+            self.reconnect().await;
+        }
     }
 
     /// Replaces a connection that still works. If that fails, the next rejected write or answer of a
     /// Sentinel triggers another attempt.
-    async fn replace(&mut self, is_failover: bool) {
+    async fn replace(&mut self) {
         match self.dialer.open().await {
-            Ok(connection) => self.install(connection, is_failover).await,
+            Ok(connection) => self.install(connection, true).await,
             Err(error) => tracing::debug!(%error, "the Redis address cannot be reached"),
         }
     }

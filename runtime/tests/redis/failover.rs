@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use headcount::config::Layers;
-use headcount::{Event, Presence as _, RedisBuilder, RedisPresence, Subscription};
+use headcount::{Event, Presence as _, RedisBuilder, RedisClients, RedisPresence, Subscription};
 
 use crate::proxy::Proxy;
 use crate::redis_server::{DEADLINE, Server, next, until};
@@ -53,6 +53,32 @@ async fn subscribers_leave_a_demoted_primary_and_get_a_gap_for_a_late_publisher(
     // It goes to the old primary.
     publisher.publish("chat", "lost").await.unwrap();
     second.redirect_to(&new);
+    until("the publisher follows", || async {
+        let is_on_new = publisher.set("probe", 1).await.is_ok();
+        is_on_new && publisher.publish("chat", "after").await == Ok(1)
+    })
+    .await;
+    assert!(gaps_before(&mut chat, "after").await > 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_for_publishing_follows_a_failover_although_its_first_attempt_fails() {
+    let (old, new) = (Server::start().await, Server::start_with(&FAST_SYNC).await);
+    let (publishing, other) = (Proxy::start(&old).await, Proxy::start(&old).await);
+    let client = |proxy: &Proxy| redis::Client::open(("127.0.0.1", proxy.port)).unwrap();
+    let publisher = RedisPresence::builder().clients(RedisClients {
+        publish: client(&publishing),
+        subscribe: client(&other),
+        data: client(&other),
+    });
+    let publisher = publisher.connect().await.unwrap();
+    let subscriber = new.options().connect().await.unwrap();
+    let mut chat = subscriber.subscribe("chat").await.unwrap();
+
+    publishing.refuse_next();
+    publishing.redirect_to(&new);
+    other.redirect_to(&new);
+    old.replicate_from(&new).await;
     until("the publisher follows", || async {
         let is_on_new = publisher.set("probe", 1).await.is_ok();
         is_on_new && publisher.publish("chat", "after").await == Ok(1)

@@ -1,6 +1,6 @@
 //! A TCP proxy in front of Redis, with which a test delays or drops replies.
 
-use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -34,6 +34,7 @@ pub(crate) struct Proxy {
     /// The idle time after which a connection is closed.
     idle: watch::Sender<Duration>,
     accepted: Arc<AtomicUsize>,
+    refuses_next: Arc<AtomicBool>,
 }
 
 impl Proxy {
@@ -53,6 +54,7 @@ impl Proxy {
             watch::Sender::new(Duration::MAX),
             Arc::new(AtomicUsize::new(0)),
         );
+        let refuses_next = Arc::new(AtomicBool::new(false));
         let proxy = Self {
             port,
             upstream_port,
@@ -61,10 +63,14 @@ impl Proxy {
             cut: Arc::clone(&cut),
             idle: idle.clone(),
             accepted: Arc::clone(&accepted),
+            refuses_next: Arc::clone(&refuses_next),
         };
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 accepted.fetch_add(1, Ordering::Relaxed);
+                if refuses_next.swap(false, Ordering::Relaxed) {
+                    continue;
+                }
                 let Ok(upstream) =
                     TcpStream::connect(("127.0.0.1", target_port.load(Ordering::Relaxed))).await
                 else {
@@ -113,6 +119,11 @@ impl Proxy {
     /// The number of connections accepted so far.
     pub(crate) fn accepted(&self) -> usize {
         self.accepted.load(Ordering::Relaxed)
+    }
+
+    /// Closes the next connection as soon as it is accepted.
+    pub(crate) fn refuse_next(&self) {
+        self.refuses_next.store(true, Ordering::Relaxed);
     }
 
     /// The next request that contains `text` is executed, but its reply is dropped and the
