@@ -32,7 +32,7 @@ use super::error::RedisFault;
 use super::pubsub_queue::{IncomingItem, IncomingQueue};
 use super::reply;
 
-/// A node publishes here when it has followed a failover. What it has published since then went to
+/// A node publishes here when it has followed a failover. What it has published until then went to
 /// the old primary, so subscribers get a gap.
 pub(super) const FAILOVER_TOPIC: &[u8] = b"\0headcount:failover:1";
 
@@ -187,7 +187,12 @@ impl PubSubTask {
                 Ok((sink, stream)) => {
                     match self.run_connection(sink, stream, &mut commands).await {
                         Ok(ConnectionEnd::Closed) => return,
-                        Ok(ConnectionEnd::WrongServer) => self.follow_attempts_left -= 1,
+                        Ok(ConnectionEnd::WrongServer) => {
+                            if self.follow_attempts_left == MAX_FOLLOW_ATTEMPTS {
+                                backoff = ReconnectBackoff::new();
+                            }
+                            self.follow_attempts_left -= 1;
+                        }
                         Err(error) => {
                             backoff = ReconnectBackoff::new();
                             self.follow_attempts_left = MAX_FOLLOW_ATTEMPTS;
