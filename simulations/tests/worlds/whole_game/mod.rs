@@ -48,6 +48,13 @@ fn the_game_keeps_its_promises() {
     }
 }
 
+/// In this seed, a side with most nodes but few voters is asked to cancel a ticket just after it has
+/// marked the others Down, and before it knows that it has no majority.
+#[test]
+fn a_cancellation_just_after_a_partition_holds() {
+    sweep::run(130_129..130_130);
+}
+
 fn play(setup: Setup, plan: &FaultPlan) -> Result<Counts, Failure> {
     let promises = Promises::new(setup, plan);
     let counts = Arc::<Mutex<Counts>>::default();
