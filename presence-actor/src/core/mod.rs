@@ -311,7 +311,7 @@ impl State {
     pub fn stats(&self) -> Stats {
         let mine = self.origins.get(self.me);
         let mut owned_entries: Vec<(Origin, usize)> = vec![(mine.origin, 0)];
-        for (ix, slots) in self.keyspace.ledger.owned_by_origin() {
+        for (&ix, &slots) in self.keyspace.ledger.owned().origin_counts() {
             match self.origins.name(ix) {
                 origin if ix == self.me => owned_entries[0] = (origin, slots),
                 origin => owned_entries.push((origin, slots)),

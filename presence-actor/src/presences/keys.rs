@@ -21,7 +21,7 @@ pub fn topic_key(topic: &[u8]) -> Bytes {
 
 /// The field of a session that is tracked under a key.
 pub fn session_field(reference: PresenceRef, key: &[u8]) -> Bytes {
-    [reference.to_string().as_bytes(), key].concat().into()
+    [&reference.digits(), key].concat().into()
 }
 
 /// The key and the field of the presence that a client tracks under `key` and `id`.

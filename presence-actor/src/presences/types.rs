@@ -42,6 +42,15 @@ impl PresenceRef {
             .filter(|text| text.len() == Self::DIGITS)?;
         u128::from_str_radix(text, 16).ok().map(Self)
     }
+
+    /// Its text form, without the cost of a formatter.
+    pub(crate) fn digits(self) -> [u8; Self::DIGITS] {
+        let bytes = self.0.to_be_bytes();
+        std::array::from_fn(|index| {
+            let shift = if index % 2 == 0 { 4 } else { 0 };
+            b"0123456789abcdef"[usize::from(bytes[index / 2] >> shift & 0xf)]
+        })
+    }
 }
 
 impl fmt::Display for PresenceRef {

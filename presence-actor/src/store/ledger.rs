@@ -4,7 +4,6 @@
 //! removed together, so they are indexed to avoid a scan of all keys. All code that adds or removes
 //! an entry must update the ledger; `core/invariants.rs` checks that it agrees with the entries.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -178,15 +177,6 @@ impl Ledger {
     /// Where each owner's entries are.
     pub(crate) fn owned(&self) -> &OwnerIndex {
         &self.owned
-    }
-
-    /// Origins with owned entries, and how many locations they hold.
-    pub(crate) fn owned_by_origin(&self) -> BTreeMap<OriginIx, usize> {
-        let mut counts = BTreeMap::new();
-        for ((origin, _), locations) in self.owned.location_counts() {
-            *counts.entry(*origin).or_default() += locations;
-        }
-        counts
     }
 }
 

@@ -16,6 +16,7 @@ use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner};
 use crate::element::ElementKey;
 use crate::presences::keys::KEY_PREFIX;
+use crate::work;
 
 /// The location of an ephemeral entry within its key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +42,8 @@ pub(crate) struct PresenceLocation {
 pub(crate) struct OwnerIndex {
     /// At how many locations each owner has entries.
     location_counts: BTreeMap<(OriginIx, Owner), usize>,
+    /// The sums of those counts.
+    origin_counts: BTreeMap<OriginIx, usize>,
     /// One tree for all owners, because a tree for each would take 600 bytes even for one entry.
     groups: BTreeMap<Group, Names>,
     bytes: usize,
@@ -50,12 +53,13 @@ pub(crate) struct OwnerIndex {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
     origin: OriginIx,
+    /// Whether the key is a presence topic. It precedes the owner, so that a scan of an origin's
+    /// other keys need not pass its many topics.
+    is_topic: bool,
     owner: Owner,
     key: Blob,
     /// Stored here and not with each name, which keeps a [`Name`] as small as a [`Blob`].
     is_set: bool,
-    /// Whether the key is a presence topic. A scan so avoids a cache miss for each key.
-    is_topic: bool,
 }
 
 /// A slot within its [`Group`].
@@ -119,6 +123,11 @@ impl OwnerIndex {
         if *count == 0 {
             self.location_counts.remove(&owner);
         }
+        let total = self.origin_counts.entry(owner.0).or_default();
+        *total = *total + after - before;
+        if *total == 0 {
+            self.origin_counts.remove(&owner.0);
+        }
     }
 
     /// At how many locations an owner has entries.
@@ -132,8 +141,13 @@ impl OwnerIndex {
         self.location_counts.iter()
     }
 
+    /// All origins that have entries, with their numbers of locations.
+    pub(crate) fn origin_counts(&self) -> &BTreeMap<OriginIx, usize> {
+        &self.origin_counts
+    }
+
     /// The owners of an origin that have entries, in ascending order.
-    pub(crate) fn owners(&self, origin: OriginIx) -> impl Iterator<Item = Owner> {
+    pub(crate) fn owners(&self, origin: OriginIx) -> impl DoubleEndedIterator<Item = Owner> {
         self.location_counts
             .range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX)))
             .map(|((_, owner), _)| *owner)
@@ -166,13 +180,12 @@ impl OwnerIndex {
         is_selected: impl Fn(Owner) -> bool,
         includes_topics: bool,
     ) -> impl Iterator<Item = (Blob, OwnedSlot)> {
-        let (first, _) = Group::of(origin, Owner::SHARED, b"", OwnedSlot::String);
-        let groups = self.groups.range(first..);
-        groups
-            .take_while(move |(group, _)| group.origin == origin)
-            .filter(move |(group, _)| {
-                (includes_topics || !group.is_topic) && is_selected(group.owner)
+        let first = Group::first(origin, false, Owner::SHARED);
+        work::counted(self.groups.range(first..))
+            .take_while(move |(group, _)| {
+                group.origin == origin && (includes_topics || !group.is_topic)
             })
+            .filter(move |(group, _)| is_selected(group.owner))
             .flat_map(|(group, names)| {
                 (names.iter()).map(|(name, _)| (group.key.clone(), group.slot(name)))
             })
@@ -184,12 +197,14 @@ impl OwnerIndex {
         origin: OriginIx,
         last: Option<&PresenceLocation>,
     ) -> impl Iterator<Item = PresenceLocation> {
-        let (owner, key) = last.map_or((Owner::SHARED, &[][..]), |it| (it.owner, &it.hash_key));
-        let (first, _) = Group::of(origin, owner, key, OwnedSlot::String);
+        let first = match last {
+            Some(last) => Group::of(origin, last.owner, &last.hash_key, OwnedSlot::String).0,
+            None => Group::first(origin, true, Owner::SHARED),
+        };
         let groups = self.groups.range(first..);
         groups
             .take_while(move |(group, _)| group.origin == origin)
-            .filter(|(group, _)| group.is_topic && !group.is_set)
+            .filter(|(group, _)| !group.is_set)
             .flat_map(move |(group, names)| {
                 let last = last.filter(|it| it.owner == group.owner && it.hash_key == group.key);
                 let fields = names.fields_after(last.map(|it| &it.field));
@@ -202,14 +217,27 @@ impl OwnerIndex {
     }
 
     fn groups(&self, origin: OriginIx, owner: Owner) -> impl Iterator<Item = (&Group, &Names)> {
-        let (first, _) = Group::of(origin, owner, b"", OwnedSlot::String);
-        self.groups
-            .range(first..)
-            .take_while(move |(group, _)| group.origin == origin && group.owner == owner)
+        [false, true].into_iter().flat_map(move |is_topic| {
+            let groups = self.groups.range(Group::first(origin, is_topic, owner)..);
+            groups.take_while(move |(group, _)| {
+                (group.origin, group.is_topic, group.owner) == (origin, is_topic, owner)
+            })
+        })
     }
 }
 
 impl Group {
+    /// The lower bound of an owner's groups in presence topics, or in other keys.
+    fn first(origin: OriginIx, is_topic: bool, owner: Owner) -> Self {
+        Self {
+            origin,
+            is_topic,
+            owner,
+            key: Blob::default(),
+            is_set: false,
+        }
+    }
+
     /// The group of a slot, and its name there.
     fn of(origin: OriginIx, owner: Owner, key: &[u8], slot: OwnedSlot) -> (Self, Name) {
         let group = Self {
@@ -320,7 +348,7 @@ mod tests {
                 index: 0,
             })),
         };
-        let key: &[u8] = if bit(3) == 0 { b"" } else { &[b'k'; 20] };
+        let key: &[u8] = if bit(3) == 0 { b"" } else { KEY_PREFIX };
         let owner = [Owner::NODE, Owner(u32::MAX)][usize::from(bit(4))];
         (OriginIx::new(bit(5).into()), owner, key.into(), slot)
     }
@@ -356,6 +384,7 @@ mod tests {
                 }
             }
             prop_assert_eq!(&listed, &model);
+            prop_assert_eq!(index.origin_counts().values().sum::<usize>(), model.len());
 
             let mut rebuilt = OwnerIndex::default();
             for ((origin, owner, key, slot), entries) in model {

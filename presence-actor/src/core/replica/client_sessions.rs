@@ -120,8 +120,8 @@ impl Replica {
     /// status changes.
     pub(super) fn update_client_grace(&mut self, ix: OriginIx, next: OriginStatus) {
         let has_clients = || {
-            let owners = self.keyspace.ledger.owners(ix);
-            owners.last().is_some_and(|owner| owner.is_client())
+            let mut owners = self.keyspace.ledger.owned().owners(ix);
+            owners.next_back().is_some_and(Owner::is_client)
         };
         if next == OriginStatus::Up {
             self.clients.origins_in_grace.remove(&ix);

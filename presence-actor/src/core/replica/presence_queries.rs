@@ -8,14 +8,20 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
+use smallvec::SmallVec;
 
 use super::Replica;
 use crate::blob::Blob;
 use crate::error::Result;
 use crate::presences::index::{Occupancy, PresenceIndex};
-use crate::presences::keys::{KEY_PREFIX, parse_field, session_field, topic_key};
-use crate::presences::{PresencePage, Present};
+use crate::presences::keys::{KEY_PREFIX, parse_field, session_field};
+use crate::presences::{PresencePage, PresenceRef, Present};
 use crate::store::index_memory::IndexMemory;
+use crate::store::key_state::Fields;
+
+/// A topic up to this size is scanned for a player, which misses the cache less often than the index.
+/// It is small in tests, so that they exercise both.
+const MAX_SCANNED_SESSIONS: usize = if cfg!(test) { 2 } else { 16 };
 
 /// The index, and how far it has been built.
 #[derive(Debug)]
@@ -148,32 +154,49 @@ impl Replica {
     }
 }
 
-impl PresenceQueries<'_> {
+impl<'a> PresenceQueries<'a> {
     pub(crate) fn occupancy(self, topic: &[u8]) -> Occupancy {
         self.index.occupancy(topic)
     }
 
     pub(crate) fn sessions_of(self, topic: &[u8], key: &[u8]) -> Vec<Present> {
-        let hash_key = topic_key(topic);
-        let sessions = self.index.sessions_from(topic, key);
+        let Some(fields) = self.fields_of(topic) else {
+            return Vec::new();
+        };
+        if fields.registers.len() > MAX_SCANNED_SESSIONS {
+            let listed = self.index.sessions_from(topic, key);
+            return listed
+                .take_while(|(known, _)| known.equals(key))
+                .filter_map(|(_, reference)| self.read(fields, key, *reference))
+                .collect();
+        }
+        let stored = fields.registers.iter();
+        let mut sessions: Vec<Present> = stored
+            .filter(|(field, _)| field.get(PresenceRef::DIGITS..) == Some(key))
+            .filter_map(|(field, it)| self.replica.read_session(parse_field(field)?.0, it))
+            .collect();
+        sessions.sort_by_key(|it| it.reference);
         sessions
-            .take_while(|(known, _)| known.equals(key))
-            .filter_map(|(_, reference)| self.read(&hash_key, &session_field(*reference, key)))
-            .map(|(_, session)| session)
-            .collect()
     }
 
     pub(crate) fn page(self, topic: &[u8], after: Option<&[u8]>, size: usize) -> PresencePage {
-        let hash_key = topic_key(topic);
+        let fields = self.fields_of(topic);
         let listed = self.index.sessions_from(topic, after.unwrap_or_default());
-        let sessions =
-            listed.filter_map(|(key, it)| self.read(&hash_key, &session_field(*it, key)));
+        let sessions = listed.filter_map(|(key, reference)| {
+            Some((key.to_bytes(), self.read(fields?, key, *reference)?))
+        });
         PresencePage::collect(sessions, after, size)
     }
 
+    fn fields_of(self, topic: &[u8]) -> Option<&'a Fields> {
+        let hash_key = concat(KEY_PREFIX, topic);
+        self.replica.fields(&hash_key, self.now).ok()?
+    }
+
     /// `None` for a session whose node is Down, until the sweep unlists it.
-    fn read(self, hash_key: &[u8], field: &[u8]) -> Option<(Bytes, Present)> {
-        self.replica.presence_at(hash_key, field, self.now)
+    fn read(self, fields: &Fields, key: &[u8], reference: PresenceRef) -> Option<Present> {
+        let register = fields.registers.get(&concat(&reference.digits(), key))?;
+        self.replica.read_session(reference, register)
     }
 
     pub(crate) fn topics_of(self, key: &[u8]) -> Vec<Bytes> {
@@ -194,4 +217,11 @@ impl PresenceQueries<'_> {
             .map(|(topic, occupancy)| (topic.to_bytes(), occupancy))
             .collect()
     }
+}
+
+/// A name for a lookup, on the stack if it has a usual length.
+fn concat(prefix: &[u8], rest: &[u8]) -> SmallVec<[u8; 96]> {
+    let mut name = SmallVec::from_slice(prefix);
+    name.extend_from_slice(rest);
+    name
 }

@@ -95,15 +95,21 @@ impl Replica {
 
     fn read_presence(&self, field: &[u8], register: &Register) -> Option<(Bytes, Present)> {
         let (reference, key) = parse_field(field)?;
+        let session = self.read_session(reference, register)?;
+        Some((Bytes::copy_from_slice(key), session))
+    }
+
+    pub(super) fn read_session(
+        &self,
+        reference: PresenceRef,
+        register: &Register,
+    ) -> Option<Present> {
         let (author, meta) = self.visible_meta(register)?;
-        Some((
-            Bytes::copy_from_slice(key),
-            Present {
-                reference,
-                node: self.node_of(author),
-                meta: meta.to_bytes(),
-            },
-        ))
+        Some(Present {
+            reference,
+            node: self.node_of(author),
+            meta: meta.to_bytes(),
+        })
     }
 
     /// The author and visible metadata of a session's entry. A client's presence has no author, so

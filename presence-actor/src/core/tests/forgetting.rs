@@ -781,7 +781,7 @@ fn a_deleted_key_leaves_no_state_once_all_peers_have_the_deletion() {
     for node in &world.nodes {
         let (keyspace, stats) = (&node.keyspace, node.stats());
         assert_eq!((stats.keys, stats.rows, stats.oplog_bytes), (0, 0, 0));
-        assert_eq!(keyspace.ledger.owned_by_origin().len(), 0);
+        assert_eq!(keyspace.ledger.owned().origin_counts().len(), 0);
         assert!(
             node.origins
                 .indices()

@@ -240,6 +240,14 @@ fn a_node_that_goes_down_is_reported_in_slices_although_keys_are_watched() {
         queries.occupancy(b"room").sessions
     };
     world.mark_down(1);
+    #[cfg(debug_assertions)]
+    {
+        use crate::work::visited_entries;
+        let origin = world.nodes[0].origins.find(world.origin(1)).unwrap();
+        let (owned, before) = (world.nodes[0].keyspace.ledger.owned(), visited_entries());
+        assert_eq!(owned.locations_of(origin, |_| true, false).count(), 0);
+        assert!(visited_entries() - before <= 1, "topics are not scanned");
+    }
     assert_eq!(count(&world), sessions - SLICE_ENTRIES);
     world.work_one_slice();
     assert_eq!(count(&world), sessions - 2 * SLICE_ENTRIES);
