@@ -1,8 +1,7 @@
 //! Peer interest: the topics and patterns to which peers subscribe.
 
-use std::collections::BTreeMap;
-
 use headcount_cluster::Origin;
+use smallvec::{Array, SmallVec};
 
 use super::topic_map::TopicMap;
 use crate::blob::Blob;
@@ -21,8 +20,8 @@ pub enum SubscriptionKind {
 /// The interest of all peers.
 #[derive(Debug)]
 pub(crate) struct PeerInterest {
-    /// How many subscribers each peer has, by name.
-    peers: TopicMap<BTreeMap<Origin, u32>>,
+    /// How many subscribers each peer has, by name and sorted by peer.
+    peers: TopicMap<SmallVec<[(Origin, u32); 1]>>,
 }
 
 impl PeerInterest {
@@ -42,11 +41,10 @@ impl PeerInterest {
         subscribers: u32,
     ) {
         if subscribers > 0 {
-            self.peers
-                .get_or_insert_with(kind, name, BTreeMap::new)
-                .insert(peer, subscribers);
+            let peers = self.peers.get_or_insert_with(kind, name, SmallVec::new);
+            *count_of(peers, peer) = subscribers;
         } else if let Some(peers) = self.peers.get_mut(kind, name) {
-            peers.remove(&peer);
+            peers.retain(|(known, _)| *known != peer);
             if peers.is_empty() {
                 self.peers.remove(kind, name);
             }
@@ -56,20 +54,17 @@ impl PeerInterest {
     /// Forgets a peer.
     pub(crate) fn forget(&mut self, peer: Origin) {
         self.peers.retain(|peers| {
-            peers.remove(&peer);
+            peers.retain(|(known, _)| *known != peer);
             !peers.is_empty()
         });
     }
 
     /// The peers subscribed to a topic, each with its number of matching subscriptions.
-    pub(crate) fn subscribed_peers(&self, topic: &[u8]) -> BTreeMap<Origin, u32> {
-        let mut subscribed = self
-            .peers
-            .get(SubscriptionKind::Topic, topic)
-            .cloned()
-            .unwrap_or_default();
+    pub(crate) fn subscribed_peers(&self, topic: &[u8]) -> SmallVec<[(Origin, u32); 8]> {
+        let exact = self.peers.get(SubscriptionKind::Topic, topic);
+        let mut subscribed = SmallVec::from_slice(exact.map_or(&[], SmallVec::as_slice));
         for (peer, subscribers) in self.peers.matching(topic).flatten() {
-            *subscribed.entry(*peer).or_default() += subscribers;
+            *count_of(&mut subscribed, *peer) += subscribers;
         }
         subscribed
     }
@@ -80,7 +75,7 @@ impl PeerInterest {
             .get(SubscriptionKind::Topic, topic)
             .into_iter()
             .flatten()
-            .filter(|(peer, _)| is_selected(**peer))
+            .filter(|(peer, _)| is_selected(*peer))
             .map(|(_, count)| *count as usize)
             .sum()
     }
@@ -92,7 +87,7 @@ impl PeerInterest {
     ) -> impl Iterator<Item = (SubscriptionKind, &Blob)> {
         self.peers
             .iter()
-            .filter(move |(.., peers)| peers.keys().any(|peer| is_selected(*peer)))
+            .filter(move |(.., peers)| peers.iter().any(|(peer, _)| is_selected(*peer)))
             .map(|(kind, name, _)| (kind, name))
     }
 
@@ -100,4 +95,13 @@ impl PeerInterest {
     pub(crate) fn is_empty(&self) -> bool {
         self.peers.is_empty()
     }
+}
+
+/// A peer's count in a sorted list. It is added as zero if it is missing.
+fn count_of<A: Array<Item = (Origin, u32)>>(peers: &mut SmallVec<A>, peer: Origin) -> &mut u32 {
+    let index = peers.partition_point(|(known, _)| *known < peer);
+    if peers.get(index).is_none_or(|(known, _)| *known != peer) {
+        peers.insert(index, (peer, 0));
+    }
+    &mut peers[index].1
 }

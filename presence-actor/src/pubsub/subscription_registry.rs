@@ -13,6 +13,7 @@ use super::{Delivery, Event, Mailbox, MailboxEvent as _, QueueBudget};
 use crate::blob::Blob;
 use crate::dot::Owner;
 use crate::limits::Limits;
+use crate::small_map::SmallMap;
 
 /// Identifies a subscription on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -38,7 +39,7 @@ struct SubscriberGroup {
     /// The name as messages carry it, copied once for all of them.
     name: Bytes,
     subscribers: Vec<Subscriber>,
-    listeners: BTreeMap<SubscriptionId, Arc<dyn MessageListener>>,
+    listeners: SmallMap<SubscriptionId, Arc<dyn MessageListener>>,
     /// The interest version with which peers first learn of the name.
     version: u64,
     /// Whether a subscription has finished waiting for the peers.
@@ -50,7 +51,7 @@ impl SubscriberGroup {
         Self {
             name: Bytes::copy_from_slice(name),
             subscribers: Vec::new(),
-            listeners: BTreeMap::new(),
+            listeners: SmallMap::default(),
             version,
             has_waited: false,
         }
@@ -67,7 +68,7 @@ impl SubscriberGroup {
     }
 
     fn notify_listeners_of_loss(&self) {
-        for listener in self.listeners.values() {
+        for (_, listener) in &self.listeners {
             listener.on_gap();
         }
     }
@@ -86,7 +87,7 @@ impl SubscriberGroup {
             payload,
             encoded: Default::default(),
         };
-        for listener in self.listeners.values() {
+        for (_, listener) in &self.listeners {
             listener.on_message(&mut message);
         }
         self.listeners.len()
@@ -293,7 +294,10 @@ impl Topics {
             self.by_session.insert((session, id), (kind, name.into()));
         }
         let mailbox = Mailbox::with_budget(capacity, &self.budget);
-        self.group_mut(kind, name).subscribers.push(Subscriber {
+        let subscribers = &mut self.group_mut(kind, name).subscribers;
+        // Most topics have one, and a first push would allocate room for four.
+        subscribers.reserve_exact(usize::from(subscribers.is_empty()));
+        subscribers.push(Subscriber {
             id,
             handle_id,
             session,
@@ -319,7 +323,9 @@ impl Topics {
         self.count += 1;
         self.listener_count += 1;
         let id = SubscriptionId(self.last_id);
-        self.group_mut(kind, name).listeners.insert(id, listener);
+        self.group_mut(kind, name)
+            .listeners
+            .insert_new(id, listener);
         id
     }
 
