@@ -65,7 +65,8 @@ export interface Native {
 
   subscribe(handle: number, name: Data, isPattern: boolean, stream: number, isInternal?: boolean): void;
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
-  track(handle: number, topic: Data, key: Data, meta: Data, stream: number): void;
+  track(handle: number, topic: Data, key: Data, meta: Data, call: number): null | undefined;
+  untrack(call: number): void;
   presences(handle: number, topic: Data, call: number): string | undefined;
   presenceCount(handle: number, topic: Data, call: number): string | undefined;
   presencesOf(handle: number, topic: Data, key: Data, call: number): string | undefined;

@@ -477,7 +477,15 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Tracks `key` as present in a topic until `end` is called on the result or the node stops. */
   async track(topic: Data, key: Data, meta: Data = ""): Promise<Ending> {
-    return this.#openStream((stream) => native.track(this.#handle, topic, key, meta, stream), {}, () => {});
+    const call = nextCallId();
+    const end = (): void => native.untrack(call);
+    try {
+      if (native.track(this.#handle, topic, key, meta, call) === undefined) await this.#dispatcher.waitFor(call);
+    } catch (error) {
+      end();
+      throw error;
+    }
+    return { end };
   }
 
   /** Lists the sessions that are present in a topic. */

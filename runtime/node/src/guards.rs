@@ -72,7 +72,7 @@ pub fn login(
     let players = node.players();
     let status = Bytes::from(status);
     spawn_stream_on(stream, &Arc::clone(&queue), node.runtime(), async move {
-        let session = players.login(account, status).await;
+        let session = Box::pin(players.login(account, status)).await;
         let session = Arc::new(session.map_err(|error| command_error(&error))?);
         slot.get_or_init(|| Guard::Session(Arc::downgrade(&session)));
         queue.push(stream, QueuedEvent::Reply(ReturnValue::Number(1.0)));

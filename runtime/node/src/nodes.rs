@@ -13,6 +13,7 @@ use crate::event_queue::{CallId, EventQueue, QueuedEvent, Wake};
 use crate::js_values::{CodedError, ReturnValue, closed_error, timeout_from_millis};
 use crate::presence_handles::{self, Handle};
 use crate::thread_tables::{Table, clear};
+use crate::tracking;
 
 /// The address for the node's own events: membership changes, and the node stopping.
 const NODE_EVENTS: CallId = 0;
@@ -232,6 +233,7 @@ pub fn kill(node_index: u32) {
         if let Some(node) = open.node.get() {
             node.clone().kill();
         }
+        tracking::drop_sessions_of(&open.queue);
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use headcount::{Ack, ClusterPresence, Presence as _};
 use napi_derive::napi;
+use slab::Slab;
 use tokio::runtime::Handle as Runtime;
 
 use crate::event_queue::EventQueue;
@@ -22,19 +23,11 @@ pub(crate) struct Handle {
 }
 
 thread_local! {
-    static HANDLES: Table<Vec<Option<Handle>>> = Table::default();
+    static HANDLES: Table<Slab<Handle>> = Table::default();
 }
 
 pub(crate) fn add(handle: Handle) -> u32 {
-    HANDLES.with_borrow_mut(|handles| {
-        let free = handles.iter().position(Option::is_none);
-        let index = free.unwrap_or(handles.len());
-        match free {
-            Some(free) => handles[free] = Some(handle),
-            None => handles.push(Some(handle)),
-        }
-        index as u32
-    })
+    HANDLES.with_borrow_mut(|handles| handles.insert(handle) as u32)
 }
 
 /// Calls `action` with the handle. Fails if the handle has been ended.
@@ -43,8 +36,8 @@ pub(crate) fn with_handle<R>(
     action: impl FnOnce(&Handle) -> Result<R, CodedError>,
 ) -> Result<R, CodedError> {
     HANDLES.with_borrow(|handles| match handles.get(handle_id as usize) {
-        Some(Some(handle)) => action(handle),
-        _ => Err(closed_error("this handle has been closed")),
+        Some(handle) => action(handle),
+        None => Err(closed_error("this handle has been closed")),
     })
 }
 
@@ -90,8 +83,7 @@ pub fn acknowledged(handle_id: u32, nodes: i32, milliseconds: f64) -> Result<u32
 /// Drops a handle. A session's ephemeral entries are removed with its last handle.
 #[napi]
 pub fn end_handle(handle_id: u32) {
-    let handle = HANDLES
-        .with_borrow_mut(|handles| handles.get_mut(handle_id as usize).and_then(Option::take));
+    let handle = HANDLES.with_borrow_mut(|handles| handles.try_remove(handle_id as usize));
     drop(handle);
 }
 

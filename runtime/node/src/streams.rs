@@ -37,7 +37,7 @@ thread_local! {
 
 /// Runs `work`, which queues its own events, until [`end_stream`].
 ///
-/// The calling thread polls it first, and drops it. A subscription, a watch or a tracked session
+/// The calling thread polls it first, and drops it. A subscription or a watch
 /// therefore begins and ends before JavaScript makes its next call.
 pub(crate) fn spawn_stream(
     stream: CallId,
@@ -77,12 +77,11 @@ fn spawn_task(
     shared: Option<Weak<SharedWork>>,
 ) {
     let queue = Arc::clone(queue);
-    let task = runtime.spawn(async move {
-        match work.await {
-            Ok(()) => queue.push(stream, QueuedEvent::End),
-            Err(error) => queue.complete(stream, Err(error)),
-        }
-    });
+    // An `async` block that awaited `work` would have room for it twice.
+    let task = runtime.spawn(work.map(move |result| match result {
+        Ok(()) => queue.push(stream, QueuedEvent::End),
+        Err(error) => queue.complete(stream, Err(error)),
+    }));
     let spawned = Stream {
         task: task.abort_handle(),
         work: shared,
@@ -122,18 +121,20 @@ pub fn subscribe(
             is_raw,
             ..
         } = handle.clone();
-        spawn_stream(stream, handle, async move {
-            let subscribed = if is_internal == Some(true) {
+        // Boxed, so that its memory and the handle, which could keep a session alive, are dropped
+        // when it completes.
+        let subscribing = Box::pin(async move {
+            if is_internal == Some(true) {
                 let subscribed = presence.subscribe_internally(&name, is_pattern).await;
                 subscribed.map(|(subscription, _)| subscription)
             } else if is_pattern {
                 presence.psubscribe(name).await
             } else {
                 presence.subscribe(name).await
-            };
-            // Drop the handle now, or it could keep a session alive.
-            drop(presence);
-            let mut subscription = subscribed?;
+            }
+        });
+        spawn_stream(stream, handle, async move {
+            let mut subscription = subscribing.await?;
             queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
             while let Some(event) = subscription.recv().await {
                 queue.wait_for_capacity().await;

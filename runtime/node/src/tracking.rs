@@ -3,39 +3,70 @@
 //! Results cross to JavaScript as JSON text. Unlike the JSON for browsers, it names each session's
 //! node.
 
+use std::collections::HashMap;
+use std::sync::Arc;
+
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use headcount::{ClusterPresence, Diff, Error, NodeId, Presences, Present, Tracked, Tracking as _};
 use napi_derive::napi;
 use serde_json::{Value, json};
 
 use crate::commands::return_or_queue;
-use crate::event_queue::{CallId, QueuedEvent};
-use crate::js_values::{CodedError, Data, ReturnValue, timeout_from_millis};
-use crate::presence_handles::{Handle, with_handle};
-use crate::streams::{lossy_string, spawn_stream};
+use crate::event_queue::{CallId, EventQueue, QueuedEvent};
+use crate::js_values::{CodedError, Data, ReturnValue, command_error, timeout_from_millis};
+use crate::presence_handles::with_handle;
+use crate::streams::{end_stream, lossy_string, spawn_stream};
+use crate::thread_tables::Table;
 
-/// Tracks a session in a topic until the stream is ended.
+thread_local! {
+    /// The sessions that needed no wait, each with its node's queue, which identifies the node.
+    static TRACKED: Table<HashMap<CallId, (Tracked, Arc<EventQueue>)>> = Table::default();
+}
+
+/// Tracks a session in a topic until [`untrack`]. Returns `undefined` if `call` completes later.
 #[napi]
 pub fn track(
     handle_id: u32,
     topic: Data,
     key: Data,
     meta: Data,
-    stream: CallId,
-) -> Result<(), CodedError> {
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
     let [topic, key, meta] = [topic, key, meta].map(Bytes::from);
     with_handle(handle_id, |handle| {
-        let Handle {
-            presence, queue, ..
-        } = handle.clone();
-        spawn_stream(stream, handle, async move {
-            let _tracked: Tracked = presence.track(topic, key, meta).await?;
-            queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
+        let (presence, queue) = (handle.presence.clone(), Arc::clone(&handle.queue));
+        let _runtime = handle.runtime.enter();
+        let mut tracking = async move { presence.track(topic, key, meta).await }.boxed();
+        if let Some(tracked) = (&mut tracking).now_or_never() {
+            let tracked = tracked.map_err(|error| command_error(&error))?;
+            TRACKED.with_borrow_mut(|all| all.insert(call, (tracked, queue)));
+            return Ok(ReturnValue::Null);
+        }
+        // It waits for acknowledgements.
+        spawn_stream(call, handle, async move {
+            let _tracked = tracking.await?;
+            queue.push(call, QueuedEvent::Reply(ReturnValue::Null));
             std::future::pending().await
         });
-        Ok(())
+        Ok(ReturnValue::Undefined)
     })
+}
+
+/// Ends a tracked session.
+#[napi]
+pub fn untrack(call: CallId) {
+    if TRACKED.with_borrow_mut(|all| all.remove(&call)).is_none() {
+        end_stream(call);
+    }
+}
+
+/// Drops the sessions of a node that has stopped, which would keep its data in memory.
+pub(crate) fn drop_sessions_of(node: &Arc<EventQueue>) {
+    TRACKED.with_borrow_mut(|all| {
+        all.retain(|_, (_, queue)| !Arc::ptr_eq(queue, node));
+        all.shrink_to_fit();
+    });
 }
 
 /// Returns the sessions in a topic.

@@ -105,6 +105,19 @@ test("a tracked key is present until its session ends, and watchers see the chan
   watching.end();
 });
 
+test("track ends at once, also through a handle that waits for acknowledgements, and leaves nothing behind if it fails", async () => {
+  for (const presence of [a.presence, a.presence.acknowledged("all", 60_000)]) {
+    const seat = await presence.track("gate", "ann");
+    assert.equal((await a.presence.presenceCount("gate")).players, 1);
+    seat.end();
+    seat.end();
+    assert.deepEqual(await a.presence.presences("gate"), {});
+  }
+  await assert.rejects(a.presence.acknowledged(9, 10).track("gate", "bob"));
+  await assert.rejects(a.presence.track("x".repeat(1 << 20), "bob"), /max_key_bytes/);
+  assert.deepEqual(await a.presence.presences("gate"), {});
+});
+
 test("presence queries count, page and look up players, and a stream follows the counts", async () => {
   const updates = [];
   const counting = await b.presence.watchPresenceCounts("hall:", (update) => updates.push(update));
