@@ -105,6 +105,8 @@ test("copies of the package in one process do not interfere", async () => {
   };
   const nodes = [];
   for (const copy of [reload(), reload(), reload()]) nodes.push(await copy.Node.start({ ...NODE_OPTIONS, seeds: [node.me().address] }));
+  // A node that is still joining may miss messages.
+  await Promise.all(nodes.map((each) => each.ready()));
   const received = nodes.map(() => []);
   const subscriptions = [];
   for (const [index, { presence }] of nodes.entries()) subscriptions.push(await presence.subscribe("news", (news) => received[index].push(news)));

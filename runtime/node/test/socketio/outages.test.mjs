@@ -27,7 +27,8 @@ async function startPaused(options, senderOptions) {
   const paused = await server("paused", [sender.node.me().address], { ...options, node });
   const socket = await client(paused);
   await join(socket, "red");
-  await until(async () => (await sender.adapter.allRooms()).has("red") && (await sender.io.fetchSockets()).length === 1);
+  // On a busy machine, a request can exceed the short timeout that some tests set.
+  await until(async () => (await sender.adapter.allRooms()).has("red") && (await sender.io.fetchSockets().catch(() => [])).length === 1);
   await pause(paused.child);
   return { sender, paused, socket };
 }

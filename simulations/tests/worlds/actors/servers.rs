@@ -324,7 +324,8 @@ fn a_cancellation_at_any_step_says_whether_the_match_has_started() {
             "n0",
             ServerOptions::new("s").capacity(99),
             async |it| {
-                sleep(secs(1) / 20).await;
+                // Longer than the matchmaker's tick, so that some step falls into it at any phase.
+                sleep(Duration::from_millis(150)).await;
                 it.accept().await.is_ok()
             },
         );
@@ -343,7 +344,11 @@ fn a_cancellation_at_any_step_says_whether_the_match_has_started() {
         });
         world.run_for(secs(1));
         assert_eq!(started.borrow().iter().filter(|it| **it).count(), matched);
-        assert!(matched > 0 && started.borrow().contains(&false));
+        assert!(
+            matched > 0 && started.borrow().contains(&false),
+            "{matched} of {:?}",
+            started.borrow()
+        );
     });
 }
 
