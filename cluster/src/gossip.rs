@@ -30,6 +30,7 @@ use futures::FutureExt;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, error};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::ClusterConfig;
 use crate::core::membership::LiveNode;
@@ -205,12 +206,13 @@ impl Gossip {
     /// How many incarnations are known, this node's included.
     pub(crate) async fn known_incarnations(&self) -> usize {
         let chitchat = self.handle.chitchat();
-        let ids: BTreeSet<ChitchatId> = chitchat
+        let hash = |id: &ChitchatId| xxh3_64(&id.serialize_to_vec());
+        let ids: BTreeSet<u64> = chitchat
             .lock()
             .await
             .node_states()
             .keys()
-            .cloned()
+            .map(hash)
             .collect();
         let count = ids.len();
         self.known.replace(ids);
@@ -379,19 +381,20 @@ pub(crate) struct DatagramCounters {
     overflow_logged: AtomicBool,
 }
 
-/// The ids known to chitchat, plus those received since its state was last read.
+/// Hashes of the encoded ids known to chitchat, plus those received since its state was last read.
 #[derive(Debug, Default)]
-struct KnownIds(Mutex<BTreeSet<ChitchatId>>);
+struct KnownIds(Mutex<BTreeSet<u64>>);
 
 impl KnownIds {
-    fn replace(&self, ids: BTreeSet<ChitchatId>) {
+    fn replace(&self, ids: BTreeSet<u64>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = ids;
     }
 
     /// Adds all of a datagram's ids, or none if they would exceed the limit.
-    fn admit(&self, ids: Vec<ChitchatId>) -> bool {
+    fn admit(&self, ids: &[&[u8]]) -> bool {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let new: BTreeSet<ChitchatId> = ids.into_iter().filter(|id| !known.contains(id)).collect();
+        let hashes = ids.iter().map(|id| xxh3_64(id));
+        let new: BTreeSet<u64> = hashes.filter(|id| !known.contains(id)).collect();
         if known.len() + new.len() > HARD_MAX_INCARNATIONS {
             return false;
         }
@@ -584,7 +587,7 @@ impl GossipTransport {
             | ChitchatMessage::Ack { .. } => {}
         }
         let ids = digest_ids(bytes).ok_or("its digest is malformed")?;
-        if !self.known.admit(ids) {
+        if !self.known.admit(&ids) {
             if !self.counters.overflow_logged.swap(true, Ordering::Relaxed) {
                 error!(
                     node = %self.node,
@@ -599,10 +602,11 @@ impl GossipTransport {
     }
 }
 
-/// Extracts the ids from the digest of a message that chitchat has parsed. chitchat's fields are
+/// Extracts the encoded ids from the digest of a message that chitchat has parsed. chitchat's fields are
 /// private, so this reads the bytes: magic (2), version (1), type (1; types 0 and 1 carry a
-/// digest), count (2), then the entries.
-fn digest_ids(bytes: &[u8]) -> Option<Vec<ChitchatId>> {
+/// digest), count (2), then the entries. An id is the length of a name (2), the name, a generation
+/// (8), an IP version (1), an address (4 or 16) and a port (2).
+fn digest_ids(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     let [_, _, _, kind, rest @ ..] = bytes else {
         return None;
     };
@@ -612,8 +616,10 @@ fn digest_ids(bytes: &[u8]) -> Option<Vec<ChitchatId>> {
     let (count, mut rest) = rest.split_first_chunk::<2>()?;
     (0..u16::from_le_bytes(*count))
         .map(|_| {
-            let id = ChitchatId::deserialize(&mut rest).ok()?;
-            rest = rest.get(DIGEST_VERSIONS_BYTES..)?;
+            let version_at = 2 + usize::from(u16::from_le_bytes(*rest.first_chunk()?)) + 8;
+            let address_bytes = if *rest.get(version_at)? == 4 { 4 } else { 16 };
+            let (id, versions) = rest.split_at_checked(version_at + 1 + address_bytes + 2)?;
+            rest = versions.get(DIGEST_VERSIONS_BYTES..)?;
             Some(id)
         })
         .collect()

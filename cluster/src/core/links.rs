@@ -30,6 +30,10 @@ const EARLY_SILENCE_WINDOW: Duration = Duration::from_secs(1);
 /// regardless of this node's detection time.
 const LEGACY_READ_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// Only so many new links in a gossip round start an exchange of gossip. Each exchange lists all
+/// members, so one for each link would make the start of a cluster cubic.
+const MAX_GOSSIPS_FOR_LINKS: usize = 4;
+
 /// A link that is in use.
 #[derive(Debug)]
 pub(super) struct ActiveLink {
@@ -116,7 +120,10 @@ impl Core {
             peer: peer.clone(),
             link: link.clone(),
         });
-        self.outputs.push_back(Output::GossipWith(peer.addr));
+        if self.new_links < MAX_GOSSIPS_FOR_LINKS {
+            self.outputs.push_back(Output::GossipWith(peer.addr));
+        }
+        self.new_links += 1;
         self.check_link(&peer.node, link.number());
         self.update_checks_for_link(&link);
         Some(link)
@@ -230,7 +237,6 @@ impl Core {
     /// Checks a link's read timeout, sends a ping or heartbeat if one is due, and schedules the
     /// next check.
     pub(super) fn check_link(&mut self, node: &NodeId, number: u64) {
-        let heartbeat_interval = self.config.heartbeat_interval;
         let Some(active) = self
             .links
             .get_mut(node)
@@ -239,12 +245,12 @@ impl Core {
             return;
         };
         let link = active.link.clone();
-        let min_timeout = if active.supports_pings() {
-            Duration::ZERO
-        } else {
-            LEGACY_READ_TIMEOUT
-        };
-        let read_timeout = self.config.read_timeout.max(min_timeout);
+        let (mut read_timeout, mut heartbeat_interval) =
+            (self.config.read_timeout, self.config.heartbeat_interval);
+        if !active.supports_pings() {
+            read_timeout = read_timeout.max(LEGACY_READ_TIMEOUT);
+            heartbeat_interval = heartbeat_interval.min(LEGACY_READ_TIMEOUT / 4);
+        }
         let silent_at = link.last_received() + read_timeout;
         let next_check = if self.now < silent_at {
             active.suspected_at = None;

@@ -160,6 +160,8 @@ pub struct Core {
     reachability: Reachability,
     clock_sync: ClockSync,
     last_link: u64,
+    /// How many links were registered in this gossip round.
+    new_links: usize,
     dials: BTreeMap<u64, PendingDial>,
     last_dial: u64,
     dialers: BTreeMap<NodeId, Dialer>,
@@ -202,6 +204,7 @@ impl Core {
             reachability: Reachability::default(),
             clock_sync: ClockSync::new(wall, now),
             last_link: 0,
+            new_links: 0,
             dials: BTreeMap::new(),
             last_dial: 0,
             dialers: BTreeMap::new(),
@@ -301,6 +304,7 @@ impl Core {
     pub fn handle_round(&mut self, now: Duration, wall: WallMs) {
         self.now = self.now.max(now);
         self.log_pause();
+        self.new_links = 0;
         for active in self.links.values() {
             self.membership.handle_received(
                 self.now,

@@ -14,6 +14,8 @@ use super::{Diagnosis, Finding, live, settings};
 use crate::{Config, MemberState, Node, NodeId, RequestError, VERSION};
 
 const REPORT_REQUEST: &str = "headcount:doctor:1";
+/// The body of a request that needs no findings. Nodes before 0.1.6 ignore it.
+const ONLY_SETTINGS: &[u8] = b"settings";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -28,11 +30,18 @@ struct Report {
 /// Serves this node's report, and logs how new peers differ, until the node stops.
 pub(crate) async fn run(node: Node, config: Config, is_exposed: bool) {
     let examined = node.clone();
-    let own_report = Arc::new(move || Report::of(&examined, &config, is_exposed));
+    let own_report = Arc::new(move |body: &[u8]| {
+        let mut report = Report::of_settings(&examined, &config);
+        if body != ONLY_SETTINGS {
+            report.findings = findings(&examined, &config, is_exposed);
+        }
+        report
+    });
     let served_report = Arc::clone(&own_report);
     let receiver = move |event| {
         if let ReceiverEvent::Request(request) = event {
-            request.responder.reply(to_json(&served_report()));
+            let report = served_report(&request.value);
+            request.responder.reply(to_json(&report));
         }
     };
     // This fails only if the node is stopping.
@@ -65,10 +74,10 @@ pub(crate) async fn run(node: Node, config: Config, is_exposed: bool) {
             .difference(&compared)
             .map(|it| it.node.clone())
             .collect();
-        for (peer, report) in collect(&node, new).await {
+        for (peer, report) in collect(&node, new, ONLY_SETTINGS).await {
             let Ok(report) = report else { continue };
             compared.extend(linked.iter().find(|it| it.node == peer).cloned());
-            for (setting, own) in own_report().settings {
+            for (setting, own) in own_report(ONLY_SETTINGS).settings {
                 if let Some(other) = report.settings.get(&setting).filter(|it| **it != own) {
                     warn!(node = %node.me().node, "a setting differs between nodes: `{setting}` is {own} here, and {other} on \
                         {peer}; make it equal, unless a rolling restart is changing it");
@@ -93,7 +102,7 @@ pub(crate) async fn diagnose(node: &Node) -> Bytes {
         })
         .chain([(node.me().node, VERSION.to_owned())])
         .collect();
-    let reports = collect(node, versions.keys().cloned().collect()).await;
+    let reports = collect(node, versions.keys().cloned().collect(), b"").await;
     let mut diagnosis = Diagnosis::default();
     let mut values: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     for (name, report) in &reports {
@@ -163,7 +172,8 @@ pub(crate) async fn diagnose(node: &Node) -> Bytes {
 
 /// Gives a temporary node the smallest memory limit of its peers, which accept all that it writes.
 pub async fn adopt_memory_limit(node: &Node) {
-    let reports = collect(node, node.linked().into_iter().map(|it| it.node).collect()).await;
+    let peers = node.linked().into_iter().map(|it| it.node).collect();
+    let reports = collect(node, peers, ONLY_SETTINGS).await;
     let limits = reports
         .values()
         .flatten()
@@ -174,7 +184,11 @@ pub async fn adopt_memory_limit(node: &Node) {
     }
 }
 
-async fn collect(node: &Node, from: Vec<NodeId>) -> BTreeMap<NodeId, Result<Report, String>> {
+async fn collect(
+    node: &Node,
+    from: Vec<NodeId>,
+    body: &'static [u8],
+) -> BTreeMap<NodeId, Result<Report, String>> {
     let requests = &node.requests().timeout(REPLY_TIMEOUT);
     let tools: Vec<NodeId> =
         (node.shared).read(|state, _| state.running_tools().cloned().collect());
@@ -183,7 +197,7 @@ async fn collect(node: &Node, from: Vec<NodeId>) -> BTreeMap<NodeId, Result<Repo
         .filter(|it| !it.is_tool() && !tools.contains(it))
         .map(|name| async move {
             let report = match requests
-                .ask_bytes(&name, REPORT_REQUEST, Bytes::new())
+                .ask_bytes(&name, REPORT_REQUEST, Bytes::from_static(body))
                 .await
             {
                 Ok(json) => serde_json::from_slice(&json).map_err(|it| it.to_string()),
@@ -201,27 +215,31 @@ async fn collect(node: &Node, from: Vec<NodeId>) -> BTreeMap<NodeId, Result<Repo
 }
 
 impl Report {
-    fn of(node: &Node, config: &Config, is_exposed: bool) -> Self {
-        let mut report = Self {
-            settings: settings::comparable(config),
-            has_data_dir: config.data_dir.is_some(),
-            findings: live::check(node),
-        };
-        report
-            .findings
-            .extend(settings::unsafe_choices(config, is_exposed));
+    /// A report without findings.
+    #[cfg_attr(not(feature = "resp"), allow(unused_variables, unused_mut))]
+    fn of_settings(node: &Node, config: &Config) -> Self {
+        let mut settings = settings::comparable(config);
         #[cfg(feature = "resp")]
         if let Some(users) = node.resp.users().filter(|_| config.resp.is_enabled()) {
-            report
-                .findings
-                .extend(settings::check_users(config, &users));
-            report.settings.insert(
-                "Redis users".to_owned(),
-                format!("checksum {:04x}", users.checksum()),
-            );
+            let checksum = format!("checksum {:04x}", users.checksum());
+            settings.insert("Redis users".to_owned(), checksum);
         }
-        report
+        Self {
+            settings,
+            has_data_dir: config.data_dir.is_some(),
+            findings: Vec::new(),
+        }
     }
+}
+
+fn findings(node: &Node, config: &Config, is_exposed: bool) -> Vec<Finding> {
+    let mut findings = live::check(node);
+    findings.extend(settings::unsafe_choices(config, is_exposed));
+    #[cfg(feature = "resp")]
+    if let Some(users) = node.resp.users().filter(|_| config.resp.is_enabled()) {
+        findings.extend(settings::check_users(config, &users));
+    }
+    findings
 }
 
 fn to_json(value: &impl Serialize) -> Bytes {

@@ -462,10 +462,9 @@ impl Node {
             .collect::<Vec<_>>();
         let details = self.member_cache.details.lock();
         let known = |member: &Member, state| {
-            details
-                .iter()
-                .find(|known| known.member == *member && known.state == state)
-                .cloned()
+            let index = details.binary_search_by(|it| it.member.node.cmp(&member.node));
+            let found = &details[index.ok()?];
+            (found.member == *member && found.state == state).then(|| found.clone())
         };
         let details = |(member, state): (_, _)| {
             known(&member, state).unwrap_or_else(|| MemberDetails::new(member, state))
