@@ -202,6 +202,10 @@ impl WallClock for ClusterClock {
             time.0.wrapping_sub(self.anchor_ms.load(Ordering::Relaxed)) <= MAX_STEP_MS;
         if is_plausible { time } else { self.now_slow() }
     }
+
+    fn monotonic(&self) -> Option<Duration> {
+        self.machine.monotonic()
+    }
 }
 
 /// How a node corrects its machine's clock, as it reports to its peers.

@@ -36,8 +36,9 @@ use crate::reply::Reply;
 /// How often expiry is processed. Readers do not depend on it: they hide expired keys immediately.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long an acknowledgement is delayed in the hope of piggybacking on another frame.
-pub const CONFIRMATION_DELAY: Duration = Duration::from_millis(3);
+/// How long the leader asks only its fastest followers to confirm reads. It is the longest delay that
+/// one of them can cause.
+pub const FAST_QUORUM_LIFETIME: Duration = Duration::from_millis(4);
 
 /// Maximum number of cluster events handled in one batch.
 const MAX_EVENT_BATCH: usize = 64;
@@ -85,8 +86,8 @@ pub struct PresenceActor {
     /// The sender of the last frame. It may be waiting for a reply, so it is served first.
     last_sender: Option<Origin>,
     working: bool,
-    /// Whether a timer will release the confirmations that are held.
-    release_scheduled: bool,
+    /// Whether a timer will reset the fast quorum.
+    has_quorum_timer: bool,
 }
 
 impl fmt::Debug for PresenceActor {
@@ -118,7 +119,7 @@ impl PresenceActor {
             on_direct,
             last_sender: None,
             working: false,
-            release_scheduled: false,
+            has_quorum_timer: false,
         }
     }
 
@@ -130,13 +131,13 @@ impl PresenceActor {
     /// Sends pending frames on every link that has capacity.
     fn flush(&mut self, context: &mut Context<Self>) {
         self.shared.yield_to_loops();
-        let (mut pending_peers, has_held_confirmations) = self
+        let (mut pending_peers, has_fast_quorum) = self
             .shared
-            .write(|state, _| (state.peers_with_output(), state.has_delayed_acks()));
-        if has_held_confirmations && !std::mem::replace(&mut self.release_scheduled, true) {
-            context.run_later(CONFIRMATION_DELAY, |actor, _| {
-                actor.release_scheduled = false;
-                actor.shared.write_topics(State::flush_acks);
+            .write(|state, _| (state.peers_with_output(), state.has_fast_quorum()));
+        if has_fast_quorum && !std::mem::replace(&mut self.has_quorum_timer, true) {
+            context.run_later(FAST_QUORUM_LIFETIME, |actor, _| {
+                actor.has_quorum_timer = false;
+                actor.shared.write(|state, _| state.reset_fast_quorum());
             });
         }
         pending_peers.sort_by_key(|origin| Some(*origin) != self.last_sender);

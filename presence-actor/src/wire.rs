@@ -69,6 +69,21 @@ pub(crate) const LINK_PROTOCOL_WITH_CLAIM_VOTES: u16 = 8;
 /// The first link protocol version in which messages are acknowledged, and resume on the next link.
 pub(crate) const LINK_PROTOCOL_WITH_RESUMPTION: u16 = 9;
 
+/// The first link protocol version whose nodes request every acknowledgement that they wait for.
+pub(crate) const LINK_PROTOCOL_WITH_REQUESTED_ACKS: u16 = 9;
+
+/// The first link protocol version with `LeaseRenewal`.
+pub(crate) const LINK_PROTOCOL_WITH_RENEWALS: u16 = 9;
+
+/// What a home node asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LeaseTerms {
+    pub(crate) number: u64,
+    pub(crate) view: u64,
+    /// The latest timestamp that it uses in that view.
+    pub(crate) until: Hlc,
+}
+
 /// A version vector on the wire.
 pub(crate) type WireVector = Vec<(Origin, u64)>;
 
@@ -208,13 +223,8 @@ pub(crate) enum Frame {
     CancelWait {
         number: u64,
     },
-    /// Requests a lease: the receiver is to hold this view, and no other, for the lease period. As
-    /// a home node in that view, the sender uses timestamps up to `until`.
-    LeaseRequest {
-        number: u64,
-        view: u64,
-        until: Hlc,
-    },
+    /// Requests a lease: the receiver is to hold this view, and no other, for the lease period.
+    LeaseRequest(LeaseTerms),
     /// Grants the lease with the sender's version vector, or refuses it with `None`. Home nodes of
     /// other views may have used timestamps up to `used`.
     LeaseReply {
@@ -341,6 +351,9 @@ pub(crate) enum Frame {
     ReceiptRequest {
         is_last: bool,
     },
+    /// A `LeaseRequest` from a home node that is serving. Its grant has an empty vector. It goes only
+    /// to nodes that speak [`LINK_PROTOCOL_WITH_RENEWALS`].
+    LeaseRenewal(LeaseTerms),
 }
 
 /// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
@@ -537,7 +550,8 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::Gone { .. }
         | Frame::SnapshotRequest { .. }
         | Frame::SnapshotRefused { .. }
-        | Frame::LeaseRequest { .. }
+        | Frame::LeaseRequest(_)
+        | Frame::LeaseRenewal(_)
         | Frame::LeaseReply { vector: None, .. }
         | Frame::Vote { .. }
         | Frame::Confirmed
@@ -805,11 +819,11 @@ mod tests {
             ),
             (Frame::CancelWait { number: 1 }, 19),
             (
-                Frame::LeaseRequest {
+                Frame::LeaseRequest(LeaseTerms {
                     number: 1,
                     view: 1,
                     until: Hlc(1),
-                },
+                }),
                 20,
             ),
             (

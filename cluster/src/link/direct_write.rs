@@ -13,7 +13,6 @@
 use std::future::poll_fn;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::{fmt, io};
 
@@ -25,9 +24,6 @@ use tokio::sync::Notify;
 use super::frame::{Class, ControlFrame, header};
 use crate::clock::WallMs;
 
-/// How long direct writes are suspended after a burst.
-const BURST_PAUSE_MS: u64 = 5;
-
 /// How long direct writes may continue without the node's thread running. If that thread hangs, the
 /// node must stop sending so that its peers detect the failure.
 const MAX_LOAN_MS: u64 = 500;
@@ -38,9 +34,6 @@ pub(crate) type SocketWriter = Pin<Box<dyn AsyncWrite + Send>>;
 #[derive(Default)]
 pub struct DirectWriter {
     inner: Mutex<LoanState>,
-    /// The time of the last attempted direct write. Reset when the peer sends data.
-    tried_at: AtomicU64,
-    burst_at: AtomicU64,
     /// Wakes the link's task.
     pub(super) changed: Notify,
 }
@@ -102,17 +95,7 @@ pub(crate) struct Leftover {
 impl DirectWriter {
     /// Writes the frames that `take` returns on the stream class, without blocking. Does not call
     /// `take` if the link is busy.
-    ///
-    /// A second call within one clock tick, with nothing received from the peer in between, also
-    /// counts as busy. It indicates a burst, which the node's thread can batch into far fewer
-    /// system calls.
     pub fn write(&self, now: WallMs, take: impl FnOnce() -> Vec<Bytes>) {
-        if self.tried_at.swap(now.0, Ordering::Relaxed) == now.0 {
-            self.burst_at.store(now.0, Ordering::Relaxed);
-        }
-        if self.burst_at.load(Ordering::Relaxed).abs_diff(now.0) < BURST_PAUSE_MS {
-            return;
-        }
         let Some(mut inner) = self.inner.try_lock() else {
             return;
         };
@@ -242,10 +225,6 @@ impl DirectWriter {
         self.inner.lock().is_open = false;
         self.changed.notify_one();
     }
-
-    pub(super) fn record_received(&self) {
-        self.tried_at.store(0, Ordering::Relaxed);
-    }
 }
 
 impl fmt::Debug for DirectWriter {
@@ -263,22 +242,17 @@ mod tests {
 
     fn try_write(direct: &DirectWriter, at: u64) -> bool {
         let mut frames = vec![Bytes::from_static(b"0123456789")];
-        direct.write(WallMs(at * BURST_PAUSE_MS), || std::mem::take(&mut frames));
+        direct.write(WallMs(at), || std::mem::take(&mut frames));
         frames.is_empty()
     }
 
     #[test]
-    fn direct_writes_work_on_an_idle_link_but_not_during_a_burst() {
+    fn direct_writes_work_on_an_idle_link_while_its_task_runs() {
         let (direct, (near, mut far)) = (DirectWriter::default(), duplex(1000));
         assert!(!try_write(&direct, 1));
         let mut lent = Box::pin(direct.lend(Box::pin(near)));
         assert!((&mut lent).now_or_never().is_none());
-        assert_eq!(
-            [2, 2, 3].map(|at| try_write(&direct, at)),
-            [true, false, true]
-        );
-        direct.record_received();
-        assert!(try_write(&direct, 3));
+        assert_eq!([2, 2, 3].map(|at| try_write(&direct, at)), [true; 3]);
         assert!(!try_write(&direct, 1000), "the loan has expired");
         direct.disable();
         assert!(!try_write(&direct, 4));

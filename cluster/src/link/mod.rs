@@ -162,7 +162,6 @@ impl Link {
     /// Records that data was received.
     pub fn record_received(&self, now: Duration) {
         self.inner.last_received.set(now);
-        self.inner.direct_writer.record_received();
     }
 
     /// When data was last received.

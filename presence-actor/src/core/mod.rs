@@ -63,6 +63,7 @@ use self::expiry::ExpiryChecks;
 use self::health_checks::HealthHistory;
 use self::notices::Notices;
 use self::peers::Peers;
+pub(crate) use self::peers::Recipients;
 use self::replica::AtomicWrite;
 use self::replica::inspect::{InspectLimits, KeyInfo};
 pub use self::replica::{PERSISTENT_NODES_KEY, Replica};
@@ -99,6 +100,8 @@ pub struct State {
     max_acked: u64,
     origin_gc: OriginGc,
     pulls: Pulls,
+    /// The peers that have yet to get the version vector in this cycle of gossip rounds.
+    gossip_cycle: Vec<Origin>,
     incoming: IncomingOps,
     snapshot_loader: SnapshotLoader,
     comparison: Comparison,
@@ -162,6 +165,7 @@ impl State {
             snapshot_loader: SnapshotLoader::default(),
             comparison: Comparison::default(),
             pulls: Pulls::default(),
+            gossip_cycle: Vec::new(),
             readiness: Readiness::default(),
             clock_check: ClockCheck::default(),
             expiry: ExpiryChecks::default(),
@@ -196,11 +200,19 @@ impl State {
         self.peers.take_output()
     }
 
-    /// Takes the peer for which the last input queued a frame, if it is the only such peer and
-    /// nothing else is queued for it. The caller must send the frame.
+    /// Like [`take_output`](Self::take_output), but leaves the flag for the shell's other work.
     #[inline]
-    pub(crate) fn take_sole_recipient(&mut self) -> Option<Origin> {
-        self.peers.take_sole_recipient()
+    pub(crate) fn take_frame_output(&mut self) -> bool {
+        self.notify_removed_expired();
+        self.mark_peers_after_write();
+        self.peers.take_frame_output()
+    }
+
+    /// Takes the few peers for which the last input queued a frame, if nothing else is queued. The
+    /// caller must send the frames.
+    #[inline]
+    pub(crate) fn take_recipients(&mut self) -> Recipients {
+        self.peers.take_recipients()
     }
 
     #[inline]

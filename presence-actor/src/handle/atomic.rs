@@ -69,7 +69,7 @@ impl ClusterPresence {
         let wait = self.read(|state, _| (!is_safe(state)).then(|| state.limits().home_wait));
         if let Some(wait) = wait {
             let shared = &self.scope.shared;
-            shared.write_topics(State::request_acks);
+            shared.request_acks();
             if !shared.wait_until(wait, is_safe).await {
                 return Err(Error::NotConfirmed {
                     confirmed: 0,
@@ -96,11 +96,11 @@ impl ClusterPresence {
                 state.call(command, now)?,
                 wanted,
                 state.limits().home_wait,
-                state.take_sole_recipient(),
+                state.take_recipients(),
             ))
         });
-        let (started, wanted, wait, home) = registered?;
-        home.inspect(|home| shared.send(*home));
+        let (started, wanted, wait, recipients) = registered?;
+        shared.send(&recipients);
         let Executed { reply, dot } = match started {
             CallStart::Executed(executed) => executed,
             CallStart::Pending { number, outcome } => {

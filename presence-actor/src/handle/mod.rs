@@ -1,10 +1,12 @@
 //! Handles, through which callers run commands. Each handle determines the owner and the
 //! acknowledgement level of its writes.
 //!
-//! `shared` has the state lock, `loop_priority` its priority for game loops, `commands` the public
-//! methods, `atomic` the waits for atomic commands, and `peer_wait` those for subscriptions.
+//! `shared` has the state lock, `loop_priority` its priority for game loops, `bursts` the choice of
+//! the thread that sends, `commands` the public methods, `atomic` the waits for atomic commands, and
+//! `peer_wait` those for subscriptions.
 
 mod atomic;
+mod bursts;
 mod commands;
 mod loop_priority;
 mod peer_wait;

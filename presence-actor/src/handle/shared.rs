@@ -3,8 +3,8 @@
 //! One read-write lock protects the core. A command holds it for a few hundred nanoseconds, whereas
 //! a mailbox round trip from another thread would cost thirty microseconds. The actor takes the
 //! same lock to apply peers' frames, one batch at a time. A write that must be replicated wakes the
-//! actor if it is idle. Data for a single peer is written by the calling thread itself if the link
-//! is idle.
+//! actor if it is idle. Data for a few peers is written by the calling thread itself if their links
+//! are idle.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -18,9 +18,10 @@ use headcount_cluster::{Origin, WallClock, WallMs};
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 
+use super::bursts::Bursts;
 use super::loop_priority::LoopPriority;
 use crate::blob::Blob;
-use crate::core::State;
+use crate::core::{Recipients, State};
 use crate::histogram::Histogram;
 use crate::message_id::MessageId;
 use crate::store::presence_watches::PresenceSelector;
@@ -47,6 +48,7 @@ pub struct Shared {
     /// Direct writers for the links that the state knows. Lock order: a writer before the state,
     /// never after.
     pub(crate) direct_writers: Mutex<BTreeMap<Origin, Arc<DirectWriter>>>,
+    bursts: Mutex<Bursts>,
     /// Changes whenever peers may have confirmed something.
     progress: watch::Sender<()>,
     /// When subscribers on this node first saw each branch that a partition has left in a history,
@@ -78,6 +80,7 @@ impl Shared {
             awake: AtomicBool::new(false),
             wake: Notify::new(),
             direct_writers: Mutex::default(),
+            bursts: Mutex::default(),
             progress: watch::Sender::new(()),
             history_branches: Mutex::default(),
             presence_feeds: Mutex::default(),
@@ -121,13 +124,25 @@ impl Shared {
         self.write_with_unlock(write, |state| drop(state))
     }
 
-    /// Like [`write`](Self::write), but the calling thread also sends any resulting data that is
-    /// for a single peer.
-    pub fn write_and_send<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
-        let (result, to) =
-            self.write(|state, now| (write(state, now), state.take_sole_recipient()));
-        to.inspect(|to| self.send(*to));
-        result
+    /// Like [`write`](Self::write), but does not wake the actor for frames. Also returns whether
+    /// there may be any, in which case the caller must soon call [`send_unsent`](Self::send_unsent).
+    #[inline]
+    pub fn write_unsent<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> (R, bool) {
+        self.write(|state, now| {
+            let result = write(state, now);
+            state.drive_atomic(now);
+            (result, state.take_frame_output())
+        })
+    }
+
+    /// Writes the pending frames to the links if they are few, and otherwise wakes the actor.
+    pub fn send_unsent(&self) {
+        if !self.awake.load(Ordering::Acquire) {
+            match self.write_topics(State::peers_with_little_output) {
+                Some(peers) => peers.into_iter().for_each(|to| self.write_to_link(to)),
+                None => self.wake(),
+            }
+        }
     }
 
     /// Performs one step of a longer write, then unlocks fairly so that waiting threads run before
@@ -208,14 +223,32 @@ impl Shared {
                 change(state),
                 SendGuard {
                     shared: self,
-                    to: state.take_sole_recipient(),
+                    to: state.take_recipients(),
                 },
             )
         })
     }
 
-    /// Writes a peer's queued data to its link, or leaves that to the actor.
-    pub(super) fn send(&self, to: Origin) {
+    /// Writes the frames of one call to the links, or in a burst leaves that to the actor.
+    #[inline]
+    pub(super) fn send(&self, recipients: &[Origin]) {
+        if recipients.is_empty() {
+            return;
+        }
+        // The wall clock advances only every few milliseconds.
+        let coarse = || Duration::from_millis(self.now().0);
+        let now = || self.clock.monotonic().unwrap_or_else(coarse);
+        if !self.bursts.lock().begin_call(now()) {
+            return self.wake();
+        }
+        for to in recipients {
+            self.write_to_link(*to);
+        }
+        self.bursts.lock().end_write(now());
+    }
+
+    /// Writes a peer's queued data to its link if that is idle, and otherwise wakes the actor.
+    fn write_to_link(&self, to: Origin) {
         let (writer, mut has_more) = (self.direct_writers.lock().get(&to).cloned(), true);
         if let Some(writer) = writer {
             writer.write(self.now(), || {
@@ -289,11 +322,16 @@ impl Shared {
         self.read(|state, _| condition(state))
     }
 
+    /// Asks the peers to acknowledge this node's writes so far.
+    pub fn request_acks(&self) {
+        self.write_topics(State::request_acks);
+    }
+
     /// Waits for at most `subscribe_wait` until every reachable, ready peer has applied this node's
     /// writes so far.
     pub async fn wait_for_replication(&self) {
         let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
-        self.write_topics(State::request_acks);
+        self.request_acks();
         self.wait_until(wait, |state| state.peers.is_replicated(&state.replica, seq))
             .await;
     }
@@ -303,7 +341,7 @@ impl Shared {
     /// or while a required majority is missing.
     pub async fn confirm_replication(&self) -> bool {
         let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
-        self.write_topics(State::request_acks);
+        self.request_acks();
         let is_confirmed = |state: &State| {
             let is_alone = || state.peers.needed_for(crate::Ack::All) == Ok(0);
             state.peers.is_replicated(&state.replica, seq)
@@ -334,14 +372,12 @@ impl Shared {
 #[derive(Debug)]
 pub struct SendGuard<'a> {
     shared: &'a Shared,
-    to: Option<Origin>,
+    to: Recipients,
 }
 
 impl Drop for SendGuard<'_> {
     #[inline]
     fn drop(&mut self) {
-        if let Some(to) = self.to {
-            self.shared.send(to);
-        }
+        self.shared.send(&self.to);
     }
 }

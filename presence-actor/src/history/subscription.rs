@@ -121,7 +121,7 @@ impl Reader {
                 Err(_) => self.cursor.handle_lost_start(),
             },
             Next::Replication(dot) => {
-                shared.write_topics(State::request_acks);
+                shared.request_acks();
                 let is_ready = |state: &State| state.peers.has_second_copy(&state.replica, dot);
                 shared.wait_until(REPLICATION_POLL_INTERVAL, is_ready).await;
             }

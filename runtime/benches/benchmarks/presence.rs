@@ -196,6 +196,7 @@ async fn between_two_nodes(key: Option<&ClusterKey>) {
             for n in 0..OPS_PER_ROUND {
                 expect_ready(on_a.hset("rooms", &name(n), "lobby")).expect("a write");
             }
+            on_a.shared().request_acks();
             while a.stats().presence.unconfirmed_ops > 0 {
                 std::thread::yield_now();
             }

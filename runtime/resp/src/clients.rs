@@ -2,13 +2,17 @@
 //!
 //! A publisher adds the encoded message to a client's inbox while it holds the lock on the node's
 //! state. Code that needs both locks must therefore take the state lock before an inbox's lock.
+//!
+//! An idle connection lends its stream to its inbox, for [direct writes](crate::direct_writes). It
+//! takes it back, with what is unsent, before it produces any output of its own.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::task::Waker;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker};
 
 use headcount_rpc::client::budget::{Charge, Usage};
 use parking_lot::Mutex;
@@ -18,7 +22,12 @@ use super::ServerState;
 use super::acl::DEFAULT_USER;
 use super::output::{Chunk, OutputBuffer};
 use super::replies::{Protocol, ReplyWriter};
+use super::stream::WeakStream;
+use crate::direct_writes;
 use crate::store::{ListenerMessage, MessageListener, Owner, SHARD_PREFIX};
+
+/// A larger message is left to the subscriber's thread, which then copies and encrypts it.
+const MAX_DIRECT_BYTES: usize = 16 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct ClientRegistry {
@@ -69,6 +78,22 @@ struct Inbox {
     protocol: Protocol,
     close_reason: Option<DisconnectReason>,
     waker: Option<Waker>,
+    loan: Option<Loan>,
+    was_written: bool,
+}
+
+/// The stream of an idle subscriber.
+#[derive(Debug)]
+struct Loan {
+    client: Weak<Client>,
+    stream: WeakStream,
+}
+
+/// What has happened to a connection since it last polled its inbox.
+pub(super) struct Polled {
+    pub(super) close_reason: Option<DisconnectReason>,
+    /// Whether another task has written to its stream.
+    pub(super) was_written: bool,
 }
 
 /// Why the node closes a connection. A later variant takes precedence over an earlier one.
@@ -121,6 +146,8 @@ impl Client {
             protocol: Protocol::default(),
             close_reason: None,
             waker: None,
+            loan: None,
+            was_written: false,
         };
         Self {
             id,
@@ -181,22 +208,60 @@ impl Client {
     /// Frees the pending messages of a connection that has ended.
     pub(super) fn discard_messages(&self) {
         let mut inbox = self.inbox.lock();
+        inbox.loan = None;
         inbox.output = OutputBuffer::default();
         inbox.charge.set(0);
     }
 
     /// Like [`drain_messages`](Self::drain_messages), and registers `waker` for the next message or
-    /// a request to close the connection.
-    pub(super) fn poll(&self, out: &mut OutputBuffer, waker: &Waker) -> Option<DisconnectReason> {
+    /// a request to close the connection. It also ends a loan.
+    pub(super) fn poll(&self, out: &mut OutputBuffer, waker: &Waker) -> Polled {
         let mut inbox = self.inbox.lock();
+        inbox.loan = None;
+        let mut close_reason = inbox.close_reason;
         if !inbox.output.is_empty() {
             if out.len() > self.max_unread_bytes {
-                return Some(DisconnectReason::SlowReader);
+                close_reason = Some(DisconnectReason::SlowReader);
+            } else {
+                inbox.drain(out, &self.usage);
             }
-            inbox.drain(out, &self.usage);
         }
         inbox.waker.get_or_insert_with(|| waker.clone());
-        inbox.close_reason
+        Polled {
+            close_reason,
+            was_written: std::mem::take(&mut inbox.was_written),
+        }
+    }
+
+    /// Allows direct writes until the next [`poll`](Self::poll).
+    pub(super) fn lend(self: &Arc<Self>, stream: WeakStream) {
+        let client = Arc::downgrade(self);
+        self.inbox.lock().loan = Some(Loan { client, stream });
+    }
+
+    /// Writes what the socket accepts at once of the pending messages, and leaves the rest, and any
+    /// error, to the connection.
+    pub(super) fn write_directly(&self) {
+        let mut inbox = self.inbox.lock();
+        if inbox.output.is_empty() {
+            return;
+        }
+        if let Some(stream) = inbox.loan.as_ref().and_then(|loan| loan.stream.upgrade()) {
+            let (mut stream, context) = (stream.lock(), &mut Context::from_waker(Waker::noop()));
+            let mut stream = Pin::new(&mut **stream);
+            if let Poll::Ready(Ok(sent)) = inbox.output.poll_write(stream.as_mut(), context) {
+                inbox.output.advance(sent);
+                inbox.report(&self.usage);
+                inbox.was_written = true;
+                self.bytes_out.fetch_add(sent as u64, Ordering::Relaxed);
+                let is_flushed = matches!(stream.poll_flush(context), Poll::Ready(Ok(())));
+                if is_flushed && inbox.output.is_empty() {
+                    return;
+                }
+            }
+        }
+        inbox.loan = None;
+        inbox.wake();
     }
 }
 
@@ -218,10 +283,16 @@ impl MessageListener for Client {
                 Arc::new(Chunk::message(bytes, self.usage.budget()))
             });
             let chunk = Arc::clone(chunk).downcast();
+            // A second message indicates a burst, with which the subscriber's thread must keep up.
+            let is_single = inbox.output.is_empty() && payload.len() <= MAX_DIRECT_BYTES;
             inbox
                 .output
                 .push(chunk.expect("only clients cache encodings"));
             inbox.report(&self.usage);
+            let loan = inbox.loan.as_ref().filter(|_| is_single);
+            if loan.is_some_and(|loan| direct_writes::schedule_messages(&loan.client)) {
+                return;
+            }
         }
         inbox.wake();
     }

@@ -9,16 +9,16 @@
 //! received are still executed, so a failed read or write does not end the connection until they
 //! have run.
 
-use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use headcount_rpc::client::budget::{Account, EVICTION_REASON};
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use tokio_util::io::poll_read_buf;
@@ -40,8 +40,8 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[allow(clippy::struct_excessive_bools)] // they are independent of each other
 struct Connection<'a> {
-    /// Shared with the session, which asks whether the client has closed it.
-    stream: &'a RefCell<Box<dyn Stream>>,
+    /// Shared with the session, which asks whether the client has closed it, and lent to publishers.
+    stream: &'a Arc<Mutex<Box<dyn Stream>>>,
     parser: RequestParser,
     session: Session,
     /// False after end of input, or once the node is leaving.
@@ -69,7 +69,7 @@ enum AbortReason {
 /// Serves a client until either side ends the connection.
 pub(super) async fn serve(stream: Box<dyn Stream>, guard: ClientGuard) {
     let mut account = Account::open(&guard.usage);
-    let stream = Rc::new(RefCell::new(stream));
+    let stream = Arc::new(Mutex::new(stream));
     let mut connection = Connection {
         stream: &stream,
         parser: RequestParser::default(),
@@ -82,7 +82,7 @@ pub(super) async fn serve(stream: Box<dyn Stream>, guard: ClientGuard) {
         timer: None,
         latency: guard.server.handle.latency.timer(),
     };
-    connection.session.ownership.stream = Rc::downgrade(&stream);
+    connection.session.ownership.stream = Arc::downgrade(&stream);
     let result = poll_fn(|context| {
         ready!(account.poll_turn(context)).map_err(|_| AbortReason::Logged(EVICTION_REASON))?;
         let polled = connection.poll(context);
@@ -106,7 +106,8 @@ pub(super) async fn serve(stream: Box<dyn Stream>, guard: ClientGuard) {
     }
     // Closing a socket with unread bytes resets it, and the client might lose the last replies.
     let linger = async {
-        let stream = Rc::into_inner(stream).expect("the session held only a weak reference");
+        let stream =
+            Arc::into_inner(stream).expect("the loan has ended, and other references are weak");
         let mut stream = stream.into_inner();
         stream.shutdown().await?;
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
@@ -144,6 +145,7 @@ impl Connection<'_> {
                 return Poll::Ready(Ok(()));
             }
             if !is_active && !has_read {
+                self.lend_stream_if_idle();
                 return self.poll_deadline(context);
             }
         }
@@ -152,11 +154,15 @@ impl Connection<'_> {
     }
 
     fn poll_inbox(&mut self, context: &Context<'_>) -> Result<(), AbortReason> {
-        match self
-            .session
+        let session = &mut self.session;
+        let polled = session
             .client
-            .poll(&mut self.session.out.output, context.waker())
-        {
+            .poll(&mut session.out.output, context.waker());
+        if polled.was_written {
+            self.needs_flush = true;
+            self.last_active = Instant::now();
+        }
+        match polled.close_reason {
             None => {}
             Some(DisconnectReason::Reconnect) => self.is_reading = false,
             Some(DisconnectReason::Killed) => return Err(AbortReason::Silent),
@@ -174,6 +180,15 @@ impl Connection<'_> {
         Ok(())
     }
 
+    /// Lets publishers write to a subscriber that has no other output, until the next poll.
+    fn lend_stream_if_idle(&self) {
+        let session = &self.session;
+        let has_output = !session.out.output.is_empty() || self.needs_flush || session.is_waiting();
+        if !session.subscriptions.is_empty() && self.is_writing && !has_output {
+            session.client.lend(Arc::downgrade(self.stream));
+        }
+    }
+
     fn read(&mut self, context: &mut Context<'_>) -> bool {
         let is_stalled = self.session.is_output_full() || self.session.client.is_blocked();
         let max_backlog = if is_stalled {
@@ -188,7 +203,7 @@ impl Connection<'_> {
             return false;
         }
         let Poll::Ready(read) = poll_read_buf(
-            Pin::new(&mut **self.stream.borrow_mut()),
+            Pin::new(&mut **self.stream.lock()),
             context,
             self.parser.read_buffer(),
         ) else {
@@ -253,7 +268,7 @@ impl Connection<'_> {
         let (output, mut has_written) = (&mut self.session.out.output, false);
         while !output.is_empty()
             && let Poll::Ready(sent) =
-                output.poll_write(Pin::new(&mut **self.stream.borrow_mut()), context)?
+                output.poll_write(Pin::new(&mut **self.stream.lock()), context)?
         {
             if sent == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
@@ -266,7 +281,7 @@ impl Connection<'_> {
             has_written = true;
         }
         if has_written || self.needs_flush {
-            self.needs_flush = Pin::new(&mut **self.stream.borrow_mut())
+            self.needs_flush = Pin::new(&mut **self.stream.lock())
                 .poll_flush(context)?
                 .is_pending();
         }

@@ -35,19 +35,13 @@ impl Topology {
     fn of(server: &ServerState) -> Self {
         // Read before and after, so that the view of a minority is never taken for a healthy one.
         let outage = server.node.health().outage();
-        let mut topology = server.store.read(|store| Self {
-            advertised: None,
-            peers: store
-                .redis_addresses()
-                .map(|(node, it)| (node.clone(), it))
-                .collect(),
-            disconnected: store
-                .redis_addresses()
-                .filter(|it| store.is_linked(it.0) != Some(true))
-                .map(|it| it.1)
-                .collect(),
-            primary: store.primary().cloned(),
-            outage,
+        let mut topology = Self::default();
+        server.store.read(|store| {
+            topology.primary = store.primary().cloned();
+            for (node, address, is_linked) in store.redis_addresses() {
+                (topology.disconnected).extend((!is_linked).then(|| address.clone()));
+                topology.peers.insert(node.clone(), address);
+            }
         });
         topology.advertised = server.advertised();
         topology.outage = outage.or_else(|| server.node.health().outage());

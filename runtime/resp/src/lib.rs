@@ -8,6 +8,7 @@
 //! - `listener`: listeners and TLS; `stream`: a client's socket; `simulated`: connections in a
 //!   simulation; `acl/`: users and their permissions
 //! - `connection`: one client's I/O loop; `clients`: the client registry and pending messages
+//! - `direct_writes`: writing to links and subscribers without waking their threads
 //! - `client_memory`: what counts towards the memory budget of the node's clients
 //! - `parser`: request parsing; `replies`, `error`, `output`: reply encoding and buffering
 //! - `error_log`: logging of error replies
@@ -34,6 +35,7 @@ mod connection;
 pub mod console;
 mod context;
 mod counter_pipeline;
+mod direct_writes;
 mod error;
 mod error_log;
 mod failover_events;
@@ -221,6 +223,7 @@ impl RespServer {
         if !state.settings.tcp_addrs.is_empty() || state.settings.unix_socket.is_some() {
             let listener = RespListener::bind(Arc::clone(state), shutdown.clone())?;
             server.tasks.spawn_local(listener.run());
+            server.tasks.spawn_local(direct_writes::run(None));
             server
                 .tasks
                 .spawn_local(port_health::watch_files(Arc::clone(state)));

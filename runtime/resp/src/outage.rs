@@ -24,10 +24,17 @@ const MIN_CONNECTION_AGE: Duration = Duration::from_secs(5);
 
 /// Follows the node's health and the primary until the server stops.
 pub(crate) async fn monitor(server: &ServerState) {
-    let mut served_at = None;
+    let (mut served_at, mut known) = (None, None);
     loop {
         sleep(POLL_INTERVAL).await;
-        let Some(condition) = failover_events::refresh(server).outage else {
+        let view_changes = server.store.read(|store| store.view_changes());
+        let mut outage = server.node.health().outage();
+        // Building the topology takes a tenth of an idle node's time in a large cluster.
+        if known != Some((view_changes, outage)) || *server.outage.lock() != outage {
+            outage = failover_events::refresh(server).outage;
+            known = Some((view_changes, outage));
+        }
+        let Some(condition) = outage else {
             served_at = Some(Instant::now());
             continue;
         };

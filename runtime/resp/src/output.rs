@@ -90,9 +90,11 @@ impl OutputBuffer {
         self.chunks.push_back(chunk);
     }
 
-    /// Moves all bytes from `other`, of which none has been sent, to the end of this buffer.
+    /// Moves all bytes from `other` to the end of this buffer, which must be empty if some of them
+    /// have been sent.
     pub(super) fn append(&mut self, other: &mut Self) {
-        debug_assert_eq!(other.offset, 0);
+        debug_assert!(other.offset == 0 || self.is_empty());
+        self.offset += std::mem::take(&mut other.offset);
         if !other.chunks.is_empty() {
             self.freeze_tail();
             self.chunks.append(&mut other.chunks);

@@ -54,7 +54,7 @@ impl Ownership {
         self.store.write(|store| {
             // Checked under the lock, because the wait for the lock may be what paused the node.
             let stream = self.stream.upgrade();
-            if stream.is_some_and(|stream| stream.borrow().is_closed_by_peer()) {
+            if stream.is_some_and(|stream| stream.lock().is_closed_by_peer()) {
                 return Err(
                     "ERR the command was not executed, because the client has closed the \
                      connection that would own the entries; wait for the reply before closing"

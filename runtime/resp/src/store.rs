@@ -89,10 +89,19 @@ impl Store {
         (self.0).write_topics(|state| write(&mut Locked { state, now }))
     }
 
-    /// Writes, and sends the result at once if it is for a single peer.
+    /// Like [`write`](Self::write). A worker thread [sends](crate::direct_writes) the frames itself.
     #[inline]
     pub(crate) fn write_and_send<T>(&self, write: impl FnOnce(&mut Writer<'_>) -> T) -> T {
-        (self.0).write_and_send(|state, now| write(&mut Locked { state, now }))
+        let (result, has_frames) =
+            (self.0).write_unsent(|state, now| write(&mut Locked { state, now }));
+        if has_frames && !crate::direct_writes::schedule_frames() {
+            self.0.wake();
+        }
+        result
+    }
+
+    pub(crate) fn send_unsent(&self) {
+        self.0.send_unsent();
     }
 
     /// Performs one step of a long write. Waiting threads get the lock before the next step.
@@ -191,13 +200,14 @@ impl<S: Deref<Target = State>> Locked<S> {
         quorum_shortfall() -> Option<QuorumShortfall>;
         primary() -> Option<&NodeId>;
         is_primary() -> bool;
+        view_changes() -> u64;
         is_own_name(node: &NodeId) -> bool;
         requires_majority() -> bool;
         may_overlap_calls() -> bool;
         can_read_as_primary(now: WallMs) -> bool;
         is_linked(node: &NodeId) -> Option<bool>;
         is_congested(node: &NodeId, bytes: usize) -> bool;
-        redis_addresses() -> impl Iterator<Item = (&NodeId, (String, u16))>;
+        redis_addresses() -> impl Iterator<Item = (&NodeId, (String, u16), bool)>;
     }
 }
 

@@ -1,21 +1,21 @@
 //! The byte stream of a client connection: TCP, TLS or a Unix socket.
 
-use std::cell::RefCell;
-use std::rc::Weak;
+use std::sync::Weak;
 
+use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{SockRef, Socket};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {
     /// Whether the client has closed its side. Asks the operating system, because the runtime knows
     /// only what it saw when it last polled.
     fn is_closed_by_peer(&self) -> bool;
 }
 
-/// A session's reference to the stream that its connection reads and writes.
-pub(super) type WeakStream = Weak<RefCell<Box<dyn Stream>>>;
+/// A reference to the stream that a connection reads and writes.
+pub(super) type WeakStream = Weak<Mutex<Box<dyn Stream>>>;
 
 impl Stream for TcpStream {
     fn is_closed_by_peer(&self) -> bool {

@@ -10,6 +10,7 @@ mod cluster;
 mod console;
 mod counter_pipeline;
 mod databases;
+mod direct_writes;
 mod durability;
 mod ephemeral;
 mod key_types;

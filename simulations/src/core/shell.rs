@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount::{ClusterPresence, Limits, Member};
 use headcount_cluster::{Class, ClusterEvent, GoneReason, Link, Origin, WallClock};
-use headcount_presence::actor::{CONFIRMATION_DELAY, TICK_INTERVAL};
+use headcount_presence::actor::{FAST_QUORUM_LIFETIME, TICK_INTERVAL};
 use headcount_presence::core::{State, StateEvent};
 use headcount_presence::handle::Shared;
 
@@ -29,7 +29,7 @@ pub(super) struct Shell {
     is_working: bool,
     /// Whether a deadline timer is pending. It runs only while there are deadlines.
     has_deadline_timer: bool,
-    has_ack_timer: bool,
+    has_quorum_timer: bool,
 }
 
 /// The result of polling the state.
@@ -58,7 +58,7 @@ impl Shell {
             links: BTreeMap::new(),
             is_working: false,
             has_deadline_timer: false,
-            has_ack_timer: false,
+            has_quorum_timer: false,
         }
     }
 
@@ -102,22 +102,22 @@ impl Shell {
         handled.is_ok()
     }
 
-    /// Schedules the timers for deadlines and delayed acknowledgements, if they are needed.
+    /// Schedules the timers for deadlines and the fast quorum, if they are needed.
     pub(super) fn schedule_timers(&mut self, schedule: Scheduler<'_>) {
         if !self.has_deadline_timer && self.shared().read(|state, _| state.needs_time()) {
             self.has_deadline_timer = true;
             schedule(TICK_INTERVAL, Timer::Deadlines);
         }
-        if !self.has_ack_timer && self.shared().read(|state, _| state.has_delayed_acks()) {
-            self.has_ack_timer = true;
-            schedule(CONFIRMATION_DELAY, Timer::Acks);
+        if !self.has_quorum_timer && self.shared().read(|state, _| state.has_fast_quorum()) {
+            self.has_quorum_timer = true;
+            schedule(FAST_QUORUM_LIFETIME, Timer::FastQuorum);
         }
     }
 
-    /// Handles [`Timer::Acks`].
-    pub(super) fn flush_acks(&mut self, _: Scheduler<'_>) {
-        self.has_ack_timer = false;
-        self.shared().write_topics(State::flush_acks);
+    /// Handles [`Timer::FastQuorum`].
+    pub(super) fn reset_fast_quorum(&mut self, _: Scheduler<'_>) {
+        self.has_quorum_timer = false;
+        self.shared().write(|state, _| state.reset_fast_quorum());
     }
 
     /// Handles [`Timer::Deadlines`].

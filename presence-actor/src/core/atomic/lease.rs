@@ -11,6 +11,10 @@
 //! former home node that were never replicated have earlier timestamps than the new home node's
 //! writes ([`timestamps`](super::timestamps)).
 //!
+//! A home node that is serving needs no vectors, and asks for *renewals*, whose grants have none.
+//! Otherwise the traffic would be cubic in the number of nodes. Such a grant counts as a denial if it
+//! arrives after a lapse.
+//!
 //! A grant also ends when its holder is found to have crashed.
 //!
 //! Among connected nodes, a view change waits for no timer. A home node releases its leases by
@@ -28,7 +32,7 @@ use super::timestamps::TimestampBounds;
 use crate::atomic::Rejection;
 use crate::core::replica::CallContext;
 use crate::core::{State, StateEvent};
-use crate::wire::{Frame, WireVector};
+use crate::wire::{Frame, LINK_PROTOCOL_WITH_RENEWALS, LeaseTerms, WireVector};
 
 /// How long the holder may use a lease.
 const LEASE_PERIOD: Period = Period {
@@ -90,14 +94,14 @@ struct SentRequest {
     sent_at: LeaseTime,
     /// The latest timestamp that this node would write as a home node.
     until: Hlc,
+    is_renewal: bool,
 }
 
 /// Another node's lease request, and when it arrived.
 #[derive(Debug, Clone, Copy)]
 struct ReceivedRequest {
-    number: u64,
-    view: u64,
-    until: Hlc,
+    terms: LeaseTerms,
+    is_renewal: bool,
     received_at: LeaseTime,
 }
 
@@ -302,7 +306,7 @@ impl State {
             return;
         }
         // A lapse must be detected before new grants hide it.
-        self.check_lease(now);
+        let is_renewal = self.check_lease(now);
         let is_complete = self.missing_grants(now) == Some(0);
         let (time, view) = (self.lease_time(now), self.view_id());
         let others: Vec<Origin> = self
@@ -331,17 +335,22 @@ impl State {
             SentRequest {
                 sent_at: time,
                 until,
+                is_renewal,
             },
         );
+        let terms = LeaseTerms {
+            number,
+            view,
+            until,
+        };
         for other in others {
-            self.send_atomic(
-                other,
-                Frame::LeaseRequest {
-                    number,
-                    view,
-                    until,
-                },
-            );
+            let version = self.peers.get(&other).map_or(0, |peer| peer.link.version);
+            let frame = if is_renewal && version >= LINK_PROTOCOL_WITH_RENEWALS {
+                Frame::LeaseRenewal(terms)
+            } else {
+                Frame::LeaseRequest(terms)
+            };
+            self.send_atomic(other, frame);
         }
     }
 
@@ -411,19 +420,18 @@ impl State {
             || !self.atomic.queue.is_empty()
     }
 
-    /// Handles a node's request for a lease to write under `view`, with timestamps up to `until`.
+    /// Handles a node's request for a lease.
     pub(crate) fn handle_lease_request(
         &mut self,
         from: Origin,
-        number: u64,
-        view: u64,
-        until: Hlc,
+        terms: LeaseTerms,
+        is_renewal: bool,
         now: WallMs,
     ) {
+        let LeaseTerms { number, view, .. } = terms;
         let request = ReceivedRequest {
-            number,
-            view,
-            until,
+            terms,
+            is_renewal,
             received_at: self.lease_time(now),
         };
         // A node that requests a different view has left its previous one.
@@ -449,15 +457,12 @@ impl State {
     /// Grants a lease if possible, and otherwise stores the request. Returns whether it was
     /// granted.
     fn try_grant(&mut self, from: Origin, request: ReceivedRequest, now: WallMs) -> bool {
-        let (
-            ReceivedRequest {
-                number,
-                view,
-                until,
-                ..
-            },
-            time,
-        ) = (request, self.lease_time(now));
+        let LeaseTerms {
+            number,
+            view,
+            until,
+        } = request.terms;
+        let time = self.lease_time(now);
         // With `majority`, the request is from an older release, which must not count this node.
         let is_granted = view == self.view_id()
             && !self.requires_majority()
@@ -466,11 +471,16 @@ impl State {
             self.atomic.lease.granted.insert(from, (view, time));
             self.atomic.lease.timestamps.grant(view, until);
             let used = self.atomic.lease.timestamps.used_before(view);
+            let vector = Some(if request.is_renewal {
+                Vec::new()
+            } else {
+                self.wire_vector()
+            });
             self.send_atomic(
                 from,
                 Frame::LeaseReply {
                     number,
-                    vector: Some(self.wire_vector()),
+                    vector,
                     used,
                 },
             );
@@ -533,11 +543,19 @@ impl State {
         let Some(request) = lease.requests.get(&number).copied() else {
             return;
         };
+        let is_latest = number == lease.last_request;
+        if request.is_renewal && !lease.serving {
+            // Otherwise the timeout for unresponsive nodes could let it serve without the vector.
+            lease.denied_by.insert(from);
+            if is_latest {
+                self.send_lease_requests(now);
+            }
+            return;
+        }
         let known = lease.held.entry(from).or_insert(request);
         if request.sent_at.round >= known.sent_at.round {
             *known = request;
         }
-        let is_latest = number == lease.last_request;
         if !lease.serving {
             self.require_vector(vector, from);
         }

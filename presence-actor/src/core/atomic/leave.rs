@@ -16,7 +16,7 @@ use super::queue::CallQueue;
 use crate::core::State;
 use crate::core::peers::Peer;
 use crate::error::{Error, Result};
-use crate::wire::Frame;
+use crate::wire::{Frame, LeaseTerms};
 
 /// A view that no node has. Requesting it releases a lease without acquiring a new one, which would
 /// delay a restarted node.
@@ -99,11 +99,11 @@ impl State {
         self.atomic.leave_stage = LeaveStage::SteppedDown;
         self.peers.broadcast(
             Peer::is_linked,
-            &Frame::LeaseRequest {
+            &Frame::LeaseRequest(LeaseTerms {
                 number: 0,
                 view: NO_VIEW,
                 until: Hlc::default(),
-            },
+            }),
         );
         self.announce_readiness();
     }

@@ -65,6 +65,7 @@ pub(crate) struct AtomicState {
     claimed: ClaimedElements,
     fetches: Fetches,
     view: OnceLock<View>,
+    view_changes: u64,
     leave_stage: LeaveStage,
     blocking_pops: BlockingPops,
     waiters: Waiters,
@@ -86,12 +87,18 @@ impl State {
     /// Invalidates the view, because the set of nodes that are Up and ready may have changed.
     pub(crate) fn invalidate_view(&mut self) {
         self.atomic.view.take();
+        self.atomic.view_changes += 1;
         self.atomic.is_view_dirty = true;
         self.consensus.request_review();
         // The home node removes an expired key if the node that set the deadline is not in the
         // view, so that task may have passed to this node.
         self.replica.keyspace.deadlines.recheck_overdue();
         self.wake_atomic();
+    }
+
+    /// While this number is unchanged, so are the primary and the Redis addresses in the view.
+    pub fn view_changes(&self) -> u64 {
+        self.atomic.view_changes
     }
 
     #[cfg(test)]

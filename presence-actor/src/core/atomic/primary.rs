@@ -187,28 +187,30 @@ impl State {
         }
     }
 
-    /// The Redis ports of the peers in this node's view.
-    pub fn redis_addresses(&self) -> impl Iterator<Item = (&NodeId, (String, u16))> {
+    /// The Redis ports of the peers in this node's view, each with whether the peer is linked.
+    pub fn redis_addresses(&self) -> impl Iterator<Item = (&NodeId, (String, u16), bool)> {
         self.peers_in_view().filter_map(|(_, peer)| {
             let address = peer.redis_role.address?;
             let bound = || (address.ip().to_canonical().to_string(), address.port());
             Some((
                 &peer.member.node,
                 peer.redis_host.clone().unwrap_or_else(bound),
+                peer.is_linked(),
             ))
         })
     }
 
     /// The nodes whose Redis port is in local mode, although there is a primary.
     pub fn nodes_bypassing_primary(&self) -> Vec<&NodeId> {
+        if self.primary().is_none() {
+            return Vec::new();
+        }
         let me = self.node.iter().map(|me| (me, self.redis_role()));
         let peers = self
             .peers_in_view()
             .map(|(_, it)| (&it.member.node, it.redis_role));
         me.chain(peers)
-            .filter(|(_, role)| {
-                role.address.is_some() && !role.is_candidate && self.primary().is_some()
-            })
+            .filter(|(_, role)| role.address.is_some() && !role.is_candidate)
             .map(|(node, _)| node)
             .collect()
     }
@@ -248,6 +250,7 @@ impl State {
     pub(crate) fn handle_redis_host(&mut self, from: Origin, host: (String, u16)) {
         if let Some(peer) = self.peers.get_mut(from) {
             peer.redis_host = Some(host);
+            self.invalidate_view();
         }
     }
 

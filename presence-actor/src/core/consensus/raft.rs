@@ -6,6 +6,10 @@
 //!
 //! An `Append` is numbered, and a reply repeats the number. Replies from a quorum therefore show
 //! that this node was still the leader after a given moment, which is Raft's read index.
+//!
+//! The followers that confirm a read first are the *fast quorum*, and only they are asked for the
+//! next reads. The shell resets it after a few milliseconds, so a follower that stalls delays a read
+//! no longer than that.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -47,6 +51,8 @@ pub(super) struct Raft {
     last_number: u64,
     /// Followers must answer an `Append` with at least this number.
     read_number: u64,
+    /// Empty if reads go to all followers.
+    fast_quorum: Vec<VoterId>,
     outputs: VecDeque<Output>,
 }
 
@@ -113,6 +119,7 @@ impl Raft {
             followers: BTreeMap::new(),
             last_number: 0,
             read_number: 0,
+            fast_quorum: Vec::new(),
             outputs: VecDeque::new(),
         }
     }
@@ -245,14 +252,36 @@ impl Raft {
         (self.configuration).is_quorum(|id, _| id == self.id() || has_answered(id))
     }
 
+    /// Chooses the fast quorum after a confirmed read, unless there is one.
+    pub(super) fn end_read(&mut self, number: u64) {
+        if self.fast_quorum.is_empty() {
+            let answered = self
+                .followers
+                .iter()
+                .filter(|(_, it)| it.answered >= number);
+            self.fast_quorum.extend(answered.map(|(id, _)| *id));
+        }
+    }
+
+    pub(super) fn has_fast_quorum(&self) -> bool {
+        !self.fast_quorum.is_empty()
+    }
+
+    pub(super) fn reset_fast_quorum(&mut self) {
+        self.fast_quorum.clear();
+    }
+
     /// Sends what followers lack besides entries: confirmations of reads, and the commit index.
     pub(super) fn update_followers(&mut self) {
         if !self.is_leader() {
             return;
         }
+        let is_reading = !self.is_read_confirmed(self.read_number);
         for id in self.peers() {
             let follower = self.followers.entry(id).or_default();
-            if follower.awaited.is_none() && follower.answered < self.read_number {
+            let is_asked =
+                is_reading && (self.fast_quorum.is_empty() || self.fast_quorum.contains(&id));
+            if is_asked && follower.awaited.is_none() && follower.answered < self.read_number {
                 self.send_heartbeat(id);
             } else if follower.sent_commit < self.applied.index.min(follower.sent.index) {
                 let previous = follower.sent;

@@ -140,6 +140,18 @@ impl State {
         self.round_bytes() >= ROUND_BYTES
     }
 
+    /// Whether the shell must call [`reset_fast_quorum`](Self::reset_fast_quorum) in a few
+    /// milliseconds.
+    pub fn has_fast_quorum(&self) -> bool {
+        self.consensus.raft.has_fast_quorum()
+    }
+
+    /// Asks all followers to confirm the current read and the next.
+    pub fn reset_fast_quorum(&mut self) {
+        self.consensus.raft.reset_fast_quorum();
+        self.wake_atomic();
+    }
+
     pub(super) fn is_between_rounds(&self) -> bool {
         self.consensus.rounds.current.is_none()
     }
@@ -338,6 +350,9 @@ impl State {
 
     fn finish_round(&mut self, round: Round, now: WallMs) {
         self.consensus.rounds.has_finished_one = true;
+        if let Stage::Reading(number) = round.stage {
+            self.consensus.raft.end_read(number);
+        }
         if matches!(round.stage, Stage::Proposed)
             && let Some(dot) = self.consensus.raft.applied().last_op
         {
@@ -378,6 +393,7 @@ impl State {
     }
 
     pub(super) fn time_out_round(&mut self) {
+        self.reset_fast_quorum();
         let rounds = &mut self.consensus.rounds;
         if matches!(rounds.turn, Turn::Granted) {
             rounds.turn = Turn::Free;

@@ -1,7 +1,7 @@
 //! The peers: what this node knows about the other nodes, and what it has queued for them.
 //!
 //! - `peer`: one peer and its link
-//! - `acks`: delayed acknowledgements; `fragments`: frames that exceed what a link accepts
+//! - `acks`: acknowledgements of operations; `fragments`: frames that exceed what a link accepts
 //! - `receipts`: acknowledgements of messages
 //! - `progress`: which operations and subscriptions the peers have
 //! - `expected_nodes`: which nodes should be present, and the rules that count them
@@ -23,8 +23,8 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use headcount_cluster::{Member, NodeId, Origin, WallMs};
+use smallvec::SmallVec;
 
-use self::acks::DelayedAcks;
 pub(crate) use self::fragments::Fragments;
 pub(crate) use self::peer::{
     CompareRequest, FIRST_LINK_ROUNDS, Handshake, Interruption, LINK_PROTOCOL_WITH_TOOLS,
@@ -34,6 +34,15 @@ use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::pubsub::Delivery;
 use crate::uptime::Uptime;
 use crate::wire::{self, Frame};
+
+/// A calling thread writes to at most this many links itself. Each write takes a system call.
+const MAX_RECIPIENTS: usize = 4;
+
+/// More operations or frames for a peer come from a pipeline or a burst, which the shell batches.
+const MAX_DIRECT_ITEMS: u64 = 4;
+
+/// The peers to which the calling thread must send their frames.
+pub(crate) type Recipients = SmallVec<[Origin; MAX_RECIPIENTS]>;
 
 /// All peers by origin, and the nodes that are missing.
 #[derive(Debug, Default)]
@@ -52,12 +61,15 @@ pub(crate) struct Peers {
     rejoining: BTreeMap<NodeId, Uptime>,
     /// How many times a member has been marked Down.
     suspicions: u64,
-    acks: DelayedAcks,
+    /// The last local operation for which acknowledgements were requested.
+    requested_acks: Option<(Origin, u64)>,
     dirty: DirtyPeers,
-    /// Whether the shell may have something to do.
+    /// Whether there may be frames to send, besides those for `recipients`.
     has_output: bool,
-    /// A peer with a queued call or message. A second such peer sets `has_output`.
-    sole_recipient: Option<Origin>,
+    /// The peers with a queued call or message. Any beyond the limit set `has_output`.
+    recipients: Recipients,
+    /// Whether the shell has more to do than to send frames.
+    needs_shell: bool,
     has_grown_backlog: bool,
 }
 
@@ -216,7 +228,11 @@ impl Peers {
     }
 
     fn add_recipient(&mut self, to: Origin) {
-        self.has_output |= *self.sole_recipient.get_or_insert(to) != to;
+        if self.recipients.len() == MAX_RECIPIENTS {
+            self.has_output = true;
+        } else if !self.recipients.contains(&to) {
+            self.recipients.push(to);
+        }
     }
 
     /// Records a local write, which all peers lack.
@@ -228,20 +244,47 @@ impl Peers {
 
     /// Makes the shell poll for output that is in no outbox, such as an event.
     pub(crate) fn wake_shell(&mut self) {
-        self.has_output = true;
+        self.needs_shell = true;
     }
 
-    /// Returns whether there may be something to send, and clears that flag.
+    /// Returns whether the shell may have something to do, and clears that flag.
     #[inline]
     pub(crate) fn take_output(&mut self) -> bool {
-        std::mem::take(&mut self.has_output) | self.sole_recipient.take().is_some()
+        std::mem::take(&mut self.needs_shell) | self.take_frame_output()
     }
 
+    /// Returns whether there may be frames to send, and clears that flag.
     #[inline]
-    pub(crate) fn take_sole_recipient(&mut self) -> Option<Origin> {
-        let has_one_frame = |peer: &Peer| peer.outbox.len() == 1;
-        self.sole_recipient
-            .take_if(|to| !self.has_output && self.by_origin.get(to).is_some_and(has_one_frame))
+    pub(crate) fn take_frame_output(&mut self) -> bool {
+        let has_recipients = !self.recipients.is_empty();
+        self.recipients.clear();
+        std::mem::take(&mut self.has_output) | has_recipients
+    }
+
+    /// Takes the peers with a queued call or message, if there is nothing else to do or to send.
+    #[inline]
+    pub(crate) fn take_recipients(&mut self) -> Recipients {
+        let has_one_frame = |to| {
+            self.by_origin
+                .get(to)
+                .is_some_and(|it| it.outbox.len() == 1)
+        };
+        if self.has_output || self.needs_shell || !self.recipients.iter().all(has_one_frame) {
+            return Recipients::new();
+        }
+        std::mem::take(&mut self.recipients)
+    }
+
+    /// Like [`with_output`](Self::with_output), or `None` if that is too much for a calling thread.
+    pub(crate) fn with_little_output(&mut self, head: u64) -> Option<Vec<Origin>> {
+        let pending = self.with_output(head);
+        let has_little = |peer: &Peer| {
+            let unsent_ops = (peer.link.cursor).map_or(0, |next| (head + 1).saturating_sub(next));
+            unsent_ops + peer.outbox.len() as u64 <= MAX_DIRECT_ITEMS
+        };
+        let is_little = pending.len() <= MAX_RECIPIENTS
+            && pending.iter().all(|to| has_little(&self.by_origin[to]));
+        is_little.then_some(pending)
     }
 
     /// The peers with pending output, in a deterministic order, given that `head` is the last local

@@ -1,10 +1,11 @@
 //! Anti-entropy: how a lagging node catches up.
 //!
-//! In each gossip round, a node sends its version vector to one random peer. A peer that lacks
-//! operations waits one round, because they are probably in flight, and then pulls them. A node
-//! serves pulls from its logs of all origins, not only its own, so a third node can supply what a
-//! crashed node sent to only some peers. If a log does not reach back far enough, the peer needs a
-//! snapshot.
+//! In each gossip round, a node sends its version vector to one peer. It cycles through its peers
+//! in random orders, as SWIM does, which bounds the time until the vector acknowledges a write. A
+//! peer that lacks operations waits one round, because they are probably in flight, and then pulls
+//! them. A node serves pulls from its logs of all origins, not only its own, so a third node can
+//! supply what a crashed node sent to only some peers. If a log does not reach back far enough, the
+//! peer needs a snapshot.
 //!
 //! An operation is pruned from the log a few rounds after all peers have acknowledged it, including
 //! absent peers that may return.
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 
 use headcount_cluster::Origin;
 use headcount_cluster::knobs::Knob;
-use rand::seq::IteratorRandom;
+use rand::seq::SliceRandom as _;
 
 use crate::atomic::Dot;
 use crate::core::State;
@@ -36,12 +37,7 @@ impl State {
         self.pull_missing();
         self.unblock_stalled_stream();
         self.compare_round();
-        let established = self
-            .peers
-            .iter()
-            .filter(|(_, peer)| peer.is_established())
-            .map(|(origin, _)| *origin);
-        if let Some(origin) = established.choose(&mut self.rng) {
+        if let Some(origin) = self.next_gossip_peer() {
             self.send_vector(origin, false);
             self.peers.send_receipt(origin);
         }
@@ -55,6 +51,17 @@ impl State {
                 self.pull(origin);
             }
         }
+    }
+
+    fn next_gossip_peer(&mut self) -> Option<Origin> {
+        let is_established = |it: &Origin| self.peers.get(it).is_some_and(Peer::is_established);
+        let cycle = &mut self.gossip_cycle;
+        cycle.retain(is_established);
+        if cycle.is_empty() {
+            cycle.extend(self.peers.keys().copied().filter(is_established));
+            cycle.shuffle(&mut self.rng);
+        }
+        cycle.pop()
     }
 
     /// Requests a snapshot from the author of a stream that has long been blocked on operations

@@ -151,6 +151,11 @@ impl State {
         self.peers.with_output(head)
     }
 
+    /// The same, or `None` if the output is too much for a calling thread.
+    pub(crate) fn peers_with_little_output(&mut self) -> Option<Vec<Origin>> {
+        self.peers.with_little_output(self.replica.last_seq())
+    }
+
     pub(crate) fn has_output_for(&self, peer: Origin) -> bool {
         self.peers
             .get(&peer)

@@ -49,16 +49,8 @@ impl State {
             && !self.is_needed_as_voter()
     }
 
-    /// Whether the shell should call [`flush_acks`](Self::flush_acks) in a few milliseconds.
-    pub fn has_delayed_acks(&self) -> bool {
-        self.peers.has_delayed_acks()
-    }
-
-    /// Releases the delayed acknowledgements that have not been sent with another frame.
-    pub fn flush_acks(&mut self) {
-        self.peers.flush_acks();
-    }
-
+    /// Asks the peers to acknowledge all local operations so far. Whatever waits for that must call
+    /// this first.
     pub(crate) fn request_acks(&mut self) {
         self.peers.request_acks(&self.replica);
     }

@@ -225,11 +225,8 @@ impl State {
             } => self.handle_wait(from, number, &keys, since, now),
             Frame::CancelWait { number } => self.remove_waiter(from, number, now),
             Frame::Offer { number, key } => self.handle_offer(from, number, key),
-            Frame::LeaseRequest {
-                number,
-                view,
-                until,
-            } => self.handle_lease_request(from, number, view, until, now),
+            Frame::LeaseRequest(terms) => self.handle_lease_request(from, terms, false, now),
+            Frame::LeaseRenewal(terms) => self.handle_lease_request(from, terms, true, now),
             Frame::LeaseReply {
                 number,
                 vector,
@@ -300,6 +297,7 @@ impl State {
             self.expect_nodes(up);
         }
         self.handle_vector(from, known, ready, true);
+        self.peers.repeat_ack_request(&self.replica);
         if self
             .peers
             .forgotten_of(&self.replica, from)

@@ -44,6 +44,10 @@ impl State {
     }
 
     fn next_stream_frame(&mut self, to: Origin) -> Option<Bytes> {
+        if self.closed {
+            // A node that is leaving also waits for the writes that it makes meanwhile.
+            self.request_acks();
+        }
         let head = self.last_seq();
         let peer = self.peers.get_mut(to).filter(|peer| peer.is_linked())?;
         if peer.outbox().is_part_due() {

@@ -27,19 +27,43 @@ fn is_confirmed(world: &mut World) -> bool {
 }
 
 #[test]
-fn a_confirmation_is_delayed_until_a_frame_a_release_or_a_waiting_writer() {
+fn a_confirmation_is_delayed_until_a_gossip_round_a_waiting_writer_or_many_writes() {
     let causes: [fn(&mut World); 4] = [
-        |world| _ = world.nodes[1].publish(b"topic", b""),
-        |world| world.nodes[1].flush_acks(),
+        |world| world.gossip(1),
         |world| world.nodes[0].request_acks(),
         |world| world.nodes[0].close(),
+        |world| world.fill(0, "set", 1_000),
     ];
     for cause in causes {
         let mut world = with_unsent_write(PROTOCOL_MAX);
-        assert!(!is_confirmed(&mut world) && world.nodes[1].has_delayed_acks());
+        assert!(!is_confirmed(&mut world));
+        world.nodes[1].publish(b"topic", b"").unwrap();
+        assert!(!is_confirmed(&mut world));
         cause(&mut world);
+        world.flush();
         assert!(is_confirmed(&mut world));
     }
+}
+
+#[test]
+fn every_peer_confirms_within_two_cycles_of_gossip() {
+    let mut world = World::new(8);
+    for _ in 0..10 {
+        world.set(0, "k", "v");
+        world.flush();
+        world.run_rounds(2 * 7 - 1);
+        assert_eq!(world.nodes[0].unacked_ops(), 0);
+    }
+}
+
+#[test]
+fn a_wait_outlasts_a_broken_link() {
+    let mut world = with_unsent_write(PROTOCOL_MAX);
+    world.nodes[0].request_acks();
+    world.cut(0, 1);
+    world.link(0, 1);
+    world.flush();
+    assert_eq!(world.nodes[0].unacked_ops(), 0);
 }
 
 #[test]
@@ -49,6 +73,13 @@ fn a_wait_sent_before_its_operation_applies_only_to_that_operation() {
     assert!(is_confirmed(&mut world));
     world.set(0, "k", "w");
     assert!(!is_confirmed(&mut world));
+}
+
+#[test]
+fn a_peer_of_an_earlier_release_is_confirmed_without_a_request() {
+    for version in 1..=8 {
+        assert!(is_confirmed(&mut with_unsent_write(version)));
+    }
 }
 
 #[test]

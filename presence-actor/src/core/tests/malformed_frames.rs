@@ -19,6 +19,12 @@ use crate::pubsub::interest::SubscriptionKind;
 use crate::wire;
 use crate::wire::{EntryDigest, EntrySlot, Frame, KeyDigests, KnownVersions};
 
+const LEASE_TERMS: wire::LeaseTerms = wire::LeaseTerms {
+    number: 1,
+    view: 7,
+    until: Hlc(1),
+};
+
 /// Valid frames of every kind: from joiners, snapshot servers and atomic commands.
 fn valid_frames() -> Vec<Bytes> {
     let mut frames = recorded_frames();
@@ -157,11 +163,8 @@ fn rare_frames() -> Vec<Frame> {
             key: Some(key),
         },
         Frame::CancelWait { number: 2 },
-        Frame::LeaseRequest {
-            number: 1,
-            view: 7,
-            until: Hlc(1),
-        },
+        Frame::LeaseRequest(LEASE_TERMS),
+        Frame::LeaseRenewal(LEASE_TERMS),
         Frame::LeaseReply {
             number: 1,
             vector: Some(vector),
@@ -178,6 +181,7 @@ fn rare_frames() -> Vec<Frame> {
             after: 0,
             is_last: true,
         },
+        Frame::Applied { seq: 2 },
         Frame::AckRequest { seq: 2 },
         Frame::LeaveAck,
         Frame::DiskFull(true),
@@ -231,7 +235,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::Wait { .. } => 17,
         Frame::Offer { .. } => 18,
         Frame::CancelWait { .. } => 19,
-        Frame::LeaseRequest { .. } => 20,
+        Frame::LeaseRequest(_) => 20,
         Frame::LeaseReply { .. } => 21,
         Frame::LeaseExpired => 22,
         Frame::PopsRequest => 23,
@@ -258,6 +262,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::DiskFull(_) => 44,
         Frame::Received { .. } => 45,
         Frame::ReceiptRequest { .. } => 46,
+        Frame::LeaseRenewal(_) => 47,
     }
 }
 
@@ -269,7 +274,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=46).collect());
+    assert_eq!(kinds, (0..=47).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.

@@ -432,7 +432,6 @@ fn one_message_causes_no_frame_in_reply() {
     world.transmit(0, usize::MAX);
     while world.deliver(0, 1, false) {}
     assert_eq!(world.nodes[1].peers_with_output(), []);
-    assert!(!world.nodes[1].has_delayed_acks());
 }
 
 #[test]

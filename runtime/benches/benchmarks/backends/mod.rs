@@ -131,6 +131,9 @@ async fn rate<P: Presence>(call: Operation, tasks: usize, presences: &[P], nodes
         for caller in calling.collect::<Vec<_>>() {
             callers.push(caller.await.expect("calls succeed"));
         }
+        for node in nodes {
+            node.presence().shared().request_acks();
+        }
         while nodes
             .iter()
             .any(|node| node.stats().presence.unconfirmed_ops > 0)

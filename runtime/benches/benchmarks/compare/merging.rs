@@ -108,6 +108,7 @@ async fn operations(dataset: Dataset) -> Latencies {
     let reader = Reader::start(&b);
     for first in (0..MILLION).step_by(BURST_ENTRIES as usize) {
         dataset.write(&a.presence(), first..first + BURST_ENTRIES);
+        a.presence().shared().request_acks();
         while a.stats().presence.unconfirmed_ops > 0 {
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -20,7 +20,7 @@ use self::unix::UnixSocket;
 use super::clients::Client;
 use super::connection::serve;
 use super::stream::Stream;
-use super::{CLIENT_TIMEOUT, ServerState};
+use super::{CLIENT_TIMEOUT, ServerState, direct_writes};
 use crate::SettingError;
 use crate::port_health::{AT_LIMIT, PortHealth};
 use headcount_cluster::open_files::{self, NODE_FILES};
@@ -184,10 +184,12 @@ impl RespListener {
         let index = client.id as usize % self.workers.len();
         let worker = match &mut self.workers[index] {
             Some(worker) => worker,
-            none => none.insert(Spawner::on_new_thread(
-                "headcount-resp",
-                self.shutdown.clone(),
-            )?),
+            none => {
+                let worker = Spawner::on_new_thread("headcount-resp", self.shutdown.clone())?;
+                let store = self.server.store.clone();
+                worker.spawn(|| direct_writes::run(Some(store)));
+                none.insert(worker)
+            }
         };
         let server = Arc::clone(&self.server);
         let guard = super::clients::ClientGuard::new(&server, client);

@@ -25,6 +25,10 @@ pub(super) struct InFlightFrame {
 }
 
 impl InFlightFrame {
+    pub(super) fn decode(&self) -> Frame {
+        wire::decode(&mut &self.frame[..]).unwrap()
+    }
+
     pub(super) fn is_operations(&self) -> bool {
         matches!(wire::decode(&mut &self.frame[..]), Ok(Frame::Ops { .. }))
     }

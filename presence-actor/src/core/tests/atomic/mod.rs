@@ -10,6 +10,7 @@ mod leave;
 mod lost_calls;
 mod primary;
 mod raft;
+mod renewals;
 mod reordering;
 mod restarts;
 mod streams;

@@ -57,6 +57,32 @@ fn set_in_round(world: &mut World, node: usize, value: &[u8]) -> Confirmation {
     })
 }
 
+#[test]
+fn reads_ask_only_the_fastest_follower_until_the_fast_quorum_is_reset() {
+    let mut world = cluster(3);
+    let mut first = run_round(&mut world, 0, |_| ());
+    world.exchange(&[0, 2]);
+    assert_eq!(first.try_recv(), Ok(()));
+    world.exchange(&[0, 1, 2]);
+
+    let mut second = run_round(&mut world, 0, |_| ());
+    assert!(world.take_sent(0, 1).is_empty());
+    world.exchange(&[0, 2]);
+    assert_eq!(second.try_recv(), Ok(()));
+
+    // Node 2 stalls.
+    let mut third = run_round(&mut world, 0, |_| ());
+    world.exchange(&[0, 1]);
+    assert_eq!(third.try_recv(), Err(TryRecvError::Empty));
+    world.nodes[0].reset_fast_quorum();
+    world.exchange(&[0, 1]);
+    assert_eq!(third.try_recv(), Ok(()));
+
+    let mut fourth = run_round(&mut world, 0, |_| ());
+    world.exchange(&[0, 1]);
+    assert_eq!(fourth.try_recv(), Ok(()));
+}
+
 fn partition(world: &mut World, one: &[usize], other: &[usize]) {
     for (a, b) in one.iter().flat_map(|a| other.iter().map(|b| (*a, *b))) {
         world.cut(a, b);
