@@ -16,9 +16,10 @@ use headcount::service::{PresenceService, Subscribe, Track, WatchPresences};
 use headcount::{AnyNode, AnyPresence, Command, Diff, Event};
 use headcount_examples::launcher::{self, BoxError};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::watch;
 
+/// The listed rooms. Any other name is a private room.
 const ROOMS: [&str; 3] = ["arena", "tavern", "harbour"];
 /// A player who returns within this time, as after a reload, has not left.
 const LEAVE_DELAY: Duration = Duration::from_secs(5);
@@ -63,7 +64,7 @@ async fn count_players(presence: &AnyPresence) -> Result<Counts, BoxError> {
     let (sender, counts) = watch::channel(BTreeMap::new());
     for room in ROOMS {
         let mut diffs = presence
-            .watch_presences(room)
+            .watch_presences(format!("room:{room}"))
             .await?
             .delay_leaves(LEAVE_DELAY);
         let (sender, mut players) = (sender.clone(), 0);
@@ -90,8 +91,11 @@ async fn connect(
     service: web::Data<Addr<PresenceService>>,
     counts: web::Data<Counts>,
 ) -> actix_web::Result<HttpResponse> {
-    if !ROOMS.contains(&&*join.room) || !(1..=24).contains(&join.name.chars().count()) {
-        let reason = "choose one of the listed rooms, and a name of 1 to 24 characters";
+    if [&join.room, &join.name]
+        .iter()
+        .any(|it| !(1..=24).contains(&it.chars().count()))
+    {
+        let reason = "choose a room and a name of 1 to 24 characters each";
         return Ok(HttpResponse::BadRequest().body(reason));
     }
     let (response, socket, frames) = actix_ws::handle(&request, body)?;
@@ -112,6 +116,7 @@ async fn play(
     mut frames: MessageStream,
     mut counts: Counts,
 ) -> Result<(), BoxError> {
+    let room = &format!("room:{room}");
     service
         .send(Subscribe::topic(room, browser.clone().recipient()))
         .await??;
@@ -124,7 +129,7 @@ async fn play(
         tokio::select! {
             frame = frames.next() => match frame.transpose()? {
                 Some(Frame::Text(text)) => {
-                    let message = json!({ "name": name, "text": &*text }).to_string().into();
+                    let message = json!({ "chat": { "name": name, "text": &*text } }).to_string().into();
                     service.send(Command::Publish { topic: room.clone().into(), message }).await??;
                 }
                 Some(Frame::Close(_)) | None => return Ok(()),
@@ -153,8 +158,8 @@ impl Actor for Browser {
 
 impl Browser {
     /// The next message waits, so a slow browser gets merged diffs and gaps, not a growing queue.
-    fn send(&self, message: &Value, context: &mut Context<Self>) {
-        let (mut socket, text) = (self.0.clone(), message.to_string());
+    fn send(&self, text: String, context: &mut Context<Self>) {
+        let mut socket = self.0.clone();
         context.wait(async move { _ = socket.text(text).await }.into_actor(self));
     }
 }
@@ -163,7 +168,7 @@ impl Handler<Diff> for Browser {
     type Result = ();
 
     fn handle(&mut self, diff: Diff, context: &mut Context<Self>) {
-        self.send(&json!({ "presence": diff }), context);
+        self.send(json!({ "presence": diff }).to_string(), context);
     }
 }
 
@@ -171,11 +176,11 @@ impl Handler<Event> for Browser {
     type Result = ();
 
     fn handle(&mut self, event: Event, context: &mut Context<Self>) {
-        let line = match event {
-            Event::Message { payload, .. } => serde_json::from_slice(&payload).unwrap_or_default(),
-            _ => json!({ "name": "", "text": "Some messages may be missing." }),
+        let text = match event {
+            Event::Message { payload, .. } => String::from_utf8_lossy(&payload).into_owned(),
+            _ => json!({ "chat": { "text": "Some messages may be missing." } }).to_string(),
         };
-        self.send(&json!({ "chat": line }), context);
+        self.send(text, context);
     }
 }
 

@@ -12,11 +12,13 @@ mod actors;
 mod atomic;
 mod backends;
 mod clients;
+mod cluster_size;
 mod compare;
 mod deploy;
 mod disk;
 mod failover;
 mod history;
+mod players;
 mod presence;
 mod queries;
 mod requests;
@@ -28,6 +30,7 @@ mod tick;
 mod competitor;
 mod measure;
 mod process;
+mod servers;
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -40,16 +43,18 @@ use crate::measure::{BENCH_FLAG, subprocess};
 /// A benchmark's entry point. It takes the arguments that follow its name.
 type Run = fn(&[String]);
 
-const BENCHMARKS: [(&str, Run); 15] = [
+const BENCHMARKS: [(&str, Run); 17] = [
     ("actors", actors::run),
     ("atomic", atomic::run),
     ("backends", backends::run),
     ("clients", clients::run),
+    ("cluster-size", cluster_size::run),
     ("compare", compare::run),
     ("deploy", |_| deploy::run()),
     ("disk", disk::run),
     ("failover", failover::run),
     ("history", history::run),
+    ("players", players::run),
     ("presence", |_| presence::run()),
     ("queries", |_| queries::run()),
     ("requests", |_| requests::run()),
@@ -59,11 +64,14 @@ const BENCHMARKS: [(&str, Run); 15] = [
 ];
 
 /// The arguments with which a full run repeats a benchmark, after running it without any.
-const VARIANTS: [(&str, &str); 7] = [
+const VARIANTS: [(&str, &str); 10] = [
     ("actors", "snapshots"),
     ("actors", "alarms"),
     ("disk", "load"),
     ("disk", "written"),
+    ("players", "most"),
+    ("players", "quiet"),
+    ("resp", "steady"),
     ("resp", "acl"),
     ("resp", "transfer"),
     ("resp", "majority"),

@@ -88,3 +88,9 @@ pub(crate) async fn start_with(name: &str, seed: Option<&Node>, key: Option<&Clu
         .await
         .expect("a node")
 }
+
+/// The value below which a share of the sorted values lies.
+pub(crate) fn percentile(sorted: &[Duration], share: f64) -> Duration {
+    let index = (sorted.len().saturating_sub(1) as f64 * share) as usize;
+    sorted.get(index).copied().unwrap_or_default()
+}

@@ -1,12 +1,10 @@
 //! Primary mode with `home_requires = "majority"`: throughput, and the cost of a paused follower.
 
-use std::io::BufReader;
-use std::net::{Ipv4Addr, TcpStream};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::{RATE_LIMITER, ROUNDS, Server, Unavailable};
-use super::{call, load_script, median, wait_for_reply};
+use super::{call, connect, load_script, median, wait_for_reply};
 
 pub(super) const MAJORITY: (&str, &str) = ("HEADCOUNT_HOME_REQUIRES", "majority");
 
@@ -58,8 +56,7 @@ fn compare_throughput(storage: &str, servers: &[Server; 2]) -> Result<(), Unavai
 /// Prints the slowest of a series of `INCR` commands, before and after `SIGSTOP` of a follower.
 fn pause_follower(nodes: &Server) {
     wait_for_reply(nodes.ports[0], "INCR n", b':');
-    let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, nodes.ports[0]));
-    let mut client = BufReader::new(stream.expect("a connection"));
+    let mut client = connect(nodes.ports[0]);
     let mut slowest_ms = || {
         let (start, mut slowest) = (Instant::now(), Duration::ZERO);
         while start.elapsed() < PAUSE {

@@ -10,23 +10,22 @@
 //! `primary` only primary mode. `against OTHER` compares this build with another `headcount` binary.
 //! `acl` measures permission checks, and `transfer` the commands that copy a million keys.
 //! `majority [OTHER]` measures primary mode with a majority, of this build or of another, and
-//! `round-trips [OTHER]` its latency between distant nodes.
+//! `round-trips [OTHER]` its latency between distant nodes. `steady [OTHER]` compares steady rates and
+//! pipelines with Valkey.
 
 mod majority;
 mod operations;
 mod round_trips;
+mod steady;
 
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{Ipv4Addr, Shutdown, TcpStream};
+use std::io::{self, BufRead as _, BufReader};
+use std::net::{Shutdown, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::competitor::{Competitor, Unavailable};
+use crate::competitor::Unavailable;
 use crate::measure::median;
-use crate::ports::free_port;
-use crate::process;
-
-const PROGRAM: &str = env!("CARGO_BIN_EXE_headcount");
+use crate::servers::{PROGRAM, Server, call, connect, send_command, wait_for_reply};
 
 const ROUNDS: usize = 3;
 
@@ -57,137 +56,7 @@ const JOB: &str = "redis.call('HSET', KEYS[1], 'data', ARGV[1], 'attempts', 0) \
     redis.call('ZADD', 'active', 1, job) redis.call('HINCRBY', job, 'attempts', 1) \
     redis.call('ZREM', 'active', job) return redis.call('DEL', job)";
 
-/// Processes that act as one server. Commands go to the first port, subscribers to the last.
-struct Server {
-    processes: Vec<Competitor>,
-    ports: Vec<u16>,
-    seeds: String,
-    /// The working directories of Redis processes.
-    folders: Vec<tempfile::TempDir>,
-}
-
 impl Server {
-    fn redis() -> Result<Self, Unavailable> {
-        Self::redis_with(&[])
-    }
-
-    /// Redis with two replicas. Each process has these settings.
-    fn replicated_redis(settings: &[&str]) -> Result<Self, Unavailable> {
-        let mut server = Self::redis_with(settings)?;
-        let primary = server.ports[0].to_string();
-        for _ in 0..2 {
-            let replica =
-                Self::redis_with(&[settings, &["--replicaof", "127.0.0.1", &primary]].concat())?;
-            server.processes.extend(replica.processes);
-            server.ports.extend(replica.ports);
-            server.folders.extend(replica.folders);
-        }
-        wait_for_reply(server.ports[0], "WAIT 2 0", b':');
-        Ok(server)
-    }
-
-    fn redis_with(settings: &[&str]) -> Result<Self, Unavailable> {
-        let (port, mut command) = (free_port(), Command::new("redis-server"));
-        let folder = tempfile::tempdir().expect("a folder");
-        command.current_dir(&folder).args(settings).args([
-            "--repl-diskless-sync-delay",
-            "0",
-            "--bind",
-            "127.0.0.1",
-            "--save",
-            "",
-            "--loglevel",
-            "warning",
-            "--port",
-            &port.to_string(),
-        ]);
-        let process = Competitor::start(&mut command)
-            .map_err(Unavailable::on_spawn("redis-server", "redis-server"))?;
-        Ok(Self {
-            processes: vec![process],
-            ports: vec![port],
-            seeds: String::new(),
-            folders: vec![folder],
-        }
-        .wait_until_ready())
-    }
-
-    /// Starts nodes with the given `--resp-mode`. The first is the oldest, and so the primary.
-    fn nodes(count: usize, mode: &str) -> Self {
-        Self::nodes_of(PROGRAM, count, mode, &[])
-    }
-
-    fn nodes_of(binary: &str, count: usize, mode: &str, variables: &[(&str, &str)]) -> Self {
-        let ports: Vec<_> = (0..count).map(|_| free_port()).map(|it| (it, it)).collect();
-        Self::nodes_at(binary, &ports, mode, variables)
-    }
-
-    /// Starts nodes that each listen on one port and advertise another.
-    fn nodes_at(
-        binary: &str,
-        peer_ports: &[(u16, u16)],
-        mode: &str,
-        variables: &[(&str, &str)],
-    ) -> Self {
-        let count = peer_ports.len();
-        let address = |port: u16| format!("127.0.0.1:{port}");
-        let advertised: Vec<String> = peer_ports.iter().map(|it| address(it.1)).collect();
-        let ports: Vec<u16> = (0..count).map(|_| free_port()).collect();
-        let start = |(n, port): (usize, &u16)| {
-            let mut command = Command::new(binary);
-            command.args([
-                "node",
-                "--log",
-                "error",
-                "--name",
-                &format!("n{n}"),
-                "--listen",
-                &address(peer_ports[n].0),
-                "--advertise",
-                &advertised[n],
-            ]);
-            command.args([
-                "--seeds",
-                &advertised.join(","),
-                "--cluster-size",
-                &count.to_string(),
-            ]);
-            command
-                .args(["--resp-mode", mode])
-                .envs(variables.iter().copied());
-            let process =
-                Competitor::start(command.args(["--resp-listen", &format!("127.0.0.1:{port}")]))
-                    .expect("the program runs");
-            wait_for_reply(*port, "PING", b'+');
-            process
-        };
-        Self {
-            processes: ports.iter().enumerate().map(start).collect(),
-            ports,
-            seeds: advertised.join(","),
-            folders: Vec::new(),
-        }
-        .wait_until_ready()
-    }
-
-    fn wait_until_ready(self) -> Self {
-        for port in &self.ports {
-            wait_for_reply(*port, "DBSIZE", b':');
-        }
-        self
-    }
-
-    /// The CPU time of all threads, in microseconds.
-    fn cpu_micros(&self) -> f64 {
-        let nodes = self.processes.iter();
-        nodes.map(|node| process::cpu_micros(&node.0)).sum()
-    }
-
-    /// The resident size of the first process, in megabytes.
-    fn resident_mb(&self) -> f64 {
-        process::resident_mb(&self.processes[0].0)
-    }
-
     /// Microseconds of processor time for a command, and thousands of commands a second.
     fn measure(
         &self,
@@ -196,6 +65,20 @@ impl Server {
         depth: usize,
         names: usize,
     ) -> Result<[f64; 2], Unavailable> {
+        let is_slow = depth == 1 || command.starts_with("EVALSHA");
+        let count = if is_slow { 50_000 } else { 400_000 };
+        self.measure_count(command, subscribers, depth, names, count)
+    }
+
+    /// The same, with the number of commands.
+    fn measure_count(
+        &self,
+        command: &str,
+        subscribers: usize,
+        depth: usize,
+        names: usize,
+        count: u32,
+    ) -> Result<[f64; 2], Unavailable> {
         let last = self.ports[self.ports.len() - 1];
         let subscribe = |_| {
             send_command(last, "SUBSCRIBE news")
@@ -203,8 +86,6 @@ impl Server {
                 .0
         };
         let subscribers: Vec<TcpStream> = (0..subscribers).map(subscribe).collect();
-        let is_slow = depth == 1 || command.starts_with("EVALSHA");
-        let count = if is_slow { 50_000 } else { 400_000 };
         let mut load = Command::new("redis-benchmark");
         load.args([
             "-q",
@@ -250,40 +131,10 @@ impl Server {
     }
 }
 
-/// Repeats a command until its reply begins with the given byte.
-fn wait_for_reply(port: u16, line: &str, expected: u8) {
-    let is_ready = |_: &u32| {
-        std::thread::sleep(Duration::from_millis(20));
-        send_command(port, line).is_ok_and(|(_, first)| first == expected)
-    };
-    (0..3000).find(is_ready).expect("the server becomes ready");
-}
-
-/// A connection, and the first byte of the reply to its command.
-fn send_command(port: u16, line: &str) -> io::Result<(TcpStream, u8)> {
-    let (mut stream, mut first) = (TcpStream::connect((Ipv4Addr::LOCALHOST, port))?, [0]);
-    stream.write_all(format!("{line}\r\n").as_bytes())?;
-    stream.read_exact(&mut first)?;
-    Ok((stream, first[0]))
-}
-
-/// Sends a command whose reply is one line, and returns how long that took.
-fn call(client: &mut BufReader<TcpStream>, line: &str) -> Duration {
-    let (start, mut reply) = (Instant::now(), String::new());
-    let sent = client.get_mut().write_all(format!("{line}\r\n").as_bytes());
-    sent.and_then(|()| client.read_line(&mut reply))
-        .expect("a reply");
-    assert!(reply.starts_with([':', '+']), "{reply}");
-    start.elapsed()
-}
-
 /// A sorted set of a million members with names of 19 bytes: memory, first read, reads and trimming.
 fn compare_leaderboard() -> Result<(), Unavailable> {
     let servers = [Server::redis()?, Server::nodes(1, "local")];
-    let connect = |server: &Server| {
-        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, server.ports[0]));
-        BufReader::new(stream.expect("a connection"))
-    };
+    let connect = |server: &Server| connect(server.ports[0]);
     let row = |name: &str, [redis, node]: [f64; 2]| {
         println!("{name:<52}{redis:>9.2}{node:>9.2}{:>9.2}", node / redis);
     };
@@ -438,6 +289,7 @@ fn compare(args: &[String]) -> Result<(), Unavailable> {
             round_trips::measure(args.next().unwrap_or(PROGRAM));
             return Ok(());
         }
+        Some("steady") => return steady::compare(args.next().unwrap_or(PROGRAM)),
         Some("transfer") => return operations::transfer(),
         Some("primary") => return compare_primary_mode(),
         None => compare_leaderboard().and_then(|()| compare_primary_mode())?,

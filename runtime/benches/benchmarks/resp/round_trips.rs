@@ -7,7 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::majority::MAJORITY;
-use super::{Server, call, free_port, median};
+use super::{Server, call, median};
+use crate::ports::free_port;
 
 const ONE_WAY: Duration = Duration::from_millis(10);
 
