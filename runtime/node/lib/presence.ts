@@ -106,6 +106,8 @@ const MAX_POP_CHECK_INTERVAL_MS = 100;
 export class Presence<Value extends string | Buffer = string> {
   #handle: number;
   readonly #dispatcher: Dispatcher;
+  /** @internal In a session, what ends each of its calls of `track`. Any of them would keep the session open. */
+  protected readonly sessionTracks?: Set<() => void>;
   readonly #order: CallOrder;
   /** Whether commands complete synchronously and return strings, so that the fast paths can be used. */
   readonly #useFastPaths: boolean;
@@ -475,10 +477,15 @@ export class Presence<Value extends string | Buffer = string> {
     return this.inOrder(isPrefix ? [] : [key], "local", [key] as [Data], (handle, [key]) => this.#openStream((stream) => native.watch(handle, key, isPrefix, stream), callbacks, receive));
   }
 
-  /** Tracks `key` as present in a topic until `end` is called on the result or the node stops. */
+  /** Tracks `key` as present in a topic until `end` is called on the result or on its session, or the node stops. */
   async track(topic: Data, key: Data, meta: Data = ""): Promise<Ending> {
     const call = nextCallId();
-    const end = (): void => native.untrack(call);
+    const end = (): void => {
+      this.sessionTracks?.delete(end);
+      this.#dispatcher.resolve(call);
+      native.untrack(call);
+    };
+    this.sessionTracks?.add(end);
     try {
       if (native.track(this.#handle, topic, key, meta, call) === undefined) await this.#dispatcher.waitFor(call);
     } catch (error) {
@@ -570,7 +577,10 @@ async function untilServedOrBlocked(handle: number, keys: Data[], popped: Promis
 const anyExists = (handle: number, keys: Data[]): boolean => native.run(handle, ["EXISTS", ...keys], nextCallId()) !== 0;
 
 class SessionPresence<Value extends string | Buffer> extends Presence<Value> implements Ending {
+  protected override readonly sessionTracks = new Set<() => void>();
+
   end(): void {
+    for (const end of this.sessionTracks) end();
     this.endHandle();
   }
 }

@@ -118,6 +118,19 @@ test("track ends at once, also through a handle that waits for acknowledgements,
   assert.deepEqual(await a.presence.presences("gate"), {});
 });
 
+test("a session that ends takes its tracked keys and other entries with it, also if they were not awaited", async () => {
+  for (const presence of [a.presence, a.presence.acknowledged("all", 60_000)]) {
+    const session = presence.session();
+    await session.sadd("yard", "ann");
+    const seat = await session.track("fence", "ann");
+    const pending = session.track("fence", "bob");
+    session.end();
+    await pending;
+    assert.deepEqual([await a.presence.smembers("yard"), await a.presence.presences("fence")], [[], {}]);
+    seat.end();
+  }
+});
+
 test("presence queries count, page and look up players, and a stream follows the counts", async () => {
   const updates = [];
   const counting = await b.presence.watchPresenceCounts("hall:", (update) => updates.push(update));
