@@ -181,8 +181,9 @@ test("a history's subscription follows the calls before it", TIMEOUT, async () =
 test("a session ends after its waiting calls, and its handle stays closed", TIMEOUT, async () => {
   const key = await remoteKey();
   const session = presence.session();
-  const calls = [presence.lpop(key), session.sadd(key, "ann"), presence.scard(key)];
+  const calls = [presence.lpop(key), session.sadd(key, "ann")];
   session.end();
+  calls.push(presence.scard(key));
   await assert.rejects(session.get("other"), { code: "CLOSED" });
   assert.deepEqual(await Promise.all(calls), [null, 1, 0]);
 

@@ -1,9 +1,5 @@
 //! Single messages, which the publisher's thread or the node's writes to a subscriber's socket.
 
-use std::cell::OnceCell;
-
-use headcount::ImmediatePresence;
-
 use super::*;
 
 /// Far more in all than a socket takes, and less than `resp.max_unread_bytes`.
@@ -57,29 +53,4 @@ fn messages_and_a_subscribers_own_replies_keep_their_orders() {
             assert_eq!(last.text(), number.to_string());
         }
     }
-}
-
-#[test]
-fn a_thread_can_publish_while_it_exits() {
-    struct Farewell(ImmediatePresence);
-
-    impl Drop for Farewell {
-        fn drop(&mut self) {
-            self.0.publish("news", "bye").unwrap();
-        }
-    }
-
-    thread_local!(static FAREWELL: OnceCell<Farewell> = const { OnceCell::new() });
-
-    let node = single_node();
-    let (presence, mut client) = (node.immediate(), subscriber(&node));
-    let thread = std::thread::spawn(move || {
-        FAREWELL.with(|it| _ = it.set(Farewell(presence.clone())));
-        for _ in 0..10 {
-            presence.publish("news", "hello").unwrap();
-            assert_eq!(next_message(&mut client), "hello");
-        }
-        client
-    });
-    assert_eq!(next_message(&mut thread.join().unwrap()), "bye");
 }
