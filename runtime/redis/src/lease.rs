@@ -319,7 +319,8 @@ impl LeaseManager {
         self.epoch.clone_from(&renewal.epoch);
         if renewal.is_alive {
             renewal.apply(&mut backend.owned_cache.lock())?;
-        } else {
+        } else if backend.lease_state.borrow().is_held() {
+            // A later heartbeat keeps the reason for which the last attempt to acquire one failed.
             mark_lost(
                 backend,
                 "it expired, and the node is acquiring a new one".into(),
