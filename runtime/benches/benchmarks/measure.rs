@@ -66,6 +66,20 @@ pub(crate) fn run_in_subprocess(benchmark: &str, flag: &str) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
+/// Starts a cluster of three nodes, and waits until all are ready. The seed is the last.
+pub(crate) async fn start_three() -> [Node; 3] {
+    let first = start("a", None).await;
+    let nodes = [
+        start("b", Some(&first)).await,
+        start("c", Some(&first)).await,
+        first,
+    ];
+    for node in &nodes {
+        node.ready().await.expect("it is ready");
+    }
+    nodes
+}
+
 /// Starts a node on an ephemeral port, and returns as soon as it listens.
 pub(crate) async fn start(name: &str, seed: Option<&Node>) -> Node {
     start_with(name, seed, None).await

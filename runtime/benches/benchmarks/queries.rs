@@ -12,7 +12,7 @@ use headcount::{ImmediatePresence, Node, Presence as _, Tracked, Tracking as _, 
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::measure::{MILLION, ROUNDS, median, resident_bytes, start};
+use crate::measure::{MILLION, ROUNDS, median, resident_bytes, start_three};
 use crate::wait::until;
 
 const ROOM_SIZE: u64 = 6;
@@ -30,15 +30,7 @@ fn name(player: u64) -> String {
 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run() {
-    let first = start("a", None).await;
-    let nodes = [
-        start("b", Some(&first)).await,
-        start("c", Some(&first)).await,
-        first,
-    ];
-    for node in &nodes {
-        node.ready().await.expect("it is ready");
-    }
+    let nodes = start_three().await;
     let seats = track_all(&nodes).await;
     let presence = nodes[0].presence();
 

@@ -7,7 +7,7 @@ use headcount::service::{PresenceService, Subscribe, Track, WatchPresences};
 use headcount::{Diff, Event};
 
 use super::crowd::ROOM_SIZE;
-use crate::measure::{resident_bytes, start};
+use crate::measure::{resident_bytes, start_three};
 
 struct Browser;
 
@@ -29,15 +29,7 @@ impl Handler<Diff> for Browser {
 
 /// Prints the resident bytes for each player.
 pub(super) async fn print_share(players: usize) {
-    let first = start("a", None).await;
-    let nodes = [
-        start("b", Some(&first)).await,
-        start("c", Some(&first)).await,
-        first,
-    ];
-    for node in &nodes {
-        node.ready().await.expect("it is ready");
-    }
+    let nodes = start_three().await;
     let services = nodes
         .each_ref()
         .map(|it| PresenceService::new(it.presence()).start());
