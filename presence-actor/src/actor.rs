@@ -38,7 +38,7 @@ pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long the leader asks only its fastest followers to confirm reads. It is the longest delay that
 /// one of them can cause.
-pub const FAST_QUORUM_LIFETIME: Duration = Duration::from_millis(4);
+pub const READ_QUORUM_LIFETIME: Duration = Duration::from_millis(4);
 
 /// Maximum number of cluster events handled in one batch.
 const MAX_EVENT_BATCH: usize = 64;
@@ -86,7 +86,7 @@ pub struct PresenceActor {
     /// The sender of the last frame. It may be waiting for a reply, so it is served first.
     last_sender: Option<Origin>,
     working: bool,
-    /// Whether a timer will reset the fast quorum.
+    /// Whether a timer will reset the read quorum.
     has_quorum_timer: bool,
 }
 
@@ -131,13 +131,13 @@ impl PresenceActor {
     /// Sends pending frames on every link that has capacity.
     fn flush(&mut self, context: &mut Context<Self>) {
         self.shared.yield_to_loops();
-        let (mut pending_peers, has_fast_quorum) = self
+        let (mut pending_peers, has_read_quorum) = self
             .shared
-            .write(|state, _| (state.peers_with_output(), state.has_fast_quorum()));
-        if has_fast_quorum && !std::mem::replace(&mut self.has_quorum_timer, true) {
-            context.run_later(FAST_QUORUM_LIFETIME, |actor, _| {
+            .write(|state, _| (state.peers_with_output(), state.has_read_quorum()));
+        if has_read_quorum && !std::mem::replace(&mut self.has_quorum_timer, true) {
+            context.run_later(READ_QUORUM_LIFETIME, |actor, _| {
                 actor.has_quorum_timer = false;
-                actor.shared.write(|state, _| state.reset_fast_quorum());
+                actor.shared.write(|state, _| state.reset_read_quorum());
             });
         }
         pending_peers.sort_by_key(|origin| Some(*origin) != self.last_sender);

@@ -54,8 +54,8 @@ pub(crate) enum Timer {
     GossipRound,
     /// Deadlines are due to be checked.
     Deadlines,
-    /// The leader's fast quorum is due to be reset.
-    FastQuorum,
+    /// The leader's read quorum is due to be reset.
+    ReadQuorum,
     /// The next slice of incremental background work is due.
     Work,
     /// A connection attempt has timed out.

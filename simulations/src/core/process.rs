@@ -213,7 +213,7 @@ impl Process {
             }
             Timer::GossipRound => self.gossip_round(net),
             Timer::Deadlines => self.run_shell(net, Shell::check_deadlines),
-            Timer::FastQuorum => self.run_shell(net, Shell::reset_fast_quorum),
+            Timer::ReadQuorum => self.run_shell(net, Shell::reset_read_quorum),
             Timer::Work => self.run_shell(net, Shell::continue_work),
             Timer::ConnectTimeout(end) => {
                 if self.dials.contains_key(&end) {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount::{ClusterPresence, Limits, Member};
 use headcount_cluster::{Class, ClusterEvent, GoneReason, Link, Origin, WallClock};
-use headcount_presence::actor::{FAST_QUORUM_LIFETIME, TICK_INTERVAL};
+use headcount_presence::actor::{READ_QUORUM_LIFETIME, TICK_INTERVAL};
 use headcount_presence::core::{State, StateEvent};
 use headcount_presence::handle::Shared;
 
@@ -102,22 +102,22 @@ impl Shell {
         handled.is_ok()
     }
 
-    /// Schedules the timers for deadlines and the fast quorum, if they are needed.
+    /// Schedules the timers for deadlines and the read quorum, if they are needed.
     pub(super) fn schedule_timers(&mut self, schedule: Scheduler<'_>) {
         if !self.has_deadline_timer && self.shared().read(|state, _| state.needs_time()) {
             self.has_deadline_timer = true;
             schedule(TICK_INTERVAL, Timer::Deadlines);
         }
-        if !self.has_quorum_timer && self.shared().read(|state, _| state.has_fast_quorum()) {
+        if !self.has_quorum_timer && self.shared().read(|state, _| state.has_read_quorum()) {
             self.has_quorum_timer = true;
-            schedule(FAST_QUORUM_LIFETIME, Timer::FastQuorum);
+            schedule(READ_QUORUM_LIFETIME, Timer::ReadQuorum);
         }
     }
 
-    /// Handles [`Timer::FastQuorum`].
-    pub(super) fn reset_fast_quorum(&mut self, _: Scheduler<'_>) {
+    /// Handles [`Timer::ReadQuorum`].
+    pub(super) fn reset_read_quorum(&mut self, _: Scheduler<'_>) {
         self.has_quorum_timer = false;
-        self.shared().write(|state, _| state.reset_fast_quorum());
+        self.shared().write(|state, _| state.reset_read_quorum());
     }
 
     /// Handles [`Timer::Deadlines`].

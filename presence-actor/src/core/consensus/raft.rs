@@ -7,7 +7,7 @@
 //! An `Append` is numbered, and a reply repeats the number. Replies from a quorum therefore show
 //! that this node was still the leader after a given moment, which is Raft's read index.
 //!
-//! The followers that confirm a read first are the *fast quorum*, and only they are asked for the
+//! The followers that confirm a read first are the *read quorum*, and only they are asked for the
 //! next reads. The shell resets it after a few milliseconds, so a follower that stalls delays a read
 //! no longer than that.
 
@@ -52,7 +52,7 @@ pub(super) struct Raft {
     /// Followers must answer an `Append` with at least this number.
     read_number: u64,
     /// Empty if reads go to all followers.
-    fast_quorum: Vec<VoterId>,
+    read_quorum: Vec<VoterId>,
     outputs: VecDeque<Output>,
 }
 
@@ -119,7 +119,7 @@ impl Raft {
             followers: BTreeMap::new(),
             last_number: 0,
             read_number: 0,
-            fast_quorum: Vec::new(),
+            read_quorum: Vec::new(),
             outputs: VecDeque::new(),
         }
     }
@@ -252,23 +252,23 @@ impl Raft {
         (self.configuration).is_quorum(|id, _| id == self.id() || has_answered(id))
     }
 
-    /// Chooses the fast quorum after a confirmed read, unless there is one.
+    /// Chooses the read quorum after a confirmed read, unless there is one.
     pub(super) fn end_read(&mut self, number: u64) {
-        if self.fast_quorum.is_empty() {
+        if self.read_quorum.is_empty() {
             let answered = self
                 .followers
                 .iter()
                 .filter(|(_, it)| it.answered >= number);
-            self.fast_quorum.extend(answered.map(|(id, _)| *id));
+            self.read_quorum.extend(answered.map(|(id, _)| *id));
         }
     }
 
-    pub(super) fn has_fast_quorum(&self) -> bool {
-        !self.fast_quorum.is_empty()
+    pub(super) fn has_read_quorum(&self) -> bool {
+        !self.read_quorum.is_empty()
     }
 
-    pub(super) fn reset_fast_quorum(&mut self) {
-        self.fast_quorum.clear();
+    pub(super) fn reset_read_quorum(&mut self) {
+        self.read_quorum.clear();
     }
 
     /// Sends what followers lack besides entries: confirmations of reads, and the commit index.
@@ -280,7 +280,7 @@ impl Raft {
         for id in self.peers() {
             let follower = self.followers.entry(id).or_default();
             let is_asked =
-                is_reading && (self.fast_quorum.is_empty() || self.fast_quorum.contains(&id));
+                is_reading && (self.read_quorum.is_empty() || self.read_quorum.contains(&id));
             if is_asked && follower.awaited.is_none() && follower.answered < self.read_number {
                 self.send_heartbeat(id);
             } else if follower.sent_commit < self.applied.index.min(follower.sent.index) {

@@ -140,15 +140,15 @@ impl State {
         self.round_bytes() >= ROUND_BYTES
     }
 
-    /// Whether the shell must call [`reset_fast_quorum`](Self::reset_fast_quorum) in a few
+    /// Whether the shell must call [`reset_read_quorum`](Self::reset_read_quorum) in a few
     /// milliseconds.
-    pub fn has_fast_quorum(&self) -> bool {
-        self.consensus.raft.has_fast_quorum()
+    pub fn has_read_quorum(&self) -> bool {
+        self.consensus.raft.has_read_quorum()
     }
 
     /// Asks all followers to confirm the current read and the next.
-    pub fn reset_fast_quorum(&mut self) {
-        self.consensus.raft.reset_fast_quorum();
+    pub fn reset_read_quorum(&mut self) {
+        self.consensus.raft.reset_read_quorum();
         self.wake_atomic();
     }
 
@@ -393,7 +393,7 @@ impl State {
     }
 
     pub(super) fn time_out_round(&mut self) {
-        self.reset_fast_quorum();
+        self.reset_read_quorum();
         let rounds = &mut self.consensus.rounds;
         if matches!(rounds.turn, Turn::Granted) {
             rounds.turn = Turn::Free;

@@ -58,7 +58,7 @@ fn set_in_round(world: &mut World, node: usize, value: &[u8]) -> Confirmation {
 }
 
 #[test]
-fn reads_ask_only_the_fastest_follower_until_the_fast_quorum_is_reset() {
+fn reads_ask_only_the_fastest_follower_until_the_read_quorum_is_reset() {
     let mut world = cluster(3);
     let mut first = run_round(&mut world, 0, |_| ());
     world.exchange(&[0, 2]);
@@ -74,7 +74,7 @@ fn reads_ask_only_the_fastest_follower_until_the_fast_quorum_is_reset() {
     let mut third = run_round(&mut world, 0, |_| ());
     world.exchange(&[0, 1]);
     assert_eq!(third.try_recv(), Err(TryRecvError::Empty));
-    world.nodes[0].reset_fast_quorum();
+    world.nodes[0].reset_read_quorum();
     world.exchange(&[0, 1]);
     assert_eq!(third.try_recv(), Ok(()));
 
