@@ -107,7 +107,7 @@ impl Simulation {
 
 impl Exploration {
     /// Uses only these types of fault. By default, all are used that the settings allow, except
-    /// [`FaultType::FullDisks`].
+    /// [`FaultType::FullDisks`] and the [gray failures](FaultType::GRAY_FAILURES).
     ///
     /// # Panics
     /// If a type needs `data_dir`, and that is not set.
@@ -122,6 +122,17 @@ impl Exploration {
             );
         }
         self
+    }
+
+    /// Adds these types of fault to those in use.
+    ///
+    /// # Panics
+    /// If a type needs `data_dir`, and that is not set.
+    #[track_caller]
+    pub fn with(mut self, types: impl IntoIterator<Item = FaultType>) -> Self {
+        let mut all = std::mem::take(&mut self.types);
+        all.extend(types);
+        self.faults(all)
     }
 
     /// Leaves out these types of fault.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use headcount::{HomeRequires, Member, MemberState, Node};
 
 use crate::full::World;
+use crate::full::gray_failures::Component;
 use crate::full::machine::node_address;
 use crate::plan::{Disruption, Fault};
 use crate::stage::Stage;
@@ -29,6 +30,8 @@ pub(super) struct Operator {
     reconnects: BTreeMap<usize, Duration>,
     /// When each full volume is enlarged.
     full_disks: BTreeMap<usize, Duration>,
+    /// When each gray failure ends.
+    gray_failures: BTreeMap<(usize, Component), Duration>,
     added_servers: usize,
 }
 
@@ -116,6 +119,33 @@ impl Operator {
                 );
                 world.machines[machine].set_free_space(free_bytes);
             }
+            Disruption::FlapLink {
+                node,
+                outage_ms,
+                period_ms,
+                ms,
+            } => {
+                let target = (machine_of(node), Component::Link);
+                self.begin_gray_failure(world, target, [outage_ms, period_ms, ms]);
+            }
+            Disruption::StallDisk {
+                node,
+                outage_ms,
+                period_ms,
+                ms,
+            } => {
+                let target = (machine_of(node), Component::Disk);
+                self.begin_gray_failure(world, target, [outage_ms, period_ms, ms]);
+            }
+            Disruption::Starve {
+                node,
+                outage_ms,
+                period_ms,
+                ms,
+            } => {
+                let target = (machine_of(node), Component::Processor);
+                self.begin_gray_failure(world, target, [outage_ms, period_ms, ms]);
+            }
             Disruption::RollingDeploy => self.operations.push_back(Operation::RollingDeploy),
             Disruption::NewNames => self.operations.push_back(Operation::NewNames),
             Disruption::BlueGreenDeploy => self.operations.push_back(Operation::BlueGreenDeploy),
@@ -154,6 +184,18 @@ impl Operator {
         }
     }
 
+    fn begin_gray_failure(
+        &mut self,
+        world: &mut World,
+        target: (usize, Component),
+        times_ms: [u64; 3],
+    ) {
+        let [outage, period, duration] = times_ms.map(Duration::from_millis);
+        self.gray_failures
+            .insert(target, world.now().saturating_add(duration));
+        world.set_gray_failure(target.0, target.1, outage, period);
+    }
+
     fn lose_zone(&mut self, world: &mut World, machine: usize, until: Duration) {
         let zone = world.machines[machine].zone();
         let is_in_zone =
@@ -177,6 +219,7 @@ impl Operator {
         Stage::heal(world);
         self.operations.clear();
         self.reconnects.clear();
+        self.gray_failures.clear();
         self.enlarge_disks(world, Duration::MAX);
         for machine in servers(world) {
             world.machines[machine].set_sync_delay(Duration::ZERO);
@@ -197,6 +240,9 @@ impl Operator {
             set_clients_cut(world, machine, false);
         }
         self.enlarge_disks(world, now);
+        for (target, _) in self.gray_failures.extract_if(.., |_, at| *at <= now) {
+            world.end_gray_failures(|it| it == target);
+        }
         let is_leaving = is_any_leaving(world);
         for (machine, _) in self
             .starts

@@ -17,6 +17,9 @@ use rand::{RngExt as _, SeedableRng as _};
 /// The maximum duration of an operation, in milliseconds.
 const MAX_STEP_MS: u64 = 30;
 
+/// How often a blocked operation checks whether the stall has ended.
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
 /// A handle to a disk. Clones share it.
 #[derive(Clone)]
 pub(super) struct Disk {
@@ -28,6 +31,8 @@ pub(super) struct Disk {
     capacity: Arc<Mutex<usize>>,
     /// How much longer than other operations a sync takes.
     sync_delay: Arc<Mutex<Duration>>,
+    /// Whether writes and syncs are blocked.
+    is_stalled: Arc<Mutex<bool>>,
 }
 
 const FILE_NAMES: [&str; 3] = ["data", "copies", "consensus"];
@@ -66,6 +71,7 @@ impl Disk {
             files,
             capacity: Arc::new(Mutex::new(usize::MAX)),
             sync_delay: Arc::default(),
+            is_stalled: Arc::default(),
         }
     }
 
@@ -75,6 +81,10 @@ impl Disk {
 
     pub(super) fn set_sync_delay(&self, delay: Duration) {
         *self.sync_delay.lock() = delay;
+    }
+
+    pub(super) fn set_stalled(&self, is_stalled: bool) {
+        *self.is_stalled.lock() = is_stalled;
     }
 
     pub(super) fn crash(&self) {
@@ -131,6 +141,9 @@ impl DiskStorage for Disk {
                     delay = delay.saturating_add(*self.sync_delay.lock());
                 }
                 tokio::time::sleep(delay).await;
+                while *self.is_stalled.lock() {
+                    tokio::time::sleep(STALL_POLL_INTERVAL).await;
+                }
                 let free = self.unused_bytes();
                 self.lock().apply(step, free)?;
             }

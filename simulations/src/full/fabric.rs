@@ -75,6 +75,7 @@ struct MachineState {
     ip: Option<IpAddr>,
     paused: bool,
     powered_off: bool,
+    link_down: bool,
     ports_used: u16,
 }
 
@@ -207,6 +208,7 @@ impl Fabric {
                 ip: Some(ip),
                 ..MachineState::default()
             });
+            state.update_links(count, self.now());
         });
     }
 
@@ -229,11 +231,21 @@ impl Fabric {
         self.with(|state| {
             let at = state.route_index(from, to);
             let changed = state.routes[at].set_cut(cut);
-            if changed && !cut {
+            if changed && !state.routes[at].is_cut() {
                 state.retransmit(from, to, now);
             }
             changed
         })
+    }
+
+    /// Takes the link between a machine and all others down, or brings it up.
+    pub(crate) fn set_link_down(&self, machine: usize, is_down: bool) {
+        let now = self.now();
+        self.with(|state| {
+            if std::mem::replace(&mut state.machines[machine].link_down, is_down) != is_down {
+                state.update_links(machine, now);
+            }
+        });
     }
 
     /// Makes a blocked direction refuse connections, and resets those between the two machines.
@@ -554,6 +566,21 @@ impl State {
     fn arrival(&mut self, from: usize, to: usize, now: Duration) -> Duration {
         let at = self.route_index(from, to);
         self.routes[at].arrival(now, &mut self.rng)
+    }
+
+    /// Applies the state of the machines' links to the routes to and from one machine.
+    fn update_links(&mut self, machine: usize, now: Duration) {
+        for other in (0..self.machines.len()).filter(|it| *it != machine) {
+            let is_down = self.machines[machine].link_down || self.machines[other].link_down;
+            for (from, to) in [(machine, other), (other, machine)] {
+                let at = self.route_index(from, to);
+                let was_blocked = self.routes[at].blocks_streams();
+                self.routes[at].set_link_down(is_down);
+                if was_blocked && !self.routes[at].blocks_streams() {
+                    self.retransmit(from, to, now);
+                }
+            }
+        }
     }
 
     /// Retransmits the data and acknowledgements that were blocked in this direction.

@@ -41,6 +41,7 @@ impl World {
         for index in self.order.shuffled(self.processes.len()) {
             if let Some(process) = &self.processes[index]
                 && !self.fabric.is_paused(index)
+                && !self.machines[index].is_starved()
             {
                 let has_panicked = process.run(from, from + tick).is_err();
                 self.check_process(index, has_panicked);
@@ -50,6 +51,7 @@ impl World {
             }
         }
         self.time.advance_to(from + tick);
+        self.update_gray_failures();
     }
 
     fn check_process(&mut self, index: usize, has_panicked: bool) {

@@ -43,6 +43,8 @@ struct Inner {
     /// Whether a process should be running. `starts` counts the processes started so far.
     should_run: Cell<bool>,
     starts: Cell<u64>,
+    /// Whether its process gets no processor time in this tick.
+    is_starved: Cell<bool>,
     process: RefCell<Option<RunningNode>>,
     ending: RefCell<Ending>,
 }
@@ -113,6 +115,7 @@ impl Machine {
             params,
             should_run: Cell::new(false),
             starts: Cell::new(0),
+            is_starved: Cell::new(false),
             process: RefCell::new(None),
             ending: RefCell::default(),
         };
@@ -191,6 +194,14 @@ impl Machine {
 
     pub(crate) fn set_sync_delay(&self, delay: Duration) {
         self.disk().set_sync_delay(delay);
+    }
+
+    pub(super) fn is_starved(&self) -> bool {
+        self.inner.is_starved.get()
+    }
+
+    pub(super) fn set_starved(&self, is_starved: bool) {
+        self.inner.is_starved.set(is_starved);
     }
 
     pub(super) fn clock(&self) -> &Arc<MachineClock> {

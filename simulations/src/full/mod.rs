@@ -8,6 +8,7 @@
 //! or many seeds, use the [core world](crate::core).
 //!
 //! - `lifecycle`: the scheduler; `process`: a tokio runtime; `machine`: what runs in it
+//! - `gray_failures`: flapping links, stalling disks and starved processes
 //! - `route` decides delays and losses, `fabric` delivers, and `network` has the sockets
 //! - `context`, `timeline`, `log_capture` and `failure`: what a failed run reports
 //! - `determinism`: the comparison of two runs
@@ -20,6 +21,7 @@ mod disk;
 mod fabric;
 pub(crate) mod failure;
 mod frame_meter;
+pub(crate) mod gray_failures;
 mod lifecycle;
 mod log_capture;
 pub mod machine;

@@ -59,10 +59,13 @@ impl NetworkRng {
 
 /// One direction between two machines.
 #[derive(Debug, Clone)]
+#[allow(clippy::struct_excessive_bools)] // they are independent faults
 pub(crate) struct Route {
     default_latency: (Duration, Duration),
     latency_override: Option<(Duration, Duration)>,
     cut: bool,
+    /// Whether the link of either machine is down. It is independent of `cut`, which outlasts it.
+    link_down: bool,
     /// Whether blocked streams are rejected instead of dropped.
     rejects: bool,
     loss_percent: u8,
@@ -80,6 +83,7 @@ impl Route {
             default_latency,
             latency_override: None,
             cut: false,
+            link_down: false,
             rejects: false,
             loss_percent: 0,
             duplicate_percent: 0,
@@ -91,17 +95,17 @@ impl Route {
     }
 
     pub(crate) fn is_cut(&self) -> bool {
-        self.cut
+        self.cut || self.link_down
     }
 
     /// Whether streams are blocked, because the route is cut or carries only datagrams.
     pub(crate) fn blocks_streams(&self) -> bool {
-        self.cut || self.bytes_per_second == Some(0)
+        self.is_cut() || self.bytes_per_second == Some(0)
     }
 
     /// Whether a fault stops, limits or holds back its streams, or drops all its datagrams.
     pub(crate) fn is_impaired(&self, now: Duration) -> bool {
-        self.cut
+        self.is_cut()
             || self.bytes_per_second.is_some()
             || self.loss_percent == 100
             || self.clogged_until > now
@@ -121,6 +125,10 @@ impl Route {
     pub(crate) fn set_cut(&mut self, cut: bool) -> bool {
         self.rejects &= cut || self.bytes_per_second == Some(0);
         std::mem::replace(&mut self.cut, cut) != cut
+    }
+
+    pub(crate) fn set_link_down(&mut self, is_down: bool) {
+        self.link_down = is_down;
     }
 
     pub(crate) fn set_loss(&mut self, percent: u8) {
@@ -178,7 +186,7 @@ impl Route {
         rng: &mut NetworkRng,
         counts: &mut FaultCounts,
     ) -> [Option<Duration>; 2] {
-        if self.cut {
+        if self.is_cut() {
             count_fault(counts, FaultKind::Cut);
             return [None, None];
         }

@@ -13,6 +13,7 @@
 //! line of the scenario.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -28,6 +29,7 @@ use super::clock::VirtualTime;
 use super::context::Context;
 use super::fabric::Fabric;
 use super::failure::FailedRun;
+use super::gray_failures::{Component, Cycle};
 use super::machine::{Machine, Role};
 use super::process::Process;
 use super::simulation::{Simulation, latency_bounds};
@@ -51,6 +53,7 @@ pub struct World {
     pub(super) processes: Vec<Option<Process>>,
     /// Decides the order of the processes in each tick.
     pub(super) order: SeededRng,
+    pub(super) gray_failures: BTreeMap<(usize, Component), Cycle>,
     /// How many panics an actor's supervisor or a handler has caught.
     pub(super) survived_panics: usize,
     /// The cause and the message of the failure that is unwinding.
@@ -74,6 +77,7 @@ impl World {
             fabric,
             machines: Vec::new(),
             processes: Vec::new(),
+            gray_failures: BTreeMap::new(),
             survived_panics: 0,
             failure: None,
         };
@@ -401,6 +405,7 @@ impl World {
     /// Removes all network faults. Powered-off machines and paused processes are not affected.
     pub fn heal(&mut self) {
         self.record_action("the network heals".to_owned());
+        self.end_gray_failures(|(_, component)| component == Component::Link);
         self.fabric.heal();
     }
 
@@ -627,7 +632,7 @@ impl World {
     }
 
     #[track_caller]
-    fn index(&self, name: &str) -> usize {
+    pub(super) fn index(&self, name: &str) -> usize {
         let found = self
             .machines
             .iter()

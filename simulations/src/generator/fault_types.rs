@@ -9,6 +9,9 @@ use crate::plan::{Disruption, FaultPlan};
 /// When the first fault may occur. By then a cluster has formed.
 pub(crate) const FIRST_FAULT_MS: u64 = 6_000;
 
+/// A gray failure lasts for more than one of its longest periods.
+const MIN_GRAY_FAILURE_MS: u64 = 6_000;
+
 /// A type of fault or operation, for [`Exploration::faults`](crate::Exploration::faults).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -46,10 +49,26 @@ pub enum FaultType {
     /// One volume or all have little or no free space. It needs `data_dir`, and is not a default,
     /// because a server must be written to survive refused writes.
     FullDisks,
+    /// A machine's link is down for up to 3 s at a time, for half of the time. It is not a default.
+    FlappingLinks,
+    /// A disk blocks for up to 3 s at a time, for half of the time. It needs `data_dir`, and is not a
+    /// default.
+    StallingDisks,
+    /// A process runs for a twentieth of the time, at least once a second. It is not a default.
+    StarvedProcesses,
 }
 
 impl FaultType {
-    /// All types. Later releases may add to them.
+    /// The types in which a machine is sick but not dead. Add them to an exploration with
+    /// [`with`](crate::Exploration::with).
+    pub const GRAY_FAILURES: &[Self] = &[
+        Self::FlappingLinks,
+        Self::StallingDisks,
+        Self::StarvedProcesses,
+    ];
+
+    /// The types from `Crashes` to `FullDisks`. The others are not included, because a longer list
+    /// would change the plan of every seed.
     pub const ALL: &[Self] = &[
         Self::Crashes,
         Self::Leaves,
@@ -72,7 +91,11 @@ impl FaultType {
     pub(crate) fn needs_disks(self) -> bool {
         matches!(
             self,
-            Self::LostDisks | Self::SlowDisks | Self::FullRestarts | Self::FullDisks
+            Self::LostDisks
+                | Self::SlowDisks
+                | Self::FullRestarts
+                | Self::FullDisks
+                | Self::StallingDisks
         )
     }
 }
@@ -166,6 +189,33 @@ fn generate(builder: &mut PlanBuilder, at_ms: u64, selected: FaultType) -> Vec<(
                 ms,
             };
             return nodes.map(|node| (at_ms, fill(node))).collect();
+        }
+        FaultType::FlappingLinks => {
+            let outage_ms = dice.spread(300, 3_000);
+            return once(Disruption::FlapLink {
+                node,
+                outage_ms,
+                period_ms: 2 * outage_ms,
+                ms: ms + MIN_GRAY_FAILURE_MS,
+            });
+        }
+        FaultType::StallingDisks => {
+            let outage_ms = dice.spread(300, 3_000);
+            return once(Disruption::StallDisk {
+                node,
+                outage_ms,
+                period_ms: 2 * outage_ms,
+                ms: ms + MIN_GRAY_FAILURE_MS,
+            });
+        }
+        FaultType::StarvedProcesses => {
+            let period_ms = dice.spread(100, 1_000);
+            return once(Disruption::Starve {
+                node,
+                outage_ms: period_ms - period_ms / 20,
+                period_ms,
+                ms: ms + MIN_GRAY_FAILURE_MS,
+            });
         }
     };
     let class = dice.one(classes);

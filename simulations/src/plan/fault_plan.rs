@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Event, Fault, Plan, Settings, Step};
 
-/// The version of the JSON format.
-const VERSION: u32 = 1;
+/// The version of the JSON format. Version 2 has added the steps after [`Disruption::FillDisk`].
+const VERSION: u32 = 2;
 
 /// The seed and the faults of one run of an [`Exploration`](crate::Exploration).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +60,27 @@ pub enum Disruption {
         free_bytes: usize,
         ms: u64,
     },
+    /// For a time, a machine's link is down for `outage_ms` in every `period_ms`.
+    FlapLink {
+        node: usize,
+        outage_ms: u64,
+        period_ms: u64,
+        ms: u64,
+    },
+    /// For a time, a disk's writes and syncs block for `outage_ms` in every `period_ms`.
+    StallDisk {
+        node: usize,
+        outage_ms: u64,
+        period_ms: u64,
+        ms: u64,
+    },
+    /// For a time, a process does not run for `outage_ms` in every `period_ms`.
+    Starve {
+        node: usize,
+        outage_ms: u64,
+        period_ms: u64,
+        ms: u64,
+    },
 }
 
 impl From<Fault> for Disruption {
@@ -99,12 +120,12 @@ impl FaultPlan {
             serde_json::from_str(json.trim_start_matches('\u{feff}')).map_err(invalid)?;
         let plan = match value.get("version") {
             None => Self::from(&serde_json::from_value::<Plan>(value).map_err(invalid)?),
-            Some(version) if *version == VERSION => {
+            Some(version) if (1..=VERSION).any(|it| *version == it) => {
                 serde_json::from_value(value).map_err(invalid)?
             }
             Some(version) => {
                 return Err(format!(
-                    "the plan has version {version}, but this release reads only {VERSION}; upgrade headcount-simulations"
+                    "the plan has version {version}, but this release reads only 1 to {VERSION}; upgrade headcount-simulations"
                 ));
             }
         };
@@ -130,6 +151,26 @@ impl FaultPlan {
                     at_ms: *at_ms,
                     event: Event::Fault(*fault),
                 }));
+            } else if let Disruption::FlapLink {
+                outage_ms,
+                period_ms,
+                ..
+            }
+            | Disruption::StallDisk {
+                outage_ms,
+                period_ms,
+                ..
+            }
+            | Disruption::Starve {
+                outage_ms,
+                period_ms,
+                ..
+            } = disruption
+                && outage_ms >= period_ms
+            {
+                return Err(format!(
+                    "at {at_ms} ms, `outage_ms` must be less than `period_ms`"
+                ));
             }
         }
         let basic = Plan {
@@ -169,7 +210,12 @@ mod tests {
     #[test]
     fn an_invalid_plan_is_refused_with_the_reason() {
         for (version, steps, expected) in [
-            (2, "", "has version 2"),
+            (3, "", "has version 3"),
+            (
+                2,
+                r#"[5, {"starve": {"node": 0, "outage_ms": 7, "period_ms": 7, "ms": 1}}]"#,
+                "less than `period_ms`",
+            ),
             (1, r#"[5, "scale_out"], [4, "scale_out"]"#, "time order"),
             (1, r#"[5, "flood"]"#, "unknown variant `flood`"),
             (

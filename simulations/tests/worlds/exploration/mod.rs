@@ -1,6 +1,7 @@
 //! The simulator finds the bugs in a user's server, and lets none pass.
 //!
 //! - `shop`: a server with planted bugs; `operations`: deploys and lost machines
+//! - `gray_failures`: flapping links, stalling disks and starved processes
 //! - `sockets`: TCP, UDP and the shutdown signal
 //! - `false_passes`: panics, pauses, clocks and settings; `crates`: which are deterministic
 
@@ -8,6 +9,7 @@
 
 mod crates;
 mod false_passes;
+mod gray_failures;
 mod operations;
 mod shop;
 mod sockets;
