@@ -117,13 +117,13 @@ impl FileStorage {
                 .set_len(length),
             StorageOp::Sync(kind) => {
                 let file = owner_only().write(true).open(self.file_path(kind))?;
-                self.sync_times.measure(|| file.sync_data())
+                self.sync_times.measure_sync(|| file.sync_data())
             }
             StorageOp::Replace => fs::rename(
                 self.file_path(FileKind::Next),
                 self.file_path(FileKind::Current),
             ),
-            StorageOp::SyncDir => self.sync_times.measure(|| sync_dir(&self.path)),
+            StorageOp::SyncDir => self.sync_times.measure_sync(|| sync_dir(&self.path)),
             StorageOp::Discard => {
                 ignore_not_found(fs::remove_file(self.file_path(FileKind::Next))).map(drop)
             }
@@ -164,8 +164,8 @@ impl DiskStorage for FileStorage {
 
     fn execute(&self, ops: Vec<StorageOp>) -> LocalBoxFuture<'_, io::Result<()>> {
         let storage = self.clone();
-        run_blocking(move || ops.into_iter().try_for_each(|op| storage.execute_op(op)))
-            .boxed_local()
+        let write = run_blocking(move || ops.into_iter().try_for_each(|op| storage.execute_op(op)));
+        self.sync_times.measure_write(write).boxed_local()
     }
 }
 

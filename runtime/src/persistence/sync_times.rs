@@ -1,25 +1,30 @@
-//! Sync latency: the histogram of all of a node's files, and the detection of a slow disk.
+//! Disk latency: the histogram of a node's syncs, and the detection of a slow disk.
 //!
-//! The system call is timed on the thread that makes it, so a busy node is not mistaken for a slow
-//! disk. The test is the time lost to slow syncs. A median would miss a disk that stalls on every
-//! tenth sync, and a count would report the rare outliers of a busy one.
+//! A write counts only for the time in which the node's thread was running and waiting for it, so a
+//! busy or starved process is not mistaken for a slow disk. The test is the time lost to slow writes.
+//! A median would miss a disk that stalls on every tenth, and a count would report the rare outliers
+//! of a busy one.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::time::Duration;
 
 use headcount_cluster::NodeId;
 use headcount_presence::internal::{Condition, Histogram, Symptom};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-/// A sync that takes longer is slow.
-const SLOW_SYNC: Duration = Duration::from_millis(100);
+/// The unit in which writes are timed.
+const TICK: Duration = Duration::from_millis(50);
 
-/// The disk is slow if, within this time, [`MIN_SLOW_SYNCS`] or more slow syncs have together taken
+/// A write that takes this long, with its sync, is slow.
+const SLOW_WRITE: Duration = Duration::from_millis(100);
+
+/// The disk is slow if, within this time, [`MIN_SLOW_WRITES`] or more slow writes have together taken
 /// [`MIN_LOST_TIME`].
 const WINDOW: Duration = Duration::from_mins(1);
-const MIN_SLOW_SYNCS: u32 = 3;
+const MIN_SLOW_WRITES: u32 = 3;
 const MIN_LOST_TIME: Duration = Duration::from_secs(5);
 
 const WARNING_INTERVAL: Duration = Duration::from_mins(10);
@@ -27,12 +32,12 @@ const WARNING_INTERVAL: Duration = Duration::from_mins(10);
 pub(crate) struct SyncTimes {
     node: NodeId,
     pub(crate) histogram: Histogram,
-    slow: Mutex<SlowSyncs>,
+    slow: Mutex<SlowWrites>,
 }
 
 #[derive(Default)]
-struct SlowSyncs {
-    /// The end and the duration of each. A file has one sync at a time, which bounds their number.
+struct SlowWrites {
+    /// The end and the duration of each. A file has one write at a time, which bounds their number.
     recent: VecDeque<(Instant, Duration)>,
     warned_at: Option<Instant>,
 }
@@ -46,11 +51,21 @@ impl SyncTimes {
         }
     }
 
-    /// Runs and times a sync.
-    pub(super) fn measure<T>(&self, sync: impl FnOnce() -> T) -> T {
+    /// Runs a sync, and adds it to the histogram.
+    pub(super) fn measure_sync<T>(&self, sync: impl FnOnce() -> T) -> T {
         let started_at = Instant::now();
         let result = sync();
-        self.record(started_at.elapsed());
+        self.histogram.record(started_at.elapsed(), 1);
+        result
+    }
+
+    /// Awaits the steps of a write, and records it if it is slow.
+    pub(super) async fn measure_write<T>(&self, write: impl Future<Output = T>) -> T {
+        let mut duration = Duration::ZERO;
+        let result = with_ticks(write, |waited| duration = waited).await;
+        if duration >= SLOW_WRITE {
+            self.record_slow(duration);
+        }
         result
     }
 
@@ -59,11 +74,7 @@ impl SyncTimes {
         self.slow.lock().symptom()
     }
 
-    fn record(&self, duration: Duration) {
-        self.histogram.record(duration, 1);
-        if duration <= SLOW_SYNC {
-            return;
-        }
+    fn record_slow(&self, duration: Duration) {
         let mut slow = self.slow.lock();
         slow.recent.push_back((Instant::now(), duration));
         if let Some(symptom) = slow.symptom()
@@ -78,7 +89,7 @@ impl SyncTimes {
     }
 }
 
-impl SlowSyncs {
+impl SlowWrites {
     fn symptom(&mut self) -> Option<Symptom> {
         while self
             .recent
@@ -89,36 +100,68 @@ impl SlowSyncs {
         }
         let count = self.recent.len() as u32;
         let lost: Duration = self.recent.iter().map(|(_, duration)| duration).sum();
-        (count >= MIN_SLOW_SYNCS && lost >= MIN_LOST_TIME).then(|| {
+        (count >= MIN_SLOW_WRITES && lost >= MIN_LOST_TIME).then(|| {
             Condition::DiskSlow.because(format!(
-                "{count} fsyncs in the last minute took {} ms on average",
+                "{count} writes in the last minute took {} ms on average",
                 (lost / count).as_millis()
             ))
         })
     }
 }
 
+/// Awaits a write, and reports in each tick how long it has taken. However long this thread does not
+/// run, that adds at most one tick.
+pub(super) async fn with_ticks<T>(
+    write: impl Future<Output = T>,
+    mut on_tick: impl FnMut(Duration),
+) -> T {
+    let (mut write, mut waited) = (pin!(write), Duration::ZERO);
+    loop {
+        if let Ok(result) = timeout(TICK, &mut write).await {
+            return result;
+        }
+        waited += TICK;
+        on_tick(waited);
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use tokio::time::{advance, sleep};
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_disk_is_slow_for_a_minute_after_several_syncs_have_lost_five_seconds() {
+    async fn a_disk_is_slow_for_a_minute_after_several_writes_have_lost_five_seconds() {
         for (count, millis, is_slow) in [
-            (500, 100, false),
-            (49, 101, false),
-            (50, 101, true),
+            (500, 99, false),
+            (49, 110, false),
+            (50, 110, true),
             (2, 4000, false),
             (3, 4000, true),
         ] {
             let times = SyncTimes::new(NodeId::new("a").unwrap());
             for _ in 0..count {
-                times.record(Duration::from_millis(millis));
+                let write = sleep(Duration::from_millis(millis));
+                times.measure_write(write).await;
             }
-            tokio::time::advance(WINDOW).await;
+            advance(WINDOW.saturating_sub(Duration::from_secs(10))).await;
             assert_eq!(times.symptom().is_some(), is_slow, "{count} of {millis} ms");
-            tokio::time::advance(Duration::from_millis(1)).await;
+            advance(Duration::from_secs(11)).await;
             assert_eq!(times.symptom(), None);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_that_keeps_pausing_has_no_slow_disk() {
+        let times = SyncTimes::new(NodeId::new("a").unwrap());
+        for _ in 0..20 {
+            let write = async {
+                advance(Duration::from_secs(2)).await;
+                sleep(Duration::from_millis(5)).await;
+            };
+            times.measure_write(write).await;
+        }
+        assert_eq!(times.symptom(), None);
     }
 }

@@ -8,7 +8,6 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,12 +18,13 @@ use headcount_presence::handle::Shared;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, yield_now};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tracing::{error, info, warn};
 
 use super::format;
 use super::free_space::{NodeFile, SharedBudget};
 use super::storage::{DiskStorage, FileKind, StorageOp};
+use super::sync_times::with_ticks;
 
 /// The interval between appends. The rest of the one-second durability window is left for the disk.
 pub(super) const APPEND_INTERVAL: Duration = Duration::from_millis(250);
@@ -391,13 +391,13 @@ impl DiskWriter {
     }
 
     async fn execute(&self, ops: Vec<StorageOp>) -> io::Result<()> {
-        let mut done = pin!(self.file.storage.execute(ops));
-        if let Ok(done) = timeout(SLOW_WRITE, &mut done).await {
-            return done;
-        }
-        warn!(node = %self.node, "the disk of {} is slow: one write has taken over {SLOW_WRITE:?}. The node keeps serving, \
-            but its data file is behind", self.file.storage.path().display());
-        done.await
+        let warn_once = |waited| {
+            if waited == SLOW_WRITE {
+                warn!(node = %self.node, "the disk of {} is slow: one write has taken over {SLOW_WRITE:?}. The node keeps serving, \
+                    but its data file is behind", self.file.storage.path().display());
+            }
+        };
+        with_ticks(self.file.storage.execute(ops), warn_once).await
     }
 
     fn fail(&mut self, error: &io::Error) {
