@@ -183,16 +183,25 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Over 1 % of Redis commands or atomic commands take more than 500 ms."
-          description: "Check the leader's disk, the round trips between nodes, and SLOWLOG GET on the primary."
+          description: "Check the voters' disks, the round trips between nodes, and SLOWLOG GET on the primary."
+      - alert: HeadcountNodeSlow
+        expr: headcount_member_slow == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A node responds much more slowly than the others. The labels member and cause say which and why."
+          description: "The others execute its atomic commands meanwhile. Repair its network, disk or processor, or replace its machine."
       - alert: HeadcountDiskSlow
+        # The syncs of a starved process take long too.
         expr: >-
           max without (condition) (headcount_condition{condition="disk_slow"} == 1)
           or histogram_quantile(0.99, rate(headcount_disk_sync_duration_seconds_bucket[2m])) > 0.5
+          unless ignoring (member, cause) headcount_member_slow{cause="processor"} == 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Disk syncs are slow. On the leader, they delay every write."
-          description: "Move data_dir to a faster disk. If this node leads, restart it, so that another voter leads meanwhile."
+          summary: "Disk writes are slow. On half of the voters, they delay every command."
+          description: "Move data_dir to a faster disk."
       - alert: HeadcountFrequentElections
         # Leader changes would not do: a rolling restart can cause one for each node.
         expr: increase(headcount_elections_total[15m]) > 5

@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// The conditions that currently affect a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Health {
@@ -31,6 +33,7 @@ pub enum Condition {
     DiskFailing,
     MixedModes,
     NodesMissing,
+    NodeSlow,
     RefusingClients,
     CertificateInvalid,
     DiskSlow,
@@ -51,6 +54,15 @@ impl fmt::Display for Symptom {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.condition.description(), self.detail)
     }
+}
+
+/// Why a node responds slowly. Frames have these, so only append.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)] // `description` says it
+pub enum SlowCause {
+    Processor,
+    Disk,
+    Network,
 }
 
 /// How much room the files of a node with a Raft log have.
@@ -78,6 +90,7 @@ impl Health {
             | Condition::DiskFailing
             | Condition::MixedModes
             | Condition::NodesMissing
+            | Condition::NodeSlow
             | Condition::RefusingClients
             | Condition::CertificateInvalid
             | Condition::DiskSlow
@@ -102,7 +115,7 @@ impl Health {
 
 impl Condition {
     /// Worst first.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Leaving,
         Self::Joining,
         Self::NoMajority,
@@ -114,6 +127,7 @@ impl Condition {
         Self::DiskFailing,
         Self::MixedModes,
         Self::NodesMissing,
+        Self::NodeSlow,
         Self::RefusingClients,
         Self::CertificateInvalid,
         Self::DiskSlow,
@@ -143,6 +157,7 @@ impl Condition {
             Self::DiskFailing => "disk_failing",
             Self::MixedModes => "mixed_modes",
             Self::NodesMissing => "nodes_missing",
+            Self::NodeSlow => "node_slow",
             Self::RefusingClients => "refusing_clients",
             Self::CertificateInvalid => "certificate_invalid",
             Self::DiskSlow => "disk_slow",
@@ -173,6 +188,7 @@ impl Condition {
                 "some Redis ports are in local mode and bypass the primary, so two clients can take the same job or lock"
             }
             Self::NodesMissing => "nodes are missing",
+            Self::NodeSlow => "a node responds much more slowly than the others",
             Self::RefusingClients => "the node turns new clients away",
             Self::CertificateInvalid => "clients reject the TLS certificate of the Redis port",
             Self::DiskSlow => {
@@ -219,19 +235,54 @@ impl Condition {
             Self::NodesMissing => {
                 "Start or reconnect them. Replace a lost voter with a new node of the same name. Remove another lost node with FORGET, and lower `cluster_size`."
             }
+            Self::NodeSlow => {
+                "The others execute its atomic commands meanwhile, but its own clients may wait."
+            }
             Self::RefusingClients => {
                 "If a limit is reached, close unused connections, spread the clients over more nodes, or raise `resp.max_connections` and the open file limit. If clients reject the certificate, check its names and its issuer."
             }
             Self::CertificateInvalid => {
                 "Renew `resp.tls_certificate` and send SIGHUP, or correct this machine's clock."
             }
-            Self::DiskSlow => {
-                "Move `data_dir` to a faster or dedicated disk. If this node is the leader, restart it, so that another voter leads meanwhile."
-            }
+            Self::DiskSlow => SlowCause::Disk.remedy(),
             Self::CredentialsNotLoaded => {
                 "Correct the file if it is invalid, because the node would not start with it. Then send SIGHUP."
             }
             Self::CertificateExpiring => "Renew `resp.tls_certificate` and send SIGHUP.",
+        }
+    }
+}
+
+impl SlowCause {
+    /// In the order of their declaration.
+    pub const ALL: [Self; 3] = [Self::Processor, Self::Disk, Self::Network];
+
+    /// Its name in metrics. A released name never changes.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Processor => "processor",
+            Self::Disk => "disk",
+            Self::Network => "network",
+        }
+    }
+
+    /// What is wrong.
+    pub fn description(self) -> &'static str {
+        match self {
+            Self::Processor => "its process is starved or keeps pausing",
+            Self::Disk => "its disk stalls or is slow",
+            Self::Network => "its network loses or delays packets",
+        }
+    }
+
+    /// What an operator should do.
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::Processor => {
+                "Check its processor limit, the load and the swapping of its machine, and SLOWLOG GET for long scripts."
+            }
+            Self::Disk => "Move its `data_dir` to a faster or dedicated disk.",
+            Self::Network => "Check the network of its machine, or move it to another.",
         }
     }
 }

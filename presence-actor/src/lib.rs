@@ -114,7 +114,7 @@ pub mod internal {
     pub use crate::element::{ElementKey, End};
     pub use crate::encoding::award_record;
     pub use crate::encoding::stream::{StreamEntry, StreamTotals};
-    pub use crate::health::{Condition, DiskSpace, Health, Symptom};
+    pub use crate::health::{Condition, DiskSpace, Health, SlowCause, Symptom};
     pub use crate::histogram::{Histogram, HistogramTotals};
     pub use crate::hot_names::READS_PER_SAMPLE;
     pub use crate::message_id::StreamId;

@@ -10,6 +10,7 @@ use crate::core::StateEvent;
 use crate::core::consensus::Shortfall;
 use crate::core::notices::MemoryPressure;
 use crate::error::TryAgain;
+use crate::health::SlowCause;
 
 /// Longer keys are truncated in the log.
 const MAX_LOGGED_KEY_BYTES: usize = 200;
@@ -31,6 +32,7 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
         StateEvent::Leader { node: leader, term } => {
             info!(%node, %leader, term, "the leader is now {leader}");
         }
+        StateEvent::SlowNode { node: slow, cause } => log_slow_node(node, slow, *cause),
         StateEvent::Recovered { voters } => warn!(
             %node,
             "more than half of the voters have lost their state or were removed, so this node has started a new Raft \
@@ -200,6 +202,15 @@ fn log_absent_persistent_nodes(node: &str, absent: &[NodeId]) {
 fn log_removed_twice(node: &str, key: &[u8]) {
     warn!(%node, "another node popped or removed an element of the list \"{}\" that LREM also removed on this node, so \
         both callers were told that they had it. LREM is atomic only with resp.mode = \"primary\"", logged_key(key));
+}
+
+fn log_slow_node(node: &str, slow: &NodeId, cause: Option<SlowCause>) {
+    if let Some(cause) = cause {
+        warn!(%node, %slow, cause = cause.name(), "{slow} responds much more slowly than the other nodes, because {}. \
+            They execute its atomic commands until it recovers. {}", cause.description(), cause.remedy());
+    } else {
+        info!(%node, %slow, "{slow} is no longer slower than the other nodes");
+    }
 }
 
 fn log_memory(node: &str, memory: MemoryPressure, used: usize, limit: usize) {

@@ -17,6 +17,7 @@ use crate::borrowed_bytes::{Raw, RawList};
 use crate::consensus::{Generation, RaftMessage, Status, VoterId};
 use crate::dot::Owner;
 use crate::element::ElementKey;
+use crate::health::SlowCause;
 use crate::limits::{MAX_POSITION, MAX_SEQUENCE};
 use crate::op::{Action, Op};
 use crate::pubsub::interest::SubscriptionKind;
@@ -74,6 +75,18 @@ pub(crate) const LINK_PROTOCOL_WITH_REQUESTED_ACKS: u16 = 9;
 
 /// The first link protocol version with `LeaseRenewal`.
 pub(crate) const LINK_PROTOCOL_WITH_RENEWALS: u16 = 9;
+
+/// The first link protocol version that detects slow nodes.
+pub(crate) const LINK_PROTOCOL_WITH_PROBES: u16 = 9;
+
+/// What has delayed the reply to a probe.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ProbeReply {
+    /// How long it has waited for a write of the Raft log.
+    pub(crate) disk_ms: u64,
+    /// For how long the sender's thread has not run when it was due, since its start.
+    pub(crate) stalled_ms: u64,
+}
 
 /// What a home node asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -354,6 +367,14 @@ pub(crate) enum Frame {
     /// A `LeaseRequest` from a home node that is serving. Its grant has an empty vector. It goes only
     /// to nodes that speak [`LINK_PROTOCOL_WITH_RENEWALS`].
     LeaseRenewal(LeaseTerms),
+    /// Asks for a `ProbeReply`. `verdict` says why the sender finds the receiver slow, if it does.
+    /// This and the next two go only to nodes that speak [`LINK_PROTOCOL_WITH_PROBES`].
+    Probe {
+        verdict: Option<SlowCause>,
+    },
+    ProbeReply(ProbeReply),
+    /// Why the sender serves no atomic commands, or `None` when it has recovered.
+    Slow(Option<SlowCause>),
 }
 
 /// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
@@ -552,6 +573,9 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::SnapshotRefused { .. }
         | Frame::LeaseRequest(_)
         | Frame::LeaseRenewal(_)
+        | Frame::Probe { .. }
+        | Frame::ProbeReply(_)
+        | Frame::Slow(_)
         | Frame::LeaseReply { vector: None, .. }
         | Frame::Vote { .. }
         | Frame::Confirmed

@@ -9,6 +9,7 @@ use super::consensus::Shortfall;
 use super::notices::MemoryPressure;
 use super::replication::readiness::ReadyBy;
 use super::replication::startup_quorum::QuorumShortfall;
+use crate::health::SlowCause;
 
 /// The events that the shell has yet to poll.
 pub(crate) type Events = VecDeque<StateEvent>;
@@ -47,6 +48,13 @@ pub enum StateEvent {
         node: NodeId,
         /// Its term.
         term: u64,
+    },
+    /// A node, which may be this one, has become slow or has recovered.
+    SlowNode {
+        /// The node.
+        node: NodeId,
+        /// `None` if it has recovered.
+        cause: Option<SlowCause>,
     },
     /// This node has started a new generation, because the last one had lost its quorum for good.
     Recovered {

@@ -41,6 +41,7 @@ impl State {
                 let up = self.peers.up_count();
                 up < self.limits.cluster_size() || !self.missing_nodes().is_empty()
             }
+            Condition::NodeSlow => !self.slow_nodes().is_empty(),
             // The shell adds these.
             Condition::RefusingClients
             | Condition::CertificateInvalid

@@ -12,6 +12,7 @@
 //! - `atomic/`: atomic commands, which run on a key's home node
 //! - `consensus/`: Raft, whose leader executes them if a majority is required
 //! - `replication/`: frames, anti-entropy, snapshots and readiness
+//! - `slow_nodes`: the detection of nodes that should serve no atomic commands
 //! - `expiry`: the removal of expired keys
 //! - `staging`: transactions that can be rolled back
 //! - `disk/`: writing and restoring the data file
@@ -33,6 +34,7 @@ pub(crate) mod notices;
 mod peers;
 pub(crate) mod replica;
 pub(crate) mod replication;
+mod slow_nodes;
 mod snapshot_scan;
 mod staging;
 #[cfg(test)]
@@ -74,6 +76,7 @@ use self::replication::pulls::Pulls;
 use self::replication::readiness::Readiness;
 use self::replication::snapshot_load::SnapshotLoader;
 pub use self::replication::startup_quorum::QuorumShortfall;
+use self::slow_nodes::SlowNodes;
 use self::timers::ClockCheck;
 pub use self::tools::{Access, Outage};
 use self::topics::PubSub;
@@ -95,6 +98,7 @@ pub struct State {
     pub(crate) pubsub: PubSub,
     atomic: AtomicState,
     consensus: Consensus,
+    slow_nodes: SlowNodes,
     pub(crate) peers: Peers,
     /// The last local operation that any peer has acknowledged. That peer may be Gone by now.
     max_acked: u64,
@@ -158,6 +162,7 @@ impl State {
             batch_sizes: BatchSizes::default(),
             atomic: AtomicState::default(),
             consensus: Consensus::new(origin),
+            slow_nodes: SlowNodes::default(),
             peers: Peers::default(),
             max_acked: 0,
             origin_gc: OriginGc::default(),
@@ -302,6 +307,7 @@ impl State {
 
     /// Does one bounded slice of background work. Returns whether more remains.
     pub fn work(&mut self, now: WallMs) -> bool {
+        self.slow_nodes.record_work(now);
         self.work_on_backlog(now);
         self.replica.sweep_presences(self.batch_sizes.slice_entries);
         self.replica

@@ -92,6 +92,7 @@ impl State {
         self.expire_unknown_origins(now);
         self.expiry_round(now);
         self.sweep_marks(now);
+        self.slow_nodes_round(now);
         self.atomic_round(now);
         self.update_readiness();
         self.trust_clock_if_alone();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use headcount_presence::internal::Condition;
+use headcount_presence::internal::{Condition, SlowCause};
 
 use super::Finding;
 use crate::{MemberDetails, MemberState, Node, NodeId};
@@ -20,7 +20,7 @@ const LINK_SETUP: Duration = Duration::from_secs(2);
 
 pub(super) fn check(node: &Node) -> Vec<Finding> {
     let conditions = node.health().conditions.into_iter();
-    let mut findings: Vec<Finding> = conditions.map(|it| describe(node, it)).collect();
+    let mut findings: Vec<Finding> = conditions.flat_map(|it| describe(node, it)).collect();
     #[cfg(feature = "resp")]
     findings.extend(client_notes(&node.resp));
     for peer in node.member_details() {
@@ -99,7 +99,10 @@ fn client_notes(server: &headcount_resp::ServerHandle) -> impl Iterator<Item = F
     login.into_iter().chain(disconnect)
 }
 
-fn describe(node: &Node, condition: Condition) -> Finding {
+fn describe(node: &Node, condition: Condition) -> Vec<Finding> {
+    if condition == Condition::NodeSlow {
+        return slow_nodes(node);
+    }
     let list = |nodes: Vec<&NodeId>| {
         nodes
             .into_iter()
@@ -127,6 +130,7 @@ fn describe(node: &Node, condition: Condition) -> Finding {
         | Condition::NoPrimary
         | Condition::LogStalled
         | Condition::NotVoting
+        | Condition::NodeSlow
         | Condition::MemoryFull
         | Condition::DiskFull
         | Condition::DiskFailing => None,
@@ -138,10 +142,24 @@ fn describe(node: &Node, condition: Condition) -> Finding {
     });
     let detail = detail.map(|it| format!(": {it}")).unwrap_or_default();
     let remedy = super::majority::remedy(node).filter(|_| condition == Condition::NoMajority);
-    Finding::problem(
+    vec![Finding::problem(
         [condition.description(), &detail].concat(),
         remedy.as_deref().unwrap_or(condition.remedy()),
-    )
+    )]
+}
+
+fn slow_nodes(node: &Node) -> Vec<Finding> {
+    let describe = |(name, cause): (&NodeId, SlowCause)| {
+        Finding::problem(
+            format!(
+                "{} responds much more slowly than the other nodes, because {}",
+                name.whole(),
+                cause.description()
+            ),
+            &[cause.remedy(), Condition::NodeSlow.remedy()].join(" "),
+        )
+    };
+    (node.shared).read(|state, _| state.slow_nodes().into_iter().map(describe).collect())
 }
 
 fn check_link(peer: &MemberDetails) -> Option<Finding> {

@@ -202,6 +202,11 @@ pub(crate) fn collect(node: &Node) -> Vec<Metric> {
         conditions.into(),
     );
     add(
+        "headcount_member_slow",
+        "1 for each node that responds much more slowly than the others, with the cause.",
+        slow_nodes(node),
+    );
+    add(
         "headcount_primary",
         "Whether this node is the primary.",
         single((node.primary() == Some(node.me().node)).into()),
@@ -261,4 +266,15 @@ pub(crate) fn collect(node: &Node) -> Vec<Metric> {
         add(name, help, series.collect());
     }
     metrics
+}
+
+fn slow_nodes(node: &Node) -> Vec<(Labels, f64)> {
+    node.shared.read(|state, _| {
+        let slow = state.slow_nodes().into_iter();
+        slow.map(|(name, cause)| {
+            let (member, cause) = (name.whole().to_owned(), cause.name().to_owned());
+            (vec![("member", member), ("cause", cause)], 1.0)
+        })
+        .collect()
+    })
 }

@@ -1,8 +1,8 @@
 //! Home node selection.
 //!
-//! A node's *view* is the set of nodes that it considers Up, ready, and reachable by all others. A
-//! key's home node is a function of the view. Each call needs the view several times, so the view
-//! is cached until it is invalidated.
+//! A node's *view* is the set of nodes that it considers Up, ready, reachable by all others, and
+//! not [slow](crate::core::slow_nodes). A key's home node is a function of the view. Each call needs
+//! the view several times, so the view is cached until it is invalidated.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,10 @@ impl State {
 
     /// Whether this node is in its own view.
     pub(super) fn is_in_view(&self) -> bool {
-        self.node.is_some() && self.is_advertised_ready() && !self.peers.is_excluded(self.origin())
+        self.node.is_some()
+            && self.is_advertised_ready()
+            && !self.peers.is_excluded(self.origin())
+            && !self.slow_nodes.is_slow()
     }
 
     pub(super) fn peers_in_view(&self) -> impl Iterator<Item = (Origin, &Peer)> {
@@ -68,7 +71,7 @@ impl State {
     }
 
     pub(super) fn is_peer_in_view(&self, origin: Origin, peer: &Peer) -> bool {
-        peer.up && peer.ready && !self.peers.is_excluded(origin)
+        peer.up && peer.ready && peer.slow_cause.is_none() && !self.peers.is_excluded(origin)
     }
 
     /// Whether an origin, which may be this node's, is in the view.

@@ -69,6 +69,8 @@ pub(super) struct Suitability {
     /// Whether the `voters` setting of all nodes names it.
     is_named: bool,
     is_reachable_by_all: bool,
+    /// Whether it is not [slow](crate::core::slow_nodes).
+    is_prompt: bool,
     is_in_primary_mode: bool,
 }
 
@@ -140,10 +142,15 @@ impl State {
     }
 
     fn suitability(&self, origin: Origin, status: &Status, is_candidate: bool) -> Suitability {
+        let is_slow = match self.peers.get(&origin) {
+            Some(peer) => peer.slow_cause.is_some(),
+            None => self.slow_nodes.is_slow(),
+        };
         Suitability {
             is_available: status.availability == Availability::Available,
             is_named: false,
             is_reachable_by_all: !self.peers.is_excluded(origin),
+            is_prompt: !is_slow,
             is_in_primary_mode: is_candidate,
         }
     }

@@ -134,6 +134,15 @@ impl State {
         self.leader() == Some(self.origin())
     }
 
+    /// Whether a peer, or this node, is a voter.
+    pub(crate) fn is_voter(&self, origin: Origin) -> bool {
+        let id = match self.peers.get(&origin) {
+            Some(peer) => peer.status.as_ref().map(|status| status.id),
+            None => Some(self.consensus.raft.id()),
+        };
+        id.is_some_and(|id| self.consensus.known.configuration.is_voter(id))
+    }
+
     /// The node that writes the operations of an origin: for the current term, its leader.
     pub(crate) fn node_behind(&self, origin: Origin) -> Origin {
         let leader = self.consensus.leader.filter(|it| it.writes_as == origin);
@@ -158,6 +167,7 @@ impl State {
             }
         }
         self.send_raft_messages();
+        self.answer_held_probes(now);
         budget
     }
 

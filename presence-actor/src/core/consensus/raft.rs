@@ -173,6 +173,20 @@ impl Raft {
         self.node.commit_index().get()
     }
 
+    /// The last index that a quorum has saved without this leader, or else zero. A leader's own
+    /// disk need not be part of the quorum: see section 10.2.1 of Ongaro's dissertation.
+    pub(super) fn committed_by_followers(&self) -> u64 {
+        if !self.is_leader() || !self.has_committed_in_term() {
+            return 0;
+        }
+        let matched = |id| self.matched(id).filter(|_| id != self.id());
+        let is_on_quorum =
+            |index: &u64| (self.configuration).is_quorum(|id, _| matched(id) >= Some(*index));
+        let voters = self.configuration.all_voters();
+        let indexes = voters.filter_map(|(id, _)| matched(*id));
+        (indexes.filter(is_on_quorum).max()).map_or(0, |index| index.min(self.commit_index()))
+    }
+
     /// Whether an entry of the current term is committed, and with it all earlier ones.
     pub(super) fn has_committed_in_term(&self) -> bool {
         let entries = self.node.log().entries();

@@ -223,6 +223,8 @@ impl State {
         // The commit index counts this node's own entries as if they were saved.
         if consensus.storage.last_saved() >= consensus.replication.last_proposed_record {
             self.apply_log(consensus.raft.commit_index(), now);
+        } else if !consensus.storage.is_far_behind() {
+            self.apply_log(consensus.raft.committed_by_followers(), now);
         }
     }
 

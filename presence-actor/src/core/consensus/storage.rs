@@ -23,6 +23,9 @@ const STALL_ROUNDS: u64 = 15;
 /// The size at which a write takes no further record.
 const WRITE_BYTES: usize = 4 << 20;
 
+/// The size of the unwritten records up to which a leader commits without its own disk.
+const MAX_UNWRITTEN_BYTES: usize = 32 << 20;
+
 /// The minimum gossip rounds between two rewrites that only shorten the file.
 const REWRITE_INTERVAL_ROUNDS: u64 = 25;
 
@@ -47,6 +50,7 @@ pub(super) struct LogStorage {
 struct LogFile {
     /// The records that the shell has not taken.
     records: VecDeque<LogRecord>,
+    records_bytes: usize,
     needs_checkpoint: bool,
     /// Whether those records depend on operations that the data file lacks.
     needs_data: bool,
@@ -131,6 +135,10 @@ impl LogStorage {
         self.last_saved == self.last_record
     }
 
+    pub(super) fn is_far_behind(&self) -> bool {
+        (self.file.as_ref()).is_some_and(|file| file.records_bytes > MAX_UNWRITTEN_BYTES)
+    }
+
     pub(super) fn is_stalled(&self, round: u64) -> bool {
         let since = self.file.as_ref().and_then(|file| file.waiting_since);
         since.is_some_and(|since| round >= since + STALL_ROUNDS)
@@ -139,6 +147,7 @@ impl LogStorage {
     /// Queues a record, and returns its number. Without a file, all records have the number 0.
     pub(super) fn add(&mut self, record: LogRecord) -> u64 {
         if let Some(file) = &mut self.file {
+            file.records_bytes += size_of_record(&record);
             file.records.push_back(record);
             file.needs_wake = true;
             self.last_record += 1;
@@ -219,6 +228,12 @@ impl State {
         file.is_some_and(|file| file.needs_checkpoint || !file.records.is_empty())
     }
 
+    /// The last saved record, if a later one is not saved.
+    pub(crate) fn log_position_if_saving(&self) -> Option<u64> {
+        let storage = &self.consensus.storage;
+        (!storage.is_saved()).then_some(storage.last_saved)
+    }
+
     /// Takes the next records for the file. Call [`handle_log_saved`](Self::handle_log_saved) or
     /// [`handle_log_failed`](Self::handle_log_failed) before the next call.
     pub fn take_log_write(&mut self) -> Option<LogWrite> {
@@ -238,6 +253,7 @@ impl State {
             });
             records.extend(later);
             file.records.clear();
+            file.records_bytes = 0;
             file.appended_bytes = 0;
             file.checkpoint = (consensus.raft.first_index(), round);
         }
@@ -246,6 +262,7 @@ impl State {
             bytes += size_of_record(&record);
             records.push(record);
         }
+        file.records_bytes -= bytes;
         file.appended_bytes += bytes;
         Some(LogWrite {
             records,

@@ -2,7 +2,7 @@
 //!
 //! - `peer`: one peer and its link
 //! - `acks`: acknowledgements of operations; `fragments`: frames that exceed what a link accepts
-//! - `receipts`: acknowledgements of messages
+//! - `receipts`: acknowledgements of messages; `response_times`: how long a peer takes to respond
 //! - `progress`: which operations and subscriptions the peers have
 //! - `expected_nodes`: which nodes should be present, and the rules that count them
 //!
@@ -17,6 +17,7 @@ mod fragments;
 mod peer;
 mod progress;
 mod receipts;
+mod response_times;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -30,6 +31,7 @@ pub(crate) use self::peer::{
     CompareRequest, FIRST_LINK_ROUNDS, Handshake, Interruption, LINK_PROTOCOL_WITH_TOOLS,
     OutgoingSnapshot, Peer, Repair, SendTurn,
 };
+pub(crate) use self::response_times::MAX_WAIT_MS;
 use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::pubsub::Delivery;
 use crate::uptime::Uptime;
@@ -117,6 +119,14 @@ impl Peers {
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
         self.dirty = DirtyPeers::All;
         self.by_origin.values_mut()
+    }
+
+    /// The peers with these origins, which must be sorted.
+    pub(crate) fn select_mut(&mut self, origins: &[Origin]) -> impl Iterator<Item = &mut Peer> {
+        self.dirty = DirtyPeers::All;
+        let all = self.by_origin.iter_mut();
+        all.filter(|(origin, _)| origins.binary_search(origin).is_ok())
+            .map(|(_, peer)| peer)
     }
 
     pub(crate) fn remove(&mut self, origin: Origin) {
@@ -217,12 +227,13 @@ impl Peers {
 
     /// Records that a frame has arrived. Returns `false` if its link is already closed.
     #[inline]
-    pub(crate) fn record_frame(&mut self, from: Origin, now: WallMs) -> bool {
+    pub(crate) fn record_frame(&mut self, from: Origin, bytes: usize, now: WallMs) -> bool {
         let peer = self.by_origin.get_mut(&from);
         let Some(peer) = peer.filter(|peer| peer.is_linked()) else {
             return false;
         };
         peer.link.last_frame_at = now;
+        peer.link.received_bytes = peer.link.received_bytes.saturating_add(bytes);
         peer.link.is_silent = false;
         true
     }

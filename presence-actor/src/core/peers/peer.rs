@@ -8,12 +8,14 @@ use headcount_cluster::{Member, Origin, WallMs};
 use super::Fragments;
 use super::acks::LinkAcks;
 use super::receipts::Receipts;
+use super::response_times::ResponseTimes;
 use crate::atomic::{AtomicCommand, Dot};
 use crate::blob::Blob;
 use crate::consensus::Status;
 use crate::core::Replica;
 use crate::core::snapshot_scan::SnapshotScan;
 use crate::dot::OriginIx;
+use crate::health::SlowCause;
 use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::pubsub::{Delivery, SubscriptionKind};
 use crate::uptime::Uptime;
@@ -92,6 +94,11 @@ pub(crate) struct Peer {
     pub(crate) has_ended: bool,
     /// What it last reported about Raft.
     pub(crate) status: Option<Status>,
+    pub(crate) response_times: ResponseTimes,
+    /// Why it finds this node slow, as of its last probe.
+    pub(crate) verdict_on_me: Option<SlowCause>,
+    /// Why it is slow, as it has announced itself.
+    pub(crate) slow_cause: Option<SlowCause>,
     pub(crate) redis_role: RedisRole,
     pub(crate) redis_host: Option<(String, u16)>,
     /// Whether the peer reports that it is ready.
@@ -150,6 +157,10 @@ pub(crate) struct PeerLink {
     /// The peer's first set of subscriber counts, until its last frame has arrived.
     pub(crate) partial_interest: Option<Vec<(SubscriptionKind, Blob, u32)>>,
     pub(crate) last_frame_at: WallMs,
+    /// The bytes that have arrived since the response time was last measured.
+    pub(crate) received_bytes: usize,
+    /// When the unanswered probe was sent.
+    pub(crate) probed_at: Option<WallMs>,
     /// Whether the peer has sent nothing since a subscription gave up waiting for it.
     pub(crate) is_silent: bool,
     /// The latest interest version whose wait has timed out. The peer lags until it acknowledges it.
@@ -221,6 +232,9 @@ impl Peer {
             interruption: None,
             has_ended: false,
             status: None,
+            response_times: ResponseTimes::default(),
+            verdict_on_me: None,
+            slow_cause: None,
             redis_role: RedisRole::default(),
             redis_host: None,
             ready: false,

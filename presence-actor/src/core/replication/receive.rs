@@ -31,7 +31,7 @@ impl State {
         payload: &Bytes,
         now: WallMs,
     ) -> Result<(), CodecError> {
-        if !self.peers.record_frame(from, now) {
+        if !self.peers.record_frame(from, payload.len(), now) {
             return Ok(()); // the link is already closed
         }
         if self.has_obsolete_file() {
@@ -127,6 +127,8 @@ impl State {
                 resync,
             } => return self.handle_vector(from, &known, ready, resync),
             Frame::Applied { seq } => return self.handle_applied(from, seq),
+            Frame::Probe { verdict } => return self.handle_probe(from, verdict, now),
+            Frame::ProbeReply(reply) => return self.handle_probe_reply(from, reply, now),
             Frame::AckRequest { seq } => return self.peers.handle_ack_request(from, seq),
             Frame::InterestApplied { version } => {
                 return self.pubsub.handle_interest_ack(
@@ -248,6 +250,7 @@ impl State {
             Frame::RedisRole(role) => self.handle_redis_role(from, role),
             Frame::RedisHost { host, port } => self.handle_redis_host(from, (host, port)),
             Frame::DiskFull(is_full) => self.handle_disk_full(from, is_full),
+            Frame::Slow(cause) => self.handle_slow(from, cause),
             Frame::Restored { at } => self.handle_restored(at),
             // A node that is Up here is not removed, whatever another node believes about it.
             Frame::Forget { node } => drop(self.forget_node(&node)),
@@ -308,6 +311,7 @@ impl State {
             // yet.
             self.send_vector(from, false);
         }
+        self.send_slowness(from);
         self.send_status(from);
         self.atomic_link_changed(from, now);
     }

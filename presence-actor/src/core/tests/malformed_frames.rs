@@ -165,6 +165,9 @@ fn rare_frames() -> Vec<Frame> {
         Frame::CancelWait { number: 2 },
         Frame::LeaseRequest(LEASE_TERMS),
         Frame::LeaseRenewal(LEASE_TERMS),
+        Frame::Probe { verdict: None },
+        Frame::ProbeReply(wire::ProbeReply::default()),
+        Frame::Slow(Some(crate::health::SlowCause::Network)),
         Frame::LeaseReply {
             number: 1,
             vector: Some(vector),
@@ -263,6 +266,9 @@ fn kind(frame: &Frame) -> usize {
         Frame::Received { .. } => 45,
         Frame::ReceiptRequest { .. } => 46,
         Frame::LeaseRenewal(_) => 47,
+        Frame::Probe { .. } => 48,
+        Frame::ProbeReply(_) => 49,
+        Frame::Slow(_) => 50,
     }
 }
 
@@ -274,7 +280,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=47).collect());
+    assert_eq!(kinds, (0..=50).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.

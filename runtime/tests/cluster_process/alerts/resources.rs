@@ -1,6 +1,9 @@
-//! Alerts for a slow disk, and for disk space and memory that run low.
+//! Alerts for a slow disk or process, and for disk space and memory that run low.
 
 use std::fs;
+use std::time::Duration;
+
+use rustix::process::Signal;
 
 use super::promtool::{fires, scrape};
 use super::{in_namespaces, shell, until_fires_under_load, until_reported};
@@ -47,10 +50,30 @@ fn slow_disks_are_reported_where_they_are_and_slow_commands_where_the_client_is(
         drop(crate::ask::ask(&healthy.node, &["ATOMIC", "INCR", "gold"]));
     });
     assert!(!fires("DiskSlow", &before, &scrape(healthy)));
-    until_reported(leader, &["DiskSlow"], "fsyncs in the last minute took");
+    until_reported(leader, &["DiskSlow"], "writes in the last minute took");
     assert_eq!(leader.node.log_lines("the disk is slow").len(), 1);
     assert_eq!(leader.get("/ready").0, 200);
     assert!(leader.slower_than("disk_sync", "0.5") >= 7);
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn a_starved_leader_is_replaced_and_its_disk_is_not_blamed() {
+    let mut all = servers([MAJORITY; 3]);
+    all[0].until_diagnosed("no problems");
+    all.sort_by_key(|it| it.metric("headcount_primary"));
+    let [healthy, _, leader] = &all;
+    let before = scrape(leader);
+    for _ in 0..30 {
+        leader.node.pause();
+        std::thread::sleep(Duration::from_millis(700));
+        leader.node.signal(Signal::CONT);
+        healthy.call("INCR gold");
+    }
+    until_reported(healthy, &["NodeSlow"], "its process is starved");
+    assert_eq!(leader.metric("headcount_primary"), 0);
+    assert!(!fires("DiskSlow", &before, &scrape(leader)));
+    assert_eq!(leader.node.log_lines("disk").len(), 0);
 }
 
 #[test]

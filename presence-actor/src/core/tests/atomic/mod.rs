@@ -13,6 +13,7 @@ mod raft;
 mod renewals;
 mod reordering;
 mod restarts;
+mod slow_nodes;
 mod streams;
 mod views;
 mod voters;

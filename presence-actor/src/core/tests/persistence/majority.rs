@@ -26,7 +26,7 @@ pub(super) const ORDERS: [[usize; 3]; 6] = [
     [2, 1, 0],
 ];
 
-fn increment() -> AtomicCommand {
+pub(super) fn increment() -> AtomicCommand {
     AtomicCommand::Increment {
         key: b"ticket"[..].into(),
         field: None,

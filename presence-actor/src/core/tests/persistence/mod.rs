@@ -6,4 +6,5 @@ mod majority;
 mod random;
 mod rejoin;
 mod restarts;
+mod slow_disks;
 mod transactions;
