@@ -6,6 +6,7 @@
 //! - `ledger`: what the players have seen; `sides`: who was on the smaller side of a partition
 //! - the features, each with its properties: `logins`, `chat`, `parties`, `matches`, `awards`,
 //!   `locks`, `guilds`, and `uploads`, which fills the memory
+//! - `sick_node`: the latency beside a node that is slow but not dead
 //! - `baseline`: the keys that may remain; `sweep`: runs the seeds, and reports
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
@@ -23,6 +24,7 @@ mod parties;
 mod promises;
 mod server;
 mod setup;
+mod sick_node;
 mod sides;
 mod sweep;
 mod uploads;
@@ -53,6 +55,14 @@ fn the_game_keeps_its_promises() {
 #[test]
 fn a_cancellation_just_after_a_partition_holds() {
     sweep::run(130_129..130_130);
+}
+
+/// A starved leader, a flapping home node, and a leader with a slow disk.
+#[test]
+fn a_sick_node_does_not_stall_the_others() {
+    for seed in [7, 37, 67] {
+        sweep::run(seed..seed + 1);
+    }
 }
 
 fn play(setup: Setup, plan: &FaultPlan) -> Result<Counts, Failure> {

@@ -41,7 +41,7 @@ impl Promises {
             no_split_brain: has_majority || !has_partition,
             saves: match setup.scenario {
                 _ if has_majority || !has_partition => Saves::All,
-                Scenario::ShortPartition => Saves::All,
+                Scenario::ShortPartition | Scenario::SickNode => Saves::All,
                 Scenario::LateServer => Saves::AllButThoseOf(late_server(plan)),
                 _ => Saves::NoOthers,
             },
@@ -59,7 +59,13 @@ fn late_server(plan: &FaultPlan) -> usize {
 
 /// Whether the step can keep two running nodes from reaching each other for seconds.
 fn is_partition(step: &Disruption) -> bool {
-    faults(step).iter().any(|it| {
+    matches!(
+        step,
+        Disruption::FlapLink {
+            outage_ms: 1000..,
+            ..
+        }
+    ) || faults(step).iter().any(|it| {
         matches!(
             it,
             Fault::Cut { .. }

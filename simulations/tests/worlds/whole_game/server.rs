@@ -1,6 +1,9 @@
 //! The game server: it hosts the actors, runs dedicated matches, and executes the players' requests.
 
-use futures::future::LocalBoxFuture;
+use std::pin::pin;
+
+use futures::FutureExt as _;
+use futures::future::{LocalBoxFuture, OptionFuture};
 use headcount::actors::ActorError;
 use headcount::{Error, Node};
 use headcount_simulations::net::TcpListener;
@@ -60,11 +63,15 @@ pub(super) async fn serve(server: Server, setup: Setup) -> ServerResult {
         it.processes.len() - 1
     });
     let mut tasks = JoinSet::new();
+    let mut sickness = pin!(OptionFuture::from(
+        setup.sickness.map(|it| it.check(&server).fuse())
+    ));
     loop {
         tokio::select! {
             accepted = listener.accept() => drop(accepted?.0.write_u64(process as u64).await),
             Some(request) = requests.recv() => drop(tasks.spawn_local(request(node.clone()))),
             Some(assignment) = dedicated.recv() => drop(tasks.spawn_local(matches::run_raid(assignment))),
+            Some(outcome) = &mut sickness => outcome?,
             Some(outcome) = tasks.join_next() => outcome?,
         }
     }

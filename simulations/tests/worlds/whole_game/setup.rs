@@ -9,6 +9,7 @@ use headcount_simulations::generator::{PlanBuilder, SeededRng};
 use headcount_simulations::plan::{Disruption, Fault, FaultPlan};
 use headcount_simulations::{FaultType, Simulation};
 
+use super::sick_node::{self, Sickness};
 use crate::inspect::secs;
 
 /// The lowest limit that a node accepts.
@@ -43,6 +44,7 @@ pub(super) struct Setup {
     pub(super) has_small_memory: bool,
     grace: Duration,
     has_cluster_size: bool,
+    pub(super) sickness: Option<Sickness>,
 }
 
 /// The milder scenarios have stronger promises, which a storm would seldom test.
@@ -66,6 +68,8 @@ pub(super) enum Scenario {
     NewVersion,
     /// A partition that outlasts `grace`, and perhaps a graceful restart as it heals.
     LongPartition,
+    /// One node has a flapping link, a slow disk or a starved process.
+    SickNode,
     /// All faults and operations, which overlap.
     Storm,
 }
@@ -79,6 +83,7 @@ impl Setup {
             1 => Scenario::OneCrash,
             2 => Scenario::LongPartition,
             6 => Scenario::OnePause,
+            7 if (seed / 10).is_multiple_of(3) => Scenario::SickNode,
             9 => Scenario::ShortPartition,
             8 => match seed / 10 % 3 {
                 0 => Scenario::LostMachines,
@@ -91,6 +96,7 @@ impl Setup {
             Scenario::OneCrash | Scenario::OnePause | Scenario::LateServer => 0,
             Scenario::NewVoters => 100,
             Scenario::LongPartition => 25,
+            Scenario::SickNode => 65,
             Scenario::Operations
             | Scenario::ShortPartition
             | Scenario::LostMachines
@@ -107,6 +113,7 @@ impl Setup {
             (Scenario::LostMachines, true) => 6,
             (Scenario::LostMachines, false) => 4,
             (Scenario::LateServer, _) => 2,
+            (Scenario::SickNode, _) => nodes.max(3),
             (Scenario::ShortPartition, false) if rng.percent(50) => 2,
             _ => nodes,
         };
@@ -116,19 +123,23 @@ impl Setup {
             | Scenario::ShortPartition
             | Scenario::LostMachines
             | Scenario::LateServer
-            | Scenario::NewVersion => false,
+            | Scenario::NewVersion
+            | Scenario::SickNode => false,
             Scenario::LongPartition => true,
             Scenario::Operations | Scenario::NewVoters | Scenario::Storm => rng.percent(60),
         };
+        let sickness = (scenario == Scenario::SickNode).then(|| Sickness::new(&mut rng, nodes));
         Self {
             seed,
+            sickness,
             scenario,
             nodes,
             home_requires: if has_majority { Majority } else { Any },
             has_named_voters: needs_non_voters
                 || has_majority && !replaces_voters && nodes >= 3 && rng.percent(40),
-            has_disks: scenario != Scenario::LateServer
-                && rng.percent(if has_majority { 80 } else { 50 }),
+            has_disks: sickness.is_some_and(Sickness::is_of_disk)
+                || scenario != Scenario::LateServer
+                    && rng.percent(if has_majority { 80 } else { 50 }),
             has_zones: rng.percent(40),
             has_small_memory: scenario == Scenario::Storm && rng.percent(25),
             grace: secs(if has_short_grace {
@@ -199,6 +210,7 @@ impl Setup {
             Scenario::Operations => return self.random_plan(secs(20)),
             Scenario::NewVoters => return self.random_plan(secs(10)),
             Scenario::Storm => return self.random_plan(secs(35)),
+            Scenario::SickNode => until_ms = sick_node::UNTIL.as_millis() as u64,
             Scenario::OneCrash => builder.restart(from_ms, until_ms, node),
             Scenario::OnePause => builder.pause(from_ms, until_ms, node),
             Scenario::ShortPartition => {
@@ -251,11 +263,21 @@ impl Setup {
             plan.steps
                 .insert(0, (from_ms, Disruption::CutClients { node, ms }));
         }
+        if let Some(sickness) = self.sickness {
+            let disruption = sickness.disruption(&mut SeededRng::new(self.seed).fork(2));
+            plan.steps
+                .push((sick_node::FROM.as_millis() as u64, disruption));
+        }
         plan
     }
 
     fn random_plan(self, duration: Duration) -> FaultPlan {
-        let types = [FaultType::ALL, &FREQUENT_FAULTS.repeat(3)].concat();
+        let types = [
+            FaultType::ALL,
+            FaultType::GRAY_FAILURES,
+            &FREQUENT_FAULTS.repeat(3),
+        ]
+        .concat();
         let types = types.into_iter().filter(|it| self.allows(*it));
         let exploration = self.simulation().explore().faults(types);
         let mut plan = exploration.duration(duration).plan(self.seed);
@@ -283,9 +305,10 @@ impl Setup {
             FaultType::FullRestarts => self.has_disks,
             // After a deploy, a retired machine is the third voter of two nodes. One more is a majority.
             FaultType::LostDisks if self.home_requires == Majority && self.nodes < 3 => false,
-            FaultType::LostDisks | FaultType::SlowDisks | FaultType::FullDisks => {
-                is_storm && self.has_disks
-            }
+            FaultType::LostDisks
+            | FaultType::SlowDisks
+            | FaultType::StallingDisks
+            | FaultType::FullDisks => is_storm && self.has_disks,
             // The players change servers all the time anyway.
             FaultType::ClientDisconnects => false,
             // These stop a minority of the nodes, which can be most of the voters.
@@ -304,6 +327,9 @@ impl fmt::Display for Setup {
             "{:?}, {} nodes, {:?}, grace {:?}",
             self.scenario, self.nodes, self.home_requires, self.grace
         )?;
+        if let Some(sickness) = self.sickness {
+            write!(f, ", {:?}", sickness.fault)?;
+        }
         let options = [
             (self.has_named_voters, "voters"),
             (!self.has_cluster_size, "no cluster_size"),

@@ -11,10 +11,12 @@ use parking_lot::Mutex;
 use super::guilds::SAVES_DURING_FAULTS;
 use super::ledger::Counts;
 use super::setup::{Scenario, Setup};
+use super::sick_node::PROMPT_CALLS;
 
 /// A sweep of this many seeds must reach the situations that not every seed does.
 const SEEDS_FOR_COVERAGE: u64 = 50;
-const RARE_SITUATIONS: [&str; 4] = [
+const RARE_SITUATIONS: [&str; 5] = [
+    PROMPT_CALLS,
     "chat gaps",
     "confirmed cancels",
     "donations",
