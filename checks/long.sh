@@ -141,7 +141,13 @@ csharp_checks() {
         return
     fi
     step "C# client: build and packages" runtime/csharp/tests/build "$output"
-    step "C# client: tests" "$output/bin/Tests/release/Tests" "$built/headcount"
+    has mono openssl || install mono-devel openssl
+    if needs "the C# client's tests" openssl; then
+        step "C# client: tests" "$output/bin/Tests/release_net8.0/Tests" "$built/headcount"
+        if needs "the C# client under Mono" mono; then
+            step "C# client: tests under Mono" mono "$output/bin/Tests/release_netstandard2.1/Tests.dll" "$built/headcount"
+        fi
+    fi
     step "C# client: the frozen program" "$output/bin/Released/release/Released" "$built/headcount"
     local server=$output/bin/Server/release/Server
     play_server "C#" "$server"

@@ -1,4 +1,4 @@
-using System.Security.Cryptography;
+using System.Diagnostics;
 using System.Security.Cryptography.X509Certificates;
 
 static class AccessTests
@@ -21,10 +21,10 @@ static class AccessTests
 
     public static void TlsWithAPasswordWorksThroughAFailover(Fixture test)
     {
-        var root = Issue("root", isAuthority: true);
-        var intermediate = Issue("intermediate", root, isAuthority: true);
-        var first = StartNode(test, Issue("localhost", root));
-        var second = StartNode(test, Issue("localhost", intermediate), intermediate);
+        var root = Issue(test, "root", isAuthority: true);
+        var intermediate = Issue(test, "intermediate", root, isAuthority: true);
+        var first = StartNode(test, Issue(test, "localhost", root));
+        var second = StartNode(test, Issue(test, "localhost", intermediate), intermediate);
         var options = Trusting(root);
         options.NodeTimeout = TimeSpan.FromSeconds(3);
         var client = test.Client(options, [ByName(first), ByName(second)]);
@@ -40,8 +40,35 @@ static class AccessTests
 
     public static void ASelfSignedCertificateCanBeTrusted(Fixture test)
     {
-        var certificate = Issue("localhost");
-        Equal(test.Call(test.Client(Trusting(certificate), [ByName(StartNode(test, certificate))]), "PING"), "PONG");
+        foreach (var algorithm in new[] { Ecdsa, Rsa })
+        {
+            var certificate = Issue(test, "localhost", algorithm: algorithm);
+            Equal(test.Call(test.Client(Trusting(certificate), [ByName(StartNode(test, certificate))]), "PING"), "PONG");
+        }
+    }
+
+    public static void TlsNeedsNoThreadOfThePool(Fixture test)
+    {
+        var certificate = Issue(test, "localhost", algorithm: Rsa);
+        var node = StartNode(test, certificate);
+        ThreadPool.GetMaxThreads(out var workers, out var ports);
+        ThreadPool.GetMinThreads(out var fewest, out _);
+        var threads = Math.Max(fewest, Environment.ProcessorCount);
+        Equal(ThreadPool.SetMaxThreads(threads, ports), true);
+        var jobsEnd = new ManualResetEventSlim();
+        try
+        {
+            for (var job = 0; job < 100 * threads; job++)
+                ThreadPool.QueueUserWorkItem(_ => jobsEnd.Wait());
+            var client = test.Client(Trusting(certificate), [ByName(node)]);
+            client.Track("players", "ann", "s1");
+            test.UntilReply(client, "PRESENCES players", "ann .*");
+        }
+        finally
+        {
+            jobsEnd.Set();
+            ThreadPool.SetMaxThreads(workers, ports);
+        }
     }
 
     public static void DisposeDoesNotKeepTryingAWrongPassword(Fixture test)
@@ -69,14 +96,23 @@ static class AccessTests
 
     public static void WrongCertificatesAreRefused(Fixture test)
     {
-        var root = Issue("root", isAuthority: true);
-        var node = StartNode(test, Issue("localhost", root));
+        RefuseWrongCertificates(test, Ecdsa);
+        RefuseWrongCertificates(test, Rsa);
+    }
+
+    private static void RefuseWrongCertificates(Fixture test, string algorithm)
+    {
+        var root = Issue(test, "root", isAuthority: true, algorithm: algorithm);
+        var node = StartNode(test, Issue(test, "localhost", root));
         ExpectFailure(test, new() { UseTls = true }, ByName(node), "certificate");
         ExpectFailure(test, Trusting(root), node.Address, "must name the host");
         foreach (var name in new[] { "root", "other" })
-            ExpectFailure(test, Trusting(Issue(name, isAuthority: true)), ByName(node), "not issued by");
-        var expired = StartNode(test, Issue("localhost", root, days: -1));
+            ExpectFailure(test, Trusting(Issue(test, name, isAuthority: true, algorithm: algorithm)), ByName(node), "not issued by");
+        var expired = StartNode(test, Issue(test, "localhost", root, days: -1));
         ExpectFailure(test, Trusting(root), ByName(expired), "not valid now");
+        var noAuthority = Issue(test, "other", root);
+        var forged = StartNode(test, Issue(test, "localhost", noAuthority), noAuthority);
+        ExpectFailure(test, Trusting(root), ByName(forged), "not issued by");
         ExpectFailure(test, new(), node.Address, "Tls");
     }
 
@@ -88,30 +124,40 @@ static class AccessTests
         Equal(client.Node, null);
     }
 
-    private static ClientOptions Trusting(X509Certificate2 root) =>
-        new() { TrustedCertificate = new(root.RawData), Password = "secret", NodeTimeout = Fixture.Timeout };
+    private static ClientOptions Trusting(Certificate root) =>
+        new() { TrustedCertificate = new X509Certificate2(root.File), Password = "secret", NodeTimeout = Fixture.Timeout };
 
     private static string ByName(Node node) => node.Address.Replace("127.0.0.1", "localhost");
 
-    private static Node StartNode(Fixture test, params X509Certificate2[] chain) => test.Node(
+    private static Node StartNode(Fixture test, params Certificate[] chain) => test.Node(
         "RESP_PASSWORD=secret",
-        $"RESP_TLS_CERTIFICATE={test.WriteFile(string.Join('\n', chain.Select(it => it.ExportCertificatePem())))}",
-        $"RESP_TLS_KEY={test.WriteFile(chain[0].GetECDsaPrivateKey()!.ExportPkcs8PrivateKeyPem())}");
+        $"RESP_TLS_CERTIFICATE={test.WriteFile(string.Concat(chain.Select(it => File.ReadAllText(it.File))))}",
+        $"RESP_TLS_KEY={chain[0].KeyFile}");
 
-    private static readonly DateTimeOffset Now = DateTimeOffset.UtcNow;
+    private const string Ecdsa = "ec -pkeyopt ec_paramgen_curve:P-256";
+    private const string Rsa = "rsa:2048";
 
-    private static X509Certificate2 Issue(
-        string name, X509Certificate2? issuer = null, bool isAuthority = false, int days = 1)
+    private sealed record Certificate(string File, string KeyFile, string Algorithm);
+
+    /// <summary>Mono cannot create certificates, so this runs <c>openssl</c>.</summary>
+    private static Certificate Issue(
+        Fixture test, string name, Certificate? issuer = null, bool isAuthority = false, int days = 1, string algorithm = Ecdsa)
     {
-        var key = ECDsa.Create(ECCurve.NamedCurves.nistP256);
-        var request = new CertificateRequest($"CN={name}", key, HashAlgorithmName.SHA256);
-        var names = new SubjectAlternativeNameBuilder();
-        names.AddDnsName(name);
-        request.CertificateExtensions.Add(names.Build());
-        request.CertificateExtensions.Add(new X509BasicConstraintsExtension(isAuthority, false, 0, true));
-        var from = Now.AddDays(-2);
-        return issuer == null
-            ? request.CreateSelfSigned(from, Now.AddDays(days))
-            : request.Create(issuer, from, Now.AddDays(days), Guid.NewGuid().ToByteArray()).CopyWithPrivateKey(key);
+        var issued = new Certificate(test.WriteFile(""), test.WriteFile(""), issuer?.Algorithm ?? algorithm);
+        var request = test.WriteFile("");
+        var extensions = test.WriteFile($"subjectAltName=DNS:{name}\nbasicConstraints=critical,CA:{isAuthority.ToString().ToUpper()}");
+        var signer = issuer == null ? $"-signkey {issued.KeyFile}" : $"-CA {issuer.File} -CAkey {issuer.KeyFile} -set_serial 1";
+        OpenSsl($"req -newkey {issued.Algorithm} -nodes -subj /CN={name} -keyout {issued.KeyFile} -out {request}");
+        OpenSsl($"x509 -req -in {request} -extfile {extensions} -days {days} {signer} -out {issued.File}");
+        return issued;
+    }
+
+    private static void OpenSsl(string arguments)
+    {
+        using var process = Process.Start(new ProcessStartInfo("openssl", arguments) { RedirectStandardError = true, UseShellExecute = false })!;
+        var log = process.StandardError.ReadToEnd();
+        process.WaitForExit();
+        if (process.ExitCode != 0)
+            throw new Exception(log);
     }
 }

@@ -56,6 +56,22 @@ static class CommandTests
         Equal(client.Node, second.Address);
     }
 
+    public static void AReplyThatNeverComesEndsAfterCommandTimeout(Fixture test)
+    {
+        var options = new ClientOptions { NodeTimeout = Fixture.Timeout, CommandTimeout = TimeSpan.FromSeconds(2) };
+        var client = test.Client(options, test.Node());
+        test.Until(() => test.Fails(client.Send("BLPOP", "jobs", 0)).Kind == ErrorKind.OutcomeUnknown);
+    }
+
+    public static void ALargeCommandToAFrozenNodeEndsAfterCommandTimeout(Fixture test)
+    {
+        var node = test.Node();
+        var client = test.Client(new ClientOptions { NodeTimeout = 2 * Fixture.Timeout, CommandTimeout = TimeSpan.FromSeconds(3) }, node);
+        test.Call(client, "PING");
+        node.Freeze();
+        test.Fails(client.Send("SET", "a", new byte[16 << 20]));
+    }
+
     public static void ABlockedCommandDelaysNoEntry(Fixture test)
     {
         var node = test.Node();
@@ -72,7 +88,7 @@ static class CommandTests
     public static void WithoutANodeCommandsFailAsNotSent(Fixture test)
     {
         using var silent = Fixture.Listen();
-        string[] addresses = [$"{silent.LocalEndpoint}"];
+        string[] addresses = [$"{silent.LocalEndPoint}"];
         var client = test.Client(new() { CommandTimeout = Fixture.Timeout }, addresses);
         var tasks = Enumerable.Range(0, 10_001).Select(_ => client.Send("PING")).ToArray();
         Equal(test.Fails(tasks[^1]).Kind, ErrorKind.NotSent);
@@ -101,9 +117,9 @@ static class CommandTests
         {
             test.Errors.Clear();
             using var mock = Fixture.Listen();
-            using var client = test.Client(new() { NodeTimeout = Fixture.Timeout }, [$"{mock.LocalEndpoint}", node.Address]);
-            using var socket = test.Wait(mock.AcceptSocketAsync());
-            mock.Stop();
+            using var client = test.Client(new() { NodeTimeout = Fixture.Timeout }, [$"{mock.LocalEndPoint}", node.Address]);
+            using var socket = test.Wait(Task.Run(mock.Accept));
+            mock.Close();
             socket.Send(Encoding.ASCII.GetBytes(replies));
             test.UntilError(error);
             Equal(test.Call(client, "PING"), "PONG");

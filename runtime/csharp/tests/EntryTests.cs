@@ -55,7 +55,7 @@ static class EntryTests
 
         first.Kill();
         test.Until(() => lost.Count == 2);
-        Equal(lost.Order().ToArray(), ["moved", "stale"]);
+        Equal(lost.OrderBy(it => it).ToArray(), ["moved", "stale"]);
         test.UntilReply(other, "PRESENCES players", "moved s2 .* recent s1:33 .*");
         test.UntilReply(other, "GET load", "new");
         client.Track("players", "moved", "s1");

@@ -11,7 +11,7 @@ sealed class Fixture(string program) : IDisposable
 
     private readonly List<Process> processes = [];
     private readonly List<HeadcountClient> clients = [];
-    private readonly DirectoryInfo folder = Directory.CreateTempSubdirectory();
+    private readonly DirectoryInfo folder = Directory.CreateDirectory(Path.Join(Path.GetTempPath(), Path.GetRandomFileName()));
 
     public List<HeadcountException> Errors { get; } = [];
 
@@ -20,6 +20,7 @@ sealed class Fixture(string program) : IDisposable
     {
         var start = new ProcessStartInfo(program, $"node --no-console --name n{processes.Count} --listen 127.0.0.1:0")
         {
+            UseShellExecute = false,
             RedirectStandardOutput = true,
             RedirectStandardError = true,
         };
@@ -50,10 +51,11 @@ sealed class Fixture(string program) : IDisposable
         return client;
     }
 
-    public static TcpListener Listen()
+    public static Socket Listen()
     {
-        var listener = new TcpListener(IPAddress.Loopback, 0);
-        listener.Start();
+        var listener = new Socket(AddressFamily.InterNetwork, SocketType.Stream, ProtocolType.Tcp);
+        listener.Bind(new IPEndPoint(IPAddress.Loopback, 0));
+        listener.Listen(100);
         return listener;
     }
 
@@ -88,7 +90,7 @@ sealed class Fixture(string program) : IDisposable
 
     public HeadcountException Fails(Task task) => Throws<HeadcountException>(() => Wait(task));
 
-    public void UntilError(string text) => Until(() => Errors.Any(error => error.Message.Contains(text)), text);
+    public void UntilError(string text) => Until(() => Errors.Any(error => error.Message.Contains(text, StringComparison.OrdinalIgnoreCase)), text);
 
     /// <summary>Returns the reply's strings, separated by spaces.</summary>
     public string Call(HeadcountClient client, string command) => Flatten(Wait(client.Send(command.Split())));
@@ -106,7 +108,7 @@ sealed class Fixture(string program) : IDisposable
         }
         finally
         {
-            processes.ForEach(process => process.Kill());
+            processes.FindAll(process => !process.HasExited).ForEach(process => process.Kill());
             folder.Delete(recursive: true);
         }
     }
@@ -120,5 +122,5 @@ sealed record Node(Process Process, string Address, string ClusterAddress)
         Process.WaitForExit();
     }
 
-    public void Freeze() => Process.Start("sh", ["-c", $"kill -STOP {Process.Id}"]).WaitForExit();
+    public void Freeze() => Process.Start("sh", $"-c \"kill -STOP {Process.Id}\"").WaitForExit();
 }

@@ -1,13 +1,13 @@
-using System.Text.Json;
-using System.Text.Json.Nodes;
-
 static class MatchTests
 {
     public static void AMatchGetsItsTicketsAndReturnsReservationsAndAResult(Fixture test)
     {
         const string player = "\"é\\n, 🎲\": ]";
         var game = new Game(test, test.Node());
-        var attributes = new { extra = new object?[] { "\0\b\n/", -1.5e-9, long.MaxValue, ulong.MaxValue, true, null } };
+        var attributes = new Dictionary<string, object>
+        {
+            ["extra"] = new object?[] { "\0\b\n/", -1.5e-9, long.MaxValue, ulong.MaxValue, true, null },
+        };
         var status = game.Queue(player, attributes);
         var assignment = game.Next();
         Equal(assignment.Pool, "solo");
@@ -15,7 +15,7 @@ static class MatchTests
         Equal(assignment.Tickets.Single().Rating, 1500);
         Equal<object>(assignment.Tickets[0].Attributes, attributes);
         var match = test.Wait(assignment.Accept(name => $"token\n{name}"))!;
-        Equal((string?)test.Wait(status)["reservations"]![player], $"token\n{player}");
+        Equal(((Dictionary<string, object?>)test.Wait(status)["reservations"]!)[player], $"token\n{player}");
         test.Wait(match.Finish("[3]"));
         Equal(test.Call(game.Lobby, $"MATCH RESULT arena {match.Id}"), "[3]");
         Equal(test.Fails(match.Finish("[4]")).Kind, ErrorKind.Refused);
@@ -138,14 +138,13 @@ static class MatchTests
         public string Kind { get; init; } = "arena";
         public int Seats { get; init; } = 1;
 
-        public async Task<JsonNode> Queue(string player, object? attributes = null)
+        public async Task<Dictionary<string, object?>> Queue(string player, object? attributes = null)
         {
-            attributes ??= new();
-            var pool = JsonSerializer.Serialize(new { name = "solo", seats = Seats });
-            var ticket = JsonSerializer.Serialize(new { players = new[] { player }, rating = 1500, attributes });
+            var pool = $$"""{"name": "solo", "seats": {{Seats}}}""";
+            var ticket = $$"""{"players": [{{Json.Write(player)}}], "rating": 1500, "attributes": {{Json.Write(attributes)}}}""";
             while (true)
             {
-                var status = JsonNode.Parse((await Lobby.Send("MATCH", "QUEUE", Kind, "id", pool, ticket)).Text!)!;
+                var status = Json.ReadObject((await Lobby.Send("MATCH", "QUEUE", Kind, "id", pool, ticket)).Text!);
                 if ((string?)status["state"] is "matched" or "failed")
                     return status;
                 await Task.Delay(100);

@@ -1,6 +1,7 @@
 // Runs each public method of the classes named *Tests. A test framework would need a package feed.
 //
 //     Tests PATH_OF_HEADCOUNT [FILTER]
+//     mono Tests.dll PATH_OF_HEADCOUNT [FILTER]
 
 global using Headcount;
 global using static Assertions;
@@ -10,6 +11,16 @@ using System.Reflection;
 // Numbers must not be sent with a decimal comma.
 var culture = new CultureInfo("") { NumberFormat = { NumberDecimalSeparator = ",", NumberGroupSeparator = "." } };
 CultureInfo.DefaultThreadCurrentCulture = culture;
+
+// Like a game, it allocates. Mono's collector interrupts the system calls of all threads.
+new Thread(() =>
+{
+    for (; ; Thread.Sleep(200))
+    {
+        GC.KeepAlive(new byte[1000]);
+        GC.Collect(0);
+    }
+}) { IsBackground = true }.Start();
 
 var tests = typeof(Fixture).Assembly.GetTypes()
     .Where(type => type.Name.EndsWith("Tests"))

@@ -1,43 +1,43 @@
 #nullable enable
 using System;
 using System.Collections.Generic;
+using System.Diagnostics;
 using System.IO;
-using System.Linq;
-using System.Net;
-using System.Net.Security;
 using System.Net.Sockets;
-using System.Security.Cryptography;
-using System.Security.Cryptography.X509Certificates;
 using System.Threading;
 
 namespace Headcount
 {
-    /// <summary>An authenticated connection. It blocks, so that a game's busy thread pool cannot delay it.</summary>
+    /// <summary>
+    /// An authenticated connection. It blocks, so that a game's busy thread pool cannot delay it. It measures its own
+    /// timeouts, because under Mono each garbage collection restarts those of a socket.
+    /// </summary>
     internal sealed class Connection : IDisposable
     {
-        private const string ServerAuthenticationOid = "1.3.6.1.5.5.7.3.1";
+        /// <summary>Under Mono, closing a socket does not end a wait for it.</summary>
+        private const int MaxPollMicroseconds = 100_000;
 
         private readonly Socket socket;
         private readonly CancellationTokenRegistration registration;
-        private readonly Stream stream = Stream.Null;
+        private readonly Tls? tls;
         private readonly Stream input;
         private readonly Stream output;
+        private TimeSpan timeout;
 
         public Connection(Session session, ClientOptions options)
         {
             Session = session;
+            timeout = options.NodeTimeout;
             socket = new Socket(session.Address.AddressFamily, SocketType.Stream, ProtocolType.Tcp) { NoDelay = true };
             registration = session.Ended.Register(socket.Dispose);
             try
             {
-                Connect(session.Address, options.NodeTimeout);
-                stream = new NetworkStream(socket);
+                Connect();
+                var stream = new BlockingStream(Receive, Send);
                 if (options.UseTls || options.TrustedCertificate != null)
                 {
-                    var root = options.TrustedCertificate;
-                    var tls = new SslStream(stream, false, root == null ? null : TrustOnly(root));
-                    stream = tls;
-                    tls.AuthenticateAsClient(session.Host);
+                    tls = new Tls(stream, options.TrustedCertificate);
+                    stream = tls.Authenticate(session.Host);
                 }
                 input = new BufferedStream(stream);
                 output = new BufferedStream(stream);
@@ -54,44 +54,59 @@ namespace Headcount
 
         public Session Session { get; }
 
-        private void Connect(IPEndPoint address, TimeSpan timeout)
+        private void Connect()
         {
             socket.Blocking = false;
             try
             {
-                socket.Connect(address);
+                socket.Connect(Session.Address);
             }
             catch (SocketException it) when (it.SocketErrorCode is SocketError.WouldBlock or SocketError.InProgress)
             {
-                var isReady = socket.Poll((int)timeout.TotalMilliseconds * 1000, SelectMode.SelectWrite);
+                var isReady = WaitFor(SelectMode.SelectWrite);
                 var error = (int)socket.GetSocketOption(SocketOptionLevel.Socket, SocketOptionName.Error);
                 if (error != 0 || !isReady)
                     throw new SocketException(error != 0 ? error : (int)SocketError.TimedOut);
             }
-            socket.Blocking = true;
-            SetTimeout(timeout);
         }
 
-        private static RemoteCertificateValidationCallback TrustOnly(X509Certificate2 root) => (_, _, sent, errors) =>
+        private int Receive(byte[] buffer, int offset, int count)
         {
-            if ((errors & ~SslPolicyErrors.RemoteCertificateChainErrors) != 0)
-                throw new IOException($"its certificate must name the host in its address ({errors})");
-            using var chain = new X509Chain();
-            var policy = chain.ChainPolicy;
-            policy.RevocationMode = X509RevocationMode.NoCheck;
-            policy.VerificationFlags = X509VerificationFlags.AllowUnknownCertificateAuthority;
-            policy.ApplicationPolicy.Add(new Oid(ServerAuthenticationOid));
-            policy.ExtraStore.Add(root);
-            foreach (var element in sent.ChainElements)
-                policy.ExtraStore.Add(element.Certificate);
-            if (!chain.Build(sent.ChainElements[0].Certificate)
-                || !chain.ChainElements[^1].Certificate.RawData.SequenceEqual(root.RawData))
-                throw new IOException("its certificate is not valid now, or was not issued by TrustedCertificate");
-            return true;
-        };
+            while (WaitFor(SelectMode.SelectRead))
+            {
+                var received = socket.Receive(buffer, offset, count, SocketFlags.None, out var error);
+                if (error != SocketError.WouldBlock)
+                    return error == SocketError.Success ? received : throw new SocketException((int)error);
+            }
+            throw new SocketException((int)SocketError.TimedOut);
+        }
 
-        public void SetTimeout(TimeSpan timeout) =>
-            socket.ReceiveTimeout = socket.SendTimeout = (int)timeout.TotalMilliseconds;
+        private void Send(byte[] buffer, int offset, int count)
+        {
+            for (var end = offset + count; offset < end;)
+            {
+                offset += socket.Send(buffer, offset, end - offset, SocketFlags.None, out var error);
+                if (error == SocketError.WouldBlock)
+                    error = WaitFor(SelectMode.SelectWrite) ? SocketError.Success : SocketError.TimedOut;
+                if (error != SocketError.Success)
+                    throw new SocketException((int)error);
+            }
+        }
+
+        /// <summary>Returns false after the timeout.</summary>
+        private bool WaitFor(SelectMode mode)
+        {
+            var waiting = Stopwatch.StartNew();
+            while (waiting.Elapsed < timeout)
+            {
+                if (socket.Poll(MaxPollMicroseconds, mode))
+                    return true;
+            }
+            // This process may have been the one that was paused.
+            return socket.Poll(0, mode);
+        }
+
+        public void SetTimeout(TimeSpan value) => timeout = value;
 
         /// <summary>Throws if the node has closed the connection. No reply may be outstanding.</summary>
         public void CheckOpen()
@@ -121,7 +136,7 @@ namespace Headcount
         {
             registration.Dispose();
             socket.Dispose();
-            stream.Dispose();
+            tls?.Dispose();
         }
     }
 }
