@@ -1,6 +1,7 @@
 #nullable enable
 using System;
 using System.Security.Cryptography.X509Certificates;
+using System.Threading;
 
 namespace Headcount
 {
@@ -25,8 +26,16 @@ namespace Headcount
         /// <summary>How long a command waits to be sent, and then how long for its reply.</summary>
         public TimeSpan CommandTimeout { get; set; } = TimeSpan.FromSeconds(15);
 
+        /// <summary>
+        /// How long after the last <see cref="HeadcountClient.Poll"/> the game counts as hung, and loses its players
+        /// until the next. It applies from the first poll. <see cref="Timeout.InfiniteTimeSpan"/> turns it off.
+        /// </summary>
+        public TimeSpan PollTimeout { get; set; } = TimeSpan.FromSeconds(60);
+
         internal ClientOptions CheckedCopy()
         {
+            if (PollTimeout.TotalMilliseconds < 1 && PollTimeout != Timeout.InfiniteTimeSpan)
+                throw new ArgumentException($"PollTimeout must be at least 1 ms or Timeout.InfiniteTimeSpan, but is {PollTimeout}.");
             foreach (var timeout in new[] { NodeTimeout, CommandTimeout })
             {
                 if (timeout.TotalMilliseconds < 1 || timeout.TotalMinutes > 30)

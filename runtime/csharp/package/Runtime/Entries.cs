@@ -52,6 +52,7 @@ namespace Headcount
             var sinceHeartbeat = Stopwatch.StartNew();
             while (!IsClosing)
             {
+                PauseIfGameHangs();
                 connection.CheckOpen();
                 var changes = TakeChanges();
                 for (var start = 0; start < changes.Length; start += BatchSize)

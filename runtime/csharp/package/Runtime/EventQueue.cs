@@ -10,8 +10,15 @@ namespace Headcount
     {
         private readonly ConcurrentQueue<Action> queue = new();
         private readonly Action<HeadcountException> onError;
+        private readonly Watchdog watchdog;
 
-        public EventQueue(Action<HeadcountException> onError) => this.onError = onError;
+        public EventQueue(Action<HeadcountException> onError, TimeSpan pollTimeout)
+        {
+            this.onError = onError;
+            watchdog = new Watchdog(pollTimeout);
+        }
+
+        public bool IsGameHung() => watchdog.IsGameHung(this);
 
         public void Post(Action action) => queue.Enqueue(action);
 
@@ -27,6 +34,7 @@ namespace Headcount
         /// <summary>Events that arrive meanwhile wait for the next call, so that the frame ends.</summary>
         public void Deliver()
         {
+            watchdog.Reset();
             for (var left = queue.Count; left > 0 && queue.TryDequeue(out var action); left--)
                 action();
         }

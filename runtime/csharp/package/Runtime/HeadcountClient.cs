@@ -34,8 +34,9 @@ namespace Headcount
         /// <param name="options">The password, TLS and timeouts.</param>
         public HeadcountClient(IEnumerable<string> nodes, ClientOptions? options = null)
         {
-            events = new EventQueue(error => (Error ?? PrintError)(error));
-            failover = new Failover(nodes, (options ?? new ClientOptions()).CheckedCopy(), events);
+            options = (options ?? new ClientOptions()).CheckedCopy();
+            events = new EventQueue(error => (Error ?? PrintError)(error), options.PollTimeout);
+            failover = new Failover(nodes, options, events);
             entries = new Entries(failover, events, (topic, player) => (PresenceLost ?? ReportLoss)(topic, player));
             commands = new Commands(failover, events);
             subscriptions = new Subscriptions(failover, events, channel => Subscribed?.Invoke(channel));

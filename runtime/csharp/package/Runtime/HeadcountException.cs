@@ -33,5 +33,7 @@ namespace Headcount
         OutcomeUnknown,
         /// <summary>An assignment's asynchronous handler has thrown the <see cref="Exception.InnerException"/>.</summary>
         Handler,
+        /// <summary>The game has not polled within <see cref="ClientOptions.PollTimeout"/>, and may have lost its players.</summary>
+        PollTimeout,
     }
 }

@@ -123,6 +123,7 @@ namespace Headcount
                 SendRequests(connection);
                 if (isLastRound)
                     return;
+                PauseIfGameHangs();
                 var reply = Call(connection, "MATCH", "OFFER", kind, Describe(), OfferSeconds);
                 if (reply.IsError)
                 {

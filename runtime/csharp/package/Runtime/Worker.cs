@@ -76,6 +76,15 @@ namespace Headcount
             }
         }
 
+        /// <summary>Closes the connection while the game hangs. The next one restores the state, as after a failover.</summary>
+        protected void PauseIfGameHangs()
+        {
+            if (MustPause())
+                throw new PauseException();
+        }
+
+        private bool MustPause() => !isClosing && Events.IsGameHung();
+
         private void Run()
         {
             while (failover.WaitForSession() is Session session)
@@ -86,11 +95,18 @@ namespace Headcount
                     Serve(connection);
                     return;
                 }
+                catch (PauseException)
+                {
+                    while (MustPause())
+                        WaitForChange();
+                }
                 catch (Exception error)
                 {
                     session.End(error);
                 }
             }
         }
+
+        private sealed class PauseException : Exception { }
     }
 }
