@@ -62,6 +62,29 @@ static class EntryTests
         test.UntilReply(other, "PRESENCES players", "moved s1 .*");
     }
 
+    public static void APlayerStaysInTheLobbyWhenItsMatchEnds(Fixture test)
+    {
+        var first = test.Node();
+        var second = test.Node();
+        var lobby = test.Client(first, second);
+        var server = test.Client(first, second);
+        var inLobby = lobby.TrackSession("players", "ann", "lobby");
+        var inMatch = server.TrackSession("players", "ann", "s1");
+        test.UntilReply(lobby, "PRESENCECOUNT players", "1 2");
+        inLobby.SetMeta("away");
+        first.Kill();
+        var reader = test.Client(second);
+        test.UntilReply(reader, "PRESENCECOUNT players", "1 2");
+
+        inMatch.Dispose();
+        test.UntilReply(reader, "PRESENCES players", @"ann away \S+");
+        Throws<ObjectDisposedException>(() => inMatch.SetMeta("again"));
+        lobby.Dispose();
+        inLobby.Dispose();
+        test.UntilReply(reader, "PRESENCES players", "");
+        Equal(test.Errors.Count(error => error.Kind != ErrorKind.Connection), 0);
+    }
+
     public static void ARefusedEntryIsReportedOnceAndWrittenWhenThereIsRoom(Fixture test)
     {
         var client = test.Client(test.Node("RESP_MAX_OWNED_ENTRIES=600"));

@@ -34,6 +34,24 @@ namespace Headcount
                 changed.Add(slot);
         });
 
+        /// <summary>Like <see cref="Set"/>, for a slot that has not been removed.</summary>
+        public void Update(Slot slot, string value) => Change(() =>
+        {
+            if (!wanted.ContainsKey(slot))
+                throw new ObjectDisposedException(nameof(PresenceSession));
+            Set(slot, value);
+        });
+
+        /// <summary>Like <see cref="Remove"/>, but does nothing once the client is disposed.</summary>
+        public void Release(Slot slot)
+        {
+            lock (Gate)
+            {
+                if (!IsClosing)
+                    Remove(slot);
+            }
+        }
+
         public void RemoveKey(string key) => Change(() =>
         {
             var asString = new Slot(SlotType.String, key);
@@ -108,7 +126,7 @@ namespace Headcount
         /// <summary>Overwrites a different value, or returns null if it is another server's presence.</summary>
         private Reply? ResolveConflict(Connection connection, Slot slot, Entry entry)
         {
-            if (slot.Type != SlotType.Presence)
+            if (!slot.CanBeTakenOver)
                 return connection.Call(slot.Write(entry.Value));
             // The failed node may not have replicated this client's last changes.
             foreach (var earlier in entry.SentValues.Skip(1))
@@ -149,7 +167,7 @@ namespace Headcount
                 if (State == State.Sent)
                     return slot.Reclaim(Value);
                 State = State.Sent;
-                if (slot.Type == SlotType.Presence)
+                if (slot.CanBeTakenOver)
                 {
                     SentValues.Remove(Value);
                     if (SentValues.Count > MaxEarlierValues)

@@ -66,7 +66,16 @@ namespace Headcount
             events.Deliver();
         }
 
-        /// <summary>Marks a player as present, or replaces the metadata, which must identify this server.</summary>
+        /// <summary>
+        /// Marks a player as present until the result is disposed. Each call is a presence of its own, so a lobby and
+        /// a match can track the same player.
+        /// </summary>
+        public PresenceSession TrackSession(string topic, string player, string meta = "") => new(entries, topic, player, meta);
+
+        /// <summary>
+        /// Moves a player to this server, or replaces the metadata, which must identify this server. It takes the
+        /// presence from any other process that has called this method; <see cref="TrackSession"/> does not.
+        /// </summary>
         public void Track(string topic, string player, string meta) =>
             entries.Set(new Slot(SlotType.Presence, topic, player), meta);
 
