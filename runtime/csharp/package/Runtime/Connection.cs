@@ -85,7 +85,8 @@ namespace Headcount
         {
             for (var end = offset + count; offset < end;)
             {
-                offset += socket.Send(buffer, offset, end - offset, SocketFlags.None, out var error);
+                // Under Mono, the overload for one array spins until all of it is sent.
+                offset += socket.Send(new[] { new ArraySegment<byte>(buffer, offset, end - offset) }, SocketFlags.None, out var error);
                 if (error == SocketError.WouldBlock)
                     error = WaitFor(SelectMode.SelectWrite) ? SocketError.Success : SocketError.TimedOut;
                 if (error != SocketError.Success)
