@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use headcount_cluster::{NodeId, Origin, WallMs};
-use headcount_presence::internal::{Isolation, LiveIndex};
+use headcount_presence::internal::{Isolation, LiveIndex, WriteMark};
 use headcount_presence::{
     Arg, Args, ClusterPresence, Error, Presence as _, Subscription, Ttl, Values, Watch,
     Watching as _,
@@ -183,6 +183,24 @@ impl Store {
     /// would survive this node.
     pub(crate) async fn confirm_replication(&self) -> bool {
         self.0.shared().confirm_replication().await
+    }
+
+    /// Marks this node's writes so far, and asks the peers to confirm them.
+    pub(crate) fn mark_writes(&self) -> WriteMark {
+        self.0.shared().write(|state, _| state.mark_writes())
+    }
+
+    /// Waits for at most `timeout` until a condition on the peers' confirmations holds. Returns
+    /// whether it does.
+    pub(crate) async fn wait_for_peers(
+        &self,
+        timeout: Duration,
+        condition: impl Fn(View<'_>) -> bool,
+    ) -> bool {
+        let shared = self.0.shared();
+        let now = shared.now();
+        let holds = shared.wait_until(timeout, |state| condition(View::new(state, now)));
+        holds.await
     }
 
     /// Publishes a transient message: an event of an actor must not follow those of its successor.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin, WallMs};
 use headcount_presence::core::State;
-use headcount_presence::internal::Table;
+use headcount_presence::internal::{Table, WriteMark};
 use headcount_presence::{Error, Limits, Owner};
 
 /// The replica, and what the node knows of the cluster, at one instant.
@@ -58,6 +58,7 @@ impl<'a> View<'a> {
         // This node
         origin() -> Origin;
         limits() -> &'a Limits;
+        count_replicas(writes: &WriteMark) -> usize;
         memory_bytes() -> usize;
         is_closed() -> bool;
         is_incomplete() -> bool;

@@ -14,7 +14,7 @@ use headcount::actors::{
 use headcount_simulations::{Simulation, World, seeds};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::tally::{NODES, run_scenario, spawn, wait_for_task};
 use crate::inspect::{TIMEOUT, secs, value};
@@ -406,6 +406,45 @@ fn a_redis_clients_ticket_outlives_its_node_but_not_its_client() {
         }
         assert!(!cat.is_finished());
     });
+}
+
+#[test]
+fn a_paused_node_delays_only_the_first_ticket_of_a_redis_client() {
+    for paused in [&["n2"][..], &["n1", "n2"]] {
+        run(|world| {
+            for node in paused {
+                world.pause(node);
+            }
+            let waits = on(world, "n0", async |it| {
+                let mut waits = Vec::new();
+                for player in 0..10 {
+                    let start = Instant::now();
+                    let ticket = json!({ "players": [format!("p{player}")] });
+                    let args = [json!(1), json!({ "name": "p", "seats": 2 }), ticket];
+                    let args = args.map(|it| it.to_string());
+                    it.execute("queue", &args).await.unwrap();
+                    waits.push(start.elapsed().as_millis());
+                }
+                waits
+            });
+            assert!(waits[0] < 120, "{waits:?}");
+            assert!(waits[1..].iter().all(|it| *it < 50), "{waits:?}");
+            assert!(paused.contains(&"n1") || is_queued(world, "n1", "p9"));
+
+            // Nodes that have caught up are waited for again.
+            for node in paused {
+                world.resume(node);
+            }
+            world.run_for(secs(2));
+            poll_detached(world, "n0", "ann");
+            assert!(is_queued(world, "n2", "ann"));
+        });
+    }
+}
+
+/// Reads a node's replica without letting time pass.
+fn is_queued(world: &World, node: &str, player: &str) -> bool {
+    world.node(node).matchmaking("arena").status(player) != Ok(MatchStatus::Idle)
 }
 
 #[test]

@@ -67,7 +67,7 @@ pub(super) async fn poll(
         record.run(submission, pool).await;
     });
     // The client's next command may reach another node.
-    kind.replicate().await;
+    kind.services.replicate_to_responsive_peers().await;
     Ok(queued)
 }
 
