@@ -22,6 +22,7 @@
 //! - `commands/`: one file for each family of commands; `context`: what a command's handler gets
 //! - `scripting/`: Lua scripts
 //! - `ownership`: a connection's ephemeral entries; `presence_channels`: joins and leaves
+//! - `status_channels`: a player's matchmaking status
 //! - `sorted_index`: indexes of sorted sets
 //! - `console`: execution of table commands for the console
 
@@ -59,6 +60,7 @@ mod session;
 mod simulated;
 mod slowlog;
 mod sorted_index;
+mod status_channels;
 mod store;
 mod stream;
 mod subscriptions;

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, LocalBoxFuture};
+use futures::stream::BoxStream;
 use headcount_cluster::{Member, MemberDetails, NodeId};
 use headcount_rpc::Requests;
 use headcount_rpc::client::budget::ClientBudget;
@@ -18,7 +19,7 @@ use crate::console::ConsoleCommand;
 use crate::latency::CommandLatency;
 use crate::listener::tls::Tls;
 use crate::port_health::PortHealth;
-use crate::store::{ClusterPresence, Health, HistogramTotals, Limits, Stats, Symptom};
+use crate::store::{ClusterPresence, Error, Health, HistogramTotals, Limits, Stats, Symptom};
 use crate::{ServerState, UserSettings, Users};
 
 /// The node that a server belongs to.
@@ -49,6 +50,17 @@ pub trait Node: Send + Sync {
         command: &'a str,
         args: &'a [String],
     ) -> LocalBoxFuture<'a, Result<Value, String>>;
+    /// Streams a player's matchmaking status as JSON, starting with the current one. An error begins
+    /// with its code.
+    fn follow(&self, kind: &str, player: &str) -> Result<BoxStream<'static, String>, String>;
+    /// Adds points once for a player and a match, and returns the player's total.
+    fn award<'a>(
+        &'a self,
+        leaderboard: &'a str,
+        player: &'a str,
+        for_match: &'a str,
+        points: i64,
+    ) -> LocalBoxFuture<'a, Result<i64, Error>>;
     /// The state of its data file, if it has one.
     fn disk(&self) -> Option<DiskHealth>;
     /// Keeps a copy of its data file, if it has one, before this many keys are deleted.

@@ -1,5 +1,5 @@
 //! Presence channels, on which a subscriber receives a topic's joins and leaves, or the counts of
-//! the topics with a prefix, as JSON.
+//! the topics with a prefix, as JSON. [Status channels](status_channels) are delivered in the same way.
 //!
 //! Nothing is published between nodes. Each channel has one stream on the local replica, so it
 //! reports the same changes as `watch_presences`, including those of failed nodes. A task encodes
@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -20,9 +21,10 @@ use tokio_util::task::AbortOnDropHandle;
 use super::ServerState;
 use super::clients::Client;
 use super::error::RespResult;
+use super::status_channels::{self, STATUS_CHANNEL_PREFIX};
 use crate::store::{
-    COUNTS_CHANNEL_PREFIX, ClusterPresence, CountUpdates, DIFFS_CHANNEL_PREFIX, Error,
-    ListenerMessage, MessageListener as _, PresenceDiffs, Tracking as _,
+    COUNTS_CHANNEL_PREFIX, CountUpdates, DIFFS_CHANNEL_PREFIX, Error, ListenerMessage,
+    MessageListener as _, PresenceDiffs, Tracking as _,
 };
 
 /// The presence channels that one client subscribes to, by name.
@@ -61,6 +63,10 @@ struct Delivery {
 enum Source {
     Diffs(PresenceDiffs),
     Counts(CountUpdates),
+    Statuses {
+        changes: BoxStream<'static, String>,
+        latest: String,
+    },
 }
 
 impl PresenceChannels {
@@ -70,7 +76,11 @@ impl PresenceChannels {
         server: &Arc<ServerState>,
         new: &BTreeSet<&[u8]>,
     ) -> RespResult<Self> {
-        let prefixes = [DIFFS_CHANNEL_PREFIX, COUNTS_CHANNEL_PREFIX];
+        let prefixes = [
+            DIFFS_CHANNEL_PREFIX,
+            COUNTS_CHANNEL_PREFIX,
+            STATUS_CHANNEL_PREFIX,
+        ];
         let channels =
             (new.iter().copied()).filter(|name| prefixes.iter().any(|it| name.starts_with(it)));
         let count = self.0.len() + channels.clone().count();
@@ -118,7 +128,7 @@ impl Channel {
         if let Some(channel) = channels.get(name).and_then(Weak::upgrade) {
             return Ok(channel);
         }
-        let opening = Source::open(&server.presence, name)?;
+        let opening = Source::open(server, name)?;
         let subscribers = Arc::default();
         let delivery = Delivery::run(
             Arc::clone(server),
@@ -132,7 +142,10 @@ impl Channel {
             subscribers,
             _delivery: AbortOnDropHandle::new(tokio::task::spawn_local(delivery)),
         });
-        channels.insert(name.into(), Arc::downgrade(&channel));
+        // A status has the time left of a ready check, so a later subscriber needs its own.
+        if !name.starts_with(STATUS_CHANNEL_PREFIX) {
+            channels.insert(name.into(), Arc::downgrade(&channel));
+        }
         Ok(channel)
     }
 }
@@ -215,8 +228,15 @@ type Opening = BoxFuture<'static, Result<Source, Error>>;
 
 impl Source {
     /// Fails at once if the node refuses the stream.
-    fn open(presence: &ClusterPresence, channel: &[u8]) -> Result<Opening, Error> {
-        let (presence, channel) = (presence.clone(), Bytes::copy_from_slice(channel));
+    fn open(server: &ServerState, channel: &[u8]) -> RespResult<Opening> {
+        if channel.starts_with(STATUS_CHANNEL_PREFIX) {
+            let mut changes = status_channels::open(server, channel)?;
+            return Ok(Box::pin(async move {
+                let latest = changes.next().await.ok_or(Error::Closed)?;
+                Ok(Self::Statuses { changes, latest })
+            }));
+        }
+        let (presence, channel) = (server.presence.clone(), Bytes::copy_from_slice(channel));
         let mut opening = async move {
             if let Some(prefix) = channel.strip_prefix(COUNTS_CHANNEL_PREFIX) {
                 return presence
@@ -238,6 +258,10 @@ impl Source {
         match self {
             Self::Diffs(diffs) => diffs.map(|it| encode(&it)).poll_next_unpin(context),
             Self::Counts(counts) => counts.map(|it| encode(&it)).poll_next_unpin(context),
+            Self::Statuses { changes, latest } => {
+                let changes = changes.inspect(|it| latest.clone_from(it));
+                changes.map(String::into_bytes).poll_next_unpin(context)
+            }
         }
     }
 
@@ -245,6 +269,7 @@ impl Source {
         match self {
             Self::Diffs(diffs) => encode(&diffs.snapshot()),
             Self::Counts(counts) => encode(&counts.snapshot()),
+            Self::Statuses { latest, .. } => latest.clone().into_bytes(),
         }
     }
 }

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, LocalBoxFuture};
+use futures::stream::BoxStream;
 use headcount_cluster::{Member, MemberDetails};
 use headcount_game::actors::ActorError;
+use headcount_game::leaderboard::award;
 use headcount_presence::Error;
 use headcount_presence::internal::Health;
 use headcount_resp::{DiskHealth, ServerHandle, SettingError};
@@ -102,18 +104,23 @@ impl headcount_resp::Node for Served {
     ) -> LocalBoxFuture<'a, Result<Value, String>> {
         Box::pin(async move {
             let reply = self.0.matchmaking(kind).execute(command, args).await;
-            // Every subcommand is safe to repeat.
-            reply.map_err(|error| match error {
-                ActorError::Node(Error::Closed) => {
-                    "TRYAGAIN this node is leaving; use another".to_owned()
-                }
-                ActorError::Node(error) => error.to_string(),
-                ActorError::NotReached { .. } | ActorError::Unknown { .. } => {
-                    format!("TRYAGAIN {error}")
-                }
-                _ => format!("ERR {error}"),
-            })
+            reply.map_err(matchmaking_error)
         })
+    }
+
+    fn follow(&self, kind: &str, player: &str) -> Result<BoxStream<'static, String>, String> {
+        let statuses = self.0.matchmaking(kind).follow_as_json(player);
+        statuses.map_err(matchmaking_error)
+    }
+
+    fn award<'a>(
+        &'a self,
+        leaderboard: &'a str,
+        player: &'a str,
+        for_match: &'a str,
+        points: i64,
+    ) -> LocalBoxFuture<'a, Result<i64, Error>> {
+        award(&self.0.services, leaderboard, player, for_match, points).boxed_local()
     }
 
     fn health(&self) -> Health {
@@ -159,5 +166,15 @@ impl headcount_resp::Node for Served {
 impl From<SettingError> for NodeError {
     fn from(SettingError { setting, reason }: SettingError) -> Self {
         Self::Resp { setting, reason }
+    }
+}
+
+/// Every matchmaking command is safe to repeat.
+fn matchmaking_error(error: ActorError) -> String {
+    match error {
+        ActorError::Node(Error::Closed) => "TRYAGAIN this node is leaving; use another".to_owned(),
+        ActorError::Node(error) => error.to_string(),
+        ActorError::NotReached { .. } | ActorError::Unknown { .. } => format!("TRYAGAIN {error}"),
+        _ => format!("ERR {error}"),
     }
 }

@@ -11,7 +11,7 @@ user admin on >secret ~* &* +@all
 user game on >secret >second ~game:* %R~config:* &chat:* +@all -@dangerous
 user former off >secret ~* +@all";
 
-fn acl_file(text: &str) -> NamedTempFile {
+pub(super) fn acl_file(text: &str) -> NamedTempFile {
     let file = NamedTempFile::new().unwrap();
     std::fs::write(&file, text).unwrap();
     file

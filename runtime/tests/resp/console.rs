@@ -57,6 +57,7 @@ fn sample(name: &str, arity: i64) -> String {
         "select" => "0",
         "wait" => "0 0",
         "waitaof" => "0 0 0",
+        "award" => "hash ann m1 1",
         "match" => "CANCEL arena ann",
         "expire" | "pexpire" | "expireat" | "pexpireat" => "string 99999999999",
         _ => {

@@ -5,6 +5,7 @@
 
 mod access;
 mod acl;
+mod awards;
 mod client_memory;
 mod cluster;
 mod console;

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::ephemeral::next_diff;
 use super::*;
 
 const POOL: &str = r#"{"name":"duel","seats":2,"readyCheck":600000}"#;
@@ -59,6 +60,45 @@ fn each_step_of_a_match_works_on_another_connection() {
     }
     assert_eq!(call(&format!("RESULT arena {id}")), json!([3, 1]));
     assert_eq!(call("STATUS arena bob")["state"], "finished");
+}
+
+#[test]
+fn each_subscriber_of_a_status_channel_gets_the_status_and_its_changes() {
+    let node = single_node();
+    let subscribe = || {
+        let mut subscriber = connect(&node);
+        subscriber.call("SUBSCRIBE headcount:match-status:a%3Ab%25:bob:1");
+        subscriber
+    };
+    let mut first = subscribe();
+    assert_eq!(next_diff(&mut first), json!({ "state": "idle" }));
+    let queue = format!(r#"QUEUE a:b% 1 {POOL} {{"players":["ann","bob:1"]}}"#);
+    let queued = call(&node, &queue).unwrap();
+    let mut subscribers = [first, subscribe()];
+    for subscriber in &mut subscribers {
+        assert_eq!(next_diff(subscriber), queued);
+    }
+    call(&node, "CANCEL a:b% ann").unwrap();
+    for subscriber in &mut subscribers {
+        assert_eq!(next_diff(subscriber)["state"], "idle");
+    }
+}
+
+#[test]
+fn a_status_channel_needs_a_valid_name_room_and_the_permission_to_read_the_status() {
+    let users = acl::acl_file("user default on nopass ~arena &* +@all");
+    let node = start_with("a", |config| {
+        config.resp.max_presence_subscriptions = 1;
+        config.resp.acl_file = Some(users.path().into());
+    });
+    assert_replies(
+        &mut connect(&node),
+        r#"SUBSCRIBE headcount:match-status:arena -> -ERR a status channel must be..
+        SUBSCRIBE headcount:match-status:arena: -> -ERR..
+        SUBSCRIBE headcount:match-status:race:ann -> -NOPERM..
+        SUBSCRIBE headcount:match-status:arena:a headcount:match-status:arena:b -> -ERR 2 presence..
+        SUBSCRIBE headcount:match-status:arena:ann -> *["subscribe".."#,
+    );
 }
 
 #[test]

@@ -73,7 +73,9 @@ enum Status {
     Committed,
 }
 
-pub(crate) async fn award(
+/// Like [`Leaderboard::award`](super::Leaderboard::award), without building the sorted index.
+#[doc(hidden)] // for the Redis port
+pub async fn award(
     services: &Arc<NodeServices>,
     leaderboard: &str,
     player: &str,

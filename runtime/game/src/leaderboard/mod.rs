@@ -20,6 +20,7 @@ use headcount_presence::internal::{LiveIndex, Score, SortedScores};
 use tokio::sync::OnceCell;
 
 use self::award::Operator;
+pub use self::award::award;
 use self::receipts::Receipts;
 use self::record::{Record, Salt, record_key, rounded};
 use crate::lease::NodeServices;
@@ -198,7 +199,7 @@ impl Leaderboard {
     /// to retry. [`Error::Overflow`] if the total would not fit into an `i64`, and
     /// [`Error::EmptyName`].
     pub async fn award(&self, player: &str, for_match: &str, points: i64) -> Result<i64, Error> {
-        award::award(&self.services, &self.key, player, for_match, points).await
+        award(&self.services, &self.key, player, for_match, points).await
     }
 
     /// Adds to a player's score, which starts at zero, and returns the sum. Like

@@ -15,6 +15,7 @@
 )]
 
 mod arguments;
+mod awards;
 mod bitmaps;
 mod categories;
 mod client;
@@ -91,6 +92,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     ephemeral::COMMANDS,
     presence_queries::COMMANDS,
     matchmaking::COMMANDS,
+    awards::COMMANDS,
     pubsub::COMMANDS,
     #[cfg(feature = "lua")]
     crate::scripting::COMMANDS,

@@ -6,6 +6,7 @@ use super::arguments::{Lowercase, check_arg_count};
 use super::prelude::*;
 use super::scan::glob_matches;
 use crate::session::Session;
+use crate::status_channels;
 use crate::store::{SHARD_PREFIX, SubscriptionKind};
 use crate::subscriptions::ChannelKind::{self, Channel, Pattern, Shard};
 
@@ -48,6 +49,9 @@ fn subscribe(session: &mut Session, names: Args<'_>, kind: ChannelKind) -> RespR
             .max_arguments
             .max(session.server.settings.limits.max_subscriptions),
     )?;
+    if kind == Channel {
+        status_channels::check_permissions(session, names)?;
+    }
     session.subscriptions.add(kind, names, &mut session.out)?;
     let topics: Vec<Vec<u8>> = names.iter().map(|name| kind.topic(name).into()).collect();
     let server = Arc::clone(&session.server);

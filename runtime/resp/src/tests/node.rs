@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, LocalBoxFuture};
+use futures::stream::BoxStream;
 use headcount::{ClusterPresence, Config, Member, MemberDetails, NodeBuilder, Requests, RespMode};
 use headcount_rpc::client::budget::ClientBudget;
 use serde_json::Value;
 
-use crate::store::{Health, Store};
+use crate::store::{Error, Health, Store};
 use crate::{DiskHealth, Node, ServerHandle, ServerState, Settings};
 
 pub(super) struct TestHost(pub(super) headcount::Node, pub(super) Arc<ServerHandle>);
@@ -94,6 +95,20 @@ impl Node for TestHost {
         _: &'a [String],
     ) -> LocalBoxFuture<'a, Result<Value, String>> {
         Box::pin(async { Err("ERR there is no matchmaking".to_owned()) })
+    }
+
+    fn follow(&self, _: &str, _: &str) -> Result<BoxStream<'static, String>, String> {
+        Err("ERR there is no matchmaking".to_owned())
+    }
+
+    fn award<'a>(
+        &'a self,
+        _: &'a str,
+        _: &'a str,
+        _: &'a str,
+        _: i64,
+    ) -> LocalBoxFuture<'a, Result<i64, Error>> {
+        Box::pin(async { Err(Error::Closed) })
     }
 
     fn health(&self) -> Health {

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use futures::stream::{self, BoxStream};
 use headcount_cluster::executor::timeout;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -100,6 +101,15 @@ impl Matchmaking {
         };
         kind.replicate().await;
         Ok(has_changed.into())
+    }
+
+    /// Like [`follow`](Self::follow), with the replies of the command `status`.
+    #[doc(hidden)]
+    pub fn follow_as_json(&self, player: &str) -> Result<BoxStream<'static, String>, ActorError> {
+        check_name("the kind", &self.kind().display_name())?;
+        let statuses = self.follow(player)?;
+        let texts = stream::unfold(statuses, async |mut it| Some((it.recv_json().await?, it)));
+        Ok(Box::pin(texts))
     }
 
     async fn queue_detached(

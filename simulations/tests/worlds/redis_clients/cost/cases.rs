@@ -61,6 +61,7 @@ pub(super) const CONSTANT: &str = "
     ZSCAN zset 0
     ZADD zset 50 new; ZRANK zset new; ZREM zset new; ZREVRANK zset m1
     ZADD zset GT 7# m60; ZADD zset NX 0.5 new#; ZADD zset INCR 1 m61
+    AWARD zset m67 match# 1
     ZINCRBY zset 1 m62; ZINCRBY zset 0.5 m63; EXPIRE zset 9000#; ZREVRANGE zset 0 9
     MULTI; ZADD zset 7# m64; ZRANGE zset -3 -1; ZREM zset m64; ZRANK zset m65; EXEC
     EVAL redis.call('ZINCRBY','zset',1,'m66')redis.call('ZRANK','zset','m66') 0
