@@ -85,6 +85,8 @@ static class PollTests
         client.Track("players", "ann", "s1");
         client.Subscribe("chat", _ => { });
         client.Serve("arena", "s1", _ => { });
+        client.Matchmaking("arena").Queue(new MatchPool("duel", 2), "ann");
+        client.WatchPresences("players", (_, _) => { });
         test.UntilReply(client, "PRESENCES players", "ann .*");
         // A round may deliver a late event, and lasts long enough for the periodic checks.
         test.Until(() =>

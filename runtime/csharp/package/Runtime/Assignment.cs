@@ -20,8 +20,8 @@ namespace Headcount
             MatchId = (string)fields["matchId"]!;
             Pool = (string)fields["pool"]!;
             IsBackfill = (bool)fields["isBackfill"]!;
-            Teams = ArrayOf<object>(fields["teams"]).Select(ArrayOf<string>).ToArray();
-            Tickets = ArrayOf<Dictionary<string, object?>>(fields["tickets"]).Select(it => new Ticket(it)).ToArray();
+            Teams = Json.ArrayOf<object>(fields["teams"]).Select(Json.ArrayOf<string>).ToArray();
+            Tickets = Json.ArrayOf<Dictionary<string, object?>>(fields["tickets"]).Select(it => new Ticket(it)).ToArray();
             Attributes = (Dictionary<string, object?>)fields["attributes"]!;
         }
 
@@ -56,8 +56,6 @@ namespace Headcount
 
         /// <summary>Returns the tickets to the queue, unless the assignment has been answered.</summary>
         public void Reject(string reason) => offers.Reject(this, reason);
-
-        internal static T[] ArrayOf<T>(object? list) => ((List<object?>)list!).Cast<T>().ToArray();
     }
 
     /// <summary>A party in an <see cref="Assignment"/>.</summary>
@@ -65,7 +63,7 @@ namespace Headcount
     {
         internal Ticket(Dictionary<string, object?> fields)
         {
-            Players = Assignment.ArrayOf<string>(fields["players"]);
+            Players = Json.ArrayOf<string>(fields["players"]);
             Rating = Convert.ToInt32(fields["rating"]);
             Team = Convert.ToInt32(fields["team"]);
             Waited = TimeSpan.FromMilliseconds(Math.Min(Convert.ToDouble(fields["waited"]), int.MaxValue));

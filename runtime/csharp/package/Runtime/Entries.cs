@@ -43,14 +43,7 @@ namespace Headcount
         });
 
         /// <summary>Like <see cref="Remove"/>, but does nothing once the client is disposed.</summary>
-        public void Release(Slot slot)
-        {
-            lock (Gate)
-            {
-                if (!IsClosing)
-                    Remove(slot);
-            }
-        }
+        public void Release(Slot slot) => ChangeUnlessClosing(() => Remove(slot));
 
         public void RemoveKey(string key) => Change(() =>
         {

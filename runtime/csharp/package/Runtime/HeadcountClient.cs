@@ -1,5 +1,6 @@
 #nullable enable
 using System;
+using System.Collections.Concurrent;
 using System.Collections.Generic;
 using System.Diagnostics;
 using System.Linq;
@@ -8,8 +9,8 @@ using System.Threading.Tasks;
 namespace Headcount
 {
     /// <summary>
-    /// A dedicated server's client of a headcount cluster. When its node fails, it restores its presences, entries,
-    /// subscriptions and offers on another.
+    /// A lobby's or dedicated server's client of a headcount cluster. When its node fails, it restores its presences,
+    /// entries, subscriptions, tickets and offers on another.
     /// </summary>
     /// <remarks>
     /// Any thread may call its methods, and only <see cref="Dispose"/> waits for the network. Handlers run and tasks
@@ -23,7 +24,11 @@ namespace Headcount
         private readonly Failover failover;
         private readonly Entries entries;
         private readonly Commands commands;
+        // These wait for other nodes, so a frozen one would delay the reads behind them.
+        private readonly Commands atomicCommands;
         private readonly Subscriptions subscriptions;
+        private readonly Tickets tickets;
+        private readonly ConcurrentDictionary<string, Matchmaking> matchmaking = new();
         private readonly object gate = new();
         private readonly HashSet<(string Kind, string Address)> served = new();
         private volatile Worker[] workers;
@@ -40,7 +45,9 @@ namespace Headcount
             entries = new Entries(failover, events, (topic, player) => (PresenceLost ?? ReportLoss)(topic, player));
             commands = new Commands(failover, events);
             subscriptions = new Subscriptions(failover, events, channel => Subscribed?.Invoke(channel));
-            workers = new Worker[] { entries, commands, subscriptions };
+            atomicCommands = new Commands(failover, events);
+            tickets = new Tickets(failover, events, subscriptions);
+            workers = new Worker[] { entries, commands, atomicCommands, tickets, subscriptions };
         }
 
         /// <summary>Reports every failure, also that of a task. Without a handler, it goes to standard error.</summary>
@@ -81,6 +88,42 @@ namespace Headcount
 
         /// <summary>Ends a presence, unless another server has taken it over.</summary>
         public void Untrack(string topic, string player) => entries.Remove(new Slot(SlotType.Presence, topic, player));
+
+        /// <summary>Returns a topic's presences, sorted by player.</summary>
+        public Task<IReadOnlyList<Presence>> Presences(string topic) => commands.SendIdempotent(Presence.ListOf, "PRESENCES", topic);
+
+        /// <summary>Returns a player's presences in a topic. A player who is offline has none.</summary>
+        public Task<IReadOnlyList<Presence>> PresencesOf(string topic, string player) =>
+            commands.SendIdempotent(Presence.ListOf, "PRESENCEOF", topic, player);
+
+        /// <summary>Returns the number of players in a topic.</summary>
+        public Task<int> CountPlayers(string topic) =>
+            commands.SendIdempotent(reply => (int)reply.Items[0].Integer, "PRESENCECOUNT", topic);
+
+        /// <summary>Watches a topic until the result is disposed. After a failover, it reports what has changed meanwhile.</summary>
+        /// <param name="topic">The topic, of up to about 100,000 presences.</param>
+        /// <param name="onChange">
+        /// Gets a player and all its presences: first for everyone present, then after each change. With none, the
+        /// player has left.
+        /// </param>
+        public IDisposable WatchPresences(string topic, Action<string, IReadOnlyList<Presence>> onChange)
+        {
+            if (onChange == null)
+                throw new ArgumentNullException(nameof(onChange));
+            var roster = new Roster();
+            return subscriptions.Listen($"headcount:presence:{topic}", (message, post) =>
+            {
+                foreach (var (player, presences) in roster.Apply(message.Text!))
+                    post(() => onChange(player, presences));
+            });
+        }
+
+        /// <summary>Returns the queues of a kind of match, which <c>Serve</c> fills.</summary>
+        public Matchmaking Matchmaking(string kind) =>
+            matchmaking.GetOrAdd(kind, _ => new Matchmaking(kind, tickets, commands, atomicCommands, subscriptions, events));
+
+        /// <summary>Returns the leaderboard with this key.</summary>
+        public Leaderboard Leaderboard(string key) => new(commands, atomicCommands, key);
 
         /// <summary>Sets a string that disappears with this client. No other process should write it.</summary>
         public void OwnString(string key, string value) => entries.Set(new Slot(SlotType.String, key), value);
@@ -166,8 +209,8 @@ namespace Headcount
         public Task<Reply> Send(params object[] command) => commands.Send(command);
 
         /// <summary>
-        /// Sends waiting commands, ends running matches and removes this client's entries, for up to five seconds.
-        /// Then it completes all tasks, so call it on the thread that polls.
+        /// Sends waiting commands, cancels tickets, ends running matches and removes this client's entries, for up to
+        /// five seconds. Then it completes all tasks, so call it on the thread that polls.
         /// </summary>
         public void Dispose()
         {

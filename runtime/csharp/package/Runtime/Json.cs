@@ -8,7 +8,7 @@ using System.Text.RegularExpressions;
 
 namespace Headcount
 {
-    /// <summary>The JSON of <c>MATCH</c>. .NET Standard has no reader that works without reflection.</summary>
+    /// <summary>The JSON of <c>MATCH</c> and of presence channels. .NET Standard has no reader that works without reflection.</summary>
     internal sealed class Json
     {
         private const int MaxDepth = 256;
@@ -22,6 +22,9 @@ namespace Headcount
         /// <summary>Reads what a node has written. That is valid, so commas and colons are skipped.</summary>
         public static Dictionary<string, object?> ReadObject(string text) =>
             (Dictionary<string, object?>)new Json(text).ReadValue(0)!;
+
+        /// <summary>Converts a list that has been read. A missing one is empty.</summary>
+        public static T[] ArrayOf<T>(object? list) => ((List<object?>?)list)?.Cast<T>().ToArray() ?? Array.Empty<T>();
 
         private object? ReadValue(int depth)
         {

@@ -44,14 +44,16 @@ namespace Headcount
 
         internal bool NeedsAnotherNode => Code is "TRYAGAIN" or "LOADING";
 
+        // The Redis protocol has no code for this.
+        internal bool IsOutcomeUnknown => IsError && Text!.StartsWith("ERR the outcome is unknown", StringComparison.Ordinal);
+
         internal Reply OrThrow(string command) => IsError ? throw ToException(command) : this;
 
         internal HeadcountException ToException(string command)
         {
-            // The Redis protocol has no code for this.
-            var isUnknown = Text!.StartsWith("ERR the outcome is unknown", StringComparison.Ordinal);
-            var kind = isUnknown ? ErrorKind.OutcomeUnknown : ErrorKind.Refused;
-            return new HeadcountException(kind, $"{command} failed: {Text}", Code);
+            var isTooOld = command is "AWARD" && Text!.StartsWith("ERR unknown", StringComparison.Ordinal);
+            var message = isTooOld ? $"{command} needs release 0.1.6. Upgrade the nodes." : $"{command} failed: {Text}";
+            return new HeadcountException(IsOutcomeUnknown ? ErrorKind.OutcomeUnknown : ErrorKind.Refused, message, Code);
         }
     }
 }

@@ -16,10 +16,13 @@ namespace Headcount
     {
         private const int MaxWaitingMessages = 4096;
 
-        private readonly ConcurrentDictionary<string, Action<Reply>> handlers = new();
+        private readonly ConcurrentDictionary<string, Listener[]> listeners = new();
+        // Those of Subscribe, which allows one for each channel.
+        private readonly Dictionary<string, Listener> handlers = new();
         private readonly HashSet<string> changed = new();
         private readonly SemaphoreSlim room = new(MaxWaitingMessages);
         private readonly Action<string> onSubscribed;
+        private Thread? receiver;
 
         public Subscriptions(Failover failover, EventQueue events, Action<string> onSubscribed)
             : base(failover, events) => this.onSubscribed = onSubscribed;
@@ -27,17 +30,44 @@ namespace Headcount
         public void Add(string channel, Action<Reply> handler) => Change(() =>
         {
             channel = AsReceived(channel);
-            if (!handlers.TryAdd(channel, handler ?? throw new ArgumentNullException(nameof(handler))))
+            if (handler == null)
+                throw new ArgumentNullException(nameof(handler));
+            if (handlers.ContainsKey(channel))
                 throw new InvalidOperationException($"The channel \"{channel}\" has a handler. Unsubscribe first.");
-            changed.Add(channel);
+            handlers[channel] = Listen(channel, (message, post) => post(() => handler(message)), _ => onSubscribed(channel));
         });
 
         public void Remove(string channel) => Change(() =>
         {
-            channel = AsReceived(channel);
-            if (handlers.TryRemove(channel, out _))
-                changed.Add(channel);
+            if (handlers.Remove(AsReceived(channel), out var listener))
+                listener.Dispose();
         });
+
+        /// <param name="channel">The channel, which may have other listeners.</param>
+        /// <param name="receive">Runs on the reading thread, and posts what is to run in a poll.</param>
+        /// <param name="onConfirmed">Runs in a poll, each time that a node has confirmed the subscription.</param>
+        public Listener Listen(string channel, Action<Reply, Action<Action>> receive, Action<Session>? onConfirmed = null)
+        {
+            var listener = new Listener(this, AsReceived(channel), receive, onConfirmed);
+            Change(() =>
+            {
+                listeners[listener.Channel] = ListenersOf(listener.Channel).Append(listener).ToArray();
+                changed.Add(listener.Channel);
+            });
+            return listener;
+        }
+
+        private void Remove(Listener listener) => ChangeUnlessClosing(() =>
+        {
+            var others = Array.FindAll(ListenersOf(listener.Channel), it => it != listener);
+            if (others.Length > 0)
+                listeners[listener.Channel] = others;
+            else if (listeners.TryRemove(listener.Channel, out _))
+                changed.Add(listener.Channel);
+        });
+
+        private Listener[] ListenersOf(string channel) =>
+            listeners.TryGetValue(channel, out var found) ? found : Array.Empty<Listener>();
 
         /// <summary>Half a surrogate pair, as in a truncated name, comes back from the node as U+FFFD.</summary>
         private static string AsReceived(string channel) => Encoding.UTF8.GetString(Resp.ToBytes(channel));
@@ -46,9 +76,12 @@ namespace Headcount
         {
             connection.SetTimeout(Failover.Heartbeat + Options.CommandTimeout);
             var unanswered = new ConcurrentQueue<object[]>();
-            new Thread(() => Receive(connection, unanswered)) { IsBackground = true, Name = "headcount Messages" }.Start();
+            // The last node's messages must not follow the snapshots of this one.
+            receiver?.Join();
+            receiver = new Thread(() => Receive(connection, unanswered)) { IsBackground = true, Name = "headcount Messages" };
+            receiver.Start();
             lock (Gate)
-                changed.UnionWith(handlers.Keys);
+                changed.UnionWith(listeners.Keys);
             while (!IsClosing)
             {
                 var commands = new List<object[]> { new object[] { "PING" } };
@@ -56,9 +89,9 @@ namespace Headcount
                 {
                     foreach (var channel in changed)
                     {
-                        // A new handler needs a new subscription, which for presences begins with a snapshot.
+                        // A new listener needs a new subscription, which for presences begins with a snapshot.
                         commands.Add(new object[] { "UNSUBSCRIBE", channel });
-                        if (handlers.ContainsKey(channel))
+                        if (listeners.ContainsKey(channel))
                             commands.Add(new object[] { "SUBSCRIBE", channel });
                     }
                     changed.Clear();
@@ -86,10 +119,15 @@ namespace Headcount
                     }
                     if (type is "message" or "subscribe")
                     {
-                        var channel = reply.Items[1].Text!;
-                        var message = type == "message" ? reply.Items[2] : null;
                         room.Wait(connection.Session.Ended);
-                        Events.Post(() => Deliver(channel, message));
+                        foreach (var listener in ListenersOf(reply.Items[1].Text!))
+                        {
+                            if (type == "message")
+                                listener.Receive(reply.Items[2]);
+                            else
+                                listener.Confirm(connection.Session);
+                        }
+                        Events.Post(() => room.Release());
                     }
                 }
             }
@@ -100,15 +138,45 @@ namespace Headcount
             }
         }
 
-        private void Deliver(string channel, Reply? message)
+        /// <summary>One use of a channel. Nothing that it has posted runs after it is disposed.</summary>
+        public sealed class Listener : IDisposable
         {
-            room.Release();
-            if (IsClosing || !handlers.TryGetValue(channel, out var handler))
-                return;
-            if (message == null)
-                onSubscribed(channel);
-            else
-                handler(message);
+            private readonly Subscriptions owner;
+            private readonly Action<Reply, Action<Action>> receive;
+            private readonly Action<Session>? onConfirmed;
+            private volatile bool isDisposed;
+
+            public Listener(Subscriptions owner, string channel, Action<Reply, Action<Action>> receive, Action<Session>? onConfirmed) =>
+                (this.owner, Channel, this.receive, this.onConfirmed) = (owner, channel, receive, onConfirmed);
+
+            public string Channel { get; }
+
+            public void Receive(Reply message)
+            {
+                try
+                {
+                    receive(message, Post);
+                }
+                catch (Exception error)
+                {
+                    var text = $"A message on \"{Channel}\" is invalid. Only the nodes may publish there.";
+                    owner.Events.Report(new HeadcountException(ErrorKind.Refused, text, cause: error));
+                }
+            }
+
+            public void Confirm(Session session) => Post(() => onConfirmed?.Invoke(session));
+
+            private void Post(Action action) => owner.Events.Post(() =>
+            {
+                if (!isDisposed && !owner.IsClosing)
+                    action();
+            });
+
+            public void Dispose()
+            {
+                isDisposed = true;
+                owner.Remove(this);
+            }
         }
     }
 }

@@ -35,8 +35,8 @@ namespace Headcount
                 if (!isReported)
                 {
                     events.Report(new HeadcountException(ErrorKind.PollTimeout,
-                        $"Poll was not called for {timeout}, so the client stopped renewing its presences, entries, offers and "
-                        + "matches, and resumes now. If the game was not hung, raise ClientOptions.PollTimeout."));
+                        $"Poll was not called for {timeout}, so the client stopped renewing its presences, entries, tickets, "
+                        + "offers and matches, and resumes now. If the game was not hung, raise ClientOptions.PollTimeout."));
                 }
                 isReported = true;
                 return true;

@@ -65,6 +65,16 @@ namespace Headcount
             }
         }
 
+        /// <summary>Like <see cref="Change"/>, for a change that closing makes unnecessary.</summary>
+        protected void ChangeUnlessClosing(Action change)
+        {
+            lock (Gate)
+            {
+                if (!isClosing)
+                    Change(change);
+            }
+        }
+
         /// <summary>Returns false if a heartbeat has passed without a change.</summary>
         protected bool WaitForChange()
         {
