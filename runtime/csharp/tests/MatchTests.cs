@@ -106,6 +106,43 @@ static class MatchTests
         test.UntilError("has expired");
     }
 
+    public static void AServerMayBlockWhileItLoadsItsMap(Fixture test)
+    {
+        var game = new Game(test, test.Node());
+        var status = game.Queue("ann");
+        var assignment = game.Next();
+        assignment.Extend();
+        Thread.Sleep(TimeSpan.FromSeconds(8));
+        game.Client.Poll();
+        Equal(test.Wait(assignment.Accept())?.Id, (string?)test.Wait(status)["id"]);
+    }
+
+    public static void AServerThatServesOnceGetsBackfillButNoSecondMatch(Fixture test)
+    {
+        var game = new Game(test, test.Node()) { Kind = "once" };
+        var calls = 0;
+        ServerMatch? match = null;
+        game.Client.ServeOnce(game.Kind, "once", async assignment =>
+        {
+            if (++calls == 1)
+                assignment.Reject("it does not count");
+            else
+                match = await assignment.Accept();
+        });
+        test.Wait(game.Queue("ann"));
+        test.Until(() => match != null);
+        test.Wait(match!.RemovePlayer("ann"));
+        match.SetBackfill(true);
+        Equal((string?)test.Wait(game.Queue("bob"))["id"], match.Id);
+
+        var status = game.Queue("cat");
+        test.Wait(match.Finish());
+        test.Wait(Task.Delay(TimeSpan.FromSeconds(2))); // a process takes a while to exit
+        game.Lobby.Serve(game.Kind, "other", assignment => assignment.Accept());
+        Equal((string?)test.Wait(status)["address"], "other");
+        Equal(calls, 3);
+    }
+
     public static void AResultSurvivesAFrozenNode(Fixture test)
     {
         var first = test.Node();

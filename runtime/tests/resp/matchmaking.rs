@@ -49,6 +49,7 @@ fn each_step_of_a_match_works_on_another_connection() {
     });
     assert_eq!(call(&format!("START arena {id}")), 1);
     assert_eq!(call(&format!("REJECT arena {id} late")), 0);
+    assert_eq!(call(&format!("EXTEND arena {id}")), 0);
     until("the ticket is matched", || queue(2)["address"] == "s");
     assert_eq!(
         call("STATUS arena bob")["reservations"],
@@ -121,6 +122,7 @@ fn bad_input_is_refused_with_its_reason() {
         ("STATUS arena ", "player name has 0 bytes"),
         ("STATUS  ann", "kind has 0 bytes"),
         ("END arena unknown [1]", "the result was not stored"),
+        ("EXTEND arena ", "assignment id has 0 bytes"),
         ("END arena ", "match id has 0 bytes"),
         ("OFFER arena {} 1", "address has 0 bytes"),
         (

@@ -6,7 +6,7 @@ using System.Threading.Tasks;
 
 namespace Headcount
 {
-    /// <summary>A proposed match, or a party for a running one. Accept or reject it within five seconds.</summary>
+    /// <summary>A proposed match, or a party for a running one. Accept, reject or extend it within five seconds.</summary>
     public sealed class Assignment
     {
         private readonly Offers offers;
@@ -53,6 +53,12 @@ namespace Headcount
         /// <returns>The match, or null if it is too late or a party has left.</returns>
         public Task<ServerMatch?> Accept(Func<string, string>? reservation = null) => accepted ??=
             offers.Accept(this, reservation == null ? "{}" : Json.Write(Players.ToDictionary(it => it, reservation)));
+
+        /// <summary>
+        /// Allows 90 seconds for the answer, as for loading a map, which may block the game loop. If this process
+        /// dies meanwhile, the players still get another server within five seconds.
+        /// </summary>
+        public void Extend() => offers.Extend(this);
 
         /// <summary>Returns the tickets to the queue, unless the assignment has been answered.</summary>
         public void Reject(string reason) => offers.Reject(this, reason);

@@ -178,9 +178,19 @@ namespace Headcount
         /// </summary>
         public GameServer Serve(
             string kind, string address, Func<Assignment, Task> onAssignment, int capacity = 1,
-            Dictionary<string, object>? attributes = null)
+            Dictionary<string, object>? attributes = null) =>
+            Start(new Offers(failover, events, kind, address, attributes, onAssignment), kind, address, capacity);
+
+        /// <summary>
+        /// Like <c>Serve</c>, for a process that hosts one match and then exits. When that match ends, the capacity
+        /// becomes zero. An assignment that starts no match does not count.
+        /// </summary>
+        public GameServer ServeOnce(
+            string kind, string address, Func<Assignment, Task> onAssignment, Dictionary<string, object>? attributes = null) =>
+            Start(new Offers(failover, events, kind, address, attributes, onAssignment) { ServesOnce = true }, kind, address, 1);
+
+        private GameServer Start(Offers offers, string kind, string address, int capacity)
         {
-            var offers = new Offers(failover, events, kind, address, attributes, onAssignment);
             lock (gate)
             {
                 if (isDisposed)

@@ -16,6 +16,8 @@ namespace Headcount
     {
         private const double OfferSeconds = 0.25;
         private static readonly TimeSpan AnswerTimeout = TimeSpan.FromSeconds(5);
+        private static readonly TimeSpan ExtendedAnswerTimeout = TimeSpan.FromSeconds(90);
+        private static readonly TimeSpan ExtensionInterval = TimeSpan.FromSeconds(1);
 
         private readonly string kind;
         private readonly Dictionary<string, object?> server;
@@ -23,7 +25,7 @@ namespace Headcount
         private readonly Dictionary<string, ServerMatch> matches = new();
         private readonly HashSet<string> backfill = new();
         // They expire only in a poll, so a game that hangs gets no further matches.
-        private readonly Dictionary<Assignment, Stopwatch> unanswered = new();
+        private readonly Dictionary<Assignment, Deadline> unanswered = new();
         private readonly Queue<(object[] Command, Action<Reply> Done, Action<HeadcountException> Fail)> requests = new();
         private int capacity;
 
@@ -36,6 +38,9 @@ namespace Headcount
             // The round trip checks and copies the attributes.
             server = new() { ["address"] = address, ["attributes"] = Json.ReadObject(Json.Write(attributes)) };
         }
+
+        /// <summary>Whether the end of a match sets the capacity to zero.</summary>
+        public bool ServesOnce { get; set; }
 
         public void SetCapacity(int value) =>
             Change(() => capacity = value >= 0 ? value : throw new ArgumentException("A capacity cannot be negative."));
@@ -66,6 +71,15 @@ namespace Headcount
             }
         }
 
+        public void Extend(Assignment assignment)
+        {
+            lock (Gate)
+            {
+                if (unanswered.TryGetValue(assignment, out var deadline))
+                    deadline.NextExtension ??= TimeSpan.Zero;
+            }
+        }
+
         public void Reject(Assignment assignment, string reason)
         {
             lock (Gate)
@@ -88,7 +102,8 @@ namespace Headcount
         {
             lock (Gate)
             {
-                matches.Remove(id);
+                if (matches.Remove(id) && ServesOnce)
+                    capacity = 0;
                 backfill.Remove(id);
                 return result == null ? Request("END", id) : Request("END", id, result);
             }
@@ -124,6 +139,7 @@ namespace Headcount
                 if (isLastRound)
                     return;
                 PauseIfGameHangs();
+                SendExtensions(connection);
                 var reply = Call(connection, "MATCH", "OFFER", kind, Describe(), OfferSeconds);
                 if (reply.IsError)
                 {
@@ -158,6 +174,21 @@ namespace Headcount
             }
         }
 
+        private void SendExtensions(Connection connection)
+        {
+            KeyValuePair<Assignment, Deadline>[] due;
+            lock (Gate)
+                due = unanswered.Where(it => it.Value.NextExtension <= it.Value.Age.Elapsed && !it.Value.HasPassed).ToArray();
+            foreach (var (assignment, deadline) in due)
+            {
+                var reply = Call(connection, "MATCH", "EXTEND", kind, assignment.Id);
+                if (reply.IsError)
+                    Events.Report(reply.ToException("MATCH EXTEND"));
+                lock (Gate)
+                    deadline.NextExtension = reply.IsError ? TimeSpan.MaxValue : deadline.Age.Elapsed + ExtensionInterval;
+            }
+        }
+
         private static Reply Call(Connection connection, params object[] command)
         {
             var reply = connection.Call(command);
@@ -188,7 +219,7 @@ namespace Headcount
                 if (IsClosing || !hasRoom)
                     return false;
                 matches.TryAdd(assignment.MatchId, new ServerMatch(this, assignment.MatchId));
-                unanswered[assignment] = Stopwatch.StartNew();
+                unanswered[assignment] = new Deadline();
                 Events.Post(() => RunHandler(assignment));
                 // Most games answer in their next frame, and the answer would wait behind another offer.
                 if (requests.Count == 0)
@@ -244,15 +275,23 @@ namespace Headcount
         {
             lock (Gate)
             {
-                if (unanswered.Count == 0)
-                    return;
-                foreach (var (assignment, _) in unanswered.Where(it => it.Value.Elapsed > AnswerTimeout).ToArray())
+                while (FindExpired() is Assignment assignment)
                 {
-                    var message = $"The assignment {assignment.Id} has expired. Poll and answer within five seconds.";
+                    var message = $"The assignment {assignment.Id} has expired. Poll and answer within five seconds, or 90 after Extend.";
                     Events.Report(new HeadcountException(ErrorKind.NotSent, message));
                     Reject(assignment, "the server did not answer");
                 }
             }
+        }
+
+        private Assignment? FindExpired()
+        {
+            foreach (var (assignment, deadline) in unanswered)
+            {
+                if (deadline.HasPassed)
+                    return assignment;
+            }
+            return null;
         }
 
         public override void Close()
@@ -275,6 +314,14 @@ namespace Headcount
                 while (requests.TryDequeue(out var request))
                     request.Fail(new HeadcountException(ErrorKind.OutcomeUnknown, message));
             }
+        }
+
+        private sealed class Deadline
+        {
+            public Stopwatch Age { get; } = Stopwatch.StartNew();
+            /// <summary>The age at which to send <c>MATCH EXTEND</c>, or null unless the game has asked for it.</summary>
+            public TimeSpan? NextExtension { get; set; }
+            public bool HasPassed => Age.Elapsed > (NextExtension == null ? AnswerTimeout : ExtendedAnswerTimeout);
         }
     }
 }

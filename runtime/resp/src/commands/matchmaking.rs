@@ -16,7 +16,7 @@ use crate::session::Session;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandSpec] = &[
     standalone("match", -2, Keys::NONE, &[WRITE, BLOCKING], execute)
-        .subcommands("queue status accept cancel stats result offer start reject remove end", "")
+        .subcommands("queue status accept cancel stats result offer extend start reject remove end", "")
         .with(&[ANY_DATABASE])
         .resource(Resource::Name(1))
         .in_console(refuse_offer)
@@ -24,7 +24,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 ];
 
 /// Each subcommand with its arguments. One in brackets is optional.
-const SUBCOMMANDS: [(&str, &str); 11] = [
+const SUBCOMMANDS: [(&str, &str); 12] = [
     ("queue", "kind ticket-id pool-json ticket-json"),
     ("status", "kind player"),
     ("accept", "kind player"),
@@ -32,6 +32,7 @@ const SUBCOMMANDS: [(&str, &str); 11] = [
     ("stats", "kind pool"),
     ("result", "kind match-id"),
     ("offer", "kind server-json timeout"),
+    ("extend", "kind assignment-id"),
     ("start", "kind assignment-id [reservations-json]"),
     ("reject", "kind assignment-id reason"),
     ("remove", "kind match-id player"),

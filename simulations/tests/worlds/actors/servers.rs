@@ -448,6 +448,34 @@ fn is_queued(world: &World, node: &str, player: &str) -> bool {
 }
 
 #[test]
+fn a_server_that_extends_its_assignment_has_up_to_ninety_seconds() {
+    // The seconds of extensions and of silence before the server accepts.
+    for (extended, silent, is_in_time) in
+        [(8, 3, true), (8, 6, false), (88, 0, true), (92, 0, false)]
+    {
+        run(|world| {
+            let party = queue(world, "n0", duel, "ann bob");
+            let server = spawn(world, "n1", async move |node| {
+                let matchmaking = node.matchmaking("arena");
+                let mut server = matchmaking.serve(ServerOptions::new("s")).unwrap();
+                let assignment = server.recv().await.unwrap();
+                let id = [assignment.match_id().to_owned()];
+                for _ in 0..extended {
+                    sleep(secs(1)).await;
+                    matchmaking.execute("extend", &id).await.unwrap();
+                }
+                sleep(secs(silent)).await;
+                assignment.accept().await
+            });
+            world.run_for(secs(extended + silent + 1));
+            let accepted = wait_for_task(world, server);
+            assert_eq!(accepted.is_ok(), is_in_time, "{extended} + {silent}");
+            assert_eq!(party.is_finished(), is_in_time);
+        });
+    }
+}
+
+#[test]
 fn no_server_gets_a_player_twice_when_the_matchmaker_fails() {
     const PLAYERS: usize = 60;
     for seed in seeds(0..5) {

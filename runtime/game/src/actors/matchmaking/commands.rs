@@ -73,6 +73,7 @@ impl Matchmaking {
             ("stats", [pool]) => return Ok(reply(&QueueStats::read(kind, pool))),
             ("result", [id]) => return Ok(self.result(id).as_ref().map(reply).into()),
             ("offer", [server, seconds]) => return Ok(self.offer(server, seconds).await?.into()),
+            ("extend", [assignment]) => return Ok(Proposal::extend(kind, assignment)?.into()),
             ("start", [assignment, reservations @ ..]) => {
                 let reservations = reservations
                     .first()

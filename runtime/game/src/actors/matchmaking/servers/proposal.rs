@@ -29,8 +29,14 @@ use crate::lease::RETRY_BACKOFF;
 /// How long a ticket or a server can ask for the decision again.
 pub(in crate::actors) const PROPOSAL_TTL: Duration = Duration::from_mins(2);
 
-/// How long a server has to accept.
+/// How long a server has to accept, from the delivery or its latest extension.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a server has with extensions. A pending proposal must not expire meanwhile.
+const EXTENDED_ACCEPT_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// A ticket's pointer outlasts its proposal, whose expiry starts again with the decision.
+const POINTER_TTL: Duration = PROPOSAL_TTL.saturating_add(EXTENDED_ACCEPT_TIMEOUT);
 
 /// How long an unread assignment waits for a server that has stopped offering. A Redis client makes
 /// no offer between two commands.
@@ -93,14 +99,14 @@ impl Proposal {
         let stored = || kind.services.store.get(&key);
         let pending = stored();
         for ticket in &group.ids {
-            kind.write_record(&kind.key("proposed", ticket), &self.id, PROPOSAL_TTL)?;
+            kind.write_record(&kind.key("proposed", ticket), &self.id, POINTER_TTL)?;
         }
         kind.replicate().await;
         let delivery = Delivery::start(kind, self.address(), &self.id)?;
         let since = Instant::now();
         let mut backoff = RETRY_BACKOFF;
         while stored() == pending && !group.dissolved.is_cancelled() {
-            if since.elapsed() > ACCEPT_TIMEOUT {
+            if self.is_overdue(kind, since.elapsed()) {
                 return Ok(Failure::TimedOut);
             }
             if since.elapsed() > DELIVERY_TIMEOUT && delivery.is_unclaimed() {
@@ -109,6 +115,25 @@ impl Proposal {
             sleep(backoff.next_span()).await;
         }
         Ok(Failure::PartyLeft)
+    }
+
+    fn is_overdue(&self, kind: &ActorKind, age: Duration) -> bool {
+        let is_extended = || kind.read_record(&kind.key("extended", &self.id)) == Some(true);
+        age > EXTENDED_ACCEPT_TIMEOUT || age > ACCEPT_TIMEOUT && !is_extended()
+    }
+
+    /// Restarts the time that the server has to answer, so that the death of one that is loading a
+    /// map is noticed as soon as any other. Returns whether the assignment is still pending.
+    pub(in crate::actors::matchmaking) fn extend(
+        kind: &ActorKind,
+        id: &str,
+    ) -> Result<bool, ActorError> {
+        check_name("the assignment id", id)?;
+        let is_pending = Self::read(kind, id).is_some_and(|it| it.is_pending());
+        if is_pending {
+            kind.write_record(&kind.key("extended", id), &true, ACCEPT_TIMEOUT)?;
+        }
+        Ok(is_pending)
     }
 
     /// The ticket's proposal, if that is pending or accepted.
