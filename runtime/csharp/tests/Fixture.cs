@@ -29,12 +29,18 @@ sealed class Fixture(string program) : IDisposable
         string[] all = ["RESP_LISTEN=127.0.0.1:0", "CLIENT_GRACE=5m", "DETECTION_TIME=6s", .. settings];
         foreach (var setting in all.Select(it => it.Split('=')))
             start.Environment[$"HEADCOUNT_{setting[0]}"] = setting[1];
-        var process = Process.Start(start)!;
-        processes.Add(process);
+        var process = Start(start);
         var log = process.StandardError.ReadToEndAsync();
         var ready = Wait(process.StandardOutput.ReadLineAsync()) ?? throw new Exception(Wait(log));
         string Address(string prefix) => Regex.Match(ready, prefix + @"(127\.0\.0\.1:\d+)").Groups[1].Value;
         return new Node(process, Address("resp="), Address(""));
+    }
+
+    /// <summary>Starts a process that ends with the test.</summary>
+    public Process Start(ProcessStartInfo start)
+    {
+        processes.Add(Process.Start(start)!);
+        return processes[^1];
     }
 
     /// <summary>A client that leaves no node only because the machine is loaded.</summary>

@@ -119,7 +119,7 @@ static class MatchTests
 
     public static void AServerThatServesOnceGetsBackfillButNoSecondMatch(Fixture test)
     {
-        var game = new Game(test, test.Node()) { Kind = "once" };
+        var game = new Game(test, test.Node()) { Kind = "once", Seats = 2 };
         var calls = 0;
         ServerMatch? match = null;
         game.Client.ServeOnce(game.Kind, "once", async assignment =>
@@ -129,12 +129,13 @@ static class MatchTests
             else
                 match = await assignment.Accept();
         });
-        test.Wait(game.Queue("ann"));
+        test.Wait(Task.WhenAll(game.Queue("ann"), game.Queue("eve")));
         test.Until(() => match != null);
         test.Wait(match!.RemovePlayer("ann"));
         match.SetBackfill(true);
         Equal((string?)test.Wait(game.Queue("bob"))["id"], match.Id);
 
+        _ = game.Queue("dan");
         var status = game.Queue("cat");
         test.Wait(match.Finish());
         test.Wait(Task.Delay(TimeSpan.FromSeconds(2))); // a process takes a while to exit

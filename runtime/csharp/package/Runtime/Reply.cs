@@ -51,7 +51,8 @@ namespace Headcount
 
         internal HeadcountException ToException(string command)
         {
-            var isTooOld = command is "AWARD" or "MATCH EXTEND" && Text!.StartsWith("ERR unknown", StringComparison.Ordinal);
+            var isTooOld = command is "AWARD" or "MATCH EXTEND" or "PRESENCEOF" or "PRESENCECOUNT"
+                && Text!.StartsWith("ERR unknown", StringComparison.Ordinal);
             var message = isTooOld ? $"{command} needs release 0.1.6. Upgrade the nodes." : $"{command} failed: {Text}";
             return new HeadcountException(IsOutcomeUnknown ? ErrorKind.OutcomeUnknown : ErrorKind.Refused, message, Code);
         }
