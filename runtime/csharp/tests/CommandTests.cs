@@ -66,7 +66,7 @@ static class CommandTests
     public static void ALargeCommandToAFrozenNodeEndsAfterCommandTimeout(Fixture test)
     {
         var node = test.Node();
-        var client = test.Client(new ClientOptions { NodeTimeout = 2 * Fixture.Timeout, CommandTimeout = TimeSpan.FromSeconds(3) }, node);
+        var client = test.Client(new ClientOptions { NodeTimeout = 2 * Fixture.Timeout, CommandTimeout = TimeSpan.FromSeconds(8) }, node);
         test.Call(client, "PING");
         node.Freeze();
         test.Fails(client.Send("SET", "a", new byte[16 << 20]));

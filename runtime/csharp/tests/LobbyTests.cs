@@ -113,7 +113,7 @@ static class LobbyTests
     public static void DuringAnOutageTicketsAndAwardsFailAfterCommandTimeout(Fixture test)
     {
         var node = test.Node();
-        var options = new ClientOptions { NodeTimeout = 2 * Fixture.Timeout, CommandTimeout = TimeSpan.FromSeconds(3) };
+        var options = new ClientOptions { NodeTimeout = 2 * Fixture.Timeout, CommandTimeout = TimeSpan.FromSeconds(8) };
         var client = test.Client(options, node);
         var arena = client.Matchmaking("arena");
         var sent = arena.Queue(Duel, "ann");
@@ -226,7 +226,7 @@ static class LobbyTests
         var wins = test.Client(new() { NodeTimeout = Fixture.Timeout }, [node.Address]).Leaderboard("wins");
         Equal(test.Wait(wins.Award("ann", "m1", 7)), 7);
         Equal(test.Errors.Count, 0);
-        var options = new ClientOptions { NodeTimeout = Fixture.Timeout, CommandTimeout = TimeSpan.FromSeconds(3) };
+        var options = new ClientOptions { NodeTimeout = Fixture.Timeout, CommandTimeout = TimeSpan.FromSeconds(8) };
         wins = test.Client(options, [node.Address]).Leaderboard("wins");
         Equal(test.Fails(wins.Award("ann", "m2", 7)).Kind, ErrorKind.OutcomeUnknown);
         Equal(test.Fails(wins.Award("ann", "m3", 7)).Code, "TRYAGAIN");

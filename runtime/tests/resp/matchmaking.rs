@@ -45,7 +45,8 @@ fn each_step_of_a_match_works_on_another_connection() {
             .as_str()
             .unwrap_or("none")
             .to_owned();
-        call(&format!(r#"START arena {id} {{"bob":7}}"#)) == 1
+        call(&format!("EXTEND arena {id}")) == 1
+            && call(&format!(r#"START arena {id} {{"bob":7}}"#)) == 1
     });
     assert_eq!(call(&format!("START arena {id}")), 1);
     assert_eq!(call(&format!("REJECT arena {id} late")), 0);
