@@ -58,7 +58,10 @@ namespace Headcount
             if (hasTrustAnchor && errors == SslPolicyErrors.None && EndsWithRoot(sent))
                 return true;
             if ((errors & ~SslPolicyErrors.RemoteCertificateChainErrors) != 0)
-                throw new IOException($"its certificate must name the host in its address ({errors})");
+            {
+                var advice = IsMono ? ". Mono ignores a certificate's IP addresses, so use a DNS name" : "";
+                throw new IOException($"its certificate must name the host in its address ({errors}){advice}");
+            }
             using var chain = new X509Chain();
             var policy = chain.ChainPolicy;
             policy.RevocationMode = X509RevocationMode.NoCheck;
