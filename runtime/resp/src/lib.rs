@@ -92,6 +92,7 @@ use self::presence_channels::ChannelRegistry;
 use self::primary::rounds::LeaderInbox;
 use self::slowlog::SlowLog;
 use self::sorted_index::SortedIndexes;
+pub use self::status_channels::STATUS_CHANNEL_PREFIX;
 use self::store::{ClusterPresence, Condition, Store};
 use self::watch::WatchedKeys;
 

@@ -11,7 +11,7 @@ use crate::error::RespResult;
 use crate::session::Session;
 
 /// It is followed by `KIND:PLAYER`. In the kind, `%` and `:` are written as `%25` and `%3A`.
-pub(super) const STATUS_CHANNEL_PREFIX: &[u8] = b"headcount:match-status:";
+pub const STATUS_CHANNEL_PREFIX: &[u8] = b"headcount:match-status:";
 
 /// Opens the stream of a status channel. Its first item is the current status.
 pub(super) fn open(server: &ServerState, channel: &[u8]) -> RespResult<BoxStream<'static, String>> {

@@ -1,5 +1,6 @@
-//! `majority` on real processes: the histories of Redis clients are linearizable under kills, pauses
-//! and partitions. Only the simulated tests can also lose what a disk has not synced.
+//! `majority` on real processes: the histories of Redis clients are linearizable under kills, pauses,
+//! partitions, flapping links and starvation. Only the simulated tests can also lose what a disk has
+//! not synced.
 
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
@@ -21,7 +22,7 @@ use crate::namespaces::{Namespace, ip, machines};
 use crate::process::{Node, Plan};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-const FAULT_KINDS: usize = 9;
+const FAULT_KINDS: usize = 11;
 const FAULTS: usize = 4 * FAULT_KINDS;
 
 /// A connection to the Redis port of a machine, through a process in its namespace.
@@ -113,6 +114,22 @@ impl Cluster<'_> {
         self.hosts[to].filter(&format!("ip saddr {} {action}", ip(from)));
     }
 
+    fn flap(&self, index: usize, others: [usize; 2]) {
+        for other in others {
+            self.block(other, index, "drop");
+        }
+        sleep(Duration::from_millis(1500));
+        self.hosts[index].run("nft flush ruleset");
+        sleep(Duration::from_millis(1500));
+    }
+
+    fn starve(&mut self, index: usize) {
+        self.node(index).pause();
+        sleep(Duration::from_millis(450));
+        self.node(index).signal(Signal::CONT);
+        sleep(Duration::from_millis(20));
+    }
+
     /// Applies a fault for some time, and repairs it.
     fn run_fault(&mut self, kind: usize, [first, second, third]: [usize; 3], span: Duration) {
         let blocked: &[(usize, usize)] = match kind {
@@ -147,6 +164,8 @@ impl Cluster<'_> {
                 assert!(self.node(first).exit().success());
                 self.nodes[first] = None;
             }
+            9 => (0..4).for_each(|_| self.flap(first, [second, third])),
+            10 => (0..30).for_each(|_| self.starve(first)),
             _ => {}
         }
         sleep(span);
@@ -197,7 +216,7 @@ fn run(program: OsString) -> Result<usize, String> {
 }
 
 #[test]
-#[ignore = "needs network namespaces, and takes four minutes"]
+#[ignore = "needs network namespaces, and takes seven minutes"]
 fn kills_pauses_and_partitions_keep_one_order() {
     let calls = run(env!("CARGO_BIN_EXE_headcount").into()).unwrap_or_else(|why| panic!("{why}"));
     println!("{calls} calls under {FAULTS} faults are linearizable");

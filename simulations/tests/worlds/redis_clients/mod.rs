@@ -190,6 +190,43 @@ fn with_a_majority_crashes_pauses_partitions_and_power_losses_keep_one_order() {
 }
 
 #[test]
+fn with_a_majority_a_sick_leader_is_replaced_and_one_order_is_kept() {
+    for seed in seeds(0..1) {
+        let configure = |config: &mut Config| {
+            primary_mode(HomeRequires::Majority)(config);
+            config.set_cluster_size(3);
+            config.data_dir = Some("data".into());
+        };
+        let faults = |world: &mut World| {
+            let sick = leader(world).unwrap();
+            match seed % 4 {
+                0 => world.slow_disk(&sick, Duration::from_millis(900)),
+                1 => world.stall_disk(&sick, secs(2), secs(4)),
+                2 => world.flap_link(&sick, secs(2), secs(4)),
+                _ => world.starve(&sick, Duration::from_millis(480), secs(1) / 2),
+            }
+            let mut rng = SmallRng::seed_from_u64(seed);
+            if seed / 4 % 2 == 0 {
+                world.until("another node leads", secs(15), |world| {
+                    leader(world).is_some_and(|it| it != sick)
+                });
+            } else {
+                // The leader's log may lack entries that it has applied.
+                world.run_for(Duration::from_millis(rng.random_range(0..4000)));
+                world.power_off(&sick);
+                world.start(&sick);
+            }
+            random_fault(world, &mut rng, true);
+            world.slow_disk(&sick, Duration::ZERO);
+            world.stall_disk(&sick, Duration::ZERO, secs(1));
+            world.flap_link(&sick, Duration::ZERO, secs(1));
+            world.starve(&sick, Duration::ZERO, secs(1));
+        };
+        run(seed, 3, configure, faults).unwrap_or_else(|why| panic!("{why}"));
+    }
+}
+
+#[test]
 fn the_checker_finds_the_anomalies_of_local_mode() {
     let local_mode = |config: &mut Config| config.resp.listen = Some("127.0.0.1:6379".to_owned());
     let anomaly = run(0, 3, local_mode, |world| world.run_for(secs(2))).unwrap_err();

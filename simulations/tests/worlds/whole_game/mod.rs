@@ -57,10 +57,9 @@ fn a_cancellation_just_after_a_partition_holds() {
     sweep::run(130_129..130_130);
 }
 
-/// A starved leader, a flapping home node, and a leader with a slow disk.
 #[test]
-fn a_sick_node_does_not_stall_the_others() {
-    for seed in [7, 37, 67] {
+fn a_starved_leader_or_a_flapping_home_node_does_not_stall_the_others() {
+    for seed in [7, 127] {
         sweep::run(seed..seed + 1);
     }
 }

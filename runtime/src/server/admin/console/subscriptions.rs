@@ -154,6 +154,13 @@ async fn subscribe(presence: &impl Presence, name: Bytes) -> Result<Events, Erro
             message: "only a cluster node has presence channels; use `watch_presences`".into(),
         });
     }
+    #[cfg(feature = "resp")]
+    if name.starts_with(headcount_resp::STATUS_CHANNEL_PREFIX) {
+        return Err(Error::Backend {
+            backend: "console",
+            message: "only the Redis port has status channels; use MATCH STATUS".into(),
+        });
+    }
     Ok(presence.subscribe(name).await?.boxed())
 }
 
