@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_harness::cut::{DUAL_STACK_NAME, IPV6_ONLY_NAME, MULTI_HOST_NAME, Switch};
+use cluster_harness::cut::{
+    DUAL_STACK_NAME, IPV6_ONLY_NAME, MULTI_HOST_NAME, SLOW_LOOKUP, SLOW_NAME, Switch,
+};
 use cluster_harness::wait::until;
 use headcount_cluster::link::handshake::{GoneNotice, Hello, Intent, Refusal, encode};
 use headcount_cluster::{
@@ -207,6 +209,18 @@ fn a_seed_name_with_several_addresses_is_waited_for() {
 }
 
 /// The name may also have an IPv6 address, on which neither this node nor any other listens.
+#[test]
+fn a_seed_whose_name_resolves_after_the_timeout_is_joined() {
+    run(async {
+        let a = Node::start("a", &[]).await;
+        let mut slow = config("b", &[]);
+        slow.seeds = vec![format!("{SLOW_NAME}:{}", a.addr().port())];
+        assert!(slow.connect_timeout < SLOW_LOOKUP);
+        let (mut b, _) = Node::start_cuttable(slow).await;
+        b.wait_for_link("a").await;
+    });
+}
+
 #[test]
 fn a_dual_stack_name_of_the_node_is_recognised_as_itself() {
     run(async {

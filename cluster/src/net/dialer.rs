@@ -52,17 +52,6 @@ impl DialError {
     }
 }
 
-/// Resolves a seed's name and reports the result to the core.
-pub(crate) async fn resolve(hub: Rc<Hub>, seed: usize, name: String) {
-    let limit = hub.config.connect_timeout;
-    let addrs = match timeout(limit, hub.world.network.resolve(&name)).await {
-        Ok(Ok(addrs)) => Ok(addrs),
-        Ok(Err(error)) => Err(format!("the name was not resolved: {error}")),
-        Err(_) => Err(format!("the name was not resolved within {limit:?}")),
-    };
-    hub.drive(|core, now| core.handle_resolved(now, seed, addrs));
-}
-
 /// Dials a peer, reports the result to the core, and runs the link if one was established.
 pub(crate) async fn dial(hub: Rc<Hub>, number: u64, to: SocketAddr, hello: Box<Hello>) {
     hub.events.drained().await;

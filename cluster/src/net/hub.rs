@@ -22,6 +22,7 @@ use super::client_admission::Admission;
 use super::dialer;
 use super::event_queue::EventSender;
 use super::listener::PendingHandshakes;
+use super::resolver::{self, LateAnswers};
 use crate::clock::ClusterClock;
 use crate::config::ClusterConfig;
 use crate::core::{Core, Output};
@@ -47,6 +48,7 @@ pub(crate) struct Hub {
     pub(crate) gossip_senders: GossipSenders,
     pub(crate) pending: PendingHandshakes,
     pub(crate) admission: Admission,
+    pub(crate) late_answers: LateAnswers,
     started_at: Instant,
     core: RefCell<Core>,
     started: Cell<Option<oneshot::Sender<Result<(), StartError>>>>,
@@ -81,6 +83,7 @@ impl Hub {
             gossip_senders,
             pending: PendingHandshakes::default(),
             admission: Admission::new(),
+            late_answers: LateAnswers::default(),
             started_at: Instant::now(),
             core: RefCell::new(core),
             started: Cell::new(Some(started)),
@@ -122,7 +125,7 @@ impl Hub {
     fn execute(self: &Rc<Self>, output: Output) {
         match output {
             Output::Resolve { seed, name } => {
-                self.spawn(dialer::resolve(Rc::clone(self), seed, name));
+                self.spawn(resolver::resolve(Rc::clone(self), seed, name));
             }
             Output::Dial { number, to, hello } => {
                 self.spawn(dialer::dial(Rc::clone(self), number, to, hello));

@@ -9,6 +9,7 @@ pub(crate) mod dialer;
 pub(crate) mod event_queue;
 pub(crate) mod hub;
 pub(crate) mod listener;
+mod resolver;
 pub(crate) mod session;
 mod tokio;
 #[cfg(windows)]

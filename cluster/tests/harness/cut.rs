@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use headcount_cluster::net::{Datagrams, Listener, Network, Stream, TokioNetwork};
@@ -48,6 +49,12 @@ pub const DUAL_STACK_NAME: &str = "both.invalid";
 
 /// A name that resolves only to that IPv6 address.
 pub const IPV6_ONLY_NAME: &str = "other.invalid";
+
+/// A name that resolves to this host after [`SLOW_LOOKUP`].
+pub const SLOW_NAME: &str = "slow.invalid";
+
+/// How long [`SLOW_NAME`] takes to resolve.
+pub const SLOW_LOOKUP: Duration = Duration::from_millis(700);
 
 /// An address from the range reserved for documentation.
 const UNREACHABLE_V6: SocketAddr = SocketAddr::new(
@@ -97,7 +104,11 @@ impl Network for CutNetwork {
             if host_port.starts_with(IPV6_ONLY_NAME) {
                 return Ok(vec![UNREACHABLE_V6]);
             }
+            if host_port.starts_with(SLOW_NAME) {
+                tokio::time::sleep(SLOW_LOOKUP).await;
+            }
             let local_name = host_port
+                .replace(SLOW_NAME, "127.0.0.1")
                 .replace(MULTI_HOST_NAME, "localhost")
                 .replace(DUAL_STACK_NAME, "localhost");
             let mut addrs = TokioNetwork.resolve(&local_name).await?;
