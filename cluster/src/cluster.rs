@@ -22,7 +22,7 @@ use crate::core::{Core, LeaveOutcome};
 use crate::counters::ClusterStats;
 use crate::error::StartError;
 use crate::event::ClusterEvent;
-use crate::gossip::{FallbackMessage, Gossip, LiveWatch};
+use crate::gossip::{FallbackMessage, Gossip, LiveWatch, StrangerMessage};
 use crate::id::Origin;
 use crate::limits::{MAX_INCARNATIONS, WARN_INCARNATIONS};
 use crate::link::Link;
@@ -103,6 +103,7 @@ impl Cluster {
         let hub = &cluster.hub;
         hub.spawn(forward_tcp_fallback(Rc::clone(hub), receivers.to_links));
         hub.spawn(forward_probes(Rc::clone(hub), receivers.probes));
+        hub.spawn(screen_strangers(Rc::clone(hub), receivers.strangers));
         let pumping = Rc::clone(hub);
         hub.spawn(async move { pumping.events.pump().await });
         hub.spawn(listener::run(Rc::clone(hub), listener));
@@ -314,6 +315,26 @@ async fn forward_tcp_fallback(hub: Rc<Hub>, mut fallback: mpsc::Receiver<Fallbac
 async fn forward_probes(hub: Rc<Hub>, mut probes: mpsc::Receiver<(SocketAddr, Probe)>) {
     while let Some((from, probe)) = probes.recv().await {
         hub.drive(|core, _| core.handle_probe(from, probe));
+    }
+}
+
+/// Lets the core decide about the datagrams of unknown nodes until the node stops.
+async fn screen_strangers(
+    hub: Rc<Hub>,
+    mut messages: mpsc::Receiver<(SocketAddr, StrangerMessage)>,
+) {
+    while let Some((from, message)) = messages.recv().await {
+        let Some(gossip) = hub.gossip() else { continue };
+        match message {
+            StrangerMessage::Refusal => hub.drive(Core::handle_gossip_refused),
+            StrangerMessage::Gossip { listed, message } => {
+                if hub.drive(|core, _| core.accepts_gossip(from, &listed)) {
+                    gossip.accept(from, message);
+                } else {
+                    gossip.refuse(from).await;
+                }
+            }
+        }
     }
 }
 

@@ -73,6 +73,9 @@ const MAX_FALLBACK_MESSAGES: usize = 256;
 /// The capacity of the queue of received liveness probes. Excess probes are dropped.
 const MAX_QUEUED_PROBES: usize = 1_024;
 
+/// The capacity of the queue of strangers' datagrams. Excess ones are dropped.
+const MAX_STRANGER_MESSAGES: usize = 256;
+
 /// The channels on which the gossip socket passes on what is not for chitchat.
 #[derive(Debug, Clone)]
 pub(crate) struct GossipSenders {
@@ -80,12 +83,32 @@ pub(crate) struct GossipSenders {
     to_links: mpsc::Sender<FallbackMessage>,
     /// Received liveness probes, with their source addresses.
     probes: mpsc::Sender<(SocketAddr, Probe)>,
+    /// Datagrams about which the core must decide, with their source addresses.
+    strangers: mpsc::Sender<(SocketAddr, StrangerMessage)>,
 }
 
 /// The receiving ends of [`GossipSenders`].
 pub(crate) struct GossipReceivers {
     pub(crate) to_links: mpsc::Receiver<FallbackMessage>,
     pub(crate) probes: mpsc::Receiver<(SocketAddr, Probe)>,
+    pub(crate) strangers: mpsc::Receiver<(SocketAddr, StrangerMessage)>,
+}
+
+/// A datagram from a node that may belong to a separate cluster with the same name.
+#[derive(Debug)]
+pub(crate) enum StrangerMessage {
+    /// Gossip that lists only incarnations which chitchat has not seen.
+    Gossip { listed: Vec<Member>, message: Bytes },
+    /// The sender has refused this node's gossip for that reason.
+    Refusal,
+}
+
+/// A gossip message that the socket receives from this node instead of from the network.
+#[derive(Debug)]
+struct DeliveredMessage {
+    from: SocketAddr,
+    message: Bytes,
+    is_from_link: bool,
 }
 
 /// A gossip message that is carried over a link (the TCP fallback).
@@ -102,7 +125,7 @@ pub(crate) struct FallbackMessage {
 pub(crate) struct Gossip {
     handle: ChitchatHandle,
     datagrams: Arc<dyn Datagrams>,
-    from_links: mpsc::Sender<FallbackMessage>,
+    delivered: mpsc::Sender<DeliveredMessage>,
     known: Arc<KnownIds>,
 }
 
@@ -114,7 +137,7 @@ impl Gossip {
         counters: Arc<DatagramCounters>,
         senders: GossipSenders,
     ) -> anyhow::Result<Self> {
-        let (from_links, fallback) =
+        let (delivered, receiver) =
             mpsc::channel(Knob::FallbackMessages.cap(MAX_FALLBACK_MESSAGES));
         let known = Arc::new(KnownIds::default());
         let transport = GossipTransport {
@@ -124,7 +147,7 @@ impl Gossip {
             known: Arc::clone(&known),
             cluster: cluster_id(config).into(),
             senders,
-            from_links: Arc::new(Mutex::new(Some(fallback))),
+            delivered: Arc::new(Mutex::new(Some(receiver))),
         };
         let mut keys = vec![
             (BROKEN_KEY.to_owned(), String::new()),
@@ -135,7 +158,7 @@ impl Gossip {
         Ok(Self {
             handle,
             datagrams,
-            from_links,
+            delivered,
             known,
         })
     }
@@ -144,13 +167,16 @@ impl Gossip {
     pub(crate) fn channels() -> (GossipSenders, GossipReceivers) {
         let to_links = mpsc::channel(Knob::FallbackMessages.cap(MAX_FALLBACK_MESSAGES));
         let probes = mpsc::channel(MAX_QUEUED_PROBES);
+        let strangers = mpsc::channel(MAX_STRANGER_MESSAGES);
         let senders = GossipSenders {
             to_links: to_links.0,
             probes: probes.0,
+            strangers: strangers.0,
         };
         let receivers = GossipReceivers {
             to_links: to_links.1,
             probes: probes.1,
+            strangers: strangers.1,
         };
         (senders, receivers)
     }
@@ -162,11 +188,26 @@ impl Gossip {
 
     /// Delivers a gossip message that arrived over a link.
     pub(crate) fn deliver_from_link(&self, peer_addr: SocketAddr, message: Bytes) {
+        self.deliver(peer_addr, message, true);
+    }
+
+    /// Delivers a [`StrangerMessage::Gossip`] that the core has accepted.
+    pub(crate) fn accept(&self, from: SocketAddr, message: Bytes) {
+        self.deliver(from, message, false);
+    }
+
+    /// Answers a [`StrangerMessage::Gossip`] that the core has not accepted.
+    pub(crate) async fn refuse(&self, from: SocketAddr) {
+        let refusal = ChitchatMessage::BadCluster.serialize_to_vec();
+        let _ = self.datagrams.send_to(&refusal, from).await;
+    }
+
+    fn deliver(&self, from: SocketAddr, message: Bytes, is_from_link: bool) {
         // Gossip retransmits lost state.
-        let _ = self.from_links.try_send(FallbackMessage {
-            peer_addr,
+        let _ = self.delivered.try_send(DeliveredMessage {
+            from,
             message,
-            is_udp_blocked: false,
+            is_from_link,
         });
     }
 
@@ -390,6 +431,11 @@ impl KnownIds {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = ids;
     }
 
+    fn contains_any(&self, ids: &[&[u8]]) -> bool {
+        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        ids.iter().any(|id| known.contains(&xxh3_64(id)))
+    }
+
     /// Adds all of a datagram's ids, or none if they would exceed the limit.
     fn admit(&self, ids: &[&[u8]]) -> bool {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -413,14 +459,14 @@ struct GossipTransport {
     cluster: Arc<str>,
     senders: GossipSenders,
     /// Taken by the only socket that is opened.
-    from_links: Arc<Mutex<Option<mpsc::Receiver<FallbackMessage>>>>,
+    delivered: Arc<Mutex<Option<mpsc::Receiver<DeliveredMessage>>>>,
 }
 
 #[async_trait]
 impl Transport for GossipTransport {
     async fn open(&self, _listen: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let from_links = self
-            .from_links
+        let delivered = self
+            .delivered
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
@@ -428,7 +474,7 @@ impl Transport for GossipTransport {
             transport: self.clone(),
             outgoing: Vec::new(),
             incoming: vec![0; MAX_DATAGRAM_BYTES + 1],
-            from_links: from_links.context("gossip has one socket")?,
+            delivered: delivered.context("gossip has one socket")?,
             fallback: TcpFallback::default(),
             opened_at: Instant::now(),
             reply_over_link: false,
@@ -440,7 +486,7 @@ struct GossipSocket {
     transport: GossipTransport,
     outgoing: Vec<u8>,
     incoming: Vec<u8>,
-    from_links: mpsc::Receiver<FallbackMessage>,
+    delivered: mpsc::Receiver<DeliveredMessage>,
     fallback: TcpFallback,
     opened_at: Instant,
     /// Whether the last message arrived over a link. chitchat replies to each message before it
@@ -466,16 +512,22 @@ impl GossipSocket {
         loop {
             let (length, from) = tokio::select! {
                 biased;
-                Some(FallbackMessage { peer_addr, message, .. }) = self.from_links.recv() => {
-                    self.reply_over_link = true;
-                    self.fallback.record_link_message(peer_addr, self.opened_at.elapsed());
-                    return Ok((peer_addr, self.transport.parse(&message)));
+                Some(DeliveredMessage { from, message, is_from_link }) = self.delivered.recv() => {
+                    self.reply_over_link = is_from_link;
+                    if is_from_link {
+                        self.fallback.record_link_message(from, self.opened_at.elapsed());
+                    }
+                    return Ok((from, self.transport.parse(&message)));
                 }
                 received = self.transport.datagrams.recv_from(&mut self.incoming) => received?,
             };
             let datagram = self.incoming.get(..length).unwrap_or_default();
             if let Some(probe) = Probe::parse(datagram) {
                 let _ = self.transport.senders.probes.try_send((from, probe));
+                continue;
+            }
+            if let Some(message) = self.transport.parse_stranger(datagram) {
+                let _ = self.transport.senders.strangers.try_send((from, message));
                 continue;
             }
             self.reply_over_link = false;
@@ -572,7 +624,24 @@ impl Socket for GossipSocket {
 }
 
 impl GossipTransport {
-    fn parse(&self, bytes: &[u8]) -> Result<ChitchatMessage, &'static str> {
+    /// Returns `None` for garbage, and for gossip that is known to be this cluster's.
+    fn parse_stranger(&self, bytes: &[u8]) -> Option<StrangerMessage> {
+        if bytes == ChitchatMessage::BadCluster.serialize_to_vec() {
+            return Some(StrangerMessage::Refusal);
+        }
+        let ids = digest_ids(bytes)?;
+        if ids.is_empty() || self.known.contains_any(&ids) {
+            return None;
+        }
+        self.decode(bytes).ok()?;
+        let parse_id = |mut id| parse_member(&ChitchatId::deserialize(&mut id).ok()?);
+        Some(StrangerMessage::Gossip {
+            listed: ids.into_iter().filter_map(parse_id).collect(),
+            message: Bytes::copy_from_slice(bytes),
+        })
+    }
+
+    fn decode(&self, bytes: &[u8]) -> Result<ChitchatMessage, &'static str> {
         if bytes.len() > MAX_DATAGRAM_BYTES {
             return Err("it is too long");
         }
@@ -586,6 +655,12 @@ impl GossipTransport {
             | ChitchatMessage::SynAck { .. }
             | ChitchatMessage::Ack { .. } => {}
         }
+        Ok(message)
+    }
+
+    /// Decodes a message, and records its incarnations as known.
+    fn parse(&self, bytes: &[u8]) -> Result<ChitchatMessage, &'static str> {
+        let message = self.decode(bytes)?;
         let ids = digest_ids(bytes).ok_or("its digest is malformed")?;
         if !self.known.admit(&ids) {
             if !self.counters.overflow_logged.swap(true, Ordering::Relaxed) {
@@ -602,7 +677,7 @@ impl GossipTransport {
     }
 }
 
-/// Extracts the encoded ids from the digest of a message that chitchat has parsed. chitchat's fields are
+/// Extracts the encoded ids from the digest of a message. chitchat's fields are
 /// private, so this reads the bytes: magic (2), version (1), type (1; types 0 and 1 carry a
 /// digest), count (2), then the entries. An id is the length of a name (2), the name, a generation
 /// (8), an IP version (1), an address (4 or 16) and a port (2).
@@ -695,7 +770,7 @@ mod tests {
             known: Arc::default(),
             cluster: "demo".into(),
             senders: Gossip::channels().0,
-            from_links: Arc::default(),
+            delivered: Arc::default(),
         }
     }
 
@@ -726,9 +801,10 @@ mod tests {
         ] {
             let transport = GossipTransport {
                 datagrams: Arc::new(FailingDatagrams(Mutex::new(vec![error; 100]))),
-                from_links: Arc::new(Mutex::new(Some(mpsc::channel(1).1))),
+                delivered: Arc::new(Mutex::new(Some(mpsc::channel(1).1))),
                 ..transport()
             };
+            transport.parse(&syn("demo", (0..1).map(id))).unwrap();
             let mut socket = transport.open(([127, 0, 0, 1], 1).into()).await.unwrap();
             let start = Instant::now();
             socket.recv().await.unwrap();
@@ -778,6 +854,7 @@ mod tests {
             bytes.extend([0, kind]);
             bytes.extend(&body);
             let transport = transport();
+            let _ = transport.parse_stranger(&bytes);
             let _ = transport.parse(&bytes);
             let _ = transport.parse(&body);
         }

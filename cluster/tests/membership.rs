@@ -6,6 +6,7 @@
 mod node;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -691,4 +692,96 @@ fn a_timed_out_node_rejoins_with_a_new_incarnation_when_its_peer_dials() {
 #[test]
 fn a_timed_out_node_rejoins_with_a_new_incarnation_when_it_dials() {
     run(outlast_grace("b", "a"));
+}
+
+/// Starts a node at an address, once the node that had it has released it.
+async fn start_at(addr: SocketAddr, name: &str, seeds: &[SocketAddr]) -> Node {
+    let mut config = config(name, seeds);
+    (config.listen, config.advertise) = (addr, addr);
+    let mut node = None;
+    until("the address is free", async || {
+        node = Node::start_with(config.clone()).await.ok();
+        node.is_some()
+    })
+    .await;
+    node.unwrap()
+}
+
+#[test]
+fn a_copy_of_the_cluster_stays_separate_when_its_node_gets_a_freed_address() {
+    for (name, is_graceful) in [("b", false), ("b", true), ("c", false)] {
+        run(async {
+            let (mut live, copy) = (Node::start("a", &[]).await, Node::start("a", &[]).await);
+            let freed = dead_addr();
+            let mut lost = start_at(freed, "b", &[live.addr()]).await;
+            tokio::join!(live.wait_for_link("b"), lost.wait_for_link("a"));
+            let is_listed = async || live.cluster.stats().known_incarnations == 2;
+            until("gossip lists b", is_listed).await;
+            let former = lost.cluster.me();
+            if is_graceful {
+                lost.cluster.leave(NEVER).await;
+            } else {
+                drop(lost);
+            }
+            let mut stranger = start_at(freed, name, &[copy.addr()]).await;
+            stranger.wait_for_link("a").await;
+            let sent = || live.cluster.stats().datagrams_out;
+            let before = sent();
+            until("a gossips with the address", async || sent() > before + 10).await;
+            assert!(live.cluster.members().iter().all(|it| it.0 == former));
+            let members = stranger.cluster.members();
+            assert!(members.iter().map(|it| &it.0).eq([&copy.cluster.me()]));
+            assert_eq!(copy.cluster.stats().known_incarnations, 2);
+        });
+    }
+}
+
+/// No seed probe connects the two nodes.
+#[test]
+fn a_restarted_node_is_found_although_its_seeds_are_dead_or_it_has_none() {
+    for has_seeds in [false, true] {
+        run(async {
+            let seed = Node::start("seed", &[]).await;
+            let (seeds, addr) = ([seed.addr()], dead_addr());
+            let mut a = Node::start("a", &seeds).await;
+            let mut b = start_at(addr, "b", &seeds).await;
+            tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
+            seed.cluster.leave(NEVER).await;
+            b.cluster.leave(NEVER).await;
+            let mut b = start_at(addr, "b", if has_seeds { &seeds } else { &[] }).await;
+            b.wait_for_link("a").await;
+        });
+    }
+}
+
+#[test]
+fn a_timed_out_node_rejoins_although_the_seed_is_dead() {
+    run(async {
+        let seed = Node::start("seed", &[]).await;
+        let mut a = Node::start("a", &[seed.addr()]).await;
+        let mut b = Node::start("b", &[seed.addr()]).await;
+        tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
+        seed.cluster.leave(NEVER).await;
+        let old = b.cluster.me();
+        a.cluster.declare_gone(old.origin(), GoneReason::GraceOver);
+        while a.wait_for_link("b").await.0 == old {}
+    });
+}
+
+#[test]
+fn the_older_of_two_nodes_with_one_name_stops_when_only_it_reaches_the_other_cluster() {
+    run(async {
+        let later = dead_addr();
+        let (mut first, switch) = Node::start_cuttable(config("b", &[later])).await;
+        let mut x = Node::start("x", &[first.addr()]).await;
+        tokio::join!(x.wait_for_link("b"), first.wait_for_link("x"));
+        // Within one tick of the clock, chance would decide which of the two is the older.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        let newer = Node::start("b", &[]).await;
+        switch.cut();
+        let mut y = start_at(later, "y", &[newer.addr()]).await;
+        y.wait_for_link("b").await;
+        switch.heal();
+        until("the older stops", async || is_superseded(&mut first)).await;
+    });
 }

@@ -4,8 +4,12 @@
 #   docker build --tag headcount:0.1.6 .
 #   kubectl create secret generic headcount --from-literal=keys="$(headcount keygen)" \
 #     --from-literal=http-token="$(headcount keygen)" --from-literal=resp-password="$(headcount keygen)" \
-#     --from-literal=users.acl="$(sed "s|local-game-password|$(headcount keygen)|" examples/deploy/users.acl)"
+#     --from-literal=users.acl="$(sed "s|local-game-password|$(headcount keygen)|" examples/deploy/users.acl)" \
+#     && kubectl create configmap headcount --from-literal=cluster="$(kubectl get secret headcount -o jsonpath='{.metadata.namespace}')"
 #   kubectl apply -f examples/deploy/kubernetes.yaml
+#
+# The ConfigMap names a new cluster after its namespace. Never add it to a deployment that has already run, or change it
+# there. In a copy of a namespace, create it anew.
 #
 # Without a local CLI, `docker run --rm headcount:0.1.6 keygen` makes the secrets. prometheus.yaml has the scrape settings.
 apiVersion: v1
@@ -87,6 +91,9 @@ spec:
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
             - name: HEADCOUNT_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            # Without the ConfigMap, the name is "headcount".
+            - name: HEADCOUNT_CLUSTER
+              valueFrom: { configMapKeyRef: { name: headcount, key: cluster, optional: true } }
             # Empty unless Kubernetes copies the node's topology labels to its pods.
             - name: HEADCOUNT_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
@@ -194,6 +201,8 @@ spec:
                 capabilities: { drop: [ALL] }
               # The command joins the cluster as a temporary node, so these are the same as above.
               env:
+                - name: HEADCOUNT_CLUSTER
+                  valueFrom: { configMapKeyRef: { name: headcount, key: cluster, optional: true } }
                 - { name: HEADCOUNT_CLUSTER_SIZE, value: "3" }
                 - { name: HEADCOUNT_SEEDS, value: "headcount:7946" }
                 - { name: HEADCOUNT_KEYS_FILE, value: /etc/headcount/keys }

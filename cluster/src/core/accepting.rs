@@ -4,7 +4,9 @@ use tracing::info;
 
 use super::{Core, Phase};
 use crate::limits::MAX_INCARNATIONS;
-use crate::link::handshake::{DialerInfo, GoneNotice, Hello, HelloReply, Refusal, check_hello};
+use crate::link::handshake::{
+    DialerInfo, GoneNotice, Hello, HelloReply, Intent, Refusal, check_hello,
+};
 use crate::member::{Member, MemberState};
 
 impl Core {
@@ -16,6 +18,10 @@ impl Core {
         let notice = hello
             .notice
             .filter(|notice| notice.incarnation == me.incarnation);
+        if notice.is_some() {
+            // Only a node of this cluster can name this incarnation.
+            self.introductions.introduce(hello.member.origin());
+        }
         let decision = match (self.check_dialer(hello), notice) {
             // Honor a notice from a node of this cluster even if the sender is itself Gone or
             // stale.
@@ -33,10 +39,15 @@ impl Core {
             (decision, _) => decision,
         };
         match decision {
-            Ok(()) => HelloReply::Accepted {
-                member: me,
-                version,
-            },
+            Ok(()) => {
+                if is_seed_probe(hello) {
+                    self.introductions.introduce(hello.member.origin());
+                }
+                HelloReply::Accepted {
+                    member: me,
+                    version,
+                }
+            }
             Err(refusal) => {
                 self.record_refusal(
                     &format!("{} at {}", hello.member.node, hello.member.addr),
@@ -75,6 +86,12 @@ impl Core {
             is_ready: self.phase == Phase::Running && !self.has_just_dialed(dialer),
         };
         match check_hello(&self.me, &self.config, hello, &known) {
+            // This node's members say nothing about a stranger's name or incarnation.
+            Ok(()) | Err(Refusal::NameInUse { .. } | Refusal::StaleIncarnation { .. })
+                if !is_seed_probe(hello) && !self.accepts_dialer(hello) =>
+            {
+                Err(Refusal::Unready)
+            }
             // A starting process has no claim to its name yet: the dialer may be the live node that
             // holds it.
             Err(Refusal::NameInUse { .. })
@@ -85,4 +102,9 @@ impl Core {
             decision => decision,
         }
     }
+}
+
+/// A crash check has the same intent, but expects a certain node.
+fn is_seed_probe(hello: &Hello) -> bool {
+    hello.intent == Intent::Join && hello.expected.is_none()
 }

@@ -125,6 +125,7 @@ impl Core {
         if probe.to != self.me.origin() {
             return;
         }
+        self.introductions.introduce(probe.from);
         self.crash_detection.cancel(probe.from);
         if !probe.is_reply {
             let reply = Probe {

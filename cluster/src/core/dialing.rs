@@ -220,6 +220,14 @@ impl Core {
                     dialer.found_instead = Some(actual.clone());
                 }
                 self.handle_refusal(node, identity, &refusal);
+                // A restarted seed refuses a link like this, and without UDP nothing else.
+                let has_lost_link =
+                    |(member, _): (&Member, _)| self.lost_links.contains(&member.origin());
+                if refusal == Refusal::Unready
+                    && self.membership.member(node).is_some_and(has_lost_link)
+                {
+                    self.probe_early();
+                }
                 refusal.to_string()
             }
             DialResult::PortClosed(reason) | DialResult::Unreachable(reason) => reason,

@@ -348,6 +348,13 @@ impl Membership {
         present.max(self.fence.highest(node))
     }
 
+    /// Whether a member, or an incarnation that is remembered as Gone, has this name and address.
+    pub fn has_seen_at(&self, node: &NodeId, addr: SocketAddr) -> bool {
+        let present = self.members.get(node).map(|entry| &entry.member);
+        let mut seen = present.into_iter().chain(self.fence.of_node(node));
+        seen.any(|member| member.addr == addr)
+    }
+
     /// Whether an origin is known to be Gone.
     pub fn is_gone(&self, origin: Origin) -> bool {
         self.fence.contains(origin)
@@ -541,10 +548,12 @@ impl Fence {
     }
 
     fn highest(&self, node: &NodeId) -> Option<Incarnation> {
+        self.of_node(node).map(|member| member.incarnation).max()
+    }
+
+    fn of_node(&self, node: &NodeId) -> impl Iterator<Item = &Member> {
         let seen = self.order.iter().filter_map(|(_, member)| member.as_ref());
-        seen.filter(|member| member.node == *node)
-            .map(|member| member.incarnation)
-            .max()
+        seen.filter(move |member| member.node == *node)
     }
 }
 

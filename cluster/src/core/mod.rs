@@ -13,7 +13,7 @@
 //!
 //! # Layout
 //! - [`membership`]: Up, Down and Gone
-//! - `seeds`: joining through seeds
+//! - `seeds`: joining through seeds; `introductions`: which nodes belong to this cluster
 //! - `dialing`: outbound connections, and which node of a pair dials; `accepting`: inbound
 //!   handshakes
 //! - `links`: link registration, heartbeats and closing
@@ -29,6 +29,7 @@ mod accepting;
 mod clock_sync;
 mod crash_detection;
 mod dialing;
+mod introductions;
 mod leave;
 mod links;
 mod log;
@@ -52,6 +53,7 @@ use self::clock_sync::ClockSync;
 use self::crash_detection::CrashDetection;
 pub use self::dialing::DialResult;
 use self::dialing::{Dialer, PendingDial};
+use self::introductions::Introductions;
 pub use self::leave::LeaveOutcome;
 use self::leave::LeaveState;
 use self::links::ActiveLink;
@@ -168,6 +170,7 @@ pub struct Core {
     /// Incarnations with a Gone notice in progress.
     notices: BTreeSet<Origin>,
     seeds: Seeds,
+    introductions: Introductions,
     /// This node must take an incarnation above this one.
     reincarnate_above: Option<Incarnation>,
     reincarnated_at: Option<Duration>,
@@ -210,6 +213,7 @@ impl Core {
             dialers: BTreeMap::new(),
             notices: BTreeSet::new(),
             seeds: Seeds::new(&config.seeds),
+            introductions: Introductions::default(),
             reincarnate_above: None,
             reincarnated_at: None,
             is_superseded: false,
@@ -343,6 +347,7 @@ impl Core {
     pub fn handle_heartbeats(&mut self, now: Duration, heartbeats: &[(Origin, u64)]) {
         self.now = self.now.max(now);
         self.record_heartbeats(heartbeats);
+        self.introductions.handle_round(heartbeats);
         self.membership.handle_heartbeats(self.now, heartbeats);
         self.process_membership_events();
     }

@@ -85,6 +85,7 @@ impl Core {
         for node in linked {
             self.drop_link(&node, "this node is switching to a new incarnation");
         }
+        self.introductions.introduce(self.me.origin());
         self.me.incarnation = self.me.incarnation.above(above, self.rng.random());
         self.is_superseded = false;
         self.membership.handle_restart(self.now, self.me.clone());

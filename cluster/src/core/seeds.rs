@@ -21,15 +21,20 @@ use super::{Core, Output, Phase, Timer};
 use crate::backoff::Backoff;
 use crate::error::StartError;
 use crate::event::ClusterEvent;
-use crate::id::{Incarnation, NodeId};
+use crate::id::{Incarnation, NodeId, Origin};
 use crate::limits::MAX_ADDRS_PER_SEED;
 use crate::link::handshake::Refusal;
 use crate::member::{Member, MemberState};
 use crate::ports;
+use crate::probe::Probe;
 use crate::timing::{DISCOVERY_ROUNDS, MAX_PROBE_DELAY, MIN_PROBE_DELAY};
 
 /// The longest delay between probe rounds during startup.
 const START_PROBE_MAX: Duration = Duration::from_secs(1);
+
+/// The fewest gossip rounds between two early rounds of probes. Several fit into
+/// [`DISCOVERY_ROUNDS`].
+const EARLY_PROBE_ROUNDS: u32 = 3;
 
 /// The configured seeds and their probe results.
 #[derive(Debug)]
@@ -48,6 +53,8 @@ pub(super) struct Seeds {
     mismatches: u64,
     /// Whether the `Alone` event may still be emitted.
     may_be_alone: bool,
+    /// No early round of probes starts before this time.
+    next_early_probe: Duration,
 }
 
 #[derive(Debug)]
@@ -98,6 +105,7 @@ impl Seeds {
             was_reached: false,
             mismatches: 0,
             may_be_alone: false,
+            next_early_probe: Duration::ZERO,
         }
     }
 
@@ -169,13 +177,50 @@ impl Core {
             .collect()
     }
 
-    /// Probes the seeds that are not members.
+    /// Whether only other nodes can find this one: it has no members, and either it has no seeds,
+    /// or they have had time to start and none has answered.
+    pub(super) fn has_no_way_to_join(&self) -> bool {
+        let seeds = &self.seeds;
+        let are_seeds_dead = seeds.other_count() > 0
+            && !seeds.was_reached
+            && self.since_start() >= self.config.join_timeout / 2;
+        self.members().next().is_none() && (seeds.all.is_empty() || are_seeds_dead)
+    }
+
+    /// Handles a node's refusal of this node's gossip, because it knows none of the incarnations.
+    pub fn handle_gossip_refused(&mut self, now: Duration) {
+        self.now = self.now.max(now);
+        self.probe_early();
+    }
+
+    /// Probes the seeds to which there is no link, without waiting for the next round. One of them
+    /// may have restarted, and must be introduced to this node before it starts a cluster of its
+    /// own.
+    pub(super) fn probe_early(&mut self) {
+        if self.phase != Phase::Running
+            || self.seeds.all.is_empty()
+            || self.seeds.pending > 0
+            || self.now < self.seeds.next_early_probe
+        {
+            return;
+        }
+        self.seeds.next_early_probe = self.now + self.config.gossip_interval * EARLY_PROBE_ROUNDS;
+        self.timers.retain(|(_, timer)| *timer != Timer::Probe);
+        self.probe_seeds(Self::has_link_with);
+    }
+
+    /// Probes the seeds that are not members. A seed whose node was replaced counts as missing, so
+    /// that gossip stops contacting its former address.
     pub(super) fn probe_missing(&mut self) {
+        self.probe_seeds(|core, member| core.membership.state(member) == Some(MemberState::Up));
+    }
+
+    fn probe_seeds(&mut self, is_present: fn(&Self, &Member) -> bool) {
         let is_missing = |seed: &Seed| match &seed.outcome {
             Some(ProbeOutcome::Accepted(members)) => {
                 seed.is_range()
                     || self.is_below_expected_size()
-                    || !members.iter().all(|member| self.is_up(&member.node))
+                    || !members.iter().all(|member| is_present(self, member))
             }
             Some(
                 ProbeOutcome::Refused(_)
@@ -543,6 +588,13 @@ impl Core {
                         addr,
                     });
                 } else {
+                    // Naming its incarnation introduces this node there.
+                    let probe = Probe {
+                        from: self.me.origin(),
+                        to: Origin::of(&self.me.node, incarnation),
+                        is_reply: false,
+                    };
+                    self.outputs.push_back(Output::SendProbe(addr, probe));
                     self.outputs.push_back(Output::GossipWith(addr));
                 }
             }

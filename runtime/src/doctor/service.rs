@@ -163,7 +163,11 @@ pub(crate) async fn diagnose(node: &Node) -> Bytes {
     let roles: Vec<String> = (primary.into_iter())
         .chain(node.voters().map(|it| it.to_string()))
         .collect();
-    diagnosis.subject = format!("checked {}", checked.join(", "));
+    diagnosis.subject = format!(
+        "checked {} in the cluster {:?}",
+        checked.join(", "),
+        node.cluster_name
+    );
     if !roles.is_empty() {
         diagnosis.subject = format!("{} ({})", diagnosis.subject, roles.join("; "));
     }

@@ -23,6 +23,8 @@ const SCRAPING: &str = include_str!("../../../examples/deploy/prometheus.yaml");
 const USERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/deploy/users.acl");
 const DOCKERFILE: &str = include_str!("../../../Dockerfile");
 
+const NAMESPACE: &str = "staging";
+
 fn assert_leaves(node: &mut Node) {
     node.signal(Signal::TERM);
     assert_eq!(node.exit().code(), Some(0), "{}", node.log());
@@ -104,6 +106,26 @@ fn the_manifest_uses_the_current_image_and_enough_memory_and_storage() {
         assert!(
             mebibytes(capacity) >= 4 * mebibytes(&data["value"]),
             "{capacity:?}"
+        );
+    }
+}
+
+/// The specifications of the nodes' pods and of the backup job's.
+fn pods() -> [Value; 2] {
+    let [_, _, set, _, job, _] = manifest();
+    [&set, &job["spec"]["jobTemplate"]].map(|it| it["spec"]["template"]["spec"].clone())
+}
+
+#[test]
+fn the_manifest_does_not_rename_a_cluster_that_has_no_config_map() {
+    for pod in pods() {
+        let variables = pod["containers"][0]["env"].as_sequence().unwrap();
+        let name = variables
+            .iter()
+            .find(|it| it["name"] == "HEADCOUNT_CLUSTER");
+        assert_eq!(
+            name.unwrap()["valueFrom"]["configMapKeyRef"]["optional"],
+            true
         );
     }
 }
@@ -228,7 +250,8 @@ fn start_pod(
         let from = &variable["valueFrom"];
         let source = from["fieldRef"]["fieldPath"]
             .as_str()
-            .or_else(|| from["secretKeyRef"]["key"].as_str());
+            .or_else(|| from["secretKeyRef"]["key"].as_str())
+            .or_else(|| from["configMapKeyRef"]["key"].as_str());
         let mut value = match source {
             Some(source) => values[source].clone(),
             None => variable["value"].as_str().unwrap().to_owned(),
@@ -304,6 +327,7 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
                 "metadata.labels['topology.kubernetes.io/zone']",
                 String::new(),
             ),
+            ("cluster", NAMESPACE.to_owned()),
             ("http-token", token.clone()),
             ("resp-password", "secret".to_owned()),
         ]);
@@ -405,10 +429,11 @@ fn assert_backup_job_succeeds(seed: &str, keys: &Path) {
     command.args(words).env_clear();
     for variable in container["env"].as_sequence().unwrap() {
         assert!(node["env"].as_sequence().unwrap().contains(variable));
-        command.env(
-            variable["name"].as_str().unwrap(),
-            substitute(&variable["value"]),
-        );
+        let value = match variable["valueFrom"]["configMapKeyRef"]["key"].as_str() {
+            Some("cluster") => NAMESPACE.to_owned(),
+            _ => substitute(&variable["value"]),
+        };
+        command.env(variable["name"].as_str().unwrap(), value);
     }
     let output = command.output().unwrap();
     let summary = String::from_utf8_lossy(&output.stdout);
