@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
+use tracing::{info, warn};
 
 use crate::listener::tls::Tls;
 use crate::store::{Condition, Symptom};
@@ -83,37 +84,48 @@ impl ServerHandle {
     }
 }
 
-/// Checks the ACL and TLS files until the server stops, so that an invalid one is found before a
-/// restart fails on it.
+/// Until the server stops, loads a renewed certificate, and checks the ACL and TLS files so that an
+/// invalid one is found before a restart fails on it.
 #[allow(clippy::disallowed_methods)] // a simulated node has no listener
 pub(crate) async fn watch_files(server: Arc<ServerState>) {
-    let health = &server.handle.health;
+    let (health, node) = (&server.handle.health, server.node.me().node);
+    let describe = |it: SettingError| format!("`{}`: {}", it.setting, it.reason);
+    let mut previous = Ok(false);
     loop {
         let _ = timeout(FILE_CHECK_INTERVAL, health.reloaded.notified()).await;
         let wanted = server.wanted_users.lock().clone();
         let users = server.access.users();
         let handle = Arc::clone(&server.handle);
-        let checking = tokio::task::spawn_blocking(move || check_files(&handle, wanted, &users));
-        if let Ok(result) = checking.await {
-            *health.file_error.lock() = result
-                .err()
-                .map(|it| format!("`{}`: {}", it.setting, it.reason));
+        let checking = tokio::task::spawn_blocking(move || {
+            let renewal = handle.tls.get().map_or(Ok(false), Tls::reload_if_changed);
+            (check_users(wanted, &users), renewal)
+        });
+        let Ok((users, renewal)) = checking.await else {
+            continue;
+        };
+        let renewal = renewal.map_err(describe);
+        match &renewal {
+            Ok(true) => {
+                info!(%node, "this node has loaded a renewed TLS certificate, and new Redis connections use it");
+            }
+            Err(why) if renewal != previous => {
+                warn!(%node, "the node keeps its current TLS certificate: {why}");
+            }
+            Ok(false) | Err(_) => {}
         }
+        *health.file_error.lock() = users.err().map(describe).or(renewal.clone().err());
+        previous = renewal;
     }
 }
 
-fn check_files(
-    handle: &ServerHandle,
-    wanted: UserSettings,
-    in_use: &Users,
-) -> Result<(), SettingError> {
+fn check_users(wanted: UserSettings, in_use: &Users) -> Result<(), SettingError> {
     if Users::load(wanted)?.checksum() != in_use.checksum() {
         return Err(SettingError {
             setting: "resp.acl_file",
             reason: "it has changed, and was not reloaded".to_owned(),
         });
     }
-    handle.tls.get().map_or(Ok(()), Tls::check_files)
+    Ok(())
 }
 
 impl RecentEvent {

@@ -113,6 +113,21 @@ fn the_dates_of_the_whole_chain_are_checked_in_a_node_and_in_its_configuration()
 }
 
 #[test]
+fn a_renewed_certificate_is_loaded_without_a_signal_unless_it_is_invalid() {
+    let tls = TlsServer::start();
+    let port = tls.server.redis.parse().unwrap();
+    write_chain(&tls.file, &[-1]);
+    tls.server
+        .until_diagnosed("is not valid now: it has expired");
+    let mut open = connect_with_tls(port, &tls.first_certificate).unwrap();
+    let renewed = write_chain(&tls.file, &[90 * DAY]);
+    tls.server.node.logs("has loaded a renewed TLS certificate");
+    let mut new = connect_with_tls(port, &renewed).unwrap();
+    assert_eq!([open.call("PING"), new.call("PING")], ["+PONG"; 2]);
+    tls.server.until_diagnosed("no problems");
+}
+
+#[test]
 fn a_rejected_certificate_is_a_problem_until_a_client_accepts_it() {
     let tls = TlsServer::start();
     let port = tls.server.redis.parse().unwrap();

@@ -1,8 +1,8 @@
 //! The TLS certificate of the Redis port.
 //!
-//! The certificate and its private key are read at startup and whenever a reload is requested. Each
-//! handshake uses the last pair that was loaded successfully, so a failed reload changes nothing. A
-//! reload does not affect open connections.
+//! The certificate and its private key are read at startup, when they change, and whenever a reload
+//! is requested. Each handshake uses the last pair that was loaded successfully, so a failed reload
+//! changes nothing. A reload does not affect open connections.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -30,6 +30,7 @@ pub(crate) struct Tls {
 #[derive(Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
+    chain: Vec<CertificateDer<'static>>,
     validity: Validity,
 }
 
@@ -71,9 +72,28 @@ impl Tls {
         self.loaded.read().validity
     }
 
-    /// Fails if a reload or a restart would fail.
-    pub(crate) fn check_files(&self) -> Result<(), SettingError> {
-        self.files.read().map(drop)
+    /// Uses the files if they have another certificate, and returns whether they had. Nobody has
+    /// asked for this reload, so it does not replace a valid certificate with one that clients
+    /// would reject.
+    pub(crate) fn reload_if_changed(&self) -> Result<bool, SettingError> {
+        let renewed = self.files.read()?;
+        let mut loaded = self.loaded.write();
+        if renewed.chain == loaded.chain {
+            return Ok(false);
+        }
+        if let (Some(why), None) = (renewed.why_invalid(), loaded.why_invalid()) {
+            let (setting, problem) = ("resp.tls_certificate", "is not valid now");
+            return Err(setting_error(setting, &self.files.chain, problem, &why));
+        }
+        *loaded = renewed;
+        Ok(true)
+    }
+}
+
+impl Loaded {
+    fn why_invalid(&self) -> Option<String> {
+        let symptom = self.validity.symptom()?;
+        (symptom.condition == Condition::CertificateInvalid).then_some(symptom.detail)
     }
 }
 
@@ -81,11 +101,9 @@ impl PemFiles {
     /// Accepts an expired certificate, because some clients do not check the dates.
     fn load(&self, node: &NodeId) -> Result<Loaded, SettingError> {
         let loaded = self.read()?;
-        if let Some(symptom) = loaded.validity.symptom()
-            && symptom.condition == Condition::CertificateInvalid
-        {
-            tracing::warn!(%node, "the certificate in `resp.tls_certificate` is not valid at this time, so clients will reject it: {}. \
-                Renew {}, or correct this machine's clock", symptom.detail, self.chain.display());
+        if let Some(why) = loaded.why_invalid() {
+            tracing::warn!(%node, "the certificate in `resp.tls_certificate` is not valid at this time, so clients will reject it: {why}. \
+                Renew {}, or correct this machine's clock", self.chain.display());
         }
         Ok(loaded)
     }
@@ -105,7 +123,11 @@ impl PemFiles {
         })?;
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
-            .and_then(|config| config.with_no_client_auth().with_single_cert(chain, key));
+            .and_then(|config| {
+                config
+                    .with_no_client_auth()
+                    .with_single_cert(chain.clone(), key)
+            });
         let config = config.map(Arc::new).map_err(|why| {
             let problem = if let rustls::Error::InconsistentKeys(_) = why {
                 "is not the key of the first certificate in `resp.tls_certificate`; use the \
@@ -116,7 +138,11 @@ impl PemFiles {
             };
             bad_key(problem, &why)
         })?;
-        Ok(Loaded { config, validity })
+        Ok(Loaded {
+            config,
+            chain,
+            validity,
+        })
     }
 
     fn read_chain(&self) -> Result<Vec<CertificateDer<'static>>, SettingError> {
