@@ -76,6 +76,7 @@ spec:
               app: headcount
       securityContext:
         runAsNonRoot: true
+        seccompProfile: { type: RuntimeDefault }
         # The group that may read the keys and write the data.
         fsGroup: 7946
       containers:
@@ -190,6 +191,7 @@ spec:
           enableServiceLinks: false
           securityContext:
             runAsNonRoot: true
+            seccompProfile: { type: RuntimeDefault }
             fsGroup: 7946
           containers:
             - name: backup

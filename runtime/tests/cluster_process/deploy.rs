@@ -444,6 +444,30 @@ fn assert_backup_job_succeeds(seed: &str, keys: &Path) {
 }
 
 #[test]
+fn the_pods_satisfy_the_restricted_pod_security_standard() {
+    for pod in pods() {
+        let security = &pod["securityContext"];
+        assert_eq!(security["runAsNonRoot"], true);
+        assert_eq!(security["seccompProfile"]["type"], "RuntimeDefault");
+        for container in pod["containers"].as_sequence().unwrap() {
+            let security = &container["securityContext"];
+            assert_eq!(security["allowPrivilegeEscalation"], false);
+            assert_eq!(security["capabilities"]["drop"][0], "ALL");
+        }
+    }
+    for forbidden in [
+        "hostPath",
+        "hostPort",
+        "hostNetwork",
+        "hostPID",
+        "hostIPC",
+        "privileged",
+    ] {
+        assert!(!MANIFEST.contains(forbidden), "{forbidden}");
+    }
+}
+
+#[test]
 fn the_scrape_settings_select_the_http_port_of_the_pods() {
     let [_, _, set, ..] = manifest();
     let pod = &set["spec"]["template"];

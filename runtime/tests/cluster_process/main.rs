@@ -31,9 +31,9 @@
 //! - `port_ranges`: port ranges, for processes with identical settings on one machine
 //! - `redis`: the CLI with the Redis backend
 //! - `redis_port`: the Redis port's log lines and TLS certificate
-//! - `upgrade`: mixed clusters with a released version
+//! - `upgrade`: mixed clusters with a released version, and rollbacks
 //! - `usage`: invalid settings and arguments, and the standard streams
-//! - `voters`: moving voters to other machines, and the commands that end an outage
+//! - `voters`: moving and removing voters, and the commands that end an outage
 
 #![allow(clippy::disallowed_methods)] // it waits for real processes, in real time
 #![cfg(unix)]

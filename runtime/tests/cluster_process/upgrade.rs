@@ -371,3 +371,87 @@ fn a_rolling_upgrade_with_a_majority_fails_no_command() {
         println!("the slowest of {ticket} commands took {slowest:?}");
     }
 }
+
+/// The guide promises this only for the previous release, but 0.1.4 has the same formats.
+#[cfg(feature = "resp")]
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_rollback_keeps_what_the_new_version_has_written() {
+    if is_before_0_1_3() || released_output(&["--version"]).contains("0.1.3") {
+        return;
+    }
+    let stop = |node: &mut Node| {
+        node.signal(Signal::TERM);
+        assert!(node.exit().success());
+    };
+    let redis = ["--resp-listen", "127.0.0.1:0", "--resp-mode", "primary"];
+    for is_rolling in [true, false] {
+        let directory = tempfile::tempdir().unwrap();
+        let plans = plans(["a", "b", "c"]).map(|it| {
+            let plan = with_majority(it, directory.path());
+            plan.flags(&["--voters", "a,b,c"]).flags(&redis)
+        });
+        let released = plans.clone().map(|it| it.binary(released_binary()));
+        let mut nodes = plans.map(|it| it.spawn());
+        let mut clients = nodes.each_mut().map(connect_when_ready);
+        nodes.iter_mut().for_each(wait_for_voters);
+        let data = [
+            ("SET string v EX 3600", "GET string"),
+            ("HSET hash f v", "HGETALL hash"),
+            ("RPUSH list a b", "LRANGE list 0 -1"),
+            ("SADD set m", "SMEMBERS set"),
+            ("ZADD sorted 1.5 m", "ZRANGE sorted 0 -1 WITHSCORES"),
+            ("XADD stream * f v", "XRANGE stream - +"),
+        ];
+        for (write, _) in data {
+            assert!(!clients[0].call(write).starts_with('-'), "{write}");
+        }
+        let written = data.map(|(_, read)| clients[0].call(read));
+        let mut ticket = 0;
+        assert_next_ticket(&mut nodes[0], &mut ticket);
+        if is_rolling {
+            for (index, plan) in released.iter().enumerate() {
+                stop(&mut nodes[index]);
+                assert_next_ticket(&mut nodes[(index + 1) % 3], &mut ticket);
+                nodes[index] = plan.spawn();
+                clients[index] = connect_when_ready(&mut nodes[index]);
+                wait_for_voters(&mut nodes[index]);
+                assert_next_ticket(&mut nodes[index], &mut ticket);
+            }
+        } else {
+            nodes.iter_mut().for_each(stop);
+            nodes = released.map(|it| it.spawn());
+            clients = nodes.each_mut().map(connect_when_ready);
+        }
+        for (node, client) in nodes.iter_mut().zip(&mut clients) {
+            wait_for_voters(node);
+            assert_next_ticket(node, &mut ticket);
+            assert_eq!(data.map(|(_, read)| client.call(read)), written);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_restarted_first_node_is_found_across_releases() {
+    for (is_first_released, is_own_seed) in
+        [(false, false), (false, true), (true, false), (true, true)]
+    {
+        let bare = Plan::new("first");
+        let own = bare.clone().seeds(is_own_seed.then_some(&bare));
+        let other = Plan::new("other").seeds([&bare]);
+        let (first, other) = if is_first_released {
+            (own.binary(released_binary()), other)
+        } else {
+            (own, other.binary(released_binary()))
+        };
+        let (mut node, mut other) = (first.start(), other.start());
+        other.ask("SADD lobby alice");
+        node.signal(Signal::TERM);
+        assert!(node.exit().success());
+        let mut node = first.spawn();
+        let ready = node.ready();
+        assert!(!is_own_seed || ready.contains("by=synchronised"), "{ready}");
+        node.eventually_shows("SMEMBERS lobby", &["\"alice\""]);
+    }
+}

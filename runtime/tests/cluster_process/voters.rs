@@ -114,3 +114,78 @@ fn the_commands_that_doctor_prints_end_the_loss_of_the_majority() {
     }
     assert_next_ticket(&mut a, &mut ticket);
 }
+
+#[test]
+fn five_voters_become_three_as_the_manual_says_without_a_failed_command() {
+    let (_, section) = OPERATIONS.split_once("## Removing voters").unwrap();
+    let (section, _) = section.split_once("\n## ").unwrap();
+    let printed = |prefix| {
+        let lines = section.lines().filter(move |it| it.starts_with(prefix));
+        lines.map(|it| it.split('#').next().unwrap().trim_end())
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let plans = ["a", "b", "c", "d", "e"].map(Plan::new);
+    let seeds = plans.clone().map(|it| it.address).join(",");
+    let command = |line: &str, plan: &Plan| {
+        let line = line
+            .replace("127.0.0.1:7946-7950", &seeds)
+            .replace("127.0.0.1:7946", &plan.address)
+            .replace("--name a", &format!("--name {}", plan.name))
+            .replace(" --no-console", "");
+        let mut command = program();
+        command
+            .args(line.split(' ').skip(1))
+            .current_dir(&directory);
+        command
+    };
+    let three = printed("headcount node").next().unwrap();
+    let five = three
+        .replace("--cluster-size 3", "--cluster-size 5")
+        .replace("a,b,c", "a,b,c,d,e");
+    let spawn = |line: &str, plan: &Plan| Node::spawn(plan.clone(), command(line, plan));
+    let wait_until_voting = |node: &mut Node, names: &[&str]| {
+        node.eventually("MEMBERS", &format!("{names:?} vote"), |lines| {
+            let has_vote = |it: &&String| it.contains("  voter") || it.contains("  leader");
+            let mut voters: Vec<_> = lines
+                .iter()
+                .filter(has_vote)
+                .filter_map(|it| it.split(' ').next())
+                .collect();
+            voters.sort_unstable();
+            voters == names
+        });
+    };
+    let mut nodes = plans.each_ref().map(|plan| spawn(&five, plan));
+    for node in &mut nodes {
+        node.ready();
+        wait_until_voting(node, &["a", "b", "c", "d", "e"]);
+    }
+    let mut ticket = 0;
+    // In the order of a StatefulSet.
+    for index in (0..5).rev() {
+        nodes[index].signal(Signal::TERM);
+        assert!(nodes[index].exit().success());
+        assert_next_ticket(&mut nodes[(index + 1) % 5], &mut ticket);
+        nodes[index] = spawn(three, &plans[index]);
+        nodes[index].ready();
+        assert_next_ticket(&mut nodes[index], &mut ticket);
+    }
+    wait_until_voting(&mut nodes[0], &["a", "b", "c"]);
+    let [mut a, b, _c, d, e] = nodes;
+    for mut node in [d, e] {
+        node.signal(Signal::TERM);
+        assert!(node.exit().success());
+        assert_next_ticket(&mut a, &mut ticket);
+    }
+    for line in printed("headcount ask").chain(printed("headcount doctor")) {
+        let output = command(line, &plans[0]).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
+    b.kill();
+    let next = format!("(integer) {ticket}");
+    a.eventually(
+        "ATOMIC INCRBY ticket 0",
+        "two voters are a majority",
+        |it| *it == [&*next],
+    );
+}
