@@ -49,6 +49,7 @@ pub(super) struct Client {
     /// The number of its selected database.
     pub(super) database: AtomicU8,
     pub(super) info: Mutex<ClientInfo>,
+    pub(super) activity: Mutex<Activity>,
     /// The owner of its ephemeral entries.
     pub(super) owner: Mutex<Option<Owner>>,
     pub(super) commands: AtomicU64,
@@ -68,6 +69,19 @@ pub(super) struct ClientInfo {
     pub(super) library_version: String,
     /// The number of channel, pattern and shard channel subscriptions.
     pub(super) subscriptions: [usize; 3],
+}
+
+/// What a connection was last doing, for `CLIENT LIST`.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Activity {
+    /// When it last executed a command or accepted output.
+    pub(super) at: Option<Instant>,
+    /// The first command of its last batch, with its subcommand.
+    pub(super) command: Option<(&'static str, Option<&'static str>)>,
+    /// The number of commands in its open transaction.
+    pub(super) queued: Option<usize>,
+    pub(super) input_bytes: usize,
+    pub(super) output_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -158,6 +172,7 @@ impl Client {
             follows_failovers: AtomicBool::new(false),
             database: AtomicU8::new(0),
             info,
+            activity: Mutex::default(),
             owner: Mutex::default(),
             commands: AtomicU64::new(0),
             bytes_in: AtomicU64::new(0),

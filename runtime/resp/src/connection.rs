@@ -31,6 +31,7 @@ use super::output::LARGE_BYTES;
 use super::parser::RequestParser;
 use super::session::Session;
 use super::stream::Stream;
+use super::transaction::Transaction;
 
 /// The number of read, execute and write rounds before yielding to other connections.
 const MAX_ROUNDS_PER_POLL: usize = 4;
@@ -86,6 +87,7 @@ pub(super) async fn serve(stream: Box<dyn Stream>, guard: ClientGuard) {
     let result = poll_fn(|context| {
         ready!(account.poll_turn(context)).map_err(|_| AbortReason::Logged(EVICTION_REASON))?;
         let polled = connection.poll(context);
+        connection.report_activity();
         client_memory::report(
             &mut account,
             &mut connection.session,
@@ -151,6 +153,15 @@ impl Connection<'_> {
         }
         context.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    fn report_activity(&self) {
+        let session = &self.session;
+        let mut activity = session.client.activity.lock();
+        activity.at = Some(self.last_active);
+        activity.queued = session.transaction.as_ref().map(Transaction::len);
+        activity.input_bytes = self.parser.backlog();
+        activity.output_bytes = session.out.output.len();
     }
 
     fn poll_inbox(&mut self, context: &Context<'_>) -> Result<(), AbortReason> {

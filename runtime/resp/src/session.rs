@@ -488,6 +488,8 @@ impl Session {
         let (args, mark) = (&request[1..], self.out.mark());
         self.refresh_permissions();
         let resolved = self.resolve_command(request[0], args);
+        let names = resolved.as_ref().map(|it| (it.name, it.subcommand(args)));
+        self.client.activity.lock().command = names.ok();
         if let Ok(command) = resolved
             && let Some(index) = self.awaited_index(command, args)
         {

@@ -47,6 +47,10 @@ struct QueuedCommand {
 }
 
 impl Transaction {
+    pub(super) fn len(&self) -> usize {
+        self.queued.len()
+    }
+
     pub(super) fn commands(&self) -> impl Iterator<Item = (&'static CommandSpec, Argv<'_>)> {
         let queued = self.queued.iter();
         queued.map(|queued| (queued.command, queued.args()))

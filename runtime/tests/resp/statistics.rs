@@ -123,6 +123,44 @@ fn the_client_list_counts_commands_and_bytes() {
 }
 
 #[test]
+fn client_info_and_info_have_the_fields_that_libraries_parse() {
+    let node = single_node();
+    let mut client = connect(&node);
+    let info = client.call("CLIENT INFO");
+    let numbers = "age idle db sub psub multi qbuf qbuf-free obl argv-mem oll omem tot-mem";
+    for field in numbers.split(' ') {
+        let (_, rest) = info.split_once(&format!(" {field}=")).expect(field);
+        let value = rest.split(' ').next().unwrap();
+        assert!(value.parse::<i64>().is_ok(), "{field}: {info}");
+    }
+    for part in [" idle=0 ", " multi=-1 ", " cmd=client|info "] {
+        assert!(info.contains(part), "{part}: {info}");
+    }
+    let bits = format!("arch_bits:{}", usize::BITS);
+    assert!(client.call("INFO server").contains(&bits));
+}
+
+#[test]
+fn the_client_list_shows_what_each_client_is_doing() {
+    let node = single_node();
+    let [mut operator, mut blocked, mut queuing, _silent] = [(); 4].map(|()| connect(&node));
+    blocked.send("BLPOP jobs 0\r\n");
+    assert_replies(&mut queuing, "MULTI -> +OK\nGET a -> +QUEUED");
+    for parts in [
+        &[" flags=b ", " cmd=blpop "][..],
+        &[" flags=x ", " multi=1 ", " cmd=get "],
+        &[" flags=N ", " cmd=NULL "],
+        &[" cmd=client|list "],
+    ] {
+        until(&parts.concat(), || {
+            let list = operator.call("CLIENT LIST");
+            let mut lines = list.split("\\n");
+            lines.any(|line| parts.iter().all(|part| line.contains(part)))
+        });
+    }
+}
+
+#[test]
 fn memory_usage_is_a_keys_share_of_the_accounted_memory() {
     let node = single_node();
     let mut client = connect(&node);

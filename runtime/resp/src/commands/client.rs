@@ -57,11 +57,11 @@ fn client(session: &mut Session, args: Args<'_>) -> RespResult {
                 _ => return Err(ErrorReply::SYNTAX),
             },
         ),
-        ("info", []) => out.put(VerbatimText(info_line(client))),
+        ("info", []) => out.put(VerbatimText(info_line(client, client.id))),
         ("list", filters) => {
             let lines = filter_clients(session, filters, false)?
                 .iter()
-                .map(|client| info_line(client))
+                .map(|client| info_line(client, session.client.id))
                 .collect();
             session.out.put(VerbatimText(lines))
         }
@@ -134,12 +134,33 @@ pub(super) fn is_subscriber(info: &ClientInfo) -> bool {
     info.subscriptions != [0; 3]
 }
 
-fn info_line(client: &Client) -> String {
-    let info = client.info.lock().clone();
-    let flags = match (client.is_blocked(), is_subscriber(&info)) {
-        (true, _) => 'b',
-        (false, true) => 'P',
-        (false, false) => 'N',
+/// valkey-py fails without any of Redis' numeric fields, so those for buffers that do not exist here
+/// are zero.
+fn info_line(client: &Client, caller_id: u64) -> String {
+    let (info, activity) = (client.info.lock().clone(), *client.activity.lock());
+    let flags = if client.is_blocked() {
+        'b'
+    } else if is_subscriber(&info) {
+        'P'
+    } else if activity.queued.is_some() {
+        'x'
+    } else {
+        'N'
+    };
+    let idle = if client.id == caller_id {
+        0
+    } else {
+        activity
+            .at
+            .unwrap_or(client.connected_at)
+            .elapsed()
+            .as_secs()
+    };
+    let multi = activity.queued.map_or(-1, |count| count as i64);
+    let command = match activity.command {
+        Some((name, Some(subcommand))) => format!("{name}|{subcommand}"),
+        Some((name, None)) => name.to_owned(),
+        None => "NULL".to_owned(),
     };
     let ClientInfo {
         name,
@@ -149,8 +170,9 @@ fn info_line(client: &Client) -> String {
         subscriptions: [channels, patterns, shards],
     } = info;
     format!(
-        "id={} addr={} laddr={} name={name} age={} flags={flags} db={} sub={channels} \
-         psub={patterns} ssub={shards} user={user} resp={} lib-name={library} \
+        "id={} addr={} laddr={} name={name} age={} idle={idle} flags={flags} db={} sub={channels} \
+         psub={patterns} ssub={shards} multi={multi} qbuf={} qbuf-free=0 argv-mem=0 obl=0 oll=0 \
+         omem={} cmd={command} user={user} resp={} lib-name={library} \
          lib-ver={library_version} tot-mem={} tot-net-in={} tot-net-out={} tot-cmds={}\n",
         client.id,
         client.peer_addr(),
@@ -159,6 +181,8 @@ fn info_line(client: &Client) -> String {
             .map_or_else(|| "unix:0".to_owned(), |to| to.to_string()),
         client.connected_at.elapsed().as_secs(),
         client.database.load(Ordering::Relaxed),
+        activity.input_bytes,
+        activity.output_bytes,
         client.protocol().version(),
         client.usage.bytes(),
         client.bytes_in.load(Ordering::Relaxed),

@@ -102,6 +102,7 @@ fn server_section(server: &ServerState, store: Reader<'_>) -> InfoFields {
     lines![
         "redis_version" = REDIS_VERSION,
         "redis_mode" = "standalone",
+        "arch_bits" = usize::BITS,
         "headcount_version" = headcount_cluster::VERSION,
         "headcount_node" = me.node.whole(),
         "headcount_nodes_up" = 1 + others

@@ -353,6 +353,15 @@ impl CommandSpec {
             && !self.has(flags::ANY_DATABASE)
     }
 
+    /// The subcommand that these arguments begin with, if any.
+    pub(crate) fn subcommand(&self, args: Args<'_>) -> Option<&'static str> {
+        let first = args
+            .first()
+            .filter(|_| !self.subcommands.is_empty() || !self.admin_subcommands.is_empty())?;
+        let mut names = self.all_subcommands().map(|(name, _)| name);
+        names.find(|name| first.eq_ignore_ascii_case(name.as_bytes()))
+    }
+
     /// Its subcommands, each with its ACL categories.
     pub(crate) fn all_subcommands(&self) -> impl Iterator<Item = (&'static str, Categories)> {
         let own = self.categories();
