@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use crate::process::{Node, Plan, free_address};
+use crate::wait::blocking_until;
 
 /// Sends a GET request and returns the response's status and body.
 pub(crate) fn get(address: &str, path: &str, header: &str) -> (u16, String) {
@@ -170,6 +171,24 @@ fn the_overview_reports_that_no_majority_votes_although_the_node_is_ready() {
     let _b = Plan::new("b").flags(&majority).seeds([&first]).start();
     a.eventually_shows("ATOMIC INCRBY n 0", &["(integer) 0"]);
     assert_eq!(json(&address, "/overview")["lacks_majority"], false);
+}
+
+#[test]
+fn the_findings_of_doctor_and_the_name_of_the_cluster_are_served() {
+    let address = free_address();
+    let majority = ["--home-requires", "majority", "--voters", "a,b"];
+    let plan = Plan::new("a").cluster("staging").flags(&majority);
+    let _a = plan.flags(&["--http", &address]).start();
+    assert_eq!(json(&address, "/overview")["cluster"], "staging");
+    blocking_until("doctor names the remedy", || {
+        let diagnosis = json(&address, "/doctor");
+        let subject = diagnosis["subject"].as_str().unwrap();
+        assert!(subject.contains("in the cluster \"staging\""), "{subject}");
+        diagnosis["findings"].as_array().unwrap().iter().any(|it| {
+            let remedy = it[0]["remedy"].as_str().unwrap();
+            it[0]["is_problem"] == true && it[1][0] == "a" && remedy.contains("reconnect b")
+        })
+    });
 }
 
 fn json(address: &str, path: &str) -> serde_json::Value {

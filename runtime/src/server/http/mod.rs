@@ -33,6 +33,7 @@ pub(crate) use self::cluster_status::serve_peers;
 use self::connections::serve;
 use self::status::StatusQuery;
 pub use self::warnings::LastWarnings;
+use crate::doctor::service::diagnose;
 use crate::metrics::prometheus;
 use crate::{Config, Node, NodeError};
 
@@ -97,6 +98,7 @@ impl HttpHandler {
             }
             "/page.css" => return static_file("text/css", include_str!("dashboard/page.css")),
             "/page.js" => return static_file(JAVASCRIPT, include_str!("dashboard/page.js")),
+            "/doctor.js" => return static_file(JAVASCRIPT, include_str!("dashboard/doctor.js")),
             "/nodes.js" => return static_file(JAVASCRIPT, include_str!("dashboard/nodes.js")),
             "/latency.js" => return static_file(JAVASCRIPT, include_str!("dashboard/latency.js")),
             "/ring.js" => return static_file(JAVASCRIPT, include_str!("dashboard/ring.js")),
@@ -111,6 +113,9 @@ impl HttpHandler {
         if path == "/metrics" {
             return typed_response("text/plain; version=0.0.4", prometheus::render(&self.node));
         }
+        if path == "/doctor" {
+            return typed_response(JSON, diagnose(&self.node).await);
+        }
         let target = request
             .uri()
             .path_and_query()
@@ -122,8 +127,8 @@ impl HttpHandler {
             Err(reason) => text_response(StatusCode::BAD_REQUEST, reason),
             Ok(None) => text_response(
                 StatusCode::NOT_FOUND,
-                "not found; the routes are /, /health, /ready, /metrics, /members, /stats, \
-                 /overview and /key?name=KEY. Prefix the last four with /all to query all nodes, \
+                "not found; the routes are /, /health, /ready, /metrics, /doctor, /members, \
+                 /stats, /overview and /key?name=KEY. Prefix the last four with /all to query all nodes, \
                  as in /all/stats\n",
             ),
             Ok(Some(query)) => match cluster_target {

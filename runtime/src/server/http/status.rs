@@ -38,6 +38,7 @@ pub(super) enum StatusQuery {
 #[derive(Debug, Serialize)]
 #[allow(clippy::struct_excessive_bools)] // it is a JSON reply
 struct Overview {
+    cluster: String,
     address: String,
     is_ready: bool,
     can_serve: bool,
@@ -133,6 +134,7 @@ fn overview(node: &Node) -> Bytes {
     let me = node.me();
     let health = node.health();
     to_json(&Overview {
+        cluster: node.cluster_name.to_string(),
         address: me.addr.to_string(),
         is_ready: node.is_ready(),
         can_serve: health.outage().is_none(),

@@ -155,7 +155,11 @@ function updateTable(id, rows) {
 /** `search` is called with the key that the user clicked. */
 export function showNodes(members, responses, search) {
   const [me] = members;
-  document.title = `${me.name} · headcount`;
+  const cluster = responses[me.name]?.answer?.cluster;
+  if (cluster) {
+    document.title = `${me.name} · ${cluster}`;
+    byId("cluster").replaceChildren("Cluster ", element("strong", cluster), `, from ${me.name}`);
+  }
   byId("me").textContent = me.name;
   const byName = (a, b) => a.localeCompare(b, "en", { numeric: true });
   const sorted = withStates(members, responses).sort((a, b) => byName(a.name, b.name));

@@ -1,8 +1,10 @@
 // Polls the node once a second for the status of all nodes, and renders it.
+import { showFailure, showFindings } from "./doctor.js";
 import { showResults } from "./key.js";
 import { showNodes } from "./nodes.js";
 
 const POLL_INTERVAL_MS = 1000;
+const DOCTOR_INTERVAL_MS = 3000;
 const byId = (id) => document.getElementById(id);
 let token = sessionStorage.getItem("token") ?? "";
 
@@ -22,13 +24,15 @@ async function search() {
   showResults(byId("results"), await fetchJson(`all/key?name=${encodeURIComponent(byId("key").value)}`));
 }
 
+const describe = (error) => (error instanceof TypeError || error.name === "TimeoutError" ? "The node is not responding." : error.message);
+
 /** Runs an action that queries the node, and displays the error if it fails. */
 async function attempt(action) {
   try {
     await action();
     byId("error").textContent = "";
   } catch (error) {
-    byId("error").textContent = error instanceof TypeError || error.name === "TimeoutError" ? "The node is not responding." : error.message;
+    byId("error").textContent = describe(error);
   }
 }
 
@@ -42,6 +46,7 @@ async function poll() {
       byId("key").value = key;
       attempt(search);
     });
+    if (byId("content").hidden) pollDoctor();
     byId("content").hidden = false;
     lastUpdate = Date.now();
   });
@@ -51,6 +56,16 @@ async function poll() {
     byId("error").textContent += ` The data below is ${seconds} s old; open the dashboard of another node.`;
   }
   setTimeout(poll, POLL_INTERVAL_MS);
+}
+
+/** Separate from `poll`, because the checks wait longer for a node that hangs. */
+async function pollDoctor() {
+  try {
+    showFindings(await fetchJson("doctor"));
+  } catch (error) {
+    showFailure(describe(error));
+  }
+  setTimeout(pollDoctor, DOCTOR_INTERVAL_MS);
 }
 
 byId("login").addEventListener("submit", (event) => {
