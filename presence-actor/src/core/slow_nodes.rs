@@ -23,6 +23,9 @@ const BUSY_LINK_BYTES: usize = 256 * 1024;
 /// The shell calls [`State::work`] every 50 ms. Any time beyond this is a stall of the process.
 const MAX_WORK_INTERVAL_MS: u64 = 60;
 
+/// Gossip rounds after a primary was found starved in which its successor's load is blamed instead.
+const SUCCESSION_ROUNDS: u64 = 150;
+
 #[derive(Debug, Default)]
 pub(super) struct SlowNodes {
     own: OwnState,
@@ -30,6 +33,8 @@ pub(super) struct SlowNodes {
     has_been_slow: bool,
     /// The probes that wait for the disk: when each arrived, and the last saved record then.
     held: BTreeMap<Origin, (WallMs, u64)>,
+    /// The gossip round in which a peer last announced that it is starved.
+    starved_peer_round: Option<u64>,
     last_work_at: Option<WallMs>,
     stalled_ms: u64,
 }
@@ -38,6 +43,9 @@ pub(super) struct SlowNodes {
 enum OwnState {
     #[default]
     Prompt,
+    /// It has become as slow as its predecessor as the primary. The commands are the cause, such as
+    /// long scripts, and another handover would not help.
+    Overloaded,
     /// It no longer serves. The next home nodes will not ask it for its version vector, so it
     /// announces that only when they have its writes up to `seq`.
     HandingOver {
@@ -56,13 +64,13 @@ impl SlowNodes {
 
     /// Whether this node is slow.
     pub(super) fn is_slow(&self) -> bool {
-        self.own != OwnState::Prompt
+        matches!(self.own, OwnState::HandingOver { .. } | OwnState::Slow(_))
     }
 
     fn announced(&self) -> Option<SlowCause> {
         match self.own {
             OwnState::Slow(cause) => Some(cause),
-            OwnState::Prompt | OwnState::HandingOver { .. } => None,
+            OwnState::Prompt | OwnState::Overloaded | OwnState::HandingOver { .. } => None,
         }
     }
 }
@@ -138,9 +146,16 @@ impl State {
 
     fn update_own_state(&mut self, compared: &[Origin]) {
         let before = self.slow_nodes.own;
+        let is_primary = self.is_leader() || self.is_primary();
+        let is_successor = (self.slow_nodes.starved_peer_round)
+            .is_some_and(|round| self.uptime.round() < round + SUCCESSION_ROUNDS);
         let mut own = match (before, self.count_verdicts(compared)) {
             (_, None) => OwnState::Prompt,
-            (OwnState::Prompt, Some(cause)) => {
+            (OwnState::Prompt, Some(SlowCause::Processor)) if is_primary && is_successor => {
+                OwnState::Overloaded
+            }
+            (OwnState::Overloaded, Some(SlowCause::Processor)) if is_primary => before,
+            (OwnState::Prompt | OwnState::Overloaded, Some(cause)) => {
                 self.request_acks();
                 let seq = self.last_seq();
                 OwnState::HandingOver { cause, seq }
@@ -181,7 +196,7 @@ impl State {
             && self.limits.is_primary_candidate
             && !prompt_peers().any(|peer| peer.redis_role.is_candidate);
         (2 * verdicts().count() >= prompt_peers().count()
-            && (self.slow_nodes.is_slow() || 2 * all_verdicts > compared.len() + 1)
+            && (self.slow_nodes.own != OwnState::Prompt || 2 * all_verdicts > compared.len() + 1)
             // An older node would keep this one in its view, and so agree with nobody on a lease.
             && self.peers.all_support(LINK_PROTOCOL_WITH_PROBES)
             && !is_only_primary)
@@ -233,6 +248,9 @@ impl State {
         {
             let node = peer.member.node.clone();
             self.events.push_back(StateEvent::SlowNode { node, cause });
+            if cause == Some(SlowCause::Processor) {
+                self.slow_nodes.starved_peer_round = Some(self.uptime.round());
+            }
             self.invalidate_view();
         }
     }

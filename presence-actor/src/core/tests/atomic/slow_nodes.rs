@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::faults::{ROUND_MS, key_where};
 use super::*;
+use crate::core::State;
 use crate::health::{Condition, SlowCause};
 use crate::wire::LINK_PROTOCOL_WITH_PROBES;
 
@@ -39,8 +40,21 @@ fn any(_: usize) -> Limits {
 impl World {
     /// One gossip round in which the frames from and to some nodes wait.
     fn run_round_without(&mut self, cut_off: &[usize]) {
-        let all = 0..self.nodes.len();
         (0..4).for_each(|_| self.advance(ROUND_MS / 4));
+        self.gossip_without(cut_off);
+    }
+
+    /// Like one flap, but the node's timer is late too.
+    fn starve(&mut self, node: usize) {
+        for _ in 0..FLAP_ROUNDS {
+            self.advance(ROUND_MS);
+            self.gossip_without(&[node]);
+        }
+        (0..FLAP_ROUNDS).for_each(|_| self.run_round_without(&[]));
+    }
+
+    fn gossip_without(&mut self, cut_off: &[usize]) {
+        let all = 0..self.nodes.len();
         all.clone().for_each(|node| self.gossip(node));
         let linked: Vec<usize> = all.filter(|it| !cut_off.contains(it)).collect();
         let mut has_delivered = true;
@@ -126,6 +140,23 @@ fn the_next_leader_loses_the_lead_if_it_becomes_slow_too() {
     world.flap(&[1], 3 * FLAPS);
     assert_eq!(world.slow(), ["n1"]);
     assert!(!world.nodes[1].is_leader());
+}
+
+#[test]
+fn a_load_that_slows_down_any_leader_moves_the_lead_once() {
+    let mut world = cluster(3, majority);
+    let before = world.leader_changes();
+    let starve_the_leader = |world: &mut World, times| {
+        for _ in 0..times {
+            let leader = world.nodes.iter().position(State::is_leader).unwrap();
+            world.starve(leader);
+        }
+    };
+    starve_the_leader(&mut world, 6 * FLAPS);
+    assert_eq!(world.leader_changes(), before + 1);
+    world.run_rounds(RECOVERY_ROUNDS);
+    starve_the_leader(&mut world, FLAPS);
+    assert_eq!(world.leader_changes(), before + 2);
 }
 
 #[test]
