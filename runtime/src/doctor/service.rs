@@ -93,14 +93,9 @@ pub(crate) async fn diagnose(node: &Node) -> Bytes {
         .member_details()
         .into_iter()
         .filter(|it| it.state == MemberState::Up);
-    let versions: BTreeMap<NodeId, String> = peers
-        .map(|it| {
-            (
-                it.member.node,
-                it.version.unwrap_or_else(|| "before 0.1.3".to_owned()),
-            )
-        })
-        .chain([(node.me().node, VERSION.to_owned())])
+    let versions: BTreeMap<NodeId, Option<String>> = peers
+        .map(|it| (it.member.node, it.version))
+        .chain([(node.me().node, Some(VERSION.to_owned()))])
         .collect();
     let reports = collect(node, versions.keys().cloned().collect(), b"").await;
     let mut diagnosis = Diagnosis::default();
@@ -114,7 +109,12 @@ pub(crate) async fn diagnose(node: &Node) -> Bytes {
                 .or_default()
                 .push(name.whole());
         };
-        record("version", &versions[name]);
+        match (versions[name].as_deref(), report) {
+            (Some(version), _) => record("version", version),
+            (None, Err(_)) => record("version", "before 0.1.3"),
+            // Such an old node would not have answered, so gossip has yet to deliver the version.
+            (None, Ok(_)) => {}
+        }
         match report {
             Ok(report) => {
                 for (setting, value) in &report.settings {

@@ -5,6 +5,7 @@ use std::path::Path;
 use rustix::process::Signal;
 
 use crate::process::{Node, Plan, plans, program};
+use crate::wait::blocking_until;
 
 const OPERATIONS: &str = include_str!("../../../docs/guides/operations.md");
 
@@ -178,8 +179,9 @@ fn five_voters_become_three_as_the_manual_says_without_a_failed_command() {
         assert_next_ticket(&mut a, &mut ticket);
     }
     for line in printed("headcount ask").chain(printed("headcount doctor")) {
-        let output = command(line, &plans[0]).output().unwrap();
-        assert!(output.status.success(), "{line}: {output:?}");
+        blocking_until(line, || {
+            command(line, &plans[0]).output().unwrap().status.success()
+        });
     }
     b.kill();
     let next = format!("(integer) {ticket}");
