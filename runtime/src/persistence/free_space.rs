@@ -39,6 +39,8 @@ pub(crate) struct Budget {
     /// The free space when the reserve was set: at the start and after each rewrite of the data file,
     /// but with a log only while the volume is full.
     baseline: Option<u64>,
+    /// Whether the data file takes no writes until it is rewritten.
+    awaits_rewrite: bool,
     min_checkpoint_bytes: u64,
     policy: Policy,
 }
@@ -100,8 +102,16 @@ impl Budget {
     pub(super) fn set_length(&mut self, file: NodeFile, bytes: u64) {
         self.discard_next(file);
         self.files[file as usize].current = bytes;
-        self.baseline.take_if(|_| file == NodeFile::Data);
+        if file == NodeFile::Data {
+            (self.baseline, self.awaits_rewrite) = (None, false);
+        }
         self.update_baseline();
+    }
+
+    /// Keeps the reserve until the data file is rewritten, even if deletions end the shortage. The log
+    /// cannot shrink before that, so it must not take the space first.
+    pub(super) fn await_rewrite(&mut self) {
+        self.awaits_rewrite = true;
     }
 
     pub(super) fn discard_next(&mut self, file: NodeFile) {
@@ -212,8 +222,11 @@ impl Budget {
     }
 
     fn update_baseline(&mut self) {
-        let has_reserve = self.policy == Policy::WithoutLog || self.is_full();
-        self.baseline = self.baseline.or(self.free_bytes()).filter(|_| has_reserve);
+        if self.policy == Policy::WithoutLog || self.is_full() {
+            self.baseline = self.baseline.or(self.free_bytes());
+        } else if !self.awaits_rewrite {
+            self.baseline = None;
+        }
     }
 
     fn margin(&self) -> u64 {

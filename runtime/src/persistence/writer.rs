@@ -411,6 +411,7 @@ impl DiskWriter {
                 up space");
         }
         self.failure = Some(message);
+        self.file.budget.lock().await_rewrite();
     }
 }
 

@@ -211,16 +211,18 @@ fn a_voter_that_returns_to_full_volumes_catches_up() {
 
 #[test]
 fn one_small_volume_stops_no_write_and_recovers_after_deletions() {
-    run(0, |world, [first, _, third]| {
-        resize(world, &[third], VOLUME_BYTES);
-        for key in 0..120 {
-            set(world, first, key).unwrap();
-        }
-        world.until("it is not ready", secs(10), |it| {
-            !health(it, third).is_ready()
+    for seed in seeds(0..3) {
+        run(seed, |world, [first, _, third]| {
+            resize(world, &[third], VOLUME_BYTES);
+            for key in 0..120 {
+                set(world, first, key).unwrap();
+            }
+            world.until("it is not ready", secs(10), |it| {
+                !health(it, third).is_ready()
+            });
+            drain(world, first, 95);
         });
-        drain(world, first, 95);
-    });
+    }
 }
 
 #[test]
