@@ -62,6 +62,7 @@ struct LogFile {
     checkpoint: (u64, u64),
     /// The gossip round since which a record has been waiting, with none saved.
     waiting_since: Option<u64>,
+    has_last_write_failed: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -228,10 +229,12 @@ impl State {
         file.is_some_and(|file| file.needs_checkpoint || !file.records.is_empty())
     }
 
-    /// The last saved record, if a later one is not saved.
+    /// The last saved record, if a later one is being saved. A disk that is full or broken is not
+    /// slow, and has conditions of its own.
     pub(crate) fn log_position_if_saving(&self) -> Option<u64> {
         let storage = &self.consensus.storage;
-        (!storage.is_saved()).then_some(storage.last_saved)
+        let has_failed = (storage.file.as_ref()).is_some_and(|file| file.has_last_write_failed);
+        (!storage.is_saved() && !has_failed).then_some(storage.last_saved)
     }
 
     /// Takes the next records for the file. Call [`handle_log_saved`](Self::handle_log_saved) or
@@ -277,7 +280,10 @@ impl State {
     pub fn handle_log_saved(&mut self, write: &LogWrite) {
         let storage = &mut self.consensus.storage;
         storage.last_saved = write.last_record;
-        let was_waiting = (storage.file.as_mut()).and_then(|file| file.waiting_since.take());
+        let was_waiting = (storage.file.as_mut()).and_then(|file| {
+            file.has_last_write_failed = false;
+            file.waiting_since.take()
+        });
         self.consensus.needs_review |= was_waiting.is_some() || self.consensus.leader.is_none();
         self.wake_atomic();
     }
@@ -287,6 +293,7 @@ impl State {
         self.consensus.storage.request_checkpoint();
         if let Some(file) = &mut self.consensus.storage.file {
             file.needs_data |= write.needs_data;
+            file.has_last_write_failed = true;
         }
     }
 
