@@ -160,21 +160,21 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The TLS certificate of the Redis port has expired, or is not valid yet."
-          description: "Renew it and send SIGHUP, or correct the clock."
+          description: "Renew it, or correct the clock."
       - alert: HeadcountCertificateExpiring
         expr: headcount_condition{condition="certificate_expiring"} == 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The TLS certificate of the Redis port expires soon."
-          description: "Renew it and send SIGHUP."
+          description: "Renew it."
       - alert: HeadcountCredentialsNotLoaded
         expr: headcount_condition{condition="credentials_not_loaded"} == 1
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "An ACL or TLS file is invalid, or the ACL file was changed without a reload."
-          description: "Correct the file that headcount doctor names, and send SIGHUP. The node would not start with an invalid file."
+          description: "Correct the file that headcount doctor names, and for the ACL file send SIGHUP. The node would not start with an invalid file."
       - alert: HeadcountCommandsSlow
         expr: >-
           histogram_quantile(0.99, rate(headcount_resp_command_duration_seconds_bucket[2m])) > 0.5

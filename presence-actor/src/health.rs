@@ -242,13 +242,13 @@ impl Condition {
                 "If a limit is reached, close unused connections, spread the clients over more nodes, or raise `resp.max_connections` and the open file limit. If clients reject the certificate, check its names and its issuer."
             }
             Self::CertificateInvalid => {
-                "Renew `resp.tls_certificate` and send SIGHUP, or correct this machine's clock."
+                "Renew `resp.tls_certificate`, or correct this machine's clock."
             }
             Self::DiskSlow => SlowCause::Disk.remedy(),
             Self::CredentialsNotLoaded => {
-                "Correct the file if it is invalid, because the node would not start with it. Then send SIGHUP."
+                "Correct the file if it is invalid, because the node would not start with it. For the ACL file, then send SIGHUP."
             }
-            Self::CertificateExpiring => "Renew `resp.tls_certificate` and send SIGHUP.",
+            Self::CertificateExpiring => "Renew `resp.tls_certificate`.",
         }
     }
 }

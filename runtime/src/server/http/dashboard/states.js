@@ -93,6 +93,7 @@ export function headline(nodes, own) {
   const missing = clusterSize - nodes.length;
   if (missing > 0) return { text: [...troubles, `${missing} of ${clusterSize} nodes missing`].join("; "), isHealthy: false };
   if (!troubles.length && conditionsOf(own).includes("nodes_missing")) troubles.push("a voter or a persistent node is missing");
+  if (!troubles.length && conditionsOf(own).includes("node_slow")) troubles.push("a node responds slowly");
   const all = `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"}`;
   return { text: troubles.length ? `${troubles.join("; ")} (${all}${nodes.length > 1 ? " in all" : ""})` : `${all}, all up`, isHealthy: !troubles.length };
 }
