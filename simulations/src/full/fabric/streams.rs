@@ -1,0 +1,450 @@
+//! TCP connections.
+//!
+//! Streams behave like TCP wherever a node can observe it: bytes wait for a partition to heal, a
+//! window bounds the data in flight, and a close arrives after the data. A machine closes the
+//! connections of a dead process, a powered-off machine is silent, and a write to a closed
+//! connection causes a reset.
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::SocketAddr;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use tokio::io::ReadBuf;
+
+use super::{
+    Connection, DialOutcome, Endpoint, Fabric, Segment, SegmentPayload, Side, State, Wait,
+    insert_unused, register,
+};
+use crate::full::frame_meter::{FrameCounts, FrameMeter};
+use crate::full::route::{RETRANSMISSION_TIMEOUT, count_fault};
+use crate::full::trace::Kind;
+use crate::plan::FaultKind;
+
+/// The bytes that may be in flight or unread in one direction of a connection. Further writes
+/// block.
+const WINDOW_BYTES: usize = 256 << 10;
+
+impl Fabric {
+    /// The addresses of this end and the other.
+    pub(crate) fn addrs(&self, end: Endpoint) -> io::Result<[SocketAddr; 2]> {
+        self.with(|state| {
+            let connection = state
+                .connections
+                .get_mut(&end.connection)
+                .ok_or_else(reset)?;
+            Ok(ends(&mut connection.sides, end.side).map(|side| side.addr))
+        })
+    }
+
+    pub(crate) fn listen(&self, at: SocketAddr) -> io::Result<()> {
+        self.with(|state| insert_unused(&mut state.listeners, at))
+    }
+
+    pub(crate) fn poll_accept(
+        &self,
+        at: SocketAddr,
+        context: &Context<'_>,
+    ) -> Poll<(Endpoint, SocketAddr)> {
+        let now = self.now();
+        self.with(|state| {
+            let Some(backlog) = state.listeners.get_mut(&at) else {
+                return Poll::Pending;
+            };
+            let Some(connection) = backlog.waiting.pop_front() else {
+                register(&mut backlog.acceptors, context);
+                return Poll::Pending;
+            };
+            let from = state
+                .connections
+                .get(&connection)
+                .map_or(at, |connection| connection.sides[0].addr);
+            state.trace.record(now, from, at, Kind::Accepted, &[]);
+            Poll::Ready((
+                Endpoint {
+                    connection,
+                    side: 1,
+                },
+                from,
+            ))
+        })
+    }
+
+    pub(crate) fn stop_listening(&self, at: SocketAddr) {
+        let now = self.now();
+        self.with(|state| {
+            for connection in state
+                .listeners
+                .remove(&at)
+                .into_iter()
+                .flat_map(|backlog| backlog.waiting)
+            {
+                state.close(
+                    Endpoint {
+                        connection,
+                        side: 1,
+                    },
+                    now,
+                );
+            }
+        });
+    }
+
+    /// The latency of a packet from a machine to an address.
+    pub(crate) fn transit(&self, machine: usize, to: SocketAddr) -> Duration {
+        let now = self.now();
+        self.with(|state| match state.machine_index(to.ip()) {
+            Some(target) => state.arrival(machine, target, now).saturating_sub(now),
+            None => Duration::ZERO,
+        })
+    }
+
+    /// Handles a connection request from a machine that arrives now.
+    pub(crate) fn dial(&self, machine: usize, to: SocketAddr) -> DialOutcome {
+        let now = self.now();
+        self.with(|state| state.dial(machine, to, now))
+    }
+
+    /// Whether the handshake reply reaches this end. If so, records the connection in the trace.
+    pub(crate) fn confirm_connect(&self, end: Endpoint) -> bool {
+        let now = self.now();
+        self.with(|state| {
+            let Some(connection) = state.connections.get(&end.connection) else {
+                return true;
+            };
+            let (side, other) = (&connection.sides[end.side], &connection.sides[1 - end.side]);
+            let at = state.route_index(other.machine, side.machine);
+            let is_reachable = !state.routes[at].blocks_streams() && !connection.silent;
+            if is_reachable {
+                state
+                    .trace
+                    .record(now, side.addr, other.addr, Kind::Connected, &[]);
+            }
+            is_reachable
+        })
+    }
+
+    pub(crate) fn poll_read(
+        &self,
+        end: Endpoint,
+        context: &Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Result<io::Result<()>, Wait> {
+        let now = self.now();
+        self.with(|state| state.read(end, now, context, buffer))
+    }
+
+    pub(crate) fn poll_write(
+        &self,
+        end: Endpoint,
+        context: &Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let now = self.now();
+        self.with(|state| state.write(end, now, context, bytes))
+    }
+
+    pub(crate) fn finish(&self, end: Endpoint) {
+        let now = self.now();
+        self.with(|state| state.finish(end, now));
+    }
+
+    pub(crate) fn close(&self, end: Endpoint) {
+        let now = self.now();
+        self.with(|state| state.close(end, now));
+    }
+}
+
+impl State {
+    /// Retransmits the data and acknowledgements that were blocked in this direction.
+    pub(super) fn retransmit(&mut self, from: usize, to: usize, now: Duration) {
+        for connection in self.connections.values_mut() {
+            for index in 0..2 {
+                let [side, other] = ends(&mut connection.sides, index);
+                if (other.machine, side.machine) == (from, to) {
+                    for segment in &mut side.inbox {
+                        segment.arrives = segment.arrives.max(now + RETRANSMISSION_TIMEOUT);
+                        segment.blocked = false;
+                    }
+                    side.last_arrival = side.last_arrival.max(now + RETRANSMISSION_TIMEOUT);
+                    self.woken.extend(side.reader.take());
+                    // This direction also carries the acknowledgements for the opposite one.
+                    other.window_used -= std::mem::take(&mut other.unacknowledged);
+                    self.woken.extend(side.writer.take());
+                }
+            }
+        }
+    }
+
+    /// Speeds up the data that was queued behind a bandwidth limit.
+    pub(super) fn release_throttled(&mut self, from: usize, to: usize, now: Duration) {
+        let soon = self.arrival(from, to, now);
+        for connection in self.connections.values_mut() {
+            for index in 0..2 {
+                let [side, other] = ends(&mut connection.sides, index);
+                if (other.machine, side.machine) == (from, to) {
+                    side.inbox
+                        .iter_mut()
+                        .for_each(|segment| segment.arrives = segment.arrives.min(soon));
+                    side.last_arrival = side.last_arrival.min(soon);
+                    self.woken.extend(side.reader.take());
+                }
+            }
+        }
+    }
+
+    fn dial(&mut self, from: usize, to: SocketAddr, now: Duration) -> DialOutcome {
+        let Some(target) = self
+            .machine_index(to.ip())
+            .filter(|target| !self.machines[*target].powered_off)
+        else {
+            return DialOutcome::Lost;
+        };
+        let at = self.route_index(from, target);
+        if self.routes[at].blocks_streams() {
+            count_fault(&mut self.fault_counts, FaultKind::Cut);
+            if self.routes[at].rejects_streams() {
+                return DialOutcome::Refused(now);
+            }
+            return DialOutcome::Lost;
+        }
+        let reply_at = self.arrival(target, from, now);
+        let Some(ip) = self.machines[from].ip else {
+            return DialOutcome::Lost;
+        };
+        let Some(backlog) = self.listeners.get_mut(&to) else {
+            self.trace
+                .record(now, SocketAddr::new(ip, 0), to, Kind::Refused, &[]);
+            return DialOutcome::Refused(reply_at);
+        };
+        let local = SocketAddr::new(ip, self.machines[from].next_port());
+        let connection = self.next_connection;
+        self.next_connection += 1;
+        backlog.waiting.push_back(connection);
+        self.woken.append(&mut backlog.acceptors);
+        let sides = [Side::new(local, from), Side::new(to, target)];
+        self.connections.insert(
+            connection,
+            Connection {
+                sides,
+                silent: false,
+            },
+        );
+        DialOutcome::Connected(
+            Endpoint {
+                connection,
+                side: 0,
+            },
+            reply_at,
+        )
+    }
+
+    fn read(
+        &mut self,
+        end: Endpoint,
+        now: Duration,
+        context: &Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Result<io::Result<()>, Wait> {
+        let machine_count = self.machines.len();
+        let Some(connection) = self.connections.get_mut(&end.connection) else {
+            return Ok(Err(reset()));
+        };
+        let silent = connection.silent;
+        let [side, other] = ends(&mut connection.sides, end.side);
+        match side.ended {
+            Some(Kind::Reset) => return Ok(Err(reset())),
+            Some(_) => return Ok(Ok(())),
+            None => {}
+        }
+        side.reader = Some(context.waker().clone());
+        let Some(segment) = side.inbox.front_mut() else {
+            return Err(Wait::Wake);
+        };
+        if segment.arrives > now {
+            return Err(Wait::Until(segment.arrives));
+        }
+        let forward = other.machine * machine_count + side.machine;
+        let is_reset = matches!(segment.payload, SegmentPayload::Reset);
+        if (silent || self.routes[forward].blocks_streams()) && !is_reset {
+            if !std::mem::replace(&mut segment.blocked, true) && !silent {
+                count_fault(&mut self.fault_counts, FaultKind::Cut);
+            }
+            return Err(Wait::Wake);
+        }
+        let SegmentPayload::Bytes(bytes, read) = &mut segment.payload else {
+            let kind = if is_reset { Kind::Reset } else { Kind::Closed };
+            side.ended = Some(kind);
+            self.trace.record(now, other.addr, side.addr, kind, &[]);
+            return Ok(if is_reset { Err(reset()) } else { Ok(()) });
+        };
+        let count = buffer.remaining().min(bytes.len() - *read);
+        let taken = &bytes[*read..*read + count];
+        buffer.put_slice(taken);
+        self.trace
+            .record(now, other.addr, side.addr, Kind::Segment, taken);
+        *read += count;
+        if *read == bytes.len() {
+            self.traffic.frames += segment.counts.frames;
+            self.traffic.frame_bytes += segment.counts.frame_bytes;
+            side.inbox.pop_front();
+        }
+        let back = side.machine * machine_count + other.machine;
+        if self.routes[back].blocks_streams() {
+            side.unacknowledged += count;
+        } else {
+            side.window_used -= count;
+            self.woken.extend(other.writer.take());
+        }
+        Ok(Ok(()))
+    }
+
+    fn write(
+        &mut self,
+        end: Endpoint,
+        now: Duration,
+        context: &Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let count = self.machines.len();
+        let Some(connection) = self.connections.get_mut(&end.connection) else {
+            return Poll::Ready(Err(reset()));
+        };
+        let silent = connection.silent;
+        let [side, other] = ends(&mut connection.sides, end.side);
+        let is_reset =
+            |it: &Segment| matches!(it.payload, SegmentPayload::Reset) && it.arrives <= now;
+        if side.finished || side.inbox.iter().any(is_reset) {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
+        if bytes.is_empty() {
+            return Poll::Ready(Ok(0));
+        }
+        let forward = side.machine * count + other.machine;
+        let is_peer_closed = !other.open && !self.machines[other.machine].powered_off;
+        if is_peer_closed && !self.routes[forward].blocks_streams() {
+            let reply_at = self.routes[forward].arrival(now, &mut self.rng);
+            side.push(reply_at, SegmentPayload::Reset, FrameCounts::default());
+            self.woken.extend(side.reader.take());
+            // Without this bound, a task that only writes would never yield.
+            other.window_used += bytes.len();
+            return Poll::Ready(if other.window_used > 2 * WINDOW_BYTES {
+                Err(reset())
+            } else {
+                Ok(bytes.len())
+            });
+        }
+        let room = WINDOW_BYTES
+            .saturating_sub(other.window_used)
+            .min(bytes.len());
+        if room == 0 {
+            side.writer = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        other.window_used += room;
+        if silent {
+            return Poll::Ready(Ok(room));
+        }
+        let taken = &bytes[..room];
+        let counts = side.meter.read(taken);
+        let route = &mut self.routes[forward];
+        if counts.snapshot && route.take_snapshot_break(&mut self.fault_counts) {
+            connection.reset(now, &mut self.woken);
+            return Poll::Ready(Ok(room));
+        }
+        let arrives = route.send_segment(now, room, &mut self.rng, &mut self.fault_counts);
+        other.push(arrives, SegmentPayload::Bytes(taken.to_vec(), 0), counts);
+        self.woken.extend(other.reader.take());
+        Poll::Ready(Ok(room))
+    }
+
+    fn finish(&mut self, end: Endpoint, now: Duration) {
+        let count = self.machines.len();
+        let Some(connection) = self.connections.get_mut(&end.connection) else {
+            return;
+        };
+        let silent = connection.silent;
+        let [side, other] = ends(&mut connection.sides, end.side);
+        if std::mem::replace(&mut side.finished, true) || silent {
+            return;
+        }
+        let forward = side.machine * count + other.machine;
+        let arrives = self.routes[forward].arrival(now, &mut self.rng);
+        other.push(arrives, SegmentPayload::Close, FrameCounts::default());
+        self.woken.extend(other.reader.take());
+    }
+
+    pub(super) fn close(&mut self, end: Endpoint, now: Duration) {
+        self.finish(end, now);
+        let Some(connection) = self.connections.get_mut(&end.connection) else {
+            return;
+        };
+        let [side, other] = ends(&mut connection.sides, end.side);
+        side.open = false;
+        side.inbox.clear();
+        side.window_used = 0;
+        side.unacknowledged = 0;
+        self.woken.extend(other.writer.take());
+        if !other.open {
+            self.connections.remove(&end.connection);
+        }
+    }
+}
+
+impl Connection {
+    /// Resets both ends immediately. Data in flight is lost.
+    pub(super) fn reset(&mut self, now: Duration, woken: &mut Vec<Waker>) {
+        for side in &mut self.sides {
+            side.inbox.clear();
+            side.last_arrival = now;
+            side.push(now, SegmentPayload::Reset, FrameCounts::default());
+            woken.extend(side.reader.take());
+            woken.extend(side.writer.take());
+        }
+    }
+}
+
+impl Side {
+    fn new(addr: SocketAddr, machine: usize) -> Self {
+        Self {
+            addr,
+            machine,
+            inbox: VecDeque::new(),
+            last_arrival: Duration::ZERO,
+            window_used: 0,
+            unacknowledged: 0,
+            reader: None,
+            writer: None,
+            meter: FrameMeter::default(),
+            finished: false,
+            open: true,
+            ended: None,
+        }
+    }
+
+    /// Queues a segment for this end. It never overtakes earlier ones.
+    fn push(&mut self, arrives: Duration, payload: SegmentPayload, counts: FrameCounts) {
+        self.last_arrival = self.last_arrival.max(arrives);
+        self.inbox.push_back(Segment {
+            arrives: self.last_arrival,
+            payload,
+            counts,
+            blocked: false,
+        });
+    }
+}
+
+/// This end and the other.
+fn ends(sides: &mut [Side; 2], side: usize) -> [&mut Side; 2] {
+    let [first, second] = sides;
+    if side == 0 {
+        [first, second]
+    } else {
+        [second, first]
+    }
+}
+
+fn reset() -> io::Error {
+    io::ErrorKind::ConnectionReset.into()
+}
