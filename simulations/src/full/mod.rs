@@ -18,7 +18,7 @@ pub mod clock;
 pub(crate) mod context;
 pub(crate) mod determinism;
 mod disk;
-mod fabric;
+pub(crate) mod fabric;
 pub(crate) mod failure;
 mod frame_meter;
 pub(crate) mod gray_failures;

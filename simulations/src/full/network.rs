@@ -19,7 +19,7 @@ use headcount_cluster::net::{Datagrams, Listener, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-use super::fabric::{DialOutcome, Endpoint, Fabric, Wait};
+use super::fabric::{DialOutcome, Endpoint, Fabric, ReadMode, Wait, Waiter};
 use super::route::RETRANSMISSION_TIMEOUT;
 
 /// The network as one machine sees it.
@@ -171,6 +171,37 @@ impl SimulatedStream {
     pub(crate) fn addrs(&self) -> io::Result<[SocketAddr; 2]> {
         self.fabric.addrs(self.end)
     }
+
+    /// Waits for bytes or the end of the stream, and copies them without consuming them.
+    pub(crate) async fn peek(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut buffer = ReadBuf::new(buffer);
+        let peek = |waiter: Waiter<'_>| {
+            self.fabric
+                .poll_read(self.end, waiter, ReadMode::Peek, &mut buffer)
+        };
+        wait_for(&self.fabric, peek).await?;
+        Ok(buffer.filled().len())
+    }
+
+    pub(crate) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut buffer = ReadBuf::new(buffer);
+        let result = self
+            .fabric
+            .poll_read(self.end, Waiter::None, ReadMode::Consume, &mut buffer);
+        result.or(Err(io::ErrorKind::WouldBlock))??;
+        Ok(buffer.filled().len())
+    }
+
+    pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        match self.fabric.poll_write(self.end, Waiter::None, bytes) {
+            Poll::Ready(result) => result,
+            Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
+        }
+    }
+
+    pub(crate) fn poll_writable(&self, waiter: Waiter<'_>) -> Poll<()> {
+        self.fabric.poll_writable(self.end, waiter)
+    }
 }
 
 impl AsyncRead for SimulatedStream {
@@ -180,7 +211,11 @@ impl AsyncRead for SimulatedStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         loop {
-            match self.fabric.poll_read(self.end, context, buffer) {
+            let waiter = Waiter::Exclusive(context.waker());
+            match self
+                .fabric
+                .poll_read(self.end, waiter, ReadMode::Consume, buffer)
+            {
                 Ok(result) => return Poll::Ready(result),
                 Err(Wait::Wake) => return Poll::Pending,
                 Err(Wait::Until(deadline)) => {
@@ -198,7 +233,8 @@ impl AsyncWrite for SimulatedStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.fabric.poll_write(self.end, context, bytes)
+        self.fabric
+            .poll_write(self.end, Waiter::Exclusive(context.waker()), bytes)
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -215,6 +251,23 @@ impl Drop for SimulatedStream {
     fn drop(&mut self) {
         self.fabric.close(self.end);
     }
+}
+
+/// Repeats an attempt to read until it has a result.
+async fn wait_for<T>(fabric: &Fabric, mut attempt: impl FnMut(Waiter<'_>) -> Result<T, Wait>) -> T {
+    let mut timer = None;
+    poll_fn(|context| {
+        loop {
+            match attempt(Waiter::Shared(context.waker())) {
+                Ok(result) => return Poll::Ready(result),
+                Err(Wait::Wake) => return Poll::Pending,
+                Err(Wait::Until(deadline)) => {
+                    ready!(poll_timer(&mut timer, deadline, fabric.now(), context));
+                }
+            }
+        }
+    })
+    .await
 }
 
 /// Waits until `deadline`. The timer is recreated only if the time has changed.
@@ -244,6 +297,27 @@ pub(crate) struct SimulatedDatagrams {
     fabric: Arc<Fabric>,
 }
 
+impl SimulatedDatagrams {
+    pub(crate) fn send(&self, bytes: &[u8], to: SocketAddr) {
+        self.fabric.send(self.machine, self.at, to, bytes);
+    }
+
+    pub(crate) async fn receive(&self, mode: ReadMode, buffer: &mut [u8]) -> (usize, SocketAddr) {
+        let receive = |waiter: Waiter<'_>| self.fabric.poll_receive(self.at, waiter, mode, buffer);
+        wait_for(&self.fabric, receive).await
+    }
+
+    pub(crate) fn try_receive(
+        &self,
+        mode: ReadMode,
+        buffer: &mut [u8],
+    ) -> Option<(usize, SocketAddr)> {
+        self.fabric
+            .poll_receive(self.at, Waiter::None, mode, buffer)
+            .ok()
+    }
+}
+
 impl Datagrams for SimulatedDatagrams {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.at)
@@ -251,7 +325,7 @@ impl Datagrams for SimulatedDatagrams {
 
     fn send_to<'a>(&'a self, bytes: &'a [u8], to: SocketAddr) -> BoxFuture<'a, io::Result<()>> {
         async move {
-            self.fabric.send(self.machine, self.at, to, bytes);
+            self.send(bytes, to);
             Ok(())
         }
         .boxed()
@@ -261,19 +335,7 @@ impl Datagrams for SimulatedDatagrams {
         &'a self,
         buffer: &'a mut [u8],
     ) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
-        let mut timer = None;
-        poll_fn(move |context| {
-            loop {
-                match self.fabric.poll_receive(self.at, context, buffer) {
-                    Ok(received) => return Poll::Ready(Ok(received)),
-                    Err(Wait::Wake) => return Poll::Pending,
-                    Err(Wait::Until(deadline)) => {
-                        ready!(poll_timer(&mut timer, deadline, self.fabric.now(), context));
-                    }
-                }
-            }
-        })
-        .boxed()
+        self.receive(ReadMode::Consume, buffer).map(Ok).boxed()
     }
 }
 

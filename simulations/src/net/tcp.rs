@@ -3,20 +3,26 @@
 // The signatures are those of tokio.
 #![allow(clippy::unused_async, clippy::unnecessary_wraps, clippy::unused_self)]
 
-use std::io;
+use std::future::poll_fn;
+use std::io::{self, IoSlice, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use bytes::BufMut;
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
 
 use super::{ToSocketAddrs, resolve};
 use crate::full::context::record_traffic;
+use crate::full::fabric::Waiter;
 use crate::full::network::{SimulatedListener, SimulatedStream};
 
 /// As on Linux with the default `tcp_syn_retries`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(127);
+
+/// The most bytes that one call of [`TcpStream::try_read_buf`] returns.
+const READ_BUF_BYTES: usize = 16 << 10;
 
 /// The simulated `tokio::net::TcpListener`.
 #[derive(Debug)]
@@ -101,6 +107,79 @@ impl TcpStream {
     /// Has no effect, because writes are never delayed.
     pub fn set_nodelay(&self, _nodelay: bool) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Waits for bytes, and copies them without removing them from the stream.
+    pub async fn peek(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.peek(buffer).await
+    }
+
+    /// Waits until [`try_read`](Self::try_read) has a result.
+    pub async fn readable(&self) -> io::Result<()> {
+        // As in tokio, it is the read that returns an error.
+        let _ = self.peek(&mut []).await;
+        Ok(())
+    }
+
+    /// Waits until [`try_write`](Self::try_write) has a result.
+    pub async fn writable(&self) -> io::Result<()> {
+        poll_fn(|context| self.0.poll_writable(Waiter::Shared(context.waker()))).await;
+        Ok(())
+    }
+
+    /// Waits until the stream is readable or writable, as far as `interest` asks for it.
+    pub async fn ready(&self, interest: Interest) -> io::Result<Ready> {
+        let mut readable = std::pin::pin!(self.readable());
+        poll_fn(|context| {
+            let mut ready = Ready::EMPTY;
+            if interest.is_readable() && readable.as_mut().poll(context).is_ready() {
+                ready |= Ready::READABLE;
+            }
+            if interest.is_writable()
+                && self
+                    .0
+                    .poll_writable(Waiter::Shared(context.waker()))
+                    .is_ready()
+            {
+                ready |= Ready::WRITABLE;
+            }
+            if ready.is_empty() {
+                Poll::Pending
+            } else {
+                Poll::Ready(Ok(ready))
+            }
+        })
+        .await
+    }
+
+    /// Reads what has arrived, or fails with `WouldBlock`.
+    pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.try_read(buffer)
+    }
+
+    /// Like [`try_read`](Self::try_read), but appends to the buffer.
+    pub fn try_read_buf<B: BufMut>(&self, buffer: &mut B) -> io::Result<usize> {
+        let mut bytes = vec![0; buffer.chunk_mut().len().min(READ_BUF_BYTES)];
+        let length = self.try_read(&mut bytes)?;
+        buffer.put_slice(&bytes[..length]);
+        Ok(length)
+    }
+
+    /// Like [`try_read`](Self::try_read), into the first buffer that is not empty.
+    pub fn try_read_vectored(&self, buffers: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
+        let first = buffers.iter_mut().find(|it| !it.is_empty());
+        first.map_or(Ok(0), |it| self.try_read(it))
+    }
+
+    /// Writes as much as the window has room for, or fails with `WouldBlock`.
+    pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.try_write(bytes)
+    }
+
+    /// Like [`try_write`](Self::try_write), from the first buffer that is not empty.
+    pub fn try_write_vectored(&self, buffers: &[IoSlice<'_>]) -> io::Result<usize> {
+        let first = buffers.iter().find(|it| !it.is_empty());
+        first.map_or(Ok(0), |it| self.try_write(it))
     }
 
     /// Borrows both directions separately.

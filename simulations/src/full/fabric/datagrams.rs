@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::task::{Context, Waker};
 use std::time::Duration;
 
-use super::{Fabric, State, Wait, insert_unused, register};
+use super::{Fabric, ReadMode, State, Wait, Waiter, Waiters, insert_unused};
 use crate::full::route::count_fault;
 use crate::full::trace::Kind;
 use crate::plan::FaultKind;
@@ -18,7 +17,7 @@ const MAX_BUFFERED_DATAGRAMS: usize = 256;
 pub(super) struct Socket {
     /// By arrival, and in the order of sending.
     arriving: BTreeMap<(Duration, u64), (SocketAddr, Vec<u8>)>,
-    readers: Vec<Waker>,
+    readers: Waiters,
 }
 
 impl Fabric {
@@ -39,11 +38,12 @@ impl Fabric {
     pub(crate) fn poll_receive(
         &self,
         at: SocketAddr,
-        context: &Context<'_>,
+        waiter: Waiter<'_>,
+        mode: ReadMode,
         buffer: &mut [u8],
     ) -> Result<(usize, SocketAddr), Wait> {
         let now = self.now();
-        self.with(|state| state.receive(at, now, context, buffer))
+        self.with(|state| state.receive(at, now, waiter, mode, buffer))
     }
 }
 
@@ -74,14 +74,15 @@ impl State {
                 .arriving
                 .insert((arrives, self.datagrams_sent), (from, bytes.to_vec()));
         }
-        self.woken.append(&mut socket.readers);
+        self.woken.extend(socket.readers.take());
     }
 
     fn receive(
         &mut self,
         at: SocketAddr,
         now: Duration,
-        context: &Context<'_>,
+        waiter: Waiter<'_>,
+        mode: ReadMode,
         buffer: &mut [u8],
     ) -> Result<(usize, SocketAddr), Wait> {
         let here = self.machine_index(at.ip());
@@ -91,10 +92,10 @@ impl State {
         while let Some(first) = socket.arriving.first_entry() {
             let arrives = first.key().0;
             if arrives > now {
-                register(&mut socket.readers, context);
+                socket.readers.add(waiter);
                 return Err(Wait::Until(arrives));
             }
-            let (from, bytes) = first.remove();
+            let from = first.get().0;
             let sender = self
                 .machines
                 .iter()
@@ -104,16 +105,22 @@ impl State {
                 .map(|(sender, here)| sender * self.machines.len() + here);
             if route.is_some_and(|route| self.routes[route].is_cut()) {
                 count_fault(&mut self.fault_counts, FaultKind::Cut);
+                first.remove();
                 continue;
             }
+            let bytes = &first.get().1;
             let length = bytes.len().min(buffer.len());
             buffer[..length].copy_from_slice(&bytes[..length]);
+            if mode == ReadMode::Peek {
+                return Ok((length, from));
+            }
+            let (_, bytes) = first.remove();
             self.trace.record(now, from, at, Kind::Datagram, &bytes);
             self.traffic.datagrams += 1;
             self.traffic.datagram_bytes += bytes.len() as u64;
             return Ok((length, from));
         }
-        register(&mut socket.readers, context);
+        socket.readers.add(waiter);
         Err(Wait::Wake)
     }
 }

@@ -8,15 +8,18 @@
 
 mod datagrams;
 mod streams;
+mod waiters;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Waker};
+use std::task::Waker;
 use std::time::Duration;
 
 use self::datagrams::Socket;
+pub(crate) use self::waiters::Waiter;
+use self::waiters::Waiters;
 use super::clock::VirtualTime;
 use super::frame_meter::{FrameCounts, FrameMeter};
 use super::route::{FaultCounts, NetworkRng, Route, count_fault};
@@ -91,9 +94,9 @@ struct Side {
     /// The part of the window that has been read, but whose acknowledgement is blocked by a
     /// partition.
     unacknowledged: usize,
-    reader: Option<Waker>,
-    /// The task at this end that is waiting for window space.
-    writer: Option<Waker>,
+    reader: Waiters,
+    /// The tasks at this end that are waiting for window space.
+    writer: Waiters,
     /// Counts the frames written at this end.
     meter: FrameMeter,
     /// Whether this end has shut down writing.
@@ -123,7 +126,7 @@ enum SegmentPayload {
 #[derive(Debug, Default)]
 struct Backlog {
     waiting: VecDeque<u64>,
-    acceptors: Vec<Waker>,
+    acceptors: Waiters,
 }
 
 /// A handle to one end of a connection.
@@ -131,6 +134,13 @@ struct Backlog {
 pub(crate) struct Endpoint {
     connection: u64,
     side: usize,
+}
+
+/// Whether a read removes what it returns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadMode {
+    Consume,
+    Peek,
 }
 
 /// What a reader has to wait for.
@@ -422,13 +432,6 @@ impl MachineState {
         let port = FIRST_PORT + self.ports_used % (u16::MAX - FIRST_PORT);
         self.ports_used = self.ports_used.wrapping_add(1);
         port
-    }
-}
-
-/// Adds a task to those that wait for a socket.
-fn register(wakers: &mut Vec<Waker>, context: &Context<'_>) {
-    if !wakers.iter().any(|it| it.will_wake(context.waker())) {
-        wakers.push(context.waker().clone());
     }
 }
 

@@ -14,13 +14,14 @@ use std::time::Duration;
 use tokio::io::ReadBuf;
 
 use super::{
-    Connection, DialOutcome, Endpoint, Fabric, Segment, SegmentPayload, Side, State, Wait,
-    insert_unused, register,
+    Connection, DialOutcome, Endpoint, Fabric, ReadMode, Segment, SegmentPayload, Side, State,
+    Wait, Waiter, Waiters, insert_unused,
 };
 use crate::full::frame_meter::{FrameCounts, FrameMeter};
 use crate::full::route::{RETRANSMISSION_TIMEOUT, count_fault};
 use crate::full::trace::Kind;
 use crate::plan::FaultKind;
+use crate::stage::Traffic;
 
 /// The bytes that may be in flight or unread in one direction of a connection. Further writes
 /// block.
@@ -53,7 +54,7 @@ impl Fabric {
                 return Poll::Pending;
             };
             let Some(connection) = backlog.waiting.pop_front() else {
-                register(&mut backlog.acceptors, context);
+                backlog.acceptors.add(Waiter::Shared(context.waker()));
                 return Poll::Pending;
             };
             let from = state
@@ -128,21 +129,42 @@ impl Fabric {
     pub(crate) fn poll_read(
         &self,
         end: Endpoint,
-        context: &Context<'_>,
+        waiter: Waiter<'_>,
+        mode: ReadMode,
         buffer: &mut ReadBuf<'_>,
     ) -> Result<io::Result<()>, Wait> {
         let now = self.now();
-        self.with(|state| state.read(end, now, context, buffer))
+        self.with(|state| state.read(end, now, waiter, mode, buffer))
     }
 
     pub(crate) fn poll_write(
         &self,
         end: Endpoint,
-        context: &Context<'_>,
+        waiter: Waiter<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let now = self.now();
-        self.with(|state| state.write(end, now, context, bytes))
+        self.with(|state| state.write(end, now, waiter, bytes))
+    }
+
+    /// Waits until a write would not block.
+    pub(crate) fn poll_writable(&self, end: Endpoint, waiter: Waiter<'_>) -> Poll<()> {
+        let now = self.now();
+        self.with(|state| {
+            let Some(connection) = state.connections.get_mut(&end.connection) else {
+                return Poll::Ready(());
+            };
+            let [side, other] = ends(&mut connection.sides, end.side);
+            let forward = side.machine * state.machines.len() + other.machine;
+            let is_refused = !other.open
+                && !state.machines[other.machine].powered_off
+                && !state.routes[forward].blocks_streams();
+            if side.is_broken(now) || is_refused || other.window_used < WINDOW_BYTES {
+                return Poll::Ready(());
+            }
+            side.writer.add(waiter);
+            Poll::Pending
+        })
     }
 
     pub(crate) fn finish(&self, end: Endpoint) {
@@ -222,7 +244,7 @@ impl State {
         let connection = self.next_connection;
         self.next_connection += 1;
         backlog.waiting.push_back(connection);
-        self.woken.append(&mut backlog.acceptors);
+        self.woken.extend(backlog.acceptors.take());
         let sides = [Side::new(local, from), Side::new(to, target)];
         self.connections.insert(
             connection,
@@ -244,7 +266,8 @@ impl State {
         &mut self,
         end: Endpoint,
         now: Duration,
-        context: &Context<'_>,
+        waiter: Waiter<'_>,
+        mode: ReadMode,
         buffer: &mut ReadBuf<'_>,
     ) -> Result<io::Result<()>, Wait> {
         let machine_count = self.machines.len();
@@ -258,7 +281,7 @@ impl State {
             Some(_) => return Ok(Ok(())),
             None => {}
         }
-        side.reader = Some(context.waker().clone());
+        side.reader.add(waiter);
         let Some(segment) = side.inbox.front_mut() else {
             return Err(Wait::Wake);
         };
@@ -273,28 +296,34 @@ impl State {
             }
             return Err(Wait::Wake);
         }
-        let SegmentPayload::Bytes(bytes, read) = &mut segment.payload else {
-            let kind = if is_reset { Kind::Reset } else { Kind::Closed };
-            side.ended = Some(kind);
-            self.trace.record(now, other.addr, side.addr, kind, &[]);
+        if !matches!(segment.payload, SegmentPayload::Bytes(..)) {
+            if mode == ReadMode::Consume {
+                let kind = if is_reset { Kind::Reset } else { Kind::Closed };
+                side.ended = Some(kind);
+                self.trace.record(now, other.addr, side.addr, kind, &[]);
+            }
             return Ok(if is_reset { Err(reset()) } else { Ok(()) });
+        }
+        let start = buffer.filled().len();
+        // A peek that saw only the first segment would never see a header that spans two.
+        let max_segments = if mode == ReadMode::Peek {
+            usize::MAX
+        } else {
+            1
         };
-        let count = buffer.remaining().min(bytes.len() - *read);
-        let taken = &bytes[*read..*read + count];
-        buffer.put_slice(taken);
+        side.copy_arrived(now, max_segments, buffer);
+        if mode == ReadMode::Peek {
+            return Ok(Ok(()));
+        }
+        let taken = &buffer.filled()[start..];
         self.trace
             .record(now, other.addr, side.addr, Kind::Segment, taken);
-        *read += count;
-        if *read == bytes.len() {
-            self.traffic.frames += segment.counts.frames;
-            self.traffic.frame_bytes += segment.counts.frame_bytes;
-            side.inbox.pop_front();
-        }
+        side.consume(taken.len(), &mut self.traffic);
         let back = side.machine * machine_count + other.machine;
         if self.routes[back].blocks_streams() {
-            side.unacknowledged += count;
+            side.unacknowledged += taken.len();
         } else {
-            side.window_used -= count;
+            side.window_used -= taken.len();
             self.woken.extend(other.writer.take());
         }
         Ok(Ok(()))
@@ -304,7 +333,7 @@ impl State {
         &mut self,
         end: Endpoint,
         now: Duration,
-        context: &Context<'_>,
+        waiter: Waiter<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let count = self.machines.len();
@@ -313,9 +342,7 @@ impl State {
         };
         let silent = connection.silent;
         let [side, other] = ends(&mut connection.sides, end.side);
-        let is_reset =
-            |it: &Segment| matches!(it.payload, SegmentPayload::Reset) && it.arrives <= now;
-        if side.finished || side.inbox.iter().any(is_reset) {
+        if side.is_broken(now) {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         if bytes.is_empty() {
@@ -339,7 +366,7 @@ impl State {
             .saturating_sub(other.window_used)
             .min(bytes.len());
         if room == 0 {
-            side.writer = Some(context.waker().clone());
+            side.writer.add(waiter);
             return Poll::Pending;
         }
         other.window_used += room;
@@ -414,12 +441,51 @@ impl Side {
             last_arrival: Duration::ZERO,
             window_used: 0,
             unacknowledged: 0,
-            reader: None,
-            writer: None,
+            reader: Waiters::default(),
+            writer: Waiters::default(),
             meter: FrameMeter::default(),
             finished: false,
             open: true,
             ended: None,
+        }
+    }
+
+    /// Whether writes at this end fail.
+    fn is_broken(&self, now: Duration) -> bool {
+        let is_reset =
+            |it: &Segment| matches!(it.payload, SegmentPayload::Reset) && it.arrives <= now;
+        self.finished || self.inbox.iter().any(is_reset)
+    }
+
+    /// Fills the buffer from the segments that have arrived.
+    fn copy_arrived(&self, now: Duration, max_segments: usize, buffer: &mut ReadBuf<'_>) {
+        for segment in self.inbox.iter().take(max_segments) {
+            match &segment.payload {
+                SegmentPayload::Bytes(bytes, read)
+                    if segment.arrives <= now && buffer.remaining() > 0 =>
+                {
+                    let unread = &bytes[*read..];
+                    buffer.put_slice(&unread[..unread.len().min(buffer.remaining())]);
+                }
+                SegmentPayload::Bytes(..) | SegmentPayload::Close | SegmentPayload::Reset => return,
+            }
+        }
+    }
+
+    /// Removes bytes that have been read.
+    fn consume(&mut self, mut count: usize, traffic: &mut Traffic) {
+        while count > 0
+            && let Some(segment) = self.inbox.front_mut()
+            && let SegmentPayload::Bytes(bytes, read) = &mut segment.payload
+        {
+            let part = count.min(bytes.len() - *read);
+            *read += part;
+            count -= part;
+            if *read == bytes.len() {
+                traffic.frames += segment.counts.frames;
+                traffic.frame_bytes += segment.counts.frame_bytes;
+                self.inbox.pop_front();
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use futures::FutureExt as _;
 use headcount_simulations::net::{TcpListener, TcpStream, UdpSocket};
 use headcount_simulations::{Client, Server, ServerResult, Simulation, World, with_state};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::time::{sleep, timeout};
 
 use crate::inspect::secs;
@@ -153,6 +153,117 @@ fn sockets_close_and_fail_as_real_ones_do() {
         .unwrap()
         .unwrap_err();
     assert!(outside.to_string().contains("use tokio::net"));
+}
+
+/// Runs one client of one server to its end.
+fn run_client<S, C>(server: fn(Server) -> S, client: fn(Client) -> C)
+where
+    S: Future<Output = ServerResult> + 'static,
+    C: Future<Output = ServerResult> + 'static,
+{
+    Simulation::new(1)
+        .nodes(1)
+        .node(server)
+        .clients(1, client)
+        .run(|world| {
+            world.start_all();
+            world.stop_clients();
+        });
+}
+
+#[test]
+fn a_stream_can_be_peeked_at_and_used_without_waiting() {
+    run_client(echo, |_| async {
+        let stream = TcpStream::connect("n0:7").await?;
+        let mut buffer = [0; 8];
+        assert_eq!(
+            stream.try_read(&mut buffer).unwrap_err().kind(),
+            ErrorKind::WouldBlock
+        );
+        assert_eq!(stream.try_write(b"ping")?, 4);
+        assert_eq!(stream.peek(&mut buffer).await?, 4);
+        assert_eq!(
+            (stream.try_read(&mut buffer[..1])?, &buffer[..4]),
+            (1, &b"ping"[..])
+        );
+        let mut received = Vec::new();
+        stream.try_read_buf(&mut received)?;
+        assert_eq!(received, b"ing");
+
+        let (total, mut sent, mut echoed, mut was_full) = (1 << 20, 0, 0, false);
+        let mut buffer = vec![0; total];
+        while echoed < total {
+            let interest = if sent < total {
+                Interest::READABLE | Interest::WRITABLE
+            } else {
+                Interest::READABLE
+            };
+            let ready = stream.ready(interest).await?;
+            if ready.is_readable() {
+                echoed += stream.try_read(&mut buffer)?;
+            }
+            if ready.is_writable() {
+                sent += stream.try_write(&buffer[sent..])?;
+                was_full |= stream.writable().now_or_never().is_none();
+            }
+        }
+        assert!(was_full);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_datagram_can_be_peeked_at_and_received_without_waiting() {
+    run_client(echo, |client| async move {
+        let socket = UdpSocket::bind("0.0.0.0:9").await?;
+        let (server, mut buffer) = (client.any_server(7), [0; 8]);
+        socket.connect(server).await?;
+        socket.try_send_to(b"stranger", socket.local_addr()?)?;
+        sleep(secs(1)).await;
+        assert_eq!(
+            socket.try_peek(&mut buffer).unwrap_err().kind(),
+            ErrorKind::WouldBlock
+        );
+        socket.try_send(b"ping")?;
+        socket.readable().await?;
+        assert_eq!(socket.peek_from(&mut buffer).await?, (4, server));
+        assert_eq!(socket.try_recv_from(&mut buffer)?, (4, server));
+        assert_eq!(
+            socket.try_recv(&mut buffer).unwrap_err().kind(),
+            ErrorKind::WouldBlock
+        );
+        Ok(())
+    });
+}
+
+#[test]
+fn axum_knows_the_address_of_a_client() {
+    use std::net::SocketAddr;
+
+    use axum::extract::ConnectInfo;
+    use axum::serve::ListenerExt as _;
+
+    let server = |_: Server| async {
+        let address = async |ConnectInfo(it): ConnectInfo<SocketAddr>| it.to_string();
+        let app = axum::Router::new().route("/", axum::routing::get(address));
+        let listener = TcpListener::bind("0.0.0.0:80").await?.tap_io(|_| ());
+        axum::serve(
+            listener,
+            app.into_make_service_with_connect_info::<SocketAddr>(),
+        )
+        .await?;
+        Ok(())
+    };
+    run_client(server, |_| async {
+        let (mut stream, mut reply) = (TcpStream::connect("n0:80").await?, String::new());
+        stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
+        stream.read_to_string(&mut reply).await?;
+        assert!(
+            reply.ends_with(&stream.local_addr()?.to_string()),
+            "{reply}"
+        );
+        Ok(())
+    });
 }
 
 #[test]
