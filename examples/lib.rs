@@ -58,6 +58,7 @@ mod manual {
         Redis: "../docs/guides/redis-backend.md",
         SocketIo: "../docs/guides/socketio.md",
         Testing: "../docs/guides/simulation-testing.md",
+        Netcode: "../docs/guides/simulation-netcode.md",
         Scripts: "../docs/guides/simulation-scripts.md",
     }
 }

@@ -32,6 +32,7 @@ fn no_star_gives_two_points() {
     simulation
         .node(server)
         .clients(3, player)
+        .player_networks(true)
         .explore()
         .duration(Duration::from_secs(20))
         .sometimes("a point")

@@ -1,13 +1,16 @@
 //! Exploration: runs your server and clients under random faults, checks your properties, and
 //! shrinks a failure.
 //!
-//! - `phases`: one run; `operator`: faults and operations
+//! - `phases`: one run; `operator`: faults and operations of servers; `outages`: faults of other
+//!   machines
 
 mod operator;
+mod outages;
 mod phases;
 
 use std::io::Write as _;
 use std::ops::Range;
+use std::sync::Once;
 use std::time::Duration;
 use std::{env, fmt, fs, io, thread};
 
@@ -18,7 +21,7 @@ use crate::full::failure::{self, FailedRun, PLAN_VARIABLE};
 use crate::full::simulation::PanicPolicy;
 use crate::full::{Simulation, Trace, World, determinism, seeds};
 use crate::generator::FaultType;
-use crate::generator::fault_types::{FIRST_FAULT_MS, fault_plan};
+use crate::generator::fault_types::{FIRST_FAULT_MS, Machines, fault_plan};
 use crate::plan::FaultPlan;
 use crate::shrinking::shrink_steps;
 
@@ -94,9 +97,13 @@ impl Simulation {
             .iter()
             .filter(|it| has_disks || !it.needs_disks())
             .filter(|it| **it != FaultType::FullDisks);
+        let mut types: Vec<FaultType> = types.copied().collect();
+        if self.player_networks == Some(true) && !self.clients.is_empty() {
+            types.extend(FaultType::CLIENT_FAULTS);
+        }
         Exploration {
             simulation: self,
-            types: types.copied().collect(),
+            types,
             duration: Duration::from_secs(40),
             always: Vec::new(),
             at_end: Vec::new(),
@@ -110,7 +117,7 @@ impl Exploration {
     /// [`FaultType::FullDisks`] and the [gray failures](FaultType::GRAY_FAILURES).
     ///
     /// # Panics
-    /// If a type needs `data_dir`, and that is not set.
+    /// If a type needs `data_dir` or a kind of machine that the simulation does not have.
     #[track_caller]
     pub fn faults(mut self, types: impl IntoIterator<Item = FaultType>) -> Self {
         self.types = types.into_iter().collect();
@@ -120,6 +127,10 @@ impl Exploration {
                 has_disks || !it.needs_disks(),
                 "{it:?} needs disks; set `data_dir` with `configure`"
             );
+            assert!(
+                !self.simulation.clients.is_empty() || !FaultType::CLIENT_FAULTS.contains(it),
+                "{it:?} needs clients; add them with `clients`"
+            );
         }
         self
     }
@@ -127,7 +138,7 @@ impl Exploration {
     /// Adds these types of fault to those in use.
     ///
     /// # Panics
-    /// If a type needs `data_dir`, and that is not set.
+    /// If a type needs `data_dir` or a kind of machine that the simulation does not have.
     #[track_caller]
     pub fn with(mut self, types: impl IntoIterator<Item = FaultType>) -> Self {
         let mut all = std::mem::take(&mut self.types);
@@ -229,6 +240,7 @@ impl Exploration {
             // If the run fails only here, the first process reports that the traces differ.
             determinism::print_trace_and_exit(first.seed, &self.trace(&first).unwrap_or_default());
         }
+        self.hint_at_player_networks();
         let (coverage, trace) = self
             .search(seeds.clone())
             .map_err(|run| self.shrink(*run))?;
@@ -272,6 +284,20 @@ impl Exploration {
         self.check_coverage(&coverage, true, &plan)
     }
 
+    fn hint_at_player_networks(&self) {
+        static ONCE: Once = Once::new();
+        if self.simulation.player_networks.is_none() && !self.simulation.clients.is_empty() {
+            ONCE.call_once(|| {
+                // The test harness hides the `eprintln!` of a test that passes.
+                let _ = writeln!(
+                    io::stderr(),
+                    "\nhint: the clients have a perfect network, which hides bugs in netcode. Call \
+                     `player_networks(true)` before `explore()`, or pass `false` to silence this."
+                );
+            });
+        }
+    }
+
     /// Fails if the runs may have checked nothing. A replay is one run, so one situation is enough.
     fn check_coverage(
         &self,
@@ -310,7 +336,10 @@ impl Exploration {
         let latency_ms = (min.as_millis() as u32, max.as_millis() as u32);
         fault_plan(
             seed,
-            self.simulation.names.len(),
+            Machines {
+                nodes: self.simulation.names.len(),
+                clients: self.simulation.clients.len(),
+            },
             self.duration,
             latency_ms,
             &self.types,

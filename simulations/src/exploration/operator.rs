@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use headcount::{HomeRequires, Member, MemberState, Node};
 
+use super::outages::{self, Outage, Outages};
 use crate::full::World;
 use crate::full::gray_failures::Component;
 use crate::full::machine::node_address;
@@ -32,6 +33,7 @@ pub(super) struct Operator {
     full_disks: BTreeMap<usize, Duration>,
     /// When each gray failure ends.
     gray_failures: BTreeMap<(usize, Component), Duration>,
+    outages: Outages,
     added_servers: usize,
 }
 
@@ -146,6 +148,26 @@ impl Operator {
                 let target = (machine_of(node), Component::Processor);
                 self.begin_gray_failure(world, target, [outage_ms, period_ms, ms]);
             }
+            Disruption::DegradeClient {
+                client,
+                loss_percent,
+                duplicate_percent,
+                max_latency_ms,
+                ms,
+            } => {
+                let machine = outages::client(world, client);
+                let percentages = [loss_percent, duplicate_percent];
+                self.outages
+                    .degrade(world, machine, percentages, max_latency_ms, ms);
+            }
+            Disruption::FreezeClient { client, ms } => {
+                let machine = outages::client(world, client);
+                self.outages.begin(world, machine, Outage::Pause, ms);
+            }
+            Disruption::CrashClient { client, ms } => {
+                let machine = outages::client(world, client);
+                self.outages.begin(world, machine, Outage::PowerOff, ms);
+            }
             Disruption::RollingDeploy => self.operations.push_back(Operation::RollingDeploy),
             Disruption::NewNames => self.operations.push_back(Operation::NewNames),
             Disruption::BlueGreenDeploy => self.operations.push_back(Operation::BlueGreenDeploy),
@@ -220,6 +242,7 @@ impl Operator {
         self.operations.clear();
         self.reconnects.clear();
         self.gray_failures.clear();
+        self.outages.end(world, Duration::MAX);
         self.enlarge_disks(world, Duration::MAX);
         for machine in servers(world) {
             world.machines[machine].set_sync_delay(Duration::ZERO);
@@ -240,6 +263,7 @@ impl Operator {
             set_clients_cut(world, machine, false);
         }
         self.enlarge_disks(world, now);
+        self.outages.end(world, now);
         for (target, _) in self.gray_failures.extract_if(.., |_, at| *at <= now) {
             world.end_gray_failures(|it| it == target);
         }

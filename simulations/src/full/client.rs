@@ -12,6 +12,7 @@ use crate::entropy;
 pub struct Client {
     pub(super) name: String,
     pub(super) index: usize,
+    pub(super) start: u64,
     pub(super) seed: u64,
     pub(super) picks: AtomicU64,
 }
@@ -27,6 +28,11 @@ impl Client {
     /// Its number, from 0.
     pub fn index(&self) -> usize {
         self.index
+    }
+
+    /// How many times its machine has started the client, including this time.
+    pub fn start(&self) -> u64 {
+        self.start
     }
 
     /// The addresses of the current servers with this port, as service discovery would list them.

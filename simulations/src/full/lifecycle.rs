@@ -14,8 +14,9 @@ impl World {
     /// Adds a stopped machine, and returns its index.
     pub(crate) fn add_machine(&mut self, name: String, role: Role) -> usize {
         let index = self.machines.len();
+        let is_client = matches!(role, Role::Client { .. });
         self.fabric
-            .add_machine(machine::ip(index), self.simulation.latency);
+            .add_machine(machine::ip(index), self.simulation.latency, is_client);
         let lane = Lane {
             name: name.clone(),
             states: Vec::new(),
@@ -51,6 +52,7 @@ impl World {
             }
         }
         self.time.advance_to(from + tick);
+        self.fabric.drop_excess_datagrams();
         self.update_gray_failures();
     }
 
@@ -95,7 +97,7 @@ impl World {
         if machine.is_started() {
             return false;
         }
-        if !machine.is_client() {
+        if !machine.is_client() || machine.has_ever_started() {
             self.record_action_of(index, "starts");
         }
         self.kill_process(index);
@@ -144,7 +146,7 @@ impl World {
     }
 
     /// Pauses or resumes a process. Returns whether its state changed.
-    pub(super) fn set_paused(&mut self, index: usize, paused: bool) -> bool {
+    pub(crate) fn set_paused(&mut self, index: usize, paused: bool) -> bool {
         let has_changed = self.fabric.set_paused(index, paused);
         if has_changed {
             let (action, state) = if paused {

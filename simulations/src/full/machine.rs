@@ -299,6 +299,7 @@ impl Machine {
                 let client = Client {
                     name: self.name().to_owned(),
                     index: *number,
+                    start: self.inner.starts.get(),
                     seed: self.process_seed(),
                     picks: 0.into(),
                 };

@@ -27,7 +27,7 @@ mod log_capture;
 pub mod machine;
 pub mod network;
 mod process;
-mod route;
+pub(crate) mod route;
 pub mod seeds;
 pub mod server;
 pub mod simulation;

@@ -22,6 +22,18 @@ const MAX_RETRANSMISSIONS: u32 = 4;
 /// router.
 const MAX_QUEUE_DELAY: Duration = Duration::from_secs(1);
 
+/// What the route between a player and another machine does without any fault.
+mod player {
+    use std::time::Duration;
+
+    pub(super) const EXTRA_LATENCY: Duration = Duration::from_millis(15);
+    pub(super) const LOSS_PERCENT: u8 = 1;
+    pub(super) const DUPLICATE_PERCENT: u8 = 1;
+    /// The share of datagrams that are delayed by `LATE_BY`, so that later ones overtake them.
+    pub(super) const LATE_PERCENT: u8 = 2;
+    pub(super) const LATE_BY: (Duration, Duration) = (Duration::ZERO, Duration::from_millis(250));
+}
+
 /// How often each kind of fault had an effect.
 pub(crate) type FaultCounts = BTreeMap<FaultKind, u64>;
 
@@ -42,12 +54,12 @@ impl NetworkRng {
         Self { seed, counter: 0 }
     }
 
-    fn below(&mut self, bound: u64) -> u64 {
+    pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.counter += 1;
         entropy::derive(self.seed, self.counter) % bound
     }
 
-    fn percent(&mut self, percent: u8) -> bool {
+    pub(super) fn percent(&mut self, percent: u8) -> bool {
         percent > 0 && self.below(100) < u64::from(percent)
     }
 
@@ -62,6 +74,8 @@ impl NetworkRng {
 #[allow(clippy::struct_excessive_bools)] // they are independent faults
 pub(crate) struct Route {
     default_latency: (Duration, Duration),
+    /// Whether one end is a client with a realistic network.
+    is_player: bool,
     latency_override: Option<(Duration, Duration)>,
     cut: bool,
     /// Whether the link of either machine is down. It is independent of `cut`, which outlasts it.
@@ -81,6 +95,7 @@ impl Route {
     pub(crate) fn new(default_latency: (Duration, Duration)) -> Self {
         Self {
             default_latency,
+            is_player: false,
             latency_override: None,
             cut: false,
             link_down: false,
@@ -92,6 +107,13 @@ impl Route {
             busy_until: Duration::ZERO,
             breaks_snapshot: false,
         }
+    }
+
+    /// Gives the route the latency, loss, duplication and reordering of a player's network.
+    pub(crate) fn make_player(&mut self) {
+        let (min, max) = self.default_latency;
+        self.default_latency = (min + player::EXTRA_LATENCY, max + player::EXTRA_LATENCY);
+        self.is_player = true;
     }
 
     pub(crate) fn is_cut(&self) -> bool {
@@ -170,7 +192,10 @@ impl Route {
 
     /// Removes all faults.
     pub(crate) fn heal(&mut self) {
-        *self = Self::new(self.default_latency);
+        *self = Self {
+            is_player: self.is_player,
+            ..Self::new(self.default_latency)
+        };
     }
 
     /// The arrival time of an empty packet that is sent now.
@@ -190,7 +215,7 @@ impl Route {
             count_fault(counts, FaultKind::Cut);
             return [None, None];
         }
-        if rng.percent(self.loss_percent) {
+        if self.loses(rng) {
             count_fault(counts, FaultKind::Lose);
             return [None, None];
         }
@@ -202,11 +227,22 @@ impl Route {
         }
         let sent_at = self.enqueue(now, bytes, counts);
         let first = self.transit(now, sent_at, rng, counts);
-        let second = rng.percent(self.duplicate_percent).then(|| {
+        let is_repeated = rng.percent(self.duplicate_percent)
+            || self.is_player && rng.percent(player::DUPLICATE_PERCENT);
+        let second = is_repeated.then(|| {
             count_fault(counts, FaultKind::Repeat);
             self.arrival(sent_at, rng)
         });
-        [Some(first), second]
+        [Some(first), second].map(|arrival| {
+            let is_late = self.is_player && rng.percent(player::LATE_PERCENT);
+            arrival.map(|at| {
+                if is_late {
+                    at + rng.between(player::LATE_BY)
+                } else {
+                    at
+                }
+            })
+        })
     }
 
     /// The arrival time of a stream segment that is sent now, before ordering behind earlier
@@ -223,7 +259,7 @@ impl Route {
         let mut wait = RETRANSMISSION_TIMEOUT;
         for _ in 0..MAX_RETRANSMISSIONS {
             // 100% loss models a firewall that blocks datagrams, so streams are unaffected.
-            if self.loss_percent >= 100 || !rng.percent(self.loss_percent) {
+            if self.loss_percent >= 100 || !self.loses(rng) {
                 break;
             }
             count_fault(counts, FaultKind::Lose);
@@ -231,6 +267,10 @@ impl Route {
             wait *= 2;
         }
         arrives
+    }
+
+    fn loses(&self, rng: &mut NetworkRng) -> bool {
+        rng.percent(self.loss_percent) || self.is_player && rng.percent(player::LOSS_PERCENT)
     }
 
     /// Queues `bytes` behind the bandwidth limit, and returns when they will have been sent.

@@ -74,6 +74,8 @@ pub struct Simulation {
     pub(crate) latency: (Duration, Duration),
     pub(crate) server_fn: Option<Program<Server>>,
     pub(crate) clients: Vec<Program<Client>>,
+    /// `None` if the test has not chosen.
+    pub(crate) player_networks: Option<bool>,
     pub(crate) panic_policy: PanicPolicy,
     pub(crate) shutdown_timeout: Duration,
     /// Whether panics and log lines go only to the timeline.
@@ -110,6 +112,7 @@ impl Simulation {
             latency: (ms(1), ms(20)),
             server_fn: None,
             clients: Vec::new(),
+            player_networks: None,
             panic_policy: PanicPolicy::Report,
             shutdown_timeout: Duration::from_secs(30),
             is_quiet: false,
@@ -267,6 +270,20 @@ impl Simulation {
         );
         self.clients
             .extend(std::iter::repeat_n(Program::new(client), count));
+        self
+    }
+
+    /// Chooses whether clients have the networks of real players. Default `false`, a perfect network.
+    ///
+    /// With `true`:
+    /// - Traffic to and from a client takes 15 ms longer. Of its datagrams, 1 % are lost, 1 % are
+    ///   duplicated, and 2 % are up to 250 ms late. Of its TCP segments, 1 % are retransmitted.
+    /// - Reads of all [TCP streams](crate::net::TcpStream) split and join what was written, and closing
+    ///   a stream with unread data resets the peer.
+    /// - The buffer of a [UDP socket](crate::net::UdpSocket) counts only datagrams that have arrived.
+    /// - An exploration also uses the [faults of clients](crate::FaultType::CLIENT_FAULTS).
+    pub fn player_networks(mut self, are_realistic: bool) -> Self {
+        self.player_networks = Some(are_realistic);
         self
     }
 

@@ -52,6 +52,8 @@ pub(crate) enum EntryKind {
     Node,
     /// The move of a hosted actor.
     Actor,
+    /// A loss, a duplicate or another surprise for the user's sockets.
+    Network,
     /// A log line of the user's code.
     Log,
     Panic,
@@ -63,6 +65,7 @@ impl EntryKind {
             Self::Fault => "world",
             Self::Node => "node",
             Self::Actor => "actor",
+            Self::Network => "net",
             Self::Log => "log",
             Self::Panic => "PANIC",
         }

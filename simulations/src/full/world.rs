@@ -68,7 +68,13 @@ impl World {
             Trace::hash_only()
         };
         let time = Arc::default();
-        let fabric = Arc::new(Fabric::new(&time, simulation.seed, trace));
+        let has_player_networks = simulation.player_networks == Some(true);
+        let fabric = Arc::new(Fabric::new(
+            &time,
+            simulation.seed,
+            trace,
+            has_player_networks,
+        ));
         let mut world = Self {
             context: Context::install(&fabric, simulation.is_quiet),
             order: SeededRng::new(!simulation.seed),

@@ -56,6 +56,12 @@ pub enum FaultType {
     StallingDisks,
     /// A process runs for a twentieth of the time, at least once a second. It is not a default.
     StarvedProcesses,
+    /// A client loses up to 30 % of its traffic, has up to 20 % duplicated, and up to 800 ms of latency.
+    BadClientNetworks,
+    /// See [`Disruption::FreezeClient`].
+    ClientFreezes,
+    /// See [`Disruption::CrashClient`].
+    ClientCrashes,
 }
 
 impl FaultType {
@@ -65,6 +71,13 @@ impl FaultType {
         Self::FlappingLinks,
         Self::StallingDisks,
         Self::StarvedProcesses,
+    ];
+
+    /// The types that [`player_networks`](crate::Simulation::player_networks) adds to the defaults.
+    pub const CLIENT_FAULTS: &[Self] = &[
+        Self::BadClientNetworks,
+        Self::ClientFreezes,
+        Self::ClientCrashes,
     ];
 
     /// The types from `Crashes` to `FullDisks`. The others are not included, because a longer list
@@ -100,16 +113,23 @@ impl FaultType {
     }
 }
 
+/// The numbers of machines.
+#[derive(Clone, Copy)]
+pub(crate) struct Machines {
+    pub(crate) nodes: usize,
+    pub(crate) clients: usize,
+}
+
 /// Generates the plan of a seed. Like a [`FaultProfile`](super::FaultProfile), it uses a random
 /// subset of the types.
 pub(crate) fn fault_plan(
     seed: u64,
-    nodes: usize,
+    machines: Machines,
     storm: Duration,
     latency_ms: (u32, u32),
     types: &[FaultType],
 ) -> FaultPlan {
-    let mut builder = PlanBuilder::new("exploration", seed, nodes, storm);
+    let mut builder = PlanBuilder::new("exploration", seed, machines.nodes, storm);
     builder.settings.latency_ms = latency_ms;
     let dice = &mut builder.dice;
     let mut order = dice.shuffled(types.len());
@@ -123,7 +143,7 @@ pub(crate) fn fault_plan(
     let mut others = Vec::new();
     for at_ms in builder.moments(first_ms, gap_ms / 2, gap_ms * 3 / 2) {
         if let Some(selected) = builder.dice.weighted(&mix) {
-            others.extend(generate(&mut builder, at_ms, selected));
+            others.extend(generate(&mut builder, machines, at_ms, selected));
         }
     }
     let mut plan = FaultPlan::from(&builder.finish());
@@ -137,7 +157,12 @@ pub(crate) fn fault_plan(
 }
 
 /// Adds a fault to the builder, or returns its steps if a `Plan` cannot hold them.
-fn generate(builder: &mut PlanBuilder, at_ms: u64, selected: FaultType) -> Vec<(u64, Disruption)> {
+fn generate(
+    builder: &mut PlanBuilder,
+    machines: Machines,
+    at_ms: u64,
+    selected: FaultType,
+) -> Vec<(u64, Disruption)> {
     use FaultClass as Class;
 
     let dice = &mut builder.dice;
@@ -216,6 +241,23 @@ fn generate(builder: &mut PlanBuilder, at_ms: u64, selected: FaultType) -> Vec<(
                 period_ms,
                 ms: ms + MIN_GRAY_FAILURE_MS,
             });
+        }
+        FaultType::BadClientNetworks => {
+            return once(Disruption::DegradeClient {
+                client: dice.index(machines.clients),
+                loss_percent: dice.between(0, 30) as u8,
+                duplicate_percent: dice.between(0, 20) as u8,
+                max_latency_ms: dice.spread(50, 800),
+                ms,
+            });
+        }
+        FaultType::ClientFreezes => {
+            let client = dice.index(machines.clients);
+            return once(Disruption::FreezeClient { client, ms });
+        }
+        FaultType::ClientCrashes => {
+            let client = dice.index(machines.clients);
+            return once(Disruption::CrashClient { client, ms });
         }
     };
     let class = dice.one(classes);

@@ -18,8 +18,9 @@ use crate::full::network::SimulatedDatagrams;
 /// The largest payload of a datagram over IPv4.
 const MAX_DATAGRAM_BYTES: usize = 65_507;
 
-/// The simulated `tokio::net::UdpSocket`. Datagrams can be lost, duplicated and reordered, and a
-/// socket holds at most 256 that are in flight or unread.
+/// The simulated `tokio::net::UdpSocket`. Datagrams can be lost, duplicated and reordered. A socket
+/// buffers at most 256. Without [`player_networks`](crate::Simulation::player_networks), that
+/// includes those in flight to it.
 #[derive(Debug)]
 pub struct UdpSocket {
     socket: SimulatedDatagrams,

@@ -81,6 +81,19 @@ pub enum Disruption {
         period_ms: u64,
         ms: u64,
     },
+    /// For a time, a client's traffic is lost and duplicated more often, and its latency is up to
+    /// `max_latency_ms`.
+    DegradeClient {
+        client: usize,
+        loss_percent: u8,
+        duplicate_percent: u8,
+        max_latency_ms: u64,
+        ms: u64,
+    },
+    /// A client's process is paused for a time.
+    FreezeClient { client: usize, ms: u64 },
+    /// A client vanishes without closing its connections, and starts again after a time.
+    CrashClient { client: usize, ms: u64 },
 }
 
 impl From<Fault> for Disruption {
@@ -171,6 +184,14 @@ impl FaultPlan {
                 return Err(format!(
                     "at {at_ms} ms, `outage_ms` must be less than `period_ms`"
                 ));
+            } else if let Disruption::DegradeClient {
+                loss_percent,
+                duplicate_percent,
+                ..
+            } = disruption
+                && *loss_percent.max(duplicate_percent) > 100
+            {
+                return Err(format!("at {at_ms} ms, a percentage is more than 100"));
             }
         }
         let basic = Plan {

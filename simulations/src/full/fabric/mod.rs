@@ -21,8 +21,11 @@ use self::datagrams::Socket;
 pub(crate) use self::waiters::Waiter;
 use self::waiters::Waiters;
 use super::clock::VirtualTime;
+use super::context;
 use super::frame_meter::{FrameCounts, FrameMeter};
+use super::machine::PORT;
 use super::route::{FaultCounts, NetworkRng, Route, count_fault};
+use super::timeline::EntryKind;
 use super::trace::{Kind, Trace};
 use crate::entropy;
 use crate::plan::FaultKind;
@@ -61,12 +64,26 @@ struct State {
     trace: Trace,
     fault_counts: FaultCounts,
     traffic: Traffic,
+    /// See [`Simulation::player_networks`](super::Simulation::player_networks).
+    has_player_networks: bool,
+    /// Lines to add to the timeline once the lock is released.
+    anomalies: Vec<Anomaly>,
     /// Wakers to call once the lock is released.
     woken: Vec<Waker>,
 }
 
+/// Something that a perfect network would not have done to the traffic between two machines.
+#[derive(Debug)]
+struct Anomaly {
+    from: usize,
+    to: usize,
+    text: String,
+}
+
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // they are independent
 struct MachineState {
+    is_player: bool,
     ip: Option<IpAddr>,
     paused: bool,
     powered_off: bool,
@@ -80,6 +97,8 @@ struct Connection {
     sides: [Side; 2],
     /// Whether one of the machines lost power, after which nothing is delivered.
     silent: bool,
+    /// Whether reads split and join writes, and a close with unread data is a reset.
+    is_realistic: bool,
 }
 
 /// One end of a connection, and the data in flight to it.
@@ -113,6 +132,8 @@ struct Segment {
     payload: SegmentPayload,
     counts: FrameCounts,
     blocked: bool,
+    /// Whether the next segment belongs to the same write.
+    is_continued: bool,
 }
 
 #[derive(Debug)]
@@ -164,7 +185,12 @@ pub(crate) enum DialOutcome {
 }
 
 impl Fabric {
-    pub(crate) fn new(time: &Arc<VirtualTime>, seed: u64, trace: Trace) -> Self {
+    pub(crate) fn new(
+        time: &Arc<VirtualTime>,
+        seed: u64,
+        trace: Trace,
+        has_player_networks: bool,
+    ) -> Self {
         let state = State {
             rng: NetworkRng::new(entropy::derive(seed, RNG_STREAM)),
             machines: Vec::new(),
@@ -177,6 +203,8 @@ impl Fabric {
             trace,
             fault_counts: FaultCounts::new(),
             traffic: Traffic::default(),
+            has_player_networks,
+            anomalies: Vec::new(),
             woken: Vec::new(),
         };
         Self {
@@ -191,7 +219,7 @@ impl Fabric {
 
     // Operations for the world.
 
-    pub(crate) fn add_machine(&self, ip: IpAddr, latency: (Duration, Duration)) {
+    pub(crate) fn add_machine(&self, ip: IpAddr, latency: (Duration, Duration), is_client: bool) {
         self.with(|state| {
             let count = state.machines.len();
             let mut routes = vec![Route::new(latency); (count + 1) * (count + 1)];
@@ -201,8 +229,19 @@ impl Fabric {
             state.routes = routes;
             state.machines.push(MachineState {
                 ip: Some(ip),
+                is_player: is_client && state.has_player_networks,
                 ..MachineState::default()
             });
+            for other in 0..count {
+                if state.machines[other].is_player || state.machines[count].is_player {
+                    for at in [
+                        state.route_index(other, count),
+                        state.route_index(count, other),
+                    ] {
+                        state.routes[at].make_player();
+                    }
+                }
+            }
             state.update_links(count, self.now());
         });
     }
@@ -389,7 +428,9 @@ impl Fabric {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let result = act(&mut state);
         let woken = std::mem::take(&mut state.woken);
+        let anomalies = std::mem::take(&mut state.anomalies);
         drop(state);
+        anomalies.iter().for_each(Anomaly::record);
         woken.into_iter().for_each(Waker::wake);
         result
     }
@@ -404,6 +445,12 @@ impl State {
         self.machines
             .iter()
             .position(|machine| machine.ip == Some(ip))
+    }
+
+    /// Whether a socket on this port has the behaviour that `player_networks` adds. A node's own
+    /// traffic never has, so that it is the same in all simulations.
+    fn is_realistic(&self, addr: SocketAddr) -> bool {
+        self.has_player_networks && addr.port() != PORT
     }
 
     fn arrival(&mut self, from: usize, to: usize, now: Duration) -> Duration {
@@ -423,6 +470,16 @@ impl State {
                     self.retransmit(from, to, now);
                 }
             }
+        }
+    }
+}
+
+impl Anomaly {
+    fn record(&self) {
+        if let Some(context) = context::current() {
+            let sender = context.timeline.borrow().lanes[self.from].name.clone();
+            let text = format!("from {sender}: {}", self.text);
+            context.record(EntryKind::Network, Some(self.to), text);
         }
     }
 }

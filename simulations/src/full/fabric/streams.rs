@@ -14,11 +14,11 @@ use std::time::Duration;
 use tokio::io::ReadBuf;
 
 use super::{
-    Connection, DialOutcome, Endpoint, Fabric, ReadMode, Segment, SegmentPayload, Side, State,
-    Wait, Waiter, Waiters, insert_unused,
+    Anomaly, Connection, DialOutcome, Endpoint, Fabric, ReadMode, Segment, SegmentPayload, Side,
+    State, Wait, Waiter, Waiters, insert_unused,
 };
 use crate::full::frame_meter::{FrameCounts, FrameMeter};
-use crate::full::route::{RETRANSMISSION_TIMEOUT, count_fault};
+use crate::full::route::{NetworkRng, RETRANSMISSION_TIMEOUT, count_fault};
 use crate::full::trace::Kind;
 use crate::plan::FaultKind;
 use crate::stage::Traffic;
@@ -26,6 +26,22 @@ use crate::stage::Traffic;
 /// The bytes that may be in flight or unread in one direction of a connection. Further writes
 /// block.
 const WINDOW_BYTES: usize = 256 << 10;
+
+/// The payload of a segment on Ethernet.
+const MAX_SEGMENT_BYTES: usize = 1460;
+
+/// The share of realistic writes that are also split at a random place, as a proxy or a nearly full
+/// window does.
+const SPLIT_PERCENT: u8 = 5;
+
+/// How the bytes of a read relate to the writes.
+#[derive(Default)]
+struct Framing {
+    /// The number of writes that it has bytes of.
+    writes: usize,
+    /// Whether the rest of the last write is in a later segment.
+    is_cut_short: bool,
+}
 
 impl Fabric {
     /// The addresses of this end and the other.
@@ -251,6 +267,7 @@ impl State {
             Connection {
                 sides,
                 silent: false,
+                is_realistic: self.is_realistic(to),
             },
         );
         DialOutcome::Connected(
@@ -274,7 +291,7 @@ impl State {
         let Some(connection) = self.connections.get_mut(&end.connection) else {
             return Ok(Err(reset()));
         };
-        let silent = connection.silent;
+        let (silent, is_realistic) = (connection.silent, connection.is_realistic);
         let [side, other] = ends(&mut connection.sides, end.side);
         match side.ended {
             Some(Kind::Reset) => return Ok(Err(reset())),
@@ -306,7 +323,7 @@ impl State {
         }
         let start = buffer.filled().len();
         // A peek that saw only the first segment would never see a header that spans two.
-        let max_segments = if mode == ReadMode::Peek {
+        let max_segments = if is_realistic || mode == ReadMode::Peek {
             usize::MAX
         } else {
             1
@@ -318,7 +335,11 @@ impl State {
         let taken = &buffer.filled()[start..];
         self.trace
             .record(now, other.addr, side.addr, Kind::Segment, taken);
-        side.consume(taken.len(), &mut self.traffic);
+        let framing = side.consume(taken.len(), &mut self.traffic);
+        if let Some(text) = framing.describe(taken.len(), buffer.remaining() > 0) {
+            let (from, to) = (other.machine, side.machine);
+            self.anomalies.push(Anomaly { from, to, text });
+        }
         let back = side.machine * machine_count + other.machine;
         if self.routes[back].blocks_streams() {
             side.unacknowledged += taken.len();
@@ -340,7 +361,7 @@ impl State {
         let Some(connection) = self.connections.get_mut(&end.connection) else {
             return Poll::Ready(Err(reset()));
         };
-        let silent = connection.silent;
+        let (silent, is_realistic) = (connection.silent, connection.is_realistic);
         let [side, other] = ends(&mut connection.sides, end.side);
         if side.is_broken(now) {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
@@ -380,8 +401,36 @@ impl State {
             connection.reset(now, &mut self.woken);
             return Poll::Ready(Ok(room));
         }
-        let arrives = route.send_segment(now, room, &mut self.rng, &mut self.fault_counts);
-        other.push(arrives, SegmentPayload::Bytes(taken.to_vec(), 0), counts);
+        let split_at = if is_realistic {
+            random_split(room, &mut self.rng)
+        } else {
+            room
+        };
+        let max_bytes = if is_realistic {
+            MAX_SEGMENT_BYTES
+        } else {
+            room
+        };
+        let (head, tail) = taken.split_at(split_at);
+        let mut parts = head
+            .chunks(max_bytes)
+            .chain(tail.chunks(max_bytes))
+            .peekable();
+        while let Some(part) = parts.next() {
+            let arrives =
+                route.send_segment(now, part.len(), &mut self.rng, &mut self.fault_counts);
+            let is_continued = parts.peek().is_some();
+            let counts = if is_continued {
+                FrameCounts::default()
+            } else {
+                counts
+            };
+            let payload = SegmentPayload::Bytes(part.to_vec(), 0);
+            other.push(arrives, payload, counts);
+            if let Some(segment) = other.inbox.back_mut() {
+                segment.is_continued = is_continued;
+            }
+        }
         self.woken.extend(other.reader.take());
         Poll::Ready(Ok(room))
     }
@@ -402,7 +451,29 @@ impl State {
         self.woken.extend(other.reader.take());
     }
 
+    /// Sends a reset instead of the close, if an end closes with bytes that it has not read.
+    fn reset_if_unread(&mut self, end: Endpoint, now: Duration) {
+        let connection = self.connections.get_mut(&end.connection);
+        let Some(connection) = connection.filter(|it| it.is_realistic && !it.silent) else {
+            return;
+        };
+        let [side, other] = ends(&mut connection.sides, end.side);
+        let is_unread =
+            |it: &Segment| matches!(it.payload, SegmentPayload::Bytes(..)) && it.arrives <= now;
+        let (from, to) = (side.machine, other.machine);
+        let route = &self.routes[from * self.machines.len() + to];
+        if other.open && side.inbox.front().is_some_and(is_unread) && !route.blocks_streams() {
+            side.finished = true;
+            let arrives = route.arrival(now, &mut self.rng);
+            other.push(arrives, SegmentPayload::Reset, FrameCounts::default());
+            self.woken.extend(other.reader.take());
+            let text = "a reset, because that end has closed with unread data".to_owned();
+            self.anomalies.push(Anomaly { from, to, text });
+        }
+    }
+
     pub(super) fn close(&mut self, end: Endpoint, now: Duration) {
+        self.reset_if_unread(end, now);
         self.finish(end, now);
         let Some(connection) = self.connections.get_mut(&end.connection) else {
             return;
@@ -473,7 +544,8 @@ impl Side {
     }
 
     /// Removes bytes that have been read.
-    fn consume(&mut self, mut count: usize, traffic: &mut Traffic) {
+    fn consume(&mut self, mut count: usize, traffic: &mut Traffic) -> Framing {
+        let mut framing = Framing::default();
         while count > 0
             && let Some(segment) = self.inbox.front_mut()
             && let SegmentPayload::Bytes(bytes, read) = &mut segment.payload
@@ -481,12 +553,15 @@ impl Side {
             let part = count.min(bytes.len() - *read);
             *read += part;
             count -= part;
+            framing.writes += usize::from(!framing.is_cut_short);
+            framing.is_cut_short = segment.is_continued;
             if *read == bytes.len() {
                 traffic.frames += segment.counts.frames;
                 traffic.frame_bytes += segment.counts.frame_bytes;
                 self.inbox.pop_front();
             }
         }
+        framing
     }
 
     /// Queues a segment for this end. It never overtakes earlier ones.
@@ -497,7 +572,32 @@ impl Side {
             payload,
             counts,
             blocked: false,
+            is_continued: false,
         });
+    }
+}
+
+impl Framing {
+    /// Describes a read that is not one write, unless only its buffer has ended it.
+    fn describe(&self, bytes: usize, has_room: bool) -> Option<String> {
+        if self.writes > 1 {
+            Some(format!(
+                "a read of {bytes} bytes joins {} writes",
+                self.writes
+            ))
+        } else {
+            (self.is_cut_short && has_room)
+                .then(|| format!("a read of {bytes} bytes ends within a write"))
+        }
+    }
+}
+
+/// Where to split a write of this length, which is mostly at its end.
+fn random_split(length: usize, rng: &mut NetworkRng) -> usize {
+    if rng.percent(SPLIT_PERCENT) {
+        1 + rng.below(length as u64) as usize
+    } else {
+        length
     }
 }
 

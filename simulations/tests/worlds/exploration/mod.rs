@@ -2,6 +2,7 @@
 //!
 //! - `shop`: a server with planted bugs; `operations`: deploys and lost machines
 //! - `gray_failures`: flapping links, stalling disks and starved processes
+//! - `player_networks`: what they do; `netcode`: the planted bugs that they find
 //! - `sockets`: TCP, UDP and the shutdown signal
 //! - `false_passes`: panics, pauses, clocks and settings; `crates`: which are deterministic
 
@@ -10,12 +11,14 @@
 mod crates;
 mod false_passes;
 mod gray_failures;
+mod netcode;
 mod operations;
+mod player_networks;
 mod shop;
 mod sockets;
 
 use headcount::HomeRequires::{Any, Majority};
-use headcount_simulations::{FaultType, Simulation};
+use headcount_simulations::{Exploration, FaultType, Simulation};
 
 use self::shop::{Bug, exploration};
 use crate::inspect::secs;
@@ -24,6 +27,12 @@ use crate::inspect::secs;
 #[track_caller]
 fn assert_found(bug: Bug, expected: &str) -> String {
     let buggy = exploration(Some(bug), Majority).duration(secs(25));
+    assert_only_the_bug_fails(&buggy, &exploration(None, Majority), expected)
+}
+
+/// Returns the report.
+#[track_caller]
+fn assert_only_the_bug_fails(buggy: &Exploration, correct: &Exploration, expected: &str) -> String {
     let failure = buggy.try_run(0..30).unwrap_err();
     let (report, plan) = (failure.to_string(), failure.plan.unwrap());
     println!("{report}");
@@ -35,7 +44,7 @@ fn assert_found(bug: Bug, expected: &str) -> String {
             .to_string()
             .contains(expected)
     );
-    exploration(None, Majority).replay(&plan.to_json());
+    correct.replay(&plan.to_json());
     report
 }
 
