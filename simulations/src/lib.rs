@@ -64,7 +64,8 @@ pub mod trial;
 
 pub use exploration::{Exploration, Failure};
 pub use full::{
-    Client, Event, Kind, Server, ServerResult, Simulation, Trace, World, reached, seeds, with_state,
+    Client, Event, Kind, Server, ServerResult, Service, Simulation, Trace, World, reached, seeds,
+    with_state,
 };
 pub use generator::FaultType;
 

@@ -101,6 +101,9 @@ impl Simulation {
         if self.player_networks == Some(true) && !self.clients.is_empty() {
             types.extend(FaultType::CLIENT_FAULTS);
         }
+        if !self.services.is_empty() {
+            types.extend(FaultType::SERVICE_FAULTS);
+        }
         Exploration {
             simulation: self,
             types,
@@ -130,6 +133,10 @@ impl Exploration {
             assert!(
                 !self.simulation.clients.is_empty() || !FaultType::CLIENT_FAULTS.contains(it),
                 "{it:?} needs clients; add them with `clients`"
+            );
+            assert!(
+                !self.simulation.services.is_empty() || !FaultType::SERVICE_FAULTS.contains(it),
+                "{it:?} needs a service; add one with `service`"
             );
         }
         self
@@ -339,6 +346,7 @@ impl Exploration {
             Machines {
                 nodes: self.simulation.names.len(),
                 clients: self.simulation.clients.len(),
+                services: self.simulation.services.len(),
             },
             self.duration,
             latency_ms,

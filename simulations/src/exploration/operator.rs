@@ -168,6 +168,18 @@ impl Operator {
                 let machine = outages::client(world, client);
                 self.outages.begin(world, machine, Outage::PowerOff, ms);
             }
+            Disruption::CrashService { service, ms } => {
+                let machine = outages::service(world, service);
+                self.outages.begin(world, machine, Outage::Crash, ms);
+            }
+            Disruption::PauseService { service, ms } => {
+                let machine = outages::service(world, service);
+                self.outages.begin(world, machine, Outage::Pause, ms);
+            }
+            Disruption::CutService { service, ms } => {
+                let machine = outages::service(world, service);
+                self.outages.begin(world, machine, Outage::CutOff, ms);
+            }
             Disruption::RollingDeploy => self.operations.push_back(Operation::RollingDeploy),
             Disruption::NewNames => self.operations.push_back(Operation::NewNames),
             Disruption::BlueGreenDeploy => self.operations.push_back(Operation::BlueGreenDeploy),

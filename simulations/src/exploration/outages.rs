@@ -12,6 +12,8 @@ pub(super) enum Outage {
     BadNetwork,
     Pause,
     PowerOff,
+    Crash,
+    CutOff,
 }
 
 /// When each current outage of each machine ends.
@@ -28,6 +30,11 @@ impl Outages {
             Outage::BadNetwork => {}
             Outage::Pause => _ = world.set_paused(machine, true),
             Outage::PowerOff => _ = world.power_off_machine(machine),
+            Outage::Crash => _ = world.crash_machine(machine),
+            Outage::CutOff => {
+                world.fabric.set_link_down(machine, true);
+                world.record_action_of(machine, "is cut off");
+            }
         }
         let end = world.now().saturating_add(Duration::from_millis(ms));
         self.0.insert((machine, outage), end);
@@ -68,7 +75,11 @@ impl Outages {
                     world.record_action_of(machine, "has its usual network again");
                 }
                 Outage::Pause => _ = world.set_paused(machine, false),
-                Outage::PowerOff => _ = world.boot_machine(machine),
+                Outage::PowerOff | Outage::Crash => _ = world.boot_machine(machine),
+                Outage::CutOff => {
+                    world.fabric.set_link_down(machine, false);
+                    world.record_action_of(machine, "is reachable again");
+                }
             }
         }
     }
@@ -77,6 +88,11 @@ impl Outages {
 /// The machine of a plan's client.
 pub(super) fn client(world: &mut World, number: usize) -> usize {
     select(world, world.client_indexes(), number, "client")
+}
+
+/// The machine of a plan's service.
+pub(super) fn service(world: &mut World, number: usize) -> usize {
+    select(world, world.service_indexes(), number, "service")
 }
 
 fn select(world: &mut World, machines: Range<usize>, number: usize, kind: &str) -> usize {

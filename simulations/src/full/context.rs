@@ -7,6 +7,7 @@ use std::any::{Any, type_name};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ pub(crate) struct Context {
     pub(crate) timeline: RefCell<Timeline>,
     /// The machines of the current deployment, as service discovery would list them.
     pub(crate) servers: RefCell<Vec<usize>>,
+    pub(crate) services: RefCell<Range<usize>>,
     pub(crate) are_clients_stopping: Cell<bool>,
     /// The panics since the last step.
     pub(crate) panics: RefCell<Vec<Panic>>,
@@ -39,7 +41,8 @@ pub(crate) struct Context {
 pub(crate) struct Coverage {
     /// The arguments of [`reached`].
     pub(crate) situations: BTreeSet<String>,
-    /// Whether a socket of the user's code has connected or received a datagram.
+    /// Whether a socket of the user's code has connected or received a datagram. Traffic of services
+    /// does not count.
     pub(crate) has_traffic: bool,
 }
 
@@ -64,6 +67,7 @@ impl Context {
             machine: Cell::default(),
             timeline: RefCell::default(),
             servers: RefCell::default(),
+            services: RefCell::default(),
             are_clients_stopping: Cell::default(),
             panics: RefCell::default(),
             coverage: RefCell::default(),
@@ -112,9 +116,13 @@ pub(crate) fn record_panic(message: String, location: String) -> bool {
     })
 }
 
-pub(crate) fn record_traffic() {
+/// Records that the running process has connected to a peer, or received a datagram from it.
+pub(crate) fn record_traffic(peer: IpAddr) {
     if let Some(context) = current() {
-        context.coverage.borrow_mut().has_traffic = true;
+        let mut services = context.services.borrow().clone();
+        let involves_service =
+            services.any(|it| Some(it) == context.machine.get() || super::machine::ip(it) == peer);
+        context.coverage.borrow_mut().has_traffic |= !involves_service;
     }
 }
 

@@ -46,7 +46,9 @@ impl World {
             {
                 let has_panicked = process.run(from, from + tick).is_err();
                 self.check_process(index, has_panicked);
-                if self.machines[index].has_exited() {
+                if let Some(error) = self.machines[index].take_exit_error() {
+                    self.exit_with_error(index, &error);
+                } else if self.machines[index].has_exited() {
                     self.end_process(index);
                 }
             }
@@ -54,6 +56,35 @@ impl World {
         self.time.advance_to(from + tick);
         self.fabric.drop_excess_datagrams();
         self.update_gray_failures();
+        self.restart_due_servers();
+    }
+
+    /// Ends the process of a supervised server. Unless it was stopping, it is restarted later.
+    fn exit_with_error(&mut self, index: usize, error: &str) {
+        self.record_action_of(index, &format!("exits with an error: {error}"));
+        if let Some(delay) = self.simulation.restart_delay
+            && self.machines[index].is_started()
+        {
+            self.restarts
+                .insert(index, self.now().saturating_add(delay));
+        }
+        self.end_process(index);
+    }
+
+    fn restart_due_servers(&mut self) {
+        let now = self.now();
+        let due: Vec<_> = self.restarts.extract_if(.., |_, at| *at <= now).collect();
+        for (index, _) in due {
+            let servers = self.context.servers.borrow().clone();
+            if servers.contains(&index) {
+                // A deploy may have replaced its seed nodes.
+                if !servers.iter().copied().eq(0..self.simulation.names.len()) {
+                    let seeds = servers.into_iter().map(machine::node_address);
+                    self.machines[index].set_seeds(seeds.collect());
+                }
+                self.boot_machine(index);
+            }
+        }
     }
 
     fn check_process(&mut self, index: usize, has_panicked: bool) {
@@ -100,6 +131,7 @@ impl World {
         if !machine.is_client() || machine.has_ever_started() {
             self.record_action_of(index, "starts");
         }
+        self.restarts.remove(&index);
         self.kill_process(index);
         self.fabric.set_powered_off(index, false);
         let seed = machine.request_start();

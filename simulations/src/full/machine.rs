@@ -1,4 +1,4 @@
-//! A simulated machine, and the node or client that may run on it.
+//! A simulated machine, and the node, client or service that may run on it.
 //!
 //! The machine's address, clock and disk outlive its processes. A process consists of a complete
 //! node, started by the same builder as in production, and the user's server, if any. Its
@@ -25,7 +25,8 @@ use super::clock::MachineClock;
 use super::disk::Disk;
 use super::fabric::Fabric;
 use super::network::SimulatedNetwork;
-use super::server::{Program, Server, Signal};
+use super::server::{Program, ProgramError, Server, Signal};
+use super::service::Service;
 use crate::entropy;
 
 /// The port of every node.
@@ -58,6 +59,8 @@ struct Ending {
     since_signal: Option<Duration>,
     leave_report: Option<LeaveReport>,
     has_exited: bool,
+    /// The error that a supervised server has returned.
+    error: Option<String>,
 }
 
 /// What a machine runs.
@@ -65,7 +68,10 @@ pub(crate) enum Role {
     Server {
         config: Box<RefCell<Config>>,
         program: Option<Program<Server>>,
+        /// Whether an error of the program ends only its process.
+        is_supervised: bool,
     },
+    Service(Program<Service>),
     Client {
         number: usize,
         program: Program<Client>,
@@ -161,6 +167,10 @@ impl Machine {
         matches!(self.inner.params.role, Role::Client { .. })
     }
 
+    pub(crate) fn is_server(&self) -> bool {
+        matches!(self.inner.params.role, Role::Server { .. })
+    }
+
     pub(super) fn has_ever_started(&self) -> bool {
         self.inner.starts.get() > 0
     }
@@ -168,7 +178,7 @@ impl Machine {
     pub(crate) fn zone(&self) -> Option<String> {
         match &self.inner.params.role {
             Role::Server { config, .. } => config.borrow().zone.clone(),
-            Role::Client { .. } => None,
+            Role::Client { .. } | Role::Service(_) => None,
         }
     }
 
@@ -215,6 +225,11 @@ impl Machine {
     /// Takes the kind and the message of a failure, if there has been one since the last call.
     pub(super) fn take_failure(&self) -> Option<(&'static str, String)> {
         self.inner.ending.borrow_mut().failure.take()
+    }
+
+    /// Takes the error with which a supervised server has exited.
+    pub(super) fn take_exit_error(&self) -> Option<String> {
+        self.inner.ending.borrow_mut().error.take()
     }
 
     pub(super) fn leave_report(&self) -> Option<LeaveReport> {
@@ -291,9 +306,23 @@ impl Machine {
     /// The main task of a process.
     pub(super) async fn main(self) {
         match &self.inner.params.role {
-            Role::Server { config, program } => {
+            Role::Server {
+                config, program, ..
+            } => {
                 let config = config.borrow().clone();
                 self.serve(config, program.clone()).await;
+            }
+            Role::Service(program) => {
+                let service = Service {
+                    name: self.name().to_owned(),
+                    start: self.inner.starts.get(),
+                };
+                if let Err(error) = program.run(service).await {
+                    self.fail(
+                        "service",
+                        format!("the service {} failed: {error}", self.name()),
+                    );
+                }
             }
             Role::Client { number, program } => {
                 let client = Client {
@@ -363,11 +392,26 @@ impl Machine {
 
     async fn run_server(self, program: Program<Server>, server: Server) {
         let node = server.node.clone();
-        if let Err(error) = program.run(server).await {
-            return self.fail(
-                "server",
-                format!("the server of {} failed: {error}", self.name()),
-            );
+        let is_supervised = matches!(
+            self.inner.params.role,
+            Role::Server {
+                is_supervised: true,
+                ..
+            }
+        );
+        match program.run(server).await {
+            Ok(()) => {}
+            Err(ProgramError::Returned(error)) if is_supervised => {
+                let mut ending = self.inner.ending.borrow_mut();
+                (ending.error, ending.has_exited) = (Some(error), true);
+                return;
+            }
+            Err(error) => {
+                return self.fail(
+                    "server",
+                    format!("the server of {} failed: {error}", self.name()),
+                );
+            }
         }
         let is_exiting = self.inner.ending.borrow().since_signal.is_some();
         if is_exiting

@@ -21,11 +21,27 @@ use super::clock::MachineClock;
 use super::fabric::Fabric;
 use crate::isolation::panic_message;
 
-/// The result of a server. After `Ok` its node keeps running; an error fails the simulation.
+/// The result of a server. After `Ok` its node keeps running; an error fails the simulation, unless
+/// it [restarts the server](super::Simulation::restart_on_error).
 pub type ServerResult = Result<(), Box<dyn Error>>;
 
-/// The type-erased main function of a server or a client, which takes a handle.
+/// The type-erased main function of a server, a client or a service, which takes a handle.
 pub(crate) struct Program<H>(Arc<dyn Fn(H) -> LocalBoxFuture<'static, ServerResult> + Send + Sync>);
+
+/// How a program has failed, with the message.
+pub(crate) enum ProgramError {
+    Returned(String),
+    Panicked(String),
+}
+
+impl fmt::Display for ProgramError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Returned(message) => f.write_str(message),
+            Self::Panicked(message) => write!(f, "it panicked: {message}"),
+        }
+    }
+}
 
 impl<H> Program<H> {
     pub(crate) fn new<F>(main: impl Fn(H) -> F + Send + Sync + 'static) -> Self
@@ -35,11 +51,10 @@ impl<H> Program<H> {
         Self(Arc::new(move |handle| main(handle).boxed_local()))
     }
 
-    /// Runs the program. An error is its own, or the message of its panic.
-    pub(crate) async fn run(&self, handle: H) -> Result<(), String> {
+    pub(crate) async fn run(&self, handle: H) -> Result<(), ProgramError> {
         match AssertUnwindSafe((self.0)(handle)).catch_unwind().await {
-            Ok(outcome) => outcome.map_err(|error| error.to_string()),
-            Err(panic) => Err(format!("it panicked: {}", panic_message(&*panic))),
+            Ok(outcome) => outcome.map_err(|error| ProgramError::Returned(error.to_string())),
+            Err(panic) => Err(ProgramError::Panicked(panic_message(&*panic))),
         }
     }
 }

@@ -5,7 +5,7 @@
 //! failure.
 
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -20,6 +20,7 @@ use super::failure::{FailedRun, replay_command};
 use super::machine::node_address;
 use super::seeds::SEEDS_VARIABLE;
 use super::server::{Program, Server, ServerResult};
+use super::service::Service;
 use super::timeline::EntryKind;
 use super::world::World;
 use super::{determinism, log_capture};
@@ -74,6 +75,9 @@ pub struct Simulation {
     pub(crate) latency: (Duration, Duration),
     pub(crate) server_fn: Option<Program<Server>>,
     pub(crate) clients: Vec<Program<Client>>,
+    pub(crate) services: Vec<(String, Program<Service>)>,
+    /// After how long a server that has returned an error is restarted, if at all.
+    pub(crate) restart_delay: Option<Duration>,
     /// `None` if the test has not chosen.
     pub(crate) player_networks: Option<bool>,
     pub(crate) panic_policy: PanicPolicy,
@@ -112,6 +116,8 @@ impl Simulation {
             latency: (ms(1), ms(20)),
             server_fn: None,
             clients: Vec::new(),
+            services: Vec::new(),
+            restart_delay: None,
             player_networks: None,
             panic_policy: PanicPolicy::Report,
             shutdown_timeout: Duration::from_secs(30),
@@ -273,6 +279,42 @@ impl Simulation {
         self
     }
 
+    /// Adds an outside service, such as a fake database, on a machine without a node. `name` is its
+    /// host name, as in `"db:5432"`. It starts before the servers, and again after a crash. If it
+    /// returns `Ok`, its tasks keep running. If it returns an error or panics, the simulation fails.
+    ///
+    /// # Panics
+    /// Unless the name begins with a letter, has only letters, digits, `-`, `_` and `.`, and is not
+    /// `localhost`. Running the simulation panics if another machine has the same name.
+    #[track_caller]
+    pub fn service<F>(
+        mut self,
+        name: impl Into<String>,
+        service: impl Fn(Service) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = ServerResult> + 'static,
+    {
+        let name: String = name.into();
+        let is_host_name = name.starts_with(char::is_alphabetic)
+            && name
+                .chars()
+                .all(|it| it.is_alphanumeric() || "-_.".contains(it));
+        assert!(
+            is_host_name && name != "localhost",
+            "{name:?} cannot name a service; use a host name without a port, such as \"db\""
+        );
+        self.services.push((name, Program::new(service)));
+        self
+    }
+
+    /// Restarts a server this long after it has returned an error, as systemd or Kubernetes would,
+    /// instead of failing the simulation. Its process ends as in a crash. A panic still fails.
+    pub fn restart_on_error(mut self, delay: Duration) -> Self {
+        self.restart_delay = Some(delay);
+        self
+    }
+
     /// Chooses whether clients have the networks of real players. Default `false`, a perfect network.
     ///
     /// With `true`:
@@ -338,8 +380,14 @@ impl Simulation {
                 "no machine is named in `voters`; create the simulation with Simulation::of({voters:?})"
             ));
         }
-        let mut clients = (0..self.clients.len()).map(|number| format!("c{number}"));
-        match clients.find(|name| self.names.contains(name)) {
+        let clients = (0..self.clients.len()).map(|number| format!("c{number}"));
+        let mut taken: BTreeSet<String> = clients.clone().chain(self.names.clone()).collect();
+        if let Some((name, _)) = self.services.iter().find(|it| !taken.insert(it.0.clone())) {
+            return Err(format!(
+                "two machines are named {name:?}; rename that service"
+            ));
+        }
+        match clients.into_iter().find(|name| self.names.contains(name)) {
             Some(name) => Err(format!(
                 "{name:?} is the name of a client; rename that server"
             )),

@@ -47,13 +47,15 @@ pub struct World {
     pub(super) time: Arc<VirtualTime>,
     pub(crate) fabric: Arc<Fabric>,
     pub(crate) context: Rc<Context>,
-    /// The first servers, then the clients, and then the servers that were added later.
+    /// The first servers, then the clients, the services, and the servers that were added later.
     pub(crate) machines: Vec<Machine>,
     /// One for each machine.
     pub(super) processes: Vec<Option<Process>>,
     /// Decides the order of the processes in each tick.
     pub(super) order: SeededRng,
     pub(super) gray_failures: BTreeMap<(usize, Component), Cycle>,
+    /// When the supervisor restarts each server that has exited with an error.
+    pub(super) restarts: BTreeMap<usize, Duration>,
     /// How many panics an actor's supervisor or a handler has caught.
     pub(super) survived_panics: usize,
     /// The cause and the message of the failure that is unwinding.
@@ -84,6 +86,7 @@ impl World {
             machines: Vec::new(),
             processes: Vec::new(),
             gray_failures: BTreeMap::new(),
+            restarts: BTreeMap::new(),
             survived_panics: 0,
             failure: None,
         };
@@ -94,6 +97,10 @@ impl World {
         for (number, program) in world.simulation.clients.clone().into_iter().enumerate() {
             world.add_machine(format!("c{number}"), Role::Client { number, program });
         }
+        for (name, program) in world.simulation.services.clone() {
+            world.add_machine(name, Role::Service(program));
+        }
+        world.context.services.replace(world.service_indexes());
         world
     }
 
@@ -104,6 +111,7 @@ impl World {
         let role = Role::Server {
             config: Box::new(config.into()),
             program: self.simulation.server_fn.clone(),
+            is_supervised: self.simulation.restart_delay.is_some(),
         };
         let index = self.add_machine(name, role);
         self.context.servers.borrow_mut().push(index);
@@ -155,14 +163,18 @@ impl World {
         self.since(begin)
     }
 
-    /// Starts all stopped nodes simultaneously, and waits until each is ready. The first call then
-    /// starts the clients.
+    /// Starts all stopped services, and a tick later all stopped nodes simultaneously, and waits until
+    /// each node is ready. The first call then starts the clients.
     #[track_caller]
     pub fn start_all(&mut self) {
+        let started = self.service_indexes().filter(|it| self.boot_machine(*it));
+        if started.count() > 0 {
+            self.step();
+        }
         let names: Vec<String> = self
             .machines
             .iter()
-            .filter(|machine| !machine.is_started() && !machine.is_client())
+            .filter(|machine| !machine.is_started() && machine.is_server())
             .map(|machine| machine.name().to_owned())
             .collect();
         for name in &names {
@@ -197,7 +209,7 @@ impl World {
     pub fn start(&mut self, name: &str) {
         self.boot(name);
         self.until(&format!("{name} is ready"), TIMEOUT, |world| {
-            world.is_ready(name) || world.machine(name).is_client()
+            world.is_ready(name) || !world.machine(name).is_server()
         });
     }
 
@@ -668,6 +680,11 @@ impl World {
     pub(crate) fn client_indexes(&self) -> Range<usize> {
         let first = self.simulation.names.len();
         first..first + self.simulation.clients.len()
+    }
+
+    pub(crate) fn service_indexes(&self) -> Range<usize> {
+        let first = self.client_indexes().end;
+        first..first + self.simulation.services.len()
     }
 
     pub(crate) fn running_clients(&self) -> Vec<&str> {

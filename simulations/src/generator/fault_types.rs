@@ -62,6 +62,10 @@ pub enum FaultType {
     ClientFreezes,
     /// See [`Disruption::CrashClient`].
     ClientCrashes,
+    /// See [`Disruption::CrashService`].
+    ServiceCrashes,
+    /// A service is paused or cut off, so that calls to it time out, and may take effect later.
+    ServiceOutages,
 }
 
 impl FaultType {
@@ -79,6 +83,9 @@ impl FaultType {
         Self::ClientFreezes,
         Self::ClientCrashes,
     ];
+
+    /// The types that a [service](crate::Simulation::service) adds to the defaults.
+    pub const SERVICE_FAULTS: &[Self] = &[Self::ServiceCrashes, Self::ServiceOutages];
 
     /// The types from `Crashes` to `FullDisks`. The others are not included, because a longer list
     /// would change the plan of every seed.
@@ -118,6 +125,7 @@ impl FaultType {
 pub(crate) struct Machines {
     pub(crate) nodes: usize,
     pub(crate) clients: usize,
+    pub(crate) services: usize,
 }
 
 /// Generates the plan of a seed. Like a [`FaultProfile`](super::FaultProfile), it uses a random
@@ -258,6 +266,18 @@ fn generate(
         FaultType::ClientCrashes => {
             let client = dice.index(machines.clients);
             return once(Disruption::CrashClient { client, ms });
+        }
+        FaultType::ServiceCrashes => {
+            let service = dice.index(machines.services);
+            return once(Disruption::CrashService { service, ms });
+        }
+        FaultType::ServiceOutages => {
+            let service = dice.index(machines.services);
+            return once(if dice.percent(50) {
+                Disruption::PauseService { service, ms }
+            } else {
+                Disruption::CutService { service, ms }
+            });
         }
     };
     let class = dice.one(classes);

@@ -1,6 +1,6 @@
 //! Simulated TCP and UDP sockets, with the names and methods of `tokio::net`.
 //!
-//! They obey partitions, pauses and crashes, and work only in a simulated server or client. One
+//! They obey partitions, pauses and crashes, and work only in a simulated server, client or service. One
 //! conditional import switches a server over:
 //!
 //! ```

@@ -90,7 +90,7 @@ impl TcpStream {
     pub async fn connect(addr: impl ToSocketAddrs) -> io::Result<Self> {
         let (network, addr) = resolve(&addr)?;
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, network.dial(addr)).await??;
-        record_traffic();
+        record_traffic(addr.ip());
         Ok(Self(stream))
     }
 

@@ -179,7 +179,7 @@ impl UdpSocket {
     fn admit(&self, mode: ReadMode, from: SocketAddr) -> bool {
         let is_accepted = self.peer.lock().is_none_or(|peer| peer == from);
         if is_accepted {
-            record_traffic();
+            record_traffic(from.ip());
         } else if mode == ReadMode::Peek {
             self.socket.try_receive(ReadMode::Consume, &mut []);
         }

@@ -94,6 +94,13 @@ pub enum Disruption {
     FreezeClient { client: usize, ms: u64 },
     /// A client vanishes without closing its connections, and starts again after a time.
     CrashClient { client: usize, ms: u64 },
+    /// A service crashes, and starts again after a time. Services are numbered in the order in which
+    /// they were added.
+    CrashService { service: usize, ms: u64 },
+    /// A service's process is paused for a time.
+    PauseService { service: usize, ms: u64 },
+    /// A service is cut off from all other machines for a time.
+    CutService { service: usize, ms: u64 },
 }
 
 impl From<Fault> for Disruption {

@@ -3,6 +3,7 @@
 //! - `shop`: a server with planted bugs; `operations`: deploys and lost machines
 //! - `gray_failures`: flapping links, stalling disks and starved processes
 //! - `player_networks`: what they do; `netcode`: the planted bugs that they find
+//! - `services`: machines without a node, and the supervisor
 //! - `sockets`: TCP, UDP and the shutdown signal
 //! - `false_passes`: panics, pauses, clocks and settings; `crates`: which are deterministic
 
@@ -14,6 +15,7 @@ mod gray_failures;
 mod netcode;
 mod operations;
 mod player_networks;
+mod services;
 mod shop;
 mod sockets;
 
