@@ -42,7 +42,7 @@ pub(crate) fn set_clocks(clocks: Option<Clocks>) {
 }
 
 /// This thread's virtual clocks. A hook may call this while the thread exits.
-fn clocks() -> Option<Clocks> {
+pub(crate) fn clocks() -> Option<Clocks> {
     CLOCKS.try_with(Cell::get).ok()?
 }
 

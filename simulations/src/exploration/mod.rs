@@ -255,9 +255,7 @@ impl Exploration {
         self.check_coverage(&coverage, is_replay, &first)?;
         if !is_replay {
             let repeated = self.trace(&first).map_err(|run| {
-                let remark =
-                    "but only in its second run, so something depends on more than the seed";
-                Failure::new(&run, first.clone(), remark)
+                Failure::unrepeatable(*run, first.clone(), "but only in its second run")
             })?;
             determinism::check(first.seed, &trace, &repeated)
                 .map_err(|message| self.report_with_timeline(&first, &message))?;
@@ -408,6 +406,13 @@ impl Exploration {
 
     fn shrink(&self, mut run: FailedRun) -> Failure {
         let original = self.plan(run.seed);
+        if run.cause == failure::HANG {
+            return Failure::new(
+                &run,
+                original,
+                "and is not shrunk, because each run would hang",
+            );
+        }
         let mut plan = original.clone();
         // Later steps cannot have caused it.
         plan.steps
@@ -421,8 +426,7 @@ impl Exploration {
             same.map(|it| run = *it).is_some()
         };
         if !still_fails(&plan) {
-            let remark = "but not in a second run, so something depends on more than the seed (see `run_twice`)";
-            return Failure::new(&run, original, remark);
+            return Failure::unrepeatable(run, original, "but not in a second run");
         }
         let plan = shrink_steps(plan, SHRINK_RUNS, &mut still_fails);
         let remark = format!(
@@ -430,7 +434,13 @@ impl Exploration {
             plan.steps.len(),
             original.steps.len()
         );
-        Failure::new(&run, plan, &remark)
+        let replayed = self.play(&plan, false, |_| ()).err();
+        if replayed.is_some_and(|it| (&it.cause, it.at) == (&run.cause, run.at)) {
+            Failure::new(&run, plan, &remark)
+        } else {
+            let remark = format!("{remark}, but that plan does not fail again in the same way");
+            Failure::unrepeatable(run, plan, &remark)
+        }
     }
 
     /// Reports a failure of the whole exploration with the timeline of one run.
@@ -451,6 +461,14 @@ impl Exploration {
 }
 
 impl Failure {
+    fn unrepeatable(mut run: FailedRun, plan: FaultPlan, remark: &str) -> Self {
+        run.message
+            .push_str("\n\nA replay may pass. Check your code for:");
+        run.message.push_str(determinism::USUAL_CAUSES);
+        let remark = format!("{remark}, so something depends on more than the seed");
+        Self::new(&run, plan, &remark)
+    }
+
     fn new(run: &FailedRun, plan: FaultPlan, remark: &str) -> Self {
         let command = match failure::save(plan.seed, "json", &plan.to_json()) {
             Ok(path) => failure::replay_command(PLAN_VARIABLE, &path.to_string_lossy()),

@@ -11,15 +11,22 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use super::fabric::Fabric;
 use super::timeline::{EntryKind, Timeline};
+use super::watchdog::Watchdog;
 
 thread_local! {
     static CONTEXT: OnceCell<Rc<Context>> = const { OnceCell::new() };
+
+    /// Set instead on a thread that runs blocking jobs.
+    static OUTBOX: OnceCell<Arc<Outbox>> = const { OnceCell::new() };
 }
 
 pub(crate) struct Context {
     pub(crate) fabric: Arc<Fabric>,
+    pub(super) watchdog: Arc<Watchdog>,
     /// The machine whose process is running.
     pub(crate) machine: Cell<Option<usize>>,
     pub(crate) timeline: RefCell<Timeline>,
@@ -61,9 +68,14 @@ pub(crate) struct Panic {
 
 impl Context {
     /// Creates the context of this thread.
-    pub(super) fn install(fabric: &Arc<Fabric>, is_quiet: bool) -> Rc<Self> {
+    pub(super) fn install(
+        fabric: &Arc<Fabric>,
+        watchdog: Arc<Watchdog>,
+        is_quiet: bool,
+    ) -> Rc<Self> {
         let context = Rc::new(Self {
             fabric: Arc::clone(fabric),
+            watchdog,
             machine: Cell::default(),
             timeline: RefCell::default(),
             servers: RefCell::default(),
@@ -95,6 +107,47 @@ impl Context {
     }
 }
 
+type Report = Box<dyn FnOnce(&Context) + Send>;
+
+/// The log lines, panics and situations of blocking jobs, on their way to the simulation's thread.
+pub(super) struct Outbox {
+    reports: Mutex<Vec<Report>>,
+    is_quiet: bool,
+}
+
+impl Outbox {
+    pub(super) fn new(context: &Context) -> Self {
+        Self {
+            reports: Mutex::default(),
+            is_quiet: context.is_quiet,
+        }
+    }
+
+    /// Collects the reports of this thread.
+    pub(super) fn install(self: Arc<Self>) {
+        OUTBOX.with(|slot| drop(slot.set(self)));
+    }
+
+    pub(super) fn deliver(&self, context: &Context) {
+        for report in std::mem::take(&mut *self.reports.lock()) {
+            report(context);
+        }
+    }
+}
+
+/// Records something in this thread's simulation, if it has one. Returns whether that is quiet.
+pub(super) fn report(record: impl FnOnce(&Context) + Send + 'static) -> bool {
+    if let Some(context) = current() {
+        record(&context);
+        return context.is_quiet;
+    }
+    let outbox = OUTBOX.try_with(|slot| slot.get().cloned());
+    outbox.ok().flatten().is_some_and(|outbox| {
+        outbox.reports.lock().push(Box::new(record));
+        outbox.is_quiet
+    })
+}
+
 pub(crate) fn current() -> Option<Rc<Context>> {
     CONTEXT.try_with(|slot| slot.get().cloned()).ok()?
 }
@@ -102,17 +155,19 @@ pub(crate) fn current() -> Option<Rc<Context>> {
 pub(super) fn set_machine(machine: Option<usize>) {
     if let Some(context) = current() {
         context.machine.set(machine);
+        context
+            .watchdog
+            .set_running(machine.map(|it| (it, context.fabric.now())));
     }
 }
 
 /// Records a panic if it belongs to a simulation. Returns whether it should not be printed.
 pub(crate) fn record_panic(message: String, location: String) -> bool {
-    current().is_some_and(|context| {
+    report(|context| {
         context
             .panics
             .borrow_mut()
             .push(Panic { message, location });
-        context.is_quiet
     })
 }
 
@@ -130,7 +185,7 @@ pub(crate) fn record_traffic(peer: IpAddr) {
 /// confirmed purchases. It starts as its type's default, and survives crashes.
 ///
 /// # Panics
-/// Outside a simulation, within another call, or if an earlier call has named another type. A property
+/// Outside a simulation, in a `spawn_blocking` job, within another call, or if an earlier call has named another type. A property
 /// with the wrong type would otherwise check an empty value.
 ///
 /// # Examples
@@ -151,7 +206,8 @@ pub(crate) fn record_traffic(peer: IpAddr) {
 /// ```
 #[track_caller]
 pub fn with_state<S: Default + 'static, T>(access: impl FnOnce(&mut S) -> T) -> T {
-    let context = current().expect("`with_state` works only inside a simulation");
+    let context = current()
+        .expect("`with_state` works only inside a simulation, and not in `spawn_blocking`");
     let (state, first_type) = context
         .state
         .get_or_init(|| (Box::<RefCell<S>>::default(), type_name::<S>()));
@@ -169,8 +225,8 @@ pub fn with_state<S: Default + 'static, T>(access: impl FnOnce(&mut S) -> T) -> 
 /// Records that a situation has occurred, for [`Exploration::sometimes`](crate::Exploration::sometimes).
 /// Outside a simulation it does nothing.
 pub fn reached(situation: &str) {
-    if let Some(context) = current() {
-        let situations = &mut context.coverage.borrow_mut().situations;
-        situations.insert(situation.to_owned());
-    }
+    let situation = situation.to_owned();
+    report(|context| {
+        context.coverage.borrow_mut().situations.insert(situation);
+    });
 }

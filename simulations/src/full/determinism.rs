@@ -20,11 +20,10 @@ const SECOND_PROCESS_VARIABLE: &str = "HEADCOUNT_SIMULATION_PRINT_TRACE";
 /// How many events before a difference are shown.
 const CONTEXT_EVENTS: usize = 5;
 
-const USUAL_CAUSES: &str = "\
-The sender of the first difference did something that the seed does not determine. Check it for:
+pub(crate) const USUAL_CAUSES: &str = "
   iteration over maps of hashbrown, foldhash or ahash, or an order by memory address
-  random numbers from rand 0.8, fastrand, or a generator in a static
-  threads, spawn_blocking, actix Arbiters, rayon: the operating system schedules them
+  random numbers from rand 0.8, fastrand, Uuid::now_v7, or a generator in a static
+  threads, actix Arbiters, rayon: the operating system schedules them; use spawn_blocking
   std::time::Instant or SystemTime in the scenario or on another thread, where they are real
   sockets, files and processes of the real machine
   statics that an earlier run has changed";
@@ -124,5 +123,8 @@ fn compare(summary: &str, first: &[String], second: &[String]) -> Result<(), Str
         let event = events.get(index).map_or("no further event", String::as_str);
         let _ = write!(message, "\n  the {run} run has\n    {event}");
     }
-    Err(format!("{message}\n{USUAL_CAUSES}"))
+    Err(format!(
+        "{message}\nThe sender of the first difference did something that the seed does not determine. \
+         Check it for:{USUAL_CAUSES}"
+    ))
 }

@@ -14,6 +14,9 @@ const PRINTED_LINES: usize = 15;
 /// The environment variable with the file of a plan that explorations run instead of their seeds.
 pub(crate) const PLAN_VARIABLE: &str = "HEADCOUNT_SIMULATION_PLAN";
 
+/// The cause of a run in which a blocking job has not returned.
+pub(crate) const HANG: &str = "hang";
+
 #[derive(Debug)]
 pub(crate) struct FailedRun {
     pub(crate) seed: u64,

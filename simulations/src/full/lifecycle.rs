@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::clock::MachineClock;
 use super::context::Panic;
+use super::failure::HANG;
 use super::machine::{self, Machine, MachineParams, Role};
-use super::process::Process;
+use super::process::{Abort, Process};
 use super::simulation::PanicPolicy;
 use super::timeline::{EntryKind, Lane, ProcessState};
 use super::world::World;
@@ -17,6 +18,7 @@ impl World {
         let is_client = matches!(role, Role::Client { .. });
         self.fabric
             .add_machine(machine::ip(index), self.simulation.latency, is_client);
+        self.context.watchdog.add_machine(&name);
         let lane = Lane {
             name: name.clone(),
             states: Vec::new(),
@@ -44,8 +46,11 @@ impl World {
                 && !self.fabric.is_paused(index)
                 && !self.machines[index].is_starved()
             {
-                let has_panicked = process.run(from, from + tick).is_err();
-                self.check_process(index, has_panicked);
+                let abort = process.run(from, from + tick).err();
+                if abort == Some(Abort::HungJob) {
+                    self.fail_with_hung_job(index);
+                }
+                self.check_process(index, abort == Some(Abort::Panic));
                 if let Some(error) = self.machines[index].take_exit_error() {
                     self.exit_with_error(index, &error);
                 } else if self.machines[index].has_exited() {
@@ -85,6 +90,18 @@ impl World {
                 self.boot_machine(index);
             }
         }
+    }
+
+    fn fail_with_hung_job(&mut self, index: usize) -> ! {
+        let message = format!(
+            "a `spawn_blocking` job on {} has not returned after {:?} of real time. Virtual time and \
+             all tasks stop while a job runs, so it cannot wait for a channel, a timer or a reply. Make \
+             a long-lived worker an async task, which spawns one job for each piece of work. If the job \
+             is only slow, raise `Simulation::hang_timeout`",
+            self.machines[index].name(),
+            self.simulation.hang_timeout
+        );
+        self.fail(HANG, &message)
     }
 
     fn check_process(&mut self, index: usize, has_panicked: bool) {
@@ -140,6 +157,7 @@ impl World {
             machine.clock(),
             seed,
             self.now(),
+            self.simulation.hang_timeout,
             machine.clone().main(),
         );
         self.processes[index] = Some(process);

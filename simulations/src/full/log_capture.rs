@@ -36,9 +36,6 @@ fn is_captured(metadata: &Metadata<'_>) -> bool {
 }
 
 fn capture(event: &Event<'_>) {
-    let Some(context) = context::current() else {
-        return;
-    };
     let metadata = event.metadata();
     let (mut message, mut fields) = (String::new(), String::new());
     event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
@@ -66,7 +63,7 @@ fn capture(event: &Event<'_>) {
             format!("{}: {message}{fields}", metadata.level()),
         )
     };
-    context.record(kind, context.machine.get(), text);
+    context::report(move |context| context.record(kind, context.machine.get(), text));
 }
 
 impl Subscriber for LogCapture {

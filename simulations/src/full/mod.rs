@@ -8,11 +8,13 @@
 //! or many seeds, use the [core world](crate::core).
 //!
 //! - `lifecycle`: the scheduler; `process`: a tokio runtime; `machine`: what runs in it
+//! - `blocking`: the jobs of `spawn_blocking`; `watchdog`: processes that hang
 //! - `gray_failures`: flapping links, stalling disks and starved processes
 //! - `route` decides delays and losses, `fabric` delivers, and `network` has the sockets
 //! - `context`, `timeline`, `log_capture` and `failure`: what a failed run reports
 //! - `determinism`: the comparison of two runs
 
+mod blocking;
 mod client;
 pub mod clock;
 pub(crate) mod context;
@@ -35,6 +37,7 @@ pub mod simulation;
 mod stage;
 pub(crate) mod timeline;
 pub mod trace;
+mod watchdog;
 pub mod world;
 
 pub use client::Client;

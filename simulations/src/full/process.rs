@@ -12,11 +12,14 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
+use super::blocking::BlockingJobs;
 use super::clock::MachineClock;
 use super::context;
 
 pub(super) struct Process {
-    runtime: Runtime,
+    /// `None` only while the process is dropped.
+    runtime: Option<Runtime>,
+    jobs: Arc<BlockingJobs>,
     tasks: LocalSet,
     machine: usize,
     clock: Arc<MachineClock>,
@@ -41,8 +44,12 @@ impl Start {
     }
 }
 
-/// A task of the process has panicked.
-pub(super) struct Panicked;
+/// Why a process cannot continue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Abort {
+    Panic,
+    HungJob,
+}
 
 impl Process {
     /// Creates a process that begins with `main` when it first runs.
@@ -51,12 +58,14 @@ impl Process {
         clock: &Arc<MachineClock>,
         seed: u64,
         now: Duration,
+        hang_timeout: Duration,
         main: impl Future<Output = ()> + 'static,
     ) -> Self {
         // A runtime starts at the time of `std`, so both kinds of `Instant` agree.
         let _virtual_time = clock.enter(now);
         let (mut builder, mut tasks) = (Builder::new_current_thread(), LocalSet::new());
         make_deterministic(&mut builder, &mut tasks, seed);
+        let jobs = BlockingJobs::install(&mut builder, !seed, hang_timeout);
         let follower = Arc::clone(clock);
         let start = Arc::new(OnceLock::<Start>::new());
         let started = Arc::clone(&start);
@@ -74,7 +83,8 @@ impl Process {
         });
         tasks.spawn_local(main);
         Self {
-            runtime,
+            runtime: Some(runtime),
+            jobs,
             tasks,
             machine,
             clock: Arc::clone(clock),
@@ -83,7 +93,7 @@ impl Process {
     }
 
     /// Runs the process through a span of virtual time.
-    pub(super) fn run(&self, from: Duration, until: Duration) -> Result<(), Panicked> {
+    pub(super) fn run(&self, from: Duration, until: Duration) -> Result<(), Abort> {
         let _virtual_time = self.clock.enter(from);
         context::set_machine(Some(self.machine));
         let step = async {
@@ -94,16 +104,37 @@ impl Process {
             let end = tokio::time::sleep_until(self.start.instant_of(until));
             self.tasks.run_until(end).await;
         };
-        let outcome = catch_unwind(AssertUnwindSafe(|| self.runtime.block_on(step)));
+        let outcome = catch_unwind(AssertUnwindSafe(|| {
+            if let Some(runtime) = &self.runtime {
+                runtime.block_on(step);
+            }
+            self.jobs.run();
+        }));
         context::set_machine(None);
-        outcome.or(Err(Panicked))
+        outcome.map_err(|_| {
+            if self.jobs.is_hung() {
+                Abort::HungJob
+            } else {
+                Abort::Panic
+            }
+        })
     }
 
     /// Drops all tasks. Their destructors see virtual time.
     pub(super) fn kill(self, now: Duration) {
         let _virtual_time = self.clock.enter(now);
-        drop(self.runtime);
-        drop(self.tasks);
+        drop(self);
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // A job that a failed tick has left in the queue could hang too.
+        let may_hang = self.jobs.is_unfinished();
+        self.jobs.release();
+        if let Some(runtime) = self.runtime.take_if(|_| may_hang) {
+            runtime.shutdown_background();
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use super::seeds::SEEDS_VARIABLE;
 use super::server::{Program, Server, ServerResult};
 use super::service::Service;
 use super::timeline::EntryKind;
+use super::watchdog::Watchdog;
 use super::world::World;
 use super::{determinism, log_capture};
 use crate::plan::Plan;
@@ -82,6 +84,7 @@ pub struct Simulation {
     pub(crate) player_networks: Option<bool>,
     pub(crate) panic_policy: PanicPolicy,
     pub(crate) shutdown_timeout: Duration,
+    pub(crate) hang_timeout: Duration,
     /// Whether panics and log lines go only to the timeline.
     pub(crate) is_quiet: bool,
     pub(crate) keeps_trace: bool,
@@ -121,6 +124,7 @@ impl Simulation {
             player_networks: None,
             panic_policy: PanicPolicy::Report,
             shutdown_timeout: Duration::from_secs(30),
+            hang_timeout: Duration::from_mins(1),
             is_quiet: false,
             keeps_trace: true,
             auto_start: false,
@@ -349,6 +353,22 @@ impl Simulation {
         self
     }
 
+    /// Sets how much real time one `spawn_blocking` job may take before the simulation fails. Default
+    /// 60 s. A process that computes or blocks for this long within one tick is reported too. Its
+    /// thread cannot be stopped, so after five times as long, the whole program exits.
+    ///
+    /// # Panics
+    /// If `timeout` is less than 100 ms or more than a day.
+    #[track_caller]
+    pub fn hang_timeout(mut self, timeout: Duration) -> Self {
+        assert!(
+            (Duration::from_millis(100)..=Duration::from_hours(24)).contains(&timeout),
+            "the hang timeout must be between 100 ms and a day, not {timeout:?}"
+        );
+        self.hang_timeout = timeout;
+        self
+    }
+
     /// Runs the scenario `scenario` on a dedicated thread, and returns its result.
     ///
     /// # Panics
@@ -414,11 +434,13 @@ impl Simulation {
         let builder = thread::Builder::new()
             .name(format!("world-{}", self.seed))
             .stack_size(isolation::STACK_BYTES);
+        let (seed, hang_timeout) = (self.seed, self.hang_timeout);
+        let watchdog = &Arc::new(Watchdog::default());
         let run = move || {
             entropy::seed_thread(self.seed);
             let _knobs = KnobGuard::set(&self.knobs);
             let _log = log_capture::install(self.is_quiet);
-            let mut world = World::new(self);
+            let mut world = World::new(self, Arc::clone(watchdog));
             if world.simulation.auto_start {
                 world.boot_all();
             }
@@ -431,8 +453,14 @@ impl Simulation {
                 })
         };
         thread::scope(|scope| {
-            let handle = builder.spawn_scoped(scope, run);
-            let joined = handle.expect("cannot spawn the simulation's thread").join();
+            let handle = builder.spawn_scoped(scope, || {
+                let outcome = catch_unwind(AssertUnwindSafe(run));
+                watchdog.end();
+                outcome
+            });
+            let handle = handle.expect("cannot spawn the simulation's thread");
+            watchdog.watch(seed, hang_timeout);
+            let joined = handle.join().flatten();
             joined.unwrap_or_else(|panic| resume_unwind(panic))
         })
     }

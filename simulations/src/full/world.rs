@@ -35,6 +35,7 @@ use super::process::Process;
 use super::simulation::{Simulation, latency_bounds};
 use super::timeline::EntryKind;
 use super::trace::Trace;
+use super::watchdog::Watchdog;
 use crate::generator::SeededRng;
 use crate::isolation::panic_message;
 
@@ -63,7 +64,7 @@ pub struct World {
 }
 
 impl World {
-    pub(crate) fn new(simulation: Simulation) -> Self {
+    pub(super) fn new(simulation: Simulation, watchdog: Arc<Watchdog>) -> Self {
         let trace = if simulation.keeps_trace {
             Trace::default()
         } else {
@@ -78,7 +79,7 @@ impl World {
             has_player_networks,
         ));
         let mut world = Self {
-            context: Context::install(&fabric, simulation.is_quiet),
+            context: Context::install(&fabric, watchdog, simulation.is_quiet),
             order: SeededRng::new(!simulation.seed),
             simulation,
             time,

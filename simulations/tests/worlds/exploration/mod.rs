@@ -4,11 +4,13 @@
 //! - `gray_failures`: flapping links, stalling disks and starved processes
 //! - `player_networks`: what they do; `netcode`: the planted bugs that they find
 //! - `services`: machines without a node, and the supervisor
+//! - `blocking`: `spawn_blocking`, and hangs
 //! - `sockets`: TCP, UDP and the shutdown signal
 //! - `false_passes`: panics, pauses, clocks and settings; `crates`: which are deterministic
 
 #![allow(clippy::disallowed_methods)] // in a world, clocks and `rand` follow the seed
 
+mod blocking;
 mod crates;
 mod false_passes;
 mod gray_failures;
