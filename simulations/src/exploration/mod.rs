@@ -17,7 +17,7 @@ use std::{env, fmt, fs, io, thread};
 use parking_lot::Mutex;
 
 use crate::full::context::Coverage;
-use crate::full::failure::{self, FailedRun, PLAN_VARIABLE};
+use crate::full::failure::{self, DEBUG_VARIABLE, FailedRun, PLAN_VARIABLE};
 use crate::full::simulation::PanicPolicy;
 use crate::full::{Simulation, Trace, World, determinism, seeds};
 use crate::generator::FaultType;
@@ -475,7 +475,8 @@ impl Failure {
             Err(_) => failure::replay_command(seeds::SEEDS_VARIABLE, &plan.seed.to_string()),
         };
         let report = format!(
-            "seed {} fails at {:.3} s, {remark}:\n{}\n\n{}\n\nreplay: {command}\n{}",
+            "seed {} fails at {:.3} s, {remark}:\n{}\n\n{}\n\nreplay: {command}\n\
+             (for DEBUG lines, also set {DEBUG_VARIABLE} to your crate's name)\n{}",
             run.seed,
             run.at.as_secs_f64(),
             run.message,

@@ -14,6 +14,9 @@ const PRINTED_LINES: usize = 15;
 /// The environment variable with the file of a plan that explorations run instead of their seeds.
 pub(crate) const PLAN_VARIABLE: &str = "HEADCOUNT_SIMULATION_PLAN";
 
+/// The environment variable with the targets whose `DEBUG` lines the timeline shows.
+pub(crate) const DEBUG_VARIABLE: &str = "HEADCOUNT_SIMULATION_DEBUG";
+
 /// The cause of a run in which a blocking job has not returned.
 pub(crate) const HANG: &str = "hang";
 

@@ -11,7 +11,7 @@
 //! - `blocking`: the jobs of `spawn_blocking`; `watchdog`: processes that hang
 //! - `gray_failures`: flapping links, stalling disks and starved processes
 //! - `route` decides delays and losses, `fabric` delivers, and `network` has the sockets
-//! - `context`, `timeline`, `log_capture` and `failure`: what a failed run reports
+//! - `context`, `timeline`, `log_capture`, `spans` and `failure`: what a failed run reports
 //! - `determinism`: the comparison of two runs
 
 mod blocking;
@@ -34,6 +34,7 @@ pub mod seeds;
 pub mod server;
 mod service;
 pub mod simulation;
+mod spans;
 mod stage;
 pub(crate) mod timeline;
 pub mod trace;

@@ -1,6 +1,6 @@
 //! The timeline of a run: faults, the nodes' log, the user's log and panics, in virtual time.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -17,6 +17,8 @@ pub(crate) struct Timeline {
     /// One for each machine.
     pub(crate) lanes: Vec<Lane>,
     by_kind: BTreeMap<EntryKind, VecDeque<Entry>>,
+    /// How many entries of each kind are no longer kept.
+    dropped: BTreeMap<EntryKind, usize>,
     /// How many entries were added, including those that are no longer kept.
     pub(crate) total: usize,
 }
@@ -56,10 +58,21 @@ pub(crate) enum EntryKind {
     Network,
     /// A log line of the user's code.
     Log,
+    /// A `DEBUG` line that was asked for.
+    Debug,
     Panic,
 }
 
 impl EntryKind {
+    /// How many entries are shown. An old fault can still be the cause, so faults have a higher limit.
+    fn limit(self, of_each_kind: usize) -> usize {
+        if self == Self::Fault {
+            of_each_kind.saturating_mul(4)
+        } else {
+            of_each_kind
+        }
+    }
+
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Fault => "world",
@@ -67,6 +80,7 @@ impl EntryKind {
             Self::Actor => "actor",
             Self::Network => "net",
             Self::Log => "log",
+            Self::Debug => "debug",
             Self::Panic => "PANIC",
         }
     }
@@ -86,6 +100,7 @@ impl Timeline {
         let entries = self.by_kind.entry(kind).or_default();
         if entries.len() == MAX_ENTRIES {
             entries.pop_front();
+            *self.dropped.entry(kind).or_default() += 1;
         }
         entries.push_back(Entry {
             at,
@@ -99,9 +114,8 @@ impl Timeline {
 
     /// The last entries of each kind, in the order of their times.
     pub(crate) fn latest(&self, of_each_kind: usize) -> Vec<&Entry> {
-        let kinds = self.by_kind.values();
-        let mut entries: Vec<&Entry> = kinds
-            .flat_map(|it| it.iter().rev().take(of_each_kind))
+        let mut entries: Vec<&Entry> = (self.by_kind.iter())
+            .flat_map(|(kind, it)| it.iter().rev().take(kind.limit(of_each_kind)))
             .collect();
         entries.sort_by_key(|entry| (entry.at, entry.number));
         entries
@@ -134,8 +148,14 @@ impl Timeline {
         } else {
             "timeline:".to_owned()
         };
+        let mut omitted = self.dropped.clone();
+        let mut is_cut_off = false;
+        for (kind, kept) in &self.by_kind {
+            let hidden = kept.len().saturating_sub(kind.limit(of_each_kind));
+            *omitted.entry(*kind).or_default() += hidden;
+            is_cut_off |= hidden > 0;
+        }
         let width = self.lanes.iter().map(|it| it.name.len()).max().unwrap_or(0);
-        let mut kinds = BTreeSet::new();
         for entry in entries {
             let (at, name, kind) = (
                 entry.at.as_secs_f64(),
@@ -143,10 +163,10 @@ impl Timeline {
                 entry.kind.name(),
             );
             // Writing to a string cannot fail.
-            if kinds.insert(entry.kind) && self.by_kind[&entry.kind].len() > of_each_kind {
+            if let Some(count @ 1..) = omitted.remove(&entry.kind) {
                 let _ = write!(
                     text,
-                    "\n{:>11}  {:width$}  {kind:5}  (earlier lines are omitted)",
+                    "\n{:>11}  {:width$}  {kind:5}  ({count} earlier lines are omitted)",
                     "", ""
                 );
             }
@@ -158,6 +178,11 @@ impl Timeline {
                     text.push(character);
                 }
             }
+        }
+        if is_cut_off {
+            text.push_str(
+                "\nEarlier lines are cut off above. A replay and the HTML page show them.",
+            );
         }
         text
     }
@@ -190,9 +215,11 @@ mod tests {
             (MAX_ENTRIES + 1, MAX_TEXT_BYTES + 2)
         );
         let text = timeline.to_text(1);
-        assert_eq!(text.matches("(earlier lines are omitted)").count(), 1);
+        assert_eq!(text.matches("earlier lines are omitted").count(), 1);
+        assert!(text.contains("(20000 earlier lines") && text.contains("cut off"));
+        assert!(timeline.to_text(usize::MAX).contains("(1 earlier lines"));
         assert!(
-            text.contains("2 of 20002 lines") && text.ends_with("two\\nlines"),
+            text.contains("2 of 20002 lines") && text.contains("two\\nlines"),
             "{text}"
         );
     }

@@ -10,24 +10,40 @@ use crate::full::failure::FailedRun;
 use crate::full::timeline::{Entry, EntryKind, ProcessState};
 
 const STYLE: &str = "<style>
-.lanes { position: sticky; top: 0; max-height: 45vh; overflow: auto; background: var(--paper); }
+.top { position: sticky; top: 0; padding-bottom: .4rem; background: var(--paper); }
+.lanes { max-height: 45vh; overflow: auto; }
+.top label { margin-right: 1rem; }
 .log { font: 13px/1.3 ui-monospace, monospace; }
 .log td { white-space: nowrap; }
 .log td:last-child, #failure pre { width: 100%; white-space: pre-wrap; overflow-wrap: anywhere; }
 .log tr { scroll-margin-top: 60vh; }
 .log tr:target { background: var(--line); }
 tr.world, tr.PANIC { color: var(--fault); font-weight: bold; }
-tr.node { color: var(--soft); }
+tr.node, tr.net, tr.debug { color: var(--soft); }
 #failure { outline: none; }
 </style>";
+
+/// Hides the lines that do not match. Faults of the whole cluster belong to every machine.
+const FILTER_SCRIPT: &str = "<script>
+const [machine, text] = ['machine', 'text'].map(id => document.getElementById(id));
+machine.onchange = text.oninput = () => {
+  const wanted = text.value.toLowerCase();
+  for (const row of document.querySelector('.log').rows) {
+    const [, name, kind, line] = [...row.cells].map(cell => cell.textContent);
+    const isOtherMachine = machine.value && name && name !== machine.value;
+    row.hidden = isOtherMachine || !`${kind} ${line}`.toLowerCase().includes(wanted);
+  }
+};
+</script>";
 
 pub(crate) fn html(run: &FailedRun, command: &str) -> String {
     let entries = run.timeline.latest(usize::MAX);
     let title = format!("Seed {} fails at {:.3} s", run.seed, run.at.as_secs_f64());
     let mut page = Page::new(&title);
     page.push(format_args!(
-        "{STYLE}<div class=\"lanes\">{}</div>\n",
-        chart(run, &entries)
+        "{STYLE}<div class=\"top\"><div class=\"lanes\">{}</div>{}</div>\n",
+        chart(run, &entries),
+        filters(run)
     ));
     if entries.len() < run.timeline.total {
         let dropped = run.timeline.total - entries.len();
@@ -53,8 +69,19 @@ pub(crate) fn html(run: &FailedRun, command: &str) -> String {
          <h2 class=\"bad\">{title}</h2>"
     ));
     page.code(format!("{}\n\n{command}", run.message).trim_end());
-    page.push(format_args!("</div>\n"));
+    page.push(format_args!("</div>\n{FILTER_SCRIPT}\n"));
     page.finish()
+}
+
+fn filters(run: &FailedRun) -> String {
+    let mut options = String::new();
+    for lane in &run.timeline.lanes {
+        let _ = write!(options, "<option>{}</option>", escape(&lane.name));
+    }
+    format!(
+        "<label>Machine <select id=\"machine\"><option value=\"\">all</option>{options}</select></label>\
+         <label>Text <input id=\"text\" type=\"search\"></label>"
+    )
 }
 
 fn chart(run: &FailedRun, entries: &[&Entry]) -> String {
@@ -87,7 +114,7 @@ fn chart(run: &FailedRun, entries: &[&Entry]) -> String {
         .iter()
         .enumerate()
         .filter(|(_, it)| matches!(it.kind, EntryKind::Fault | EntryKind::Panic));
-    for (number, entry) in faults.take(MAX_FAULT_MARKS) {
+    for (number, entry) in faults.clone().take(MAX_FAULT_MARKS) {
         let marked = entry.machine.map_or(0..lanes.len(), |it| it..it + 1);
         chart.mark(
             marked,
@@ -97,5 +124,9 @@ fn chart(run: &FailedRun, entries: &[&Entry]) -> String {
         );
     }
     chart.mark(0..lanes.len(), ms(run.at), "the failure", Some("failure"));
-    chart.finish() + &colour_key()
+    // The latest faults are the likeliest causes, and every run begins with the same starts.
+    let labelled = faults.rev().filter(|(_, it)| !it.at.is_zero());
+    let labels = chart
+        .labels(labelled.map(|(number, it)| (ms(it.at), it.text.as_str(), format!("e{number}"))));
+    chart.finish() + &labels + &colour_key()
 }

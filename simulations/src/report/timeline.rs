@@ -12,6 +12,10 @@ const WIDTH: f64 = 1000.0;
 /// The approximate width of a character of a label.
 const CHARACTER_WIDTH: f64 = 7.0;
 const LANE_HEIGHT: f64 = 22.0;
+/// The most rows of labels, and the most characters of one label.
+const LABEL_ROWS: usize = 8;
+const LABEL_CHARACTERS: usize = 60;
+const LABEL_HEIGHT: f64 = 14.0;
 /// The maximum number of faults marked on the chart.
 pub(super) const MAX_FAULT_MARKS: usize = 4_000;
 
@@ -122,6 +126,40 @@ impl Chart {
             Some(id) => write!(self.svg, "<a href=\"#{id}\" stroke-width=\"4\">{line}</a>"),
             None => write!(self.svg, "{line}"),
         };
+    }
+
+    /// Renders a band of labels to go below the chart. Each has a time, a text and an anchor. Those
+    /// that come last are left out if there is no room.
+    pub(super) fn labels<'a>(
+        &self,
+        labels: impl Iterator<Item = (u64, &'a str, String)>,
+    ) -> String {
+        let mut rows: [Vec<Range<f64>>; LABEL_ROWS] = Default::default();
+        let mut svg = String::new();
+        for (at, text, id) in labels {
+            let x = self.x(at);
+            let short: String = text.chars().take(LABEL_CHARACTERS).collect();
+            let width = CHARACTER_WIDTH * (short.chars().count() + 1) as f64;
+            let (extent, anchor, offset) = if x + width <= WIDTH {
+                (x..x + width, "start", 3)
+            } else {
+                (x - width..x, "end", -3)
+            };
+            let is_apart = |it: &Range<f64>| it.end < extent.start || extent.end < it.start;
+            let Some(row) = rows.iter().position(|it| it.iter().all(is_apart)) else {
+                continue;
+            };
+            rows[row].push(extent);
+            let y = LABEL_HEIGHT * (row + 1) as f64;
+            let _ = write!(
+                svg,
+                "<a href=\"#{id}\"><path d=\"M{x:.1} {y:.1}v-10\" stroke=\"var(--fault)\"/><text \
+                 x=\"{x:.1}\" dx=\"{offset}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{}</text></a>",
+                escape(&short)
+            );
+        }
+        let used = rows.iter().filter(|it| !it.is_empty()).count();
+        open_svg(WIDTH, LABEL_HEIGHT * used as f64 + 4.0, "faults") + &svg + "</svg>"
     }
 
     pub(super) fn finish(mut self) -> String {

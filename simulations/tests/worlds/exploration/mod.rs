@@ -5,6 +5,7 @@
 //! - `player_networks`: what they do; `netcode`: the planted bugs that they find
 //! - `services`: machines without a node, and the supervisor
 //! - `blocking`: `spawn_blocking`, and hangs
+//! - `reports`: spans, `DEBUG` lines and the HTML page
 //! - `sockets`: TCP, UDP and the shutdown signal
 //! - `false_passes`: panics, pauses, clocks and settings; `crates`: which are deterministic
 
@@ -17,6 +18,7 @@ mod gray_failures;
 mod netcode;
 mod operations;
 mod player_networks;
+mod reports;
 mod services;
 mod shop;
 mod sockets;
