@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 use headcount::Error;
 
 /// The Rust code in the README and the manual, run as doctests. Some of it needs these features.
+/// `tutorial/simulation_guide.rs` runs that of `simulation-testing.md`.
 #[cfg(all(doctest, feature = "redis", feature = "simulations"))]
 mod manual {
     macro_rules! pages {
@@ -57,7 +58,6 @@ mod manual {
         Configuration: "../docs/reference/configuration.md",
         Redis: "../docs/guides/redis-backend.md",
         SocketIo: "../docs/guides/socketio.md",
-        Testing: "../docs/guides/simulation-testing.md",
         Netcode: "../docs/guides/simulation-netcode.md",
         Scripts: "../docs/guides/simulation-scripts.md",
     }

@@ -11,6 +11,8 @@ use std::{env, fs, io};
 
 const PAGE: &str = "../docs/tutorial/rust.md";
 
+const GUIDE: &str = "../docs/guides/simulation-testing.md";
+
 fn main() -> io::Result<()> {
     if env::var_os("CARGO_FEATURE_TUTORIAL").is_none() {
         println!("cargo::rerun-if-changed=tutorial/extract.rs");
@@ -19,6 +21,7 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed={PAGE}");
     let page = fs::read_to_string(PAGE)?.replace("\r\n", "\n");
     let out = env::var_os("OUT_DIR").expect("cargo sets OUT_DIR");
+    extract_guide(Path::new(&out))?;
     let mut files = BTreeMap::new();
     for (number, step) in page.split("\n## Step ").enumerate().skip(1) {
         apply_step(&mut files, step);
@@ -27,6 +30,28 @@ fn main() -> io::Result<()> {
             fs::create_dir_all(path.parent().expect("it is below OUT_DIR"))?;
             fs::write(path, text)?;
         }
+    }
+    Ok(())
+}
+
+/// Writes the exploration of the simulation guide as a block, once as it is and once with `Any`. Fixed
+/// seeds replace its time limit, so that the result does not depend on the machine's speed.
+fn extract_guide(out: &Path) -> io::Result<()> {
+    println!("cargo::rerun-if-changed={GUIDE}");
+    let page = fs::read_to_string(GUIDE)?.replace("\r\n", "\n");
+    let example = page.split("```").find_map(|it| it.strip_prefix("rust\n"));
+    let example = example.expect("the guide has an example");
+    let replace = |code: &str, old: &str, new: &str| {
+        assert_eq!(code.matches(old).count(), 1, "{GUIDE} must have one {old}");
+        code.replace(old, new)
+    };
+    for (name, mode, end) in [
+        ("guide_majority.rs", "HomeRequires::Majority", ".run(0..2)"),
+        ("guide_any.rs", "HomeRequires::Any", ".run(0..30)"),
+    ] {
+        let code = replace(example, "HomeRequires::Majority", mode);
+        let code = replace(&code, ".run_for(Duration::from_secs(30))", end);
+        fs::write(out.join(name), format!("{{\n{code}}}\n"))?;
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ mod phases;
 use std::io::Write as _;
 use std::ops::Range;
 use std::sync::Once;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{env, fmt, fs, io, thread};
 
 use parking_lot::Mutex;
@@ -221,6 +221,28 @@ impl Exploration {
 
     /// Like [`run`](Self::run), but returns the failure.
     pub fn try_run(&self, default_seeds: Range<u64>) -> Result<(), Failure> {
+        self.try_seeds(default_seeds, Duration::MAX)
+    }
+
+    /// Like [`run`](Self::run), but begins with seed 0, and starts further seeds until this much real
+    /// time has passed. Seed 0 always runs. The environment variables of `run` replace the time limit.
+    ///
+    /// # Panics
+    /// As `run` does.
+    #[track_caller]
+    pub fn run_for(&self, real_time: Duration) {
+        if let Err(failure) = self.try_run_for(real_time) {
+            panic!("{failure}");
+        }
+    }
+
+    /// Like [`run_for`](Self::run_for), but returns the failure.
+    pub fn try_run_for(&self, real_time: Duration) -> Result<(), Failure> {
+        let time_limit = seeds::from_env().map_or(real_time, |_| Duration::MAX);
+        self.try_seeds(0..u64::MAX, time_limit)
+    }
+
+    fn try_seeds(&self, default_seeds: Range<u64>, time_limit: Duration) -> Result<(), Failure> {
         self.simulation.check()?;
         if let Some(path) = env::var_os(PLAN_VARIABLE) {
             let unreadable = |error| {
@@ -248,8 +270,8 @@ impl Exploration {
             determinism::print_trace_and_exit(first.seed, &self.trace(&first).unwrap_or_default());
         }
         self.hint_at_player_networks();
-        let (coverage, trace) = self
-            .search(seeds.clone())
+        let (passed, coverage, trace) = self
+            .search(seeds, time_limit)
             .map_err(|run| self.shrink(*run))?;
         let is_replay = failure::is_replay();
         self.check_coverage(&coverage, is_replay, &first)?;
@@ -260,7 +282,15 @@ impl Exploration {
             determinism::check(first.seed, &trace, &repeated)
                 .map_err(|message| self.report_with_timeline(&first, &message))?;
         }
-        eprintln!("the seeds {seeds:?} have passed");
+        if time_limit == Duration::MAX {
+            eprintln!("the seeds {passed:?} have passed");
+        } else {
+            // The number depends on the machine, so the test harness must not hide it.
+            let _ = writeln!(
+                io::stderr(),
+                "the seeds {passed:?} have passed in {time_limit:?}"
+            );
+        }
         Ok(())
     }
 
@@ -371,18 +401,24 @@ impl Exploration {
         self.play(plan, true, |world| world.trace())
     }
 
-    /// Returns the coverage of all seeds and the trace of the first, or the failure of the lowest.
-    fn search(&self, seeds: Range<u64>) -> Result<(Coverage, Trace), Box<FailedRun>> {
+    /// Returns the seeds that have run, their coverage and the trace of the first, or the failure of
+    /// the lowest.
+    fn search(
+        &self,
+        seeds: Range<u64>,
+        time_limit: Duration,
+    ) -> Result<(Range<u64>, Coverage, Trace), Box<FailedRun>> {
+        #[allow(clippy::disallowed_methods)] // it decides only how many seeds run
+        let started_at = Instant::now();
         let first = seeds.start;
         let remaining = Mutex::new(seeds);
         let coverage = Mutex::new(Coverage::default());
         let trace = Mutex::new(Trace::default());
         let failures = Mutex::new(Vec::new());
         let next_seed = || {
-            failures
-                .lock()
-                .is_empty()
-                .then(|| remaining.lock().next())?
+            let mut remaining = remaining.lock();
+            let has_time = remaining.start == first || started_at.elapsed() < time_limit;
+            (has_time && failures.lock().is_empty()).then(|| remaining.next())?
         };
         let work = || {
             while let Some(seed) = next_seed() {
@@ -401,7 +437,8 @@ impl Exploration {
             }
         });
         let lowest = failures.into_inner().into_iter().min_by_key(|run| run.seed);
-        lowest.map_or(Ok((coverage.into_inner(), trace.into_inner())), Err)
+        let passed = first..remaining.into_inner().start;
+        lowest.map_or(Ok((passed, coverage.into_inner(), trace.into_inner())), Err)
     }
 
     fn shrink(&self, mut run: FailedRun) -> Failure {

@@ -52,6 +52,12 @@ fn rand_0_8_and_fastrand_are_not() {
     assert_differs(|| fastrand::u64(..), "two runs of seed 1 differ");
 }
 
+/// It keeps the latest time and a counter in a static.
+#[test]
+fn a_uuid_of_version_7_is_not() {
+    assert_differs(uuid::Uuid::now_v7, "two runs of seed 1 differ");
+}
+
 #[test]
 fn the_order_of_hashbrown_is_not() {
     assert_differs(

@@ -23,6 +23,8 @@ mod services;
 mod shop;
 mod sockets;
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use headcount::HomeRequires::{Any, Majority};
 use headcount_simulations::{Exploration, FaultType, Simulation};
 
@@ -133,4 +135,20 @@ fn an_exploration_fails_if_it_exercises_nothing_or_a_client_is_stuck() {
             "{report}"
         );
     }
+}
+
+#[test]
+fn a_run_that_is_bounded_by_time_runs_at_least_one_seed_and_stops_at_a_failure() {
+    let exploration = |failing_run| {
+        let runs = AtomicU32::new(0);
+        let simulation = Simulation::new(0).nodes(1).tick(secs(1) / 2);
+        let exploration = simulation.explore().faults([]).duration(secs(10));
+        exploration.at_end("it is an early run", move |_| {
+            assert!(runs.fetch_add(1, Ordering::Relaxed) < failing_run);
+        })
+    };
+    // The second run checks that the first is deterministic.
+    exploration(2).run_for(secs(0));
+    assert!(exploration(0).try_run_for(secs(0)).is_err());
+    assert!(exploration(3).try_run_for(secs(3600)).is_err());
 }
