@@ -9,6 +9,7 @@
 //!
 //! - `lifecycle`: the scheduler; `process`: a tokio runtime; `machine`: what runs in it
 //! - `blocking`: the jobs of `spawn_blocking`; `watchdog`: processes that hang
+//! - `network_faults`: partitions, and the other faults of routes
 //! - `gray_failures`: flapping links, stalling disks and starved processes
 //! - `route` decides delays and losses, `fabric` delivers, and `network` has the sockets
 //! - `context`, `timeline`, `log_capture`, `spans` and `failure`: what a failed run reports
@@ -28,6 +29,7 @@ mod lifecycle;
 mod log_capture;
 pub mod machine;
 pub mod network;
+mod network_faults;
 mod process;
 pub(crate) mod route;
 pub mod seeds;
