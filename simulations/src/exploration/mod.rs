@@ -276,6 +276,7 @@ impl Exploration {
         let is_replay = failure::is_replay();
         self.check_coverage(&coverage, is_replay, &first)?;
         if !is_replay {
+            self.check_without_supervisor(&first)?;
             let repeated = self.trace(&first).map_err(|run| {
                 Failure::unrepeatable(*run, first.clone(), "but only in its second run")
             })?;
@@ -333,6 +334,25 @@ impl Exploration {
         }
     }
 
+    /// A supervisor would hide that a server keeps exiting for no reason.
+    fn check_without_supervisor(&self, plan: &FaultPlan) -> Result<(), Failure> {
+        let (mut simulation, mut plan) = (self.simulation.clone().seed(plan.seed), plan.clone());
+        if simulation.restart_delay.take().is_none() {
+            return Ok(());
+        }
+        plan.steps.clear();
+        let outcome = simulation.execute(|world| phases::play(self, &plan, world));
+        outcome.map_err(|(run, _)| {
+            let remark = "without any fault, in a run without `restart_on_error`";
+            let (seed, at, timeline) = (run.seed, run.at.as_secs_f64(), run.timeline_text());
+            format!(
+                "seed {seed} fails at {at:.3} s, {remark}:\n{}\n\n{timeline}",
+                run.message
+            )
+            .into()
+        })
+    }
+
     /// Fails if the runs may have checked nothing. A replay is one run, so one situation is enough.
     fn check_coverage(
         &self,
@@ -343,7 +363,10 @@ impl Exploration {
         let Coverage {
             situations,
             has_traffic,
+            used_services,
         } = coverage;
+        let mut services = self.simulation.services.iter().enumerate();
+        let unused_service = services.find(|(position, _)| !used_services.contains(position));
         let (reached, missing): (Vec<_>, Vec<_>) = self
             .sometimes
             .iter()
@@ -352,6 +375,11 @@ impl Exploration {
             "no client has reached a server, so the test checks nothing. Both must use \
              `headcount_simulations::net`, with the same port."
                 .to_owned()
+        } else if let Some((_, (name, _))) = unused_service.filter(|_| !is_replay) {
+            format!(
+                "nothing has reached the service {name}, so the test may check nothing. Connect to \
+                 \"{name}:PORT\" with `headcount_simulations::net`."
+            )
         } else if let Some(missing) = missing.first()
             && (!is_replay || reached.is_empty())
         {

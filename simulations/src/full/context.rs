@@ -51,12 +51,15 @@ pub(crate) struct Coverage {
     /// Whether a socket of the user's code has connected or received a datagram. Traffic of services
     /// does not count.
     pub(crate) has_traffic: bool,
+    /// The positions of the services that have had traffic.
+    pub(crate) used_services: BTreeSet<usize>,
 }
 
 impl Coverage {
     pub(crate) fn merge(&mut self, other: Self) {
         self.situations.extend(other.situations);
         self.has_traffic |= other.has_traffic;
+        self.used_services.extend(other.used_services);
     }
 }
 
@@ -175,9 +178,11 @@ pub(crate) fn record_panic(message: String, location: String) -> bool {
 pub(crate) fn record_traffic(peer: IpAddr) {
     if let Some(context) = current() {
         let mut services = context.services.borrow().clone();
-        let involves_service =
-            services.any(|it| Some(it) == context.machine.get() || super::machine::ip(it) == peer);
-        context.coverage.borrow_mut().has_traffic |= !involves_service;
+        let service = services
+            .position(|it| Some(it) == context.machine.get() || super::machine::ip(it) == peer);
+        let mut coverage = context.coverage.borrow_mut();
+        coverage.has_traffic |= service.is_none();
+        coverage.used_services.extend(service);
     }
 }
 

@@ -119,6 +119,35 @@ fn a_supervisor_does_not_hide_a_panic() {
 }
 
 #[test]
+fn a_supervisor_does_not_hide_a_server_that_exits_without_a_fault() {
+    let simulation = simulation().nodes(1).restart_on_error(secs(1));
+    let simulation = simulation.node(async |_| {
+        charge(0, 0).await?;
+        sleep(secs(6)).await;
+        Err("a bug".into())
+    });
+    let failure = simulation.explore().duration(secs(10)).try_run(0..1);
+    let report = failure.unwrap_err().to_string();
+    assert!(
+        report.contains("without any fault") && report.contains("a bug"),
+        "{report}"
+    );
+}
+
+#[test]
+fn a_service_that_nothing_reaches_fails_the_exploration() {
+    let simulation = simulation().nodes(1).service("bank", payments);
+    let exploration = simulation.node(|_| sell(false)).explore();
+    let failure = exploration.duration(secs(10)).try_run(0..1).unwrap_err();
+    assert!(
+        failure
+            .to_string()
+            .contains("nothing has reached the service bank"),
+        "{failure}"
+    );
+}
+
+#[test]
 fn a_call_to_a_service_is_not_a_client_that_has_reached_a_server() {
     let simulation = simulation()
         .node(needs_payments)
