@@ -88,7 +88,7 @@ impl State {
         let compared = self.compared_peers();
         self.measure(&compared, now);
         self.send_probes(&compared, now);
-        self.update_own_state(&compared);
+        self.update_own_state(&compared, now);
     }
 
     /// The peers that could serve atomic commands in place of this node.
@@ -144,7 +144,7 @@ impl State {
         }
     }
 
-    fn update_own_state(&mut self, compared: &[Origin]) {
+    fn update_own_state(&mut self, compared: &[Origin], now: WallMs) {
         let before = self.slow_nodes.own;
         let is_primary = self.is_leader() || self.is_primary();
         let is_successor = (self.slow_nodes.starved_peer_round)
@@ -173,6 +173,8 @@ impl State {
             return;
         }
         let announced = self.slow_nodes.announced();
+        // Outside the view its requests had no answer, which must not count as a timeout of its peers.
+        self.discard_held_leases(now);
         self.slow_nodes.own = own;
         self.invalidate_view();
         let cause = self.slow_nodes.announced();
@@ -185,7 +187,7 @@ impl State {
     }
 
     /// Why this node is slow, if its peers agree that it is. It takes most nodes to make it slow, but
-    /// only half to keep it so, because a peer that has just restarted has no verdict yet.
+    /// only half of its prompt peers to keep it so.
     fn count_verdicts(&self, compared: &[Origin]) -> Option<SlowCause> {
         let peers = || compared.iter().map(|origin| &self.peers[origin]);
         let prompt_peers = || peers().filter(|peer| peer.slow_cause.is_none());
@@ -246,6 +248,9 @@ impl State {
         if let Some(peer) = self.peers.get_mut(from)
             && std::mem::replace(&mut peer.slow_cause, cause) != cause
         {
+            if let Some(cause) = cause {
+                peer.response_times.presume_slow(cause);
+            }
             let node = peer.member.node.clone();
             self.events.push_back(StateEvent::SlowNode { node, cause });
             if cause == Some(SlowCause::Processor) {
@@ -255,10 +260,14 @@ impl State {
         }
     }
 
-    /// Repeats the last announcement on a new link.
+    /// Repeats the last announcement on a new link. The peer is taken to agree until its next probe,
+    /// so that a rolling restart of the others does not end the verdict.
     pub(crate) fn send_slowness(&mut self, to: Origin) {
-        if self.slow_nodes.has_been_slow && self.peers.get(&to).is_some_and(understands) {
+        if self.slow_nodes.has_been_slow
+            && let Some(peer) = self.peers.get_mut(to).filter(|peer| understands(peer))
+        {
             let cause = self.slow_nodes.announced();
+            peer.verdict_on_me = peer.verdict_on_me.or(cause);
             self.peers.send(to, &Frame::Slow(cause));
         }
     }

@@ -47,6 +47,7 @@ pub(super) struct LogStorage {
 }
 
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // they are independent
 struct LogFile {
     /// The records that the shell has not taken.
     records: VecDeque<LogRecord>,

@@ -20,7 +20,7 @@ const MAX_PAUSE_MS: u64 = 3000;
 /// A peer is slow once its average exceeds both this time and this multiple of the typical peer's.
 const SLOW: Threshold = Threshold { ms: 125, ratio: 4 };
 
-/// It remains slow while it exceeds these. After a fault has ended, that lasts for 20 to 40 s.
+/// It remains slow while it exceeds these. After a fault has ended, that lasts for 20 to 45 s.
 const STILL_SLOW: Threshold = Threshold { ms: 25, ratio: 2 };
 
 /// So much of a peer's shortest round trip is taken for distance, and does not count.
@@ -91,6 +91,15 @@ impl ResponseTimes {
         self.weighted_ms += wait_ms.min(MAX_WAIT_MS);
         if self.is_prompt() && !was_prompt {
             self.blamed_ms = Default::default();
+        }
+    }
+
+    /// Takes over the verdict of other nodes, until measurements contradict it.
+    pub(crate) fn presume_slow(&mut self, cause: SlowCause) {
+        if !std::mem::replace(&mut self.is_slow, true) {
+            self.weighted_ms = self.weighted_ms.max(SLOW.ms * AVERAGE_ROUNDS);
+            self.blamed_ms = Default::default();
+            self.blamed_ms[cause as usize] = SLOW.ms;
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::faults::{ROUND_MS, key_where};
 use super::*;
-use crate::core::State;
+use crate::core::{State, StateEvent};
 use crate::health::{Condition, SlowCause};
 use crate::wire::LINK_PROTOCOL_WITH_PROBES;
 
@@ -222,6 +222,35 @@ fn the_only_node_in_primary_mode_remains_the_primary() {
         world.flap(&[0], FLAPS);
         assert_eq!(world.nodes[2].primary().unwrap().as_str(), primary);
     }
+}
+
+#[test]
+fn a_recovered_primary_waits_for_its_lease() {
+    let mut world = cluster(3, |_| Limits {
+        is_primary_candidate: true,
+        ..Limits::default()
+    });
+    world.flap(&[0], FLAPS);
+    while world.nodes[0].poll_event().is_some() {}
+    world.run_rounds(RECOVERY_ROUNDS);
+    assert!(world.nodes[0].is_primary());
+    let mut events = std::iter::from_fn(|| world.nodes[0].poll_event());
+    assert!(!events.any(|it| matches!(it, StateEvent::ServingWithoutPeers { .. })));
+}
+
+#[test]
+fn a_node_remains_slow_through_a_rolling_restart_of_the_others() {
+    let mut world = cluster(3, any);
+    world.flap(&[0], FLAPS);
+    while world.nodes[0].poll_event().is_some() {}
+    for node in [1, 2] {
+        world.restart(node);
+        world.run_rounds(3);
+    }
+    world.flap(&[0], FLAPS);
+    assert_eq!(world.slow(), ["n0"]);
+    let mut events = std::iter::from_fn(|| world.nodes[0].poll_event());
+    assert!(!events.any(|it| matches!(it, StateEvent::SlowNode { .. })));
 }
 
 #[test]
