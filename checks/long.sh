@@ -214,6 +214,8 @@ long_worlds() {
         --skip whole_game::
     step "a correct server passes 300 seeds" env HEADCOUNT_SIMULATION_SEEDS=0..300 \
         cargo test "${optimised_flags[@]}" --test worlds the_correct_shop_passes
+    step "correct netcode passes 200 seeds" env HEADCOUNT_SIMULATION_SEEDS=0..200 \
+        cargo test "${optimised_flags[@]}" --test worlds -- the_correct_netcode the_correct_checkout
 }
 
 long_game() {
