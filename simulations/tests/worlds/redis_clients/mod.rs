@@ -221,6 +221,8 @@ fn with_a_majority_a_sick_leader_is_replaced_and_one_order_is_kept() {
             world.stall_disk(&sick, Duration::ZERO, secs(1));
             world.flap_link(&sick, Duration::ZERO, secs(1));
             world.starve(&sick, Duration::ZERO, secs(1));
+            // The checker needs enough calls that have succeeded.
+            world.run_for(secs(4));
         };
         run(seed, 3, configure, faults).unwrap_or_else(|why| panic!("{why}"));
     }
