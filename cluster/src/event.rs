@@ -74,6 +74,10 @@ pub enum ClusterEvent {
         /// How many seeds accepted this node.
         accepted: usize,
     },
+    /// This node has ignored the gossip of a node that it does not know. That node may be a
+    /// survivor of its own cluster, which has yet to probe its seeds. Emitted only until
+    /// `join_timeout`.
+    StrangerIgnored,
     /// This node and another differ in keys, a setting or the version. Emitted only while fewer
     /// than `cluster_size` nodes are Up.
     Refused,

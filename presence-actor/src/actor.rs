@@ -325,6 +325,7 @@ impl PresenceActor {
             | ClusterEvent::MemberCrashed(_)
             | ClusterEvent::ClockCompared
             | ClusterEvent::ClockJumped
+            | ClusterEvent::StrangerIgnored
             | ClusterEvent::Refused
             | ClusterEvent::Alone { .. } => {}
         }

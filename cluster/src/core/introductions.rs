@@ -10,8 +10,9 @@
 //! belong together, or by a message that names an incarnation which this node knows.
 //!
 //! A restarted seed is a stranger too. It refuses the survivors' gossip, which makes them probe
-//! their seeds at once. A restarted node that no seed answers could never be introduced, so it
-//! accepts the nodes that look for its name at its address.
+//! their seeds at once. Releases up to 0.1.5 only probe every few seconds, so the seed also delays
+//! starting a cluster of its own. A restarted node that no seed answers could never be introduced,
+//! so it accepts the nodes that look for its name at its address.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -19,6 +20,7 @@ use std::net::SocketAddr;
 use tracing::info;
 
 use super::{Core, Output};
+use crate::event::ClusterEvent;
 use crate::id::Origin;
 use crate::limits::MAX_INCARNATIONS;
 use crate::link::handshake::Hello;
@@ -64,6 +66,9 @@ impl Core {
             || self.has_no_way_to_join() && listed.iter().any(is_predecessor)
         {
             return true;
+        }
+        if self.since_start() < self.config.join_timeout {
+            self.emit(ClusterEvent::StrangerIgnored);
         }
         // A node that has reincarnated lists only its new incarnation. It still knows this node,
         // and proves that by answering its gossip.
@@ -237,6 +242,7 @@ mod tests {
             for _ in 0..3 {
                 assert!(!core.accepts_gossip(seed().addr, &successor));
             }
+            core.outputs.retain(|it| !matches!(it, Output::Emit(_)));
             let outputs = core.outputs.make_contiguous();
             assert!(matches!(outputs, [Output::GossipWith(to)] if *to == seed().addr));
         }
@@ -253,6 +259,19 @@ mod tests {
         assert!(!core.accepts_gossip(survivor.addr, &lists(member("d", 1, 1))));
         assert!(!core.accepts_gossip(survivor.addr, &lists(member("a", 1, 4))));
         assert_eq!(refusal(&mut core, &survivor, Intent::Link, false), None);
+    }
+
+    /// A separate cluster must not keep this node from becoming ready.
+    #[test]
+    fn an_ignored_stranger_is_reported_only_until_the_join_timeout() {
+        let (mut core, stranger) = (joined(), [member("c", 1, 3)]);
+        for (now, is_reported) in [(NOW, true), (core.config.join_timeout, false)] {
+            core.handle_time(now);
+            core.outputs.clear();
+            assert!(!core.accepts_gossip(stranger[0].addr, &stranger));
+            let is_report = |it: &Output| matches!(it, Output::Emit(ClusterEvent::StrangerIgnored));
+            assert_eq!(core.outputs.iter().any(is_report), is_reported);
+        }
     }
 
     #[test]

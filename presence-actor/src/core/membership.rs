@@ -49,6 +49,7 @@ impl State {
             ClusterEvent::SeedsTried { accepted } => self.handle_seeds_tried(*accepted),
             ClusterEvent::ClockCompared => self.handle_clock_compared(now),
             ClusterEvent::ClockJumped => self.discard_held_leases(now),
+            ClusterEvent::StrangerIgnored => self.handle_stranger_ignored(),
             ClusterEvent::Refused => self.handle_refused(),
             ClusterEvent::Alone { tried } => self.handle_alone(tried.clone()),
             ClusterEvent::Frame { .. }

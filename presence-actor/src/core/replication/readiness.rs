@@ -66,6 +66,9 @@ pub(crate) struct Readiness {
     /// Set once every seed has been tried.
     seeds_tried: Option<SeedsTried>,
     pub(super) alone: Option<Vec<(String, String)>>,
+    /// The gossip round until which this node starts no cluster, because an unknown node has
+    /// contacted it.
+    introduction_deadline: u64,
     /// Peers that have reported being ready.
     pub(crate) ready_peers: BTreeSet<Origin>,
     /// The nodes to contact, as listed by the first ready peer, and the gossip round in which the
@@ -143,6 +146,11 @@ impl State {
     pub fn handle_alone(&mut self, tried: Vec<(String, String)>) {
         self.readiness.alone = Some(tried);
         self.update_readiness();
+    }
+
+    /// Gives an unknown node time to introduce itself, because it may have the cluster's data.
+    pub(crate) fn handle_stranger_ignored(&mut self) {
+        self.readiness.introduction_deadline = self.uptime.round() + DISCOVERY_ROUNDS;
     }
 
     /// Records the nodes that a ready peer lists as Up.
@@ -264,6 +272,9 @@ impl State {
             return Some(ReadyBy::Synchronised {
                 peer: source.member.node.clone(),
             });
+        }
+        if self.uptime.round() < self.readiness.introduction_deadline {
+            return None;
         }
         let established = || self.peers.counted().filter(|peer| peer.is_established());
         if let Some(tried) = &self.readiness.alone

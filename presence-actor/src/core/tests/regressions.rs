@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use headcount_cluster::timing::DISCOVERY_ROUNDS;
 use headcount_cluster::{GoneReason, Hlc, Origin, WallClock, WallMs, codec};
 
 use super::slow_network::SlowNetwork;
@@ -488,6 +489,30 @@ fn a_joiner_with_a_known_peer_starts_alone_only_once_that_peer_is_down() {
     world.now = world.now.plus_ms(ROUND_MS);
     state.handle_gossip(world.now);
     assert_eq!(state.ready(), Some(&ReadyBy::Alone { tried }));
+}
+
+/// A survivor of release 0.1.5 keeps sending gossip to its restarted seed, and introduces itself
+/// only with its next seed probe.
+#[test]
+fn a_node_starts_no_cluster_while_a_stranger_contacts_it() {
+    let mut now = World::new(1).now;
+    let mut state = State::clustered(&member(1, 1), Limits::default(), now, 1);
+    let mut run_round = |state: &mut State| {
+        now = now.plus_ms(ROUND_MS);
+        state.handle_gossip(now);
+    };
+    state.handle_seeds_tried(0);
+    state.handle_stranger_ignored();
+    state.handle_alone(vec![("seed:1".to_owned(), "it is this node".to_owned())]);
+    for _ in 0..2 * DISCOVERY_ROUNDS {
+        run_round(&mut state);
+        state.handle_stranger_ignored();
+    }
+    assert_eq!(state.ready(), None);
+    for _ in 0..DISCOVERY_ROUNDS {
+        run_round(&mut state);
+    }
+    assert!(matches!(state.ready(), Some(ReadyBy::Alone { .. })));
 }
 
 /// Two seeds have answered, but one is dead, or both are one node under two names. The joiners must
