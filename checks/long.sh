@@ -266,7 +266,7 @@ has_release() {
 
 # Runs the tests that match the argument, with a host of the release that `long_releases` has just built.
 upgrade_actors() {
-    cp runtime/tests/cluster_process/mixed_hosts/host.rs "$old/runtime/src/bin/"
+    cp runtime/tests/cluster_process/operations/mixed_hosts/host.rs "$old/runtime/src/bin/"
     step "build a host of actors with release $released" "${build_release[@]}" --bin host
     step "actors of release $released are upgraded" env HEADCOUNT_RELEASED_HOST="$old_target/debug/host" \
         cargo test "${workspace_flags[@]}" --test cluster_process "$1" -- --ignored

@@ -85,7 +85,7 @@ list_suites() {
 # These suites need no real time. They use the processor while the others wait for timers and processes.
 is_simulated() {
     case $1 in
-        headcount_presence | headcount_simulations | headcount_grouping | tutorial_simulation | worlds | swarm) ;;
+        headcount_presence | headcount_simulations | tutorial_simulation | worlds | swarm) ;;
         *) return 1 ;;
     esac
 }

@@ -16,23 +16,23 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, sleep_until};
 use tracing::{error, info, warn};
 
-use crate::clock::WallClock;
 use crate::config::ClusterConfig;
 use crate::core::{Core, LeaveOutcome};
 use crate::counters::ClusterStats;
 use crate::error::StartError;
 use crate::event::ClusterEvent;
 use crate::gossip::{FallbackMessage, Gossip, LiveWatch, StrangerMessage};
-use crate::id::Origin;
-use crate::limits::{MAX_INCARNATIONS, WARN_INCARNATIONS};
 use crate::link::Link;
-use crate::member::{GoneReason, Member, MemberDetails, MemberState};
 use crate::net::client_admission::Client;
 use crate::net::event_queue::EventSender;
 use crate::net::hub::Hub;
 use crate::net::{Datagrams, Listener, World, listener};
-use crate::ports;
-use crate::probe::Probe;
+use crate::primitives::clock::WallClock;
+use crate::primitives::id::Origin;
+use crate::primitives::limits::{MAX_INCARNATIONS, WARN_INCARNATIONS};
+use crate::primitives::member::{GoneReason, Member, MemberDetails, MemberState};
+use crate::primitives::ports;
+use crate::primitives::probe::Probe;
 
 /// Attempts to find a port that is free for both TCP and UDP, when the operating system chooses the
 /// port.
@@ -150,7 +150,7 @@ impl Cluster {
     }
 
     /// Returns the remembered Gone origins, oldest first. There are at most
-    /// [`MAX_FENCED`](crate::limits::MAX_FENCED).
+    /// [`MAX_FENCED`](crate::primitives::limits::MAX_FENCED).
     pub fn gone(&self) -> Vec<Origin> {
         self.hub.read(|core| core.gone().collect())
     }

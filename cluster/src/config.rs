@@ -12,19 +12,20 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::id::{MAX_NODE_ID_BYTES, NodeId};
 use crate::keyring::Keyring;
-use crate::limits::{
+use crate::primitives::id::{MAX_NODE_ID_BYTES, NodeId};
+use crate::primitives::limits::{
     DEFAULT_BULK_BYTES, DEFAULT_CONTROL_BYTES, DEFAULT_FRAME_BYTES, DEFAULT_GRACE,
     DEFAULT_STREAM_BYTES, MAX_CLUSTER_NAME_BYTES, MAX_FRAME_BYTES, MAX_PORTS, MAX_SEEDS,
     MAX_SHARED_SETTING_BYTES, MAX_SHARED_SETTINGS,
 };
-use crate::ports;
+use crate::primitives::ports;
 
 const MAX_ZONE_BYTES: usize = 64;
 
 /// The settings of one node's membership and links.
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub struct ClusterConfig {
     /// The node's name, unique among live nodes.
     pub node: NodeId,
@@ -401,6 +402,7 @@ pub(crate) fn is_host_port(seed: &str) -> bool {
 /// An invalid configuration field.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("setting `{field}` is {given}, but must be {allowed}")]
+#[non_exhaustive]
 pub struct ConfigError {
     /// The field's name.
     pub field: &'static str,

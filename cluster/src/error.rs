@@ -5,8 +5,8 @@ use std::io;
 use std::net::SocketAddr;
 
 use crate::config::ConfigError;
-use crate::id::Incarnation;
 use crate::link::handshake::Refusal;
+use crate::primitives::id::Incarnation;
 
 /// The reason why a node failed to start. Nothing is left running.
 #[derive(Debug, thiserror::Error)]

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::id::Origin;
 use crate::link::{Class, Link};
-use crate::member::{GoneReason, Member};
+use crate::primitives::id::Origin;
+use crate::primitives::member::{GoneReason, Member};
 
 /// An event that the cluster reports to the layer above.
 #[derive(Debug)]

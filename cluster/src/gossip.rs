@@ -35,12 +35,12 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::config::ClusterConfig;
 use crate::core::membership::LiveNode;
 use crate::core::tcp_fallback::{GossipRoute, TcpFallback};
-use crate::id::{Incarnation, NodeId, Origin};
-use crate::knobs::Knob;
-use crate::limits::{HARD_MAX_INCARNATIONS, MAX_BROKEN_LINKS, MAX_DATAGRAM_BYTES};
-use crate::member::Member;
 use crate::network::Datagrams;
-use crate::probe::Probe;
+use crate::primitives::id::{Incarnation, NodeId, Origin};
+use crate::primitives::knobs::Knob;
+use crate::primitives::limits::{HARD_MAX_INCARNATIONS, MAX_BROKEN_LINKS, MAX_DATAGRAM_BYTES};
+use crate::primitives::member::Member;
+use crate::primitives::probe::Probe;
 
 /// How long chitchat remembers a dead incarnation; digests omit it after half of this time. A node
 /// that returns later is rediscovered. Our own membership table remembers it for the whole grace

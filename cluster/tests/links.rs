@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_harness::wait::until;
-use headcount_cluster::limits::{MAX_PENDING_HANDSHAKES, MAX_QUEUED_EVENTS};
 use headcount_cluster::link::frame::{self, ControlFrame};
 use headcount_cluster::link::handshake::{
     GoneNotice, Hello, HelloReply, Intent, PREFIX_BYTES, decode_prefix, decode_reply, encode,
 };
+use headcount_cluster::primitives::limits::{MAX_PENDING_HANDSHAKES, MAX_QUEUED_EVENTS};
 use headcount_cluster::{Class, ClusterEvent, Incarnation, Link, LinkSendError, Member, NodeId};
 use node::{DEADLINE, Node, config, run};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

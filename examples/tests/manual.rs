@@ -180,11 +180,11 @@ fn sources() -> String {
         "cluster",
         "presence-actor",
         "runtime",
-        "runtime/game",
-        "runtime/rooms",
-        "runtime/redis",
-        "runtime/resp",
-        "runtime/rpc",
+        "runtime/crates/game",
+        "runtime/crates/rooms",
+        "runtime/crates/redis-backend",
+        "runtime/crates/redis-port",
+        "runtime/crates/rpc",
     ]
     .map(|folder| root().join(folder).join("src"));
     let texts = folders

@@ -17,24 +17,24 @@ const RENAMES: &[Rename] = &[
         former: &["homed", "Homed", "HOMED"],
         current: "atomic",
         kept_in: &[
-            "presence-actor/src/api.rs",
+            "presence-actor/src/api/presence.rs",
             "runtime/src/any_presence.rs",
-            "presence-actor/src/core/atomic/calls.rs",
-            "presence-actor/src/error.rs",
-            "presence-actor/src/handle/commands.rs",
-            "presence-actor/src/limits.rs",
+            "presence-actor/src/protocol/atomic/calls.rs",
+            "presence-actor/src/types/error.rs",
+            "presence-actor/src/api/handle/commands.rs",
+            "presence-actor/src/types/limits.rs",
             "runtime/node/lib/options.ts",
             "runtime/node/lib/presence.ts",
             "runtime/node/test/node.test.mjs",
-            "runtime/redis/src/commands.rs",
-            "runtime/resp/src/commands/introspection.rs",
+            "runtime/crates/redis-backend/src/commands.rs",
+            "runtime/crates/redis-port/src/commands/admin/introspection.rs",
             "runtime/src/config",
             "runtime/src/server/admin/console/request.rs",
             "runtime/tests/conformance/coverage.rs",
             "runtime/tests/resp/manual.rs",
-            "simulations/src/generator/mod.rs",
-            "simulations/src/plan",
-            "simulations/src/sometimes/mod.rs",
+            "simulations/src/shared/generator/mod.rs",
+            "simulations/src/shared/plan",
+            "simulations/src/verification/sometimes/mod.rs",
         ],
     },
     Rename {
@@ -42,7 +42,7 @@ const RENAMES: &[Rename] = &[
         current: "cluster",
         kept_in: &[
             "cluster/src/config.rs",
-            "presence-actor/src/limits.rs",
+            "presence-actor/src/types/limits.rs",
             "runtime/node/lib/options.ts",
             "runtime/node/test/node.test.mjs",
             "runtime/src/bin/headcount/args.rs",
@@ -57,7 +57,7 @@ const RENAMES: &[Rename] = &[
         former: &["ranking(", "Ranking"],
         current: "leaderboard",
         kept_in: &[
-            "runtime/game/src/leaderboard/mod.rs",
+            "runtime/crates/game/src/leaderboard/mod.rs",
             "runtime/src/lib.rs",
             "runtime/src/node/mod.rs",
         ],
@@ -65,7 +65,7 @@ const RENAMES: &[Rename] = &[
     Rename {
         former: &["carried out", ".may_have_been_carried_out"],
         current: "executed",
-        kept_in: &["presence-actor/src/error.rs"],
+        kept_in: &["presence-actor/src/types/error.rs"],
     },
     Rename {
         former: &["GoneReason::WrittenOff"],
@@ -93,8 +93,8 @@ const RENAMES: &[Rename] = &[
 const EXEMPT: &[&str] = &[
     "docs/guides/upgrading.md",
     "examples/tests/names.rs",
-    "presence-actor/src/core/tests", // a literal of `Limits` must name its fields
-    "runtime/tests/cluster_process/upgrade.rs",
+    "presence-actor/src/protocol/tests", // a literal of `Limits` must name its fields
+    "runtime/tests/cluster_process/operations/upgrade.rs",
     "runtime/tests/nodes/former_names.rs",
     "runtime/tests/released",
 ];

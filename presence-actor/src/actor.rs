@@ -16,22 +16,22 @@ use actix::{
 };
 use bytes::Bytes;
 use futures::StreamExt as _;
-use headcount_cluster::codec::CodecError;
+use headcount_cluster::primitives::codec::CodecError;
 use headcount_cluster::{
     Class, ClusterEvent, GoneReason, Link, LinkSendError, Member, MemberState, Origin,
 };
 use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
 
-use crate::core::replication::readiness::ReadyBy;
-use crate::core::{State, StateEvent};
-use crate::handle::Shared;
-use crate::log;
-use crate::parsed_command::Command;
-use crate::presences::{CountUpdate, Diff};
+use crate::api::handle::Shared;
+use crate::api::parsed_command::Command;
+use crate::protocol::monitoring::log;
+use crate::protocol::replication::readiness::ReadyBy;
+use crate::protocol::{State, StateEvent};
 use crate::pubsub::Event;
 use crate::pubsub::direct::DirectEvent;
-use crate::reply::Reply;
+use crate::replica::presences::{CountUpdate, Diff};
+use crate::types::reply::Reply;
 
 /// How often expiry is processed. Readers do not depend on it: they hide expired keys immediately.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,163 +1,91 @@
 //! Replicated data and pub/sub for one node, and the actor that exchanges both with peers.
 //!
-//! The core, [`State`](core::State), is a deterministic state machine: it takes commands and frames
+//! The core, [`State`](protocol::State), is a deterministic state machine: it takes commands and frames
 //! and returns frames and events, with no I/O, clock or task. Two thin shells wrap it.
 //! [`ClusterPresence`] lets any thread read and write without a round trip, and
 //! [`PresenceActor`](actor::PresenceActor) handles all traffic with peers.
 //!
-//! # Layout
-//! A module may only use modules that are listed before it.
-//! - [`values`], [`reply`], [`error`], [`integer`], [`args`]: argument and result types; `ack`:
-//!   write acknowledgement levels; `score`: scores of sorted sets
-//! - `home_requires`, [`limits`], `batch_sizes`: settings, limits and batch sizes; [`stats`]:
-//!   metrics; `uptime`: the node's running time; `session_numbers`: allocation of session numbers
-//! - `work`: a count of visited entries, for tests; `histogram`: latency histograms
-//! - `borrowed_bytes`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and
-//!   collections
-//! - `hot_names`: the most frequently used names; `health`: the conditions that affect a node
-//! - `database`: the numbered databases of the Redis protocol; `notification_flags`: which keyspace
-//!   notifications are enabled
-//! - `message_id`: ids of history messages and stream entries
-//! - `term_origin`: the origins of the operations in the Raft log
-//! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
-//!   they may carry
-//! - `encoding/`: how transaction markers, fences, expiries, histories and streams are encoded
-//! - `dump`: the value of a key, for copying it
-//! - [`pubsub`]: topics, patterns, interest, subscriptions
-//! - [`checks`]: command validation that needs no stored data
-//! - `consensus/`: the log entries and messages of Raft
-//! - `wire`: frames; `outbox/`: the send queue for each peer
-//! - `journal`: the records that a node persists
-//! - `presences/`: how tracked sessions are stored as entries, and indexed
-//! - `store/`: keys and entries, their visibility to readers, and change notifications
-//! - `origin/`: per-origin operation streams, their logs, and causal buffering
-//! - [`core`]: the state machine that combines the above
-//! - [`api`]: the command trait; [`tokenizer`], [`parsed_command`]: commands parsed from text
-//! - `log`: log messages
-//! - [`handle`], [`actor`], [`watch`], [`track`], `immediate`, [`local`], `history/`: the shells
-//! - `sorted_index/`: the order of a hash's numeric values, for leaderboards and sorted sets
+//! Each layer uses only those before it: [`types`], `collections`, [`telemetry`], `format`,
+//! [`pubsub`], [`replica`], [`protocol`], [`api`] and [`actor`].
 
-mod ack;
 pub mod actor;
 pub mod api;
-pub mod args;
-mod atomic;
-mod batch_sizes;
-mod blob;
-mod borrowed_bytes;
-pub mod checks;
-mod consensus;
-pub mod core;
-mod database;
-mod dot;
-mod dump;
-mod element;
-mod encoding;
-pub mod error;
-pub mod handle;
-mod health;
-mod histogram;
-mod history;
-mod home_requires;
-mod hot_names;
-mod immediate;
-mod inline_vec;
-pub mod integer;
-mod journal;
-pub mod limits;
-pub mod local;
-mod log;
-mod message_id;
-mod notification_flags;
-mod op;
-mod origin;
-mod outbox;
-pub mod parsed_command;
-mod presences;
+mod collections;
+mod format;
+pub mod protocol;
 pub mod pubsub;
-pub mod reply;
-mod score;
-mod segmented_map;
-mod session_numbers;
-mod small_map;
-mod sorted_index;
-pub mod stats;
-mod store;
-mod term_origin;
-pub mod tokenizer;
-pub mod track;
-mod uptime;
-pub mod values;
-pub mod watch;
-mod wire;
-mod work;
+pub mod replica;
+pub mod telemetry;
+pub mod types;
 
-/// Internals for servers that execute batches of commands directly on the [`State`](core::State),
+/// Internals for servers that execute batches of commands directly on the [`State`](protocol::State),
 /// under one lock.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::atomic::{
+    pub use crate::api::sorted_index::{LiveIndex, SortedScores};
+    pub use crate::collections::blob::Blob;
+    #[cfg(debug_assertions)]
+    pub use crate::collections::work::visited_entries;
+    pub use crate::format::atomic::{
         AtomicCommand, AtomicReply, Edit, ReplacePolicy, SetExpiry, WriteCondition,
     };
-    pub use crate::atomic::{NewEntry, NewEntryId, StreamTrim, TrimThreshold};
-    pub use crate::blob::Blob;
-    pub use crate::core::Voters;
-    pub use crate::core::atomic::primary::PrimaryStatus;
-    pub use crate::core::replica::client_sessions::ClientSession;
-    pub use crate::core::replica::client_writes::ClientSlot;
-    pub use crate::core::replica::rewrite::ListEdit;
-    pub use crate::core::replica::streams::StreamView;
-    pub use crate::core::replica::table_view::{NamedValue, Table};
-    pub use crate::core::write_mark::WriteMark;
-    pub use crate::database::Database;
-    pub use crate::dump::{Contents, KeyDump, Loaded, StreamDump};
-    pub use crate::element::{ElementKey, End};
-    pub use crate::encoding::award_record;
-    pub use crate::encoding::stream::{StreamEntry, StreamTotals};
-    pub use crate::health::{Condition, DiskSpace, Health, SlowCause, Symptom};
-    pub use crate::histogram::{Histogram, HistogramTotals};
-    pub use crate::hot_names::READS_PER_SAMPLE;
-    pub use crate::message_id::StreamId;
-    pub use crate::notification_flags::NotificationFlags;
-    pub use crate::presences::keys::{
-        COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX, client_presence_location, session_field,
-        topic_key,
-    };
-    pub use crate::presences::presences_from_fields;
+    pub use crate::format::atomic::{NewEntry, NewEntryId, StreamTrim, TrimThreshold};
+    pub use crate::format::dump::{Contents, KeyDump, Loaded, StreamDump};
+    pub use crate::format::element::{ElementKey, End};
+    pub use crate::format::encoding::award_record;
+    pub use crate::format::encoding::stream::{StreamEntry, StreamTotals};
+    pub use crate::protocol::Voters;
+    pub use crate::protocol::atomic::primary::PrimaryStatus;
+    pub use crate::protocol::replication::write_mark::WriteMark;
     pub use crate::pubsub::glob::matches;
     pub use crate::pubsub::listener::{ListenerMessage, MessageListener, SHARD_PREFIX};
     pub use crate::pubsub::subscription_registry::SubscriptionId;
-    pub use crate::score::{ReplaceScore, Score, ScoreUpdate};
-    pub use crate::session_numbers::SessionNumbers;
-    pub use crate::sorted_index::{LiveIndex, SortedScores};
-    pub use crate::store::watches::Isolation;
-    #[cfg(debug_assertions)]
-    pub use crate::work::visited_entries;
+    pub use crate::replica::commands::rewrite::ListEdit;
+    pub use crate::replica::commands::streams::StreamView;
+    pub use crate::replica::presences::keys::{
+        COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX, client_presence_location, session_field,
+        topic_key,
+    };
+    pub use crate::replica::presences::presences_from_fields;
+    pub use crate::replica::reads::table_view::{NamedValue, Table};
+    pub use crate::replica::sessions::client_sessions::ClientSession;
+    pub use crate::replica::sessions::client_writes::ClientSlot;
+    pub use crate::replica::sessions::session_numbers::SessionNumbers;
+    pub use crate::replica::store::watching::watches::Isolation;
+    pub use crate::telemetry::health::{Condition, DiskSpace, Health, SlowCause, Symptom};
+    pub use crate::telemetry::histogram::{Histogram, HistogramTotals};
+    pub use crate::telemetry::hot_names::READS_PER_SAMPLE;
+    pub use crate::types::database::Database;
+    pub use crate::types::message_id::StreamId;
+    pub use crate::types::notification_flags::NotificationFlags;
+    pub use crate::types::score::{ReplaceScore, Score, ScoreUpdate};
 }
 
-pub use crate::core::consensus::ForgetError;
-pub use crate::core::notices::MemoryPressure;
-pub use crate::core::replica::inspect::{InspectLimits, KeyInfo, KeyItem};
-pub use crate::core::replication::readiness::ReadyBy;
-pub use ack::Ack;
-pub use api::{Presence, Result};
-pub use args::{Arg, ArgBytes, Args};
-pub use dot::Owner;
-pub use error::{Error, TryAgain};
-pub use handle::ClusterPresence;
-pub use history::{History, HistoryEvent, HistoryMessage, HistorySubscription};
-pub use home_requires::{HomeRequires, UnknownRequirement};
-pub use immediate::ImmediatePresence;
-pub use limits::Limits;
-pub use local::LocalPresence;
-pub use message_id::MessageId;
-pub use parsed_command::Command;
-pub use pubsub::{Event, Subscribers, Subscription};
-pub use reply::{Reply, Ttl, Type};
-pub use stats::Stats;
-pub use track::{
+pub use api::handle::ClusterPresence;
+pub use api::history::{History, HistoryEvent, HistoryMessage, HistorySubscription};
+pub use api::immediate::ImmediatePresence;
+pub use api::local::LocalPresence;
+pub use api::parsed_command::Command;
+pub use api::presence::{Presence, Result};
+pub use api::track::{
     CountUpdate, CountUpdates, Diff, PresenceCount, PresenceDiffs, PresencePage, PresenceRef,
     Presences, Present, Tracked, Tracking,
 };
-pub use values::Values;
-pub use watch::{Author, Change, ChangeKind, Watch, WatchEvent, Watching};
+pub use api::watch::{Author, Change, ChangeKind, Watch, WatchEvent, Watching};
+pub use format::dot::Owner;
+pub use protocol::consensus::ForgetError;
+pub use protocol::monitoring::notices::MemoryPressure;
+pub use protocol::replication::readiness::ReadyBy;
+pub use pubsub::{Event, Subscribers, Subscription};
+pub use replica::reads::inspect::{InspectLimits, KeyInfo, KeyItem};
+pub use telemetry::stats::Stats;
+pub use types::ack::Ack;
+pub use types::args::{Arg, ArgBytes, Args};
+pub use types::disconnect_reason::DisconnectReason;
+pub use types::error::{Error, TryAgain};
+pub use types::home_requires::{HomeRequires, UnknownRequirement};
+pub use types::limits::Limits;
+pub use types::message_id::MessageId;
+pub use types::name_lists::Names;
+pub use types::reply::{Reply, Ttl, Type};
+pub use types::values::Values;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_presence::handle::HasHandle as _;
+use headcount_presence::api::handle::HasHandle as _;
 use headcount_presence::{
     Ack, Arg, Args, ClusterPresence, CountUpdates, LocalPresence, Presence, PresenceCount,
     PresenceDiffs, PresencePage, Presences, Present, Result, Subscription, Tracked, Tracking, Ttl,

@@ -7,7 +7,7 @@ use std::fmt;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use headcount_cluster::executor;
+use headcount_cluster::platform::executor;
 use parking_lot::Mutex;
 
 /// A call that a game loop starts in one tick and polls in later ones. Create it with

@@ -1,12 +1,45 @@
-//! Checks the "Layout" list in a crate's `lib.rs`: a module may use only those listed before it.
-//!
-//! Each item names a folder or a file below `src/`. Tests and re-exports are exempt.
+//! Checks the structure of the crates: a module uses only the layers that are listed before its
+//! own. Tests and re-exports are exempt.
 
 #![allow(clippy::unwrap_used)] // all of this is a test
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+
+/// Each crate's layers, from the lowest to the highest. A layer is a file or folder below `src/`,
+/// or several that are joined by `+`. A file belongs to the innermost one that is listed.
+const LAYERS: [(&str, &str); 6] = [
+    (
+        "cluster",
+        "primitives keyring config link event error counters core network encryption gossip net \
+         cluster platform",
+    ),
+    (
+        "presence-actor",
+        "types collections telemetry format pubsub \
+         replica/checks replica/presences replica/store replica/origin replica \
+         protocol/event protocol/snapshot_scan protocol/peers protocol/topics protocol \
+         api actor",
+    ),
+    (ROOMS, "application rooms socketio"),
+    (
+        GAME,
+        "store copies lease key_listener players wait_queue lock leaderboard actors+matchmaking",
+    ),
+    (
+        "runtime",
+        "call config persistence node redis_node any_presence any_node service backup doctor \
+         metrics server start api",
+    ),
+    ("simulations", "shared simulator verification cli+main"),
+];
+
+const GAME: &str = "runtime/crates/game";
+const REDIS_BACKEND: &str = "runtime/crates/redis-backend";
+const REDIS_PORT: &str = "runtime/crates/redis-port";
+const ROOMS: &str = "runtime/crates/rooms";
+const RPC: &str = "runtime/crates/rpc";
 
 /// The sources below a path, without tests and comments.
 fn sources(path: &Path) -> Vec<(PathBuf, String)> {
@@ -103,21 +136,25 @@ fn src(folder: &str) -> PathBuf {
         .join("src")
 }
 
-/// Returns the dependencies that violate a layout.
-fn layout_violations(src: &Path, layout: &str) -> Vec<String> {
-    let list = layout
-        .lines()
-        .filter(|line| line.starts_with("//! - ") || line.starts_with("//!   "));
-    let names = list.flat_map(|line| line.split('`').skip(1).step_by(2));
-    let parts: Vec<PathBuf> = names
-        .map(|name| src.join(name).with_extension(""))
+/// Source code without its `pub use` declarations.
+fn without_re_exports(code: &str) -> String {
+    let mut parts = code.split("\npub use ");
+    let first = parts.next();
+    let rest = parts.map(|part| part.split_once(';').unwrap().1);
+    first.into_iter().chain(rest).collect()
+}
+
+/// Returns the uses of a higher layer.
+fn layer_violations(src: &Path, layers: &str) -> Vec<String> {
+    let layers = layers.split(' ').enumerate();
+    let positions: BTreeMap<PathBuf, usize> = layers
+        .flat_map(|(position, layer)| layer.split('+').map(move |it| (src.join(it), position)))
         .collect();
+    let find_position =
+        |module: &Path| module.ancestors().find_map(|it| positions.get(it).copied());
     let position_of = |file: &Path| {
-        let position = file
-            .with_extension("")
-            .ancestors()
-            .find_map(|path| parts.iter().position(|part| part == path));
-        position.unwrap_or_else(|| panic!("{} is missing in the layout of lib.rs", file.display()))
+        let position = find_position(&file.with_extension(""));
+        position.unwrap_or_else(|| panic!("{} is missing in LAYERS", file.display()))
     };
     let mut sources = sources(src);
     sources.retain(|(file, _)| *file != src.join("lib.rs") && !file.starts_with(src.join("bin")));
@@ -130,16 +167,23 @@ fn layout_violations(src: &Path, layout: &str) -> Vec<String> {
             types.entry(name).or_insert_with(|| position_of(file));
         }
     }
-    let definition_position = |path: &[&str]| match *path.first()? {
-        module if module.starts_with(char::is_lowercase) => {
-            Some(position_of(&src.join(path.join("/"))))
+    // A type may be imported through the crate's root, or through the module that contains a layer.
+    let definition_position = |path: &[&str]| {
+        let is_module = |name: &&&str| name.starts_with(char::is_lowercase);
+        let modules = path.iter().take_while(is_module);
+        let module = src.join(modules.clone().collect::<PathBuf>());
+        let contains_layer = |it: &PathBuf| it.parent() == Some(&module);
+        let by_name = path.get(modules.count()).and_then(|name| types.get(name));
+        match by_name {
+            Some(position) if positions.keys().any(contains_layer) => Some(*position),
+            _ => find_position(&module),
         }
-        name => types.get(name).copied(),
     };
     let mut violations = Vec::new();
     for (file, code) in &sources {
         let relative = file.strip_prefix(src).unwrap();
-        let later = referenced_paths(relative, code)
+        let code = without_re_exports(code);
+        let later = referenced_paths(relative, &code)
             .into_iter()
             .filter(|path| definition_position(path) > Some(position_of(file)));
         violations
@@ -150,33 +194,19 @@ fn layout_violations(src: &Path, layout: &str) -> Vec<String> {
 
 #[test]
 fn modules_use_only_those_listed_before_them() {
-    for src in [
-        "cluster",
-        "presence-actor",
-        "runtime",
-        "runtime/game",
-        "runtime/rooms",
-    ]
-    .map(src)
-    {
-        let violations = layout_violations(&src, &fs::read_to_string(src.join("lib.rs")).unwrap());
-        assert!(
-            violations.is_empty(),
-            "against the layout of lib.rs in {}: {violations:#?}",
-            src.display()
-        );
-    }
+    let violations = LAYERS.map(|(folder, layers)| layer_violations(&src(folder), layers));
+    let mut violations = violations.concat();
+    // Every part emits events, and they contain types of the later parts.
+    violations.retain(|it| !it.contains("event.rs uses protocol::"));
+    assert_eq!(violations, [""; 0]);
 }
 
 #[test]
 fn an_import_through_the_crate_root_is_checked() {
-    let layout = format!(
-        "//! - `metrics/metric_names`\n{}",
-        include_str!("../src/lib.rs")
-    );
+    let (_, layers) = LAYERS.iter().find(|it| it.0 == "runtime").unwrap();
     let file = Path::new("metrics").join("metric_names.rs");
     assert_eq!(
-        layout_violations(&src("runtime"), &layout),
+        layer_violations(&src("runtime"), &format!("metrics/metric_names {layers}")),
         [format!("{} uses NodeStats", file.display())]
     );
 }
@@ -201,77 +231,6 @@ fn nested_and_relative_imports_are_resolved() {
     );
 }
 
-#[test]
-fn the_replica_knows_no_other_part_of_the_core() {
-    for (file, code) in sources(&src("presence-actor").join("core/replica")) {
-        let beyond = identifiers(&code).find(|word| ["State", "peer", "topics"].contains(word));
-        assert_eq!(beyond, None, "{}", file.display());
-        let module = file.strip_prefix(src("presence-actor")).unwrap();
-        let paths = referenced_paths(module, &code);
-        let atomic = paths
-            .iter()
-            .find(|path| path.starts_with(&["core", "atomic"]));
-        assert_eq!(atomic, None, "{}", file.display());
-    }
-}
-
-/// The parts of the core, in the order of the table in `ARCHITECTURE.md`.
-const CORE_PARTS: [&str; 4] = ["replica", "snapshot_scan", "peers", "topics"];
-
-/// The sources of the core, with paths relative to its folder.
-fn core_sources() -> Vec<(PathBuf, String)> {
-    let core = src("presence-actor").join("core");
-    let relative = |(file, code): (PathBuf, _)| (file.strip_prefix(&core).unwrap().into(), code);
-    sources(&core).into_iter().map(relative).collect()
-}
-
-/// What a file of the core uses although its part may not.
-fn forbidden_uses(file: &Path, code: &str) -> Vec<String> {
-    let module = file.with_extension("");
-    let Some(position) = CORE_PARTS.iter().position(|it| module.starts_with(it)) else {
-        return Vec::new();
-    };
-    let is_allowed = |path: &[&str]| match path {
-        ["core", part, ..] => {
-            CORE_PARTS[..=position].contains(part)
-                || ["Replica", "event", "StateEvent"].contains(part)
-        }
-        _ => true,
-    };
-    let file = Path::new("core").join(file);
-    let paths = referenced_paths(&file, code).into_iter();
-    let state = identifiers(code).find(|word| *word == "State");
-    paths
-        .filter(|path| !is_allowed(path))
-        .map(|path| path.join("::"))
-        .chain(state.map(str::to_owned))
-        .collect()
-}
-
-#[test]
-fn a_part_of_the_core_uses_only_earlier_parts() {
-    let sources = core_sources();
-    for part in CORE_PARTS {
-        let mut modules = sources.iter().map(|(file, _)| file.with_extension(""));
-        assert!(modules.any(|it| it.starts_with(part)), "{part} has moved");
-    }
-    for (file, code) in sources {
-        let uses = forbidden_uses(&file, &code);
-        assert!(uses.is_empty(), "{} uses {uses:?}", file.display());
-    }
-}
-
-#[test]
-fn a_use_of_state_or_of_a_later_part_is_found() {
-    for (file, code) in [
-        ("topics/gaps.rs", "impl State {}"),
-        ("peers/peer.rs", "use crate::core::topics::PubSub;"),
-        ("snapshot_scan.rs", "use super::atomic::AtomicState;"),
-    ] {
-        assert_eq!(forbidden_uses(Path::new(file), code).len(), 1, "{file}");
-    }
-}
-
 /// The bodies of the top-level items that begin with this text.
 fn bodies<'a>(code: &'a str, head: &'a str) -> impl Iterator<Item = &'a str> {
     let items = code.split(head).skip(1);
@@ -280,7 +239,8 @@ fn bodies<'a>(code: &'a str, head: &'a str) -> impl Iterator<Item = &'a str> {
 
 #[test]
 fn the_fields_of_the_parts_are_private() {
-    let code: String = core_sources().into_iter().map(|(_, code)| code).collect();
+    let protocol = sources(&src("presence-actor").join("protocol"));
+    let code: String = protocol.into_iter().map(|(_, code)| code).collect();
     for name in ["Peers", "PubSub"] {
         let head = format!("struct {name} {{");
         let fields = bodies(&code, &head).next().unwrap();
@@ -299,17 +259,17 @@ fn files_with(text: &str, crates: &[&str]) -> Vec<String> {
 #[test]
 fn the_redis_protocol_server_sees_the_store_through_one_file() {
     assert_eq!(
-        files_with("headcount_presence", &["runtime/resp"]),
+        files_with("headcount_presence", &[REDIS_PORT]),
         ["store.rs"]
     );
 }
 
 #[test]
 fn game_features_see_the_core_through_their_store() {
-    let src = src("runtime/game");
+    let src = src(GAME);
     let exceptions = [
         // A backup is made from the replica of a stopped node.
-        ("actors/backups/archive.rs", "core::"),
+        ("actors/backups/archive.rs", "presence::protocol::"),
         // These pass a handle from the node to the store, and from the store to the application.
         ("lease/mod.rs", "ClusterPresence"),
         ("actors/context.rs", "ClusterPresence"),
@@ -318,7 +278,8 @@ fn game_features_see_the_core_through_their_store() {
         let file = file.strip_prefix(&src).unwrap();
         for text in [
             ".shared()",
-            "core::",
+            "presence::protocol::",
+            "presence::replica::",
             "ClusterPresence",
             "ImmediatePresence",
             "Presence as",
@@ -327,10 +288,8 @@ fn game_features_see_the_core_through_their_store() {
                 || exceptions
                     .iter()
                     .any(|it| (Path::new(it.0), it.1) == (file, text));
-            // `Score::` is not `core::`.
-            let is_used = code.replace("Score::", "").contains(text);
             assert!(
-                is_allowed || !is_used,
+                is_allowed || !code.contains(text),
                 "{} uses {text}: add a method to `Store`",
                 file.display()
             );
@@ -338,16 +297,10 @@ fn game_features_see_the_core_through_their_store() {
     }
 }
 
-/// These panic outside tokio. `headcount_cluster::executor` has replacements.
+/// These panic outside tokio. `headcount_cluster::platform::executor` has replacements.
 #[test]
 fn code_that_users_poll_takes_no_timer_or_task_from_tokio() {
-    let crates = [
-        "presence-actor",
-        "runtime/game",
-        "runtime/rooms",
-        "runtime/redis",
-        "runtime/rpc",
-    ];
+    let crates = ["presence-actor", GAME, ROOMS, REDIS_BACKEND, RPC];
     let folders = crates
         .map(src)
         .into_iter()
@@ -372,19 +325,20 @@ fn only_four_modules_outside_the_native_module_allow_unsafe_code() {
         "cluster",
         "presence-actor",
         "runtime",
-        "runtime/game",
-        "runtime/grouping",
-        "runtime/rooms",
-        "runtime/redis",
-        "runtime/resp",
-        "runtime/rpc",
+        GAME,
+        ROOMS,
+        REDIS_BACKEND,
+        REDIS_PORT,
+        RPC,
         "simulations",
     ];
     assert_eq!(
         files_with("unsafe_code", &crates),
         ["winsock.rs", "actor_future.rs", "current.rs", "mod.rs"]
     );
-    assert!(include_str!("../../simulations/src/entropy/hooks/mod.rs").contains("unsafe_code"));
+    assert!(
+        include_str!("../../simulations/src/shared/entropy/hooks/mod.rs").contains("unsafe_code")
+    );
 }
 
 /// The Rust files below a path, including tests.
@@ -430,26 +384,4 @@ fn lua_is_not_a_default_feature() {
     let mut manifest = include_str!("../Cargo.toml").lines();
     let defaults = manifest.find(|line| line.starts_with("default = "));
     assert!(!defaults.unwrap().contains("lua"));
-}
-
-#[test]
-fn the_crate_root_lists_each_of_its_names_under_a_task() {
-    let root = include_str!("../src/lib.rs");
-    let table: String = root.lines().filter(|line| line.contains(" | ")).collect();
-    let mut listed = 0;
-    for (start, head) in root.match_indices("\npub use ") {
-        let attribute = root[..start].lines().last().unwrap();
-        if attribute.starts_with("#[doc(hidden)]") {
-            continue;
-        }
-        for path in expand(&mut &root[start + head.len()..], Vec::new()) {
-            let name = path.last().unwrap();
-            assert!(
-                table.contains(&format!("[`{name}`]")) || table.contains(&format!("[`{name}::")),
-                "{name} is missing in the table of lib.rs"
-            );
-            listed += 1;
-        }
-    }
-    assert!(listed > 100, "the re-exports were found");
 }

@@ -3,11 +3,11 @@
 use tracing::info;
 
 use super::{Core, Phase};
-use crate::limits::MAX_INCARNATIONS;
 use crate::link::handshake::{
     DialerInfo, GoneNotice, Hello, HelloReply, Intent, Refusal, check_hello,
 };
-use crate::member::{Member, MemberState};
+use crate::primitives::limits::MAX_INCARNATIONS;
+use crate::primitives::member::{Member, MemberState};
 
 impl Core {
     /// Answers a hello. If a link request is accepted, the shell calls

@@ -14,14 +14,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Core, Output};
-use crate::clock::{ClockStatus, Correction, WallMs};
 use crate::event::ClusterEvent;
-use crate::id::Origin;
 use crate::link::Link;
 use crate::link::frame::ControlFrame;
 use crate::link::handshake::PROTOCOL_WITH_CORRECTIONS;
-use crate::member::{Member, MemberState};
-use crate::timing::DISCOVERY_ROUNDS;
+use crate::primitives::clock::{ClockStatus, Correction, WallMs};
+use crate::primitives::id::Origin;
+use crate::primitives::member::{Member, MemberState};
+use crate::primitives::timing::DISCOVERY_ROUNDS;
 
 /// The largest difference between the median and the corrected clock that is ignored.
 const TOLERANCE_MS: u64 = 50;

@@ -2,7 +2,7 @@
 //!
 //! When a link ends, this node *checks* the member, much as SWIM does with direct and indirect
 //! probes. The member is *unreachable* from a node once its port has refused a connection and it
-//! has answered none of several [liveness probes](crate::probe). It has *crashed* if it is
+//! has answered none of several [liveness probes](crate::primitives::probe). It has *crashed* if it is
 //! unreachable from this node, and every other member that is Up either confirms that, or is itself
 //! found to have crashed. [`Membership`](super::membership::Membership) then marks it Down.
 //!
@@ -19,12 +19,12 @@ use std::time::Duration;
 
 use super::dialing::DialPurpose;
 use super::{Core, DialResult, Output, Phase, Timer};
-use crate::id::Origin;
 use crate::link::Link;
 use crate::link::frame::ControlFrame;
 use crate::link::handshake::PROTOCOL_WITH_PROBES;
-use crate::member::{Member, MemberState};
-use crate::probe::Probe;
+use crate::primitives::id::Origin;
+use crate::primitives::member::{Member, MemberState};
+use crate::primitives::probe::Probe;
 
 /// The time between two probes of a member.
 const PROBE_INTERVAL: Duration = Duration::from_millis(30);
@@ -377,11 +377,11 @@ mod tests {
     use std::rc::Rc;
 
     use super::*;
-    use crate::clock::WallMs;
     use crate::config::ClusterConfig;
     use crate::event::ClusterEvent;
-    use crate::id::{Incarnation, NodeId};
     use crate::link::handshake::Intent;
+    use crate::primitives::clock::WallMs;
+    use crate::primitives::id::{Incarnation, NodeId};
 
     const OLD: u16 = PROTOCOL_WITH_PROBES - 1;
     const NEW: u16 = PROTOCOL_WITH_PROBES;

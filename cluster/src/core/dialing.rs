@@ -14,12 +14,12 @@ use std::time::Duration;
 use tracing::{debug, warn};
 
 use super::{Core, Output, Phase, Timer};
-use crate::backoff::Backoff;
-use crate::id::{NodeId, Origin};
 use crate::link::Link;
 use crate::link::handshake::{GoneNotice, Hello, Intent, Refusal};
-use crate::member::Member;
-use crate::timing::{HEALTHY_LINK_AGE, NOTICE_INTERVAL};
+use crate::primitives::backoff::Backoff;
+use crate::primitives::id::{NodeId, Origin};
+use crate::primitives::member::Member;
+use crate::primitives::timing::{HEALTHY_LINK_AGE, NOTICE_INTERVAL};
 
 /// How long a member may be Up without a link before a warning is logged. It exceeds the default
 /// detection time.
@@ -493,10 +493,10 @@ mod tests {
     use std::rc::Rc;
 
     use super::*;
-    use crate::clock::WallMs;
     use crate::config::ClusterConfig;
-    use crate::id::Incarnation;
     use crate::link::handshake::PROTOCOL_MAX;
+    use crate::primitives::clock::WallMs;
+    use crate::primitives::id::Incarnation;
 
     fn dialing_a_member() -> (Core, Member) {
         let (now, name) = (Duration::ZERO, |name| NodeId::new(name).unwrap());

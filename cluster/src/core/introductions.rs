@@ -21,10 +21,10 @@ use tracing::info;
 
 use super::{Core, Output};
 use crate::event::ClusterEvent;
-use crate::id::Origin;
-use crate::limits::MAX_INCARNATIONS;
 use crate::link::handshake::Hello;
-use crate::member::Member;
+use crate::primitives::id::Origin;
+use crate::primitives::limits::MAX_INCARNATIONS;
+use crate::primitives::member::Member;
 
 /// The known incarnations that are not in the membership table.
 #[derive(Debug, Default)]
@@ -115,13 +115,13 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::clock::WallMs;
     use crate::config::ClusterConfig;
     use crate::core::DialResult;
-    use crate::id::{Incarnation, NodeId};
     use crate::link::handshake::{HelloReply, Intent, PROTOCOL_MAX, Refusal};
-    use crate::member::GoneReason;
-    use crate::probe::Probe;
+    use crate::primitives::clock::WallMs;
+    use crate::primitives::id::{Incarnation, NodeId};
+    use crate::primitives::member::GoneReason;
+    use crate::primitives::probe::Probe;
 
     const NOW: Duration = Duration::ZERO;
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use tracing::info;
 
 use super::{Core, Output, Phase, Timer};
-use crate::id::NodeId;
 use crate::link::Link;
-use crate::member::Member;
+use crate::primitives::id::NodeId;
+use crate::primitives::member::Member;
 
 /// The gossip rounds allowed for a member without a link to learn that this node has left.
 const LEAVE_GOSSIP_ROUNDS: u32 = 3;

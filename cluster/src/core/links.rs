@@ -13,11 +13,11 @@ use bytes::Bytes;
 use super::log::Level;
 use super::{ClockSample, Core, Output, Phase, Timer};
 use crate::event::ClusterEvent;
-use crate::id::NodeId;
 use crate::link::Link;
 use crate::link::frame::ControlFrame;
 use crate::link::handshake::PROTOCOL_WITH_PINGS;
-use crate::member::Member;
+use crate::primitives::id::NodeId;
+use crate::primitives::member::Member;
 
 /// Extra time to read buffered data before a silent link is closed. After a pause of this process,
 /// its timers fire before it has read what arrived in the meantime.

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use crate::id::NodeId;
-use crate::limits::MAX_LOGGED_ONCE;
-use crate::member::{GoneReason, Member};
+use crate::primitives::id::NodeId;
+use crate::primitives::limits::MAX_LOGGED_ONCE;
+use crate::primitives::member::{GoneReason, Member};
 
 /// The log level of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,7 +206,7 @@ impl MembershipLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::Incarnation;
+    use crate::primitives::id::Incarnation;
 
     fn flapping() -> (MembershipLog, Member) {
         let node = NodeId::new("b").unwrap();

@@ -23,11 +23,11 @@ use std::time::Duration;
 use rand::{Rng, RngExt};
 
 use crate::config::ClusterConfig;
-use crate::id::{Incarnation, NodeId, Origin};
-use crate::knobs::Knob;
-use crate::limits::MAX_FENCED;
-use crate::member::{GoneReason, Member, MemberState};
-use crate::timing::CONTACTS_PER_ROUND;
+use crate::primitives::id::{Incarnation, NodeId, Origin};
+use crate::primitives::knobs::Knob;
+use crate::primitives::limits::MAX_FENCED;
+use crate::primitives::member::{GoneReason, Member, MemberState};
+use crate::primitives::timing::CONTACTS_PER_ROUND;
 
 /// How long a handshake counts as a sign of life while gossip has not shown the member yet.
 const CONTACT_WINDOW: Duration = Duration::from_secs(3);

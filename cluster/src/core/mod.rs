@@ -61,16 +61,16 @@ use self::log::{Level, MembershipLog};
 use self::membership::{LiveNode, Membership, MembershipEvent};
 use self::reachability::Reachability;
 use self::seeds::Seeds;
-use crate::clock::WallMs;
 use crate::config::ClusterConfig;
 use crate::counters::ClusterStats;
 use crate::error::StartError;
 use crate::event::ClusterEvent;
-use crate::id::{Incarnation, NodeId, Origin};
 use crate::link::Link;
 use crate::link::handshake::Hello;
-use crate::member::{GoneReason, Member, MemberDetails, MemberState};
-use crate::probe::Probe;
+use crate::primitives::clock::WallMs;
+use crate::primitives::id::{Incarnation, NodeId, Origin};
+use crate::primitives::member::{GoneReason, Member, MemberDetails, MemberState};
+use crate::primitives::probe::Probe;
 
 /// An action for the shell to perform.
 #[derive(Debug)]

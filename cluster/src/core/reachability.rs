@@ -12,9 +12,9 @@ use std::time::Duration;
 use super::{Core, Output, Phase};
 use crate::config::ClusterConfig;
 use crate::event::ClusterEvent;
-use crate::id::{NodeId, Origin};
-use crate::limits::MAX_BROKEN_LINKS;
-use crate::member::{Member, MemberState};
+use crate::primitives::id::{NodeId, Origin};
+use crate::primitives::limits::MAX_BROKEN_LINKS;
+use crate::primitives::member::{Member, MemberState};
 
 /// This node's report of its broken links, and the exclusions computed from all reports.
 #[derive(Debug, Default)]
@@ -296,7 +296,7 @@ fn exclude_greedily(reports: &[Report<'_>], protected: &BTreeSet<NodeId>) -> Vec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{Incarnation, NodeId};
+    use crate::primitives::id::{Incarnation, NodeId};
 
     /// Returns the excluded nodes, given the reports of nodes `n0`, `n1`, .. that started in this
     /// order.

@@ -12,10 +12,10 @@ use tracing::{error, warn};
 
 use super::{Core, DialResult, Output, Phase, Timer};
 use crate::event::ClusterEvent;
-use crate::id::{Incarnation, NodeId};
 use crate::link::handshake::Refusal;
-use crate::member::Member;
-use crate::timing::MIN_REINCARNATION_INTERVAL;
+use crate::primitives::id::{Incarnation, NodeId};
+use crate::primitives::member::Member;
+use crate::primitives::timing::MIN_REINCARNATION_INTERVAL;
 
 impl Core {
     /// Handles the start of gossip under the current identity. At startup, this completes the join.

@@ -18,16 +18,16 @@ use tracing::{info, warn};
 
 use super::dialing::{DialPurpose, DialResult};
 use super::{Core, Output, Phase, Timer};
-use crate::backoff::Backoff;
 use crate::error::StartError;
 use crate::event::ClusterEvent;
-use crate::id::{Incarnation, NodeId, Origin};
-use crate::limits::MAX_ADDRS_PER_SEED;
 use crate::link::handshake::Refusal;
-use crate::member::{Member, MemberState};
-use crate::ports;
-use crate::probe::Probe;
-use crate::timing::{DISCOVERY_ROUNDS, MAX_PROBE_DELAY, MIN_PROBE_DELAY};
+use crate::primitives::backoff::Backoff;
+use crate::primitives::id::{Incarnation, NodeId, Origin};
+use crate::primitives::limits::MAX_ADDRS_PER_SEED;
+use crate::primitives::member::{Member, MemberState};
+use crate::primitives::ports;
+use crate::primitives::probe::Probe;
+use crate::primitives::timing::{DISCOVERY_ROUNDS, MAX_PROBE_DELAY, MIN_PROBE_DELAY};
 
 /// The longest delay between probe rounds during startup.
 const START_PROBE_MAX: Duration = Duration::from_secs(1);
@@ -792,9 +792,9 @@ mod tests {
     use std::rc::Rc;
 
     use super::*;
-    use crate::clock::WallMs;
     use crate::config::ClusterConfig;
     use crate::link::handshake::PROTOCOL_MAX;
+    use crate::primitives::clock::WallMs;
 
     #[test]
     fn a_paused_seed_stays_down_while_its_link_has_not_timed_out() {

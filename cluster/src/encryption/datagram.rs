@@ -12,8 +12,8 @@ use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use futures::future::{BoxFuture, FutureExt};
 
 use super::{Crypto, KeyMode};
-use crate::limits::MAX_DATAGRAM_BYTES;
 use crate::network::Datagrams;
+use crate::primitives::limits::MAX_DATAGRAM_BYTES;
 
 /// The first byte of an encrypted datagram. Plaintext gossip begins with a different byte.
 const MARKER: u8 = 0xe5;

@@ -9,8 +9,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::handshake::{HandshakeError, Versions, encode_as};
-use crate::codec;
-use crate::id::NodeId;
+use crate::primitives::codec;
+use crate::primitives::id::NodeId;
 
 /// The client protocol versions that this build supports, as a node and as a client.
 pub const VERSIONS: Versions = Versions { min: 101, max: 101 };

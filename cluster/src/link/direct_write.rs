@@ -22,7 +22,7 @@ use tokio::io::AsyncWrite;
 use tokio::sync::Notify;
 
 use super::frame::{Class, ControlFrame, header};
-use crate::clock::WallMs;
+use crate::primitives::clock::WallMs;
 
 /// How long direct writes may continue without the node's thread running. If that thread hangs, the
 /// node must stop sending so that its peers detect the failure.

@@ -8,8 +8,8 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::clock::{ClockStatus, Correction, WallMs};
-use crate::id::Origin;
+use crate::primitives::clock::{ClockStatus, Correction, WallMs};
+use crate::primitives::id::Origin;
 
 /// The traffic class of a frame. Order is preserved within a class, but not between classes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -12,13 +12,13 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
 use crate::config::ClusterConfig;
-use crate::id::{Incarnation, NodeId};
-use crate::limits::{
+use crate::primitives::codec;
+use crate::primitives::id::{Incarnation, NodeId};
+use crate::primitives::limits::{
     MAX_CLUSTER_NAME_BYTES, MAX_HANDSHAKE_BYTES, MAX_INCARNATIONS, MAX_SHARED_SETTINGS,
 };
-use crate::member::Member;
+use crate::primitives::member::Member;
 
 /// The oldest link protocol version that this build supports. Clients have their own
 /// [versions](super::client_handshake::VERSIONS).
@@ -31,10 +31,10 @@ pub const PROTOCOL_MAX: u16 = 9;
 pub const PROTOCOL_WITH_PINGS: u16 = 2;
 
 /// The first link protocol version in which a pong includes the sender's
-/// [clock correction](crate::clock::Correction).
+/// [clock correction](crate::primitives::clock::Correction).
 pub const PROTOCOL_WITH_CORRECTIONS: u16 = 6;
 
-/// The first link protocol version in which nodes answer [liveness probes](crate::probe) and
+/// The first link protocol version in which nodes answer [liveness probes](crate::primitives::probe) and
 /// [check requests](super::frame::ControlFrame::CheckRequest).
 pub const PROTOCOL_WITH_PROBES: u16 = 6;
 
@@ -457,8 +457,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::limits::MAX_SHARED_SETTING_BYTES;
     use crate::link::client_handshake::{self, ClientHelloReply, Role};
+    use crate::primitives::limits::MAX_SHARED_SETTING_BYTES;
 
     fn member(node: &str, incarnation: u64, port: u16) -> Member {
         Member {

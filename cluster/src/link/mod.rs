@@ -23,8 +23,8 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 
 use crate::config::ClusterConfig;
-use crate::knobs::Knob;
-use crate::member::Member;
+use crate::primitives::knobs::Knob;
+use crate::primitives::member::Member;
 use direct_write::DirectWriter;
 pub use frame::Class;
 use outbox::Outbox;

@@ -18,8 +18,8 @@ use bytes::Bytes;
 
 use super::LinkSendError;
 use super::frame::{Class, ControlFrame, HEADER_BYTES};
-use crate::knobs::Knob;
-use crate::limits::LOW_WATERMARK_BYTES;
+use crate::primitives::knobs::Knob;
+use crate::primitives::limits::LOW_WATERMARK_BYTES;
 
 /// The number of stream bytes after which a queued bulk frame is sent.
 const STREAM_TURN_BYTES: usize = 1 << 20;

@@ -15,8 +15,8 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Stream;
-use crate::limits::MAX_CLIENTS;
 use crate::link::client_handshake::{ClientRefusal, Role};
+use crate::primitives::limits::MAX_CLIENTS;
 
 /// A client that was accepted. Frames follow on its connection in both directions.
 pub struct Client {

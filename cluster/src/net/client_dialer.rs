@@ -12,14 +12,14 @@ use tokio::time::sleep;
 
 use super::dialer::connect_and_exchange;
 use super::{Stream, World};
-use crate::backoff::Backoff;
 use crate::config::is_host_port;
-use crate::id::NodeId;
-use crate::limits::MAX_ADDRS_PER_SEED;
 use crate::link::client_handshake::{
     ClientHelloReply, ClientRefusal, Role, VERSIONS, decode_reply, encode,
 };
-use crate::ports;
+use crate::primitives::backoff::Backoff;
+use crate::primitives::id::NodeId;
+use crate::primitives::limits::MAX_ADDRS_PER_SEED;
+use crate::primitives::ports;
 
 /// The timeout of a TCP connect, and separately of the handshake after it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

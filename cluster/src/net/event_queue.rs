@@ -13,8 +13,8 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 
 use crate::event::ClusterEvent;
-use crate::knobs::Knob;
-use crate::limits::MAX_QUEUED_EVENTS;
+use crate::primitives::knobs::Knob;
+use crate::primitives::limits::MAX_QUEUED_EVENTS;
 
 #[derive(Debug)]
 pub(crate) struct EventSender {
@@ -131,8 +131,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::id::Origin;
     use crate::link::Class;
+    use crate::primitives::id::Origin;
 
     fn frame(n: usize) -> ClusterEvent {
         ClusterEvent::Frame {

@@ -23,13 +23,13 @@ use super::dialer;
 use super::event_queue::EventSender;
 use super::listener::PendingHandshakes;
 use super::resolver::{self, LateAnswers};
-use crate::clock::ClusterClock;
 use crate::config::ClusterConfig;
 use crate::core::{Core, Output};
 use crate::counters::ClusterStats;
 use crate::error::StartError;
 use crate::gossip::{DatagramCounters, Gossip, GossipSenders};
-use crate::member::Member;
+use crate::primitives::clock::ClusterClock;
+use crate::primitives::member::Member;
 
 /// How long the main loop sleeps when the core has no timer pending.
 const IDLE_SLEEP: Duration = Duration::from_hours(1);

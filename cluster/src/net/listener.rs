@@ -21,13 +21,15 @@ use super::client_admission::{Client, ClientSlot};
 use super::hub::Hub;
 use super::{Listener, Stream, session};
 use crate::encryption::{is_encrypted, key_mismatch};
-use crate::limits::{CLIENT_FRAME_BYTES, MAX_PENDING_HANDSHAKES, MAX_PENDING_PER_ADDRESS};
 use crate::link::client_handshake::{self, ClientHelloReply, decode_role};
 use crate::link::handshake::{
     Hello, HelloReply, Intent, PREFIX_BYTES, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, Versions,
     decode_hello, decode_prefix, encode,
 };
-use crate::member::Member;
+use crate::primitives::limits::{
+    CLIENT_FRAME_BYTES, MAX_PENDING_HANDSHAKES, MAX_PENDING_PER_ADDRESS,
+};
+use crate::primitives::member::Member;
 
 /// The delay after a failed accept. Accept fails when file descriptors run out, and an immediate
 /// retry would fail too.

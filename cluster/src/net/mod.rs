@@ -18,10 +18,10 @@ mod winsock;
 use std::sync::Arc;
 
 pub use self::tokio::TokioNetwork;
-use crate::clock::{SystemClock, WallClock};
 use crate::encryption::EncryptedNetwork;
 use crate::keyring::Keyring;
 pub use crate::network::{Datagrams, Listener, Network, Stream};
+use crate::primitives::clock::{SystemClock, WallClock};
 
 /// A node's environment: the network, wall time and randomness.
 #[derive(Debug, Clone)]

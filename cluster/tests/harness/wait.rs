@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use headcount_cluster::executor::{sleep, timeout};
+use headcount_cluster::platform::executor::{sleep, timeout};
 
 /// The time after which a wait counts as hung. Only a failing test reaches it.
 pub const HUNG_AFTER: Duration = Duration::from_mins(2);

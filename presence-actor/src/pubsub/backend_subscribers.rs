@@ -11,13 +11,13 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::interest::SubscriptionKind;
 use super::subscription_registry::{HandleId, Topics};
 use super::{Delivery, Event, QueueBudget, Subscription};
-use crate::blob::Blob;
-use crate::dot::Owner;
-use crate::error::Result;
-use crate::limits::Limits;
+use crate::collections::blob::Blob;
+use crate::format::dot::Owner;
+use crate::format::subscription_kind::SubscriptionKind;
+use crate::types::error::Result;
+use crate::types::limits::Limits;
 
 /// Called with a name that has lost its last local subscriber.
 type OnUnsubscribed = Box<dyn Fn(SubscriptionKind, &[u8]) + Send + Sync>;

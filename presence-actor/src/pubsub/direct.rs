@@ -14,7 +14,7 @@ use bytes::Bytes;
 use headcount_cluster::{Member, NodeId, Origin};
 
 use super::message;
-use crate::blob::Blob;
+use crate::collections::blob::Blob;
 
 /// The prefix of every direct topic.
 pub const DIRECT_PREFIX: &[u8] = b"\0headcount:";

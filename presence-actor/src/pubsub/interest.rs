@@ -4,18 +4,8 @@ use headcount_cluster::Origin;
 use smallvec::{Array, SmallVec};
 
 use super::topic_map::TopicMap;
-use crate::blob::Blob;
-
-/// Whether a subscription is to a topic or a pattern. The discriminant is part of the wire format.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
-)]
-pub enum SubscriptionKind {
-    /// One topic, by its name.
-    Topic,
-    /// All topics that match a glob.
-    Pattern,
-}
+use crate::collections::blob::Blob;
+use crate::format::subscription_kind::SubscriptionKind;
 
 /// The interest of all peers.
 #[derive(Debug)]

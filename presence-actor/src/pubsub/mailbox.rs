@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::queue_budget::{Evictable, PAYLOAD_OVERHEAD_BYTES, QueueBudget, SharedCharge};
-use crate::limits::MAX_MAILBOX_BYTES;
+use crate::types::limits::MAX_MAILBOX_BYTES;
 
 /// Charges are rounded down to a multiple of this, so that most calls do not write to the budget,
 /// which all threads share.

@@ -1,10 +1,10 @@
 //! Wire encoding of pub/sub messages, which follow their frame header.
 
 use bytes::Bytes;
-use headcount_cluster::codec;
+use headcount_cluster::primitives::codec;
 use serde::{Deserialize, Serialize};
 
-use crate::borrowed_bytes::Raw;
+use crate::collections::borrowed_bytes::Raw;
 
 /// Slices of at least this many bytes share their source buffer instead of being copied.
 pub(crate) const MIN_SHARED_BYTES: usize = 32 * 1024;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use headcount_cluster::knobs::Knob;
+use headcount_cluster::primitives::knobs::Knob;
 
-use crate::blob::Blob;
+use crate::collections::blob::Blob;
 
 /// Maximum number of topics whose losses at one position are reported separately.
 const MAX_MISSED_TOPICS: usize = 64;

@@ -20,8 +20,8 @@ pub(crate) mod subscription_registry;
 mod topic_map;
 
 pub use self::backend_subscribers::Subscribers;
-pub use self::interest::SubscriptionKind;
 pub use self::mailbox::{Mailbox, MailboxEvent};
 pub(crate) use self::message::Delivery;
 pub use self::queue_budget::{QueueBudget, SharedCharge};
 pub use self::subscription::{Event, Subscription};
+pub use crate::format::subscription_kind::SubscriptionKind;

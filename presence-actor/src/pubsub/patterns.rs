@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use super::glob;
-use crate::blob::Blob;
-use crate::segmented_map::SegmentedMap;
+use crate::collections::blob::Blob;
+use crate::collections::segmented_map::SegmentedMap;
 
 /// Values keyed by pattern.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use headcount_cluster::executor;
+use headcount_cluster::platform::executor;
 
 use super::{Mailbox, MailboxEvent};
 

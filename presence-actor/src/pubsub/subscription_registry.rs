@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::interest::SubscriptionKind;
 use super::listener::{GAP_CHANNEL, ListenerMessage, MessageListener};
 use super::topic_map::TopicMap;
 use super::{Delivery, Event, Mailbox, MailboxEvent as _, QueueBudget};
-use crate::blob::Blob;
-use crate::dot::Owner;
-use crate::limits::Limits;
-use crate::small_map::SmallMap;
+use crate::collections::blob::Blob;
+use crate::collections::small_map::SmallMap;
+use crate::format::dot::Owner;
+use crate::format::subscription_kind::SubscriptionKind;
+use crate::types::limits::Limits;
 
 /// Identifies a subscription on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

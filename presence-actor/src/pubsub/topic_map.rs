@@ -1,10 +1,10 @@
 //! A map keyed by topic or pattern, used for local subscribers and for peer interest.
 
-use super::interest::SubscriptionKind;
 use super::listener::SHARD_PREFIX;
 use super::patterns::PatternMap;
-use crate::blob::Blob;
-use crate::segmented_map::SegmentedMap;
+use crate::collections::blob::Blob;
+use crate::collections::segmented_map::SegmentedMap;
+use crate::format::subscription_kind::SubscriptionKind;
 
 /// Values keyed by topic or pattern.
 #[derive(Debug)]

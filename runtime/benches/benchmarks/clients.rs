@@ -19,9 +19,9 @@ use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{MissedTickBehavior, interval_at, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::competitor::Competitor;
+use crate::harness::competitor::Competitor;
+use crate::harness::process::{cpu_micros, peak_resident_mb, resident_mb};
 use crate::ports::free_port;
-use crate::process::{cpu_micros, peak_resident_mb, resident_mb};
 
 const DEFAULT_SERVERS: usize = 10_000;
 const PLAYERS_PER_SERVER: usize = 100;

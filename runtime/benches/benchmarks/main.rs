@@ -9,28 +9,19 @@
 #![allow(clippy::disallowed_methods)] // it measures real time
 
 mod actors;
-mod atomic;
 mod backends;
 mod clients;
-mod cluster_size;
+mod cluster;
 mod compare;
-mod deploy;
-mod disk;
-mod failover;
+mod harness;
 mod history;
 mod players;
-mod presence;
 mod queries;
-mod requests;
 mod resp;
 mod rooms;
 mod tick;
 
 // Shared by the benchmarks.
-mod competitor;
-mod measure;
-mod process;
-mod servers;
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -38,26 +29,26 @@ use std::time::Instant;
 use cluster_harness::{ports, wait};
 use runtime_harness::{redis_server, wire};
 
-use crate::measure::{BENCH_FLAG, subprocess};
+use harness::measure::{BENCH_FLAG, subprocess};
 
 /// A benchmark's entry point. It takes the arguments that follow its name.
 type Run = fn(&[String]);
 
 const BENCHMARKS: [(&str, Run); 17] = [
     ("actors", actors::run),
-    ("atomic", atomic::run),
+    ("atomic", cluster::atomic::run),
     ("backends", backends::run),
     ("clients", clients::run),
-    ("cluster-size", cluster_size::run),
+    ("cluster-size", cluster::cluster_size::run),
     ("compare", compare::run),
-    ("deploy", |_| deploy::run()),
-    ("disk", disk::run),
-    ("failover", failover::run),
+    ("deploy", |_| cluster::deploy::run()),
+    ("disk", cluster::disk::run),
+    ("failover", cluster::failover::run),
     ("history", history::run),
     ("players", players::run),
-    ("presence", |_| presence::run()),
+    ("presence", |_| cluster::presence::run()),
     ("queries", |_| queries::run()),
-    ("requests", |_| requests::run()),
+    ("requests", |_| cluster::requests::run()),
     ("resp", resp::run),
     ("rooms", |_| rooms::run()),
     ("tick", |_| tick::run().expect("a complete run")),

@@ -12,7 +12,7 @@ use headcount::{ImmediatePresence, Node, Presence as _, Tracked, Tracking as _, 
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::measure::{MILLION, ROUNDS, median, resident_bytes, start_three};
+use crate::harness::measure::{MILLION, ROUNDS, median, resident_bytes, start_three};
 use crate::wait::until;
 
 const ROOM_SIZE: u64 = 6;

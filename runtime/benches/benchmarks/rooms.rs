@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use headcount::{Node, Rooms, Socket};
 
-use crate::measure::{ROUNDS, median, start};
+use crate::harness::measure::{ROUNDS, median, start};
 use crate::redis_server::Server;
 
 /// Sockets on each node.

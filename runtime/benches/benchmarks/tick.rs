@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use headcount::{ImmediatePresence, LocalPresence, Node, NodeBuilder, Subscription, block_on};
 
-use crate::measure::subprocess;
+use crate::harness::measure::subprocess;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 

@@ -12,9 +12,9 @@ use napi::Env;
 use napi::bindgen_prelude::Object;
 use napi_derive::napi;
 
-use crate::event_queue::{CallId, QueuedEvent};
-use crate::fast_path::{FastPath, create_function};
-use crate::js_values::{CodedError, Data, ReturnValue, command_error};
+use crate::bridge::event_queue::{CallId, QueuedEvent};
+use crate::bridge::fast_path::{FastPath, create_function};
+use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error};
 use crate::presence_handles::{Handle, with_handle};
 
 /// Runs a command. An immediate result is returned; otherwise the result is delivered to `call`.

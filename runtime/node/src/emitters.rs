@@ -6,10 +6,10 @@ use headcount::{ClientError, ClusterKey, Emitter, Selection};
 use napi_derive::napi;
 
 use crate::RUNTIME;
-use crate::event_queue::{CallId, EventQueue, Wake};
-use crate::js_values::{CodedError, Data, ReturnValue, closed_error};
+use crate::bridge::event_queue::{CallId, EventQueue, Wake};
+use crate::bridge::js_values::{CodedError, Data, ReturnValue, closed_error};
+use crate::bridge::thread_tables::{Table, clear};
 use crate::rooms::sockets_to_json;
-use crate::thread_tables::{Table, clear};
 
 struct OpenEmitter {
     queue: Arc<EventQueue>,

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use headcount::{History, HistoryEvent, HistoryMessage, MessageId};
 use napi_derive::napi;
 
+use crate::bridge::event_queue::{CallId, QueuedEvent};
+use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error, timeout_from_millis};
 use crate::commands::return_or_queue;
-use crate::event_queue::{CallId, QueuedEvent};
-use crate::js_values::{CodedError, Data, ReturnValue, command_error, timeout_from_millis};
 use crate::presence_handles::{Handle, with_handle};
 use crate::streams::spawn_stream;
 

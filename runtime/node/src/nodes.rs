@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 
 use crate::RUNTIME;
-use crate::event_queue::{CallId, EventQueue, QueuedEvent, Wake};
-use crate::js_values::{CodedError, ReturnValue, closed_error, timeout_from_millis};
+use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent, Wake};
+use crate::bridge::js_values::{CodedError, ReturnValue, closed_error, timeout_from_millis};
+use crate::bridge::thread_tables::{Table, clear};
 use crate::presence_handles::{self, Handle};
-use crate::thread_tables::{Table, clear};
 use crate::tracking;
 
 /// The address for the node's own events: membership changes, and the node stopping.

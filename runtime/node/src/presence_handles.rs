@@ -8,9 +8,9 @@ use napi_derive::napi;
 use slab::Slab;
 use tokio::runtime::Handle as Runtime;
 
-use crate::event_queue::EventQueue;
-use crate::js_values::{CodedError, closed_error};
-use crate::thread_tables::{Table, clear};
+use crate::bridge::event_queue::EventQueue;
+use crate::bridge::js_values::{CodedError, closed_error};
+use crate::bridge::thread_tables::{Table, clear};
 
 #[derive(Clone)]
 pub(crate) struct Handle {
@@ -70,7 +70,7 @@ pub fn acknowledged(handle_id: u32, nodes: i32, milliseconds: f64) -> Result<u32
         ..-1 => Ack::Local,
         count => Ack::Peers(count as usize),
     };
-    let timeout = crate::js_values::timeout_from_millis(milliseconds);
+    let timeout = crate::bridge::js_values::timeout_from_millis(milliseconds);
     let derived = with_handle(handle_id, |handle| {
         Ok(Handle {
             presence: handle.presence.acknowledged(ack, timeout),

@@ -9,9 +9,9 @@ use napi_derive::napi;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::event_queue::{CallId, QueuedEvent};
-use crate::js_values::timeout_from_millis;
-use crate::js_values::{CodedError, Data, ReturnValue, closed_error};
+use crate::bridge::event_queue::{CallId, QueuedEvent};
+use crate::bridge::js_values::timeout_from_millis;
+use crate::bridge::js_values::{CodedError, Data, ReturnValue, closed_error};
 use crate::nodes;
 use crate::streams::spawn_stream_on;
 

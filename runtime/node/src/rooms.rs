@@ -16,10 +16,10 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::runtime::Handle as Runtime;
 
-use crate::event_queue::{CallId, EventQueue, QueuedEvent};
-use crate::js_values::{CodedError, Data, ReturnValue, closed_error, command_error};
+use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
+use crate::bridge::js_values::{CodedError, Data, ReturnValue, closed_error, command_error};
+use crate::bridge::thread_tables::{Table, clear};
 use crate::nodes;
-use crate::thread_tables::{Table, clear};
 
 type SharedSocket = Arc<Mutex<Socket>>;
 

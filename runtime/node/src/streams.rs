@@ -17,10 +17,10 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::AbortHandle;
 
-use crate::event_queue::{CallId, EventQueue, QueuedEvent};
-use crate::js_values::{CodedError, Data, ReturnValue, command_error};
+use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
+use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error};
+use crate::bridge::thread_tables::{Table, clear};
 use crate::presence_handles::{Handle, with_handle};
-use crate::thread_tables::{Table, clear};
 
 /// A stream's work, which either thread may poll or drop. It is `None` once the stream has ended.
 type SharedWork = Mutex<Option<BoxFuture<'static, Result<(), Error>>>>;

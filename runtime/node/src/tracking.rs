@@ -12,12 +12,12 @@ use headcount::{ClusterPresence, Diff, Error, NodeId, Presences, Present, Tracke
 use napi_derive::napi;
 use serde_json::{Value, json};
 
+use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
+use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error, timeout_from_millis};
+use crate::bridge::thread_tables::Table;
 use crate::commands::return_or_queue;
-use crate::event_queue::{CallId, EventQueue, QueuedEvent};
-use crate::js_values::{CodedError, Data, ReturnValue, command_error, timeout_from_millis};
 use crate::presence_handles::with_handle;
 use crate::streams::{end_stream, lossy_string, spawn_stream};
-use crate::thread_tables::Table;
 
 thread_local! {
     /// The sessions that needed no wait, each with its node's queue, which identifies the node.

@@ -10,7 +10,7 @@ use headcount_cluster::Origin;
 use headcount_game::actors::backups::archive::{
     CLAIM_PREFIX, FetchedCopies, StoredActor, WantedCopy,
 };
-use headcount_presence::handle::Shared;
+use headcount_presence::api::handle::Shared;
 use headcount_presence::internal::Blob;
 
 use super::{Backup, stored_keys};

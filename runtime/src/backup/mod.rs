@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headcount_cluster::{SystemClock, WallClock as _, WallMs};
-use headcount_presence::core::{Checkpoint, Restore};
-use headcount_presence::handle::Shared;
+use headcount_presence::api::handle::Shared;
 use headcount_presence::internal::{Blob, Database, KeyDump};
+use headcount_presence::protocol::{Checkpoint, Restore};
 
 pub use self::restore::{RestoreOptions, RestoreReport};
 use crate::persistence::{self, format};

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use headcount_cluster::id::MAX_NODE_ID_BYTES;
+use headcount_cluster::primitives::id::MAX_NODE_ID_BYTES;
 
 /// Why a configuration cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

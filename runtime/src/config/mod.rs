@@ -24,17 +24,26 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headcount_cluster::NodeId;
 use headcount_cluster::keyring::MAX_KEYS;
-use headcount_cluster::limits::{DEFAULT_GRACE, MAX_PORTS};
-use headcount_cluster::{ClusterConfig, ClusterKey, KeyMode, Keyring, NodeId, ports};
-use headcount_presence::HomeRequires;
-use headcount_presence::limits::{Limits, MAX_VOTERS};
+use headcount_cluster::primitives::limits::{DEFAULT_GRACE, MAX_PORTS};
+use headcount_cluster::primitives::ports;
+use headcount_presence::types::limits::MAX_VOTERS;
 
 pub use error::{Advice, ConfigError, Source};
 pub use layers::Layers;
 pub use redis::{DESCRIBED, RedisConfig};
 pub use resp::{RespConfig, RespMode};
 pub(crate) use setting::discarded_settings;
+
+#[doc(inline)]
+pub use headcount_cluster::keyring::UnknownMode;
+#[doc(inline)]
+pub use headcount_cluster::{
+    ClusterConfig, ClusterKey, ConfigError as ClusterConfigError, KeyError, KeyMode, Keyring,
+};
+#[doc(inline)]
+pub use headcount_presence::{HomeRequires, Limits, UnknownRequirement};
 
 /// The default listen address, which is reachable only from this machine.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:7946";
@@ -745,7 +754,7 @@ fn default_name(host: &str, suffix: &str) -> String {
         }
     };
     let label: Vec<char> = label.chars().map(sanitize).collect();
-    let max_bytes = headcount_cluster::id::MAX_NODE_ID_BYTES
+    let max_bytes = headcount_cluster::primitives::id::MAX_NODE_ID_BYTES
         - if suffix.is_empty() { ":65535" } else { suffix }.len();
     let end: String = label[label.len().saturating_sub(max_bytes)..]
         .iter()

@@ -9,7 +9,7 @@ use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use headcount_cluster::ports;
+use headcount_cluster::primitives::ports;
 
 use super::{Config, ConfigError};
 

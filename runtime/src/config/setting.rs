@@ -2,16 +2,16 @@
 //!
 //! Configuration files use the keys as written here. A dot separates the name of a TOML table from
 //! a key inside it. A key's environment variable is `HEADCOUNT_` followed by the key in upper case,
-//! with `_` for the dot. A new setting needs one line here and one field. Ranges that the cluster
-//! layer validates are not repeated.
+//! with `_` for the dot. Ranges that the cluster layer validates are not repeated.
+//! `ARCHITECTURE.md` lists the other places that a new setting needs.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use headcount_cluster::limits::MAX_INCARNATIONS;
+use headcount_cluster::primitives::limits::MAX_INCARNATIONS;
 use headcount_cluster::{ClusterKey, KeyMode};
 use headcount_presence::HomeRequires;
-use headcount_presence::limits::{
+use headcount_presence::types::limits::{
     MAX_CONFIGURABLE_COMMAND_BYTES, MAX_CONFIGURABLE_MESSAGE_BYTES, MAX_CONFIGURABLE_VALUE_BYTES,
 };
 

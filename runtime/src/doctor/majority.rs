@@ -1,6 +1,6 @@
 //! The commands that end the loss of the majority.
 
-use headcount_presence::core::Remedy;
+use headcount_presence::protocol::Remedy;
 
 use crate::Node;
 

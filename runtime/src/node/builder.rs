@@ -1,5 +1,5 @@
-//! The node builder, with one method per setting. The [`start`](crate::start) module starts the
-//! node from it.
+//! The node builder. It has methods for the common settings, and takes all others as a [`Config`].
+//! The [`start`](crate::start) module starts the node from it.
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;

@@ -8,8 +8,8 @@ use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
 
 use futures::{Stream, StreamExt};
-use headcount_cluster::executor;
-use headcount_cluster::sync_stream::SyncStream;
+use headcount_cluster::platform::executor;
+use headcount_cluster::platform::sync_stream::SyncStream;
 use headcount_cluster::{Cluster, ClusterStats, GoneReason, Member, MemberDetails, MemberState};
 use parking_lot::Mutex;
 use tokio::sync::broadcast;

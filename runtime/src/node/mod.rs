@@ -1,8 +1,12 @@
-//! The `Node` handle.
+//! Starting, operating and stopping a node.
 //!
-//! The node runs on its own thread. A [`Node`] holds only channels and the shared state. Dropping
-//! the last clone stops the node immediately, as in a crash; [`Node::leave`] leaves the cluster
-//! gracefully first.
+//! A [`NodeBuilder`] starts a [`Node`], or an [`AnyNode`] if a setting chooses between a cluster
+//! and Redis. The node runs on its own thread, and a [`Node`] is only a handle. Dropping the last
+//! clone stops the node immediately, as in a crash; [`Node::leave`] leaves the cluster gracefully
+//! first.
+//!
+//! [`NodeStats`] has a node's metrics, and a [`RemoteConsole`] sends it an operator's commands from
+//! another process.
 
 mod builder;
 mod lifecycle_results;
@@ -16,15 +20,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headcount_cluster::executor::{self, timeout};
-use headcount_cluster::limits::MAX_CLIENTS;
-use headcount_cluster::sync_stream::SyncStream;
-use headcount_cluster::{ClusterStats, Member, MemberDetails, NodeId, Origin, WallMs};
-use headcount_presence::core::QuorumShortfall;
-use headcount_presence::handle::Shared;
+use headcount_cluster::platform::executor::{self, timeout};
+use headcount_cluster::platform::sync_stream::SyncStream;
+use headcount_cluster::primitives::limits::MAX_CLIENTS;
+use headcount_cluster::{Member, MemberDetails, NodeId, Origin, WallMs};
+use headcount_game::actors::durable_rooms::DurableRooms;
+use headcount_game::actors::{Actors, Hosted, Matchmaking};
+use headcount_game::leaderboard::Leaderboard;
+use headcount_game::lease::NodeServices;
+use headcount_game::{Lock, Players};
+use headcount_presence::api::handle::Shared;
 use headcount_presence::internal::{Condition, Health, Symptom};
-pub use headcount_presence::{ClusterPresence, ReadyBy};
-use headcount_presence::{Error, ForgetError, ImmediatePresence, Stats};
+use headcount_presence::protocol::QuorumShortfall;
+use headcount_presence::{Error, ImmediatePresence};
+use headcount_rooms::Application;
+use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
+use headcount_rpc::client::budget::ClientBudget;
+use headcount_rpc::{Asked, Dispatcher, Requests};
 use tokio::runtime::Handle;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -38,15 +50,27 @@ pub(crate) use self::members::MembershipCache;
 pub use self::members::{MemberEvent, Members};
 use crate::config::Config;
 use crate::persistence::{DiskHandle, SyncTimes};
-use headcount_game::actors::durable_rooms::DurableRooms;
-use headcount_game::actors::{Actors, Hosted, Matchmaking};
-use headcount_game::leaderboard::Leaderboard;
-use headcount_game::lease::NodeServices;
-use headcount_game::{Lock, Players};
-use headcount_rooms::Application;
-use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
-use headcount_rpc::client::budget::ClientBudget;
-use headcount_rpc::{Asked, Dispatcher, Requests};
+
+#[doc(inline)]
+pub use headcount_cluster::{
+    ClusterStats, StartError, counters::RefusalCounts, link::handshake::Refusal,
+};
+#[doc(inline)]
+pub use headcount_presence::{ForgetError, ReadyBy, Stats};
+#[doc(inline)]
+pub use headcount_rpc::client::ClientError;
+
+pub use crate::any_node::AnyNode;
+#[doc(inline)]
+pub use crate::persistence::DiskError;
+#[doc(inline)]
+pub use crate::server::admin::console::remote::RemoteConsole;
+#[cfg(feature = "http")]
+pub use crate::server::http::LastWarnings;
+
+// Released programs import it from here.
+#[doc(hidden)]
+pub use headcount_presence::ClusterPresence;
 
 /// The time limit of a graceful leave: half for flushing unacknowledged writes, half for notifying
 /// the peers.
@@ -604,7 +628,7 @@ impl Node {
             .collect();
         let requests = self.requests().timeout(ATTEMPT_TIMEOUT);
         let mut confirmed = Vec::new();
-        let mut backoff = headcount_cluster::backoff::RETRY_BACKOFF;
+        let mut backoff = headcount_cluster::primitives::backoff::RETRY_BACKOFF;
         while confirmed.len() < wanted {
             let missing = self
                 .dispatcher

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{ClusterConfig, NodeId};
-use headcount_presence::core::{LogWrite, State, StoredLog};
-use headcount_presence::handle::Shared;
+use headcount_presence::api::handle::Shared;
+use headcount_presence::protocol::{LogWrite, State, StoredLog};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 

@@ -12,8 +12,8 @@
 use std::io;
 use std::sync::Arc;
 
-use headcount_presence::core::{Checkpoint, State};
 use headcount_presence::internal::DiskSpace;
+use headcount_presence::protocol::{Checkpoint, State};
 use parking_lot::Mutex;
 
 use super::storage::FileKind;

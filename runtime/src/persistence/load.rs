@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use headcount_cluster::ClusterConfig;
-use headcount_presence::core::Restore;
+use headcount_presence::protocol::Restore;
 use tokio::time::Instant;
 use tracing::{info, warn};
 

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headcount_cluster::NodeId;
-use headcount_presence::core::{Checkpoint, Journal};
-use headcount_presence::handle::Shared;
+use headcount_presence::api::handle::Shared;
+use headcount_presence::protocol::{Checkpoint, Journal};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, yield_now};

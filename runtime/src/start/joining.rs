@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use headcount_cluster::{Cluster, ClusterConfig, ClusterEvent, World};
 use headcount_presence::Limits;
-use headcount_presence::core::{Restore, State};
+use headcount_presence::protocol::{Restore, State};
 use tokio::sync::mpsc;
 
 use crate::HomeRequires;

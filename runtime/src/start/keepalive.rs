@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use headcount_presence::handle::Shared;
+use headcount_presence::api::handle::Shared;
 
 /// How long heartbeats are sent for a busy node. After that it is presumed to hang, and its peers
 /// must take over.

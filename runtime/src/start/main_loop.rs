@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::OptionFuture;
 use headcount_cluster::Cluster;
 use headcount_presence::actor::PresenceEvent;
-use headcount_presence::core::State;
+use headcount_presence::protocol::State;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};

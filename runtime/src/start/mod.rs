@@ -20,12 +20,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Actor;
-use headcount_cluster::clock::ExactClock;
-use headcount_cluster::open_files::{self, NODE_FILES};
+use headcount_cluster::platform::open_files::{self, NODE_FILES};
+use headcount_cluster::primitives::clock::ExactClock;
 use headcount_cluster::{Member, WallClock, World};
 use headcount_presence::ClusterPresence;
 use headcount_presence::actor::PresenceActor;
-use headcount_presence::handle::Shared;
+use headcount_presence::api::handle::Shared;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -164,7 +164,7 @@ fn start_services(
     if !me.node.is_tool() {
         headcount_game::leaderboard::sweeper::start(services);
         headcount_game::actors::backups::start(services);
-        headcount_game::actors::conflicts::start(services);
+        headcount_game::actors::placement::conflicts::start(services);
     }
     let mut writing = JoinSet::new();
     if let Some(file) = copies {

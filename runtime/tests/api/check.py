@@ -14,9 +14,9 @@ def path_of(line: str) -> str:
     return line.partition(": ")[0]
 
 
-def current_api(json_dir: Path, released: dict[str, set[str]]) -> dict[str, set[str]]:
+def current_api(json_dir: Path, released: dict[str, set[str]]) -> Listing:
     paths = {path_of(line) for lines in released.values() for line in lines if ": use " not in line}
-    return Listing(Crates(json_dir), list(released), paths).lines
+    return Listing(Crates(json_dir), list(released), paths)
 
 
 def report(missing: set[str], added: set[str]) -> None:
@@ -38,7 +38,8 @@ def main() -> None:
 
     files = {crate: args.released / f"{crate}.txt" for crate in args.crates}
     released = {crate: set(file.read_text().splitlines()) for crate, file in files.items()}
-    current = current_api(args.json_dir, released)
+    listing = current_api(args.json_dir, released)
+    current = listing.lines
     # An unexported type is listed with the first crate that mentions it, which may change.
     before, after = set().union(*released.values()), set().union(*current.values())
     if missing := before - after:
@@ -46,6 +47,9 @@ def main() -> None:
         sys.exit(
             f"error: {len(missing)} lines of the released API no longer hold; see Compatibility in CONTRIBUTING.md"
         )
+    unnamed = sorted(it.name for it in listing.unexported if it.kind != "variant" and not it.is_internal)
+    if unnamed:
+        sys.exit(f"error: public signatures have types that no program can name; export them: {', '.join(unnamed)}")
     print(f"all {len(before)} lines of the released API hold, and {len(after - before)} are new")
     if args.freeze:
         for crate, file in files.items():

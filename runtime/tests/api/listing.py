@@ -18,12 +18,14 @@ class Listing:
     """What the `public` crates export, wherever it is defined.
 
     An item with several paths is listed under the one in `released_paths`, so it can be renamed if its former name
-    remains. A type that no path exports, but that a signature has, is listed as `_::Name`.
+    remains. A type that no path exports, but that a signature has, is listed as `_::Name`, and stays under that
+    name if it is exported later.
     """
 
     def __init__(self, crates: Crates, public: list[str], released_paths: set[str]) -> None:
         self.released_paths = released_paths
         self.names: dict[Item, str] = {}
+        self.unexported: set[Item] = set()
         self.formats = {crate: Signatures(crate, self.names) for crate in crates.by_name.values()}
         self.lines: dict[str, set[str]] = {}
         self.impls: dict[Item, list[Item]] = defaultdict(list)
@@ -41,7 +43,8 @@ class Listing:
         exports = sorted(self.exports(root, root.name, is_hidden=False), key=self.preference)
         for path, item, is_hidden in exports:
             if isinstance(item, Item) and (not is_hidden or path in self.released_paths):
-                self.names.setdefault(item, path)
+                was_unexported = path not in self.released_paths and f"_::{item.name}" in self.released_paths
+                self.names.setdefault(item, f"_::{item.name}" if was_unexported else path)
         for path, item, is_hidden in exports:
             if isinstance(item, str) and not is_hidden:
                 yield f"{path}: use {item}"
@@ -56,6 +59,7 @@ class Listing:
             if not unexported:
                 yield from lines
                 return
+            self.unexported |= unexported
             self.names.update({item: f"_::{item.name}" for item in unexported})
 
     def preference(self, export: tuple) -> tuple:
@@ -84,13 +88,15 @@ class Listing:
                 yield from self.fields(item, path)
             case "enum":
                 variants = item.children("variants")
+                if item in self.unexported:
+                    self.unexported.update(variants)
                 yield from self.members(variants, path)
-                if item.is_exhaustive and is_exported(path):
+                if item.is_exhaustive and item not in self.unexported:
                     yield f"{path}: has only the variants [{names_of(variants)}]"
             case "trait":
                 members = item.children("items")
                 yield from self.members(members, path)
-                if is_exported(path):
+                if item not in self.unexported:
                     yield f"{path}: requires only [{names_of(filter(is_required, members))}]"
                 if item["is_dyn_compatible"]:
                     yield f"{path}: is dyn compatible"
@@ -117,7 +123,7 @@ class Listing:
                 shape, has_private = "has no fields", False
         fields = [item.crate.items[key] for key in keys if key is not None]
         yield from self.members(fields, path)
-        if item.is_exhaustive and is_exported(path) and not has_private:
+        if item.is_exhaustive and item not in self.unexported and not has_private:
             yield f"{path}: {shape.format(names_of(fields))}"
 
     def impl(self, impl: Item, path: str) -> Iterator[str]:
@@ -169,11 +175,6 @@ class Listing:
 def impl_header(impl: Item, formats: Signatures) -> str:
     trait = f" {formats.path(impl['trait'])} for" if impl["trait"] else ""
     return "impl" + formats.generic(impl["generics"], f"{trait} {formats.type(impl['for'])}")
-
-
-def is_exported(path: str) -> bool:
-    """Whether a program can name the item, and so construct, match or implement it."""
-    return not path.startswith("_::")
 
 
 def is_required(member: Item) -> bool:

@@ -14,7 +14,7 @@ METHOD = "pub struct S; impl S { pub fn f(&self, a: u8) -> u16 { 0 } }"
 FIELDS = "#[derive(Clone)] #[non_exhaustive] pub struct S { pub a: u8, b: u16 }"
 VARIANTS = "#[non_exhaustive] pub enum E { A, B(u8), C { c: u16 } }"
 TRAIT = "pub trait T { type A: Clone; fn f(&self) {} }"
-UNEXPORTED = "mod m { pub struct S { pub a: u8 } } pub fn f() -> m::S { todo!() }"
+UNEXPORTED = "mod m { #[doc(hidden)] pub struct S { pub a: u8 } } pub fn f() -> m::S { todo!() }"
 
 BREAKING = {
     "removed_type": ("pub struct S;", "pub", ""),
@@ -65,6 +65,7 @@ COMPATIBLE = {
     "new_provided_method": (TRAIT, "{}", "{} fn g(&self) {}"),
     "removed_internal": ("#[doc(hidden)] pub fn f() {}", "pub", ""),
     "new_field_of_unexported_type": (UNEXPORTED, "u8", "u8, b: u8"),
+    "now_exported": (UNEXPORTED.replace("S", "U"), "mod m { #[doc(hidden)]", "pub mod m {"),
 }
 
 
@@ -102,6 +103,11 @@ class Changes(unittest.TestCase):
     def test_compatible_changes_pass(self) -> None:
         result = self.release_and_change(COMPATIBLE)
         self.assertEqual(result.returncode, 0, result.stdout + result.stderr)
+
+    def test_a_type_that_cannot_be_named_is_reported(self) -> None:
+        result = self.release_and_change({"leak": (UNEXPORTED, "#[doc(hidden)]", "")})
+        self.assertEqual(result.returncode, 1)
+        self.assertIn("export them: S", result.stderr)
 
 
 if __name__ == "__main__":

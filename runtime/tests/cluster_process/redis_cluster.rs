@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use crate::http::get;
-use crate::keys::with_config;
+use crate::membership::keys::with_config;
+use crate::monitoring::http::get;
 use crate::process::{Node, Plan, free_address, plans, program};
 use crate::wait::blocking_until;
 use crate::wire::Client;

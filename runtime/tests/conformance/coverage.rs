@@ -11,19 +11,19 @@ use crate::behaviour::{Behaviour, PresenceQueries, Watches};
 
 /// The source text of all cases.
 const CASES: [&str; 13] = [
-    include_str!("blocking_pops.rs"),
-    include_str!("counters.rs"),
-    include_str!("hashes.rs"),
-    include_str!("keys.rs"),
-    include_str!("limits.rs"),
-    include_str!("lists.rs"),
-    include_str!("ownership.rs"),
-    include_str!("sets.rs"),
-    include_str!("strings.rs"),
-    include_str!("topics.rs"),
-    include_str!("tracking.rs"),
-    include_str!("types.rs"),
-    include_str!("parsed_commands.rs"),
+    include_str!("cases/blocking_pops.rs"),
+    include_str!("cases/counters.rs"),
+    include_str!("cases/hashes.rs"),
+    include_str!("cases/keys.rs"),
+    include_str!("cases/limits.rs"),
+    include_str!("cases/lists.rs"),
+    include_str!("cases/ownership.rs"),
+    include_str!("cases/sets.rs"),
+    include_str!("cases/strings.rs"),
+    include_str!("cases/topics.rs"),
+    include_str!("cases/tracking.rs"),
+    include_str!("cases/types.rs"),
+    include_str!("cases/parsed_commands.rs"),
 ];
 
 /// Errors that a command alone cannot trigger, and the files that test them instead.
@@ -34,19 +34,19 @@ const TESTED_ELSEWHERE: [(&str, &str); 11] = [
     ),
     (
         "EmptyName",
-        include_str!("../../../presence-actor/src/history/tests.rs"),
+        include_str!("../../../presence-actor/src/api/history/tests.rs"),
     ),
     (
         "EphemeralValue",
-        include_str!("../../../presence-actor/src/core/tests/client_sessions.rs"),
+        include_str!("../../../presence-actor/src/protocol/tests/sessions/client_sessions.rs"),
     ),
     (
         "NotAStream",
-        include_str!("../../../presence-actor/src/core/tests/atomic/streams.rs"),
+        include_str!("../../../presence-actor/src/protocol/tests/atomic/streams.rs"),
     ),
     (
         "InvalidHistory",
-        include_str!("../../../presence-actor/src/history/tests.rs"),
+        include_str!("../../../presence-actor/src/api/history/tests.rs"),
     ),
     (
         "NotANumber",
@@ -57,7 +57,7 @@ const TESTED_ELSEWHERE: [(&str, &str); 11] = [
     ("TryAgain", include_str!("../nodes/atomic.rs")),
     (
         "OutcomeUnknown",
-        include_str!("../../../presence-actor/src/core/tests/atomic/lost_calls.rs"),
+        include_str!("../../../presence-actor/src/protocol/tests/atomic/lost_calls.rs"),
     ),
     ("RefusedByHome", include_str!("../nodes/atomic.rs")),
 ];
@@ -145,7 +145,7 @@ fn methods(source: &str) -> BTreeSet<&str> {
 }
 
 fn trait_methods() -> BTreeSet<&'static str> {
-    let mut methods = methods(include_str!("../../../presence-actor/src/api.rs"));
+    let mut methods = methods(include_str!("../../../presence-actor/src/api/presence.rs"));
     // The former name of `atomic`, which calls it.
     assert!(methods.remove("homed"));
     // Hidden, and no command.
@@ -180,7 +180,7 @@ fn calls(text: &str, method: &str) -> bool {
 
 #[test]
 fn every_error_is_in_a_case_or_tested_elsewhere() {
-    let source = include_str!("../../../presence-actor/src/error.rs");
+    let source = include_str!("../../../presence-actor/src/types/error.rs");
     let (_, body) = source.split_once("pub enum Error {").unwrap();
     let (body, _) = body.split_once("\n}").unwrap();
     let variants = body

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use headcount::{Event, Limits, Subscription};
-use headcount_cluster::executor;
+use headcount_cluster::platform::executor;
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;

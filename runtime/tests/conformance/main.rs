@@ -38,26 +38,12 @@ macro_rules! tests_on {
 
 mod backend;
 mod behaviour;
+mod cases;
 mod cluster;
 mod fixture;
 mod local;
 #[cfg(feature = "redis")]
 mod over_redis;
-
-mod blocking_pops;
-mod counters;
-mod hashes;
-mod keys;
-mod limits;
-mod lists;
-mod ownership;
-mod parsed_commands;
-mod service;
-mod sets;
-mod strings;
-mod topics;
-mod tracking;
-mod types;
 
 #[cfg(feature = "redis")]
 mod coverage;

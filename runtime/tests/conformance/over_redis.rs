@@ -37,7 +37,7 @@ impl Backend for OverRedis {
 
     async fn start(limits: Limits) -> Self {
         let (server, options) =
-            headcount_cluster::executor::with_runtime(Server::with_minimal_acl()).await;
+            headcount_cluster::platform::executor::with_runtime(Server::with_minimal_acl()).await;
         let mut nodes = Vec::new();
         for name in NAMES {
             let node = options

@@ -11,9 +11,9 @@ use crate::redis_server::{DEADLINE, Server, until};
 macro_rules! script {
     ($name:literal) => {
         concat!(
-            include_str!("../../redis/src/lua/ownership.lua"),
+            include_str!("../../crates/redis-backend/src/lua/ownership.lua"),
             "\n",
-            include_str!(concat!("../../redis/src/lua/", $name))
+            include_str!(concat!("../../crates/redis-backend/src/lua/", $name))
         )
     };
 }

@@ -3,35 +3,15 @@
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)] // all of this is a test, and waits in real time
 
-mod access;
-mod acl;
-mod awards;
-mod client_memory;
 mod cluster;
+mod commands;
+mod connections;
 mod console;
-mod counter_pipeline;
-mod databases;
-mod direct_writes;
-mod durability;
-mod ephemeral;
-mod key_types;
-mod large;
-mod lifecycle;
+mod game;
 mod manual;
-mod matchmaking;
-mod misuse;
-mod notifications;
-mod presence_watchers;
 mod primary;
 mod primary_commands;
 mod redis_crate;
-mod refusals;
-mod rollback;
-#[cfg(feature = "lua")]
-mod scripting;
-mod statistics;
-mod streams;
-mod transactions;
 
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headcount_grouping::{Criteria, Entry, Lineup, Pass, Rule, Site, Ticket};
+use headcount_game::matchmaking::grouping::{Criteria, Entry, Lineup, Pass, Rule, Site, Ticket};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;

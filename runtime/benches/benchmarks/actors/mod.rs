@@ -22,7 +22,7 @@ use headcount::actors::{Actors, Calls, Here, Hosted, Hosting};
 use headcount::{Asked, Bytes, Node, Presence as _};
 use serde::{Deserialize, Serialize};
 
-use crate::measure::{self, MILLION, ROUNDS, median, resident_bytes};
+use crate::harness::measure::{self, MILLION, ROUNDS, median, resident_bytes};
 
 struct Sum(u64);
 

@@ -10,7 +10,7 @@ use headcount::actors::{Calls, Here, Hosted, Hosting};
 use headcount::{MemberState, Node};
 use tokio::time::sleep;
 
-use crate::measure;
+use crate::harness::measure;
 
 const MATCHES_PER_NODE: usize = 100;
 const STATE_BYTES: usize = 10_000;

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use headcount::{LocalPresence, Node, Presence, RedisPresence};
 
 use self::operation::{Caller, Operation};
-use crate::measure::{ROUNDS, median, start};
+use crate::harness::measure::{ROUNDS, median, start};
 use crate::redis_server::Server;
 
 /// Concurrent tasks, in the second half of the table.

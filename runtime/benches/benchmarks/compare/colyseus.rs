@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, ChildStdout, Command};
 use std::time::Duration;
 
-use crate::competitor::{Competitor, Unavailable};
+use crate::harness::competitor::{Competitor, Unavailable};
 
 /// What npm needs, and the script.
 const FILES: [&str; 3] = ["package.json", "package-lock.json", "bench.mjs"];

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use headcount::Presence;
 
-use crate::measure::expect_ready;
+use crate::harness::measure::expect_ready;
 
 /// The kind of entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use headcount::LocalPresence;
 
 use super::dataset::Dataset;
 use super::redis::Redis;
-use crate::competitor::Unavailable;
-use crate::measure::{self, MILLION, resident_bytes};
+use crate::harness::competitor::Unavailable;
+use crate::harness::measure::{self, MILLION, resident_bytes};
 
 /// Prints the comparison.
 pub(crate) fn compare() {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use headcount::{ClusterPresence, Node, Presence};
 
 use super::dataset::Dataset;
-use crate::measure::{MILLION, expect_ready, start};
+use crate::harness::measure::{MILLION, expect_ready, start};
 
 /// How long an idle node is read.
 const IDLE_TIME: Duration = Duration::from_secs(2);

@@ -8,8 +8,8 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::dataset::Dataset;
-use crate::competitor::{Competitor, Unavailable};
-use crate::measure::MILLION;
+use crate::harness::competitor::{Competitor, Unavailable};
+use crate::harness::measure::MILLION;
 use crate::ports::free_port;
 use crate::wait::blocking_poll;
 

@@ -15,7 +15,7 @@ use headcount::{LocalPresence, Presence, Subscription};
 use parking_lot::Mutex;
 
 use super::colyseus::Colyseus;
-use crate::measure::{ROUNDS, expect_ready, median, millions_per_second};
+use crate::harness::measure::{ROUNDS, expect_ready, median, millions_per_second};
 
 /// Fields, members and keys that are used in turn; a power of two.
 const PLAYERS: usize = 4096;

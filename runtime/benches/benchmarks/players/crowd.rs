@@ -18,7 +18,7 @@ use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{Message, Result};
 use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 
-use crate::measure::percentile;
+use crate::harness::measure::percentile;
 
 pub(super) const ROOM_SIZE: usize = 6;
 const MESSAGE_INTERVAL: Duration = Duration::from_secs(1);

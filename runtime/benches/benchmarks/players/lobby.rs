@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-use crate::competitor::{Competitor, Unavailable};
+use crate::harness::competitor::{Competitor, Unavailable};
+use crate::harness::process;
+use crate::harness::servers::{PROGRAM, Server};
 use crate::ports::free_port;
-use crate::process;
-use crate::servers::{PROGRAM, Server};
 use crate::wait::blocking_until;
 
 static BINARY: LazyLock<PathBuf> =

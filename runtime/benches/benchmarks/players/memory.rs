@@ -7,7 +7,7 @@ use headcount::service::{PresenceService, Subscribe, Track, WatchPresences};
 use headcount::{Diff, Event};
 
 use super::crowd::ROOM_SIZE;
-use crate::measure::{resident_bytes, start_three};
+use crate::harness::measure::{resident_bytes, start_three};
 
 struct Browser;
 

@@ -19,8 +19,8 @@ use tokio::time::sleep;
 
 use self::crowd::{Crowd, Window};
 use self::lobby::{Backend, Lobby};
-use crate::competitor::{Competitor, Unavailable};
-use crate::measure::{median, run_in_subprocess, subprocess};
+use crate::harness::competitor::{Competitor, Unavailable};
+use crate::harness::measure::{median, run_in_subprocess, subprocess};
 
 const PLAYERS: usize = 1_200;
 const ROUNDS: usize = 3;
@@ -37,7 +37,7 @@ const TALKING_PLAYERS: usize = 600;
 const CRASH_WINDOW: Duration = Duration::from_secs(15);
 
 pub(crate) fn run(args: &[String]) {
-    headcount_cluster::open_files::raise_limit(2 * MAX_PLAYERS as u64);
+    headcount_cluster::platform::open_files::raise_limit(2 * MAX_PLAYERS as u64);
     let number = |index: usize| args.get(index).map(|it| it.parse().expect("a number"));
     let measuring = async {
         match args.first().map(String::as_str) {

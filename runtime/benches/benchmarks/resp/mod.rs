@@ -23,9 +23,9 @@ use std::net::{Shutdown, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::competitor::Unavailable;
-use crate::measure::median;
-use crate::servers::{PROGRAM, Server, call, connect, send_command, wait_for_reply};
+use crate::harness::competitor::Unavailable;
+use crate::harness::measure::median;
+use crate::harness::servers::{PROGRAM, Server, call, connect, send_command, wait_for_reply};
 
 const ROUNDS: usize = 3;
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::majority::MAJORITY;
 use super::{ROUNDS, Server, Unavailable, call, connect, median, wait_for_reply};
-use crate::process;
+use crate::harness::process;
 
 const DURATION: Duration = Duration::from_secs(2);
 const PIPELINED_COMMANDS: u32 = 80_000;

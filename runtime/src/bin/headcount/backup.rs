@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use headcount::backup::{Backup, RestoreOptions, RestoreReport};
 use headcount::{Config, Node};
-use headcount_presence::core::{Access, Outage};
 use headcount_presence::internal::Database;
+use headcount_presence::protocol::{Access, Outage};
 use indicatif::HumanCount;
 use tracing::warn;
 

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use futures::{StreamExt as _, stream};
 use headcount::backup::Backup;
-use headcount_presence::core::Access;
 use headcount_presence::internal::{Blob, Database, matches};
+use headcount_presence::protocol::Access;
 use headcount_redis::Export;
 use indicatif::HumanCount;
 

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use headcount::{Ack, Import, ImportReport, Node, Presence as _, Type};
-use headcount_presence::core::Access;
+use headcount_presence::protocol::Access;
 use indicatif::HumanCount;
 
 use crate::args::ImportArgs;

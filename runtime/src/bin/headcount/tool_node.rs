@@ -8,9 +8,10 @@ use std::process::ExitCode;
 
 use headcount::config::{Config, RespConfig};
 use headcount::{Node, NodeBuilder, NodeError, NodeId};
-use headcount_cluster::id::TOOL_PREFIX;
-use headcount_cluster::{StartError, ports};
-use headcount_presence::core::{Access, Outage};
+use headcount_cluster::StartError;
+use headcount_cluster::primitives::id::TOOL_PREFIX;
+use headcount_cluster::primitives::ports;
+use headcount_presence::protocol::{Access, Outage};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 

@@ -51,7 +51,7 @@ pub(crate) fn start(node: &Node, config: &Config) -> Result<(), NodeError> {
         addr,
         reason: format!("{reason}{}", others.as_deref().unwrap_or("")),
     };
-    let listener = headcount_cluster::tcp::bind_first_free(&addrs).map_err(to_error)?;
+    let listener = headcount_cluster::platform::tcp::bind_first_free(&addrs).map_err(to_error)?;
     let local_addr = listener.local_addr().map_err(to_error)?;
     tracing::info!(node = %node.me().node, "serving the dashboard, /health, /ready, /metrics, /members and /stats at \
         http://{local_addr}");

@@ -13,7 +13,7 @@ use super::key_preview::{self, KeyPreview};
 use super::{members, warnings};
 use crate::metrics::latency::Latency;
 use crate::{Node, NodeStats};
-use headcount_game::actors::failed::{self, FailedActor};
+use headcount_game::actors::instance::failed::{self, FailedActor};
 use headcount_game::actors::stats::{self, KindStats, ServerStats};
 
 /// The number of busiest keys and topics reported.

@@ -15,7 +15,7 @@ use headcount::{HomeRequires, Node, Presence as _, Watching as _};
 use headcount_simulations::{Simulation, World, seeds};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::full_memory::{LIMIT_BYTES, fill_memory};
+use super::saves::full_memory::{LIMIT_BYTES, fill_memory};
 use super::tally::{NODES, run_scenario};
 use crate::inspect::{field, run_command, secs, value};
 

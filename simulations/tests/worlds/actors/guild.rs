@@ -155,7 +155,7 @@ pub(crate) fn guilds<const SLEEPS: bool>(node: &Node) -> Actors<Guild<SLEEPS>> {
 }
 
 /// All nodes are hosts.
-pub(super) fn cluster<const SLEEPS: bool>(seed: u64, nodes: usize) -> Simulation {
+pub(crate) fn cluster<const SLEEPS: bool>(seed: u64, nodes: usize) -> Simulation {
     Simulation::new(seed).nodes(nodes).node(async |server| {
         let _hosting = guilds::<SLEEPS>(server.node()).host().await?;
         std::future::pending().await
@@ -213,7 +213,7 @@ pub(super) fn expect_gold(world: &mut World, node: &str, order: &Order, gold: u6
     assert_eq!(order_all(world, node, order), vec![Ok(gold); GUILDS]);
 }
 
-pub(super) fn heal(world: &mut World) {
+pub(crate) fn heal(world: &mut World) {
     world.heal();
     world.until("the sides have met", secs(90), |world| {
         let nodes = world.running();

@@ -14,7 +14,7 @@ use super::tally::{
     NODES, TallyCommand, ask, cluster, create, run_default, run_scenario, spawn, wait_for_task,
 };
 use crate::inspect::{field, secs};
-use crate::log::{capture_warnings, warnings_with};
+use crate::membership::log::{capture_warnings, warnings_with};
 
 #[test]
 fn a_leaderboard_agrees_with_a_sorted_hash_after_each_write() {

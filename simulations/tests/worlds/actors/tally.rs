@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::inspect::{TIMEOUT, secs};
 
-pub(super) const NODES: [&str; 3] = ["n0", "n1", "n2"];
+pub(crate) const NODES: [&str; 3] = ["n0", "n1", "n2"];
 
 /// Restoring from a snapshot with this count panics.
 pub(super) const POISON: u64 = 1 << 40;
@@ -29,13 +29,13 @@ thread_local! {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct LogEntry {
-    pub(super) id: String,
+pub(crate) struct LogEntry {
+    pub(crate) id: String,
     pub(super) instance: (u64, String),
     pub(super) event: String,
 }
 
-pub(super) struct Tally {
+pub(crate) struct Tally {
     here: Here<Self>,
     count: u64,
 }
@@ -43,7 +43,7 @@ pub(super) struct Tally {
 /// The reply is the count.
 #[derive(Debug, Clone, Message, Serialize, Deserialize)]
 #[rtype(result = "u64")]
-pub(super) enum TallyCommand {
+pub(crate) enum TallyCommand {
     Read,
     Add(u64),
     /// Adds one, and logs this text.
@@ -190,7 +190,7 @@ impl Handler<TallyCommand> for Tally {
 }
 
 /// Three hosts.
-pub(super) fn cluster(seed: u64, requires: HomeRequires) -> Simulation {
+pub(crate) fn cluster(seed: u64, requires: HomeRequires) -> Simulation {
     let simulation = Simulation::new(seed).tick(Duration::from_millis(5));
     simulation
         .configure(|config| config.home_requires = requires)
@@ -200,7 +200,7 @@ pub(super) fn cluster(seed: u64, requires: HomeRequires) -> Simulation {
         })
 }
 
-pub(super) fn run_scenario(simulation: Simulation, scenario: impl FnOnce(&mut World) + Send) {
+pub(crate) fn run_scenario(simulation: Simulation, scenario: impl FnOnce(&mut World) + Send) {
     simulation.expect_panics().run(|world| {
         world.start_all();
         world.run_for(secs(3));
@@ -209,15 +209,15 @@ pub(super) fn run_scenario(simulation: Simulation, scenario: impl FnOnce(&mut Wo
 }
 
 /// Runs a scenario with one seed and the default settings.
-pub(super) fn run_default(scenario: impl FnOnce(&mut World) + Send) {
+pub(crate) fn run_default(scenario: impl FnOnce(&mut World) + Send) {
     run_scenario(cluster(1, HomeRequires::Any), scenario);
 }
 
-pub(super) fn tallies(node: &Node) -> Actors<Tally> {
+pub(crate) fn tallies(node: &Node) -> Actors<Tally> {
     node.actors("tally")
 }
 
-pub(super) fn on<T: 'static>(
+pub(crate) fn on<T: 'static>(
     world: &mut World,
     node: &str,
     call: impl AsyncFnOnce(Actors<Tally>) -> T + 'static,
@@ -227,7 +227,7 @@ pub(super) fn on<T: 'static>(
 }
 
 /// Spawns a task in a node's process.
-pub(super) fn spawn<T: 'static>(
+pub(crate) fn spawn<T: 'static>(
     world: &mut World,
     node: &str,
     task: impl AsyncFnOnce(Node) -> T + 'static,
@@ -241,12 +241,12 @@ pub(super) fn spawn<T: 'static>(
 }
 
 #[track_caller]
-pub(super) fn wait_for_task<T>(world: &mut World, task: JoinHandle<T>) -> T {
+pub(crate) fn wait_for_task<T>(world: &mut World, task: JoinHandle<T>) -> T {
     world.until("a task ends", TIMEOUT, |_| task.is_finished());
     task.now_or_never().unwrap().unwrap()
 }
 
-pub(super) fn ask(
+pub(crate) fn ask(
     world: &mut World,
     node: &str,
     id: &str,
@@ -267,7 +267,7 @@ pub(super) fn create(world: &mut World, id: &str) -> [&'static str; 3] {
     host_first(world, "n0", id)
 }
 
-pub(super) fn host_first(world: &World, observer: &str, id: &str) -> [&'static str; 3] {
+pub(crate) fn host_first(world: &World, observer: &str, id: &str) -> [&'static str; 3] {
     let (host, mut nodes) = (
         tallies(&world.node(observer)).get(id).node().unwrap(),
         NODES,
@@ -277,7 +277,7 @@ pub(super) fn host_first(world: &World, observer: &str, id: &str) -> [&'static s
 }
 
 /// Collects a stream's updates until it ends.
-pub(super) async fn collect_updates(updates: impl Stream<Item = Update<String>>) -> Vec<String> {
+pub(crate) async fn collect_updates(updates: impl Stream<Item = Update<String>>) -> Vec<String> {
     let text = |update| match update {
         Update::Event(text) | Update::Failed(text) => text,
         Update::Gap => "gap".to_owned(),
@@ -317,7 +317,7 @@ pub(super) fn active_hosts(world: &mut World, id: &str) -> BTreeSet<String> {
 }
 
 /// The keys of all tallies.
-pub(super) fn tally_keys(world: &World, node: &str) -> Vec<String> {
+pub(crate) fn tally_keys(world: &World, node: &str) -> Vec<String> {
     let entries = world.read(node, async |presence| {
         presence
             .watch_prefix("headcount:")

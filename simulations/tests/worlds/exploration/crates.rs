@@ -6,7 +6,7 @@ use std::time::{Instant, SystemTime};
 use headcount_simulations::Simulation;
 use headcount_simulations::net::UdpSocket;
 
-use crate::servers::panic_message;
+use crate::simulator::servers::panic_message;
 
 /// Compares runs in which a client sends a value.
 fn run_twice<T: Debug + 'static>(generate: fn() -> T) {

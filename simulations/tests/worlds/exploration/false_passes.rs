@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::actors::guild::{Order, guilds};
 use crate::inspect::secs;
-use crate::servers::panic_message;
+use crate::simulator::servers::panic_message;
 
 #[test]
 fn a_panic_that_the_node_survives_fails_an_exploration_or_a_strict_run() {

@@ -9,7 +9,7 @@ use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use crate::inspect::secs;
-use crate::servers::panic_message;
+use crate::simulator::servers::panic_message;
 
 async fn play(_: Server) -> ServerResult {
     for id in [7, 8] {

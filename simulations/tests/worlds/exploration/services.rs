@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::assert_only_the_bug_fails;
 use crate::inspect::secs;
-use crate::servers::panic_message;
+use crate::simulator::servers::panic_message;
 
 /// The idempotency key with which each order was charged.
 type Charges = BTreeMap<u64, u64>;

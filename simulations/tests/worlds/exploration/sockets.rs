@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::time::{sleep, timeout};
 
 use crate::inspect::secs;
-use crate::servers::panic_message;
+use crate::simulator::servers::panic_message;
 
 #[derive(Default, Clone, Copy)]
 struct Echoes {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use headcount::{Error, HomeRequires, Presence as _};
-use headcount_presence::core::Remedy;
 use headcount_presence::internal::{Condition, Health};
+use headcount_presence::protocol::Remedy;
 use headcount_simulations::{Simulation, World, seeds};
 
 use super::connection::{Reply, call};

@@ -8,9 +8,9 @@ use headcount_presence::{Error, Reply};
 
 use super::reply;
 use crate::Node;
-use headcount_game::actors::discarded::{self, DiscardedState};
-use headcount_game::actors::failed::{self, FailedActor};
-use headcount_game::actors::host_status::HostStatus;
+use headcount_game::actors::instance::failed::{self, FailedActor};
+use headcount_game::actors::placement::host_status::HostStatus;
+use headcount_game::actors::snapshots::discarded::{self, DiscardedState};
 
 /// A form of the `ACTORS` command.
 #[derive(Debug, Clone, PartialEq, Eq)]

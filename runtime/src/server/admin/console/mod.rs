@@ -23,7 +23,7 @@ pub mod subscriptions;
 use std::time::Duration;
 
 use bytes::Bytes;
-pub use headcount_presence::tokenizer;
+pub use headcount_presence::api::tokenizer;
 use headcount_presence::{Error, Presence, Reply};
 
 use self::actors::ActorsCommand;

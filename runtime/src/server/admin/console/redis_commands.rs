@@ -2,7 +2,7 @@
 //! Redis port, and formats their replies.
 
 use bytes::Bytes;
-use headcount_resp::console::{self, Kind};
+use headcount_resp::execution::console::{self, Kind};
 
 use super::reply;
 use crate::{Error, Node};

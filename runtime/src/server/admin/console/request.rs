@@ -133,7 +133,7 @@ impl ConsoleRequest {
 #[cfg_attr(not(feature = "resp"), allow(unused_variables))]
 fn fall_through(parts: &[Bytes], error: Error) -> Result<ConsoleRequest, Error> {
     #[cfg(feature = "resp")]
-    if let Some(entry) = headcount_resp::console::lookup(parts)
+    if let Some(entry) = headcount_resp::execution::console::lookup(parts)
         && (matches!(error, Error::UnknownCommand { .. })
             || entry.has_valid_arity && matches!(error, Error::WrongArity { .. } | Error::Syntax))
     {

@@ -1,0 +1,9 @@
+//! Platform services for the crates above: threads, timers, listeners and process limits.
+//!
+//! Unlike the rest of this crate, they are not confined to the node's thread.
+
+pub mod executor;
+pub mod open_files;
+pub mod spawner;
+pub mod sync_stream;
+pub mod tcp;

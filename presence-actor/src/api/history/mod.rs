@@ -1,0 +1,209 @@
+//! Topic history: topics that keep their last messages, and subscribers that resume from an id.
+//!
+//! Publishing is an atomic command, so the topic's home node orders the messages. Subscribers read
+//! the local replica, and a watch wakes them. Nothing is delivered through pub/sub, so a broken link
+//! or a slow subscriber loses no message that is still stored.
+
+mod cursor;
+mod subscription;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+pub use self::cursor::HistoryEvent;
+pub use self::subscription::HistorySubscription;
+use crate::api::handle::{ClusterPresence, HasHandle as _};
+use crate::api::local::LocalPresence;
+use crate::collections::blob::Blob;
+use crate::format::atomic::{AtomicCommand, AtomicReply, Edit};
+use crate::format::encoding::history::{KEY_PREFIX, StoredMessage};
+use crate::types::args::Arg;
+use crate::types::error::{Error, Result};
+use crate::types::limits::{MAX_HISTORY_AGE, MAX_HISTORY_LEN};
+use crate::types::message_id::MessageId;
+
+const DEFAULT_MAX_LEN: usize = 1000;
+
+/// A topic that keeps its last messages, such as a guild's chat. The handle is cheap to create.
+///
+/// The limits belong to the handle and are applied by each [`publish`](Self::publish), as with
+/// Redis's `XADD MAXLEN`. These topics are unrelated to those of
+/// [`Presence::publish`](crate::Presence::publish).
+///
+/// # Examples
+/// ```
+/// use headcount_presence::{HistoryEvent, LocalPresence};
+/// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+/// let presence = LocalPresence::new(); // or `node.presence()`
+/// let chat = presence.history("guild:7").max_len(100);
+/// let seen = chat.publish("hello").await?;
+/// chat.publish("anyone there?").await?;
+///
+/// let mut resumed = chat.subscribe(Some(seen)).await?;
+/// let Some(HistoryEvent::Message(next)) = resumed.recv().await else { panic!("nothing was trimmed") };
+/// assert_eq!(next.payload, "anyone there?");
+/// # Ok::<(), headcount_presence::Error>(())
+/// # }).unwrap();
+/// ```
+#[derive(Clone)]
+#[must_use]
+pub struct History {
+    presence: ClusterPresence,
+    key: Blob,
+    max_len: usize,
+    max_age: Option<Duration>,
+}
+
+/// A message of a [`History`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HistoryMessage {
+    /// The id from which a subscriber resumes after this message.
+    pub id: MessageId,
+    /// The published bytes.
+    pub payload: Bytes,
+}
+
+impl From<&StoredMessage<'_>> for HistoryMessage {
+    fn from(stored: &StoredMessage<'_>) -> Self {
+        Self {
+            id: stored.id,
+            payload: Bytes::copy_from_slice(stored.payload),
+        }
+    }
+}
+
+impl ClusterPresence {
+    /// Returns a handle to a topic that keeps its last 1,000 messages. The messages are shared
+    /// entries, even if this handle writes ephemeral ones.
+    #[allow(clippy::needless_pass_by_value)] // as the arguments of all commands
+    pub fn history(&self, topic: impl Arg) -> History {
+        History {
+            presence: self.with_shared_entries(),
+            key: [KEY_PREFIX, &topic.arg_bytes()].concat()[..].into(),
+            max_len: DEFAULT_MAX_LEN,
+            max_age: None,
+        }
+    }
+}
+
+impl LocalPresence {
+    /// As [`ClusterPresence::history`].
+    pub fn history(&self, topic: impl Arg) -> History {
+        self.handle().history(topic)
+    }
+}
+
+impl History {
+    /// Sets how many messages are kept, from 1 to 100,000. The default is 1,000.
+    pub fn max_len(mut self, messages: usize) -> Self {
+        self.max_len = messages;
+        self
+    }
+
+    /// Sets how long a message is kept, from one millisecond to ten years. By default there is no
+    /// age limit.
+    pub fn max_age(mut self, age: Duration) -> Self {
+        self.max_age = Some(age);
+        self
+    }
+
+    /// Appends a message and returns its id. This is an
+    /// [atomic command](crate::Presence#commands-at-a-keys-home). It returns once a second node has
+    /// the message, unless no other node is reachable. With `home_requires = "majority"`, it returns
+    /// once a majority has it.
+    ///
+    /// # Errors
+    /// The errors of [`set_nx`](crate::Presence::set_nx); [`Error::InvalidHistory`] for a limit that
+    /// is out of range; [`Error::RefusedByHome`] if the home node is older than 0.1.3.
+    pub async fn publish(&self, payload: impl Arg) -> Result<MessageId> {
+        let invalid = |reason| Err(Error::InvalidHistory { reason });
+        if !(1..=MAX_HISTORY_LEN).contains(&self.max_len) {
+            return invalid("a history's max_len must be between 1 and 100000 messages");
+        }
+        let ages = Duration::from_millis(1)..=MAX_HISTORY_AGE;
+        if self.max_age.is_some_and(|age| !ages.contains(&age)) {
+            return invalid("a history's max_age must be between one millisecond and ten years");
+        }
+        let edit = Edit::AppendMessage {
+            payload: payload.arg_bytes().into(),
+            max_len: self.max_len as u32,
+            max_age_ms: self.max_age.map(|age| age.as_millis() as u64),
+        };
+        let reply = self.execute(edit).await?;
+        Ok(MessageId(reply.into_number() as u64))
+    }
+
+    /// Returns the last `count` messages in the local replica, oldest first.
+    ///
+    /// # Errors
+    /// [`Error::EmptyName`] or [`Error::TooLarge`] for the topic, [`Error::Closed`].
+    pub fn recent(&self, count: usize) -> Result<Vec<HistoryMessage>> {
+        self.check_topic()?;
+        let now = self.presence.shared().now();
+        let mut messages: Vec<HistoryMessage> = self.presence.read(|state, _| {
+            let stored = state.messages_newest_first(&self.key, now)?;
+            let live = stored
+                .map(|(_, message)| message)
+                .filter(|message| message.lifetime.is_live(now));
+            Ok::<_, Error>(live.take(count).map(|message| (&message).into()).collect())
+        })?;
+        messages.reverse();
+        Ok(messages)
+    }
+
+    /// Subscribes to the messages after an id, both stored and future ones. `None` starts at the
+    /// oldest stored message. Waits until the node has loaded the cluster's data.
+    ///
+    /// # Errors
+    /// As [`watch`](crate::Watching::watch). Each subscription counts as one watch.
+    pub async fn subscribe(&self, after: Option<MessageId>) -> Result<HistorySubscription> {
+        self.check_topic()?;
+        HistorySubscription::start(self.presence.clone(), self.key.clone(), after).await
+    }
+
+    /// Removes all messages, and frees the topic within ten minutes. Later messages still get
+    /// greater ids.
+    ///
+    /// # Errors
+    /// As [`publish`](Self::publish).
+    pub async fn clear(&self) -> Result<()> {
+        self.execute(Edit::ClearHistory).await.map(drop)
+    }
+
+    async fn execute(&self, edit: Edit) -> Result<AtomicReply> {
+        self.check_topic()?;
+        let key = self.key.clone();
+        self.presence
+            .execute_replicated(AtomicCommand::Edit { key, edit })
+            .await
+    }
+
+    fn check_topic(&self) -> Result<()> {
+        if *self.key == *KEY_PREFIX {
+            return Err(Error::EmptyName { what: "topic" });
+        }
+        let limit = self.presence.read(|state, _| state.limits().max_key_bytes);
+        if self.key.len() <= limit {
+            return Ok(());
+        }
+        Err(Error::TooLarge {
+            what: "topic",
+            bytes: self.key.len() - KEY_PREFIX.len(),
+            limit: limit.saturating_sub(KEY_PREFIX.len()),
+            name: "max_key_bytes",
+        })
+    }
+}
+
+impl fmt::Debug for History {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("History")
+            .field("key", &self.key)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,542 @@
+//! The Presence API: Colyseus' method names and argument order, with Redis's replies.
+//!
+//! Keys, members, fields and values are bytes. A write returns once this node has applied it, and
+//! is replicated to every peer asynchronously. Each method behaves like the Redis command of the
+//! same name. Where Colyseus' `LocalPresence` differs from Redis, this API follows Redis.
+
+use std::future::Future;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::pubsub::Subscription;
+use crate::types::ack::Ack;
+use crate::types::args::{Arg, Args};
+pub use crate::types::error::{Error, Result};
+use crate::types::reply::Ttl;
+use crate::types::values::Values;
+
+/// Shared data and pub/sub for a cluster of game servers.
+///
+/// Cloning a handle is cheap, and any thread may call any method.
+///
+/// # Examples
+/// Code that is generic over `Presence` runs on a node, on the Redis backend and in process:
+///
+/// ```
+/// # use headcount_presence as headcount;
+/// use headcount::{Error, LocalPresence, Presence};
+///
+/// /// Adds a player to the lobby, and returns a ticket number that is unique in the cluster.
+/// async fn enter(presence: &impl Presence, player: &str) -> Result<i64, Error> {
+///     presence.owned().sadd("lobby", player).await?; // removed if this node crashes
+///     presence.atomic().incr("ticket").await
+/// }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let presence = LocalPresence::new(); // or `node.presence()`
+/// assert_eq!(enter(&presence, "alice").await?, 1);
+/// assert_eq!(enter(&presence, "bob").await?, 2);
+/// assert_eq!(presence.scard("lobby").await?, 2);
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Dropping a future
+/// A future may be dropped at any time, as `tokio::select!` and `tokio::time::timeout` do. A
+/// command starts when its future is first polled. Dropping the future after that has the following
+/// effect:
+///
+/// | command | on a node |
+/// |---|---|
+/// | reads | nothing to undo |
+/// | writes, [`publish`](Self::publish) | applied at the first poll and not rolled back: the future only waits for [acknowledgements](Self::acknowledged) |
+/// | [`subscribe`](Self::subscribe), [`psubscribe`](Self::psubscribe) | the subscription ends |
+/// | [`rpop`](Self::rpop), [`lpop`](Self::lpop), [`brpop`](Self::brpop), [`blpop`](Self::blpop) | a popped element is returned to its list |
+/// | other [atomic commands](#commands-at-a-keys-home) | may or may not be executed, as after [`Error::OutcomeUnknown`] |
+///
+/// With the Redis backend, a write also may or may not be executed, and an element popped by `rpop`
+/// or `lpop` is lost. `brpop` and `blpop` return theirs to the list.
+///
+/// # Commands at a key's home
+/// Most commands execute on the calling node and are eventually consistent: concurrent writes
+/// merge. *Atomic commands* are those whose result must not be returned twice: pops, `set_nx`,
+/// `getset`, `compare_and_set`, and increments through [`atomic`](Self::atomic). They execute one
+/// at a time on the key's *home node*, one of the nodes that are Up and ready, and return once the
+/// write has been replicated to the calling node. The guarantees are:
+///
+/// - While no node joins or leaves, each result is returned once in the whole cluster. The home
+///   node first applies everything that the calling node wrote before the call.
+/// - A caller that gets a reply sees what the key's previous users had written before they changed
+///   it: the next holder of a lock reads the previous holder's writes, and the consumer of a job
+///   reads the producer's. This includes their atomic commands on other home nodes. It requires
+///   release 0.1.3 or later on all nodes.
+/// - If the home node fails, the call is retried on the next home node with the same call ID once
+///   the failure is detected. The new home node first catches up with all remaining nodes. A
+///   command is therefore not executed again, nor an element popped again, if any of them has
+///   received the first result.
+/// - Two nodes are never the home node of a key at the same time as long as some node can reach
+///   both: each node grants a one-second lease to one membership view at a time. This requires
+///   clocks that run at about the same rate, but not synchronized clocks.
+/// - With `home_requires = "any"` (the default), the cluster continues without nodes that have been
+///   unresponsive for two seconds. During a partition each side continues independently, so an
+///   element can be popped once on each side.
+/// - With `"majority"`, the voters elect a leader with Raft, which is the home node of every key and
+///   needs no lease. Atomic commands are then linearizable, and a side without more than half of
+///   the voters returns [`Error::TryAgain`]. The manual's page on consistency lists the exceptions.
+/// - [`Error::TryAgain`] means that the command had no effect: if an element was popped, it is
+///   returned to its list. After [`Error::OutcomeUnknown`] the command may have been executed.
+/// - A leaving node waits up to five seconds for the results of its pending calls.
+///   [`Error::Closed`] then means the same as [`Error::TryAgain`], unless the home node of a pop
+///   did not respond in that time.
+/// - Blocked pops of a list are served in the order in which they started, according to each
+///   calling node's clock.
+///
+/// # Errors of all commands
+/// In addition to the errors listed for each method, a write can fail with [`Error::Closed`] once
+/// the node has left, and with [`Error::OutOfMemory`] if it may add data and the executing node is
+/// over `max_memory_bytes`. Through an [acknowledging](Self::acknowledged) handle it can also fail
+/// with [`Error::TooFewPeers`], or with [`Error::NotConfirmed`], in which case the write is kept.
+pub trait Presence: Clone + Send + Sync + 'static {
+    /// The `ClusterPresence` behind this handle, if it writes shared entries to a replica in this
+    /// process. An import uses it for the types that this trait lacks.
+    #[doc(hidden)]
+    fn as_replica(&self) -> Option<&dyn std::any::Any> {
+        None
+    }
+
+    /// Subscribes to a topic. Returns once every connected peer has confirmed the subscription or
+    /// left, so that later publishes on any node are delivered, or after a bounded wait. Dropping
+    /// the [`Subscription`] unsubscribes.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] for the topic, [`Error::TooMany`] subscriptions, [`Error::Closed`].
+    fn subscribe(&self, topic: impl Arg) -> impl Future<Output = Result<Subscription>> + Send;
+
+    /// Subscribes to all topics that match a Redis glob (`*`, `?`, `[a-z]`, `\` escapes).
+    ///
+    /// # Errors
+    /// As [`subscribe`](Self::subscribe).
+    fn psubscribe(&self, pattern: impl Arg) -> impl Future<Output = Result<Subscription>> + Send;
+
+    /// Ends all subscriptions to a topic that were made through this handle or its clones, and
+    /// returns their number. A [`Subscription`] still yields the messages that it has queued, then
+    /// `None`. Pattern subscriptions are not affected.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    fn unsubscribe(&self, topic: impl Arg) -> impl Future<Output = Result<usize>> + Send;
+
+    /// Sends a message to every subscriber in the cluster, at most once and in order per publisher
+    /// and topic. Returns the number of subscriptions to which it was addressed.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] for topic or message, [`Error::Closed`].
+    fn publish(
+        &self,
+        topic: impl Arg,
+        message: impl Arg,
+    ) -> impl Future<Output = Result<usize>> + Send;
+
+    /// Topics with at least one subscriber anywhere in the cluster, in byte order; with a pattern,
+    /// those that match it. As in Redis's `PUBSUB CHANNELS`, subscriptions by pattern do not count.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] for the pattern, [`Error::Closed`].
+    fn channels(&self, pattern: Option<&str>) -> impl Future<Output = Result<Vec<Bytes>>> + Send;
+
+    /// How many of the keys exist. A key that is named twice counts twice.
+    ///
+    /// # Errors
+    /// [`Error::TooMany`] keys, [`Error::Closed`].
+    fn exists(&self, keys: impl Args) -> impl Future<Output = Result<usize>> + Send;
+
+    /// Sets a string. It replaces an earlier value of any type, and its expiry.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] for key or value, [`Error::Closed`].
+    fn set(&self, key: impl Arg, value: impl Arg) -> impl Future<Output = Result<()>> + Send;
+
+    /// Sets a string that expires after `seconds`.
+    ///
+    /// # Errors
+    /// [`Error::InvalidExpiry`] unless `seconds` is positive; [`Error::TooLarge`],
+    /// [`Error::Closed`].
+    fn setex(
+        &self,
+        key: impl Arg,
+        value: impl Arg,
+        seconds: i64,
+    ) -> impl Future<Output = Result<()>> + Send;
+
+    /// Sets a key to expire after `seconds`; zero or a negative number deletes it. Returns whether
+    /// the key existed.
+    ///
+    /// # Errors
+    /// [`Error::InvalidExpiry`] if the deadline overflows the clock's range in either direction;
+    /// [`Error::Closed`].
+    fn expire(&self, key: impl Arg, seconds: i64) -> impl Future<Output = Result<bool>> + Send;
+
+    /// Removes the expiry of a key. Returns whether it had one.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    fn persist(&self, key: impl Arg) -> impl Future<Output = Result<bool>> + Send;
+
+    /// Returns the remaining time to live of a key.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    fn ttl(&self, key: impl Arg) -> impl Future<Output = Result<Ttl>> + Send;
+
+    /// Returns the value of a string, or `None` if the key does not exist.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::Closed`].
+    fn get(&self, key: impl Arg) -> impl Future<Output = Result<Option<Bytes>>> + Send;
+
+    /// Deletes keys; returns how many existed.
+    ///
+    /// # Errors
+    /// [`Error::TooMany`] keys, [`Error::Closed`].
+    fn del(&self, keys: impl Args) -> impl Future<Output = Result<usize>> + Send;
+
+    /// Adds members to a set; returns how many were new.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::TooLarge`], [`Error::TooMany`], [`Error::WrongArity`] without
+    /// members, [`Error::Closed`].
+    fn sadd(&self, key: impl Arg, members: impl Args)
+    -> impl Future<Output = Result<usize>> + Send;
+
+    /// Returns all members of a set, in no particular order. Until the set changes, all reads share
+    /// one cached list, unless the set has more than
+    /// [`MAX_CACHED_MEMBERS`](crate::types::limits::MAX_CACHED_MEMBERS) members.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::Closed`].
+    fn smembers(&self, key: impl Arg) -> impl Future<Output = Result<Values>> + Send;
+
+    /// Whether a set has a member; false when there is no such key.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::Closed`].
+    fn sismember(
+        &self,
+        key: impl Arg,
+        member: impl Arg,
+    ) -> impl Future<Output = Result<bool>> + Send;
+
+    /// Removes members from a set; returns how many were in it.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::TooMany`], [`Error::WrongArity`] without members,
+    /// [`Error::Closed`].
+    fn srem(&self, key: impl Arg, members: impl Args)
+    -> impl Future<Output = Result<usize>> + Send;
+
+    /// The number of members of a set.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::Closed`].
+    fn scard(&self, key: impl Arg) -> impl Future<Output = Result<usize>> + Send;
+
+    /// The members that are in all of the sets.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::TooMany`], [`Error::WrongArity`] without keys,
+    /// [`Error::Closed`].
+    fn sinter(&self, keys: impl Args) -> impl Future<Output = Result<Vec<Bytes>>> + Send;
+
+    /// Sets a field of a hash. Returns whether the field is new.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::TooLarge`], [`Error::Closed`].
+    fn hset(
+        &self,
+        key: impl Arg,
+        field: impl Arg,
+        value: impl Arg,
+    ) -> impl Future<Output = Result<bool>> + Send;
+
+    /// Sets several fields of a hash, given as pairs; returns how many are new.
+    ///
+    /// # Errors
+    /// As [`hset`](Self::hset), and [`Error::TooMany`], [`Error::WrongArity`] without pairs.
+    fn hset_multiple(
+        &self,
+        key: impl Arg,
+        pairs: &[(impl Arg + Sync, impl Arg + Sync)],
+    ) -> impl Future<Output = Result<usize>> + Send;
+
+    /// Increments a field of a hash, and returns the new value as seen by this node. A missing
+    /// field counts as zero.
+    ///
+    /// # Errors
+    /// [`Error::HashValueNotAnInteger`], [`Error::Overflow`], [`Error::WrongType`],
+    /// [`Error::TooLarge`], [`Error::Closed`].
+    fn hincrby(
+        &self,
+        key: impl Arg,
+        field: impl Arg,
+        by: i64,
+    ) -> impl Future<Output = Result<i64>> + Send;
+
+    /// [`hincrby`](Self::hincrby) and [`expire`](Self::expire) of the whole hash in one step, as in
+    /// Colyseus.
+    ///
+    /// # Errors
+    /// The errors of both commands.
+    fn hincrbyex(
+        &self,
+        key: impl Arg,
+        field: impl Arg,
+        by: i64,
+        seconds: i64,
+    ) -> impl Future<Output = Result<i64>> + Send;
+
+    /// Returns the value of a hash field, or `None` if the field or key does not exist.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::Closed`].
+    fn hget(
+        &self,
+        key: impl Arg,
+        field: impl Arg,
+    ) -> impl Future<Output = Result<Option<Bytes>>> + Send;
+
+    /// All fields of a hash with their values, in no particular order.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::Closed`].
+    fn hgetall(&self, key: impl Arg) -> impl Future<Output = Result<Vec<(Bytes, Bytes)>>> + Send;
+
+    /// Whether a hash has a field; false when there is no such key.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::Closed`].
+    fn hexists(&self, key: impl Arg, field: impl Arg) -> impl Future<Output = Result<bool>> + Send;
+
+    /// Removes fields from a hash; returns how many were in it.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::TooMany`], [`Error::WrongArity`] without fields,
+    /// [`Error::Closed`].
+    fn hdel(&self, key: impl Arg, fields: impl Args) -> impl Future<Output = Result<usize>> + Send;
+
+    /// The number of fields of a hash.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::Closed`].
+    fn hlen(&self, key: impl Arg) -> impl Future<Output = Result<usize>> + Send;
+
+    /// Increments a counter by one, and returns the new value as seen by this node.
+    ///
+    /// # Errors
+    /// As [`incrby`](Self::incrby).
+    fn incr(&self, key: impl Arg) -> impl Future<Output = Result<i64>> + Send {
+        self.incrby(key, 1)
+    }
+
+    /// Decrements a counter by one, and returns the new value as seen by this node.
+    ///
+    /// # Errors
+    /// As [`incrby`](Self::incrby).
+    fn decr(&self, key: impl Arg) -> impl Future<Output = Result<i64>> + Send {
+        self.incrby(key, -1)
+    }
+
+    /// Increments a counter, and returns the new value as seen by this node. A missing counter
+    /// counts as zero.
+    ///
+    /// # Errors
+    /// [`Error::NotAnInteger`], [`Error::Overflow`], [`Error::WrongType`], [`Error::TooLarge`],
+    /// [`Error::Closed`].
+    fn incrby(&self, key: impl Arg, by: i64) -> impl Future<Output = Result<i64>> + Send;
+
+    /// Appends elements to a list, and returns its length as seen by this node. Concurrent pushes
+    /// are all kept, in the same order on every node.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::TooLarge`], [`Error::TooMany`], [`Error::WrongArity`] without
+    /// values, [`Error::Closed`].
+    fn rpush(&self, key: impl Arg, values: impl Args)
+    -> impl Future<Output = Result<usize>> + Send;
+
+    /// Adds elements to the head of a list, and returns its length as this node sees it. The last
+    /// element given becomes the first of the list.
+    ///
+    /// # Errors
+    /// As [`rpush`](Self::rpush).
+    fn lpush(&self, key: impl Arg, values: impl Args)
+    -> impl Future<Output = Result<usize>> + Send;
+
+    /// Removes and returns the last element of a list. This is an
+    /// [atomic command](Self#commands-at-a-keys-home).
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::TryAgain`], [`Error::TooMany`] open calls, [`Error::Closed`].
+    fn rpop(&self, key: impl Arg) -> impl Future<Output = Result<Option<Bytes>>> + Send;
+
+    /// Removes and returns the first element of a list. This is an
+    /// [atomic command](Self#commands-at-a-keys-home).
+    ///
+    /// # Errors
+    /// As [`rpop`](Self::rpop).
+    fn lpop(&self, key: impl Arg) -> impl Future<Output = Result<Option<Bytes>>> + Send;
+
+    /// Pops the last element of the first non-empty list, waiting while all are empty. Returns the
+    /// key and the element, or `None` after `timeout`; a timeout of zero waits
+    /// indefinitely. The longest-waiting pop in the cluster is served first.
+    ///
+    /// If a pop is in progress when the timeout expires, the call waits for its result for at most
+    /// [`Limits::home_wait`](crate::Limits::home_wait).
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::TryAgain`] without a required majority, [`Error::WrongArity`]
+    /// without keys, [`Error::TooMany`] blocked pops, [`Error::Closed`].
+    fn brpop(
+        &self,
+        keys: impl Args,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Option<(Bytes, Bytes)>>> + Send;
+
+    /// As [`brpop`](Self::brpop), from the head of the list.
+    ///
+    /// # Errors
+    /// As [`brpop`](Self::brpop).
+    fn blpop(
+        &self,
+        keys: impl Args,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Option<(Bytes, Bytes)>>> + Send;
+
+    /// The number of elements of a list.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::Closed`].
+    fn llen(&self, key: impl Arg) -> impl Future<Output = Result<usize>> + Send;
+
+    /// Elements of a list from `start` to `stop`, both included; negative ones count from the end.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], [`Error::Closed`].
+    fn lrange(
+        &self,
+        key: impl Arg,
+        start: i64,
+        stop: i64,
+    ) -> impl Future<Output = Result<Vec<Bytes>>> + Send;
+
+    /// Sets a string unless the key exists, and returns whether it was set. This is an [atomic
+    /// command](Self#commands-at-a-keys-home).
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`], [`Error::OutOfMemory`], [`Error::TryAgain`], [`Error::OutcomeUnknown`],
+    /// [`Error::NotConfirmed`] where `home_requires` is `majority`, [`Error::AtomicOwned`],
+    /// [`Error::TooMany`] open calls, [`Error::Closed`].
+    fn set_nx(&self, key: impl Arg, value: impl Arg) -> impl Future<Output = Result<bool>> + Send;
+
+    /// [`set_nx`](Self::set_nx) with an expiry of `seconds`, for example for a lock that must
+    /// expire if its holder crashes.
+    ///
+    /// # Errors
+    /// As [`set_nx`](Self::set_nx), and [`Error::InvalidExpiry`] unless `seconds` is positive.
+    fn set_nx_ex(
+        &self,
+        key: impl Arg,
+        value: impl Arg,
+        seconds: i64,
+    ) -> impl Future<Output = Result<bool>> + Send;
+
+    /// Sets a string, clears its expiry and returns the previous value. This is an [atomic
+    /// command](Self#commands-at-a-keys-home).
+    ///
+    /// # Errors
+    /// As [`set_nx`](Self::set_nx), and [`Error::WrongType`].
+    fn getset(
+        &self,
+        key: impl Arg,
+        value: impl Arg,
+    ) -> impl Future<Output = Result<Option<Bytes>>> + Send;
+
+    /// Sets a string if it has the expected value, and returns whether it did. This is an [atomic
+    /// command](Self#commands-at-a-keys-home).
+    ///
+    /// `None` means a missing key, so a `new` of `None` deletes the key:
+    /// `compare_and_set(lock, Some(mine), None)` releases a lock if the caller still holds
+    /// it. As with `SET`, any previous expiry is cleared.
+    ///
+    /// # Errors
+    /// As [`getset`](Self::getset).
+    fn compare_and_set(
+        &self,
+        key: impl Arg,
+        expected: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> impl Future<Output = Result<bool>> + Send;
+
+    /// [`compare_and_set`](Self::compare_and_set) with an expiry of `seconds`:
+    /// `compare_and_set_ex(lock, Some(mine), mine, 30)` renews a lock if the caller still holds it.
+    ///
+    /// # Errors
+    /// As [`getset`](Self::getset), and [`Error::InvalidExpiry`] unless `seconds` is positive.
+    fn compare_and_set_ex(
+        &self,
+        key: impl Arg,
+        expected: Option<&[u8]>,
+        new: impl Arg,
+        seconds: i64,
+    ) -> impl Future<Output = Result<bool>> + Send;
+
+    /// Returns a handle whose `incr`, `incrby`, `decr`, `hincrby` and `hincrbyex` are
+    /// [atomic commands](Self#commands-at-a-keys-home): each call sees the result of the previous
+    /// one. They can fail with the errors of [`set_nx`](Self::set_nx). Other commands are not
+    /// affected.
+    ///
+    /// Results are unique only if every increment of the key uses such a handle. A value may be
+    /// skipped: if a home node becomes unreachable after applying an increment but before
+    /// replicating it, the next home node applies it too, and both increments count once the first
+    /// node is reachable again.
+    ///
+    /// To implement `Presence` for your own type, provide this behaviour in the required method
+    /// `fn homed(&self) -> Self`, which is the former name of this one and is hidden from the
+    /// documentation.
+    #[doc(alias = "homed")]
+    #[must_use]
+    fn atomic(&self) -> Self {
+        self.homed()
+    }
+
+    /// The former name of [`atomic`](Self::atomic). It remains the required method, because
+    /// released implementations of this trait define it.
+    #[doc(hidden)]
+    #[must_use]
+    fn homed(&self) -> Self;
+
+    /// Returns a handle whose writes wait until other nodes have applied them, or fail with
+    /// [`Error::NotConfirmed`] after `timeout`. The write is kept in either case. For a single
+    /// call, use `presence.acknowledged(..).set(..)`.
+    ///
+    /// A pop that is not confirmed in time is put back and fails with [`Error::TryAgain`]. Blocking
+    /// pops do not wait for other nodes; where that is needed, set `home_requires` to `majority`.
+    #[must_use]
+    fn acknowledged(&self, ack: Ack, timeout: Duration) -> Self;
+
+    /// Returns a handle that writes ephemeral entries owned by this node. Other nodes hide them
+    /// while this node is Down, and remove them when it is Gone.
+    ///
+    /// A value is owned by its last writer. When that owner leaves, the previous value is not
+    /// restored. When the owner of the previous value leaves, the new value remains.
+    #[must_use]
+    #[doc(alias = "ephemeral")]
+    fn owned(&self) -> Self;
+
+    /// Returns a handle whose writes and subscriptions are owned by a new session, for example one
+    /// player's connection. They are removed when the last clone of the handle is dropped, or with
+    /// this node. Keep the handle for as long as the connection lasts:
+    /// `presence.session().subscribe(..)` as a single expression ends immediately.
+    #[must_use]
+    fn session(&self) -> Self;
+}

@@ -1,0 +1,136 @@
+//! The sessions of a topic, as its diff streams last read them from the replica.
+//!
+//! This state, the *roster*, has no queue of changes: a refresh compares it with the replica.
+//! Sessions are counted by key, so the cost of a diff depends on the number of changes, not on the
+//! number of sessions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headcount_cluster::WallMs;
+
+use super::changes::{Changes, Outdated};
+use super::feed::View;
+use crate::api::handle::Shared;
+use crate::collections::blob::Blob;
+use crate::protocol::State;
+use crate::replica::presences::{Diff, Presences, Present};
+use crate::replica::store::watching::presence_watches::PresenceSelector;
+
+/// A session, and the key it is tracked under.
+type Session = Arc<(Bytes, Present)>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Roster {
+    /// By field.
+    sessions: BTreeMap<Bytes, Session>,
+    /// How many sessions each key has; at least one.
+    counts: BTreeMap<Bytes, usize>,
+}
+
+impl View for Roster {
+    type Value = Session;
+    type Item = Diff;
+
+    fn selector(hash_key: Blob) -> PresenceSelector {
+        PresenceSelector::Sessions(hash_key)
+    }
+
+    fn refresh(
+        &mut self,
+        shared: &Shared,
+        hash_key: &[u8],
+        outdated: Outdated,
+    ) -> Changes<Session> {
+        let current = shared.read(|state, now| read_sessions(state, hash_key, &outdated, now));
+        current.map_or_else(Changes::default, |current| self.apply(outdated, current))
+    }
+
+    fn item_of(&self, changes: &Changes<Session>) -> Diff {
+        let mut diff = Diff {
+            joins: by_key(changes.0.values().filter_map(|it| it.new.as_ref())),
+            leaves: by_key(changes.0.values().filter_map(|it| it.old.as_ref())),
+            ..Diff::default()
+        };
+        for (key, joined) in &diff.joins {
+            if self.counts.get(key) == Some(&joined.len()) && !diff.leaves.contains_key(key) {
+                diff.arrived.push(key.clone());
+            }
+        }
+        let gone = diff
+            .leaves
+            .keys()
+            .filter(|key| !self.counts.contains_key(*key));
+        diff.gone = gone.cloned().collect();
+        diff
+    }
+
+    fn snapshot_before(&self, latest: &Changes<Session>) -> Diff {
+        let mut joins = by_key(latest.undo(&self.sessions).map(|(_, session)| session));
+        for sessions in joins.values_mut() {
+            sessions.sort_by_key(|it| it.reference);
+        }
+        Diff::from(joins)
+    }
+}
+
+impl Roster {
+    fn apply(
+        &mut self,
+        outdated: Outdated,
+        current: BTreeMap<Bytes, (Bytes, Present)>,
+    ) -> Changes<Session> {
+        let current = current.into_iter().map(|(field, it)| (field, Arc::new(it)));
+        let changes = Changes::apply(&mut self.sessions, outdated, current.collect());
+        for change in changes.0.values() {
+            if let Some(new) = &change.new {
+                *self.counts.entry(new.0.clone()).or_default() += 1;
+            }
+            if let Some(old) = &change.old {
+                match self.counts.get_mut(&old.0) {
+                    Some(count) if *count > 1 => *count -= 1,
+                    Some(_) | None => _ = self.counts.remove(&old.0),
+                }
+            }
+        }
+        changes
+    }
+
+    /// Reads the whole topic, and returns what has changed.
+    #[cfg(test)]
+    pub(crate) fn diff(&mut self, state: &State, hash_key: &[u8], now: WallMs) -> Diff {
+        let current = read_sessions(state, hash_key, &Outdated::All, now).unwrap();
+        let changes = self.apply(Outdated::All, current);
+        self.item_of(&changes)
+    }
+}
+
+/// The changed sessions that are present, by field. `None` if the node has stopped.
+fn read_sessions(
+    state: &State,
+    hash_key: &[u8],
+    outdated: &Outdated,
+    now: WallMs,
+) -> Option<BTreeMap<Bytes, (Bytes, Present)>> {
+    match outdated {
+        Outdated::All => state.presences(hash_key, now).ok(),
+        Outdated::Names(fields) => {
+            let session =
+                |field: &Bytes| Some((field.clone(), state.presence_at(hash_key, field, now)?));
+            Some(fields.iter().filter_map(session).collect())
+        }
+    }
+}
+
+fn by_key<'a>(sessions: impl Iterator<Item = &'a Session>) -> Presences {
+    let mut presences = Presences::new();
+    for (key, present) in sessions.map(Arc::as_ref) {
+        // Most keys have one session.
+        let of_key = presences
+            .entry(key.clone())
+            .or_insert_with(|| Vec::with_capacity(1));
+        of_key.push(present.clone());
+    }
+    presences
+}

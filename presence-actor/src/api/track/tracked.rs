@@ -1,0 +1,154 @@
+//! The guard that keeps a session present.
+
+use std::fmt;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use crate::api::handle::{ClusterPresence, PendingWrite};
+use crate::format::dot::Owner;
+use crate::replica::presences::PresenceRef;
+use crate::types::args::Arg;
+use crate::types::error::Result;
+
+/// A guard that keeps a session present until the guard is dropped or its node stops. Like a clone
+/// of its handle, it keeps the handle's [`session`](crate::Presence::session) open.
+#[must_use = "the session leaves when this guard is dropped: keep it with `let _seat = ..`, as \
+              `let _ = ..` drops it at once"]
+pub struct Tracked {
+    reference: PresenceRef,
+    entry: Entry,
+}
+
+enum Entry {
+    Replica(ReplicaEntry),
+    Backend(Box<dyn TrackedEntry>),
+}
+
+/// The entry of a session in another backend. Dropping it removes the entry.
+#[doc(hidden)]
+pub trait TrackedEntry: Send + Sync {
+    /// Replaces the metadata.
+    fn update(&self, meta: Bytes) -> BoxFuture<'_, Result<()>>;
+
+    /// Replaces the metadata in the background.
+    fn set_meta(&self, meta: Bytes) -> Result<()>;
+}
+
+struct ReplicaEntry {
+    presence: ClusterPresence,
+    hash_key: Bytes,
+    field: Bytes,
+}
+
+impl Tracked {
+    pub(super) async fn start(
+        presence: ClusterPresence,
+        hash_key: Bytes,
+        key: &[u8],
+        meta: &[u8],
+    ) -> Result<Self> {
+        let written = presence.begin_write(|replica, owner, now| {
+            replica.track(ephemeral_owner(owner), &hash_key, key, meta, now)
+        })?;
+        let (reference, field) = written.value.clone();
+        // From here on the guard removes the entry, also when the confirmation fails or the caller
+        // drops this future.
+        let entry = Entry::Replica(ReplicaEntry {
+            presence: presence.clone(),
+            hash_key,
+            field,
+        });
+        let tracked = Self { reference, entry };
+        presence.confirm(Ok(written)).await?;
+        Ok(tracked)
+    }
+
+    #[doc(hidden)] // for the Redis backend
+    pub fn from_entry(reference: PresenceRef, entry: impl TrackedEntry + 'static) -> Self {
+        let entry = Entry::Backend(Box::new(entry));
+        Self { reference, entry }
+    }
+
+    /// The identifier of this session in lists and diffs.
+    pub fn reference(&self) -> PresenceRef {
+        self.reference
+    }
+
+    /// Replaces the session's metadata. Watchers of the topic get one diff with the old metadata in
+    /// `leaves` and the new in `joins`. In a cluster, dropping the future after its first poll does not
+    /// undo the update.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed), and
+    /// with an acknowledging handle [`Error::NotConfirmed`](crate::Error::NotConfirmed), which
+    /// keeps the new meta.
+    pub async fn update(&self, meta: impl Arg) -> Result<()> {
+        match &self.entry {
+            Entry::Replica(entry) => {
+                let written = entry.write_meta(&meta);
+                entry.presence.confirm(written).await.map(drop)
+            }
+            Entry::Backend(entry) => {
+                let meta = Bytes::copy_from_slice(&meta.arg_bytes());
+                entry.update(meta).await
+            }
+        }
+    }
+
+    /// Like [`update`](Self::update), but never waits for acknowledgements. On Redis, it queues the
+    /// write and retries it until it succeeds or is replaced.
+    ///
+    /// # Errors
+    /// As [`update`](Self::update).
+    #[allow(clippy::needless_pass_by_value)] // like every other argument of a command
+    pub fn set_meta(&self, meta: impl Arg) -> Result<()> {
+        match &self.entry {
+            Entry::Replica(entry) => {
+                let priority = &entry.presence.shared().loop_priority;
+                priority.call(|| entry.write_meta(&meta)).map(drop)
+            }
+            Entry::Backend(entry) => entry.set_meta(Bytes::copy_from_slice(&meta.arg_bytes())),
+        }
+    }
+}
+
+impl ReplicaEntry {
+    fn write_meta(&self, meta: &impl Arg) -> Result<PendingWrite<usize>> {
+        self.presence.begin_write(|replica, owner, now| {
+            let pair: [&[u8]; 2] = [&self.field, &meta.arg_bytes()];
+            replica.hset(ephemeral_owner(owner), &self.hash_key, &pair, now)
+        })
+    }
+}
+
+/// The owner of a tracked entry. It is never shared, because presence must not outlive its node.
+fn ephemeral_owner(handle: Owner) -> Owner {
+    if handle.is_shared() {
+        Owner::NODE
+    } else {
+        handle
+    }
+}
+
+impl Drop for Tracked {
+    fn drop(&mut self) {
+        let Entry::Replica(entry) = &self.entry else {
+            return;
+        };
+        // This fails only after the node has left, and its peers then drop its ephemeral entries
+        // anyway.
+        let _ = entry.presence.shared().loop_priority.call(|| {
+            (entry.presence)
+                .write(|state, _, now| state.replica.hdel(&entry.hash_key, &[&entry.field], now))
+        });
+    }
+}
+
+impl fmt::Debug for Tracked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tracked")
+            .field("reference", &self.reference)
+            .finish_non_exhaustive()
+    }
+}

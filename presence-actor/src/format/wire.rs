@@ -1,0 +1,953 @@
+//! Wire protocol of the presence layer.
+//!
+//! A frame is an encoded [`Frame`], followed for bulk variants by raw bytes: operations and
+//! messages are encoded once and copied unchanged to all peers. Variants are numbered in
+//! declaration order: append only, and never reorder or reuse a number. Frames are untrusted input:
+//! counts are iterated over and never used to preallocate.
+
+use std::net::SocketAddr;
+
+use headcount_cluster::primitives::codec::{self, CodecError};
+use headcount_cluster::{GoneReason, Hlc, NodeId, Origin, WallMs};
+use serde::{Deserialize, Serialize};
+
+use crate::collections::blob::Blob;
+use crate::collections::borrowed_bytes::{Raw, RawList};
+use crate::format::atomic::{AtomicCommand, AtomicReply, Dot, Rejection, ReplyRecord};
+use crate::format::consensus::{Generation, RaftMessage, Status, VoterId};
+use crate::format::dot::Owner;
+use crate::format::element::ElementKey;
+use crate::format::op::{Action, Op};
+use crate::format::subscription_kind::SubscriptionKind;
+use crate::telemetry::health::SlowCause;
+use crate::types::limits::{MAX_POSITION, MAX_SEQUENCE};
+
+/// The first link protocol version with voter and dropped-message frames.
+pub(crate) const LINK_PROTOCOL_WITH_VOTES: u16 = 2;
+
+/// The first link protocol version that sends large messages in parts.
+pub(crate) const LINK_PROTOCOL_WITH_PARTS: u16 = 3;
+
+/// The first link protocol version that delays acknowledgements unless the writer is waiting for
+/// them.
+pub(crate) const LINK_PROTOCOL_WITH_AWAITS: u16 = 4;
+
+/// The first link protocol version in which atomic commands and their replies list their causal
+/// dependencies.
+pub(crate) const LINK_PROTOCOL_WITH_CAUSALITY: u16 = 6;
+
+/// How many operations of other homes a call may name. A caller that depends on more writes a fence
+/// instead.
+pub(crate) const MAX_DEPENDENCIES: usize = 4;
+
+/// The first link protocol version in which nodes compare their replicas.
+pub(crate) const LINK_PROTOCOL_WITH_DIGESTS: u16 = 6;
+
+/// The first link protocol version in which a primary can be the home node of every key.
+pub(crate) const LINK_PROTOCOL_WITH_PRIMARY: u16 = 6;
+
+/// The first link protocol version in which nodes check deadlines before they remove expired keys.
+pub(crate) const LINK_PROTOCOL_WITH_EXPIRY_CHECKS: u16 = 7;
+
+/// The first link protocol version that sends large frames in fragments.
+pub(crate) const LINK_PROTOCOL_WITH_FRAGMENTS: u16 = 7;
+
+/// The first link protocol version with `Restored` and `RedisHost`.
+pub(crate) const LINK_PROTOCOL_WITH_RESTORES: u16 = 7;
+
+/// The first link protocol version in which `majority` uses Raft.
+pub(crate) const LINK_PROTOCOL_WITH_RAFT: u16 = 7;
+
+/// The first link protocol version with `LeaveAck`.
+pub(crate) const LINK_PROTOCOL_WITH_LEAVE_ACKS: u16 = 8;
+
+/// The first link protocol version with `DiskFull`, as a frame and as a rejection.
+pub(crate) const LINK_PROTOCOL_WITH_FULL_DISKS: u16 = 8;
+
+/// The first link protocol version whose nodes vote on conflicting claims of an actor.
+pub(crate) const LINK_PROTOCOL_WITH_CLAIM_VOTES: u16 = 8;
+
+/// The first link protocol version in which messages are acknowledged, and resume on the next link.
+pub(crate) const LINK_PROTOCOL_WITH_RESUMPTION: u16 = 9;
+
+/// The first link protocol version whose nodes request every acknowledgement that they wait for.
+pub(crate) const LINK_PROTOCOL_WITH_REQUESTED_ACKS: u16 = 9;
+
+/// The first link protocol version with `LeaseRenewal`.
+pub(crate) const LINK_PROTOCOL_WITH_RENEWALS: u16 = 9;
+
+/// The first link protocol version that detects slow nodes.
+pub(crate) const LINK_PROTOCOL_WITH_PROBES: u16 = 9;
+
+/// What has delayed the reply to a probe.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ProbeReply {
+    /// How long it has waited for a write of the Raft log.
+    pub(crate) disk_ms: u64,
+    /// For how long the sender's thread has not run when it was due, since its start.
+    pub(crate) stalled_ms: u64,
+}
+
+/// What a home node asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LeaseTerms {
+    pub(crate) number: u64,
+    pub(crate) view: u64,
+    /// The latest timestamp that it uses in that view.
+    pub(crate) until: Hlc,
+}
+
+/// A version vector on the wire.
+pub(crate) type WireVector = Vec<(Origin, u64)>;
+
+/// What a node knows of all origins' streams.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownVersions {
+    pub(crate) vector: WireVector,
+    /// Origins that are Gone and of which the sender stores no entries. They still count as known.
+    pub(crate) retired: WireVector,
+    /// Origins that the sender has forgotten: in a snapshot, all that it has a record of;
+    /// otherwise, those that the receiver still mentions.
+    pub(crate) forgotten: WireVector,
+}
+
+impl KnownVersions {
+    /// All entries.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Origin, u64)> {
+        self.vector
+            .iter()
+            .chain(&self.retired)
+            .chain(&self.forgotten)
+            .copied()
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Frame {
+    /// The first frame on a link, from both sides.
+    Hello {
+        known: KnownVersions,
+        ready: bool,
+        /// Origins that are permanently Gone, whose ephemeral entries must not reappear. For a node
+        /// that timed out, the number is the milliseconds during which it may still return under a
+        /// new origin.
+        gone: Vec<(Origin, u64)>,
+        /// Peers that are Up. A joining node should connect to them before it becomes ready.
+        up: Vec<(Origin, NodeId)>,
+        /// Nodes that are Down or timed out recently. A joining node counts them too.
+        absent: Vec<NodeId>,
+    },
+    /// What the sender knows. `resync` asks the peer to push its own stream from there.
+    Vector {
+        known: KnownVersions,
+        ready: bool,
+        resync: bool,
+    },
+    /// Asks for what the peer knows beyond this vector.
+    Pull {
+        number: u64,
+        vector: WireVector,
+    },
+    /// The pull with this number asked for operations that are not kept any more; a snapshot has
+    /// them.
+    LogTruncated {
+        number: u64,
+    },
+    /// Operations of an origin, numbered from `first`; their encodings follow.
+    Ops {
+        origin: Origin,
+        first: u64,
+        count: u64,
+    },
+    /// The sender has applied the peer's own operations up to this one.
+    Applied {
+        seq: u64,
+    },
+    /// Subscriber counts; [`SubscriberCount`] follow. `reset` discards all earlier counts.
+    Interest {
+        version: u64,
+        reset: bool,
+        count: u64,
+    },
+    /// The sender has applied the peer's interest up to this version.
+    InterestApplied {
+        version: u64,
+    },
+    /// Messages; [`Message`](crate::pubsub::message::Message)s follow. `after` is the last of the
+    /// sender's own operations before any of them.
+    Messages {
+        after: u64,
+        count: u64,
+    },
+    /// Origins that are permanently Gone. For a node that timed out, the number is the milliseconds
+    /// during which it may still return under a new origin.
+    Gone {
+        gone: Vec<(Origin, u64)>,
+        reason: GoneReason,
+    },
+    /// Asks for a snapshot under a number of the sender's choice.
+    SnapshotRequest {
+        id: u64,
+    },
+    /// The snapshot cannot be served or finished now.
+    SnapshotRefused {
+        id: u64,
+    },
+    /// A snapshot chunk; [`SnapshotPart`]s follow. The last chunk carries the version vector, which
+    /// was captured before the first.
+    Snapshot {
+        id: u64,
+        parts: u64,
+        last: Option<KnownVersions>,
+    },
+    /// Asks a home node to execute a command once it has applied the caller's operations up to
+    /// `after`. Only releases before 0.1.4 set `confirm`.
+    AtomicRequest {
+        number: u64,
+        command: AtomicCommand,
+        after: u64,
+        confirm: bool,
+    },
+    /// The result of a command that wrote nothing. Other results are carried by the operation that
+    /// the command wrote.
+    AtomicReply {
+        number: u64,
+        outcome: Result<AtomicReply, Rejection>,
+    },
+    /// Sent only before 0.1.4, with `majority`. Its fields are ignored.
+    Confirmed,
+    /// The caller has cancelled the call.
+    Cancel {
+        number: u64,
+    },
+    /// The sender waits for an element of one of these lists, since this moment.
+    Wait {
+        number: u64,
+        keys: Vec<Blob>,
+        since: WallMs,
+    },
+    /// The list that has an element for the blocked pop with this number, or `None` if there is
+    /// none yet.
+    Offer {
+        number: u64,
+        key: Option<Blob>,
+    },
+    /// The sender has cancelled its blocked pop.
+    CancelWait {
+        number: u64,
+    },
+    /// Requests a lease: the receiver is to hold this view, and no other, for the lease period.
+    LeaseRequest(LeaseTerms),
+    /// Grants the lease with the sender's version vector, or refuses it with `None`. Home nodes of
+    /// other views may have used timestamps up to `used`.
+    LeaseReply {
+        number: u64,
+        vector: Option<WireVector>,
+        used: Hlc,
+    },
+    /// This and the next two are sent only before 0.1.4, with `majority`. Their fields are ignored.
+    LeaseExpired,
+    PopsRequest,
+    PopsReply,
+    /// For releases before 0.1.4: a hash of the sender's `voters`, and whether it counts towards
+    /// their majority. This and later variants are only sent to nodes that support
+    /// [`LINK_PROTOCOL_WITH_VOTES`].
+    Vote {
+        voters: u64,
+        votes: bool,
+    },
+    /// An operator has removed this node with `FORGET`.
+    Forget {
+        node: NodeId,
+    },
+    /// `count` messages were dropped at this point because the sender's queue was full. `None`
+    /// means any topic.
+    Missed {
+        topic: Option<Blob>,
+        count: u64,
+    },
+    /// A part of a large message, the next of the sender's; bytes of a
+    /// [`Message`](crate::pubsub::message::Message) follow. `after` is the last of the sender's own
+    /// operations before it. It goes only to nodes that speak [`LINK_PROTOCOL_WITH_PARTS`].
+    MessagePart {
+        after: u64,
+        is_last: bool,
+    },
+    /// The sender waits for `Applied` up to this operation. It goes only to nodes that speak
+    /// [`LINK_PROTOCOL_WITH_AWAITS`].
+    AckRequest {
+        seq: u64,
+    },
+    /// An `AtomicRequest` that also waits for `dependencies`, the writes that other home nodes made
+    /// for the caller. This and the next two variants are only sent to nodes that support
+    /// [`LINK_PROTOCOL_WITH_CAUSALITY`].
+    AtomicRequestAfter {
+        number: u64,
+        command: AtomicCommand,
+        after: u64,
+        confirm: bool,
+        dependencies: WireVector,
+    },
+    /// An `AtomicReply` that takes effect once the sender's operations up to `after` are applied.
+    AtomicReplyAfter {
+        number: u64,
+        outcome: Result<AtomicReply, Rejection>,
+        after: u64,
+    },
+    /// Asks for a third node's operations from `first` to `last`, which the receiver has named as a
+    /// dependency.
+    Fetch {
+        first: u64,
+        last: Dot,
+    },
+    /// Asks which of these entries the receiver lacks once it has applied `vector`. It goes only to
+    /// nodes that speak [`LINK_PROTOCOL_WITH_DIGESTS`].
+    CompareRequest {
+        id: u64,
+        vector: WireVector,
+        keys: Vec<KeyDigests>,
+    },
+    /// The entries that the sender lacked at `vector`, by their ascending indices in the request.
+    CompareReply {
+        id: u64,
+        vector: WireVector,
+        missing: Vec<u32>,
+    },
+    /// What the sender offers to Redis clients, unless that is nothing. It goes only to nodes that
+    /// speak [`LINK_PROTOCOL_WITH_PRIMARY`].
+    RedisRole(RedisRole),
+    /// Asks for an `ExpiryReport`. It goes only to nodes that speak
+    /// [`LINK_PROTOCOL_WITH_EXPIRY_CHECKS`].
+    ExpiryCheck {
+        number: u64,
+    },
+    /// The reply to the `ExpiryCheck` with this number.
+    ExpiryReport {
+        number: u64,
+        report: ExpiryReport,
+    },
+    /// The next bytes of a large frame follow. Snapshots use a link's bulk queue, whose frames are
+    /// reassembled separately. It goes only to nodes that speak [`LINK_PROTOCOL_WITH_FRAGMENTS`].
+    Fragment {
+        is_bulk: bool,
+        is_last: bool,
+    },
+    /// When a backup was last restored, if ever. It precedes `Hello`. This and the next go only to
+    /// nodes that speak [`LINK_PROTOCOL_WITH_RESTORES`].
+    Restored {
+        at: WallMs,
+    },
+    /// The host and port at which clients reach the sender's Redis port, if those are configured.
+    RedisHost {
+        host: String,
+        port: u16,
+    },
+    /// This and the next go only to nodes that speak [`LINK_PROTOCOL_WITH_RAFT`].
+    Status(Box<Status>),
+    /// A message from the voter in the sender's last `Status`.
+    Raft {
+        generation: Generation,
+        to: VoterId,
+        message: Box<RaftMessage>,
+    },
+    /// The reply to a `Status` in which a node reports that it is leaving.
+    LeaveAck,
+    /// Whether the sender's volume has room only for deletions and compaction.
+    DiskFull(bool),
+    /// How many messages and `Missed` frames the sender has received from this incarnation of the
+    /// peer. The first on a link follows `Hello`, and the peer resends the rest. This and the next
+    /// go only to nodes that speak [`LINK_PROTOCOL_WITH_RESUMPTION`].
+    Received {
+        count: u64,
+    },
+    /// Asks for `Received`. With `is_last`, the sender is leaving and has sent all its messages.
+    ReceiptRequest {
+        is_last: bool,
+    },
+    /// A `LeaseRequest` from a home node that is serving. Its grant has an empty vector. It goes only
+    /// to nodes that speak [`LINK_PROTOCOL_WITH_RENEWALS`].
+    LeaseRenewal(LeaseTerms),
+    /// Asks for a `ProbeReply`. `verdict` says why the sender finds the receiver slow, if it does.
+    /// This and the next two go only to nodes that speak [`LINK_PROTOCOL_WITH_PROBES`].
+    Probe {
+        verdict: Option<SlowCause>,
+    },
+    ProbeReply(ProbeReply),
+    /// Why the sender serves no atomic commands, or `None` when it has recovered.
+    Slow(Option<SlowCause>),
+}
+
+/// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ExpiryReport {
+    pub(crate) time: WallMs,
+    pub(crate) vector: WireVector,
+    /// Whether the vector has covered the data files of all nodes at some time since the last full
+    /// cluster shutdown.
+    pub(crate) has_merged_all_files: bool,
+}
+
+/// What a node offers to Redis clients.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RedisRole {
+    /// Whether it may become the primary.
+    pub(crate) is_candidate: bool,
+    /// The address of its Redis port.
+    pub(crate) address: Option<SocketAddr>,
+}
+
+/// Digests of some entries of a key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyDigests {
+    pub(crate) key: Blob,
+    pub(crate) entries: Vec<EntryDigest>,
+}
+
+/// Where to find an entry, and a hash of its tag and content.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EntryDigest {
+    pub(crate) slot: EntrySlot,
+    pub(crate) seq: u64,
+    /// The entry's origin, unless the entry is shared.
+    pub(crate) owned_by: Option<Origin>,
+    pub(crate) hash: u32,
+}
+
+/// The location of an entry in its key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum EntrySlot {
+    String,
+    Expiry,
+    Member(Blob),
+    Field(Blob),
+    Element(ElementKey),
+}
+
+/// A number of subscribers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SubscriberCount<'a> {
+    pub(crate) kind: SubscriptionKind,
+    #[serde(borrow)]
+    pub(crate) name: Raw<'a>,
+    pub(crate) count: u32,
+}
+
+/// An entry's write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WireTag {
+    pub(crate) origin: Origin,
+    pub(crate) owner: Owner,
+    pub(crate) seq: u64,
+    pub(crate) stamp: Hlc,
+}
+
+/// An entry of a register.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum WireContent<'a> {
+    Value {
+        #[serde(borrow)]
+        value: Raw<'a>,
+        expiry: WireExpiry,
+    },
+    Count {
+        epoch: u64,
+        total: i64,
+        erased_through: u64,
+        erased: i64,
+    },
+    /// A contribution that was erased whole, and how far.
+    Tombstone { epoch: u64, total: i64 },
+}
+
+/// What a value says about its key's expiry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum WireExpiry {
+    Superseded,
+    Never,
+    At(WallMs),
+}
+
+/// A part of a snapshot: a key, or entries of the key named last.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SnapshotPart<'a> {
+    /// Starts the entries of this key.
+    Key(#[serde(borrow)] Raw<'a>),
+    /// An entry of the string.
+    String(WireTag, #[serde(borrow)] WireContent<'a>),
+    /// An entry of a field.
+    Field(
+        #[serde(borrow)] Raw<'a>,
+        WireTag,
+        #[serde(borrow)] WireContent<'a>,
+    ),
+    /// An entry of a member.
+    Member(#[serde(borrow)] Raw<'a>, WireTag),
+    /// An expiry entry.
+    Expiry(WireTag, Option<WallMs>),
+    /// An element of a list.
+    Element(ElementKey, Owner, #[serde(borrow)] Raw<'a>),
+    /// A caller has received all results up to this call number.
+    ResultsAcked(Origin, u64),
+    /// A call's result, and the operation that carried it.
+    CallResult(Origin, u64, ReplyRecord),
+}
+
+/// Encodes a frame; what follows it is appended to the result.
+pub(crate) fn encode(frame: &Frame) -> Vec<u8> {
+    codec::encode(frame)
+}
+
+/// Takes the frame off the front of a payload.
+pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
+    let frame: Frame = codec::decode_next_versioned(payload)?;
+    let known = match &frame {
+        Frame::Hello { known, .. } | Frame::Vector { known, .. } => Some(known),
+        Frame::Snapshot { last, .. } => last.as_ref(),
+        Frame::Pull { vector, .. }
+        | Frame::CompareRequest { vector, .. }
+        | Frame::CompareReply { vector, .. }
+        | Frame::ExpiryReport {
+            report: ExpiryReport { vector, .. },
+            ..
+        }
+        | Frame::LeaseReply {
+            vector: Some(vector),
+            ..
+        } => {
+            vector
+                .iter()
+                .try_for_each(|(_, seq)| check_sequence(*seq))?;
+            None
+        }
+        Frame::Ops { first: seq, .. }
+        | Frame::Applied { seq }
+        | Frame::AckRequest { seq }
+        | Frame::Messages { after: seq, .. }
+        | Frame::MessagePart { after: seq, .. }
+        | Frame::AtomicRequest { number: seq, .. }
+        | Frame::AtomicReply { number: seq, .. }
+        | Frame::Cancel { number: seq }
+        | Frame::Received { count: seq }
+        | Frame::Wait { number: seq, .. }
+        | Frame::Offer { number: seq, .. }
+        | Frame::CancelWait { number: seq } => return check_sequence(*seq).map(|()| frame),
+        Frame::AtomicRequestAfter {
+            number,
+            dependencies,
+            ..
+        } => {
+            if dependencies.len() > MAX_DEPENDENCIES {
+                return Err(CodecError::malformed(
+                    "a call with more dependencies than MAX_NEEDS",
+                ));
+            }
+            check_sequence(*number)?;
+            dependencies
+                .iter()
+                .try_for_each(|(_, seq)| check_sequence(*seq))?;
+            None
+        }
+        Frame::AtomicReplyAfter {
+            number: one,
+            after: other,
+            ..
+        }
+        | Frame::Fetch {
+            first: one,
+            last: Dot { seq: other, .. },
+        } => {
+            check_sequence(*one.max(other))?;
+            None
+        }
+        Frame::Status(status) if !status.is_valid() => {
+            return Err(CodecError::malformed("a status with a number out of range"));
+        }
+        Frame::Raft { message, .. } if !message.is_valid() => {
+            return Err(CodecError::malformed("an inconsistent Raft message"));
+        }
+        Frame::LogTruncated { .. }
+        | Frame::Interest { .. }
+        | Frame::InterestApplied { .. }
+        | Frame::Gone { .. }
+        | Frame::SnapshotRequest { .. }
+        | Frame::SnapshotRefused { .. }
+        | Frame::LeaseRequest(_)
+        | Frame::LeaseRenewal(_)
+        | Frame::Probe { .. }
+        | Frame::ProbeReply(_)
+        | Frame::Slow(_)
+        | Frame::LeaseReply { vector: None, .. }
+        | Frame::Vote { .. }
+        | Frame::Confirmed
+        | Frame::LeaseExpired
+        | Frame::PopsRequest
+        | Frame::PopsReply
+        | Frame::Status(_)
+        | Frame::Raft { .. }
+        | Frame::LeaveAck
+        | Frame::ReceiptRequest { .. }
+        | Frame::Forget { .. }
+        | Frame::RedisRole(_)
+        | Frame::Restored { .. }
+        | Frame::DiskFull(_)
+        | Frame::RedisHost { .. }
+        | Frame::ExpiryCheck { .. }
+        | Frame::Fragment { .. }
+        | Frame::Missed { .. } => None,
+    };
+    known
+        .into_iter()
+        .flat_map(KnownVersions::iter)
+        .try_for_each(|(_, seq)| check_sequence(seq))?;
+    Ok(frame)
+}
+
+/// Takes an operation off the front of a run.
+pub(crate) fn decode_op<'a>(run: &mut &'a [u8]) -> Result<Op<'a>, CodecError> {
+    let op: Op<'_> = codec::decode_next(run)?;
+    match &op.action {
+        Action::Incr { step, .. } => check_sequence(step.epoch)?,
+        Action::Push {
+            position, values, ..
+        } => {
+            check_position(*position)?;
+            check_not_empty(values)?;
+        }
+        Action::Sadd { members, .. } => check_not_empty(members)?,
+        Action::Pop { element, .. } => check_element_key(element)?,
+        Action::ResultsAcked { through } => check_sequence(*through)?,
+        Action::Set { .. }
+        | Action::Del { .. }
+        | Action::Srem { .. }
+        | Action::Hset { .. }
+        | Action::Hdel { .. }
+        | Action::Expire { .. }
+        | Action::EndSession { .. } => {}
+    }
+    op.result
+        .iter()
+        .try_for_each(|result| check_sequence(result.number))?;
+    if let Some(observed) = op.action.observed() {
+        observed
+            .dots
+            .iter()
+            .try_for_each(|(_, seq)| check_sequence(*seq))?;
+        observed
+            .counts
+            .iter()
+            .try_for_each(|count| check_sequence(count.seq.max(count.epoch)))?;
+    }
+    Ok(op)
+}
+
+/// Takes a part of a snapshot off the front of a chunk.
+pub(crate) fn decode_part<'a>(chunk: &mut &'a [u8]) -> Result<SnapshotPart<'a>, CodecError> {
+    let part: SnapshotPart<'_> = codec::decode_next(chunk)?;
+    match &part {
+        SnapshotPart::Key(_) => {}
+        SnapshotPart::ResultsAcked(_, through) => check_sequence(*through)?,
+        SnapshotPart::Element(name, ..) => check_element_key(name)?,
+        SnapshotPart::CallResult(_, number, record) => {
+            check_sequence(*number)?;
+            check_sequence(record.dot.seq)?;
+            record
+                .popped
+                .iter()
+                .try_for_each(|taken| check_element_key(&taken.element))?;
+        }
+        SnapshotPart::Member(_, tag) | SnapshotPart::Expiry(tag, _) => check_sequence(tag.seq)?,
+        SnapshotPart::String(tag, content) | SnapshotPart::Field(_, tag, content) => {
+            check_sequence(tag.seq)?;
+            match content {
+                WireContent::Value { .. } => {}
+                WireContent::Tombstone { epoch, .. } => check_sequence(*epoch)?,
+                WireContent::Count {
+                    epoch,
+                    erased_through,
+                    ..
+                } => {
+                    check_sequence(*epoch)?;
+                    if *erased_through >= tag.seq {
+                        return Err(CodecError::malformed(
+                            "a counter contribution that is erased beyond its last operation",
+                        ));
+                    }
+                }
+            }
+        }
+    }
+    Ok(part)
+}
+
+/// Rejects an empty addition, which would create a container without entries.
+fn check_not_empty(values: &RawList<'_>) -> Result<(), CodecError> {
+    if values.0.is_empty() {
+        Err(CodecError::malformed("an addition with no values"))
+    } else {
+        Ok(())
+    }
+}
+
+fn check_element_key(name: &ElementKey) -> Result<(), CodecError> {
+    check_sequence(name.seq)?;
+    check_position(name.position)
+}
+
+fn check_position(position: i64) -> Result<(), CodecError> {
+    if !(-MAX_POSITION..=MAX_POSITION).contains(&position) {
+        return Err(CodecError::malformed("a position beyond MAX_POSITION"));
+    }
+    Ok(())
+}
+
+pub(crate) fn check_sequence(seq: u64) -> Result<(), CodecError> {
+    if seq > MAX_SEQUENCE {
+        return Err(CodecError::malformed(
+            "a sequence number beyond MAX_SEQUENCE",
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::element::End;
+
+    fn request_after(dependencies: usize) -> Frame {
+        let command = AtomicCommand::Pop {
+            end: End::Left,
+            key: b"k"[..].into(),
+            wait: None,
+        };
+        Frame::AtomicRequestAfter {
+            number: 1,
+            command,
+            after: 0,
+            confirm: false,
+            dependencies: vec![(Origin(1), 1); dependencies],
+        }
+    }
+
+    #[test]
+    fn a_call_with_too_many_dependencies_is_malformed() {
+        assert!(decode(&mut &encode(&request_after(MAX_DEPENDENCIES + 1))[..]).is_err());
+    }
+
+    #[test]
+    #[allow(clippy::too_many_lines)] // one case for each frame
+    fn the_numbers_on_the_wire_stay() {
+        let by = Dot {
+            origin: Origin(1),
+            seq: 2,
+        };
+        let frames = [
+            (
+                Frame::Hello {
+                    known: KnownVersions::default(),
+                    ready: false,
+                    gone: vec![],
+                    up: vec![],
+                    absent: vec![],
+                },
+                0,
+            ),
+            (
+                Frame::Vector {
+                    known: KnownVersions::default(),
+                    ready: false,
+                    resync: false,
+                },
+                1,
+            ),
+            (
+                Frame::Pull {
+                    number: 1,
+                    vector: vec![],
+                },
+                2,
+            ),
+            (Frame::LogTruncated { number: 1 }, 3),
+            (
+                Frame::Ops {
+                    origin: Origin(1),
+                    first: 1,
+                    count: 1,
+                },
+                4,
+            ),
+            (Frame::Applied { seq: 1 }, 5),
+            (
+                Frame::Interest {
+                    version: 1,
+                    reset: false,
+                    count: 0,
+                },
+                6,
+            ),
+            (Frame::InterestApplied { version: 1 }, 7),
+            (Frame::Messages { after: 0, count: 0 }, 8),
+            (
+                Frame::Gone {
+                    gone: vec![],
+                    reason: GoneReason::Left,
+                },
+                9,
+            ),
+            (Frame::SnapshotRequest { id: 1 }, 10),
+            (Frame::SnapshotRefused { id: 1 }, 11),
+            (
+                Frame::Snapshot {
+                    id: 1,
+                    parts: 0,
+                    last: None,
+                },
+                12,
+            ),
+            (
+                Frame::AtomicRequest {
+                    number: 1,
+                    command: AtomicCommand::Pop {
+                        end: End::Left,
+                        key: b"k"[..].into(),
+                        wait: None,
+                    },
+                    after: 0,
+                    confirm: false,
+                },
+                13,
+            ),
+            (
+                Frame::AtomicReply {
+                    number: 1,
+                    outcome: Ok(AtomicReply::Nil),
+                },
+                14,
+            ),
+            (Frame::Confirmed, 15),
+            (Frame::Cancel { number: 1 }, 16),
+            (
+                Frame::Wait {
+                    number: 1,
+                    keys: vec![],
+                    since: WallMs(1),
+                },
+                17,
+            ),
+            (
+                Frame::Offer {
+                    number: 1,
+                    key: None,
+                },
+                18,
+            ),
+            (Frame::CancelWait { number: 1 }, 19),
+            (
+                Frame::LeaseRequest(LeaseTerms {
+                    number: 1,
+                    view: 1,
+                    until: Hlc(1),
+                }),
+                20,
+            ),
+            (
+                Frame::LeaseReply {
+                    number: 1,
+                    vector: None,
+                    used: Hlc(1),
+                },
+                21,
+            ),
+            (Frame::LeaseExpired, 22),
+            (Frame::PopsRequest, 23),
+            (Frame::PopsReply, 24),
+            (
+                Frame::Vote {
+                    voters: 1,
+                    votes: true,
+                },
+                25,
+            ),
+            (
+                Frame::Forget {
+                    node: NodeId::new("n").unwrap(),
+                },
+                26,
+            ),
+            (
+                Frame::Missed {
+                    topic: None,
+                    count: 1,
+                },
+                27,
+            ),
+            (
+                Frame::MessagePart {
+                    after: 1,
+                    is_last: true,
+                },
+                28,
+            ),
+            (Frame::AckRequest { seq: 1 }, 29),
+            (request_after(MAX_DEPENDENCIES), 30),
+            (
+                Frame::AtomicReplyAfter {
+                    number: 1,
+                    outcome: Ok(AtomicReply::Nil),
+                    after: 1,
+                },
+                31,
+            ),
+            (Frame::Fetch { first: 1, last: by }, 32),
+            (
+                Frame::CompareRequest {
+                    id: 1,
+                    vector: vec![],
+                    keys: vec![],
+                },
+                33,
+            ),
+            (
+                Frame::CompareReply {
+                    id: 1,
+                    vector: vec![],
+                    missing: vec![],
+                },
+                34,
+            ),
+            (Frame::RedisRole(RedisRole::default()), 35),
+            (Frame::ExpiryCheck { number: 1 }, 36),
+            (Frame::Restored { at: WallMs(1) }, 39),
+            (
+                Frame::RedisHost {
+                    host: "a".into(),
+                    port: 1,
+                },
+                40,
+            ),
+            (
+                Frame::ExpiryReport {
+                    number: 1,
+                    report: ExpiryReport {
+                        time: WallMs(1),
+                        vector: vec![],
+                        has_merged_all_files: true,
+                    },
+                },
+                37,
+            ),
+            (
+                Frame::Fragment {
+                    is_bulk: true,
+                    is_last: true,
+                },
+                38,
+            ),
+        ];
+        for (frame, number) in frames {
+            let bytes = encode(&frame);
+            assert_eq!(bytes[1], number, "{frame:?}");
+            assert_eq!(decode(&mut &bytes[..]), Ok(frame));
+        }
+    }
+}

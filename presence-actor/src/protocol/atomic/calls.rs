@@ -1,0 +1,866 @@
+//! The caller's side of atomic commands: routing calls to home nodes and tracking their outcomes.
+//!
+//! A call keeps its number when it is resent, so a home node that already has its reply does not
+//! execute it again. If an element is popped for a call whose caller is no longer waiting, the
+//! element is returned to its list. So no element is lost when a caller cancels, or when a home
+//! node that was presumed dead replies after another one has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::channel::oneshot;
+use headcount_cluster::primitives::knobs::Knob;
+use headcount_cluster::{Origin, WallMs};
+
+use super::requeue::RequeueAt;
+use crate::format::atomic::{AtomicCommand, AtomicReply, CallReply, Dot, Rejection, ReplyRecord};
+use crate::format::op::Action;
+use crate::format::wire::{Frame, MAX_DEPENDENCIES, WireVector};
+use crate::protocol::State;
+use crate::protocol::peers::Peer;
+use crate::replica::AtomicWrite;
+use crate::types::error::{Error, Result, TryAgain};
+
+/// The result of an executed command: its reply, and the operation that it wrote, if any.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Executed {
+    pub(crate) reply: AtomicReply,
+    pub(crate) dot: Option<Dot>,
+}
+
+/// How a call begins.
+#[derive(Debug)]
+pub(crate) enum CallStart {
+    /// This node is the home node and executed the command immediately.
+    Executed(Executed),
+    /// The reply will arrive later.
+    Pending {
+        number: u64,
+        outcome: oneshot::Receiver<Result<Executed>>,
+    },
+}
+
+/// The receiver of a call's outcome.
+#[derive(Debug)]
+pub(super) enum ReplyTo {
+    Caller(oneshot::Sender<Result<Executed>>),
+    /// The blocking pop with this number.
+    BlockingPop(u64),
+    /// No receiver: the caller has already been told that the call has failed.
+    Nobody,
+}
+
+#[derive(Debug)]
+struct PendingCall {
+    command: AtomicCommand,
+    /// The home node to which the call was last sent, unless that request may be lost.
+    sent_to: Option<Origin>,
+    /// All home nodes to which the call was ever sent.
+    tried_homes: BTreeSet<Origin>,
+    /// Whether it was sent more than once, to the same home node or to several.
+    is_resent: bool,
+    /// This node's last operation before the call.
+    after: u64,
+    /// What home nodes had written for this node before the call, if `after` does not cover it.
+    needs: WireVector,
+    /// The latest home node's reply, and the operation of that node for which the reply is waiting.
+    held_reply: Option<(u64, Result<AtomicReply, Rejection>)>,
+    /// Whether the caller has stopped waiting.
+    is_cancelled: bool,
+    reply_to: ReplyTo,
+}
+
+impl PendingCall {
+    /// Whether a home node may have executed the call irreversibly. `certain` is one of which this
+    /// node would know that. A pop can be undone.
+    fn may_have_executed(&self, certain: Option<Origin>) -> bool {
+        self.tried_homes.iter().any(|tried| Some(*tried) != certain) && !self.is_pop()
+    }
+
+    fn is_pop(&self) -> bool {
+        matches!(self.command, AtomicCommand::Pop { .. })
+    }
+}
+
+/// This node's calls.
+#[derive(Debug, Default)]
+pub(crate) struct PendingCalls {
+    /// Boxed, because calls mostly end in order, which shifts the rest of a tree node.
+    open: BTreeMap<u64, Box<PendingCall>>,
+    last_number: u64,
+    /// This node's previous origins, one for each time it timed out and returned. Elements popped
+    /// for them belong to this node.
+    previous_origins: BTreeSet<Origin>,
+    /// The calls and home nodes for which a pop may have happened but has not been reported yet.
+    unreported_pops: BTreeSet<(u64, Origin)>,
+    /// Home nodes that have rejected a call since their last lease request.
+    rejected_by: BTreeSet<Origin>,
+    /// Numbers of calls that ended before an earlier call did.
+    ended: BTreeSet<u64>,
+    /// All calls up to this number have ended.
+    ended_through: u64,
+    /// The number up to which calls were last announced to peers as ended.
+    pub(crate) announced_through: u64,
+    /// Whether a peer's operation has carried a reply since that announcement.
+    has_remote_reply: bool,
+}
+
+impl PendingCalls {
+    /// The number of pending calls, plus the outstanding pop reports for calls that have ended.
+    pub(crate) fn len(&self) -> usize {
+        self.open.len()
+            + self
+                .unreported_pops
+                .iter()
+                .filter(|(number, _)| !self.open.contains_key(number))
+                .count()
+    }
+
+    /// Whether any call has a waiting caller.
+    pub(super) fn has_waiting_caller(&self) -> bool {
+        self.open.values().any(|call| !call.is_cancelled)
+    }
+
+    /// Whether the outcomes of all calls are known.
+    pub(super) fn is_idle(&self) -> bool {
+        self.open.is_empty() && self.unreported_pops.is_empty()
+    }
+
+    /// Whether a home node may have popped an element of which this node does not know yet.
+    pub(super) fn has_unreported_pops(&self) -> bool {
+        !self.unreported_pops.is_empty()
+    }
+
+    /// Whether a caller waits for this home's reply to a call, and has none yet.
+    pub(super) fn can_hold_reply(&self, number: u64, home: Origin) -> bool {
+        self.open.get(&number).is_some_and(|call| {
+            call.sent_to == Some(home) && !call.is_cancelled && call.held_reply.is_none()
+        })
+    }
+
+    pub(super) fn hold_reply(
+        &mut self,
+        number: u64,
+        after: u64,
+        outcome: Result<AtomicReply, Rejection>,
+    ) {
+        if let Some(call) = self.open.get_mut(&number) {
+            call.held_reply = Some((after, outcome));
+        }
+    }
+
+    /// The reply of a home whose stream is applied up to `applied`, unless the call was sent again
+    /// since.
+    pub(super) fn take_held_reply(
+        &mut self,
+        number: u64,
+        home: Origin,
+        applied: u64,
+    ) -> Option<Result<AtomicReply, Rejection>> {
+        let call = self
+            .open
+            .get_mut(&number)
+            .filter(|call| call.sent_to == Some(home))?;
+        call.held_reply
+            .take_if(|(after, _)| *after <= applied)
+            .map(|(_, outcome)| outcome)
+    }
+
+    fn end(&mut self, number: u64) -> Option<Box<PendingCall>> {
+        let call = self.open.remove(&number)?;
+        self.ended.insert(number);
+        while self.ended.remove(&(self.ended_through + 1)) {
+            self.ended_through += 1;
+        }
+        Some(call)
+    }
+}
+
+impl State {
+    /// Begins a call.
+    pub(crate) fn call(&mut self, command: AtomicCommand, now: WallMs) -> Result<CallStart> {
+        if let Some(executed) = self.try_execute_locally(&command, now)? {
+            return Ok(CallStart::Executed(executed));
+        }
+        let (sender, outcome) = oneshot::channel();
+        let number = self.begin_call(command, ReplyTo::Caller(sender));
+        Ok(CallStart::Pending { number, outcome })
+    }
+
+    /// Whether a caller that could wait for one call to end may begin the next instead. Such calls
+    /// take only a small share of `max_atomic_calls`, so that they make no other call fail.
+    pub fn may_overlap_calls(&self) -> bool {
+        !self.peers.is_empty() && self.atomic.calls.open.len() < self.limits.max_atomic_calls() / 10
+    }
+
+    /// Executes a command if this node is its home node and can serve immediately. `None` means
+    /// that nothing was executed.
+    pub fn try_reply_locally(
+        &mut self,
+        command: &AtomicCommand,
+        now: WallMs,
+    ) -> Result<Option<AtomicReply>> {
+        Ok(self
+            .try_execute_locally(command, now)?
+            .map(|executed| executed.reply))
+    }
+
+    fn try_execute_locally(
+        &mut self,
+        command: &AtomicCommand,
+        now: WallMs,
+    ) -> Result<Option<Executed>> {
+        self.check_not_leaving()?;
+        self.check_atomic(command, now)?;
+        self.check_majority()
+            .inspect_err(|error| self.count_failure(error))?;
+        let (open, limit) = (self.atomic.calls.open.len(), self.limits.max_atomic_calls());
+        if open >= limit {
+            return Err(Error::TooMany {
+                what: "pending atomic commands",
+                count: open + 1,
+                limit,
+                name: "max_homed_calls",
+            });
+        }
+        let home = self.home_of(command.key());
+        if self.peers.is_excluded(self.origin())
+            && !self.is_leader()
+            && !(home.and_then(|home| self.peers.get(&home))).is_some_and(Peer::is_established)
+        {
+            // A node that some others cannot reach does not form its own side of a partition, so
+            // waiting would not help.
+            self.stats.calls_to_try_again += 1;
+            return Err(Error::TryAgain(TryAgain::NoAnswer));
+        }
+        let is_immediate = self.atomic.queue.is_empty() && !self.snapshot_loader.is_merging();
+        if is_immediate && home == Some(self.origin()) && self.check_lease(now) {
+            return self.execute_own(command, now).map(Some);
+        }
+        Ok(None)
+    }
+
+    /// Whether a call of this node has not ended.
+    pub(super) fn is_call_pending(&self, number: u64) -> bool {
+        self.atomic.calls.open.contains_key(&number)
+    }
+
+    /// What a call that begins now must follow: see the fields `after` and `needs` of a call.
+    fn call_dependencies(&mut self) -> (u64, WireVector) {
+        if self.unfenced.len() > Knob::CallDependencies.cap(MAX_DEPENDENCIES) {
+            self.replica.fence();
+        }
+        (self.last_seq(), self.unfenced.clone())
+    }
+
+    pub(super) fn begin_call(&mut self, command: AtomicCommand, reply_to: ReplyTo) -> u64 {
+        let (after, needs) = self.call_dependencies();
+        let calls = &mut self.atomic.calls;
+        calls.last_number += 1;
+        let number = calls.last_number;
+        let call = PendingCall {
+            command,
+            sent_to: None,
+            tried_homes: BTreeSet::new(),
+            is_resent: false,
+            after,
+            needs,
+            held_reply: None,
+            is_cancelled: false,
+            reply_to,
+        };
+        calls.open.insert(number, Box::new(call));
+        self.route(number);
+        number
+    }
+
+    /// Sends a call to its home node, unless it was already sent there.
+    fn route(&mut self, number: u64) {
+        let Some(call) = self.atomic.calls.open.get(&number) else {
+            return;
+        };
+        let (previous, after) = (call.sent_to, call.after);
+        let home = self.home_of(call.command.key());
+        let Some(home) = home.filter(|home| previous != Some(*home) && !call.is_cancelled) else {
+            return;
+        };
+        let command = call.command.clone();
+        let dependencies: WireVector = call
+            .needs
+            .iter()
+            .copied()
+            .filter(|(origin, _)| *origin != home)
+            .collect();
+        if let Some(previous) = previous {
+            self.send_atomic(previous, Frame::Cancel { number });
+        }
+        let is_older = |peer: &Peer| peer.is_established() && !peer.link.supports(&command);
+        if self.peers.get(&home).is_some_and(is_older) {
+            return self.fail_unsupported(number, home);
+        }
+        let request = if dependencies.is_empty()
+            || self
+                .peers
+                .get(&home)
+                .is_some_and(|peer| !peer.link.supports_causality())
+        {
+            Frame::AtomicRequest {
+                number,
+                command,
+                after,
+                confirm: false,
+            }
+        } else {
+            Frame::AtomicRequestAfter {
+                number,
+                command,
+                after,
+                confirm: false,
+                dependencies,
+            }
+        };
+        let sent = self.send_atomic(home, request);
+        // With `majority`, a cancelled pop stays open until a leader has reported on it.
+        let needs_report = home != self.origin() && !self.requires_majority();
+        if let Some(call) = self.atomic.calls.open.get_mut(&number) {
+            call.held_reply = None;
+            call.sent_to = sent.then_some(home);
+            call.is_resent |= sent && !call.tried_homes.is_empty();
+            call.tried_homes.extend(call.sent_to);
+            let may_pop = call.sent_to.filter(|_| call.is_pop() && needs_report);
+            self.atomic
+                .calls
+                .unreported_pops
+                .extend(may_pop.map(|home| (number, home)));
+        }
+    }
+
+    /// Fails a call that its home node's release does not support.
+    fn fail_unsupported(&mut self, number: u64, home: Origin) {
+        if self
+            .atomic
+            .calls
+            .open
+            .get(&number)
+            .is_some_and(|call| !call.tried_homes.is_empty())
+        {
+            return self.fail_call(number);
+        }
+        let reason = "it runs an older release, which lacks this command; upgrade all nodes first"
+            .to_owned();
+        self.end_call(
+            number,
+            Err(Error::RefusedByHome {
+                home: self.name_of(home),
+                reason,
+            }),
+            RequeueAt::Nowhere,
+        );
+    }
+
+    /// Resends the calls that a home node rejected, because its view may have changed.
+    pub(super) fn retry_rejected_by(&mut self, home: Origin) {
+        if self.atomic.calls.rejected_by.remove(&home) {
+            self.route_all();
+        }
+    }
+
+    /// Routes each call to its current home node, and ends cancelled calls that will get no reply.
+    pub(super) fn route_all(&mut self) {
+        let numbers: Vec<u64> = self.atomic.calls.open.keys().copied().collect();
+        for number in numbers {
+            let Some(call) = self.atomic.calls.open.get(&number) else {
+                continue;
+            };
+            let reachable = call
+                .sent_to
+                .filter(|home| *home == self.origin() || self.peers.contains_key(home));
+            match (call.is_cancelled, reachable) {
+                (false, _) => self.route(number),
+                (true, _) if self.awaits_pop_report(call) => self.ask_leader_about(number),
+                (true, Some(home)) => drop(self.send_atomic(home, Frame::Cancel { number })),
+                (true, None) => self.fail_call(number),
+            }
+        }
+        self.query_unreported_pops();
+        self.register_blocking_pops();
+    }
+
+    /// Resends all calls and blocking pops, because a new leader knows none of them.
+    pub(crate) fn resend_to_leader(&mut self) {
+        for call in self.atomic.calls.open.values_mut() {
+            call.sent_to = None;
+        }
+        self.forget_all_registrations();
+        self.route_all();
+    }
+
+    /// Whether some leader may have popped an element for a call. Any later one knows.
+    fn awaits_pop_report(&self, call: &PendingCall) -> bool {
+        self.requires_majority() && call.is_pop() && !call.tried_homes.is_empty()
+    }
+
+    /// Asks the leader to confirm that a cancelled call was not executed.
+    fn ask_leader_about(&mut self, number: u64) {
+        let leader = self.leader();
+        if let Some(leader) = leader {
+            self.send_atomic(leader, Frame::Cancel { number });
+        }
+        if let Some(call) = self.atomic.calls.open.get_mut(&number) {
+            call.sent_to = leader;
+        }
+    }
+
+    /// The home node of whose executions this node knows at once: itself, unless it must commit them.
+    fn certain_home(&self) -> Option<Origin> {
+        (!self.requires_majority()).then(|| self.origin())
+    }
+
+    /// Asks home nodes what they popped for calls that have ended. Gone nodes are skipped, as they
+    /// will not reply.
+    fn query_unreported_pops(&mut self) {
+        let (peers, calls) = (&self.peers, &mut self.atomic.calls);
+        calls
+            .unreported_pops
+            .retain(|(_, home)| peers.contains_key(home));
+        let open = &calls.open;
+        let of_ended: Vec<_> = calls
+            .unreported_pops
+            .iter()
+            .filter(|(number, _)| !open.contains_key(number))
+            .copied()
+            .collect();
+        for (number, home) in of_ended {
+            self.send_atomic(home, Frame::Cancel { number });
+        }
+    }
+
+    /// Resends the calls that were sent to a peer once there is a link, because they may be lost.
+    /// The peer drops calls that it has not executed, so of the cancelled calls only pops still
+    /// matter: their elements may need requeueing.
+    pub(super) fn reroute(&mut self, peer: Origin) {
+        self.atomic.calls.rejected_by.remove(&peer);
+        let mut ended = Vec::new();
+        for (number, call) in self
+            .atomic
+            .calls
+            .open
+            .iter_mut()
+            .filter(|(_, call)| call.sent_to == Some(peer))
+        {
+            if !call.is_cancelled {
+                call.sent_to = None;
+            } else if !call.is_pop() {
+                ended.push(*number);
+            }
+        }
+        for number in ended {
+            self.fail_call(number);
+        }
+        self.forget_registrations_at(peer);
+        self.route_all();
+    }
+
+    /// Handles a home node's reply to a command that it rejected or that wrote nothing.
+    pub(crate) fn handle_reply(
+        &mut self,
+        from: Origin,
+        number: u64,
+        outcome: Result<AtomicReply, Rejection>,
+    ) {
+        let (certain, home) = (self.certain_home(), self.name_of(from));
+        // The response to an earlier withdrawal does not apply to a call that has been resent.
+        if outcome == Err(Rejection::Cancelled)
+            && let Some(call) = self.atomic.calls.open.get(&number)
+            && call.sent_to == Some(from)
+            && !call.is_cancelled
+        {
+            return;
+        }
+        self.atomic.calls.unreported_pops.remove(&(number, from));
+        let Some(call) = self.atomic.calls.open.get_mut(&number) else {
+            return;
+        };
+        // Ignore a reply from a previous home node.
+        if call.sent_to != Some(from) {
+            return;
+        }
+        if outcome == Err(Rejection::NotHome) && (!call.is_cancelled || certain.is_none()) {
+            call.sent_to = None;
+            // Retrying helps only after one of the two nodes has changed its view.
+            self.atomic.calls.rejected_by.insert(from);
+            return;
+        }
+        // A home node that refuses the only request for a call has not executed it.
+        let is_refused_outright =
+            !call.is_resent && outcome == Err(Rejection::TryAgain(TryAgain::Overloaded));
+        let (key, may_have_executed) = (
+            call.command.key().clone(),
+            call.may_have_executed(certain) && !is_refused_outright,
+        );
+        let outcome = outcome.map_err(|rejection| match rejection.into_error(&key, &home) {
+            // A previous home node may have executed it.
+            Error::TryAgain(_) if may_have_executed => Error::OutcomeUnknown,
+            error => self.name_stream_in(error),
+        });
+        self.end_call(
+            number,
+            outcome.map(|reply| Executed { reply, dot: None }),
+            RequeueAt::End,
+        );
+    }
+
+    /// A node's name, for error messages.
+    fn name_of(&self, origin: Origin) -> String {
+        let name = self
+            .peers
+            .get(&origin)
+            .map(|peer| &peer.member.node)
+            .or(self.node.as_ref());
+        name.map_or_else(|| origin.to_string(), ToString::to_string)
+    }
+
+    /// Fails a call that will get no reply. An element that turns out to be popped is requeued.
+    fn fail_call(&mut self, number: u64) {
+        let call = self.atomic.calls.open.get(&number);
+        let error = if call.is_some_and(|call| call.is_pop()) {
+            Error::TryAgain(TryAgain::NoAnswer)
+        } else {
+            Error::OutcomeUnknown
+        };
+        self.end_call(number, Err(error), RequeueAt::Nowhere);
+    }
+
+    /// Processes an applied operation that may carry a reply, either to a local call or to another
+    /// node's call, for which it is stored.
+    pub(crate) fn process_atomic_write(&mut self) {
+        if self.is_staging() {
+            // A round's operations are processed when they are applied.
+            let write = self.replica.atomic_write.take();
+            return self
+                .held_pops
+                .extend(write.filter(|_| !self.replica.is_in_round()));
+        }
+        let Some(AtomicWrite {
+            dot,
+            popped,
+            reply: call_reply,
+            is_absent,
+        }) = self.replica.atomic_write.take()
+        else {
+            return;
+        };
+        let call = call_reply
+            .as_ref()
+            .map(|call_reply| (call_reply.caller, call_reply.number));
+        if let Some(popped) = popped.as_ref().filter(|_| is_absent) {
+            self.check_claimed(popped);
+        }
+        let requeue_at = popped.as_ref().map_or(RequeueAt::Nowhere, |popped| {
+            self.record_pop(popped.element, dot, call)
+        });
+        let Some(CallReply {
+            caller,
+            number,
+            reply,
+        }) = call_reply
+        else {
+            return;
+        };
+        let record = ReplyRecord { dot, reply, popped };
+        if !self.is_own_origin(caller) {
+            return self.store_reply(caller, number, record);
+        }
+        self.wake_atomic();
+        // A snapshot that is being loaded may have included this reply.
+        self.atomic.replies.remove(caller, number, dot);
+        self.handle_own_reply(number, record, requeue_at);
+    }
+
+    /// Handles an operation that carries the reply to a local call.
+    fn handle_own_reply(
+        &mut self,
+        number: u64,
+        ReplyRecord { dot, reply, popped }: ReplyRecord,
+        requeue_at: RequeueAt,
+    ) {
+        self.atomic
+            .calls
+            .unreported_pops
+            .remove(&(number, dot.origin));
+        self.atomic.calls.has_remote_reply = true;
+        self.replica.depend_on(dot);
+        if self.is_call_pending(number) {
+            let dot = Some(dot);
+            self.end_call(number, Ok(Executed { reply, dot }), requeue_at);
+        } else if let (Some(popped), AtomicReply::Value(value)) = (popped, reply) {
+            // A home node that was presumed dead has also executed the call.
+            self.requeue_in_place(popped.key, value, requeue_at);
+        }
+    }
+
+    /// Processes any replies to local calls that a loaded snapshot contained.
+    pub(crate) fn process_snapshot_replies(&mut self) {
+        let own = self.own_origins().into_iter();
+        let records = own.flat_map(|caller| {
+            self.atomic
+                .replies
+                .take_caller(caller)
+                .into_iter()
+                .map(move |it| (caller, it))
+        });
+        for (caller, (number, record)) in records.collect::<Vec<_>>() {
+            let (dot, call) = (record.dot, Some((caller, number)));
+            // Replies beyond the snapshot's vector will arrive as operations.
+            if self.origins.applied(dot.origin) >= dot.seq {
+                let requeue_at = record
+                    .popped
+                    .as_ref()
+                    .map(|popped| self.record_pop(popped.element, dot, call));
+                self.handle_own_reply(number, record, requeue_at.unwrap_or(RequeueAt::Nowhere));
+            }
+        }
+        self.reset_history();
+        self.resume_dependents();
+        self.wake_atomic();
+    }
+
+    /// Stores a reply from a snapshot. A reply to a local call is stored only if its operation has
+    /// not been applied.
+    pub(crate) fn merge_reply_record(&mut self, caller: Origin, number: u64, record: ReplyRecord) {
+        if self.is_own_origin(caller) {
+            if self.origins.applied(record.dot.origin) < record.dot.seq {
+                self.atomic.replies.insert(caller, number, record);
+            }
+            return;
+        }
+        if let Some(popped) = &record.popped {
+            self.record_pop(popped.element, record.dot, Some((caller, number)));
+        }
+        self.store_reply(caller, number, record);
+    }
+
+    /// Stores a reply for another node, which may resend its call.
+    fn store_reply(&mut self, caller: Origin, number: u64, record: ReplyRecord) {
+        if !self.origins.is_gone(caller) || self.is_gc_held() && record.popped.is_some() {
+            self.atomic.replies.insert(caller, number, record);
+        }
+    }
+
+    /// Drops the replies for a Gone caller. Its pops are kept while it may return under another
+    /// origin.
+    pub(crate) fn drop_replies(&mut self, caller: Origin) {
+        if self.is_gc_held() {
+            self.atomic.replies.retain_pops(caller);
+        } else {
+            self.atomic.replies.take_caller(caller);
+        }
+    }
+
+    /// Whether `caller` is this node's current origin or a previous one.
+    pub(super) fn is_own_origin(&self, caller: Origin) -> bool {
+        caller == self.origin() || self.atomic.calls.previous_origins.contains(&caller)
+    }
+
+    /// This node's current and previous origins.
+    pub(super) fn own_origins(&self) -> Vec<Origin> {
+        self.atomic
+            .calls
+            .previous_origins
+            .iter()
+            .copied()
+            .chain([self.origin()])
+            .collect()
+    }
+
+    pub(crate) fn handle_replies_acked(&mut self, caller: Origin, through: u64) {
+        if !self.is_own_origin(caller) && !self.origins.is_gone(caller) {
+            self.atomic.replies.acknowledge(caller, through);
+            self.prune_replies(caller);
+        }
+    }
+
+    /// Drops the acknowledged replies that a caller is now known to have applied.
+    pub(crate) fn prune_replies(&mut self, caller: Origin) {
+        let (origins, peer) = (&self.replica.origins, self.peers.get(&caller));
+        let has_applied = |dot: Dot| {
+            // All nodes have the operations of a forgotten origin.
+            dot.origin == caller
+                || origins.find(dot.origin).is_none()
+                || peer.is_some_and(|peer| peer.has(dot))
+        };
+        self.atomic.replies.prune(caller, has_applied);
+    }
+
+    /// Registers callers that were never contacted, so that they time out if they never appear.
+    /// Drops the replies for callers that a snapshot reported as Gone.
+    pub(super) fn track_unknown_callers(&mut self) {
+        for caller in self.atomic.replies.callers() {
+            if self.is_own_origin(caller) {
+                // This comes from a snapshot that is still being loaded.
+            } else if self.origins.is_gone(caller) {
+                self.drop_replies(caller);
+            } else {
+                self.replica.intern(caller);
+            }
+        }
+    }
+
+    pub(super) fn end_call(
+        &mut self,
+        number: u64,
+        outcome: Result<Executed>,
+        requeue_at: RequeueAt,
+    ) {
+        self.atomic.needs_poll = true;
+        let Some(call) = self.atomic.calls.end(number) else {
+            return;
+        };
+        if let (Err(error), false) = (&outcome, call.is_cancelled) {
+            self.count_failure(error);
+        }
+        let undelivered = match call.reply_to {
+            ReplyTo::Caller(sender) => sender.send(outcome).err(),
+            ReplyTo::BlockingPop(wait) => self.handle_claim_result(wait, outcome),
+            ReplyTo::Nobody => Some(outcome),
+        };
+        if let (
+            Some(Ok(Executed {
+                reply: AtomicReply::Value(value),
+                ..
+            })),
+            AtomicCommand::Pop { end, key, .. },
+        ) = (undelivered, call.command)
+        {
+            match requeue_at {
+                RequeueAt::End => self.requeue_at_end(end, key, value),
+                RequeueAt::Nowhere | RequeueAt::Position(_) => {
+                    self.requeue_in_place(key, value, requeue_at);
+                }
+            }
+        }
+    }
+
+    /// Without a majority, fails the pending calls that have no lasting effect, just as new calls
+    /// fail.
+    pub(crate) fn fail_calls_without_majority(&mut self) {
+        let Err(error) = self.check_majority() else {
+            return;
+        };
+        let open = self.atomic.calls.open.iter();
+        let harmless = open.filter(|(_, call)| {
+            matches!(call.reply_to, ReplyTo::Caller(_))
+                && !call.is_cancelled
+                && !call.may_have_executed(None)
+        });
+        for number in harmless.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.withdraw(number, |_| error.clone());
+        }
+    }
+
+    /// Cancels a call and returns the error that describes what is known of its outcome. Only the
+    /// first result is meaningful: a caller that gets the error and then drops the call cancels it
+    /// a second time.
+    pub(crate) fn cancel_call(&mut self, number: u64) -> Error {
+        let certain = self.certain_home();
+        let open = self.atomic.calls.open.get_mut(&number);
+        let Some(call) = open.filter(|call| !call.is_cancelled) else {
+            return Error::OutcomeUnknown;
+        };
+        call.is_cancelled = true;
+        let (may_have_executed, sent_to) = (call.may_have_executed(certain), call.sent_to);
+        let awaits_report = self.awaits_pop_report(&self.atomic.calls.open[&number]);
+        match sent_to {
+            _ if awaits_report => self.ask_leader_about(number),
+            None if !may_have_executed => self.fail_call(number),
+            Some(home) => drop(self.send_atomic(home, Frame::Cancel { number })),
+            None => {}
+        }
+        self.wake_atomic();
+        let error = if may_have_executed {
+            Error::OutcomeUnknown
+        } else {
+            Error::TryAgain(TryAgain::NoAnswer)
+        };
+        self.count_failure(&error);
+        error
+    }
+
+    /// Cancels a call, and passes a waiting caller the error.
+    fn withdraw(&mut self, number: u64, explain: impl FnOnce(Error) -> Error) {
+        let Some(call) = self.atomic.calls.open.get_mut(&number) else {
+            return;
+        };
+        let reply_to = std::mem::replace(&mut call.reply_to, ReplyTo::Nobody);
+        let error = explain(self.cancel_call(number));
+        if let ReplyTo::Caller(sender) = reply_to {
+            // Sending fails only if the caller has dropped the call.
+            let _ = sender.send(Err(error));
+        }
+    }
+
+    /// Withdraws all calls because this node is leaving, and reports what is known of each to its
+    /// waiting caller.
+    pub(super) fn close_calls(&mut self) {
+        let numbers: Vec<u64> = self.atomic.calls.open.keys().copied().collect();
+        for number in numbers {
+            self.withdraw(number, |error| match error {
+                Error::TryAgain(_) => Error::Closed, // not executed, or the element is requeued
+                error => error,
+            });
+        }
+        self.query_unreported_pops();
+    }
+
+    pub(super) fn count_failure(&mut self, error: &Error) {
+        match error {
+            Error::TryAgain(_) => self.stats.calls_to_try_again += 1,
+            Error::OutcomeUnknown | Error::NotConfirmed { .. } => {
+                self.stats.calls_of_unknown_outcome += 1;
+            }
+            _ => {}
+        }
+    }
+
+    /// Writes an operation that tells peers which stored replies are no longer needed. Runs once
+    /// per gossip round.
+    pub(super) fn announce_ended_calls(&mut self, now: WallMs) {
+        let calls = &mut self.atomic.calls;
+        if calls.has_remote_reply && calls.ended_through > calls.announced_through {
+            calls.announced_through = calls.ended_through;
+            calls.has_remote_reply = !calls.open.is_empty();
+            let through = calls.ended_through;
+            self.replica.commit(now, Action::ResultsAcked { through });
+        }
+    }
+
+    /// Handles a switch to a new origin. Calls sent under the old one fail, and elements popped for
+    /// them are requeued.
+    pub(crate) fn abandon_calls(&mut self, old: Origin, now: WallMs) {
+        let sent = self
+            .atomic
+            .calls
+            .open
+            .iter()
+            .filter(|(_, call)| !call.tried_homes.is_empty());
+        let numbers: Vec<u64> = sent.map(|(number, _)| *number).collect();
+        for number in numbers {
+            self.fail_call(number);
+        }
+        // The other calls are sent under the new origin, whose sequence numbers start again.
+        let seq = self.origins.applied(old);
+        if seq > 0 && !self.atomic.calls.open.is_empty() {
+            self.replica.depend_on(Dot { origin: old, seq });
+            let (after, needs) = self.call_dependencies();
+            for call in self.atomic.calls.open.values_mut() {
+                (call.after, call.needs) = (after, needs.clone());
+            }
+        }
+        self.atomic.calls.previous_origins.insert(old);
+        self.atomic.calls.announced_through = self.atomic.calls.ended_through;
+        self.atomic.queue.drop_caller(old);
+        self.remove_waiters_of(old, now);
+        self.forget_registrations_at(old);
+        self.register_blocking_pops();
+        self.wake_atomic();
+    }
+}

@@ -1,0 +1,120 @@
+//! Graceful handover of a home node's keys, so that no call fails or waits for a timer.
+//!
+//! 1. The node starts no new calls and waits for the replies to its pending ones.
+//! 2. It closes: it stops executing commands, and its peers acknowledge its writes.
+//! 3. It steps down: it reports that it is not ready, which removes it from every view, and
+//!    releases all its leases.
+//!
+//! Step 3 comes last because the next home node does not ask this node for its version vector. Only
+//! the holder of a lease can release it. A third node's report that the holder has left is not
+//! enough, because the report may come from an operator's `FORGET` of a home node that is still
+//! serving.
+
+use headcount_cluster::Hlc;
+
+use super::queue::CallQueue;
+use crate::format::wire::{Frame, LeaseTerms};
+use crate::protocol::State;
+use crate::protocol::peers::Peer;
+use crate::types::error::{Error, Result};
+
+/// A view that no node has. Requesting it releases a lease without acquiring a new one, which would
+/// delay a restarted node.
+const NO_VIEW: u64 = 0;
+
+/// A node's progress through a graceful leave.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum LeaveStage {
+    #[default]
+    Running,
+    Draining,
+    Closed,
+    SteppedDown,
+}
+
+impl State {
+    /// Rejects new atomic commands from now on. Returns whether all earlier ones have their
+    /// replies.
+    pub fn drain_calls(&mut self) -> bool {
+        self.advance_leave(LeaveStage::Draining);
+        !self.atomic.calls.has_waiting_caller()
+    }
+
+    fn advance_leave(&mut self, stage: LeaveStage) {
+        self.atomic.leave_stage = self.atomic.leave_stage.max(stage);
+        self.consensus.request_review();
+        self.wake_atomic();
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.atomic.leave_stage != LeaveStage::Running
+    }
+
+    pub(super) fn check_not_leaving(&self) -> Result<()> {
+        if self.is_leaving() {
+            Err(Error::Closed)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Stops executing commands for other nodes and withdraws local calls, because this node is
+    /// leaving. Grants and stored replies are kept for as long as other nodes may ask for them.
+    pub(crate) fn close_atomic(&mut self) {
+        self.advance_leave(LeaveStage::Closed);
+        self.atomic.queue = CallQueue::default();
+        self.close_blocking_pops();
+        self.close_calls();
+    }
+
+    /// Whether a leaving node may stop: it is no longer a home node, the outcomes of its calls are
+    /// known, and no element is waiting to be requeued.
+    pub(crate) fn is_atomic_drained(&self) -> bool {
+        self.atomic.leave_stage != LeaveStage::Closed
+            && self.atomic.calls.is_idle()
+            && self.atomic.requeue.len() == 0
+    }
+
+    #[inline]
+    pub(super) fn can_step_down(&self) -> bool {
+        self.atomic.leave_stage == LeaveStage::Closed && self.is_handover_replicated()
+    }
+
+    /// Ignores joining nodes, which may take long to load and which catch up with the other home
+    /// nodes before they serve.
+    fn is_handover_replicated(&self) -> bool {
+        let applied = self
+            .peers
+            .reachable(&self.replica)
+            .filter(|peer| peer.ready)
+            .map(|peer| peer.applied)
+            .min();
+        applied.map_or_else(
+            || self.unacked_ops() == 0,
+            |applied| applied >= self.last_seq(),
+        )
+    }
+
+    pub(super) fn step_down(&mut self) {
+        self.atomic.leave_stage = LeaveStage::SteppedDown;
+        self.peers.broadcast(
+            Peer::is_linked,
+            &Frame::LeaseRequest(LeaseTerms {
+                number: 0,
+                view: NO_VIEW,
+                until: Hlc::default(),
+            }),
+        );
+        self.announce_readiness();
+    }
+
+    pub(super) fn has_stepped_down(&self) -> bool {
+        self.atomic.leave_stage == LeaveStage::SteppedDown
+    }
+
+    /// Whether this node reports to its peers that it is ready, which makes it eligible as a home
+    /// node.
+    pub(crate) fn is_advertised_ready(&self) -> bool {
+        self.readiness.is_ready() && !self.has_stepped_down() && !self.is_tool()
+    }
+}

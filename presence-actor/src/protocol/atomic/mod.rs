@@ -1,0 +1,225 @@
+//! Atomic commands: pops, `SET NX`, compare-and-set, and increments where requested.
+//!
+//! Each key has a *home node*, chosen by rendezvous hashing among the nodes that are Up and ready
+//! ([`view`]). The caller sends its command to the home node ([`calls`]), which executes commands
+//! one at a time on its replica ([`home`]). While there is a [`primary`], it is the home node of
+//! every key.
+//!
+//! The home node writes an ordinary operation that also carries the reply. Every node that has
+//! applied the operation therefore has the reply: a caller reads its own write, and a new home node
+//! knows its predecessor's replies. Calls are numbered, and a call that already has a reply is not
+//! executed again. The caller also sees what the key's previous users wrote ([`causality`]).
+//!
+//! A home node serves only while all nodes in its view share that view and have granted it a
+//! one-second lease, during which they support no other view. The resulting guarantees are
+//! documented on [`Presence`](crate::Presence#commands-at-a-keys-home).
+//!
+//! With `majority` there are no leases: the [Raft leader](super::consensus) is the home node of every
+//! key, and executes the calls in its rounds.
+
+mod blocking_pop;
+mod calls;
+mod causality;
+mod fetch_dependencies;
+mod home;
+mod lease;
+mod leave;
+mod list_removal;
+pub(crate) mod primary;
+mod queue;
+mod requeue;
+mod timestamps;
+mod view;
+
+use std::collections::VecDeque;
+use std::sync::OnceLock;
+
+use headcount_cluster::{Origin, WallMs};
+
+pub(crate) use self::blocking_pop::BlockingPopReply;
+use self::blocking_pop::{BlockingPops, Waiters};
+pub(crate) use self::calls::{CallStart, Executed, PendingCalls};
+use self::causality::Causality;
+use self::fetch_dependencies::Fetches;
+pub(crate) use self::home::CallRequest;
+pub(crate) use self::lease::ViewLease;
+use self::leave::LeaveStage;
+use self::list_removal::ClaimedElements;
+use self::primary::PrimaryState;
+pub(crate) use self::queue::CallQueue;
+use self::requeue::Requeue;
+use self::view::View;
+use crate::format::atomic::ReplyCache;
+use crate::format::wire::Frame;
+use crate::protocol::State;
+
+/// A node's state for atomic commands.
+#[derive(Debug, Default)]
+pub(crate) struct AtomicState {
+    pub(crate) lease: ViewLease,
+    pub(crate) replies: ReplyCache,
+    pub(crate) calls: PendingCalls,
+    pub(crate) requeue: Requeue,
+    pub(crate) primary: PrimaryState,
+    causality: Causality,
+    claimed: ClaimedElements,
+    fetches: Fetches,
+    view: OnceLock<View>,
+    view_changes: u64,
+    leave_stage: LeaveStage,
+    blocking_pops: BlockingPops,
+    waiters: Waiters,
+    pub(crate) queue: CallQueue,
+    /// Frames that this node sends to itself when it is the home node.
+    loopback: VecDeque<Frame>,
+    /// Whether anything has happened since pending work was last processed.
+    needs_poll: bool,
+    /// Whether the view may have changed since then.
+    is_view_dirty: bool,
+}
+
+impl State {
+    /// Flags that pending calls or commands may be able to proceed.
+    pub(crate) fn wake_atomic(&mut self) {
+        self.atomic.needs_poll = true;
+    }
+
+    /// Invalidates the view, because the set of nodes that are Up and ready may have changed.
+    pub(crate) fn invalidate_view(&mut self) {
+        self.atomic.view.take();
+        self.atomic.view_changes += 1;
+        self.atomic.is_view_dirty = true;
+        self.consensus.request_review();
+        // The home node removes an expired key if the node that set the deadline is not in the
+        // view, so that task may have passed to this node.
+        self.replica.keyspace.deadlines.recheck_overdue();
+        self.wake_atomic();
+    }
+
+    /// While this number is unchanged, so are the primary and the Redis addresses in the view.
+    pub fn view_changes(&self) -> u64 {
+        self.atomic.view_changes
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_view_current(&self) -> bool {
+        let is_untouched = self.peers.is_empty() && !self.readiness.is_ready();
+        is_untouched
+            || self.requires_majority()
+            || self.atomic.is_view_dirty
+            || self.atomic.lease.is_for_view(self.view_id())
+    }
+
+    /// Advances pending atomic commands. Call it after every input. Queued commands are executed
+    /// one slice at a time.
+    #[inline]
+    pub fn drive_atomic(&mut self, now: WallMs) {
+        if self.atomic.needs_poll || self.has_atomic_work(now) {
+            self.drive_atomic_slice(now);
+        }
+    }
+
+    fn drive_atomic_slice(&mut self, now: WallMs) {
+        let mut budget = self.batch_sizes.slice_entries;
+        while std::mem::take(&mut self.atomic.needs_poll) || self.has_atomic_work(now) && budget > 0
+        {
+            budget = self.drive_atomic_once(budget, now);
+        }
+    }
+
+    #[cold] // beside all the writes after which there is nothing to do
+    fn drive_atomic_once(&mut self, budget: usize, now: WallMs) -> usize {
+        if self.can_step_down() {
+            self.step_down();
+        }
+        if std::mem::take(&mut self.atomic.is_view_dirty) {
+            self.handle_primary_change();
+            self.handle_view_change(now);
+        }
+        self.retry_denied_grants(now);
+        self.offer_changed_lists(now);
+        self.process_requeues(now);
+        while let Some(frame) = self.atomic.loopback.pop_front() {
+            self.dispatch_frame(self.origin(), frame, now);
+        }
+        if self.requires_majority() {
+            self.drive_consensus(budget, now)
+        } else {
+            self.execute_queued(budget, now)
+        }
+    }
+
+    /// Whether there is something to do without a new input.
+    #[inline]
+    pub(crate) fn has_atomic_work(&mut self, now: WallMs) -> bool {
+        !self.keyspace.awaited_changed.is_empty()
+            || self.can_step_down()
+            || if self.requires_majority() {
+                self.has_round_to_start()
+            } else {
+                !self.atomic.queue.is_empty()
+                    && self.next_queued().is_some()
+                    && self.check_lease(now)
+            }
+    }
+
+    /// Sends a frame to a node, which may be this one. Returns whether it was queued.
+    pub(crate) fn send_atomic(&mut self, to: Origin, frame: Frame) -> bool {
+        if to == self.origin() {
+            self.atomic.loopback.push_back(frame);
+            self.atomic.needs_poll = true;
+            return true;
+        }
+        self.peers.send_direct(to, &frame)
+    }
+
+    /// Handles a member going Up or Down. Waiters on nodes that are Up get offers, and the others
+    /// keep their positions.
+    pub(crate) fn atomic_member_changed(&mut self) {
+        self.replica
+            .keyspace
+            .awaited_changed
+            .extend(self.replica.keyspace.awaited.iter().cloned());
+        self.invalidate_view();
+    }
+
+    /// Periodic work of a gossip round: renews leases while they are needed, and retries what could
+    /// not be sent.
+    pub(crate) fn atomic_round(&mut self, now: WallMs) {
+        self.atomic.fetches = Fetches::default();
+        if self.requires_majority() {
+            self.consensus_round();
+        } else {
+            self.renew_lease(now);
+        }
+        self.peers.forget_lost_nodes(self.uptime.uptime());
+        self.route_all();
+        self.announce_ended_calls(now);
+        self.track_unknown_callers();
+        self.wake_atomic();
+    }
+
+    /// Handles a new or closed link. The peer's pending requests are discarded, and it resends
+    /// those it still needs.
+    pub(crate) fn atomic_link_changed(&mut self, peer: Origin, now: WallMs) {
+        self.atomic.lease.forget_request_of(peer);
+        self.atomic.queue.drop_caller(peer);
+        self.remove_waiters_of(peer, now);
+        self.drop_held_replies(peer);
+        self.reroute(peer);
+        self.consensus_link_changed(peer);
+        self.wake_atomic();
+    }
+
+    /// The number of pending calls, blocking pops, waiters and stored replies, which is zero when
+    /// idle. Replies kept for Gone origins are not counted.
+    pub(crate) fn open_calls(&self) -> usize {
+        let atomic = &self.atomic;
+        atomic.calls.len()
+            + atomic.requeue.len()
+            + atomic.blocking_pops.len()
+            + atomic.waiters.len()
+            + atomic.queue.len()
+            + atomic.replies.count(|caller| !self.origins.is_gone(caller))
+    }
+}

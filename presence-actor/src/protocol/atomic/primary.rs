@@ -1,0 +1,265 @@
+//! The primary: one node that is the home node of every key.
+//!
+//! The primary is the oldest candidate in the view, so a joining node never displaces it. There is
+//! none while the view contains a node that is too old to know about it. The primary is part of the
+//! view, so the ordinary [leases](super::lease) ensure that only one primary serves at a time, and
+//! that it has its predecessor's writes.
+//!
+//! The primary can execute any sequence of commands directly on its replica, between
+//! [`State::begin_primary_batch`] and [`State::end_primary_batch`]. Such commands are not
+//! deduplicated, so a caller must not resend one that may have been executed.
+//!
+//! With `majority`, the primary is the [Raft leader](crate::protocol::consensus), and executes its
+//! commands in [`State::run_round`] instead.
+
+use std::net::SocketAddr;
+
+use headcount_cluster::{Incarnation, NodeId, Origin, WallMs};
+
+use crate::format::atomic::{AtomicCommand, AtomicReply, Dot};
+use crate::format::wire::{
+    Frame, LINK_PROTOCOL_WITH_PRIMARY, LINK_PROTOCOL_WITH_RESTORES, RedisRole,
+};
+use crate::protocol::State;
+use crate::protocol::peers::Peer;
+use crate::types::error::{Error, Result};
+
+/// Where the commands that need the primary can be executed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PrimaryStatus {
+    /// This node is the primary and holds its lease.
+    Serving,
+    /// The commands must be sent to this node. With `majority`, it may be the caller's own.
+    Elsewhere(NodeId),
+    /// There is no primary yet, or this node is waiting for its lease.
+    Pending,
+    /// There can be no primary, because this node is older than 0.1.3.
+    PreventedBy(NodeId),
+    /// A required majority is missing.
+    Unavailable(Error),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct PrimaryState {
+    pub(crate) incarnation: Option<Incarnation>,
+    redis_address: Option<SocketAddr>,
+    redis_host: Option<(String, u16)>,
+    /// The latest primary and the one before.
+    recent: [Option<Origin>; 2],
+}
+
+impl State {
+    /// Begins a batch of commands if this node is the primary and may serve. Only then must the
+    /// caller [end](Self::end_primary_batch) it, before it releases the state lock.
+    pub fn begin_primary_batch(&mut self, now: WallMs) -> PrimaryStatus {
+        if let Err(error) = self.check_majority() {
+            return PrimaryStatus::Unavailable(error);
+        }
+        if !self.is_primary() || self.requires_majority() {
+            return self.status_of_other_primary();
+        }
+        if !self.check_lease(now) {
+            self.acquire_lease(now);
+            return PrimaryStatus::Pending;
+        }
+        if self.closed || self.snapshot_loader.is_merging() {
+            return PrimaryStatus::Pending;
+        }
+        self.fence_earlier_homes();
+        self.replica.notify_expired(now);
+        self.replica.earliest_stamp = self.earliest_stamp();
+        self.replica.latest_primary_stamp = Some(self.latest_stamp(now));
+        PrimaryStatus::Serving
+    }
+
+    /// Ends a batch.
+    pub fn end_primary_batch(&mut self) {
+        self.replica.latest_primary_stamp = None;
+    }
+
+    /// Executes an atomic command within a batch or a round.
+    pub fn execute_as_primary(
+        &mut self,
+        command: &AtomicCommand,
+        now: WallMs,
+    ) -> Result<AtomicReply> {
+        self.check_atomic(command, now)?;
+        let reply = self.replica.execute_atomic(command, None, now)?;
+        self.process_atomic_write();
+        Ok(reply)
+    }
+
+    /// Whether commands that only read can be answered now, without a batch.
+    pub fn can_read_as_primary(&self, now: WallMs) -> bool {
+        self.is_primary()
+            && !self.closed
+            && !self.snapshot_loader.is_merging()
+            && self.is_serving(now)
+    }
+
+    /// Orders this node's later writes and messages after the writes that it has applied from the
+    /// last two primaries, either of which may have executed a command for it.
+    pub fn order_after_primary(&mut self) {
+        for origin in self.atomic.primary.recent.into_iter().flatten() {
+            let seq = self.origins.applied(origin);
+            let dot = Dot { origin, seq };
+            if self.origins.find(origin).is_some() && !self.peers.values().all(|peer| peer.has(dot))
+            {
+                self.replica.depend_on(dot);
+            }
+        }
+    }
+
+    /// Notes and logs the primary of a new view.
+    pub(super) fn handle_primary_change(&mut self) {
+        let primary = self.primary_origin();
+        let [latest, _] = self.atomic.primary.recent;
+        if primary.is_some() && primary != latest {
+            self.atomic.primary.recent = [primary, latest];
+            if latest.is_some() && !self.requires_majority() {
+                self.stats.leader_changes += 1;
+            }
+            let name = self.primary().map_or("", NodeId::whole);
+            tracing::info!(node = %self.name(), "the primary is now {name}");
+        }
+    }
+
+    /// Whether this node is the primary, in its own view.
+    pub fn is_primary(&self) -> bool {
+        (self.limits.is_primary_candidate || self.is_leader())
+            && self.primary_origin() == Some(self.origin())
+    }
+
+    /// The name of the primary, in this node's view.
+    pub fn primary(&self) -> Option<&NodeId> {
+        let primary = self.primary_origin()?;
+        let peer = self.peers.get(&primary).map(|peer| &peer.member.node);
+        peer.or(self.node.as_ref())
+    }
+
+    fn primary_origin(&self) -> Option<Origin> {
+        if !self.requires_majority() {
+            return self.view().primary;
+        }
+        let mut peers = self.peers.values();
+        let is_used =
+            self.limits.is_primary_candidate || peers.any(|it| it.redis_role.is_candidate);
+        self.leader().filter(|_| is_used)
+    }
+
+    fn status_of_other_primary(&self) -> PrimaryStatus {
+        match (self.primary(), self.peer_without_primary_mode()) {
+            (Some(node), _) => PrimaryStatus::Elsewhere(node.clone()),
+            (None, Some(peer)) => PrimaryStatus::PreventedBy(peer.member.node.clone()),
+            (None, None) => PrimaryStatus::Pending,
+        }
+    }
+
+    /// Chooses the primary of the current view.
+    pub(super) fn elect_primary(&self) -> Option<Origin> {
+        let me = self
+            .atomic
+            .primary
+            .incarnation
+            .filter(|_| self.limits.is_primary_candidate && self.is_in_view())
+            .map(|incarnation| (incarnation, self.origin()));
+        let (_, oldest) = self
+            .peers_in_view()
+            .filter(|(_, peer)| peer.redis_role.is_candidate)
+            .map(|(origin, peer)| (peer.member.incarnation, origin))
+            .chain(me)
+            .min()?;
+        self.peer_without_primary_mode().is_none().then_some(oldest)
+    }
+
+    fn peer_without_primary_mode(&self) -> Option<&Peer> {
+        let is_older = |version| version < LINK_PROTOCOL_WITH_PRIMARY;
+        self.peers_in_view()
+            .map(|(_, peer)| peer)
+            .find(|peer| peer.known_version.is_some_and(is_older))
+    }
+
+    /// Announces the address of this node's Redis port to its peers, and the host and port that
+    /// clients must use instead.
+    pub fn set_redis_address(&mut self, address: SocketAddr, host: Option<(String, u16)>) {
+        self.atomic.primary.redis_host = host;
+        self.atomic.primary.redis_address = Some(address);
+        for peer in self.linked_peers() {
+            self.send_redis_role(peer);
+        }
+    }
+
+    /// The Redis ports of the peers in this node's view, each with whether the peer is linked.
+    pub fn redis_addresses(&self) -> impl Iterator<Item = (&NodeId, (String, u16), bool)> {
+        self.peers_in_view().filter_map(|(_, peer)| {
+            let address = peer.redis_role.address?;
+            let bound = || (address.ip().to_canonical().to_string(), address.port());
+            Some((
+                &peer.member.node,
+                peer.redis_host.clone().unwrap_or_else(bound),
+                peer.is_linked(),
+            ))
+        })
+    }
+
+    /// The nodes whose Redis port is in local mode, although there is a primary.
+    pub fn nodes_bypassing_primary(&self) -> Vec<&NodeId> {
+        if self.primary().is_none() {
+            return Vec::new();
+        }
+        let me = self.node.iter().map(|me| (me, self.redis_role()));
+        let peers = self
+            .peers_in_view()
+            .map(|(_, it)| (&it.member.node, it.redis_role));
+        me.chain(peers)
+            .filter(|(_, role)| role.address.is_some() && !role.is_candidate)
+            .map(|(node, _)| node)
+            .collect()
+    }
+
+    /// Whether the commands of this node's Redis clients have to wait for a primary.
+    pub(crate) fn lacks_primary(&self, now: WallMs) -> bool {
+        self.limits.is_primary_candidate
+            && match self.primary_origin() {
+                None => self.peer_without_primary_mode().is_none(),
+                Some(_) if self.is_primary() => !self.is_leader() && !self.has_lease(now),
+                Some(primary) => !self.peers.get(&primary).is_some_and(Peer::is_linked),
+            }
+    }
+
+    fn redis_role(&self) -> RedisRole {
+        RedisRole {
+            is_candidate: self.limits.is_primary_candidate,
+            address: self.atomic.primary.redis_address,
+        }
+    }
+
+    pub(crate) fn send_redis_role(&mut self, to: Origin) {
+        let role = self.redis_role();
+        if let Some(peer) = self.peers.get(&to)
+            && peer.link.version >= LINK_PROTOCOL_WITH_PRIMARY
+            && role != RedisRole::default()
+        {
+            if peer.link.version >= LINK_PROTOCOL_WITH_RESTORES
+                && let Some((host, port)) = self.atomic.primary.redis_host.clone()
+            {
+                self.peers.send(to, &Frame::RedisHost { host, port });
+            }
+            self.peers.send(to, &Frame::RedisRole(role));
+        }
+    }
+
+    pub(crate) fn handle_redis_host(&mut self, from: Origin, host: (String, u16)) {
+        if let Some(peer) = self.peers.get_mut(from) {
+            peer.redis_host = Some(host);
+            self.invalidate_view();
+        }
+    }
+
+    pub(crate) fn handle_redis_role(&mut self, from: Origin, role: RedisRole) {
+        if let Some(peer) = self.peers.get_mut(from) {
+            peer.redis_role = role;
+            self.invalidate_view();
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Consensus: with `home_requires = "majority"`, a Raft leader executes all atomic commands.
+//!
+//! Invariant: no replica shows, replicates or saves the writes of such a command before Raft has
+//! committed them. The leader executes commands in [rounds](round), captures their operations and
+//! undoes them. Every node then applies the committed operations like those of a peer.
+//!
+//! Raft has no heartbeats here. The membership layer detects failures: a leader counts as alive
+//! while it is Up and has a link.
+//!
+//! - `raft`: the library; `storage`: the records for the file `consensus`
+//! - `replication`: sending, accepting and applying entries
+//! - `election`: the status that nodes exchange, and which voter leads
+//! - `round`: the execution of commands
+//! - `voters`: changes of the configuration; `generation`: the start of Raft, and its recovery
+//! - `departures`: graceful leaves of voters
+//! - `quorum`: what is missing when there can be no leader
+
+mod departures;
+mod election;
+mod generation;
+mod quorum;
+mod raft;
+mod replication;
+mod round;
+mod storage;
+mod voters;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use headcount_cluster::{NodeId, Origin, WallMs};
+
+use self::departures::Departures;
+use self::election::Election;
+pub use self::quorum::{ForgetError, Remedy, Shortfall, Voters};
+use self::raft::Raft;
+use self::replication::Replication;
+pub(super) use self::round::Chore;
+use self::round::Rounds;
+pub use self::round::{Confirmation, RoundStart};
+use self::storage::LogStorage;
+pub use self::storage::{LogWrite, StoredLog};
+use crate::format::consensus::{Generation, KnownVoters, Status, VoterId};
+use crate::format::wire::WireVector;
+use crate::protocol::State;
+use crate::types::home_requires::HomeRequires;
+
+/// A node's state for Raft. It is unused with `any`.
+#[derive(Debug)]
+pub(crate) struct Consensus {
+    /// The log of the generation in `known`. It is empty unless this node is or was a member.
+    raft: Raft,
+    known: KnownVoters,
+    /// This node votes in no earlier generation than this.
+    promised: Generation,
+    is_proposing: bool,
+    /// How many generations this process has started in place of an earlier one.
+    recoveries: u64,
+    /// See [`Status::handed_over`].
+    handed_over: WireVector,
+    /// Voters that an operator has removed with `FORGET`.
+    forgotten: BTreeSet<NodeId>,
+    departures: Departures,
+    leader: Option<Leader>,
+    pub(super) has_had_leader: bool,
+    /// The status that the peers were last sent.
+    announced: Option<Status>,
+    /// The linked peers, by their ids.
+    routes: BTreeMap<VoterId, Origin>,
+    shortfall: Option<Shortfall>,
+    election: Election,
+    replication: Replication,
+    rounds: Rounds,
+    storage: LogStorage,
+    /// Whether a status, the membership, or this node's role or configuration may have changed.
+    needs_review: bool,
+}
+
+/// A leader that this node can reach, or is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Leader {
+    node: Origin,
+    /// The origin of its term.
+    writes_as: Origin,
+}
+
+impl Consensus {
+    /// The state of a process that has no file, and so takes its id from its first origin.
+    pub(crate) fn new(origin: Origin) -> Self {
+        Self {
+            raft: Raft::new(VoterId(origin.0)),
+            known: KnownVoters::default(),
+            promised: Generation::default(),
+            is_proposing: false,
+            recoveries: 0,
+            handed_over: WireVector::new(),
+            forgotten: BTreeSet::new(),
+            departures: Departures::new(),
+            leader: None,
+            has_had_leader: false,
+            announced: None,
+            routes: BTreeMap::new(),
+            shortfall: None,
+            election: Election::default(),
+            replication: Replication::default(),
+            rounds: Rounds::default(),
+            storage: LogStorage::default(),
+            needs_review: true,
+        }
+    }
+
+    pub(crate) fn request_review(&mut self) {
+        self.needs_review = true;
+    }
+}
+
+impl State {
+    /// Whether a Raft leader executes the atomic commands.
+    #[inline]
+    pub fn requires_majority(&self) -> bool {
+        self.limits.home_requires == HomeRequires::Majority && self.node.is_some()
+    }
+
+    /// Whether this process has started a generation because most voters had lost their state.
+    pub fn has_recovered(&self) -> bool {
+        self.consensus.recoveries > 0
+    }
+
+    /// The node that leads, if this one can reach it.
+    pub(crate) fn leader(&self) -> Option<Origin> {
+        self.consensus.leader.map(|leader| leader.node)
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.leader() == Some(self.origin())
+    }
+
+    /// Whether a peer, or this node, is a voter.
+    pub(crate) fn is_voter(&self, origin: Origin) -> bool {
+        let id = match self.peers.get(&origin) {
+            Some(peer) => peer.status.as_ref().map(|status| status.id),
+            None => Some(self.consensus.raft.id()),
+        };
+        id.is_some_and(|id| self.consensus.known.configuration.is_voter(id))
+    }
+
+    /// The node that writes the operations of an origin: for the current term, its leader.
+    pub(crate) fn node_behind(&self, origin: Origin) -> Origin {
+        let leader = self.consensus.leader.filter(|it| it.writes_as == origin);
+        leader.map_or(origin, |leader| leader.node)
+    }
+
+    /// Does all that the last inputs have made possible. Executes at most `budget` queued commands,
+    /// and returns the remaining budget.
+    pub(crate) fn drive_consensus(&mut self, mut budget: usize, now: WallMs) -> usize {
+        loop {
+            self.accept_held_append();
+            self.collect_raft_outputs();
+            self.apply_committed(now);
+            self.advance_round(now);
+            self.hand_over_leadership();
+            if std::mem::take(&mut self.consensus.needs_review) {
+                self.review_consensus(now);
+            } else if let Some(remaining) = self.start_next_round(budget, now) {
+                budget = remaining;
+            } else {
+                break;
+            }
+        }
+        self.send_raft_messages();
+        self.answer_held_probes(now);
+        budget
+    }
+
+    /// Reconsiders the leader, the generation and the voters. This is linear in the number of peers,
+    /// and never runs for a command.
+    fn review_consensus(&mut self, now: WallMs) {
+        self.update_routes();
+        self.update_departures();
+        self.check_quorum();
+        self.update_leader();
+        if self.consensus.leader.is_none() {
+            self.advance_generation(now);
+            self.campaign_if_due();
+        } else {
+            self.end_generation_change();
+            self.change_voters();
+        }
+        if !self.consensus.needs_review {
+            self.update_shortfall();
+            self.announce_status();
+            self.update_readiness();
+        }
+    }
+
+    /// Does what a leaving leader of release 0.1.4 did.
+    #[cfg(test)]
+    pub(crate) fn propose_own_removal(&mut self) {
+        let raft = &mut self.consensus.raft;
+        let mut next = raft.configuration().clone();
+        next.new_voters.clone_from(&next.voters);
+        next.new_voters.remove(&raft.id());
+        raft.propose_configuration(&next);
+        self.invalidate_view();
+    }
+
+    /// Periodic work of a gossip round.
+    pub(crate) fn consensus_round(&mut self) {
+        self.compact_log();
+        self.resume_stalled_replication();
+        self.time_out_round();
+        self.count_idle_round();
+        self.consensus.needs_review = true;
+    }
+
+    /// Discards what depends on a link that is new or closed.
+    pub(crate) fn consensus_link_changed(&mut self, peer: Origin) {
+        self.consensus.replication.forget_link(peer);
+        self.consensus.needs_review = true;
+    }
+}

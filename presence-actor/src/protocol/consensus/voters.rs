@@ -1,0 +1,220 @@
+//! Membership changes: the leader keeps the configuration in line with the cluster.
+//!
+//! A node becomes a learner first, and a voter by joint consensus once it has the log. A node that
+//! has lost its state has a new id, and replaces its predecessor in this way.
+//!
+//! A leader never removes itself, but hands over first. If it stopped during its own removal, it
+//! could have the longest log and no right to campaign, while the others still needed its vote.
+
+use std::cmp::Reverse;
+
+use headcount_cluster::NodeId;
+
+use super::election::Participant;
+use crate::format::consensus::{Configuration, Members, VoterId};
+use crate::protocol::State;
+
+/// The number of voters without the `voters` setting, if the cluster has so many nodes.
+pub(super) const MAX_AUTOMATIC_VOTERS: usize = 5;
+
+impl State {
+    /// Proposes the next step towards the wanted voters, once the last one is committed.
+    pub(super) fn change_voters(&mut self) {
+        let raft = &self.consensus.raft;
+        let current = raft.configuration();
+        if !raft.is_leader()
+            || current.is_joint()
+            || raft.applied().index < raft.configuration_index()
+            || !raft.has_committed_in_term()
+            || self.is_leaving() && self.has_successor()
+        {
+            return;
+        }
+        let status = self.status();
+        let participants = self.participants(&status);
+        let has_log = |id| raft.matched(id) >= Some(raft.configuration_index());
+        let mut learners = self.wanted_voters(&current.voters, &participants, |_| true);
+        learners.retain(|id, _| !current.voters.contains_key(id));
+        let mut new_voters = self.wanted_voters(&current.voters, &participants, has_log);
+        new_voters.extend(self.node.clone().map(|name| (raft.id(), name)));
+        let awaits_learners =
+            !learners.keys().all(|id| has_log(*id)) && self.may_await_replacements();
+        if new_voters == current.voters || awaits_learners {
+            new_voters.clear();
+        } else {
+            learners.clone_from(&current.learners);
+            learners.retain(|id, _| !new_voters.contains_key(id));
+        }
+        let next = Configuration {
+            voters: current.voters.clone(),
+            new_voters,
+            learners,
+        };
+        if next != *current {
+            self.consensus.raft.propose_configuration(&next);
+            self.consensus.needs_review = true;
+        }
+    }
+
+    /// The voters that should replace the current ones. Only ids that `is_eligible` are added.
+    pub(super) fn wanted_voters(
+        &self,
+        current: &Members,
+        participants: &[Participant<'_>],
+        is_eligible: impl Fn(VoterId) -> bool,
+    ) -> Members {
+        let mut spares: Vec<&Participant<'_>> = participants
+            .iter()
+            .filter(|it| it.suitability.is_available && it.status.can_vote())
+            .filter(|it| !current.contains_key(&it.status.id) && is_eligible(it.status.id))
+            .collect();
+        spares.sort_by_key(|it| Reverse((it.status.has_disk, it.preference())));
+        let mut wanted = current.clone();
+        spares.retain(|spare| {
+            let predecessor = find_member(&wanted, |_, name| name == spare.name);
+            predecessor.is_none_or(|id| !replace(&mut wanted, id, spare))
+        });
+        if self.limits.voters.is_empty() {
+            let departing = wanted
+                .extract_if(.., |id, _| self.is_departing(*id))
+                .collect();
+            self.choose_voters(&mut wanted, participants, &spares);
+            self.keep_electable(&mut wanted, departing, participants);
+        } else if have_same_setting(participants) {
+            self.apply_voters_setting(&mut wanted, &spares);
+        }
+        if has_live_majority(&wanted, participants) {
+            wanted
+        } else {
+            current.clone()
+        }
+    }
+
+    /// Changes the names to those of the setting, once all of them have a node.
+    fn apply_voters_setting(&self, members: &mut Members, spares: &[&Participant<'_>]) {
+        let mut named = members.clone();
+        named.extend(spares.iter().map(|it| (it.status.id, it.name.clone())));
+        named.retain(|_, name| self.limits.voters.contains(name));
+        if named.len() == self.limits.voters.len() {
+            *members = named;
+        }
+    }
+
+    /// Without the setting, a voter that has failed remains one until a spare replaces it. Were it
+    /// merely removed, the cluster would silently come to depend on fewer nodes.
+    fn choose_voters(
+        &self,
+        members: &mut Members,
+        participants: &[Participant<'_>],
+        spares: &[&Participant<'_>],
+    ) {
+        let status_of = |id| {
+            let mut statuses = participants.iter().map(|it| it.status);
+            statuses.find(|status| status.id == id)
+        };
+        members.retain(|_, name| !self.consensus.forgotten.contains(name));
+        let leader = self.leader().and_then(|leader| {
+            let mut all = participants.iter();
+            all.find(|it| it.origin == leader).map(|it| it.status.id)
+        });
+        for spare in spares {
+            let is_in_memory =
+                |id| Some(id) != leader && status_of(id).is_some_and(|it| !it.has_disk);
+            if let Some(id) =
+                find_member(members, |id, name| self.has_failed(participants, id, name))
+            {
+                replace(members, id, spare);
+            } else if members.len() < MAX_AUTOMATIC_VOTERS {
+                members.insert(spare.status.id, spare.name.clone());
+            } else if let Some(id) =
+                find_member(members, |id, _| spare.status.has_disk && is_in_memory(id))
+            {
+                replace(members, id, spare);
+            }
+        }
+    }
+
+    /// Adjusts the voters that remain when others leave gracefully.
+    fn keep_electable(
+        &self,
+        members: &mut Members,
+        departing: Members,
+        participants: &[Participant<'_>],
+    ) {
+        // Failed voters must not turn a graceful leave into an outage.
+        while !departing.is_empty()
+            && !has_live_majority(members, participants)
+            && let Some(id) = find_member(members, |id, _| !is_live(participants, id))
+        {
+            members.remove(&id);
+        }
+        // Two voters need each other anyway. A third that returns can take the place of either.
+        if members.len() == 2 {
+            members.extend(departing.into_iter().find(|(id, name)| {
+                self.may_return(*id) && !self.consensus.forgotten.contains(name)
+            }));
+        }
+    }
+
+    /// Whether a voter cannot vote, and is not merely without a link for a moment.
+    fn has_failed(&self, participants: &[Participant<'_>], id: VoterId, name: &NodeId) -> bool {
+        let is_linking = self.peers.values().any(|peer| {
+            peer.member.node == *name
+                && peer.up
+                && !peer.link.has_status
+                && !self.peers.is_excluded(peer.member.origin())
+        });
+        !is_live(participants, id) && !is_linking
+    }
+
+    /// Whether this node should become a voter and is not one yet, or has no leader yet.
+    pub(crate) fn is_pending_voter(&self) -> bool {
+        let Some(me) = self.node.as_ref().filter(|_| self.requires_majority()) else {
+            return false;
+        };
+        let (configuration, id) = (
+            &self.consensus.known.configuration,
+            self.consensus.raft.id(),
+        );
+        let is_wanted = if self.limits.voters.is_empty() {
+            configuration.voters.len() < MAX_AUTOMATIC_VOTERS
+                || configuration.all_voters().any(|(_, name)| name == me)
+        } else {
+            self.limits.voters.contains(me)
+        };
+        let is_voter = configuration.voters.contains_key(&id)
+            && self.consensus.raft.configuration().is_voter(id);
+        is_wanted && !(is_voter && self.consensus.leader.is_some())
+    }
+}
+
+pub(super) fn have_same_setting(participants: &[Participant<'_>]) -> bool {
+    (participants.iter())
+        .all(|it| it.status.voters_setting == participants[0].status.voters_setting)
+}
+
+fn has_live_majority(members: &Members, participants: &[Participant<'_>]) -> bool {
+    2 * members
+        .keys()
+        .filter(|id| is_live(participants, **id))
+        .count()
+        > members.len()
+}
+
+pub(super) fn is_live(participants: &[Participant<'_>], id: VoterId) -> bool {
+    (participants.iter()).any(|it| it.status.id == id && it.status.can_vote())
+}
+
+fn find_member(
+    members: &Members,
+    is_selected: impl Fn(VoterId, &NodeId) -> bool,
+) -> Option<VoterId> {
+    let mut selected = members.iter().filter(|(id, name)| is_selected(**id, name));
+    selected.next().map(|(id, _)| *id)
+}
+
+/// Replaces a voter with a spare. Returns whether it was a voter.
+fn replace(members: &mut Members, id: VoterId, spare: &Participant<'_>) -> bool {
+    members.insert(spare.status.id, spare.name.clone());
+    members.remove(&id).is_some()
+}

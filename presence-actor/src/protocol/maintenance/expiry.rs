@@ -1,0 +1,301 @@
+//! Removal of expired keys.
+//!
+//! Every node hides a key at its deadline, so the removal can wait until it is safe. It is
+//! replicated and cannot be withdrawn, and the deadline that this node knows may be stale: the node
+//! may have been paused, cut off or started from an old file while the key was renewed.
+//!
+//! So a node first runs an *expiry check*. It asks its peers for their time and version vector. A
+//! peer hides a key whose deadline is before that time and can no longer renew it, and the vector
+//! covers all renewals that it has accepted. The check completes when this node has applied the
+//! vectors of all peers that are Up, provided that they and this node are at least half of the
+//! cluster. One check confirms all deadlines up to its time.
+//!
+//! A node that is Down may still accept a renewal. It then restores the key when it receives the
+//! removal (`replica/merging/renewed_keys.rs`).
+
+use std::collections::BTreeMap;
+
+use headcount_cluster::{NodeId, Origin, WallMs};
+
+use super::timers::ClockCheck;
+use crate::collections::blob::Blob;
+use crate::format::wire::{ExpiryReport, Frame, LINK_PROTOCOL_WITH_EXPIRY_CHECKS};
+use crate::protocol::State;
+use crate::protocol::consensus::Chore;
+use crate::protocol::event::StateEvent;
+use crate::protocol::peers::Peer;
+use crate::replica::store::erase::Erasure;
+use crate::replica::store::expiry::Deadline;
+use crate::telemetry::uptime::Uptime;
+
+/// The time between two checks for each peer, so that a node sends at most 100 requests a second.
+const CHECK_INTERVAL_PER_PEER_MS: u64 = 10;
+
+/// Gossip rounds after which a check that lacks half of the cluster is reported. Five seconds at
+/// the default interval.
+const SUSPENSION_WARNING_ROUNDS: u64 = 25;
+
+#[derive(Debug, Default)]
+pub(crate) struct ExpiryChecks {
+    /// Deadlines up to this time are known not to be stale.
+    confirmed_until: WallMs,
+    pending: Option<PendingCheck>,
+    last_number: u64,
+    last_started_at: WallMs,
+    /// Since when fewer than half of the nodes are Up.
+    minority_since: Option<Uptime>,
+    is_suspension_reported: bool,
+}
+
+#[derive(Debug)]
+struct PendingCheck {
+    started_in: u64,
+    reports: BTreeMap<Origin, ExpiryReport>,
+}
+
+impl State {
+    /// Removes one slice of the expired keys that this node is responsible for.
+    pub fn handle_time(&mut self, now: WallMs) {
+        self.replica.notify_expired(now);
+        // The clock may have been set back.
+        self.expiry.confirmed_until = self.expiry.confirmed_until.min(now);
+        self.finish_expiry_check(now);
+        for _ in 0..self.batch_sizes.slice_entries {
+            let Some(key) = self.replica.keyspace.deadlines.pop_due(now) else {
+                break;
+            };
+            self.remove_or_wait(key, now);
+        }
+        if self.keyspace.deadlines.has_unconfirmed() {
+            self.start_expiry_check(now);
+        }
+    }
+
+    /// Removes an expired key, or leaves it to a check or to the responsible node.
+    fn remove_or_wait(&mut self, key: Blob, now: WallMs) {
+        let key_state = self.keyspace.keys.get(&key);
+        let Some(deadline) = key_state.and_then(|state| state.deadline(&self.origins)) else {
+            return;
+        };
+        if deadline.at > now {
+            self.replica.keyspace.deadlines.set(&key, Some(deadline.at));
+        } else if !self.is_responsible_for(&key, self.origins.name(deadline.set_by)) {
+            self.replica.keyspace.deadlines.mark_overdue(key);
+        } else if deadline.at > self.expiry.confirmed_until && !self.is_only_node() {
+            self.replica.keyspace.deadlines.mark_unconfirmed(key);
+        } else if self.may_lack_renewal(deadline) {
+            self.replica.keyspace.deadlines.mark_overdue(key);
+        } else {
+            if self.requires_majority() {
+                // It stays hidden until a round removes it, which may be another leader's.
+                self.replica.keyspace.deadlines.mark_overdue(key.clone());
+            }
+            self.add_chore(Chore::RemoveExpired(key), now);
+        }
+    }
+
+    /// Removes a key whose deadline was confirmed, unless it has been replaced since.
+    pub(in crate::protocol) fn remove_if_expired(&mut self, key: &[u8], now: WallMs) {
+        let key_state = self.keyspace.keys.get(key);
+        let Some(deadline) = key_state.and_then(|state| state.deadline(&self.origins)) else {
+            return;
+        };
+        if deadline.at <= now && (deadline.at <= self.expiry.confirmed_until || self.is_only_node())
+        {
+            self.replica.remove_expired(key, now);
+        } else {
+            self.replica.keyspace.deadlines.set(key, Some(deadline.at));
+        }
+    }
+
+    /// Prepares for another node's removal of a key that has expired there.
+    pub(in crate::protocol) fn restore_if_renewed(
+        &mut self,
+        key: &[u8],
+        removal: &Erasure<'_>,
+        now: WallMs,
+    ) {
+        // The home node acts only for an author that cannot, so that a list is not restored twice.
+        let is_task_of_this_node = |author| {
+            author == self.origin()
+                || self.peers.get(&author).is_none_or(|peer| !peer.up) && self.is_home(key)
+        };
+        let author = self.unobserved_renewal(key, removal, now);
+        if author.is_some_and(is_task_of_this_node) {
+            self.replica.restore_key(key, removal, now);
+        }
+    }
+
+    /// Whether this node acts on a key's deadline. That is the task of the node that set it, or of
+    /// the key's home node while that one is not in the view. With `majority` it is the leader's,
+    /// because no other node knows of a renewal that is about to be committed.
+    fn is_responsible_for(&self, key: &[u8], set_by: Origin) -> bool {
+        if self.requires_majority() {
+            self.is_leader()
+        } else if self.peers.is_empty() {
+            true
+        } else if self.is_origin_in_view(set_by) {
+            set_by == self.origin()
+        } else {
+            self.is_origin_in_view(self.origin()) && self.is_home(key)
+        }
+    }
+
+    /// Whether no other node has to be asked.
+    fn is_only_node(&self) -> bool {
+        self.node.is_none() || self.peers.is_empty() && self.is_half_of_cluster(|_| false)
+    }
+
+    /// Whether another origin's deadline cannot be trusted yet, because this node's clock is
+    /// unchecked or because an absent node's file may have a later one.
+    fn may_lack_renewal(&self, deadline: Deadline) -> bool {
+        deadline.set_by != self.me
+            && (self.clock_check != ClockCheck::Done
+                || self.disk.awaits_files && !self.disk.has_merged_all_files)
+    }
+
+    fn start_expiry_check(&mut self, now: WallMs) {
+        let checks = &mut self.expiry;
+        let interval_ms = CHECK_INTERVAL_PER_PEER_MS * self.peers.len() as u64;
+        let is_too_soon =
+            now >= checks.last_started_at && now.since_ms(checks.last_started_at) < interval_ms;
+        if checks.pending.is_some() || is_too_soon {
+            return;
+        }
+        checks.last_number += 1;
+        checks.last_started_at = now;
+        checks.pending = Some(PendingCheck {
+            started_in: self.replica.uptime.round(),
+            reports: BTreeMap::new(),
+        });
+        self.request_expiry_reports();
+    }
+
+    /// Asks the peers that have not answered the pending check.
+    fn request_expiry_reports(&mut self) {
+        let Some(check) = &self.expiry.pending else {
+            return;
+        };
+        let number = self.expiry.last_number;
+        let is_awaited = |peer: &Peer| {
+            peer.is_established()
+                && peer.link.version >= LINK_PROTOCOL_WITH_EXPIRY_CHECKS
+                && !check.reports.contains_key(&peer.member.origin())
+        };
+        self.peers
+            .broadcast(is_awaited, &Frame::ExpiryCheck { number });
+    }
+
+    pub(in crate::protocol) fn handle_expiry_check(
+        &mut self,
+        from: Origin,
+        number: u64,
+        now: WallMs,
+    ) {
+        let report = ExpiryReport {
+            time: now,
+            vector: self.wire_vector(),
+            has_merged_all_files: self.disk.has_merged_all_files,
+        };
+        self.peers
+            .send(from, &Frame::ExpiryReport { number, report });
+    }
+
+    pub(in crate::protocol) fn handle_expiry_report(
+        &mut self,
+        from: Origin,
+        number: u64,
+        report: ExpiryReport,
+    ) {
+        if let Some(check) = &mut self.expiry.pending
+            && number == self.expiry.last_number
+        {
+            check.reports.entry(from).or_insert(report);
+        }
+    }
+
+    fn finish_expiry_check(&mut self, now: WallMs) {
+        let Some(check) = &self.expiry.pending else {
+            return;
+        };
+        // A node before 0.1.4 cannot be asked.
+        let has_answered = |origin: Origin, peer: &Peer| {
+            peer.is_established() && peer.link.version < LINK_PROTOCOL_WITH_EXPIRY_CHECKS
+                || check.reports.contains_key(&origin)
+        };
+        // After a pause, the peers are still in the view although their links have ended.
+        let is_awaited = |origin: Origin, peer: &Peer| {
+            self.is_origin_in_view(origin) || peer.up && peer.is_established()
+        };
+        let mut peers = self.peers.iter();
+        if peers.any(|(origin, peer)| is_awaited(*origin, peer) && !has_answered(*origin, peer)) {
+            return;
+        }
+        let reports = || {
+            let is_up = |origin| self.peers.get(origin).is_some_and(|peer| peer.up);
+            let reports = check.reports.iter();
+            reports.filter_map(move |(origin, report)| is_up(origin).then_some(report))
+        };
+        if !self.is_half_of_cluster(|peer| peer.up && has_answered(peer.member.origin(), peer))
+            || !reports().all(|report| self.has_applied(&report.vector))
+        {
+            return;
+        }
+        let started_at = self.expiry.last_started_at.min(now);
+        let until = reports()
+            .map(|report| report.time)
+            .fold(started_at, WallMs::min);
+        if reports().any(|report| report.has_merged_all_files) {
+            self.record_all_files_merged();
+        }
+        self.expiry.confirmed_until = self.expiry.confirmed_until.max(until);
+        self.expiry.pending = None;
+        self.replica.keyspace.deadlines.recheck_unconfirmed();
+    }
+
+    /// Whether this node and the selected peers are at least half of the cluster, so that they
+    /// overlap with every majority.
+    fn is_half_of_cluster(&self, is_selected: impl Fn(&Peer) -> bool) -> bool {
+        if self.requires_majority() {
+            return !self.lacks_majority();
+        }
+        let is_persistent = |node: &NodeId| self.is_registered_as_persistent(node);
+        self.peers
+            .overlaps_every_majority(is_selected, is_persistent, self.expiry.minority_since)
+    }
+
+    /// Periodic work of a gossip round.
+    pub(super) fn expiry_round(&mut self, now: WallMs) {
+        let is_minority = !self.is_half_of_cluster(|peer| peer.up);
+        let uptime = self.uptime.uptime();
+        let checks = &mut self.expiry;
+        checks.minority_since = is_minority.then(|| checks.minority_since.unwrap_or(uptime));
+        let round = self.replica.uptime.round();
+        let age = checks.pending.as_ref().map(|it| round - it.started_in);
+        let is_suspended = is_minority && age >= Some(SUSPENSION_WARNING_ROUNDS);
+        if std::mem::replace(&mut checks.is_suspension_reported, is_suspended) != is_suspended {
+            self.events.push_back(if is_suspended {
+                StateEvent::ExpirySuspended(self.peers.absent_nodes())
+            } else {
+                StateEvent::ExpiryResumed
+            });
+        }
+        // A request may have been lost with its link, or a peer may be new.
+        if age > Some(1) {
+            self.request_expiry_reports();
+        }
+        self.remove_orphans(now);
+    }
+
+    /// Removes deadlines whose data is gone, where this node is the key's home.
+    fn remove_orphans(&mut self, now: WallMs) {
+        if self.disk.awaits_files {
+            return;
+        }
+        let orphans = self.keyspace.orphans.iter();
+        let own: Vec<Blob> = orphans.filter(|key| self.is_home(key)).cloned().collect();
+        for key in own {
+            self.add_chore(Chore::RemoveOrphan(key), now);
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! Periodic work: gossip rounds, expiry and garbage collection.
+
+pub(super) mod expiry;
+mod mark_sweep;
+pub(super) mod timers;

@@ -1,0 +1,267 @@
+//! Membership changes and their effect on ephemeral entries, which are hidden while their node is
+//! Down and dropped once it is Gone.
+
+use std::collections::BTreeSet;
+
+use headcount_cluster::{ClusterEvent, GoneReason, Member, NodeId, Origin, WallMs};
+
+use super::State;
+use super::event::StateEvent;
+use super::peers::Peer;
+use crate::format::wire::Frame;
+use crate::replica::store::authors::OriginStatus;
+use crate::types::limits::TOMBSTONE_RETENTION;
+
+impl State {
+    /// Handles a cluster event. Pass frames to [`handle_frame`](Self::handle_frame) instead.
+    pub fn handle_cluster(&mut self, event: &ClusterEvent, now: WallMs) {
+        match event {
+            ClusterEvent::MemberUp(member) => self.handle_member_up(member, now),
+            ClusterEvent::MemberCrashed(origin) => {
+                self.pubsub.handle_member_crashed(
+                    &self.replica,
+                    &mut self.peers,
+                    &mut self.stats,
+                    *origin,
+                    now,
+                );
+                self.handle_member_crashed(*origin);
+            }
+            ClusterEvent::MemberDown(member) => self.handle_member_down(member, now),
+            ClusterEvent::MemberGone(member, reason) => {
+                self.handle_member_gone(member, *reason, now);
+            }
+            ClusterEvent::LinkUp { peer, link } => self.handle_link_up(peer, link.version()),
+            ClusterEvent::LinkDown {
+                peer, is_graceful, ..
+            } => {
+                if !is_graceful {
+                    self.pubsub
+                        .record_broken_link(&self.replica, &mut self.peers, peer.origin());
+                }
+                self.handle_link_down(peer.origin(), now);
+            }
+            ClusterEvent::Excluded(origins) => {
+                self.peers.set_excluded(origins);
+                self.invalidate_view();
+            }
+            ClusterEvent::Reincarnated { new, .. } => self.handle_reincarnated(new, now),
+            ClusterEvent::SeedsTried { accepted } => self.handle_seeds_tried(*accepted),
+            ClusterEvent::ClockCompared => self.handle_clock_compared(now),
+            ClusterEvent::ClockJumped => self.discard_held_leases(now),
+            ClusterEvent::StrangerIgnored => self.handle_stranger_ignored(),
+            ClusterEvent::Refused => self.handle_refused(),
+            ClusterEvent::Alone { tried } => self.handle_alone(tried.clone()),
+            ClusterEvent::Frame { .. }
+            | ClusterEvent::LinkWritable { .. }
+            | ClusterEvent::Superseded { .. } => {}
+        }
+    }
+
+    /// Marks a new or returning member Up.
+    pub fn handle_member_up(&mut self, member: &Member, now: WallMs) {
+        if self.origins.is_gone(member.origin()) {
+            // The membership layer may never have learned that this origin is Gone, or may have
+            // forgotten it.
+            self.events.push_back(StateEvent::DeclareGone(
+                member.origin(),
+                GoneReason::Reported,
+            ));
+            return;
+        }
+        let ix = self.replica.add_peer(member);
+        self.replica.origins.get_mut(ix).is_member = true;
+        self.replica.change_status(ix, OriginStatus::Up, now);
+        self.peers.record_up(member, self.uptime.round());
+        self.atomic_member_changed();
+        self.update_readiness();
+    }
+
+    /// Stops waiting for the leases of a member that has crashed. With `majority` they must expire
+    /// instead, because a partition can look like a crash.
+    pub fn handle_member_crashed(&mut self, origin: Origin) {
+        if self.requires_majority() {
+            self.peers
+                .record_seeming_crash(origin, self.uptime.uptime());
+        } else {
+            self.peers.record_crash(origin, self.uptime.uptime());
+            self.atomic.lease.release_grant(origin);
+            self.wake_atomic();
+        }
+    }
+
+    /// Whether an origin has crashed, so that its leases may be revoked before they
+    /// expire. Always `false` with `majority`.
+    pub fn has_crashed(&self, origin: Origin) -> bool {
+        self.peers.has_crashed(origin)
+    }
+
+    /// With `majority`, whether an origin has crashed or is behind a firewall that rejects. Only what
+    /// the log fences may act on this.
+    pub fn seems_crashed(&self, origin: Origin) -> bool {
+        self.peers.seems_crashed(origin)
+    }
+
+    /// Marks a member Down and hides its ephemeral entries.
+    pub fn handle_member_down(&mut self, member: &Member, now: WallMs) {
+        let uptime = self.uptime.uptime();
+        if let Some(peer) = self.peers.get_mut(member.origin()) {
+            // Keep its subscriptions: they are resent only on a new link, and the current link may
+            // survive.
+            if std::mem::take(&mut peer.up) {
+                peer.down_since = uptime;
+            }
+        }
+        self.pubsub.handle_member_down(member.origin());
+        if let Some(ix) = self.origins.find(member.origin())
+            && self.origins.status(ix) == OriginStatus::Up
+        {
+            self.peers.record_suspicion();
+            self.replica.change_status(
+                ix,
+                OriginStatus::Hidden {
+                    since: self.uptime.uptime(),
+                },
+                now,
+            );
+        }
+        self.atomic_member_changed();
+        self.update_readiness();
+    }
+
+    /// Marks a member Gone, drops its ephemeral entries and notifies peers.
+    pub fn handle_member_gone(&mut self, member: &Member, reason: GoneReason, now: WallMs) {
+        self.declare_gone(member.origin(), reason, now);
+    }
+
+    /// Permanently drops an origin's ephemeral entries and notifies peers.
+    pub(crate) fn declare_gone(&mut self, origin: Origin, reason: GoneReason, now: WallMs) {
+        if self.mark_gone(origin, reason, now) {
+            self.broadcast_gone(&[origin], reason);
+            self.update_readiness();
+        }
+    }
+
+    /// Permanently drops an origin's ephemeral entries. Returns `false` if it is this node or was
+    /// already Gone.
+    pub(crate) fn mark_gone(&mut self, origin: Origin, reason: GoneReason, now: WallMs) -> bool {
+        if origin == self.origin() || self.origins.is_gone(origin) {
+            return false;
+        }
+        let ix = self.replica.intern(origin);
+        if reason == GoneReason::GraceOver {
+            self.peers.record_timeout(origin, self.uptime.uptime());
+            if !self.is_gc_held_for(origin) {
+                self.hold_gc(origin, TOMBSTONE_RETENTION);
+            }
+        }
+        if reason == GoneReason::Left {
+            self.take_over_persistence(origin, now);
+        } else if self.peers.contains_key(&origin) {
+            self.peers.record_removal(origin, self.uptime.uptime());
+        }
+        self.replica.schedule_purge(ix, now);
+        let was_peer = self.peers.contains_key(&origin);
+        self.forget_peer(origin, now);
+        if was_peer {
+            self.update_persistent_nodes(now);
+        }
+        self.drop_replies(origin);
+        self.invalidate_view();
+        self.atomic_link_changed(origin, now);
+        self.notices.forget(origin);
+        true
+    }
+
+    /// Switches this node to a new origin, because peers have declared the old one Gone.
+    pub fn handle_reincarnated(&mut self, member: &Member, now: WallMs) {
+        let old = self.origin();
+        self.replica.reincarnate(member.origin(), now);
+        self.atomic.primary.incarnation = Some(member.incarnation);
+        self.invalidate_view();
+        self.abandon_calls(old, now);
+        for peer in self.peers.values_mut() {
+            // Acknowledgements and cursors refer to the old origin's stream.
+            peer.applied = 0;
+            peer.link.cursor = None;
+        }
+        self.max_acked = 0;
+        self.pubsub
+            .handle_reincarnated(&self.replica, &mut self.peers, &mut self.stats);
+    }
+
+    /// Makes a joining node count absent nodes that it has never contacted, as its peers do.
+    pub(crate) fn add_absent_nodes(&mut self, mut absent: Vec<NodeId>) {
+        if !self.readiness.is_ready() && !absent.is_empty() {
+            absent.retain(|node| Some(node) != self.node.as_ref());
+            self.peers.record_absent(absent, self.uptime.uptime());
+        }
+    }
+
+    /// Whether no other side of a partition can be larger than this node's, or as large and running.
+    /// With `majority`, only the voters count.
+    pub fn sees_majority(&self) -> bool {
+        if self.requires_majority() {
+            return !self.lacks_majority();
+        }
+        self.peers.sees_majority()
+    }
+
+    /// Whether at least half of the members that may be running are Down. Always `false` with
+    /// `majority`, where the log decides what is confirmed.
+    pub fn may_be_cut_off(&self) -> bool {
+        !self.requires_majority() && self.peers.may_be_cut_off()
+    }
+
+    /// Whether more than half of them are.
+    pub fn is_outnumbered(&self) -> bool {
+        !self.requires_majority() && self.peers.is_outnumbered()
+    }
+
+    /// The nodes that are Up or are about to be Up again, this one included.
+    pub fn running_nodes(&self) -> BTreeSet<NodeId> {
+        self.peers
+            .running_nodes()
+            .chain(&self.node)
+            .cloned()
+            .collect()
+    }
+
+    /// Whether a node may have kept running through the recent end of its incarnation, because a long
+    /// partition has healed.
+    pub fn may_be_rejoining(&self, node: &NodeId) -> bool {
+        self.peers.is_rejoining(node) && self.is_gc_held()
+    }
+
+    /// The ready peers whose data this node has merged since their links were established.
+    pub fn merged_peers(&self) -> BTreeSet<Origin> {
+        let merged = self
+            .peers
+            .connected_nodes()
+            .filter(|peer| peer.ready && peer.is_merged_into(&self.replica));
+        merged.map(|peer| peer.member.origin()).collect()
+    }
+
+    /// Whether those are all the ready peers that have a link.
+    pub fn has_merged_all_peers(&self) -> bool {
+        self.peers
+            .connected_nodes()
+            .all(|peer| !peer.ready || peer.is_merged_into(&self.replica))
+    }
+
+    /// Notifies peers that these origins are Gone.
+    pub(crate) fn broadcast_gone(&mut self, origins: &[Origin], reason: GoneReason) {
+        let gone = origins
+            .iter()
+            .map(|origin| (*origin, self.gc_hold_ms(*origin)))
+            .collect();
+        // A node of version 0.1.0 would not understand the frame.
+        let reason = if reason == GoneReason::Forgotten {
+            GoneReason::Left
+        } else {
+            reason
+        };
+        self.peers
+            .broadcast(Peer::is_linked, &Frame::Gone { gone, reason });
+    }
+}

@@ -1,0 +1,278 @@
+//! Slow node detection: a node that responds much more slowly than the others stops serving atomic
+//! commands. It gives up the lead with `majority`, and leaves the view of home nodes with `any`.
+//!
+//! There is one rule for all causes. A `Probe` takes the path of a command: the link, the peer's
+//! process and, with `majority`, its disk. Each node compares its peers' response times, and sends
+//! its verdict with the next probe. Only the slow node itself counts the verdicts and announces the
+//! result. All nodes therefore agree on it, and it can hand over without losing a write.
+//!
+//! Invariant: a node remains slow only on the verdict of one that is not, so some node always serves.
+
+use std::collections::BTreeMap;
+
+use headcount_cluster::{NodeId, Origin, WallMs};
+
+use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_PROBES, ProbeReply};
+use crate::protocol::peers::{MAX_WAIT_MS, Peer};
+use crate::protocol::{State, StateEvent};
+use crate::telemetry::health::SlowCause;
+
+/// A link that delivers this much in a gossip round is busy, not slow.
+const BUSY_LINK_BYTES: usize = 256 * 1024;
+
+/// The shell calls [`State::work`] every 50 ms. Any time beyond this is a stall of the process.
+const MAX_WORK_INTERVAL_MS: u64 = 60;
+
+/// Gossip rounds after a primary was found starved in which its successor's load is blamed instead.
+const SUCCESSION_ROUNDS: u64 = 150;
+
+#[derive(Debug, Default)]
+pub(crate) struct SlowNodes {
+    own: OwnState,
+    /// Whether a peer may still take this node for slow.
+    has_been_slow: bool,
+    /// The probes that wait for the disk: when each arrived, and the last saved record then.
+    held: BTreeMap<Origin, (WallMs, u64)>,
+    /// The gossip round in which a peer last announced that it is starved.
+    starved_peer_round: Option<u64>,
+    last_work_at: Option<WallMs>,
+    stalled_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum OwnState {
+    #[default]
+    Prompt,
+    /// It has become as slow as its predecessor as the primary. The commands are the cause, such as
+    /// long scripts, and another handover would not help.
+    Overloaded,
+    /// It no longer serves. The next home nodes will not ask it for its version vector, so it
+    /// announces that only when they have its writes up to `seq`.
+    HandingOver {
+        cause: SlowCause,
+        seq: u64,
+    },
+    Slow(SlowCause),
+}
+
+impl SlowNodes {
+    pub(in crate::protocol) fn record_work(&mut self, now: WallMs) {
+        let interval_ms = (self.last_work_at.replace(now)).map_or(0, |at| now.since_ms(at));
+        let stall_ms = interval_ms.saturating_sub(MAX_WORK_INTERVAL_MS);
+        self.stalled_ms = self.stalled_ms.saturating_add(stall_ms);
+    }
+
+    /// Whether this node is slow.
+    pub(in crate::protocol) fn is_slow(&self) -> bool {
+        matches!(self.own, OwnState::HandingOver { .. } | OwnState::Slow(_))
+    }
+
+    fn announced(&self) -> Option<SlowCause> {
+        match self.own {
+            OwnState::Slow(cause) => Some(cause),
+            OwnState::Prompt | OwnState::Overloaded | OwnState::HandingOver { .. } => None,
+        }
+    }
+}
+
+impl State {
+    /// The nodes that are slow, which may include this one.
+    pub fn slow_nodes(&self) -> BTreeMap<&NodeId, SlowCause> {
+        let peers = self.peers.values();
+        let peers = peers.filter_map(|peer| Some((&peer.member.node, peer.slow_cause?)));
+        let me = self.node.as_ref().zip(self.slow_nodes.announced());
+        peers.chain(me).collect()
+    }
+
+    pub(in crate::protocol) fn slow_nodes_round(&mut self, now: WallMs) {
+        let compared = self.compared_peers();
+        self.measure(&compared, now);
+        self.send_probes(&compared, now);
+        self.update_own_state(&compared, now);
+    }
+
+    /// The peers that could serve atomic commands in place of this node.
+    fn compared_peers(&self) -> Vec<Origin> {
+        let is_eligible = |origin| !self.requires_majority() || self.is_voter(origin);
+        if !self.is_advertised_ready() || !is_eligible(self.origin()) {
+            return Vec::new();
+        }
+        let peers = self.peers.iter().filter(|(origin, peer)| {
+            peer.up
+                && peer.ready
+                && peer.known_version >= Some(LINK_PROTOCOL_WITH_PROBES)
+                && is_eligible(**origin)
+        });
+        peers.map(|(origin, _)| *origin).collect()
+    }
+
+    fn measure(&mut self, compared: &[Origin], now: WallMs) {
+        let mut averages = Vec::new();
+        for peer in self.peers.select_mut(compared) {
+            let is_busy = std::mem::take(&mut peer.link.received_bytes) >= BUSY_LINK_BYTES;
+            if peer.is_established() {
+                let pending_ms = peer.link.probed_at.map_or(0, |at| now.since_ms(at));
+                peer.response_times.record_round(pending_ms, is_busy);
+            }
+            averages.push(peer.response_times.average_ms());
+        }
+        averages.sort_unstable();
+        // For any peer above it, this is the lower median of the others.
+        let typical_ms = (averages.len().checked_sub(2)).map(|others| averages[others / 2]);
+        for peer in self.peers.select_mut(compared) {
+            peer.response_times.compare(typical_ms);
+        }
+    }
+
+    /// Probes the peers in turn, and the slowest in each round, so that the cost does not depend on
+    /// the size of the cluster.
+    fn send_probes(&mut self, compared: &[Origin], now: WallMs) {
+        let times = |origin: &Origin| &self.peers[origin].response_times;
+        let turn = (self.uptime.round() as usize).checked_rem(compared.len());
+        let slowest = (compared.iter())
+            .filter(|origin| !times(origin).is_prompt())
+            .max_by_key(|origin| times(origin).average_ms());
+        for to in turn.map(|it| &compared[it]).into_iter().chain(slowest) {
+            if let Some(peer) = self.peers.get_mut(*to)
+                && peer.is_established()
+                && peer.link.probed_at.is_none()
+            {
+                peer.link.probed_at = Some(now);
+                let verdict = peer.response_times.verdict();
+                self.peers.send(*to, &Frame::Probe { verdict });
+            }
+        }
+    }
+
+    fn update_own_state(&mut self, compared: &[Origin], now: WallMs) {
+        let before = self.slow_nodes.own;
+        let is_primary = self.is_leader() || self.is_primary();
+        let is_successor = (self.slow_nodes.starved_peer_round)
+            .is_some_and(|round| self.uptime.round() < round + SUCCESSION_ROUNDS);
+        let mut own = match (before, self.count_verdicts(compared)) {
+            (_, None) => OwnState::Prompt,
+            (OwnState::Prompt, Some(SlowCause::Processor)) if is_primary && is_successor => {
+                OwnState::Overloaded
+            }
+            (OwnState::Overloaded, Some(SlowCause::Processor)) if is_primary => before,
+            (OwnState::Prompt | OwnState::Overloaded, Some(cause)) => {
+                self.request_acks();
+                let seq = self.last_seq();
+                OwnState::HandingOver { cause, seq }
+            }
+            (OwnState::HandingOver { .. } | OwnState::Slow(_), Some(_)) => before,
+        };
+        // A new incarnation numbers its writes from the start.
+        if let OwnState::HandingOver { cause, seq } = own
+            && (self.requires_majority()
+                || (self.peers).is_replicated(&self.replica, seq.min(self.last_seq())))
+        {
+            own = OwnState::Slow(cause);
+        }
+        if own == before {
+            return;
+        }
+        let announced = self.slow_nodes.announced();
+        // Outside the view its requests had no answer, which must not count as a timeout of its peers.
+        self.discard_held_leases(now);
+        self.slow_nodes.own = own;
+        self.invalidate_view();
+        let cause = self.slow_nodes.announced();
+        if cause != announced {
+            self.slow_nodes.has_been_slow = true;
+            self.peers.broadcast(understands, &Frame::Slow(cause));
+            let event = |node| StateEvent::SlowNode { node, cause };
+            self.events.extend(self.replica.node.clone().map(event));
+        }
+    }
+
+    /// Why this node is slow, if its peers agree that it is. It takes most nodes to make it slow, but
+    /// only half of its prompt peers to keep it so.
+    fn count_verdicts(&self, compared: &[Origin]) -> Option<SlowCause> {
+        let peers = || compared.iter().map(|origin| &self.peers[origin]);
+        let prompt_peers = || peers().filter(|peer| peer.slow_cause.is_none());
+        let verdicts = || prompt_peers().filter_map(|peer| peer.verdict_on_me);
+        let cause = verdicts().max_by_key(|it| verdicts().filter(|other| other == it).count())?;
+        let all_verdicts = peers().filter(|peer| peer.verdict_on_me.is_some()).count();
+        let is_only_primary = !self.requires_majority()
+            && self.limits.is_primary_candidate
+            && !prompt_peers().any(|peer| peer.redis_role.is_candidate);
+        (2 * verdicts().count() >= prompt_peers().count()
+            && (self.slow_nodes.own != OwnState::Prompt || 2 * all_verdicts > compared.len() + 1)
+            // An older node would keep this one in its view, and so agree with nobody on a lease.
+            && self.peers.all_support(LINK_PROTOCOL_WITH_PROBES)
+            && !is_only_primary)
+            .then_some(cause)
+    }
+
+    pub(crate) fn handle_probe(&mut self, from: Origin, verdict: Option<SlowCause>, now: WallMs) {
+        if let Some(peer) = self.peers.get_mut(from) {
+            peer.verdict_on_me = verdict;
+        }
+        match self.log_position_if_saving() {
+            Some(saved) => drop(self.slow_nodes.held.insert(from, (now, saved))),
+            None => self.answer_probe(from, 0, now),
+        }
+    }
+
+    /// Answers the probes that have waited for one write of the log, or for as long as counts.
+    pub(crate) fn answer_held_probes(&mut self, now: WallMs) {
+        let position = self.log_position_if_saving();
+        let is_due = |_: &Origin, (at, saved): &mut (WallMs, u64)| {
+            position != Some(*saved) || now.since_ms(*at) >= MAX_WAIT_MS
+        };
+        let due: Vec<_> = self.slow_nodes.held.extract_if(.., is_due).collect();
+        for (from, (at, _)) in due {
+            self.answer_probe(from, now.since_ms(at), now);
+        }
+    }
+
+    fn answer_probe(&mut self, to: Origin, disk_ms: u64, now: WallMs) {
+        self.slow_nodes.record_work(now);
+        let reply = ProbeReply {
+            disk_ms,
+            stalled_ms: self.slow_nodes.stalled_ms,
+        };
+        self.peers.send_direct(to, &Frame::ProbeReply(reply));
+    }
+
+    pub(crate) fn handle_probe_reply(&mut self, from: Origin, reply: ProbeReply, now: WallMs) {
+        if let Some(peer) = self.peers.get_mut(from)
+            && let Some(at) = peer.link.probed_at.take()
+        {
+            peer.response_times.record_reply(now.since_ms(at), reply);
+        }
+    }
+
+    pub(crate) fn handle_slow(&mut self, from: Origin, cause: Option<SlowCause>) {
+        if let Some(peer) = self.peers.get_mut(from)
+            && std::mem::replace(&mut peer.slow_cause, cause) != cause
+        {
+            if let Some(cause) = cause {
+                peer.response_times.presume_slow(cause);
+            }
+            let node = peer.member.node.clone();
+            self.events.push_back(StateEvent::SlowNode { node, cause });
+            if cause == Some(SlowCause::Processor) {
+                self.slow_nodes.starved_peer_round = Some(self.uptime.round());
+            }
+            self.invalidate_view();
+        }
+    }
+
+    /// Repeats the last announcement on a new link. The peer is taken to agree until its next probe,
+    /// so that a rolling restart of the others does not end the verdict.
+    pub(crate) fn send_slowness(&mut self, to: Origin) {
+        if self.slow_nodes.has_been_slow
+            && let Some(peer) = self.peers.get_mut(to).filter(|peer| understands(peer))
+        {
+            let cause = self.slow_nodes.announced();
+            peer.verdict_on_me = peer.verdict_on_me.or(cause);
+            self.peers.send(to, &Frame::Slow(cause));
+        }
+    }
+}
+
+fn understands(peer: &Peer) -> bool {
+    peer.is_established() && peer.link.version >= LINK_PROTOCOL_WITH_PROBES
+}

@@ -1,0 +1,475 @@
+//! The state of one peer and of its link.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use headcount_cluster::{Member, Origin, WallMs};
+
+use super::Fragments;
+use super::acks::LinkAcks;
+use super::receipts::Receipts;
+use super::response_times::ResponseTimes;
+use crate::collections::blob::Blob;
+use crate::format::atomic::{AtomicCommand, Dot};
+use crate::format::consensus::Status;
+use crate::format::dot::OriginIx;
+use crate::format::wire::{
+    KeyDigests, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_RAFT,
+    LINK_PROTOCOL_WITH_RESUMPTION, LINK_PROTOCOL_WITH_VOTES, RedisRole, WireVector,
+};
+use crate::protocol::Replica;
+use crate::protocol::peers::outbox::{EnqueueOutcome, PeerOutbox};
+use crate::protocol::snapshot_scan::SnapshotScan;
+use crate::pubsub::{Delivery, SubscriptionKind};
+use crate::telemetry::health::SlowCause;
+use crate::telemetry::uptime::Uptime;
+
+/// Gossip rounds to wait for the first link to a peer: three seconds by default.
+pub(crate) const FIRST_LINK_ROUNDS: u64 = 15;
+
+/// From this version of the link protocol on, nodes tell tools from other nodes.
+pub(crate) const LINK_PROTOCOL_WITH_TOOLS: u16 = 8;
+
+/// The node names of the tools before 0.1.5.
+const OLD_TOOL_NAMES: [&str; 4] = ["import", "export", "backup", "restore"];
+
+/// The lowest port that common operating systems assign by themselves.
+const MIN_EPHEMERAL_PORT: u16 = 32_768;
+
+/// The handshake state of the link to a peer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Handshake {
+    /// There is no link.
+    #[default]
+    Disconnected,
+    /// There is a link, but the peer's `Hello` has not arrived yet.
+    Linked,
+    /// The peer's `Hello` has arrived.
+    Complete,
+}
+
+/// Which kind of frame is sent next when both are pending.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum SendTurn {
+    #[default]
+    Push,
+    Repair,
+}
+
+impl SendTurn {
+    /// Returns whose turn it is, and passes the turn on.
+    pub(crate) fn take(&mut self) -> Self {
+        let next = match self {
+            Self::Push => Self::Repair,
+            Self::Repair => Self::Push,
+        };
+        std::mem::replace(self, next)
+    }
+}
+
+/// The state of a peer that persists across its links.
+#[derive(Debug)]
+#[allow(clippy::struct_excessive_bools)] // they are independent
+pub(crate) struct Peer {
+    pub(crate) member: Member,
+    /// Whether the peer is Up. Otherwise it is Down.
+    pub(crate) up: bool,
+    /// When it was last marked Down.
+    pub(crate) down_since: Uptime,
+    /// Whether it is Down, and no longer counts as a possible side of a partition.
+    pub(crate) is_presumed_dead: bool,
+    pub(crate) link: PeerLink,
+    /// The protocol version of its latest link, which is kept after that link has ended.
+    pub(crate) known_version: Option<u16>,
+    /// How many links to the peer have broken since it last acknowledged this node's subscriptions.
+    /// Its transient messages may be lost until it does so again.
+    pub(crate) broken_links: u32,
+    /// The interest version that the peer has acknowledged, while it keeps this node's interest.
+    pub(crate) interest_acked: Option<u64>,
+    /// Whether one of the two nodes had declared the other Gone, as in a long partition.
+    pub(crate) was_separated: bool,
+    pub(crate) receipts: Receipts,
+    pub(crate) interruption: Option<Interruption>,
+    /// Whether subscribers were notified that it has crashed.
+    pub(crate) has_ended: bool,
+    /// What it last reported about Raft.
+    pub(crate) status: Option<Status>,
+    pub(crate) response_times: ResponseTimes,
+    /// Why it finds this node slow, as of its last probe.
+    pub(crate) verdict_on_me: Option<SlowCause>,
+    /// Why it is slow, as it has announced itself.
+    pub(crate) slow_cause: Option<SlowCause>,
+    pub(crate) redis_role: RedisRole,
+    pub(crate) redis_host: Option<(String, u16)>,
+    /// Whether the peer reports that it is ready.
+    pub(crate) ready: bool,
+    /// The peer's reported version vector, limited to origins that it or this node still tracks.
+    pub(crate) vector: BTreeMap<Origin, u64>,
+    /// The origins that the peer last reported as retired or forgotten, with their sequence
+    /// numbers.
+    pub(crate) retired: BTreeMap<Origin, u64>,
+    /// The last local operation that the peer has acknowledged.
+    pub(crate) applied: u64,
+    pub(super) outbox: PeerOutbox,
+}
+
+/// The time from the break of a link until another one resumes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Interruption {
+    pub(crate) since: Uptime,
+    /// Unlike the uptime, the wall time includes pauses of this process.
+    pub(crate) began_at: WallMs,
+    /// Whether subscribers have had a gap for it.
+    pub(crate) is_reported: bool,
+}
+
+/// Per-link state of a peer. It is reset when the link closes.
+#[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // they are independent
+pub(crate) struct PeerLink {
+    pub(crate) handshake: Handshake,
+    /// The gossip round until which this node waits for the first link.
+    pub(crate) connect_deadline: u64,
+    /// Whether the peer has reported its status on this link.
+    pub(crate) has_status: bool,
+    /// Whether the peer has acknowledged that this node is leaving.
+    pub(crate) has_acked_leave: bool,
+    /// Whether a third node has reported that this peer left gracefully.
+    pub(crate) left_elsewhere: bool,
+    /// The peer's version vector when it first reported being ready. This node must catch up with
+    /// it to become ready.
+    pub(crate) sync_target: Option<WireVector>,
+    /// The next local operation to push. `None` until the peer reports its position, or
+    /// while that position is older than the log.
+    pub(crate) cursor: Option<u64>,
+    /// What to send next when both local operations and repairs are pending.
+    pub(crate) turn: SendTurn,
+    pub(crate) repairs: VecDeque<Repair>,
+    pub(crate) outgoing_snapshot: Option<OutgoingSnapshot>,
+    /// The number of the last pull sent to the peer.
+    pub(crate) last_pull: Option<u64>,
+    pub(crate) acks: LinkAcks,
+    /// The version of the link protocol; zero without a link.
+    pub(crate) version: u16,
+    pub(crate) compare_request: Option<CompareRequest>,
+    /// The interest version that was sent when the link opened.
+    pub(crate) initial_interest: u64,
+    /// The peer's first set of subscriber counts, until its last frame has arrived.
+    pub(crate) partial_interest: Option<Vec<(SubscriptionKind, Blob, u32)>>,
+    pub(crate) last_frame_at: WallMs,
+    /// The bytes that have arrived since the response time was last measured.
+    pub(crate) received_bytes: usize,
+    /// When the unanswered probe was sent.
+    pub(crate) probed_at: Option<WallMs>,
+    /// Whether the peer has sent nothing since a subscription gave up waiting for it.
+    pub(crate) is_silent: bool,
+    /// The latest interest version whose wait has timed out. The peer lags until it acknowledges it.
+    pub(crate) interest_overdue: u64,
+    /// Whether it has been reported that messages are too long for the peer.
+    pub(crate) reported_too_long: bool,
+    /// The parts of a large message received so far.
+    pub(crate) partial_message: Vec<u8>,
+    /// For the ordered stream, and for the bulk queue.
+    pub(crate) fragments: [Fragments; 2],
+}
+
+/// A range of operations that a peer requested.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Repair {
+    pub(crate) origin: OriginIx,
+    pub(crate) next: u64,
+    pub(crate) until: u64,
+}
+
+/// Digests of a peer that wait until this node has applied their vector.
+#[derive(Debug)]
+pub(crate) struct CompareRequest {
+    pub(crate) id: u64,
+    pub(crate) vector: WireVector,
+    pub(crate) keys: Vec<KeyDigests>,
+}
+
+/// A snapshot that is being sent to a peer.
+#[derive(Debug)]
+pub(crate) struct OutgoingSnapshot {
+    pub(crate) id: u64,
+    pub(crate) scan: SnapshotScan,
+}
+
+impl PeerLink {
+    /// Whether the peer can execute a command as its home node.
+    pub(crate) fn supports(&self, command: &AtomicCommand) -> bool {
+        match command {
+            AtomicCommand::Edit { edit, .. } => self.version >= edit.protocol_version(),
+            AtomicCommand::Pop { .. }
+            | AtomicCommand::SetNx { .. }
+            | AtomicCommand::Getset { .. }
+            | AtomicCommand::CompareAndSet { .. }
+            | AtomicCommand::Increment { .. } => true,
+        }
+    }
+
+    /// Whether the peer understands calls and replies that name their dependencies, and serves
+    /// fetches.
+    pub(crate) fn supports_causality(&self) -> bool {
+        self.version >= LINK_PROTOCOL_WITH_CAUSALITY
+    }
+}
+
+impl Peer {
+    pub(crate) fn new(member: Member) -> Self {
+        Self {
+            member,
+            up: false,
+            down_since: Uptime::default(),
+            is_presumed_dead: false,
+            link: PeerLink::default(),
+            known_version: None,
+            broken_links: 0,
+            interest_acked: None,
+            was_separated: false,
+            receipts: Receipts::default(),
+            interruption: None,
+            has_ended: false,
+            status: None,
+            response_times: ResponseTimes::default(),
+            verdict_on_me: None,
+            slow_cause: None,
+            redis_role: RedisRole::default(),
+            redis_host: None,
+            ready: false,
+            vector: BTreeMap::new(),
+            retired: BTreeMap::new(),
+            applied: 0,
+            outbox: PeerOutbox::default(),
+        }
+    }
+
+    pub(crate) fn is_linked(&self) -> bool {
+        self.link.handshake >= Handshake::Linked
+    }
+
+    pub(crate) fn is_established(&self) -> bool {
+        self.link.handshake == Handshake::Complete
+    }
+
+    /// Whether the messages to and from the peer resume after a broken link.
+    pub(crate) fn is_resumable(&self) -> bool {
+        self.known_version >= Some(LINK_PROTOCOL_WITH_RESUMPTION)
+    }
+
+    pub(crate) fn has_acked_interest(&self, version: u64) -> bool {
+        self.interest_acked.unwrap_or(0) >= version
+    }
+
+    /// Whether the peer has pending output, given that `head` is the last local operation.
+    pub(crate) fn has_output(&self, head: u64) -> bool {
+        self.is_linked()
+            && (!self.outbox.is_empty()
+                || self.link.cursor.is_some_and(|cursor| cursor <= head)
+                || self.link.acks.is_due()
+                || self.has_unsent_fragments()
+                || !self.link.repairs.is_empty()
+                || self.link.outgoing_snapshot.is_some())
+    }
+
+    /// Whether the peer is known to have an operation. It always has its own.
+    pub(crate) fn has(&self, dot: Dot) -> bool {
+        self.member.origin() == dot.origin
+            || self
+                .vector
+                .get(&dot.origin)
+                .is_some_and(|known| *known >= dot.seq)
+    }
+
+    /// Whether the peer is known to have applied everything that a vector covers.
+    pub(crate) fn covers(&self, vector: &crdts::VClock<Origin>) -> bool {
+        vector
+            .dots
+            .iter()
+            .all(|(origin, seq)| self.vector.get(origin).is_some_and(|known| known >= seq))
+    }
+
+    /// Whether the peer has retired an origin at the same sequence number. An origin without
+    /// operations appears in no vector.
+    pub(crate) fn has_retired(&self, origin: Origin, seq: u64) -> bool {
+        let known = if seq == 0 {
+            &self.vector
+        } else {
+            &self.retired
+        };
+        known.get(&origin).copied().unwrap_or(0) == seq
+    }
+
+    /// Records the peer's reported vector, and drops origins that neither node tracks any more.
+    pub(crate) fn update_vector(
+        &mut self,
+        known: &KnownVersions,
+        is_tracked: impl Fn(Origin) -> bool,
+    ) {
+        let mut latest: BTreeMap<Origin, u64> =
+            known.vector.iter().chain(&known.retired).copied().collect();
+        // The peer reports a forgotten origin only because this node mentioned it. Drop it once
+        // this node stops tracking it, or the two would repeat it to each other forever.
+        latest.extend(
+            known
+                .forgotten
+                .iter()
+                .copied()
+                .filter(|(origin, _)| is_tracked(*origin)),
+        );
+        for (origin, seq) in &self.vector {
+            if latest.contains_key(origin) || is_tracked(*origin) {
+                let merged = latest.entry(*origin).or_default();
+                *merged = (*seq).max(*merged);
+            }
+        }
+        self.vector = latest;
+        self.retired = known
+            .retired
+            .iter()
+            .chain(&known.forgotten)
+            .copied()
+            .collect();
+    }
+
+    pub(crate) fn outbox(&self) -> &PeerOutbox {
+        &self.outbox
+    }
+
+    /// Takes the next frame from the queue. Messages wait for the operations that precede them,
+    /// unless the peer receives those through anti-entropy.
+    pub(crate) fn take_queued(&mut self, frame_bytes: usize) -> Option<Vec<u8>> {
+        let before = self.link.cursor.unwrap_or(u64::MAX);
+        self.outbox.take(before, frame_bytes)
+    }
+
+    /// Takes the next part of a large message.
+    pub(crate) fn take_part(&mut self) -> Option<Bytes> {
+        // Both ends count messages, so a part must not overtake a frame that was taken earlier.
+        if self.link.fragments[0].has_unsent() {
+            return None;
+        }
+        self.outbox.take_part().map(Bytes::from)
+    }
+
+    /// Records that a frame with the local operations before `next` is being sent.
+    pub(crate) fn record_push(&mut self, next: u64, bytes: usize) {
+        self.link.cursor = Some(next);
+        self.outbox.record_overtake(bytes);
+    }
+
+    /// Makes the next queued frame wait until the local operations up to `head` have been pushed.
+    pub(crate) fn push_first(&mut self, head: u64) {
+        if self.is_established() && self.link.cursor.is_some_and(|next| next <= head) {
+            self.outbox.wait_for_op(head);
+        }
+    }
+
+    pub(crate) fn open_link(&mut self, version: u16) {
+        if self.is_resumable() && version < LINK_PROTOCOL_WITH_RESUMPTION {
+            // This link would never resume the backlog.
+            self.outbox = PeerOutbox::default();
+            self.interruption = None;
+            self.interest_acked = None;
+        }
+        self.link.handshake = Handshake::Linked;
+        self.link.acks = LinkAcks::new(version);
+        self.link.version = version;
+        self.known_version = Some(version);
+        self.has_ended = false;
+    }
+
+    /// Discards the state of the link. Returns how many queued messages are dropped.
+    pub(crate) fn reset_link(&mut self) -> u64 {
+        self.link = PeerLink::default();
+        if !self.is_resumable() {
+            self.interest_acked = None;
+        }
+        self.outbox.handle_link_down()
+    }
+
+    /// Discards all that was counted or held for this node's former incarnation.
+    /// Returns how many messages are dropped.
+    pub(crate) fn restart_messages(&mut self) -> u64 {
+        self.interest_acked = None;
+        self.was_separated = true;
+        self.receipts = Receipts::default();
+        self.outbox.restart()
+    }
+
+    /// Queues a message behind the local operation `after`. A message that cannot be queued is
+    /// dropped and counted. Without a link, only a resumable message is held.
+    pub(super) fn enqueue(
+        &mut self,
+        after: u64,
+        message: &Bytes,
+        delivery: Delivery,
+        queue_bytes: usize,
+    ) -> EnqueueOutcome {
+        if !self.is_linked() {
+            return match delivery {
+                Delivery::Resumable => self.outbox.hold_message(after, message),
+                Delivery::Transient => EnqueueOutcome::Unreachable,
+            };
+        }
+        let outcome = self
+            .outbox
+            .enqueue_message(after, message, delivery, queue_bytes);
+        if outcome != EnqueueOutcome::Queued {
+            self.outbox.count_dropped();
+        }
+        outcome
+    }
+
+    /// Notifies the peer that a message on a topic was dropped, if it is linked and supports the
+    /// notification.
+    pub(crate) fn report_missed(&mut self, topic: &[u8]) {
+        if self.link.version >= LINK_PROTOCOL_WITH_VOTES {
+            self.outbox.enqueue_missed(topic);
+        }
+    }
+
+    /// Before 0.1.5, a tool had the name of its command. A server may be called `backup` too, but
+    /// it has a configured port.
+    pub(crate) fn is_tool(&self) -> bool {
+        self.member.node.is_tool()
+            || self.known_version < Some(LINK_PROTOCOL_WITH_TOOLS)
+                && self.member.addr.port() >= MIN_EPHEMERAL_PORT
+                && OLD_TOOL_NAMES.contains(&self.member.node.as_str())
+    }
+
+    /// Whether it runs a release before 0.1.4, which has another protocol for `majority`.
+    pub(crate) fn is_before_raft(&self) -> bool {
+        (self.known_version).is_some_and(|version| version < LINK_PROTOCOL_WITH_RAFT)
+    }
+
+    /// Its status, if it is Up and has reported that on the current link.
+    pub(crate) fn live_status(&self) -> Option<&Status> {
+        (self.status.as_ref()).filter(|_| self.up && self.link.has_status)
+    }
+
+    pub(crate) fn has_unsent_fragments(&self) -> bool {
+        self.link.fragments.iter().any(Fragments::has_unsent)
+    }
+
+    /// Whether it is reachable, and so worth waiting for: it is Up and either has a link or may
+    /// soon get its first one. A peer that has just crashed, or that cannot be linked, therefore
+    /// blocks nothing.
+    pub(crate) fn is_reachable(&self, round: u64) -> bool {
+        self.up && (self.is_linked() || round < self.link.connect_deadline)
+    }
+
+    /// Whether the replica has applied everything in the peer's reported vector.
+    pub(crate) fn is_covered_by(&self, replica: &Replica) -> bool {
+        (self.vector.iter()).all(|(origin, seq)| replica.origins.applied(*origin) >= *seq)
+    }
+
+    /// Whether the replica has the data with which the peer came to this link.
+    pub(crate) fn is_merged_into(&self, replica: &Replica) -> bool {
+        match &self.link.sync_target {
+            Some(target) => replica.has_applied(target),
+            None => self.is_established() && self.is_covered_by(replica),
+        }
+    }
+}

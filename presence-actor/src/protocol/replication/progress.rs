@@ -1,0 +1,57 @@
+//! Replication progress: which peers have applied this node's writes.
+
+use crate::protocol::State;
+use crate::protocol::peers::Peer;
+
+impl State {
+    /// Whether a reachable peer is older than 0.1.3. As a home node, it does not make a caller wait
+    /// for the writes of the key's previous caller.
+    pub fn has_peer_without_causality(&self) -> bool {
+        self.peers
+            .reachable(&self.replica)
+            .any(|peer| !peer.link.supports_causality())
+    }
+
+    /// Whether a member, reachable or not, is known to be older than 0.1.3.
+    pub fn has_older_member(&self) -> bool {
+        let mut versions = self.peers.values().filter_map(|peer| peer.known_version);
+        versions.any(|version| version < crate::format::wire::LINK_PROTOCOL_WITH_CAUSALITY)
+    }
+
+    /// How many local operations the slowest reachable peer has not acknowledged. If no peer is
+    /// reachable, the slowest of all peers is used.
+    pub fn unacked_ops(&self) -> u64 {
+        let any_reachable = self.peers.reachable(&self.replica).next().is_some();
+        let counted = self
+            .peers
+            .values()
+            .filter(|peer| peer.is_reachable(self.uptime.round()) || !any_reachable);
+        let acked = counted.map(|peer| peer.applied).min();
+        acked.map_or(0, |seq| self.last_seq().saturating_sub(seq))
+    }
+
+    /// How many local operations no peer has acknowledged.
+    pub fn unreplicated_ops(&self) -> u64 {
+        self.last_seq() - self.max_acked
+    }
+
+    /// Whether every live peer has acknowledged all operations and messages, all queued frames have
+    /// been passed to the links, and the outcomes of this node's atomic commands are known.
+    pub fn is_flushed(&self) -> bool {
+        let is_sent = |peer: &Peer| {
+            let awaits_receipt = peer.is_linked() && peer.outbox().awaits_receipt();
+            peer.outbox().is_empty() && !peer.has_unsent_fragments() && !awaits_receipt
+                || self.withholds_frames_from(peer)
+        };
+        self.unacked_ops() == 0
+            && self.is_atomic_drained()
+            && self.peers.values().all(is_sent)
+            && !self.is_needed_as_voter()
+    }
+
+    /// Asks the peers to acknowledge all local operations so far. Whatever waits for that must call
+    /// this first.
+    pub(crate) fn request_acks(&mut self) {
+        self.peers.request_acks(&self.replica);
+    }
+}

@@ -1,0 +1,477 @@
+//! Handling of frames received from peers.
+//!
+//! Malformed input yields an error that gives the reason. Operations decoded before the error stay
+//! applied, because each operation is self-contained.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use headcount_cluster::primitives::codec::CodecError;
+use headcount_cluster::{GoneReason, NodeId, Origin, WallMs};
+
+use crate::format::term_origin;
+use crate::format::wire::{self, Frame, KnownVersions};
+use crate::protocol::atomic::CallRequest;
+use crate::protocol::peers::outbox::PeerOutbox;
+use crate::protocol::peers::{CompareRequest, Handshake};
+use crate::protocol::{State, StateEvent};
+use crate::replica::store::authors::OriginStatus;
+
+type MemberLists = (Vec<(Origin, NodeId)>, Vec<NodeId>);
+
+impl State {
+    /// Handles a frame from a peer. To bound latency, only one slice of its operations is applied.
+    /// Call [`handle_backlog`](Self::handle_backlog) for the remainder.
+    ///
+    /// # Errors
+    /// [`CodecError`] if the frame is malformed. The link should then be closed.
+    pub fn handle_frame(
+        &mut self,
+        from: Origin,
+        payload: &Bytes,
+        now: WallMs,
+    ) -> Result<(), CodecError> {
+        if !self.peers.record_frame(from, payload.len(), now) {
+            return Ok(()); // the link is already closed
+        }
+        if self.has_obsolete_file() {
+            return Ok(());
+        }
+        self.peers.wake_shell();
+        self.finish_backlog(now);
+        let handled = self.decode_and_dispatch(from, payload, now);
+        if handled.is_err() {
+            self.stats.garbage_frames += 1;
+        }
+        self.update_readiness();
+        handled
+    }
+
+    fn decode_and_dispatch(
+        &mut self,
+        from: Origin,
+        payload: &Bytes,
+        now: WallMs,
+    ) -> Result<(), CodecError> {
+        let mut tail = &payload[..];
+        let start = |tail: &[u8]| payload.len() - tail.len();
+        match wire::decode(&mut tail)? {
+            Frame::Ops { origin, first, .. } => {
+                self.handle_ops(from, origin, first, payload.slice(start(tail)..), now)?;
+            }
+            Frame::Interest {
+                version,
+                reset,
+                count,
+            } => self
+                .pubsub
+                .handle_interest(&mut self.peers, from, version, reset, count, tail)?,
+            Frame::Messages { after, count } => {
+                self.peers.count_received(from, count);
+                self.pubsub.handle_messages(
+                    &self.replica,
+                    &self.peers,
+                    &mut self.stats,
+                    from,
+                    after,
+                    payload.slice(start(tail)..),
+                )?;
+            }
+            Frame::MessagePart { after, is_last } => {
+                if let Some(message) = self.peers.reassemble_message(from, is_last, tail)? {
+                    self.peers.count_received(from, 1);
+                    self.pubsub.handle_messages(
+                        &self.replica,
+                        &self.peers,
+                        &mut self.stats,
+                        from,
+                        after,
+                        message,
+                    )?;
+                }
+            }
+            Frame::Snapshot { id, last, .. } => {
+                self.handle_snapshot(from, id, last, payload.slice(start(tail)..));
+            }
+            Frame::Fragment { is_bulk, is_last } => {
+                if is_bulk {
+                    self.record_snapshot_progress(from);
+                }
+                if let Some(frame) = self.peers.reassemble(from, is_bulk, is_last, tail)? {
+                    self.decode_and_dispatch(from, &frame, now)?;
+                }
+            }
+            frame => self.dispatch_frame(from, frame, now),
+        }
+        Ok(())
+    }
+
+    /// Handles a frame without trailing data. It comes from a peer, or from this node when it is a
+    /// key's home node itself.
+    pub(crate) fn dispatch_frame(&mut self, from: Origin, frame: Frame, now: WallMs) {
+        match frame {
+            Frame::Hello {
+                known,
+                ready,
+                gone,
+                up,
+                absent,
+            } => {
+                self.handle_gone_list(gone, now);
+                self.handle_hello(from, &known, ready.then_some((up, absent)), now);
+            }
+            // These are frequent, and no call waits for them.
+            Frame::Vector {
+                known,
+                ready,
+                resync,
+            } => return self.handle_vector(from, &known, ready, resync),
+            Frame::Applied { seq } => return self.handle_applied(from, seq),
+            Frame::Probe { verdict } => return self.handle_probe(from, verdict, now),
+            Frame::ProbeReply(reply) => return self.handle_probe_reply(from, reply, now),
+            Frame::AckRequest { seq } => return self.peers.handle_ack_request(from, seq),
+            Frame::InterestApplied { version } => {
+                return self.pubsub.handle_interest_ack(
+                    &self.replica,
+                    &mut self.peers,
+                    &mut self.events,
+                    from,
+                    version,
+                );
+            }
+            Frame::CompareRequest { id, vector, keys } => {
+                return self.handle_compare(from, CompareRequest { id, vector, keys });
+            }
+            Frame::CompareReply {
+                id,
+                vector,
+                missing,
+            } => return self.handle_compared(from, id, vector, missing),
+            Frame::ExpiryCheck { number } => return self.handle_expiry_check(from, number, now),
+            Frame::ExpiryReport { number, report } => {
+                return self.handle_expiry_report(from, number, report);
+            }
+            Frame::Pull { number, vector } => self.handle_pull(from, number, vector),
+            Frame::LogTruncated { number } => self.handle_beyond_log(from, number),
+            Frame::Missed { topic, count } => {
+                self.peers.count_received(from, 1);
+                self.pubsub.handle_missed(from, topic.as_deref(), count);
+            }
+            Frame::Received { count } => return self.peers.handle_receipt(from, count),
+            Frame::ReceiptRequest { is_last } => {
+                return self.peers.handle_receipt_request(from, is_last);
+            }
+            Frame::Gone {
+                gone,
+                reason: GoneReason::GraceOver,
+            } => {
+                let newly_gone = gone
+                    .into_iter()
+                    .filter(|(origin, _)| !self.origins.is_gone(*origin))
+                    .collect();
+                self.handle_gone_list(newly_gone, now);
+            }
+            Frame::Gone { gone, reason } => {
+                let gone: Vec<Origin> = gone.into_iter().map(|(origin, _)| origin).collect();
+                self.handle_gone(&gone, reason, now);
+            }
+            Frame::SnapshotRequest { id } => self.serve_snapshot(from, id),
+            Frame::SnapshotRefused { id } => self.handle_snapshot_refused(from, id),
+            Frame::AtomicRequest {
+                number,
+                command,
+                after,
+                ..
+            } => {
+                self.handle_call(
+                    from,
+                    CallRequest {
+                        number,
+                        command,
+                        after,
+                        dependencies: Vec::new(),
+                    },
+                    now,
+                );
+            }
+            Frame::AtomicRequestAfter {
+                number,
+                command,
+                after,
+                dependencies,
+                ..
+            } => {
+                self.handle_call(
+                    from,
+                    CallRequest {
+                        number,
+                        command,
+                        after,
+                        dependencies,
+                    },
+                    now,
+                );
+            }
+            Frame::AtomicReplyAfter {
+                number,
+                outcome,
+                after,
+            } => self.handle_reply_after(from, number, outcome, after),
+            Frame::Fetch { first, last } => return self.handle_fetch(from, first, last),
+            Frame::AtomicReply { number, outcome } => self.handle_reply(from, number, outcome),
+            Frame::Cancel { number } => self.handle_cancel(from, number, now),
+            Frame::Wait {
+                number,
+                keys,
+                since,
+            } => self.handle_wait(from, number, &keys, since, now),
+            Frame::CancelWait { number } => self.remove_waiter(from, number, now),
+            Frame::Offer { number, key } => self.handle_offer(from, number, key),
+            Frame::LeaseRequest(terms) => self.handle_lease_request(from, terms, false, now),
+            Frame::LeaseRenewal(terms) => self.handle_lease_request(from, terms, true, now),
+            Frame::LeaseReply {
+                number,
+                vector,
+                used,
+            } => self.handle_lease_response(from, number, vector, used, now),
+            Frame::Status(status) => self.handle_status(from, *status),
+            Frame::LeaveAck => self.handle_leave_ack(from),
+            Frame::Raft {
+                generation,
+                to,
+                message,
+            } => self.handle_raft_message(from, (generation, to), *message),
+            // Only older releases act on these.
+            Frame::Vote { .. }
+            | Frame::Confirmed
+            | Frame::LeaseExpired
+            | Frame::PopsRequest
+            | Frame::PopsReply => return,
+            Frame::RedisRole(role) => self.handle_redis_role(from, role),
+            Frame::RedisHost { host, port } => self.handle_redis_host(from, (host, port)),
+            Frame::DiskFull(is_full) => self.handle_disk_full(from, is_full),
+            Frame::Slow(cause) => self.handle_slow(from, cause),
+            Frame::Restored { at } => self.handle_restored(at),
+            // A node that is Up here is not removed, whatever another node believes about it.
+            Frame::Forget { node } => drop(self.forget_node(&node)),
+            // These have trailing data and are handled by the caller.
+            Frame::Ops { .. }
+            | Frame::Interest { .. }
+            | Frame::Messages { .. }
+            | Frame::MessagePart { .. }
+            | Frame::Fragment { .. }
+            | Frame::Snapshot { .. } => {}
+        }
+        // Any other frame may unblock a call or a home node.
+        self.wake_atomic();
+    }
+
+    /// Handles the first frame on a link. A peer that is ready lists its members: those that are Up,
+    /// and the absent ones.
+    fn handle_hello(
+        &mut self,
+        from: Origin,
+        known: &KnownVersions,
+        members: Option<MemberLists>,
+        now: WallMs,
+    ) {
+        let Some(peer) = self.peers.get_mut(from) else {
+            return;
+        };
+        peer.link.handshake = Handshake::Complete;
+        let ready = members.is_some();
+        // A node that is still joining has promised its subscribers nothing.
+        peer.was_separated &= self.readiness.is_ready();
+        // Both have served before their first link, as when one started while the other was paused.
+        let is_late = peer.interest_acked.is_none() && ready && self.readiness.is_ready();
+        if is_late && peer.is_resumable() && self.stats.messages_published > 0 {
+            self.peers.queue(from, PeerOutbox::enqueue_gap);
+        }
+        if let Some((up, absent)) = members {
+            // A node that is Up counts as absent here until this node has contacted it.
+            let uncontacted = up
+                .iter()
+                .filter(|(origin, _)| !self.peers.contains_key(origin));
+            let uncontacted: Vec<NodeId> = uncontacted
+                .map(|(_, node)| node.clone())
+                .chain(absent)
+                .collect();
+            self.add_absent_nodes(uncontacted);
+            self.expect_nodes(up);
+        }
+        self.handle_vector(from, known, ready, true);
+        self.peers.repeat_ack_request(&self.replica);
+        if self
+            .peers
+            .forgotten_of(&self.replica, from)
+            .next()
+            .is_some()
+        {
+            // This node's `Hello` omitted them, because the peer had not mentioned them
+            // yet.
+            self.send_vector(from, false);
+        }
+        self.send_slowness(from);
+        self.send_status(from);
+        self.atomic_link_changed(from, now);
+    }
+
+    /// Handles a peer's list of Gone origins, each with the milliseconds during which it may still
+    /// return after timing out. The hold also applies to nodes that this one has never contacted,
+    /// because all nodes that knew them may be gone when they return.
+    fn handle_gone_list(&mut self, gone: Vec<(Origin, u64)>, now: WallMs) {
+        let (timed_out, ended): (Vec<_>, Vec<_>) =
+            gone.into_iter().partition(|(_, held_ms)| *held_ms > 0);
+        for (origin, held_ms) in &timed_out {
+            self.hold_gc(*origin, Duration::from_millis(*held_ms));
+        }
+        for (gone, reason) in [
+            (timed_out, GoneReason::GraceOver),
+            (ended, GoneReason::Reported),
+        ] {
+            let gone: Vec<Origin> = gone.into_iter().map(|(origin, _)| origin).collect();
+            self.handle_gone(&gone, reason, now);
+        }
+    }
+
+    pub(crate) fn handle_gone(&mut self, gone: &[Origin], reason: GoneReason, now: WallMs) {
+        let mut newly_gone = Vec::new();
+        for origin in gone {
+            if reason == GoneReason::Left
+                && let Some(node) = self.expected_node_name(*origin).cloned()
+            {
+                self.peers.forget_timeout(&node);
+            }
+            let linked = self.peers.get_mut(*origin).filter(|peer| peer.is_linked());
+            if let (GoneReason::Left, Some(peer)) = (reason, linked) {
+                // A third node's report has overtaken the leave notification. The leaving node's
+                // last frames are still in flight, and it expects its leave to be acknowledged.
+                peer.link.left_elsewhere = true;
+            } else if self.origins.find(*origin).is_none() {
+                // Nothing from this origin is or will be stored here. The membership layer must
+                // know too: a live node with this origin must be notified before it gets a link,
+                // over which it would load a snapshot that lacks its own ephemeral entries.
+                if !self.origins.is_gone(*origin) {
+                    self.replica.origins.forgotten.record(*origin, 0);
+                    self.events
+                        .push_back(StateEvent::DeclareGone(*origin, reason));
+                }
+            } else if self.mark_gone(*origin, reason, now) {
+                self.events
+                    .push_back(StateEvent::DeclareGone(*origin, reason));
+                newly_gone.push(*origin);
+            }
+        }
+        if !newly_gone.is_empty() {
+            self.broadcast_gone(&newly_gone, reason);
+            self.update_readiness();
+        }
+    }
+
+    fn handle_applied(&mut self, from: Origin, seq: u64) {
+        let (me, head) = (self.origin(), self.last_seq());
+        let Some(peer) = self.peers.get_mut(from) else {
+            return;
+        };
+        if seq > head {
+            self.events
+                .push_back(StateEvent::IdentityReused { peer: from });
+            return;
+        }
+        peer.applied = peer.applied.max(seq);
+        let known = peer.vector.entry(me).or_default();
+        *known = seq.max(*known);
+        self.max_acked = self.max_acked.max(seq);
+    }
+
+    /// Handles a peer's version vector. `resync` also resets the peer's cursor, the next local
+    /// operation to push. A peer without a cursor may get one from any vector, because another node
+    /// may have supplied the missing history of Gone origins in the meantime.
+    fn handle_vector(&mut self, from: Origin, known: &KnownVersions, ready: bool, resync: bool) {
+        let me = self.origin();
+        let reported = known
+            .iter()
+            .find(|(origin, _)| *origin == me)
+            .map_or(0, |(_, seq)| seq);
+        self.handle_applied(from, reported);
+        let mine = self.replica.origins.get(self.replica.me);
+        let resets_cursor = resync
+            || self
+                .peers
+                .get(&from)
+                .is_some_and(|peer| peer.link.cursor.is_none());
+        let reaches = resets_cursor
+            && mine.log.covers(reported + 1, mine.applied)
+            && !self.is_missing_gone_history(&known.iter().collect());
+        let origins = &self.replica.origins;
+        let Some(peer) = self.peers.get_mut(from) else {
+            return;
+        };
+        if resets_cursor {
+            peer.link.cursor = reaches.then_some(reported + 1);
+        }
+        if resync {
+            // Earlier acknowledgements belong to another link. The new report is authoritative.
+            peer.applied = reported.min(mine.applied);
+        }
+        if ready && peer.link.sync_target.is_none() {
+            peer.link.sync_target = Some(known.iter().collect());
+        }
+        let was_ready = std::mem::replace(&mut peer.ready, ready);
+        peer.update_vector(known, |origin| origins.find(origin).is_some());
+        self.confirm_tombstones(from, known);
+        self.prune_replies(from);
+        if was_ready != ready {
+            self.readiness.set_peer_ready(from, ready);
+            self.invalidate_view();
+        }
+        let behind: Vec<(Origin, u64)> = known
+            .iter()
+            .filter(|(origin, seq)| *origin != me && *seq > self.last_received(*origin))
+            .collect();
+        if behind.is_empty() {
+            return;
+        }
+        if self.readiness.is_ready() {
+            for (origin, target) in behind {
+                // Do not pull yet: the operations are probably in flight.
+                self.pulls
+                    .record_lag(origin, target, from, self.uptime.round());
+            }
+        } else if self.readiness.last_pull_round != Some(self.uptime.round()) {
+            // Pull from one peer per round, because the others would send duplicates.
+            self.readiness.last_pull_round = Some(self.uptime.round());
+            self.pull(from);
+        }
+    }
+
+    /// Declares an origin Gone if it has not been a known member for the grace period. The nodes
+    /// that would have declared it are Gone themselves.
+    pub(crate) fn expire_unknown_origins(&mut self, now: WallMs) {
+        let age = self.uptime.uptime();
+        for ix in self.origins.indices() {
+            let state = self.origins.get(ix);
+            let origin = state.origin;
+            // A term from a file that was written with `majority`. No later leader will end it.
+            if term_origin::is_term(origin) && !state.is_member && !self.requires_majority() {
+                self.declare_gone(origin, GoneReason::Reported, now);
+            }
+            let (state, status) = (self.origins.get(ix), self.origins.status(ix));
+            let OriginStatus::Hidden { since } = status else {
+                continue;
+            };
+            // A file may lack the record that an origin is Gone, and peers that have forgotten it
+            // do not report it.
+            if !state.is_member
+                && self
+                    .peers
+                    .values()
+                    .any(|peer| peer.retired.contains_key(&origin))
+            {
+                self.handle_gone(&[origin], GoneReason::Reported, now);
+            } else if !state.is_member && age.since(since) > self.limits.grace {
+                self.handle_gone(&[origin], GoneReason::GraceOver, now);
+            }
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Lease renewals, whose grants carry no version vector.
+
+use headcount_cluster::Hlc;
+
+use super::faults::{InFlightFrame, ROUND_MS};
+use super::*;
+use crate::format::wire::Frame;
+
+/// Node 0 serves, and has a link of this version to node 1.
+fn serving(version: u16) -> World {
+    let mut world = World::new(2);
+    world.cut(0, 1);
+    world.link_with_version(version, 0, 1);
+    world.settle();
+    world.run_until_serving(0, &[0, 1]);
+    world
+}
+
+/// Runs gossip rounds on node 0 alone. Returns its lease requests and renewals.
+fn requests_within(world: &mut World, rounds: usize) -> Vec<InFlightFrame> {
+    for _ in 0..rounds {
+        world.advance(ROUND_MS);
+        world.gossip_undelivered(&[0]);
+    }
+    let mut sent = world.take_sent(0, 1);
+    sent.retain(|it| matches!(it.decode(), Frame::LeaseRequest(_) | Frame::LeaseRenewal(_)));
+    sent
+}
+
+#[test]
+fn a_serving_home_gets_no_vector_except_from_an_earlier_release() {
+    for (version, has_vector) in [(9, false), (8, true)] {
+        let mut world = serving(version);
+        let requests = requests_within(&mut world, 2);
+        world.deliver_frame(&requests[0]);
+        let grants = world
+            .take_sent(1, 0)
+            .into_iter()
+            .filter_map(|it| match it.decode() {
+                Frame::LeaseReply { vector, .. } => Some(!vector?.is_empty()),
+                _ => None,
+            });
+        assert_eq!(grants.collect::<Vec<_>>(), [has_vector]);
+    }
+}
+
+#[test]
+fn a_renewal_that_is_granted_after_a_lapse_does_not_resume_serving() {
+    let mut world = serving(9);
+    let name = world.key_with_home(0);
+    let requests = requests_within(&mut world, 5);
+    assert!(matches!(requests[0].decode(), Frame::LeaseRenewal(_)));
+    world.incrby(1, &name, 10);
+    let mut call = world.call(0, incr(&name));
+    let mut writes = Vec::new();
+    for request in &requests {
+        world.deliver_frame(request);
+        writes.extend(world.deliver_all_but_ops(1, 0));
+        assert_eq!(call.outcome(), None);
+    }
+    for write in &writes {
+        world.deliver_frame(write);
+    }
+    world.flush();
+    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(11))));
+}
+
+/// A home node that serves without an unresponsive peer resumes as soon as no denial stands.
+#[test]
+fn a_denied_renewal_that_is_granted_later_does_not_resume_serving() {
+    let mut world = serving(9);
+    let name = world.key_with_home(0);
+    let mut renewal = None;
+    for _ in 0..20 {
+        drop(world.call(0, incr(&name)));
+        for request in requests_within(&mut world, 1) {
+            if let Frame::LeaseRenewal(terms) = request.decode() {
+                renewal = Some(terms.number);
+            }
+        }
+    }
+    assert!(world.call(0, incr(&name)).outcome().is_some());
+    let (number, used) = (renewal.unwrap(), Hlc::default());
+    for vector in [None, Some(Vec::new())] {
+        world.inject_frame(
+            1,
+            0,
+            &Frame::LeaseReply {
+                number,
+                vector,
+                used,
+            },
+        );
+    }
+    assert_eq!(world.call(0, incr(&name)).outcome(), None);
+}

@@ -1,0 +1,155 @@
+//! Values and commands that exceed a link's frame size.
+
+use bytes::Bytes;
+
+use crate::format::atomic::AtomicCommand;
+use crate::format::dot::Owner;
+use crate::format::wire::{self, Frame};
+use crate::protocol::StateEvent;
+use crate::protocol::atomic::CallStart;
+use crate::protocol::tests::world::{World, member};
+use crate::types::error::Error;
+use crate::types::limits::{Limits, MAX_REASSEMBLED_BYTES, MAX_UNFRAGMENTED_BYTES, PART_BYTES};
+
+fn set(world: &mut World, node: usize, bytes: usize) -> Result<(), Error> {
+    let (now, replica) = (world.now, &mut world.nodes[node].replica);
+    replica.set(Owner::SHARED, b"k", &vec![7; bytes], None, now)
+}
+
+#[test]
+fn the_largest_value_travels_in_small_frames_as_an_operation_and_in_a_snapshot() {
+    let mut world = World::new(2);
+    let largest = Limits::default().max_value_bytes;
+    assert!(matches!(
+        set(&mut world, 0, largest + 1),
+        Err(Error::TooLarge { .. })
+    ));
+    set(&mut world, 0, largest).unwrap();
+    let (from, to) = (world.origin(0), world.origin(1));
+    while let Some(frame) = world.nodes[0].poll_stream(to) {
+        assert!(frame.len() < 2 * PART_BYTES);
+        world.nodes[1]
+            .handle_frame(from, &frame, world.now)
+            .unwrap();
+    }
+    world.settle_and_prune();
+    let joiner = world.add(member(2, 1), Limits::default());
+    world.settle();
+    assert_eq!(world.nodes[joiner].stats().snapshots_loaded, 1);
+    assert_eq!(world.get_on_all("k").unwrap().len(), largest);
+}
+
+#[test]
+fn an_atomic_command_can_carry_the_largest_value_in_both_directions() {
+    let mut world = World::new(2);
+    let largest = Limits::default().max_value_bytes;
+    set(&mut world, 0, largest).unwrap();
+    world.flush();
+    let caller = usize::from(world.nodes[0].is_home(b"k"));
+    let (key, value) = (b"k"[..].into(), vec![8; largest][..].into());
+    let call = world.nodes[caller].call(AtomicCommand::Getset { key, value }, world.now);
+    let Ok(CallStart::Pending { mut outcome, .. }) = call else {
+        panic!("the caller is not the home node");
+    };
+    for _ in 0..5 {
+        for node in &mut world.nodes {
+            node.drive_atomic(world.now);
+        }
+        world.flush();
+    }
+    let previous = outcome.try_recv().unwrap().unwrap().unwrap().reply;
+    assert!(previous.into_value().unwrap() == vec![7; largest]);
+}
+
+#[test]
+fn a_link_that_breaks_between_fragments_loses_nothing() {
+    let mut world = World::new(2);
+    set(&mut world, 0, 10 * PART_BYTES).unwrap();
+    world.transmit(0, 3);
+    while world.deliver(0, 1, false) {}
+    world.cut(0, 1);
+    world.link(0, 1);
+    world.settle();
+    assert_eq!(world.get_on_all("k").unwrap().len(), 10 * PART_BYTES);
+}
+
+#[test]
+fn a_node_is_not_flushed_before_it_has_sent_the_last_fragment() {
+    let mut world = World::new(2);
+    let (to, node) = (world.origin(1), &mut world.nodes[0]);
+    node.peers
+        .queue(to, |outbox| outbox.send_encoded(vec![7; 10 * PART_BYTES]));
+    for _ in 0..10 {
+        assert!(!node.is_flushed());
+        node.poll_stream(to).unwrap();
+    }
+    assert!(node.is_flushed());
+}
+
+#[test]
+fn endless_or_nested_fragments_are_malformed() {
+    let fragment = |is_last, bytes: &[u8]| -> Bytes {
+        let header = wire::encode(&Frame::Fragment {
+            is_bulk: false,
+            is_last,
+        });
+        [&header, bytes].concat().into()
+    };
+    let mut world = World::new(2);
+    let (from, now) = (world.origin(0), world.now);
+    let mut send = |frame: &Bytes| world.nodes[1].handle_frame(from, frame, now);
+    assert!(send(&fragment(true, &fragment(true, b""))).is_err());
+    assert!(send(&fragment(false, &vec![0; MAX_REASSEMBLED_BYTES])).is_ok());
+    assert!(send(&fragment(false, b"x")).is_err());
+}
+
+#[test]
+fn large_writes_are_refused_while_a_member_cannot_receive_them() {
+    let mut world = World::new(2);
+    world.cut(0, 1);
+    world.link_with_version(6, 0, 1);
+    set(&mut world, 0, MAX_UNFRAGMENTED_BYTES).unwrap();
+    let refusal = set(&mut world, 0, MAX_UNFRAGMENTED_BYTES + 1).unwrap_err();
+    assert!(refusal.to_string().contains("until all nodes run 0.1.4"));
+    let (half, now) = (vec![0; MAX_UNFRAGMENTED_BYTES / 2 + 1], world.now);
+    let replica = &mut world.nodes[0].replica;
+    assert!(
+        replica
+            .hset(Owner::SHARED, b"h", &[&half, &half], now)
+            .is_err()
+    );
+    world.settle();
+    world.assert_converged();
+
+    world.mark_down(1);
+    assert!(set(&mut world, 0, MAX_UNFRAGMENTED_BYTES + 1).is_err());
+    world.restart(1);
+    set(&mut world, 0, 3 * MAX_UNFRAGMENTED_BYTES).unwrap();
+}
+
+#[test]
+fn an_older_node_that_cannot_receive_a_stored_value_is_reported() {
+    let mut world = World::new(2);
+    world.cut(0, 1);
+    set(&mut world, 0, 3 * MAX_UNFRAGMENTED_BYTES).unwrap();
+    world.link_with_version(6, 0, 1);
+    world.flush();
+    let peer = world.members[1].node.clone();
+    let mut events = std::iter::from_fn(|| world.nodes[0].poll_event());
+    assert!(events.any(|event| event == StateEvent::ValueTooLong { peer: peer.clone() }));
+}
+
+#[test]
+fn large_writes_between_two_gossip_rounds_keep_the_log_within_twice_its_limit() {
+    let limits = Limits {
+        oplog_bytes: 1 << 20,
+        ..Limits::default()
+    };
+    let mut world = World::with_limits(2, &limits);
+    for _ in 0..50 {
+        set(&mut world, 0, 100_000).unwrap();
+        assert!(world.nodes[0].stats().oplog_bytes <= 2 * limits.oplog_bytes + 1);
+    }
+    world.settle();
+    world.assert_converged();
+}

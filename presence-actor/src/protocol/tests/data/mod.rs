@@ -1,0 +1,15 @@
+//! Commands on data, and how concurrent ones merge.
+
+mod command_pairs;
+mod commands;
+mod conflicts;
+mod inspect;
+mod oracle;
+mod overwrite;
+mod ownership;
+mod pitfalls;
+mod rollback;
+mod stale_deadlines;
+mod stored_bytes;
+pub(super) mod tombstones;
+mod watching;

@@ -1,0 +1,12 @@
+//! Tests of the core in worlds with manual time and a manual network.
+
+mod atomic;
+mod bounds;
+mod data;
+mod notices;
+mod persistence;
+mod regressions;
+mod replication;
+mod sessions;
+mod topics;
+mod world;

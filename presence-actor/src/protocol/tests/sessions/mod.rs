@@ -1,0 +1,5 @@
+//! Sessions and presence tracking.
+
+mod client_sessions;
+mod presence_queries;
+mod tracking;

@@ -1,0 +1,6 @@
+//! Delivery of messages.
+
+mod chunking;
+mod direct;
+mod link_loss;
+mod resumption;

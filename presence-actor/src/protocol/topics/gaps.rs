@@ -1,0 +1,135 @@
+//! Gap notifications, which warn local subscribers that messages from other nodes may be missing.
+//!
+//! Transient messages, and all messages of a node before 0.1.6, can be lost from the moment a link
+//! breaks until the peer has received this node's subscriptions again. For the others, see
+//! [`resumption`](super::resumption). The first gap is reported immediately, so that subscribers
+//! see it before any message from the next link. Links often break together, so further gaps are
+//! reported at most once per second.
+
+use headcount_cluster::Origin;
+
+use super::PubSub;
+use crate::protocol::Replica;
+use crate::protocol::event::{Events, StateEvent};
+use crate::protocol::peers::Peers;
+use crate::pubsub::direct;
+use crate::pubsub::message::Delivery;
+
+/// Minimum gossip rounds between two gap notifications: one second at the default interval.
+const GAP_ROUNDS: u64 = 5;
+
+/// Tracks whether there is a gap that has not been reported to subscribers.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    is_pending: bool,
+    /// The earliest gossip round for the next notification.
+    next_round: u64,
+}
+
+impl Gaps {
+    /// Whether subscribers should be notified now.
+    fn take_due(&mut self, round: u64) -> bool {
+        let is_due = self.is_pending && round >= self.next_round;
+        if is_due {
+            *self = Self {
+                is_pending: false,
+                next_round: round + GAP_ROUNDS,
+            };
+        }
+        is_due
+    }
+}
+
+impl PubSub {
+    /// Records that a link broke. The peer's messages may be lost until it has received this node's
+    /// subscriptions again.
+    pub(crate) fn record_broken_link(
+        &mut self,
+        replica: &Replica,
+        peers: &mut Peers,
+        peer: Origin,
+    ) {
+        if let Some(peer) = peers.get_mut(peer).filter(|peer| peer.is_linked()) {
+            peer.broken_links += 1;
+            self.record_gap(replica, Delivery::Transient);
+            if !peer.is_resumable() {
+                self.record_gap(replica, Delivery::Resumable);
+            }
+        }
+    }
+
+    /// Handles a peer's acknowledgement of this node's subscriptions, up to an interest version.
+    pub(crate) fn handle_interest_ack(
+        &mut self,
+        replica: &Replica,
+        peers: &mut Peers,
+        events: &mut Events,
+        from: Origin,
+        version: u64,
+    ) {
+        let Some(peer) = peers.get_mut(from) else {
+            return;
+        };
+        let initial = peer.link.initial_interest;
+        if version < initial {
+            return; // the peer is still receiving the first set of the link
+        }
+        let known = peer.interest_acked;
+        peer.interest_acked = known.max(Some(version));
+        let has_relinked = std::mem::take(&mut peer.broken_links) > 0;
+        if has_relinked {
+            self.record_gap(replica, Delivery::Transient);
+        }
+        match known {
+            Some(known) if has_relinked => {
+                self.topics.notify_subscribed_between(known, initial);
+                self.topics.notify_confirmed_late(initial, version);
+            }
+            Some(known) => self.topics.notify_confirmed_late(known, version),
+            // A node that has restarted is not ready yet, and has published nothing.
+            None if std::mem::take(&mut peer.was_separated) && peer.ready => {
+                self.record_gap(replica, Delivery::Resumable);
+                self.topics.notify_listeners_of_loss();
+            }
+            None if has_relinked => {
+                self.record_gap(replica, Delivery::Resumable);
+                if self.topics.has_listeners() {
+                    let peer = peer.member.node.clone();
+                    events.push_back(StateEvent::ListenersMissedMessages { peer });
+                }
+            }
+            None => {}
+        }
+    }
+
+    /// Records a gap for the subscribers of one kind of message.
+    pub(super) fn record_gap(&mut self, replica: &Replica, delivery: Delivery) {
+        self.gaps[delivery as usize].is_pending = true;
+        self.notify_gaps(replica);
+    }
+
+    /// Notifies subscribers that messages may be missing, if a notification is due.
+    pub(super) fn notify_gaps(&mut self, replica: &Replica) {
+        for delivery in [Delivery::Resumable, Delivery::Transient] {
+            if self.gaps[delivery as usize].take_due(replica.uptime.round()) {
+                self.topics.notify_gap(delivery);
+                if delivery == Delivery::Transient {
+                    self.direct.notify_gap();
+                }
+            }
+        }
+    }
+
+    /// Notifies the subscribers of a topic, or all of them, that messages were lost.
+    pub(super) fn notify_missed(&mut self, topic: Option<&[u8]>, count: u64) {
+        if topic.is_some_and(direct::is_direct) {
+            self.direct.notify_gap();
+        } else {
+            self.topics.notify_missed(topic, count);
+        }
+    }
+
+    pub(crate) fn handle_member_down(&mut self, peer: Origin) {
+        self.direct.record_loss(peer);
+    }
+}

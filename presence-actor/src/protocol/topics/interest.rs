@@ -1,0 +1,129 @@
+//! Interest: the exchange of subscriber counts, so that a message goes only to the peers that need it.
+
+use headcount_cluster::Origin;
+use headcount_cluster::primitives::codec::{self, CodecError};
+
+use super::PubSub;
+use crate::collections::borrowed_bytes::Raw;
+use crate::format::subscription_kind::SubscriptionKind;
+use crate::format::wire::{Frame, SubscriberCount};
+use crate::protocol::peers::outbox::PeerOutbox;
+use crate::protocol::peers::{Peer, Peers};
+use crate::pubsub::direct;
+use crate::types::error::Result;
+
+impl PubSub {
+    pub(crate) fn interest_version(&self) -> u64 {
+        self.topics.interest_version()
+    }
+
+    /// The version that peers must acknowledge for these names, unless subscriptions have waited for
+    /// all of them.
+    pub(crate) fn pending_version<'a>(
+        &self,
+        kind: SubscriptionKind,
+        names: impl Iterator<Item = &'a [u8]>,
+    ) -> Option<u64> {
+        names
+            .filter_map(|name| self.topics.pending_version(kind, name))
+            .max()
+    }
+
+    /// Records that subscriptions have stopped waiting, so that a later confirmation is a gap.
+    pub(crate) fn end_wait<'a>(
+        &mut self,
+        peers: &Peers,
+        kind: SubscriptionKind,
+        names: impl Iterator<Item = &'a [u8]>,
+    ) {
+        let acked = peers.values().filter_map(|peer| peer.interest_acked).min();
+        for name in names {
+            self.topics.end_wait(kind, name, acked.unwrap_or(u64::MAX));
+        }
+    }
+
+    /// Queues all local subscriptions for a new link.
+    pub(crate) fn send_all_interest(&self, outbox: &mut PeerOutbox) {
+        let names = self.topics.names().chain(
+            self.direct
+                .local_topics()
+                .map(|topic| (SubscriptionKind::Topic, topic, 1)),
+        );
+        outbox.enqueue_all_interest(names, self.interest_version());
+    }
+
+    /// Sends the current local subscriber count of a name to every peer.
+    pub(super) fn interest_changed(
+        &mut self,
+        peers: &mut Peers,
+        kind: SubscriptionKind,
+        name: &[u8],
+    ) {
+        self.broadcast_interest(peers, kind, name, self.topics.subscribers(kind, name));
+    }
+
+    /// Sends the given subscriber count of a name to every linked peer.
+    pub(super) fn broadcast_interest(
+        &mut self,
+        peers: &mut Peers,
+        kind: SubscriptionKind,
+        name: &[u8],
+        count: u32,
+    ) {
+        let version = self.topics.next_interest_version();
+        peers.queue_for_each(Peer::is_linked, |outbox| {
+            outbox.enqueue_interest(kind, name, count, version);
+        });
+    }
+
+    pub(crate) fn handle_interest(
+        &mut self,
+        peers: &mut Peers,
+        from: Origin,
+        version: u64,
+        reset: bool,
+        count: u64,
+        mut tail: &[u8],
+    ) -> Result<(), CodecError> {
+        let Some(peer) = peers.get_mut(from) else {
+            return Ok(());
+        };
+        if reset {
+            self.direct.forget(from);
+            if peer.is_resumable() {
+                // The old set stays until the new one is complete, or messages would be lost.
+                peer.link.partial_interest = Some(Vec::new());
+            } else {
+                self.interest.forget(from);
+            }
+        }
+        for _ in 0..count {
+            let SubscriberCount {
+                kind,
+                name: Raw(name),
+                count,
+            } = codec::decode_next(&mut tail)?;
+            match kind {
+                SubscriptionKind::Topic if direct::is_direct(name) => {
+                    self.direct.set_receiver(&peer.member, name, count > 0);
+                }
+                SubscriptionKind::Topic | SubscriptionKind::Pattern => {
+                    match &mut peer.link.partial_interest {
+                        Some(names) => names.push((kind, name.into(), count)),
+                        None => self.interest.set(from, kind, name, count),
+                    }
+                }
+            }
+        }
+        // Only the last frame of a set has a version, unless the peer has never subscribed.
+        let is_complete = version > 0 || count == 0;
+        if let Some(names) = peer.link.partial_interest.take_if(|_| is_complete) {
+            self.interest.forget(from);
+            for (kind, name, count) in names {
+                self.interest.set(from, kind, &name, count);
+            }
+        }
+        peers.send(from, &Frame::InterestApplied { version });
+        Ok(())
+    }
+}

@@ -1,0 +1,4 @@
+//! Compaction of the entries that departed origins have left behind.
+
+mod folding;
+mod gone_origins;

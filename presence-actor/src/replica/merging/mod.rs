@@ -1,0 +1,8 @@
+//! Comparison and merging of two replicas.
+
+pub(super) mod conflicting_claims;
+mod digests;
+pub(crate) mod merge;
+mod merge_sweep;
+mod renewed_keys;
+mod versions;

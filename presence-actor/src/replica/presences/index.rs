@@ -1,0 +1,144 @@
+//! Ordered indexes of the present sessions: by topic, and by tracking key.
+//!
+//! They hold names only; metadata stays in the replica. Invariant: a topic is listed while it has a
+//! session, and a pair of key and topic while the key has a session there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{self, Included, Unbounded};
+
+use super::types::PresenceRef;
+use crate::collections::blob::Blob;
+use crate::collections::small_map::SmallMap;
+use crate::collections::work;
+
+/// The accounted bytes of a topic, of a player in a topic and of a session, without long names.
+const TOPIC_BYTES: usize = 144;
+const PLAYER_BYTES: usize = 56;
+const SESSION_BYTES: usize = 48;
+
+#[derive(Debug, Default)]
+pub(crate) struct PresenceIndex {
+    topics: BTreeMap<Blob, Topic>,
+    /// Pairs of a key and a topic.
+    by_key: BTreeSet<(Blob, Blob)>,
+    bytes: usize,
+}
+
+/// A tracking key, and one of its sessions.
+type Session = (Blob, PresenceRef);
+
+#[derive(Debug, Default)]
+struct Topic {
+    sessions: SmallMap<Session, ()>,
+    players: usize,
+}
+
+/// The numbers of players and of sessions in a topic.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Occupancy {
+    pub(crate) players: usize,
+    pub(crate) sessions: usize,
+}
+
+impl PresenceIndex {
+    /// Adds a session. Returns whether it is new.
+    pub(crate) fn insert(&mut self, topic: &[u8], key: &[u8], reference: PresenceRef) -> bool {
+        let bounds = (Included(topic), Included(topic));
+        let found = self.topics.range_mut::<[u8], _>(bounds).next();
+        let (name, entry) = if let Some((name, entry)) = found {
+            (name.clone(), entry)
+        } else {
+            self.bytes += TOPIC_BYTES + Blob::heap_bytes(topic.len());
+            let name = Blob::from(topic);
+            (name.clone(), self.topics.entry(name).or_default())
+        };
+        let key = entry.stored_key(key).cloned().unwrap_or_else(|| {
+            let key = Blob::from(key);
+            entry.players += 1;
+            self.bytes += PLAYER_BYTES + Blob::heap_bytes(key.len());
+            self.by_key.insert((key.clone(), name));
+            key
+        });
+        let is_new = entry.sessions.insert_new((key, reference), ());
+        self.bytes += usize::from(is_new) * SESSION_BYTES;
+        is_new
+    }
+
+    /// Removes a session. Returns whether it was listed.
+    pub(crate) fn remove(&mut self, topic: &[u8], key: &[u8], reference: PresenceRef) -> bool {
+        let session = (Blob::from(key), reference);
+        let Some(entry) = self.topics.get_mut(topic) else {
+            return false;
+        };
+        if entry.sessions.remove(&session).is_none() {
+            return false;
+        }
+        self.bytes -= SESSION_BYTES;
+        if entry.stored_key(key).is_none() {
+            entry.players -= 1;
+            self.bytes -= PLAYER_BYTES + Blob::heap_bytes(key.len());
+            self.by_key.remove(&(session.0, topic.into()));
+        }
+        if entry.sessions.is_empty() {
+            self.bytes -= TOPIC_BYTES + Blob::heap_bytes(topic.len());
+            self.topics.remove(topic);
+        }
+        true
+    }
+
+    /// The accounted memory.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn occupancy(&self, topic: &[u8]) -> Occupancy {
+        let entry = self.topics.get(topic);
+        entry.map(Topic::occupancy).unwrap_or_default()
+    }
+
+    /// A topic's sessions in the order of their keys, beginning with those of `first_key`.
+    pub(crate) fn sessions_from(
+        &self,
+        topic: &[u8],
+        first_key: &[u8],
+    ) -> impl Iterator<Item = &Session> + use<'_> {
+        let sessions = (self.topics.get(topic)).map(|entry| entry.sessions_from(first_key));
+        sessions.into_iter().flatten()
+    }
+
+    /// The topics in which a key has a session, in order.
+    pub(crate) fn topics_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Blob> {
+        work::counted(self.by_key.range((key.into(), Blob::default())..))
+            .take_while(move |(known, _)| known.equals(key))
+            .map(|(_, topic)| topic)
+    }
+
+    /// The occupied topics in order, beginning at `start`.
+    pub(crate) fn topics_from(
+        &self,
+        start: Bound<&[u8]>,
+    ) -> impl Iterator<Item = (&Blob, Occupancy)> + use<'_> {
+        work::counted(self.topics.range::<[u8], _>((start, Unbounded)))
+            .map(|(name, entry)| (name, entry.occupancy()))
+    }
+}
+
+impl Topic {
+    fn occupancy(&self) -> Occupancy {
+        Occupancy {
+            players: self.players,
+            sessions: self.sessions.len(),
+        }
+    }
+
+    fn sessions_from(&self, first_key: &[u8]) -> impl Iterator<Item = &Session> + use<'_> {
+        let entries = (self.sessions).starting_at(&(first_key.into(), PresenceRef::MIN));
+        entries.map(|(session, ())| session)
+    }
+
+    /// The copy of a key that its sessions share, if it has any.
+    fn stored_key(&self, key: &[u8]) -> Option<&Blob> {
+        let (first, _) = self.sessions_from(key).next()?;
+        first.equals(key).then_some(first)
+    }
+}

@@ -1,0 +1,86 @@
+//! The names of the hash and of the fields in which a topic's tracked sessions are stored.
+
+use bytes::Bytes;
+
+use super::types::PresenceRef;
+use crate::types::error::{Error, Result};
+use crate::types::limits::Limits;
+
+/// The prefix of every topic's key.
+pub(crate) const KEY_PREFIX: &[u8] = b"headcount:presence:";
+
+/// The channel on which the Redis port and the console send a topic's diffs.
+pub const DIFFS_CHANNEL_PREFIX: &[u8] = KEY_PREFIX;
+/// The channel on which they send the counts of the topics with a prefix.
+pub const COUNTS_CHANNEL_PREFIX: &[u8] = b"headcount:presence-counts:";
+
+/// The key of a topic's entries.
+pub fn topic_key(topic: &[u8]) -> Bytes {
+    [KEY_PREFIX, topic].concat().into()
+}
+
+/// The field of a session that is tracked under a key.
+pub fn session_field(reference: PresenceRef, key: &[u8]) -> Bytes {
+    [&reference.digits(), key].concat().into()
+}
+
+/// The key and the field of the presence that a client tracks under `key` and `id`.
+pub fn client_presence_location(topic: &[u8], key: &[u8], id: &[u8]) -> (Bytes, Bytes) {
+    let reference = PresenceRef::of_client(topic, key, id);
+    (topic_key(topic), session_field(reference, key))
+}
+
+/// Splits a field into its session identifier and key. `None` if the field was not written by
+/// tracking.
+pub(crate) fn parse_field(field: &[u8]) -> Option<(PresenceRef, &[u8])> {
+    let (digits, key) = field.split_at_checked(PresenceRef::DIGITS)?;
+    Some((PresenceRef::parse(digits)?, key))
+}
+
+#[doc(hidden)]
+impl Limits {
+    /// Checks the length of a topic's key, and reports an excess as that of the topic.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`].
+    pub fn check_topic_key(&self, topic_key: &[u8]) -> Result<()> {
+        let bytes = topic_key.len().saturating_sub(KEY_PREFIX.len());
+        let limit = self.max_key_bytes.saturating_sub(KEY_PREFIX.len());
+        if bytes > limit {
+            return Err(Error::TooLarge {
+                what: "topic",
+                bytes,
+                limit,
+                name: "max_key_bytes",
+            });
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headcount_cluster::Origin;
+
+    use super::*;
+
+    #[test]
+    fn topics_and_keys_may_contain_any_bytes_without_colliding() {
+        assert_ne!(topic_key(b"a:b"), topic_key(b"a"));
+        let reference = PresenceRef::new(Origin(u64::MAX), 7);
+        for key in [
+            &b""[..],
+            b":",
+            b"\xff\0",
+            b"0123456789abcdef0123456789abcdef",
+        ] {
+            assert_eq!(
+                parse_field(&session_field(reference, key)),
+                Some((reference, key))
+            );
+        }
+        for strange in [&b""[..], b"alice", b"zzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzalice"] {
+            assert_eq!(parse_field(strange), None, "{strange:?}");
+        }
+    }
+}

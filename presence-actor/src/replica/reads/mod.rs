@@ -1,0 +1,7 @@
+//! Reads other than commands: views, queries and change notifications.
+
+pub(crate) mod inspect;
+mod notifications;
+pub(crate) mod presence_queries;
+pub(crate) mod table_view;
+mod watches;

@@ -1,0 +1,6 @@
+//! Watches: who observes a key, and how its changes are detected.
+
+pub(crate) mod before_image;
+pub(crate) mod change;
+pub(crate) mod presence_watches;
+pub(crate) mod watches;

@@ -1,0 +1,166 @@
+//! Invalidations for the readers of presence topics: the index, and the streams of diffs and counts.
+//!
+//! These readers need no before-image. They are told which entries may have changed, and read those
+//! again. An invalidation may therefore be late or redundant, which lets a node that goes Down with
+//! many sessions be reported in slices, by a *sweep* over its entries. Invariant: every change to
+//! what is visible in a topic is followed by an invalidation, or by a pending sweep that covers it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::collections::blob::Blob;
+use crate::collections::segmented_map::SegmentedMap;
+use crate::format::dot::OriginIx;
+use crate::pubsub::{Mailbox, MailboxEvent};
+use crate::replica::presences::keys::KEY_PREFIX;
+use crate::replica::store::accounting::owner_index::PresenceLocation;
+
+/// What a stream follows.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum PresenceSelector {
+    /// The fields of the topic with this hash key.
+    Sessions(Blob),
+    /// The counts of the topics with this prefix.
+    Counts(Blob),
+}
+
+/// What a stream must read again.
+#[derive(Debug)]
+pub(crate) enum Invalidation {
+    /// One field, or one topic's counts.
+    One(Blob),
+    All,
+}
+
+impl MailboxEvent for Invalidation {
+    fn gap(_: u64) -> Self {
+        Self::All
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Self::One(name) => name.len(),
+            Self::All => 0,
+        }
+    }
+}
+
+pub(crate) type Invalidations = Arc<Mailbox<Invalidation>>;
+
+/// A topic's hash key and one of its fields, or `None` for all.
+pub(crate) type StaleEntry = (Blob, Option<Blob>);
+
+#[derive(Debug)]
+pub(crate) struct PresenceWatches {
+    sessions: SegmentedMap<Invalidations>,
+    /// By the length of the prefix, so that a topic is looked up once for each length.
+    counts: BTreeMap<usize, BTreeMap<Blob, Invalidations>>,
+    len: usize,
+    /// What the index must read again. `None` while there is no index.
+    stale: Option<Vec<StaleEntry>>,
+    /// The origins whose entries have been hidden or shown, and the last that has been reported.
+    pub(crate) sweeps: BTreeMap<OriginIx, Option<PresenceLocation>>,
+    /// How many invalidations have been dropped from full queues.
+    pub(crate) missed: u64,
+}
+
+impl PresenceWatches {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            sessions: SegmentedMap::new(seed),
+            counts: BTreeMap::new(),
+            len: 0,
+            stale: None,
+            sweeps: BTreeMap::new(),
+            missed: 0,
+        }
+    }
+
+    /// The number of selectors.
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether there is neither a stream nor an index.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len == 0 && self.stale.is_none()
+    }
+
+    /// A selector has one queue, which its streams share. This replaces one that is being dropped.
+    pub(crate) fn add(&mut self, selector: &PresenceSelector, queue: Invalidations) {
+        let replaced = match selector {
+            PresenceSelector::Sessions(key) => self.sessions.insert(key, queue),
+            PresenceSelector::Counts(prefix) => {
+                let of_length = self.counts.entry(prefix.len()).or_default();
+                of_length.insert(prefix.clone(), queue)
+            }
+        };
+        self.len += usize::from(replaced.is_none());
+    }
+
+    /// Removes a queue, unless it has been replaced.
+    pub(crate) fn remove(&mut self, selector: &PresenceSelector, queue: &Invalidations) {
+        let is_current = |it: Option<&Invalidations>| it.is_some_and(|it| Arc::ptr_eq(it, queue));
+        match selector {
+            PresenceSelector::Sessions(key) if is_current(self.sessions.get(key)) => {
+                self.sessions.remove(key);
+            }
+            PresenceSelector::Counts(prefix) if is_current(self.count_queue(prefix)) => {
+                self.counts.retain(|_, of_length| {
+                    of_length.remove(prefix);
+                    !of_length.is_empty()
+                });
+            }
+            PresenceSelector::Sessions(_) | PresenceSelector::Counts(_) => return,
+        }
+        self.len -= 1;
+    }
+
+    fn count_queue(&self, prefix: &[u8]) -> Option<&Invalidations> {
+        self.counts.get(&prefix.len())?.get(prefix)
+    }
+
+    /// Ends all streams.
+    pub(crate) fn close(&self) {
+        let counts = self.counts.values().flat_map(BTreeMap::values);
+        (self.sessions.values().chain(counts)).for_each(|queue| queue.close());
+    }
+
+    pub(crate) fn start_indexing(&mut self) {
+        self.stale.get_or_insert_default();
+    }
+
+    /// Whether changes to a key must be reported.
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+        key.starts_with(KEY_PREFIX) && (self.stale.is_some() || self.sessions.get(key).is_some())
+    }
+
+    /// Reports that a field, or with `None` the whole key, is about to change. A stream that is
+    /// woken cannot read it before the state is unlocked.
+    pub(crate) fn invalidate(&mut self, key: &[u8], field: Option<&Blob>) {
+        if !key.starts_with(KEY_PREFIX) {
+            return;
+        }
+        if let Some(queue) = self.sessions.get(key) {
+            let event = field.cloned().map_or(Invalidation::All, Invalidation::One);
+            self.missed += queue.push(event) as u64;
+        }
+        if let Some(stale) = &mut self.stale {
+            stale.push((key.into(), field.cloned()));
+        }
+    }
+
+    pub(crate) fn take_stale(&mut self) -> Vec<StaleEntry> {
+        self.stale.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Reports that a topic's counts have changed.
+    pub(crate) fn invalidate_counts(&mut self, topic: &[u8]) {
+        for (length, of_length) in self.counts.range(..=topic.len()) {
+            if let Some(queue) = of_length.get(&topic[..*length]) {
+                self.missed += queue.push(Invalidation::One(topic.into())) as u64;
+            }
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Telemetry: what a node counts and measures about itself.
+
+pub(crate) mod health;
+pub(crate) mod histogram;
+pub(crate) mod hot_names;
+pub mod stats;
+pub(crate) mod uptime;

@@ -1,0 +1,14 @@
+//! Why a socket or a player's session has ended.
+
+/// Why a `Socket` or a `PlayerSession` has ended. It tells a server whether the client should
+/// reconnect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum DisconnectReason {
+    /// A server or an emitter called `disconnect` on a selection that included the socket.
+    Requested,
+    /// A later login to the same account has replaced the session.
+    Replaced,
+    /// This node is leaving or has stopped. The client should reconnect to another server.
+    NodeStopped,
+}

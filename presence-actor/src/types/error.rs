@@ -1,0 +1,343 @@
+//! Command errors.
+//!
+//! Messages begin with Redis's error codes (`WRONGTYPE`, `ERR`, `OOM`), because the console and the
+//! Redis protocol server forward them unchanged.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::types::reply::{STREAM_TYPE_NAME, Type};
+
+/// The result of a command.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a command failed. The state is unchanged unless the variant says otherwise.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The key holds a different type than the command requires.
+    #[error("WRONGTYPE Operation against a key holding the wrong kind of value: {} holds a {found}, the command needs a {needed}", printable(.key))]
+    WrongType {
+        /// The key.
+        key: Bytes,
+        /// The type that the key holds.
+        found: Type,
+        /// The type that the command requires.
+        needed: Type,
+    },
+    /// The key holds a type that this API does not support. It is a Redis client's stream, or
+    /// another program has written it to a shared backend.
+    #[error("WRONGTYPE Operation against a key holding the wrong kind of value: {} holds a {found}, the command needs a {needed}", printable(.key))]
+    ForeignType {
+        /// The key.
+        key: Bytes,
+        /// The backend's name for the type that the key holds.
+        found: String,
+        /// The type that the command requires.
+        needed: Type,
+    },
+    /// A Redis client's stream command names a key of another type.
+    #[error("WRONGTYPE Operation against a key holding the wrong kind of value: {} holds a {found}, the command needs a stream", printable(.key))]
+    NotAStream {
+        /// The key.
+        key: Bytes,
+        /// The type that the key holds.
+        found: Type,
+    },
+    /// The value is not a 64-bit signed integer.
+    #[error("ERR value is not an integer or out of range")]
+    NotAnInteger,
+    /// The hash field's value is not a 64-bit signed integer.
+    #[error("ERR hash value is not an integer")]
+    HashValueNotAnInteger,
+    /// A score is NaN or is not a number at all, or the sum of two scores would be NaN.
+    #[error("ERR the score is not a number (NaN); check the calculation that produced it")]
+    NotANumber,
+    /// The result would not fit into 64 bits.
+    #[error("ERR increment or decrement would overflow")]
+    Overflow,
+    /// The expiry is not positive although the command requires that, or it overflows the clock's
+    /// range.
+    #[error("ERR invalid expire time in '{command}' command")]
+    InvalidExpiry {
+        /// The command's name in lower case.
+        command: &'static str,
+    },
+    /// The timeout is negative, or not a number of seconds.
+    #[error("ERR timeout is not a float or out of range, or negative")]
+    BadTimeout,
+    /// The executing node is over its memory limit. Commands that add no data still work.
+    #[error(
+        "OOM command not allowed: on the node that executes it, data uses {used} bytes, over the \
+         limit of {limit} (max_memory_bytes); delete keys, or restart with a higher limit"
+    )]
+    OutOfMemory {
+        /// The bytes used by that node's keys and entries, by its own accounting.
+        used: usize,
+        /// The limit in bytes.
+        limit: usize,
+    },
+    /// An argument is larger than its limit.
+    #[error("ERR {what} of {bytes} bytes is over the limit of {limit} ({name})")]
+    TooLarge {
+        /// A description of the argument.
+        what: &'static str,
+        /// Its size in bytes.
+        bytes: usize,
+        /// The limit in bytes.
+        limit: usize,
+        /// The limit's name in [`Limits`](crate::types::limits::Limits).
+        name: &'static str,
+    },
+    /// There are more arguments, subscriptions, watches or calls than their limit allows.
+    #[error("ERR {count} {what} are over the limit of {limit} ({})", setting_name(.name))]
+    TooMany {
+        /// A description of what was counted.
+        what: &'static str,
+        /// The number that exceeded the limit.
+        count: usize,
+        /// The limit.
+        limit: usize,
+        /// The limit's name in [`Limits`](crate::types::limits::Limits).
+        name: &'static str,
+    },
+    /// The topic or pattern begins with the prefix that is reserved for internal messages between
+    /// nodes.
+    #[error(
+        "ERR topics and patterns that begin with a zero byte and \"headcount:\" are reserved; \
+         choose another name"
+    )]
+    ReservedTopic,
+    /// The name of an account, a player, a match or a topic with history is empty.
+    #[error("ERR the {what} is empty; check the value that your program passes")]
+    EmptyName {
+        /// A description of the argument.
+        what: &'static str,
+    },
+    /// A limit of a topic's history is out of range, or a message id is malformed.
+    #[error("ERR {reason}")]
+    InvalidHistory {
+        /// What was expected.
+        reason: &'static str,
+    },
+    /// The number of arguments does not fit the command.
+    #[error("ERR wrong number of arguments for '{command}' command")]
+    WrongArity {
+        /// The command's name in lower case.
+        command: String,
+    },
+    /// There is no such command.
+    #[error("ERR unknown command '{command}'")]
+    UnknownCommand {
+        /// The given name, truncated to 64 characters.
+        command: String,
+    },
+    /// The arguments do not match the command's syntax.
+    #[error("ERR syntax error")]
+    Syntax,
+    /// The handle asks for more confirmations than this node has peers. Nothing was written.
+    #[error(
+        "ERR the write needs the confirmation of {wanted} peers, but this node knows only {known}"
+    )]
+    TooFewPeers {
+        /// The confirmations that the handle asks for.
+        wanted: usize,
+        /// The peers that are Up or Down.
+        known: usize,
+    },
+    /// Too few peers confirmed the write in time. This node keeps the write and continues to
+    /// replicate it.
+    #[error(
+        "ERR only {confirmed} of {wanted} peers confirmed the write in time; this node keeps it \
+         and continues to replicate it"
+    )]
+    NotConfirmed {
+        /// The peers that confirmed in time.
+        confirmed: usize,
+        /// The confirmations that were needed.
+        wanted: usize,
+    },
+    /// The key's home node cannot execute the command now. The command had no effect and can be
+    /// retried.
+    #[error("TRYAGAIN {0}")]
+    TryAgain(TryAgain),
+    /// The key's home node stopped responding or was partitioned away, or this node left before the
+    /// reply arrived. The command may have been executed, or may still be.
+    // The changelog promises that the text contains "may have been carried out".
+    #[error(
+        "ERR the outcome is unknown: the key's home node stopped responding or was partitioned \
+         from other nodes, or this node left first; the command may have been carried out, or may \
+         still be"
+    )]
+    OutcomeUnknown,
+    /// The key's home node rejected a command that this node allows, because the two nodes have
+    /// different limits.
+    #[error("ERR the key's home node ({home}) refused the command: {reason}")]
+    RefusedByHome {
+        /// The name of the home node.
+        home: String,
+        /// The reason reported by the home node.
+        reason: String,
+    },
+    /// The former name of [`AtomicOwned`](Self::AtomicOwned).
+    #[doc(hidden)]
+    #[error(
+        "ERR this command writes on the key's home node, so its entries cannot be owned by a node \
+         or a session; use a handle for shared entries, or `Node::lock` for a lock that is \
+         released when its node stops"
+    )]
+    HomedOwned,
+    /// An increment or append was refused because the value is ephemeral, and the result would
+    /// outlive it.
+    #[error(
+        "ERR the value is an ephemeral entry, and the result would outlive its owner; let the \
+         owner write the new value, or use a shared key"
+    )]
+    EphemeralValue,
+    /// The backend, for example Redis, failed or cannot execute the command. The message says so if
+    /// the command may have been executed anyway.
+    #[error("ERR {backend}: {message}")]
+    Backend {
+        /// The backend's name.
+        backend: &'static str,
+        /// What happened, and what to do.
+        message: String,
+    },
+    /// The node of this handle has left or stopped.
+    #[error("ERR this node has left the cluster; start a new node to continue")]
+    Closed,
+    /// `home_requires` is `majority`, and too few voters have room on their volumes. Commands that
+    /// add no data still work.
+    #[error(
+        "OOM command not allowed: the volume of the voter {node} is nearly full; delete keys, or \
+         enlarge the voters' volumes"
+    )]
+    DiskFull {
+        /// The name of one such voter.
+        node: String,
+    },
+    /// A page of presences was requested with no players, or with too many.
+    #[error(
+        "ERR the size of a page must be from 1 to {limit} players; read a larger topic in several \
+         pages"
+    )]
+    InvalidPageSize {
+        /// The largest size.
+        limit: usize,
+    },
+}
+
+impl Error {
+    /// An atomic write was attempted through an owned or session handle. The key's home node
+    /// performs the write, so its entries cannot be owned by this node or session.
+    ///
+    /// Use it like a variant. To match a reference, write `&` before it.
+    #[doc(alias = "HomedOwned")]
+    #[allow(non_upper_case_globals)] // used as a variant
+    pub const AtomicOwned: Self = Self::HomedOwned;
+
+    /// The error of a command that needs another type than the stream at `key`.
+    pub(crate) fn holds_stream(key: &[u8], needed: Type) -> Self {
+        Self::ForeignType {
+            key: Bytes::copy_from_slice(key),
+            found: STREAM_TYPE_NAME.to_owned(),
+            needed,
+        }
+    }
+}
+
+/// Why an atomic command must be retried.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum TryAgain {
+    /// `home_requires` is `majority`, `voters` is not set, and not more than half of the voters are
+    /// Up.
+    #[error(
+        "only {up} of the {known} nodes that vote are up, and home_requires is majority; \
+         restart or reconnect the missing nodes, or FORGET those that are permanently lost"
+    )]
+    NoMajority {
+        /// Voters that are Up, including this node if it is one.
+        up: usize,
+        /// The number of voters.
+        known: usize,
+    },
+    /// The home node was unreachable or could not serve in time, because nodes are joining or
+    /// leaving or disagree about the membership.
+    #[error(
+        "the key's home node could not execute the command in time; nodes are joining or leaving, \
+         or some cannot reach each other"
+    )]
+    NoAnswer,
+    /// Too few peers confirmed a pop in time, and the element was put back.
+    #[error(
+        "only {confirmed} of {wanted} peers confirmed the pop in time, so the element was put back"
+    )]
+    PopNotConfirmed {
+        /// The peers that confirmed in time.
+        confirmed: usize,
+        /// The confirmations that were needed.
+        wanted: usize,
+    },
+    /// The home node's queue of waiting commands is full.
+    #[error("too many commands are queued on the key's home node")]
+    Overloaded,
+    /// `home_requires` is `majority`, and not more than half of the `voters` are Up and caught up.
+    #[error(
+        "only {up} of {voters} voters are up and have caught up, and home_requires is majority; \
+         restart or reconnect the missing voters; in a new or upgraded cluster, all must meet once"
+    )]
+    NoVoters {
+        /// Voters that are Up and caught up, including this node if it is one.
+        up: usize,
+        /// The total number of voters.
+        voters: usize,
+    },
+    /// The key has expired according to this node's data file, which may be stale until the node
+    /// has synchronized with the other persistent nodes.
+    #[error(
+        "the key has expired according to this node's data file, which may be out of date; wait \
+         until the node is ready and the other nodes with a data_dir have started, or FORGET those \
+         that are permanently lost"
+    )]
+    NotReady,
+    /// `home_requires` is `majority`, and too many nodes were restarted while another is absent.
+    /// The absent node may hold results that the restarted nodes would return a second time.
+    #[error(
+        "only {caught_up} of the {known} known nodes may vote, because an absent node may hold \
+         the results of earlier atomic commands; start all nodes of the cluster, or see this \
+         node's log"
+    )]
+    NotCaughtUp {
+        /// Nodes that are Up and count towards a majority, this one included where it does.
+        caught_up: usize,
+        /// The number of voters, or before the first election of known nodes.
+        known: usize,
+    },
+    /// `home_requires` is `majority`, and some nodes run a release with an earlier protocol for it.
+    #[error(
+        "a release before 0.1.4 runs on {older} of the nodes, and home_requires is majority; atomic commands \
+         resume when all nodes are upgraded"
+    )]
+    Upgrading {
+        /// The number of such nodes that are Up.
+        older: usize,
+    },
+}
+
+/// The name that the manual uses for a limit. [`Error::TooMany`] keeps a former name, because
+/// programs compare it.
+fn setting_name(limit: &str) -> &str {
+    match limit {
+        "max_homed_calls" => "max_atomic_calls",
+        other => other,
+    }
+}
+
+/// Formats a key for an error message: non-printable bytes are escaped, and it is truncated to 64
+/// bytes.
+fn printable(key: &Bytes) -> String {
+    let shown = key.get(..64.min(key.len())).unwrap_or_default();
+    let rest = if key.len() > shown.len() { "..." } else { "" };
+    format!("\"{}{rest}\"", shown.escape_ascii())
+}

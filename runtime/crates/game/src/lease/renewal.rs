@@ -1,0 +1,427 @@
+//! Node leases. A lease is a string key that its holder keeps renewing with an atomic command.
+//!
+//! The holder treats its lease as valid for a fixed duration, measured from when it *sent* the
+//! renewal. Another node revokes the lease only after it has *observed* the key's value stay
+//! unchanged for that duration, and it uses `compare_and_set` on that value. The holder therefore
+//! stops using the lease before it is revoked, regardless of clock offsets.
+//!
+//! The holder measures that duration by both the monotonic and the wall clock, because the monotonic
+//! clock stops while the machine is suspended.
+//!
+//! With `home_requires = "any"`, the lease of a node that has crashed is revoked at once.
+//!
+//! A *term* is a period during which a node holds its lease without interruption. Invariant: an
+//! expired term never becomes valid again. Instead, the node starts a new term and claims its
+//! actors again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use headcount_cluster::platform::executor::{sleep, timeout, timeout_at};
+use headcount_cluster::{Origin, WallClock, WallMs};
+use headcount_presence::{Error, HomeRequires};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::NodeServices;
+
+/// The key of the set of all terms, so that stale terms are cleaned up even if no claim refers to
+/// them.
+const TERMS_KEY: &str = "headcount:leases:1";
+
+/// Followed by a term, the key of its lease.
+pub(crate) const LEASE_PREFIX: &str = "headcount:lease:1:";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The search for lost leases reads this many segments, of up to 32 keys, at each interval.
+const SEGMENTS_PER_SCAN: usize = 100;
+const SCAN_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often a lease is renewed, and how much longer than `detection_time` it lasts.
+///
+/// When any node fails silently, renewals may stall for `detection_time`. With `any` they then wait
+/// up to two seconds for the lease of the failed home node, and with `majority` only for an election.
+const fn interval_and_margin(home_requires: HomeRequires) -> (Duration, Duration) {
+    match home_requires {
+        HomeRequires::Any => (Duration::from_millis(500), Duration::from_secs(3)),
+        HomeRequires::Majority => (Duration::from_millis(250), Duration::from_secs(1)),
+    }
+}
+
+/// The length of the origin at the start of a term's name, in hexadecimal digits.
+const ORIGIN_DIGITS: usize = 16;
+
+/// What determines when a node's lease expires.
+pub struct LeaseTiming {
+    pub detection_time: Duration,
+    /// The machine's own clock. Cluster time does not show a suspension.
+    pub clock: Arc<dyn WallClock>,
+}
+
+pub struct LeaseState {
+    renew_interval: Duration,
+    duration: Duration,
+    clock: Arc<dyn WallClock>,
+    current: Mutex<Option<Arc<LeaseTerm>>>,
+    /// Notified when a member may have crashed.
+    members_changed: Notify,
+    started: Once,
+    closed: CancellationToken,
+}
+
+/// A period during which a node has held its lease without interruption.
+#[derive(Debug)]
+pub(crate) struct LeaseTerm {
+    /// Begins with the origin of its node.
+    pub(crate) name: String,
+    clock: Arc<dyn WallClock>,
+    /// `None` once the term has ended.
+    deadline: Mutex<Option<Deadline>>,
+}
+
+/// Ends a term also if the node's thread panics. That closes the node's port, so peers revoke the
+/// lease while other threads of this process are still running.
+struct EndOnDrop(Arc<LeaseTerm>);
+
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        self.0.end();
+    }
+}
+
+/// A point in time by both clocks. It has passed as soon as either clock says so.
+#[derive(Debug, Clone, Copy)]
+struct Deadline {
+    monotonic: Instant,
+    wall: WallMs,
+}
+
+impl LeaseTerm {
+    pub(crate) fn is_valid(&self) -> bool {
+        self.update(|deadline| deadline)
+    }
+
+    /// Extends the term unless it has expired. Returns whether it was extended.
+    fn extend(&self, to: Deadline) -> bool {
+        self.update(|_| to)
+    }
+
+    /// Ends the term if it has expired, so that setting the clock back cannot revive it. Otherwise
+    /// replaces its deadline, and returns `true`.
+    fn update(&self, change: impl FnOnce(Deadline) -> Deadline) -> bool {
+        let mut deadline = self.deadline.lock();
+        *deadline = deadline
+            .filter(|at| Instant::now() < at.monotonic && self.clock.now() < at.wall)
+            .map(change);
+        deadline.is_some()
+    }
+
+    fn end(&self) {
+        *self.deadline.lock() = None;
+    }
+}
+
+impl LeaseState {
+    pub(super) fn new(timing: LeaseTiming, home_requires: HomeRequires) -> Self {
+        let (renew_interval, margin) = interval_and_margin(home_requires);
+        Self {
+            renew_interval,
+            duration: timing.detection_time + margin,
+            clock: timing.clock,
+            current: Mutex::new(None),
+            members_changed: Notify::new(),
+            started: Once::new(),
+            closed: CancellationToken::new(),
+        }
+    }
+
+    /// Looks for leases of crashed nodes without waiting for the next poll.
+    pub fn handle_member_change(&self) {
+        self.members_changed.notify_one();
+    }
+
+    /// Ends the term, because peers take this node's new incarnation as evidence that the old one
+    /// has crashed.
+    pub fn handle_reincarnation(&self) {
+        if let Some(term) = &*self.current.lock() {
+            term.end();
+        }
+    }
+
+    /// The deadline that a renewal earns if it is sent now.
+    fn deadline_from_now(&self) -> Deadline {
+        Deadline {
+            monotonic: Instant::now() + self.duration,
+            wall: self.clock.now().plus_ms(self.duration.as_millis() as u64),
+        }
+    }
+
+    pub(super) fn close(&self) -> Option<Arc<LeaseTerm>> {
+        self.closed.cancel();
+        self.current.lock().take().inspect(|term| term.end())
+    }
+}
+
+impl NodeServices {
+    /// Returns the current term, if it is valid. The first call starts acquiring the lease.
+    pub(crate) fn term(self: &Arc<Self>) -> Option<Arc<LeaseTerm>> {
+        self.leases.started.call_once(|| {
+            let services = Arc::clone(self);
+            self.threads.node.spawn(async move || {
+                if services.wait_until_ready().await {
+                    let predecessors = services.terms_of_predecessors();
+                    let tasks = futures::future::join3(
+                        services.maintain_lease(),
+                        services.relist_lost_leases(),
+                        services.revoke_stale_leases(&predecessors),
+                    );
+                    services.leases.closed.run_until_cancelled(tasks).await;
+                }
+            });
+        });
+        self.leases
+            .current
+            .lock()
+            .clone()
+            .filter(|term| term.is_valid())
+    }
+
+    /// Whether the term's lease exists in the local replica.
+    pub(crate) fn is_lease_visible(&self, term: &str) -> bool {
+        let exists = self.store.exists(lease_key(term)) == Ok(1);
+        // A renewal on one side of a partition survives a revocation on the other, so list the term
+        // again.
+        if exists {
+            self.relist(term);
+        }
+        exists
+    }
+
+    /// Whether a term has ended. Asks the lease's home node, because a new lease may not have
+    /// replicated here yet.
+    pub(crate) async fn has_term_ended(&self, term: &str) -> Result<bool, Error> {
+        Ok(!self.is_lease_visible(term)
+            && self
+                .store
+                .compare_and_set(lease_key(term), None, None)
+                .await?)
+    }
+
+    pub(super) async fn release_lease(&self) {
+        let Some(term) = self.leases.close() else {
+            return;
+        };
+        // Writes made under the lease must reach the next holders first.
+        self.store.wait_for_replication().await;
+        // Retry, because a renewal may be in flight.
+        while self
+            .revoke_lease(&term.name, self.lease_value(&term.name))
+            .await
+            == Ok(false)
+        {
+            sleep(POLL_INTERVAL / 10).await;
+        }
+    }
+
+    async fn maintain_lease(&self) {
+        loop {
+            let Some((term, deadline)) = self.acquire_lease().await else {
+                sleep(self.leases.renew_interval).await;
+                continue;
+            };
+            *self.leases.current.lock() = Some(Arc::clone(&term));
+            let term = EndOnDrop(term);
+            self.renew(&term.0, deadline).await;
+            // A leaving node has ended the term itself.
+            if self.leases.closed.is_cancelled() {
+                return;
+            }
+            tracing::warn!(node = %self.me, "this node could not renew its lease within {:?}: it was paused, \
+                suspended or partitioned, or its clock was set ahead. Its locks are released, and its actors are \
+                suspended or fail over to other nodes", self.leases.duration);
+        }
+    }
+
+    async fn acquire_lease(&self) -> Option<(Arc<LeaseTerm>, Deadline)> {
+        let origin = self.origin();
+        let name = self.token_of(origin);
+        let deadline = self.leases.deadline_from_now();
+        self.store.sadd(TERMS_KEY, &name).ok()?;
+        let acquired = self.store.set_nx(lease_key(&name), self.encode_lease(0));
+        (acquired.await == Ok(true) && self.origin() == origin).then(|| {
+            let term = LeaseTerm {
+                name,
+                clock: Arc::clone(&self.leases.clock),
+                deadline: Mutex::new(Some(deadline)),
+            };
+            (Arc::new(term), deadline)
+        })
+    }
+
+    /// Renews the lease until the term expires or is revoked.
+    async fn renew(&self, term: &LeaseTerm, mut deadline: Deadline) {
+        let mut count = 0;
+        loop {
+            let due = deadline.monotonic + self.leases.renew_interval - self.leases.duration;
+            let until_due = due.saturating_duration_since(Instant::now());
+            sleep(until_due.min(POLL_INTERVAL)).await;
+            let Some(old) = self
+                .lease_value(&term.name)
+                .filter(|_| term.is_valid() && self.is_lease_visible(&term.name))
+            else {
+                return;
+            };
+            if Instant::now() < due {
+                continue;
+            }
+            count += 1;
+            let next = self.leases.deadline_from_now();
+            let new = self.encode_lease(count);
+            let renewal =
+                self.store
+                    .compare_and_set(lease_key(&term.name), Some(&old), Some(new.as_bytes()));
+            if timeout_at(deadline.monotonic, renewal).await == Ok(Ok(true)) && term.extend(next) {
+                deadline = next;
+            } else {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Builds a lease value. It includes the duration, because nodes may have different settings.
+    fn encode_lease(&self, count: u64) -> String {
+        format!(
+            "{} {count} {}",
+            self.leases.duration.as_millis() + 1,
+            self.me.as_str()
+        )
+    }
+
+    fn terms(&self) -> Vec<String> {
+        let terms = self.store.smembers(TERMS_KEY).unwrap_or_default();
+        let terms = terms.iter().map(|term| String::from_utf8_lossy(term));
+        terms.map(String::from).collect()
+    }
+
+    /// The terms of earlier processes with this node's name, if they may be revoked at once. No
+    /// peer may have seen those processes end, as after a power loss. Call it before the first term.
+    fn terms_of_predecessors(&self) -> BTreeSet<String> {
+        if self.requires_majority() {
+            return BTreeSet::new();
+        }
+        let has_my_name = |term: &String| {
+            let value = self.lease_value(term);
+            value.as_deref().and_then(parse_holder) == Some(self.me.as_str())
+        };
+        self.terms().into_iter().filter(has_my_name).collect()
+    }
+
+    fn origin(&self) -> Origin {
+        self.store.origin()
+    }
+
+    fn has_holder_crashed(&self, term: &str) -> bool {
+        parse_origin(term).is_some_and(|origin| self.store.read(|view| view.has_crashed(origin)))
+    }
+
+    async fn revoke_stale_leases(&self, predecessors: &BTreeSet<String>) {
+        let mut seen: BTreeMap<String, (Option<Bytes>, Instant)> = BTreeMap::new();
+        loop {
+            let mut before = std::mem::take(&mut seen);
+            for term in self.terms() {
+                let value = self.lease_value(&term);
+                let same = before.remove(&term).filter(|(old, _)| *old == value);
+                seen.insert(term, same.unwrap_or_else(|| (value, Instant::now())));
+            }
+            let duration = |value: &Option<Bytes>| {
+                value
+                    .as_deref()
+                    .and_then(parse_duration)
+                    .unwrap_or(self.leases.duration)
+            };
+            let stale = seen.iter().filter(|(term, (value, since))| {
+                since.elapsed() > duration(value)
+                    || self.has_holder_crashed(term)
+                    || predecessors.contains(*term)
+            });
+            join_all(stale.map(|(term, (value, _))| self.revoke_lease(term, value.clone()))).await;
+            let _ = timeout(POLL_INTERVAL, self.leases.members_changed.notified()).await;
+        }
+    }
+
+    /// Scans the keys slowly for leases whose terms are not listed, which nothing else would revoke.
+    /// A partition can undo a revocation, and an acquisition can take effect after one.
+    async fn relist_lost_leases(&self) {
+        let mut cursor = 0;
+        loop {
+            sleep(SCAN_INTERVAL).await;
+            let mut terms = Vec::new();
+            for _ in 0..SEGMENTS_PER_SCAN {
+                let visit = |key: &[u8]| {
+                    if let Some(term) = key.strip_prefix(LEASE_PREFIX.as_bytes()) {
+                        terms.push(String::from_utf8_lossy(term).into_owned());
+                    }
+                };
+                cursor = self.store.read(|view| view.scan_stored_keys(cursor, visit));
+                if cursor == 0 {
+                    break;
+                }
+            }
+            for term in terms {
+                self.relist(&term);
+            }
+        }
+    }
+
+    fn relist(&self, term: &str) {
+        if self.store.sismember(TERMS_KEY, term) == Ok(false) {
+            drop(self.store.sadd(TERMS_KEY, term));
+        }
+    }
+
+    /// Revokes a lease if it still has this value.
+    async fn revoke_lease(&self, term: &str, value: Option<Bytes>) -> Result<bool, Error> {
+        let has_ended = self
+            .store
+            .compare_and_set(lease_key(term), value.as_deref(), None)
+            .await?;
+        if has_ended {
+            self.store.srem(TERMS_KEY, term)?;
+        }
+        Ok(has_ended)
+    }
+
+    fn lease_value(&self, term: &str) -> Option<Bytes> {
+        self.store.get(lease_key(term)).ok()?
+    }
+}
+
+fn lease_key(term: &str) -> String {
+    [LEASE_PREFIX, term].concat()
+}
+
+/// The origin of the node that holds a term.
+pub(crate) fn parse_origin(term: &str) -> Option<Origin> {
+    let digits = term.get(..ORIGIN_DIGITS)?;
+    u64::from_str_radix(digits, 16).ok().map(Origin)
+}
+
+fn parse_holder(value: &[u8]) -> Option<&str> {
+    str::from_utf8(value).ok()?.splitn(3, ' ').nth(2)
+}
+
+fn parse_duration(value: &[u8]) -> Option<Duration> {
+    str::from_utf8(value)
+        .ok()?
+        .split(' ')
+        .next()?
+        .parse()
+        .ok()
+        .map(Duration::from_millis)
+}

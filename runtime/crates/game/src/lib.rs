@@ -1,0 +1,22 @@
+//! Game features, built on presence commands and requests. The crate `headcount` re-exports them.
+
+// Some types are public only for the crate `headcount`.
+#![allow(missing_debug_implementations)]
+
+pub mod actors;
+#[doc(hidden)] // for the node that persists them
+pub mod copies;
+mod key_listener;
+pub mod leaderboard;
+#[doc(hidden)] // for the node that starts it
+pub mod lease;
+mod lock;
+#[doc(hidden)] // for the benchmark of grouping
+pub mod matchmaking;
+mod players;
+mod store;
+mod wait_queue;
+
+pub use self::leaderboard::{Leaderboard, LeaderboardEntry};
+pub use self::lock::Lock;
+pub use self::players::{PlayerSession, Players, StatusChange, StatusChanges};

@@ -1,0 +1,378 @@
+//! Cluster-wide locks.
+//!
+//! A lock is a string key whose value names the lease of the holder's node. It counts as released
+//! once that lease has expired, so a crashed node cannot hold a lock forever.
+//!
+//! Callers that find the lock taken wait in a [queue](super::wait_queue), in which an entry counts
+//! only while its node's lease exists. An uncontended lock writes nothing to the queue.
+//!
+//! With `any`, an acquisition whose reply is lost in a partition can run on both sides. The holder
+//! releases its own side's copy, and the heal brings back the other. So a node that has used locks
+//! watches them, and releases each of its values that no [`Lock`] holds.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use headcount_cluster::platform::executor::{sleep, timeout};
+use headcount_presence::{Error, TryAgain, Watch, WatchEvent};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::lease::renewal::LeaseTerm;
+use crate::lease::{NodeServices, RETRY_BACKOFF};
+use crate::wait_queue::{QueueEntry, WaitQueue, Wakeups};
+
+/// How long an attempt with an unknown outcome may still turn out to have acquired the lock.
+const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_mins(1);
+
+const KEY_PREFIX: &str = "headcount:lock:1:";
+
+/// How many changes to locks are queued. Beyond it, the node scans all its keys for locks.
+const MAX_QUEUED_CHANGES: usize = 65_536;
+
+/// A cluster-wide lock, held until this value is dropped or the node is gone.
+///
+/// A node that is paused or partitioned loses its locks after `detection_time` plus three seconds,
+/// so check [`is_held`](Self::is_held) before each step that needs the lock.
+///
+/// # Examples
+/// Only one caller in the cluster holds a lock at a time:
+///
+/// ```
+/// use headcount::{Node, Presence};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+/// node.ready().await?;
+///
+/// let lock = node.lock("season-rollover").await?;
+/// assert!(node.try_lock("season-rollover").await?.is_none());
+/// if lock.is_held() {
+///     node.presence().set("season", 2).await?;
+/// }
+/// drop(lock);
+///
+/// let _next = node.lock("season-rollover").await?;
+/// assert_eq!(node.presence().get("season").await?.unwrap(), "2");
+/// # node.leave().await;
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "the lock is released when this is dropped"]
+pub struct Lock {
+    services: Arc<NodeServices>,
+    term: Arc<LeaseTerm>,
+    key: String,
+    value: String,
+    /// Whether the home node has reported the outcome of the attempt.
+    is_outcome_known: bool,
+}
+
+impl Lock {
+    #[doc(hidden)]
+    pub async fn acquire(services: &Arc<NodeServices>, name: &str) -> Result<Self, Error> {
+        if services.term().is_some()
+            && let Some(outcome) = final_outcome(Self::try_acquire(services, name).await)
+        {
+            return outcome;
+        }
+        let waiters = services.shared_instance(name, || Waiters::new(services, name));
+        waiters.wait().await
+    }
+
+    #[doc(hidden)]
+    pub async fn try_acquire(
+        services: &Arc<NodeServices>,
+        name: &str,
+    ) -> Result<Option<Self>, Error> {
+        let term = timeout(
+            services.dispatcher.limits().home_wait,
+            wait_for_term(services),
+        )
+        .await;
+        let term = term.unwrap_or(Err(Error::TryAgain(TryAgain::NoAnswer)))?;
+        if WaitQueue::entries(&services.store, &queue_key(name))
+            .any(|entry| services.is_lease_visible(&entry.term))
+        {
+            return Ok(None);
+        }
+        Self::take_if_free(services, term, name).await
+    }
+
+    /// Acquires the lock if it has no holder, regardless of waiters.
+    async fn take_if_free(
+        services: &Arc<NodeServices>,
+        term: Arc<LeaseTerm>,
+        name: &str,
+    ) -> Result<Option<Self>, Error> {
+        let key = lock_key(name);
+        let old = services.store.get(&key)?;
+        if let Some(old) = old.as_deref().map(String::from_utf8_lossy)
+            && !services
+                .has_term_ended(old.split(' ').next().unwrap_or_default())
+                .await?
+        {
+            return Ok(None);
+        }
+        let value = format!(
+            "{} {} {}",
+            term.name,
+            services.unique_token(),
+            services.me.as_str()
+        );
+        watch_for_orphans(services);
+        services.locks.lock().values.insert(value.clone());
+        // Create the guard first, so that it releases the lock if the caller cancels this future.
+        let mut lock = Self {
+            services: Arc::clone(services),
+            term,
+            key,
+            value,
+            is_outcome_known: false,
+        };
+        let is_acquired = services
+            .store
+            .compare_and_set(&lock.key, old.as_deref(), Some(lock.value.as_bytes()))
+            .await?;
+        lock.is_outcome_known = true;
+        Ok((is_acquired && lock.is_held()).then_some(lock))
+    }
+
+    /// Whether this node still holds the lock.
+    pub fn is_held(&self) -> bool {
+        has_value(&self.services, &self.key, &self.value) && self.term.is_valid()
+    }
+
+    /// Waits until this node has lost the lock. The loss is detected within 100 ms.
+    pub async fn lost(&self) {
+        let mut backoff = RETRY_BACKOFF;
+        while self.is_held() {
+            sleep(backoff.next_span()).await;
+        }
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        let (services, key, value) = (
+            Arc::clone(&self.services),
+            std::mem::take(&mut self.key),
+            std::mem::take(&mut self.value),
+        );
+        services.locks.lock().values.remove(&value);
+        let is_outcome_known = self.is_outcome_known;
+        self.services.threads.node.spawn(async move || {
+            let mut backoff = RETRY_BACKOFF;
+            if !is_outcome_known {
+                let visible = async {
+                    while !has_value(&services, &key, &value) {
+                        sleep(backoff.next_span()).await;
+                    }
+                };
+                let _ = timeout(LATE_OUTCOME_TIMEOUT, visible).await;
+            }
+            release(&services, &key, &value).await;
+        });
+    }
+}
+
+async fn release(services: &NodeServices, key: &str, value: &str) {
+    // Home nodes older than 0.1.3 do not make the next holder wait for this holder's writes.
+    services.store.wait_for_replication().await;
+    let (store, mut backoff) = (&services.store, RETRY_BACKOFF);
+    while has_value(services, key, value)
+        && (store
+            .compare_and_set(key, Some(value.as_bytes()), None)
+            .await)
+            .is_err()
+    {
+        sleep(backoff.next_span()).await;
+    }
+}
+
+/// Starts [`release_orphans`] once. Beyond `max_watches`, the next acquisition tries again.
+fn watch_for_orphans(services: &Arc<NodeServices>) {
+    let (mut locks, prefix) = (services.locks.lock(), KEY_PREFIX.as_bytes());
+    if !locks.is_watched
+        && !services.requires_majority()
+        && let Ok(watch) = (services.store).watch_prefix_with_queue(prefix, MAX_QUEUED_CHANGES)
+    {
+        locks.is_watched = true;
+        let weak = Arc::downgrade(services);
+        (services.threads.node).spawn(async move || release_orphans(weak, watch).await);
+    }
+}
+
+/// Releases each value of this node that appears although no [`Lock`] holds it.
+async fn release_orphans(services: Weak<NodeServices>, mut watch: Watch) {
+    while let Some(event) = watch.recv().await
+        && let Some(services) = services.upgrade()
+    {
+        let changes = match event {
+            WatchEvent::Change(change) => vec![change],
+            _ => watch.current().unwrap_or_default(),
+        };
+        for change in changes {
+            let [key, value] = [change.key, change.new.unwrap_or_default()]
+                .map(|it| String::from_utf8_lossy(&it).into_owned());
+            if value
+                .split(' ')
+                .nth(1)
+                .is_some_and(|it| services.is_own_token(it))
+                && !services.locks.lock().values.contains(&value)
+            {
+                let owner = Arc::clone(&services);
+                (services.threads.node).spawn(async move || release(&owner, &key, &value).await);
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Lock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lock")
+            .field("key", &self.key)
+            .finish_non_exhaustive()
+    }
+}
+
+/// This node's waiters for one lock. One task on the node's thread acquires the lock for them, so
+/// a caller whose thread is blocked does not stop the queue before its turn.
+struct Waiters {
+    services: Arc<NodeServices>,
+    name: String,
+    queue: WaitQueue,
+    tickets: Mutex<Tickets>,
+}
+
+#[derive(Default)]
+struct Tickets {
+    waiting: BTreeMap<u64, oneshot::Sender<Result<Lock, Error>>>,
+    /// The highest ticket taken so far.
+    last: u64,
+    has_task: bool,
+}
+
+/// Removes a waiter when its future is dropped.
+struct TicketGuard<'a>(&'a Waiters, u64);
+
+impl Waiters {
+    fn new(services: &Arc<NodeServices>, name: &str) -> Self {
+        Self {
+            services: Arc::clone(services),
+            name: name.to_owned(),
+            queue: WaitQueue::new(services, queue_key(name)),
+            tickets: Mutex::default(),
+        }
+    }
+
+    async fn wait(self: &Arc<Self>) -> Result<Lock, Error> {
+        let (sender, receiver) = oneshot::channel();
+        let _ticket = self.enqueue(sender);
+        let outcome = self.services.leaving.run_until_cancelled(receiver).await;
+        outcome.and_then(Result::ok).unwrap_or(Err(Error::Closed))
+    }
+
+    fn enqueue(self: &Arc<Self>, sender: oneshot::Sender<Result<Lock, Error>>) -> TicketGuard<'_> {
+        let mut tickets = self.tickets.lock();
+        let ticket = self.queue.next_ticket().max(tickets.last + 1);
+        tickets.last = ticket;
+        tickets.waiting.insert(ticket, sender);
+        self.publish(&tickets);
+        if !std::mem::replace(&mut tickets.has_task, true) {
+            let waiters = Arc::clone(self);
+            let node_thread = &self.services.threads.node;
+            node_thread.spawn(async move || waiters.serve().await);
+        }
+        TicketGuard(self, ticket)
+    }
+
+    /// Hands the lock to each waiter in its turn, until none is left.
+    async fn serve(&self) {
+        let services = &self.services;
+        let keys = [lock_key(&self.name), queue_key(&self.name)];
+        let mut wakeups = Wakeups::new(&services.store, &[&keys[0], &keys[1]]);
+        while let Some(ticket) = self.oldest_ticket() {
+            let is_waiting = |entry: QueueEntry| services.is_lease_visible(&entry.term);
+            if !self.queue.ahead_of(ticket).any(is_waiting)
+                && let Some(term) = services.term()
+                && let Some(outcome) =
+                    final_outcome(Lock::take_if_free(services, term, &self.name).await)
+                && let Some(sender) = self.remove(ticket)
+            {
+                // If the waiter is gone, this releases the lock.
+                drop(sender.send(outcome));
+            } else {
+                wakeups.wait().await;
+            }
+        }
+    }
+
+    /// Returns the oldest ticket. If there is none, the next waiter starts a new task.
+    fn oldest_ticket(&self) -> Option<u64> {
+        let mut tickets = self.tickets.lock();
+        // The node may have begun a new term.
+        self.publish(&tickets);
+        tickets.has_task = !tickets.waiting.is_empty();
+        tickets.waiting.keys().next().copied()
+    }
+
+    fn remove(&self, ticket: u64) -> Option<oneshot::Sender<Result<Lock, Error>>> {
+        let mut tickets = self.tickets.lock();
+        let sender = tickets.waiting.remove(&ticket)?;
+        self.publish(&tickets);
+        Some(sender)
+    }
+
+    fn publish(&self, tickets: &Tickets) {
+        let Some(first) = tickets.waiting.keys().next() else {
+            return self.queue.withdraw();
+        };
+        let term = self.services.term();
+        let term = term.as_ref().map_or("", |term| &term.name);
+        self.queue.publish(*first, tickets.last, term);
+    }
+}
+
+impl Drop for TicketGuard<'_> {
+    fn drop(&mut self) {
+        self.0.remove(self.1);
+    }
+}
+
+/// Returns the outcome of an attempt, or `None` if the caller should keep waiting.
+fn final_outcome(attempt: Result<Option<Lock>, Error>) -> Option<Result<Lock, Error>> {
+    match attempt {
+        Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }) => None,
+        attempt => attempt.transpose(),
+    }
+}
+
+fn lock_key(name: &str) -> String {
+    format!("{KEY_PREFIX}{name}")
+}
+
+fn queue_key(name: &str) -> String {
+    format!("headcount:wait:1:{name}")
+}
+
+async fn wait_for_term(services: &Arc<NodeServices>) -> Result<Arc<LeaseTerm>, Error> {
+    let mut backoff = RETRY_BACKOFF;
+    while !services.leaving.is_cancelled() {
+        if let Some(term) = services.term() {
+            return Ok(term);
+        }
+        sleep(backoff.next_span()).await;
+    }
+    Err(Error::Closed)
+}
+
+fn has_value(services: &NodeServices, key: &str, value: &str) -> bool {
+    services
+        .store
+        .get(key)
+        .is_ok_and(|stored| stored.is_some_and(|stored| stored == value))
+}

@@ -1,0 +1,298 @@
+//! Proposals: the stored form of an assignment, and the decision about it.
+//!
+//! Invariant: a ticket has at most one proposal that is pending or accepted.
+//!
+//! The server accepts and the matchmaker withdraws with `compare_and_set`, so exactly one of them
+//! succeeds. Each ticket points to its proposal before the server can see that. A later matchmaker
+//! therefore finds the proposal and settles it before it queues the ticket again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use headcount_cluster::platform::executor::sleep;
+use headcount_presence::Error;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::MatchRecord;
+use super::inbox::Delivery;
+use crate::actors::error::check_name;
+use crate::actors::placement::kind::{ActorKind, MAX_REASON_BYTES};
+use crate::actors::{ActorError, json};
+use crate::lease::RETRY_BACKOFF;
+use crate::matchmaking::Ticket;
+use crate::matchmaking::matchmaker::formation::{Failure, MatchPlan};
+use crate::matchmaking::matchmaker::queue::Group;
+use crate::matchmaking::protocol::{Offer, check_size};
+
+/// How long a ticket or a server can ask for the decision again.
+pub(in crate::matchmaking) const PROPOSAL_TTL: Duration = Duration::from_mins(2);
+
+/// How long a server has to accept, from the delivery or its latest extension.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a server has with extensions. A pending proposal must not expire meanwhile.
+const EXTENDED_ACCEPT_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// A ticket's pointer outlasts its proposal, whose expiry starts again with the decision.
+const POINTER_TTL: Duration = PROPOSAL_TTL.saturating_add(EXTENDED_ACCEPT_TIMEOUT);
+
+/// How long an unread assignment waits for a server that has stopped offering. A Redis client makes
+/// no offer between two commands.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+const MAX_RESERVATION_BYTES: usize = 4096;
+
+/// How long a ticket waits after its proposal could not be settled.
+const SETTLE_BACKOFF: Duration = Duration::from_secs(1);
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::matchmaking) struct Proposal {
+    pub(super) id: String,
+    pub(super) plan: MatchPlan,
+    decision: Decision,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum Decision {
+    Pending,
+    /// With each player's reservation.
+    Accepted(BTreeMap<String, Value>),
+    /// By the server: for a reason, or because it has no room.
+    Rejected(Option<String>),
+    Withdrawn,
+}
+
+impl Proposal {
+    /// Assigns a group to its server, and returns the proposal if that has accepted it.
+    pub(in crate::matchmaking) async fn propose(
+        kind: &ActorKind,
+        group: &Group,
+        plan: &MatchPlan,
+    ) -> Result<Self, Failure> {
+        let failure = |error: Error| Failure::Error(error.into());
+        let proposal = Self {
+            id: kind.services.unique_token(),
+            plan: plan.clone(),
+            decision: Decision::Pending,
+        };
+        let cause = proposal.deliver(kind, group).await.map_err(failure)?;
+        let decided = loop {
+            // The server may have accepted, so the tickets must not be freed without a decision.
+            match Self::decide(kind, &proposal.id, Decision::Withdrawn).await {
+                Ok(decided) => break decided.unwrap_or(proposal),
+                Err(_) => sleep(SETTLE_BACKOFF).await,
+            }
+        };
+        match decided.decision {
+            Decision::Accepted(_) => Ok(decided),
+            Decision::Rejected(reason) => Err(reason.map_or(Failure::NoRoom, Failure::Rejected)),
+            Decision::Pending | Decision::Withdrawn => Err(cause),
+        }
+    }
+
+    /// Waits for the server. Returns why the proposal is to be withdrawn if it is still pending.
+    async fn deliver(&self, kind: &ActorKind, group: &Group) -> Result<Failure, Error> {
+        let key = kind.key("proposal", &self.id);
+        kind.write_record(&key, self, PROPOSAL_TTL)?;
+        let stored = || kind.services.store.get(&key);
+        let pending = stored();
+        for ticket in &group.ids {
+            kind.write_record(&kind.key("proposed", ticket), &self.id, POINTER_TTL)?;
+        }
+        kind.replicate().await;
+        let delivery = Delivery::start(kind, self.address(), &self.id)?;
+        let since = Instant::now();
+        let mut backoff = RETRY_BACKOFF;
+        while stored() == pending && !group.dissolved.is_cancelled() {
+            if self.is_overdue(kind, since.elapsed()) {
+                return Ok(Failure::TimedOut);
+            }
+            if since.elapsed() > DELIVERY_TIMEOUT && delivery.is_unclaimed() {
+                return Ok(Failure::NoRoom);
+            }
+            sleep(backoff.next_span()).await;
+        }
+        Ok(Failure::PartyLeft)
+    }
+
+    fn is_overdue(&self, kind: &ActorKind, age: Duration) -> bool {
+        let is_extended = || kind.read_record(&kind.key("extended", &self.id)) == Some(true);
+        age > EXTENDED_ACCEPT_TIMEOUT || age > ACCEPT_TIMEOUT && !is_extended()
+    }
+
+    /// Restarts the time that the server has to answer, so that the death of one that is loading a
+    /// map is noticed as soon as any other. Returns whether the assignment is still pending.
+    pub(in crate::matchmaking) fn extend(kind: &ActorKind, id: &str) -> Result<bool, ActorError> {
+        check_name("the assignment id", id)?;
+        let is_pending = Self::read(kind, id).is_some_and(|it| it.is_pending());
+        if is_pending {
+            kind.write_record(&kind.key("extended", id), &true, ACCEPT_TIMEOUT)?;
+        }
+        Ok(is_pending)
+    }
+
+    /// The ticket's proposal, if that is pending or accepted.
+    pub(in crate::matchmaking) fn of_ticket(kind: &ActorKind, ticket: &str) -> Option<Self> {
+        let id: String = kind.read_record(&kind.key("proposed", ticket))?;
+        Self::read(kind, &id).filter(|it| it.is_pending() || it.is_accepted())
+    }
+
+    /// Answers a ticket that no formation is waiting for.
+    pub(in crate::matchmaking) async fn settle(&self, kind: &ActorKind, ticket: &Ticket) -> Offer {
+        if let Ok(Some(decided)) = Self::decide(kind, &self.id, Decision::Withdrawn).await {
+            return decided.offer_for(ticket);
+        }
+        sleep(SETTLE_BACKOFF).await;
+        Offer::NotYet
+    }
+
+    pub(in crate::matchmaking) fn offer_for(&self, ticket: &Ticket) -> Offer {
+        let Decision::Accepted(reservations) = &self.decision else {
+            return Offer::NotYet;
+        };
+        let mut found = self.plan.found(self.match_id());
+        let own = |player: &String| Some((player.clone(), reservations.get(player)?.clone()));
+        found.reservations = ticket.players.iter().filter_map(own).collect();
+        Offer::Match(found)
+    }
+
+    /// Returns whether the assignment is accepted, by this call or an earlier one.
+    pub(in crate::matchmaking) async fn accept(
+        kind: &ActorKind,
+        id: &str,
+        reservations: BTreeMap<String, Value>,
+    ) -> Result<bool, ActorError> {
+        check_name("the assignment id", id)?;
+        let proposal = match Self::read(kind, id) {
+            // This replica may only be behind.
+            None => Self::decide(kind, id, Decision::Pending).await?,
+            stored => stored,
+        };
+        let Some(proposal) = proposal else {
+            return Ok(false);
+        };
+        for (player, reservation) in &reservations {
+            if !proposal
+                .plan
+                .new_tickets()
+                .iter()
+                .any(|it| it.players.contains(player))
+            {
+                return Err(ActorError::invalid(format!(
+                    "there is a reservation for \"{:.256}\", who is not among the assignment's players",
+                    player.escape_debug().to_string()
+                )));
+            }
+            check_size("a reservation", reservation, MAX_RESERVATION_BYTES)
+                .map_err(ActorError::invalid)?;
+        }
+        // The seats are stored first, so that a node that has the decision also has the seats.
+        let decision = if proposal.is_pending() && proposal.store_seats(kind)? {
+            Decision::Accepted(reservations)
+        } else {
+            Decision::Rejected(None)
+        };
+        Ok(Self::decide(kind, id, decision)
+            .await?
+            .is_some_and(|it| it.is_accepted()))
+    }
+
+    /// Returns false if the assignment was accepted or withdrawn before.
+    pub(in crate::matchmaking) async fn reject(
+        kind: &ActorKind,
+        id: &str,
+        reason: Option<String>,
+    ) -> Result<bool, Error> {
+        let reason = reason.map(|it| it[..it.floor_char_boundary(MAX_REASON_BYTES)].to_owned());
+        let decided = Self::decide(kind, id, Decision::Rejected(reason)).await?;
+        Ok(decided.is_some_and(|it| matches!(it.decision, Decision::Rejected(_))))
+    }
+
+    /// Decides a pending proposal, and returns the proposal as its home node then has it. It retries
+    /// while the outcome is unknown.
+    async fn decide(kind: &ActorKind, id: &str, decision: Decision) -> Result<Option<Self>, Error> {
+        let store = &kind.services.store;
+        let key = kind.key("proposal", id);
+        let mut backoff = RETRY_BACKOFF;
+        loop {
+            let stored = store.get(&key)?;
+            let stored = stored.as_deref();
+            let mut proposal: Option<Self> = stored.and_then(|it| serde_json::from_slice(it).ok());
+            let swapped = if let Some(proposal) = &mut proposal {
+                if proposal.is_pending() {
+                    proposal.decision = decision.clone();
+                }
+                let seconds = PROPOSAL_TTL.as_secs() as i64;
+                store
+                    .compare_and_set_ex(&key, stored, json::record(proposal), seconds)
+                    .await
+            } else {
+                store.compare_and_set(&key, stored, stored).await
+            };
+            match swapped {
+                Ok(true) => {
+                    proposal
+                        .iter()
+                        .try_for_each(|it| it.free_unused_seats(kind))?;
+                    kind.replicate().await;
+                    return Ok(proposal);
+                }
+                Ok(false)
+                | Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }) => {
+                    sleep(backoff.next_span()).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Returns false if a running match has changed since the ticket was chosen.
+    fn store_seats(&self, kind: &ActorKind) -> Result<bool, Error> {
+        let address = self.address().to_owned();
+        let Some((open, ticket)) = self.plan.admission() else {
+            return MatchRecord::create(kind, &self.id, address, self.plan.seating())
+                .map(|()| true);
+        };
+        MatchRecord::update(kind, &open.id, |record| {
+            record.address = address;
+            record.seating.admit(&open.seated, ticket)
+        })
+    }
+
+    fn free_unused_seats(&self, kind: &ActorKind) -> Result<(), Error> {
+        match self.plan.admission() {
+            _ if self.is_pending() || self.is_accepted() => {}
+            Some((open, ticket)) => {
+                _ = MatchRecord::update(kind, &open.id, |it| it.seating.revoke(ticket))?;
+            }
+            None => _ = MatchRecord::end(kind, &self.id),
+        }
+        Ok(())
+    }
+
+    pub(super) fn read(kind: &ActorKind, id: &str) -> Option<Self> {
+        kind.read_record(&kind.key("proposal", id))
+    }
+
+    /// A new match gets the id of its proposal.
+    pub(super) fn match_id(&self) -> &str {
+        self.plan
+            .backfill
+            .as_ref()
+            .map_or(&self.id, |open| &open.id)
+    }
+
+    fn address(&self) -> &str {
+        self.plan.server.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn is_pending(&self) -> bool {
+        self.decision == Decision::Pending
+    }
+
+    fn is_accepted(&self) -> bool {
+        matches!(self.decision, Decision::Accepted(_))
+    }
+}

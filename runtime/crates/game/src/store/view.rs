@@ -1,0 +1,158 @@
+//! What game features can read and write while they hold the node's lock.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headcount_cluster::{NodeId, Origin, WallMs};
+use headcount_presence::internal::{Table, WriteMark};
+use headcount_presence::protocol::State;
+use headcount_presence::{Error, Limits, Owner};
+
+/// The replica, and what the node knows of the cluster, at one instant.
+#[derive(Clone, Copy)]
+pub(crate) struct View<'a> {
+    state: &'a State,
+    now: WallMs,
+}
+
+/// Exposes these getters of [`State`], which documents them.
+macro_rules! getters {
+    ($($name:ident($($arg:ident: $type:ty),*) -> $reply:ty;)*) => {$(
+        pub(crate) fn $name(self, $($arg: $type),*) -> $reply {
+            self.state.$name($($arg),*)
+        }
+    )*};
+}
+
+/// Exposes these commands of the replica.
+macro_rules! read_commands {
+    ($($name:ident($($arg:ident),*) -> $reply:ty;)*) => {$(
+        pub(crate) fn $name(self, $($arg: &[u8]),*) -> Result<$reply, Error> {
+            self.state.$name($($arg,)* self.now)
+        }
+    )*};
+}
+
+impl<'a> View<'a> {
+    pub(super) fn new(state: &'a State, now: WallMs) -> Self {
+        Self { state, now }
+    }
+
+    /// Whether the node has loaded the cluster's data.
+    pub(crate) fn is_ready(self) -> bool {
+        self.state.ready().is_some()
+    }
+
+    /// When a leaderboard was last deleted, if that was recently.
+    pub(crate) fn season_end(self, leaderboard: &str) -> Option<WallMs> {
+        self.state.season_end(leaderboard.as_bytes(), self.now)
+    }
+
+    /// Whether the memory and the voters' volumes have room for writes that add data.
+    pub(crate) fn has_room(self) -> bool {
+        self.state.replica.check_memory().is_ok()
+    }
+
+    getters! {
+        // This node
+        origin() -> Origin;
+        limits() -> &'a Limits;
+        count_replicas(writes: &WriteMark) -> usize;
+        memory_bytes() -> usize;
+        is_closed() -> bool;
+        is_incomplete() -> bool;
+
+        // Membership and partitions
+        has_peer_before_0_1_4() -> bool;
+        running_nodes() -> BTreeSet<NodeId>;
+        linked_peers() -> Vec<Origin>;
+        is_linked(node: &NodeId) -> Option<bool>;
+        has_crashed(origin: Origin) -> bool;
+        seems_crashed(origin: Origin) -> bool;
+        may_be_rejoining(node: &NodeId) -> bool;
+        sees_majority() -> bool;
+        may_be_cut_off() -> bool;
+        is_outnumbered() -> bool;
+        merged_peers() -> BTreeSet<Origin>;
+        has_merged_all_peers() -> bool;
+
+        // Older releases
+        has_older_member() -> bool;
+        has_peer_without_causality() -> bool;
+
+        // Data files
+        has_persistence() -> bool;
+        is_registered_as_persistent(node: &NodeId) -> bool;
+        is_missing_files() -> bool;
+        awaited_files() -> &'a BTreeSet<NodeId>;
+        disk_lag() -> Duration;
+
+        // Keys and topics
+        is_home(key: &[u8]) -> bool;
+        has_concurrent_values(key: &[u8]) -> bool;
+        conflicting_values(key: &[u8], field: Option<&[u8]>) -> Vec<Bytes>;
+        scan_stored_keys(cursor: u32, visit: impl FnMut(&[u8])) -> u32;
+        subscribers(topic: &[u8]) -> usize;
+    }
+
+    read_commands! {
+        get(key) -> Option<Bytes>;
+        expected_value(key) -> Option<Bytes>;
+        hash(key) -> Table<'a>;
+        hget(key, field) -> Option<Bytes>;
+        hexists(key, field) -> bool;
+        hlen(key) -> usize;
+        members_of(key) -> Table<'a>;
+        sismember(key, member) -> bool;
+    }
+}
+
+/// Exclusive access to the replica.
+pub(crate) struct Writer<'a> {
+    state: &'a mut State,
+    owner: Owner,
+    now: WallMs,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(state: &'a mut State, owner: Owner, now: WallMs) -> Self {
+        Self { state, owner, now }
+    }
+
+    pub(crate) fn view(&self) -> View<'_> {
+        View::new(self.state, self.now)
+    }
+
+    /// Lets writes succeed although memory or the voters' volumes are full.
+    pub(crate) fn beyond_memory_limit<R>(&mut self, write: impl FnOnce(&mut Self) -> R) -> R {
+        let ignored = self.state.replica.ignore_memory_limit(true);
+        let result = write(self);
+        self.state.replica.ignore_memory_limit(ignored);
+        result
+    }
+
+    pub(crate) fn hset(&mut self, key: &[u8], pair: [&[u8]; 2]) -> Result<(), Error> {
+        let replica = &mut self.state.replica;
+        replica.hset(self.owner, key, &pair, self.now).map(drop)
+    }
+
+    pub(crate) fn hdel(&mut self, key: &[u8], field: &[u8]) -> Result<(), Error> {
+        self.state.replica.hdel(key, &[field], self.now).map(drop)
+    }
+
+    pub(crate) fn setex(&mut self, key: &[u8], value: &[u8], seconds: i64) -> Result<(), Error> {
+        let replica = &mut self.state.replica;
+        replica.set(self.owner, key, value, Some(seconds), self.now)
+    }
+
+    pub(crate) fn sadd(&mut self, key: &[u8], member: &[u8]) -> Result<(), Error> {
+        let replica = &mut self.state.replica;
+        replica.sadd(self.owner, key, &[member], self.now).map(drop)
+    }
+
+    /// Writes a player's score. Unlike `hset`, it never changes the player's award record.
+    pub(crate) fn copy_award_total(&mut self, key: &[u8], pair: [&[u8]; 2]) -> Result<(), Error> {
+        self.state.replica.copy_award_total(key, pair, self.now)
+    }
+}

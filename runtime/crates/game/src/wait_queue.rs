@@ -1,0 +1,127 @@
+//! First-come, first-served queues of nodes, as in Lamport's bakery algorithm.
+//!
+//! A queue is a hash with one ephemeral field for each waiting node, so the entry of a crashed or
+//! paused node disappears once that node is Down. A ticket is higher than all tickets that its node
+//! has seen, and the lowest ticket goes first.
+//!
+//! A queue provides only fairness. Two nodes may both consider themselves first, so its users get
+//! mutual exclusion from `compare_and_set`. That also keeps them correct next to nodes older than
+//! 0.1.3, which do not queue.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::{SelectAll, select_all};
+use futures::{FutureExt as _, StreamExt as _};
+use headcount_cluster::platform::executor::{sleep, timeout};
+use headcount_presence::Watch;
+
+use crate::lease::NodeServices;
+use crate::store::Store;
+
+/// How often a waiter checks what it does not watch, such as leases.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// This node's access to a queue. Dropping it removes the node's entry.
+pub(crate) struct WaitQueue {
+    store: Store,
+    key: String,
+    field: String,
+}
+
+/// A node's entry in a queue.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct QueueEntry {
+    /// The ticket of the node's oldest waiter.
+    first: u64,
+    /// Breaks ties between tickets that were taken concurrently.
+    field: Bytes,
+    /// The highest ticket that the node has taken.
+    last: u64,
+    /// The node's lease term, or empty.
+    pub(crate) term: String,
+}
+
+impl WaitQueue {
+    pub(crate) fn new(services: &NodeServices, key: String) -> Self {
+        Self {
+            store: services.store.owned(),
+            key,
+            field: services.unique_token(),
+        }
+    }
+
+    /// Returns the entries of a queue, in no particular order.
+    pub(crate) fn entries(store: &Store, key: &str) -> impl Iterator<Item = QueueEntry> + use<> {
+        let fields = store.hgetall(key).unwrap_or_default();
+        fields.into_iter().filter_map(|(field, value)| {
+            let mut words = str::from_utf8(&value).ok()?.split(' ');
+            let mut ticket = || words.next()?.parse().ok().filter(|it| *it < u64::MAX / 2);
+            Some(QueueEntry {
+                first: ticket()?,
+                last: ticket()?,
+                term: words.next()?.to_owned(),
+                field,
+            })
+        })
+    }
+
+    /// Returns a ticket that is higher than all visible ones.
+    pub(crate) fn next_ticket(&self) -> u64 {
+        let entries = Self::entries(&self.store, &self.key);
+        entries.map(|entry| entry.last).max().unwrap_or(0) + 1
+    }
+
+    /// Returns the entries of other nodes that go before a ticket.
+    pub(crate) fn ahead_of(&self, ticket: u64) -> impl Iterator<Item = QueueEntry> {
+        let own = self.field.as_bytes();
+        Self::entries(&self.store, &self.key)
+            .filter(move |entry| entry.field != own && (entry.first, &*entry.field) < (ticket, own))
+    }
+
+    /// Writes this node's entry, if it has changed.
+    pub(crate) fn publish(&self, first: u64, last: u64, term: &str) {
+        let value = format!("{first} {last} {term}");
+        let stored = self.store.hget(&self.key, &self.field);
+        if stored.is_ok_and(|stored| stored.is_none_or(|stored| stored != value))
+            && self
+                .store
+                .hset_beyond_memory_limit(&self.key, &self.field, value.as_bytes())
+                .is_err()
+        {
+            // An outdated entry would block other nodes. The cause, such as a long name, also
+            // fails the command that the caller is waiting to send.
+            self.withdraw();
+        }
+    }
+
+    /// Removes this node's entry.
+    pub(crate) fn withdraw(&self) {
+        // This fails only if there is no entry.
+        drop(self.store.hdel(&self.key, &self.field));
+    }
+}
+
+impl Drop for WaitQueue {
+    fn drop(&mut self) {
+        self.withdraw();
+    }
+}
+
+/// Wakes a waiter when one of its keys changes. Beyond `max_watches` it only polls.
+pub(crate) struct Wakeups(SelectAll<Watch>);
+
+impl Wakeups {
+    pub(crate) fn new(store: &Store, keys: &[&str]) -> Self {
+        let watch = |key: &&str| store.watch_with_queue(key.as_bytes(), 64).ok();
+        Self(select_all(keys.iter().filter_map(watch)))
+    }
+
+    /// Waits until a key has changed since the previous call, or for [`POLL_INTERVAL`].
+    pub(crate) async fn wait(&mut self) {
+        if matches!(timeout(POLL_INTERVAL, self.0.next()).await, Ok(None)) {
+            sleep(POLL_INTERVAL).await;
+        }
+        while self.0.next().now_or_never().flatten().is_some() {}
+    }
+}

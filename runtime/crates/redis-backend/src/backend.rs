@@ -1,0 +1,374 @@
+//! Shared state of a `RedisPresence`: its connections, scripts and lease, and command execution.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use headcount_cluster::platform::executor::{timeout, timeout_at};
+use headcount_presence::internal::SessionNumbers;
+use headcount_presence::{Error, Limits, Type};
+use parking_lot::Mutex;
+use redis::{Cmd, Value};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::unconstrained;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::blocking_pops::PopPool;
+use super::error::{RedisFault, backend_error, wrong_type};
+use super::scripts::{PreparedScript, ScriptCall, Scripts};
+use crate::connections::command_connection::{LinkConnection, RedisLink, Timeouts};
+use crate::ownership::lease::RedisLeaseState;
+use crate::ownership::owned_cache::{OwnedCache, session_suffix};
+
+use crate::topics::pubsub::RedisPubSub;
+use crate::topics::topic_mirror::Mirrors;
+
+/// The owner of the entries that a handle writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum EntryOwner {
+    Shared,
+    /// One of the node's sessions, numbered from one. Zero is the node itself.
+    Session(u32),
+}
+
+impl EntryOwner {
+    pub(super) const NODE: Self = Self::Session(0);
+}
+
+/// Tracks the connection on which the lease was last verified. A new connection may lead to a Redis
+/// with older data, so no write script runs on it until that server's sequence numbers are above
+/// all those that this node has seen.
+#[derive(Debug, Default)]
+pub(super) struct LeaseCheck {
+    /// The number of the latest verified connection.
+    pub(super) verified: u64,
+    /// A later connection on which verification failed, and the reason.
+    pub(super) failure: Option<(u64, RedisFault)>,
+}
+
+impl LeaseCheck {
+    fn check_writable(&self, number: u64) -> Option<Result<(), RedisFault>> {
+        match &self.failure {
+            _ if number <= self.verified => Some(Ok(())),
+            // Removals still work when Redis is out of memory.
+            Some((failed, fault)) if *failed == number && fault.has_code("OOM") => Some(Ok(())),
+            Some((failed, fault @ RedisFault::Rejected { .. })) if *failed == number => {
+                Some(Err(fault.clone()))
+            }
+            Some(_) | None => None,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Backend {
+    /// The description of the server in error messages.
+    pub(super) description: String,
+    /// Host and port, or a path.
+    pub(super) endpoint: String,
+    pub(super) prefix: Vec<u8>,
+    /// The prefix of the ownership records' keys.
+    pub(super) meta_prefix: Vec<u8>,
+    pub(super) name: String,
+    /// A random number, which makes the references of tracked sessions unique.
+    pub(super) id: u64,
+    pub(super) lease: Duration,
+    pub(super) limits: Limits,
+    pub(super) timeouts: Timeouts,
+    pub(super) link: Arc<RedisLink>,
+    /// The connection for publishing, if it is separate from `link`.
+    pub(super) publish_link: Option<Arc<RedisLink>>,
+    pub(super) scripts: Scripts,
+    pub(super) topics: RedisPubSub,
+    pub(super) mirrors: Mirrors,
+    pub(super) pops: PopPool,
+    pub(super) owned_cache: Mutex<OwnedCache>,
+    pub(super) lease_state: watch::Sender<RedisLeaseState>,
+    /// When the lease expires, according to the latest heartbeat.
+    pub(super) lease_expiry: Mutex<Option<Instant>>,
+    /// The connection on which the lease was last verified.
+    pub(super) lease_check: watch::Sender<LeaseCheck>,
+    /// Reports ended sessions to the lease task. Sending zero triggers an immediate heartbeat
+    /// instead.
+    pub(super) ended_sessions: mpsc::UnboundedSender<u32>,
+    pub(super) closed: AtomicBool,
+    pub(super) next_handle_id: AtomicU64,
+    /// A number is released once Redis has none of its session's entries.
+    pub(super) sessions: Mutex<SessionNumbers>,
+    /// The lease task.
+    pub(super) lease_task: Mutex<Option<AbortOnDropHandle<()>>>,
+}
+
+impl Drop for Backend {
+    fn drop(&mut self) {
+        // End the open subscriptions.
+        self.topics.subscribers.close();
+        self.mirrors.close();
+    }
+}
+
+impl Backend {
+    /// Stops without notifying Redis. Returns false if it had already stopped.
+    pub(super) fn stop(&self) -> bool {
+        let is_first = !self.closed.swap(true, Ordering::AcqRel);
+        drop(self.lease_task.lock().take());
+        self.topics.close();
+        self.mirrors.close();
+        is_first
+    }
+
+    pub(super) fn check_open(&self) -> Result<(), Error> {
+        if self.closed.load(Ordering::Acquire) {
+            Err(Error::Closed)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns a key with the prefix, as stored in Redis.
+    pub(super) fn prefixed(&self, key: &[u8]) -> Vec<u8> {
+        [&self.prefix[..], key].concat()
+    }
+
+    pub(super) fn error(&self, fault: RedisFault) -> Error {
+        fault.into_error(&self.description)
+    }
+
+    /// Waits until Redis has confirmed a subscription.
+    pub(super) async fn await_subscribed(
+        &self,
+        confirmed: oneshot::Receiver<Result<(), RedisFault>>,
+    ) -> Result<(), Error> {
+        match timeout(self.timeouts.command, confirmed).await {
+            Ok(Ok(result)) => result.map_err(|fault| self.error(fault)),
+            Ok(Err(_)) => Err(Error::Closed),
+            Err(_) => {
+                let reason =
+                    "the pub/sub connection was lost, or Redis is not responding on it".into();
+                Err(self.error(RedisFault::Unreachable {
+                    reason,
+                    waited: self.timeouts.command,
+                }))
+            }
+        }
+    }
+
+    /// Sends a command that works on keys of one type.
+    pub(super) async fn query_typed(
+        &self,
+        command: &Cmd,
+        keys: &[&[u8]],
+        needed: Type,
+    ) -> Result<Value, Error> {
+        match self.link.query(command).await {
+            Ok(value) => Ok(value),
+            Err(fault) => Err(self.typed_error(fault, keys, needed).await),
+        }
+    }
+
+    /// Converts a command's fault into an error. For `WRONGTYPE`, it looks up the offending key and
+    /// its type.
+    pub(super) async fn typed_error(
+        &self,
+        fault: RedisFault,
+        keys: &[&[u8]],
+        needed: Type,
+    ) -> Error {
+        let is_wrong_type = matches!(&fault, RedisFault::Rejected { code, detail } if code == "WRONGTYPE" || detail.contains("WRONGTYPE"));
+        if !is_wrong_type {
+            return self.error(fault);
+        }
+        let wanted = needed.to_string();
+        let mut offending = (keys.first().copied().unwrap_or_default(), "none".to_owned());
+        for key in keys {
+            let found = match self
+                .link
+                .query(redis::cmd("TYPE").arg(self.prefixed(key)))
+                .await
+            {
+                Ok(Value::SimpleString(found)) => found,
+                Ok(_) => continue,
+                Err(fault) => return self.error(fault),
+            };
+            if found != "none" && found != wanted {
+                offending = (key, found);
+                break;
+            }
+        }
+        wrong_type(offending.0, &offending.1, needed)
+    }
+
+    /// Builds a call to a script that operates on a user's key.
+    pub(super) fn key_script(
+        &self,
+        script: &PreparedScript,
+        owner: &str,
+        key: &[u8],
+    ) -> ScriptCall {
+        script
+            .call([&self.meta_prefix[..], &self.prefixed(key)])
+            .arg(owner)
+    }
+
+    /// Builds a call to a script that maintains leases and ownership records.
+    pub(super) fn meta_script(&self, script: &PreparedScript) -> ScriptCall {
+        script.call([&self.meta_prefix[..]]).arg("")
+    }
+
+    /// Runs a script.
+    pub(super) async fn run(&self, call: &ScriptCall) -> Result<Value, RedisFault> {
+        self.run_on(
+            self.link
+                .connection(Instant::now() + self.timeouts.command)
+                .await?,
+            call,
+        )
+        .await
+    }
+
+    /// Runs a script on this specific connection.
+    pub(super) async fn run_on(
+        &self,
+        connection: LinkConnection,
+        call: &ScriptCall,
+    ) -> Result<Value, RedisFault> {
+        match self
+            .link
+            .query_on(connection.clone(), &call.evalsha())
+            .await
+        {
+            Err(fault) if fault.has_code("NOSCRIPT") => {
+                self.link.query_on(connection, &call.eval()).await
+            }
+            result => result,
+        }
+    }
+
+    /// Runs a write script, waiting for a connection on which the lease has been verified.
+    pub(super) async fn write(&self, call: &ScriptCall) -> Result<Value, RedisFault> {
+        let deadline = Instant::now() + self.timeouts.command;
+        let mut lease_check = self.lease_check.subscribe();
+        loop {
+            let connection = self.link.connection(deadline).await?;
+            let writable = lease_check
+                .borrow_and_update()
+                .check_writable(connection.generation);
+            match writable {
+                Some(Ok(())) => return self.run_on(connection, call).await,
+                Some(Err(failure)) => return Err(failure),
+                None => {}
+            }
+            if !matches!(
+                timeout_at(deadline, lease_check.changed()).await,
+                Ok(Ok(()))
+            ) {
+                let reason =
+                    "this node has not yet verified its lease on the new connection".into();
+                return Err(RedisFault::Unreachable {
+                    reason,
+                    waited: self.timeouts.command,
+                });
+            }
+        }
+    }
+
+    /// Runs a write script for an owner, and returns the origin used along with the result. If the
+    /// lease turns out to be lost, it waits for a new one and retries.
+    pub(super) async fn write_owned(
+        &self,
+        session: u32,
+        call: impl Fn(&str) -> ScriptCall,
+    ) -> Result<(String, Result<Value, RedisFault>), Error> {
+        let deadline = Instant::now() + self.timeouts.command;
+        loop {
+            let origin = self.wait_for_origin(deadline).await?;
+            let owner = format!("{origin}{}", session_suffix(session));
+            match self.write(&call(&owner)).await {
+                Err(fault) if fault.has_code("LEASELOST") => self.mark_lease_lost(&origin),
+                result => return Ok((origin, result)),
+            }
+        }
+    }
+
+    /// Returns the origin of this node's lease, waiting until `deadline` if it has none.
+    async fn wait_for_origin(&self, deadline: Instant) -> Result<String, Error> {
+        let mut lease_state = self.lease_state.subscribe();
+        // After a timeout, the current state gives the reason.
+        let _ = timeout_at(
+            deadline,
+            unconstrained(lease_state.wait_for(RedisLeaseState::is_held)),
+        )
+        .await;
+        let lease_state = lease_state.borrow();
+        match &*lease_state {
+            RedisLeaseState::Held { origin } => Ok(origin.clone()),
+            RedisLeaseState::Lost { reason } => Err(backend_error(format!(
+                "nothing was written, because the node {} has lost its lease: {reason}",
+                self.name
+            ))),
+        }
+    }
+
+    /// Marks the lease of `origin` as lost and triggers a heartbeat.
+    fn mark_lease_lost(&self, origin: &str) {
+        let lost = RedisLeaseState::Lost {
+            reason: "it expired, and the node is acquiring a new one".into(),
+        };
+        self.lease_state.send_if_modified(|lease_state| {
+            let is_current =
+                matches!(lease_state, RedisLeaseState::Held { origin: held } if held == origin);
+            if is_current {
+                *lease_state = lost;
+            }
+            is_current
+        });
+        // Zero is not a session. If the lease task is gone, the backend has stopped.
+        let _ = self.ended_sessions.send(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refused(code: &str) -> RedisFault {
+        RedisFault::Rejected {
+            code: code.into(),
+            detail: String::new(),
+        }
+    }
+
+    #[test]
+    fn writes_wait_until_the_lease_is_verified_on_their_connection() {
+        let writable = |failure: Option<(u64, RedisFault)>, number| {
+            let writable = LeaseCheck {
+                verified: 2,
+                failure,
+            }
+            .check_writable(number);
+            writable.map(|allowed| allowed.is_ok())
+        };
+        assert_eq!(writable(None, 2), Some(true));
+        assert_eq!(
+            writable(None, 3),
+            None,
+            "a new connection may reach a Redis with older data"
+        );
+        assert_eq!(
+            writable(Some((3, refused("LOADING"))), 3),
+            Some(false),
+            "the failure is reported"
+        );
+        assert_eq!(writable(Some((3, refused("LOADING"))), 4), None);
+        assert_eq!(
+            writable(Some((3, refused("OOM"))), 3),
+            Some(true),
+            "removals still work"
+        );
+        assert_eq!(
+            writable(Some((3, RedisFault::Disconnected(String::new()))), 3),
+            None
+        );
+    }
+}

@@ -1,0 +1,7 @@
+//! Ownership of ephemeral entries: the leases of nodes, and the membership that follows from them.
+
+pub(crate) mod lease;
+pub(crate) mod members;
+pub(crate) mod membership;
+pub(crate) mod owned_cache;
+pub(crate) mod removal_guard;

@@ -1,0 +1,231 @@
+//! The `RedisPresence` handle and its lifecycle.
+//!
+//! Handles share one backend and differ in who owns the entries and subscriptions that they create.
+//! A session ends when its last handle is dropped: its subscriptions end immediately, and the lease
+//! task removes its entries. The backend stops without notifying Redis once every handle has been
+//! dropped. Only `leave` is graceful, because leaving takes time and can fail, which a destructor
+//! cannot handle.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use headcount_cluster::platform::executor;
+use headcount_presence::api::presence::Result;
+use headcount_presence::internal::SessionNumbers;
+use headcount_presence::{Ack, Error, Limits};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::backend::{Backend, EntryOwner};
+use super::blocking_pops::PopPool;
+use super::error::backend_error;
+use super::options::{Dialers, RedisBuilder, connect_error};
+use super::scripts::Scripts;
+use crate::connections::command_connection::RedisLink;
+use crate::connections::server_checks::check_server;
+use crate::ownership::lease::{self, LeaseManager, RedisLeaseState};
+use crate::ownership::owned_cache::OwnedCache;
+use crate::topics::pubsub::{FAILOVER_TOPIC, RedisPubSub};
+use crate::topics::topic_mirror::Mirrors;
+#[cfg(doc)]
+use headcount_presence::Presence;
+
+/// An implementation of [`Presence`] backed by Redis. Clones are cheap and can be used from any
+/// thread.
+///
+/// It differs from a cluster node in four ways: [`acknowledged`](Presence::acknowledged) accepts
+/// only [`Ack::Local`], because there are no peers; list elements cannot be ephemeral;
+/// [`atomic`](Presence::atomic) has no effect; and it can neither watch keys nor query presences
+/// across topics. It has the other methods of [`Tracking`](headcount_presence::Tracking) as its own.
+///
+/// Dropping the last clone looks like a crash to other nodes: this node's ephemeral entries remain
+/// until its lease expires. Call [`leave`](Self::leave) to remove them immediately.
+#[derive(Clone)]
+pub struct RedisPresence {
+    pub(super) scope: Arc<RedisScope>,
+    pub(super) ack: Ack,
+}
+
+/// The owner for which a handle writes and subscribes.
+pub(super) struct RedisScope {
+    backend: Arc<Backend>,
+    pub(super) owner: EntryOwner,
+    pub(super) handle_id: u64,
+}
+
+impl Drop for RedisScope {
+    fn drop(&mut self) {
+        if let EntryOwner::Session(session @ 1..) = self.owner {
+            self.backend.topics.subscribers.end_session(session);
+            // If the lease task is gone, the presence has stopped and its entries are removed with
+            // its lease.
+            let _ = self.backend.ended_sessions.send(session);
+        }
+    }
+}
+
+impl fmt::Debug for RedisPresence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let RedisScope { backend, owner, .. } = &*self.scope;
+        f.debug_struct("RedisPresence")
+            .field("address", &backend.description)
+            .field("name", &backend.name)
+            .field("belongs", owner)
+            .finish_non_exhaustive()
+    }
+}
+
+impl RedisPresence {
+    /// Returns a builder with default settings. Call [`RedisBuilder::connect`] to connect.
+    pub fn builder() -> RedisBuilder {
+        RedisBuilder::default()
+    }
+
+    pub(super) async fn connect(options: RedisBuilder, dialers: Dialers) -> Result<Self> {
+        let endpoint = dialers.data.endpoint();
+        let description = format!("Redis at {endpoint}");
+        let limits = options.limits.clone().unwrap_or_else(default_limits);
+        let timeouts = options.timeouts;
+        let connect_link = |dialer, companion| {
+            let description = &description;
+            let failover_channel = [&options.key_prefix[..], FAILOVER_TOPIC].concat();
+            async move {
+                let link = RedisLink::connect(dialer, timeouts, companion, failover_channel).await;
+                link.map(Arc::new)
+                    .map_err(|error| connect_error(description, &error))
+            }
+        };
+        let publish_link = match dialers.publish {
+            Some(dialer) => Some(connect_link(dialer, None).await?),
+            None => None,
+        };
+        let link = connect_link(dialers.data.clone(), publish_link.clone()).await?;
+        check_server(&link, &description, &dialers.data, &options.key_prefix).await?;
+        let (ended_sessions, ended_receiver) = mpsc::unbounded_channel();
+        let no_lease = RedisLeaseState::Lost {
+            reason: "the node has not acquired one yet".into(),
+        };
+        let publishing = Arc::clone(publish_link.as_ref().unwrap_or(&link));
+        let backend = Arc::new(Backend {
+            id: super::random(),
+            lease: options.lease,
+            mirrors: Mirrors::default(),
+            meta_prefix: [&options.key_prefix[..], b"headcount:"].concat(),
+            name: options
+                .name
+                .unwrap_or_else(|| format!("node-{:016x}", super::random::<u64>())),
+            timeouts,
+            link,
+            publish_link,
+            scripts: Scripts::new(),
+            topics: RedisPubSub::start(
+                dialers.subscribe,
+                publishing,
+                &options.key_prefix,
+                limits.clone(),
+                timeouts,
+            ),
+            pops: PopPool::new(dialers.data),
+            owned_cache: Mutex::new(OwnedCache::default()),
+            lease_state: watch::Sender::new(no_lease),
+            lease_expiry: Mutex::new(None),
+            lease_check: watch::Sender::default(),
+            ended_sessions,
+            closed: AtomicBool::new(false),
+            next_handle_id: AtomicU64::new(1),
+            sessions: Mutex::new(SessionNumbers::new(1..=u32::MAX - 1)),
+            lease_task: Mutex::new(None),
+            endpoint,
+            description,
+            prefix: options.key_prefix,
+            limits,
+        });
+        let lease_manager = LeaseManager::start(&backend, options.lease).await?;
+        *backend.lease_task.lock() = Some(AbortOnDropHandle::new(executor::spawn(
+            lease_manager.run(Arc::downgrade(&backend), ended_receiver),
+        )));
+        Ok(Self {
+            scope: RedisScope::new(&backend, EntryOwner::Shared),
+            ack: Ack::Local,
+        })
+    }
+
+    /// Returns this node's name.
+    pub fn name(&self) -> &str {
+        &self.scope.backend.name
+    }
+
+    /// Leaves gracefully. Further commands are rejected, subscriptions end, and the ephemeral
+    /// entries of this node and its sessions are removed before this returns.
+    ///
+    /// # Errors
+    /// [`Error::Backend`] if this did not finish within five command timeouts. The message says
+    /// what remains and when it will be removed.
+    pub async fn leave(self) -> Result<()> {
+        let backend = &self.scope.backend;
+        if !backend.stop() {
+            return Ok(());
+        }
+        lease::leave(backend).await
+    }
+}
+
+/// A node's default limits, except for blocking pops, which need one connection each here.
+pub(super) fn default_limits() -> Limits {
+    let mut limits = Limits::default();
+    limits.max_blocked_pops = 256;
+    limits
+}
+
+impl RedisScope {
+    fn new(backend: &Arc<Backend>, owner: EntryOwner) -> Arc<Self> {
+        let handle_id = backend.next_handle_id.fetch_add(1, Ordering::Relaxed);
+        Arc::new(Self {
+            backend: Arc::clone(backend),
+            owner,
+            handle_id,
+        })
+    }
+}
+
+impl RedisPresence {
+    pub(super) fn backend(&self) -> &Arc<Backend> {
+        &self.scope.backend
+    }
+
+    /// Fails if the node has left.
+    #[doc(hidden)]
+    pub fn check_open(&self) -> Result<()> {
+        self.backend().check_open()
+    }
+
+    /// The error for an attempt to watch keys, which this backend does not support.
+    #[doc(hidden)]
+    pub fn watch_unsupported(&self) -> Error {
+        backend_error(format!(
+            "{} does not report changes, so keys cannot be watched; poll them, or use the cluster \
+             backend",
+            self.backend().description
+        ))
+    }
+
+    /// The error for a presence query that concerns more than one topic.
+    #[doc(hidden)]
+    pub fn index_unsupported(&self) -> Error {
+        backend_error(format!(
+            "{} has no index of presences across topics; query or watch each topic, or use the \
+             cluster backend",
+            self.backend().description
+        ))
+    }
+
+    /// Returns a handle with a different owner.
+    pub(super) fn with_scope(&self, owner: EntryOwner) -> Self {
+        Self {
+            scope: RedisScope::new(self.backend(), owner),
+            ack: self.ack,
+        }
+    }
+}

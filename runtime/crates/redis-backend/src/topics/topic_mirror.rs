@@ -1,0 +1,287 @@
+//! Local copies of the presence topics that this process watches.
+//!
+//! The scripts publish the name of each field that they change in a topic. One task for each watched
+//! topic reads those fields into a `LocalPresence`, whose ordinary diff streams serve the callers. It
+//! reloads the topic after a gap. It also compares the lengths once a lease period, because nodes
+//! before 0.1.6 sweep without publishing, and so does `FLUSHALL`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use headcount_cluster::SystemClock;
+use headcount_cluster::platform::executor;
+use headcount_presence::api::handle::HasHandle as _;
+use headcount_presence::api::presence::Result;
+use headcount_presence::internal::topic_key;
+use headcount_presence::protocol::State;
+use headcount_presence::pubsub::SubscriptionKind;
+use headcount_presence::types::limits::MAX_CONFIGURABLE_VALUE_BYTES;
+use headcount_presence::{
+    Error, Event, Limits, LocalPresence, Presence as _, PresenceDiffs, Subscription, Tracking as _,
+    Type,
+};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::backend::Backend;
+use crate::connections::command_connection::ReconnectBackoff;
+use crate::connections::reply;
+
+/// Above this many changed fields, the whole topic is read instead.
+const MAX_CHANGED_FIELDS: usize = 1_000;
+
+/// A backend's watched topics.
+#[derive(Debug, Default)]
+pub(crate) struct Mirrors {
+    copies: OnceLock<LocalPresence>,
+    by_hash_key: Mutex<BTreeMap<Bytes, Weak<TopicMirror>>>,
+}
+
+impl Mirrors {
+    /// Ends all streams.
+    pub(crate) fn close(&self) {
+        if let Some(copies) = self.copies.get() {
+            copies.handle().shared().write_topics(State::close);
+        }
+    }
+}
+
+/// One watched topic, which its streams keep alive.
+#[derive(Debug)]
+pub(crate) struct TopicMirror {
+    backend: Weak<Backend>,
+    hash_key: Bytes,
+    /// The topic of the local copy. It is unique, so that a mirror cannot delete its successor's.
+    copy_topic: String,
+    /// Asks the task to report when it has handled all earlier notifications.
+    barriers: mpsc::UnboundedSender<Barrier>,
+    _task: AbortOnDropHandle<()>,
+}
+
+type Barrier = oneshot::Sender<Result<()>>;
+
+impl TopicMirror {
+    pub(crate) async fn watch(backend: &Arc<Backend>, topic: Bytes) -> Result<PresenceDiffs> {
+        let copies = (backend.mirrors.copies).get_or_init(|| new_copies(&backend.limits));
+        backend.check_open()?;
+        let hash_key = topic_key(&topic);
+        backend.limits.check_topic_key(&hash_key)?;
+        let mirror = Self::open(backend, copies, hash_key)?;
+        let diffs = copies.watch_presences(&mirror.copy_topic).await?;
+        let (barrier, reached) = oneshot::channel();
+        // If the task has ended, the receiver reports that.
+        let _ = mirror.barriers.send(barrier);
+        reached.await.unwrap_or(Err(Error::Closed))?;
+        Ok(diffs.with_source(mirror))
+    }
+
+    /// Makes a topic's mirror, if there is one, read a field again.
+    pub(crate) fn invalidate(backend: &Backend, hash_key: &[u8], field: &Bytes) {
+        let event = Event::Message {
+            topic: Bytes::new(),
+            pattern: None,
+            payload: field.clone(),
+        };
+        (backend.topics.subscribers).deliver(SubscriptionKind::Topic, &channel(hash_key), &event);
+    }
+
+    fn open(backend: &Arc<Backend>, copies: &LocalPresence, hash_key: Bytes) -> Result<Arc<Self>> {
+        let mut mirrors = backend.mirrors.by_hash_key.lock();
+        if let Some(mirror) = mirrors.get(&hash_key).and_then(Weak::upgrade) {
+            return Ok(mirror);
+        }
+        let id = backend.next_handle_id.fetch_add(1, Ordering::Relaxed);
+        let (barriers, requests) = mpsc::unbounded_channel();
+        let subscribers = &backend.topics.subscribers;
+        let kind = SubscriptionKind::Topic;
+        let task = MirrorTask {
+            notifications: subscribers
+                .subscribe_reserved(kind, &channel(&hash_key), id, 0, |_| ())?
+                .0,
+            backend: Arc::downgrade(backend),
+            hash_key: hash_key.clone(),
+            copies: copies.clone(),
+            copy_key: topic_key(id.to_string().as_bytes()),
+            stale: Stale::All,
+            next_check: Instant::now() + backend.lease,
+        };
+        let mirror = Arc::new(Self {
+            backend: Arc::downgrade(backend),
+            hash_key: hash_key.clone(),
+            copy_topic: id.to_string(),
+            barriers,
+            _task: AbortOnDropHandle::new(executor::spawn(task.run(requests))),
+        });
+        mirrors.insert(hash_key, Arc::downgrade(&mirror));
+        Ok(mirror)
+    }
+}
+
+impl Drop for TopicMirror {
+    fn drop(&mut self) {
+        let Some(backend) = self.backend.upgrade() else {
+            return;
+        };
+        let mut mirrors = backend.mirrors.by_hash_key.lock();
+        // Another thread may have opened the topic again.
+        if (mirrors.get(&self.hash_key)).is_some_and(|it| it.strong_count() == 0) {
+            mirrors.remove(&self.hash_key);
+        }
+    }
+}
+
+/// The channel of a topic's notifications, as in `ownership.lua`: its key after a zero byte.
+fn channel(hash_key: &[u8]) -> Vec<u8> {
+    [b"\0", hash_key].concat()
+}
+
+/// The copies must take whatever a node with other limits has written.
+fn new_copies(backend_limits: &Limits) -> LocalPresence {
+    let mut limits = Limits::default();
+    limits.max_watches = backend_limits.max_watches;
+    limits.max_value_bytes = MAX_CONFIGURABLE_VALUE_BYTES;
+    limits.max_memory_bytes = usize::MAX;
+    LocalPresence::with_limits(limits, Arc::new(SystemClock))
+}
+
+struct MirrorTask {
+    backend: Weak<Backend>,
+    hash_key: Bytes,
+    notifications: Subscription,
+    copies: LocalPresence,
+    copy_key: Bytes,
+    stale: Stale,
+    next_check: Instant,
+}
+
+/// What must be read from Redis.
+enum Stale {
+    All,
+    Fields(BTreeSet<Bytes>),
+}
+
+impl MirrorTask {
+    async fn run(mut self, mut barriers: mpsc::UnboundedReceiver<Barrier>) {
+        let (mut waiting, mut backoff) = (Vec::new(), ReconnectBackoff::new());
+        loop {
+            waiting.extend(std::iter::from_fn(|| barriers.try_recv().ok()));
+            while let Ok(event) = self.notifications.try_recv() {
+                self.stale.add(event);
+            }
+            let result = self.refresh().await;
+            for barrier in waiting.drain(..) {
+                // The caller may have stopped waiting.
+                let _ = barrier.send(result.clone());
+            }
+            let wake_at = match result {
+                Ok(()) => {
+                    backoff = ReconnectBackoff::new();
+                    self.next_check
+                }
+                Err(Error::Closed) => return,
+                Err(_) => Instant::now() + backoff.next_delay(),
+            };
+            tokio::select! {
+                biased;
+                Some(barrier) = barriers.recv() => waiting.push(barrier),
+                event = self.notifications.recv(), if result.is_ok() => match event {
+                    Some(event) => self.stale.add(event),
+                    None => return,
+                },
+                () = executor::sleep_until(wake_at) => {}
+            }
+        }
+    }
+
+    /// Brings the copy up to date. After an error, all of it is stale.
+    async fn refresh(&mut self) -> Result<()> {
+        let backend = self.backend.upgrade().ok_or(Error::Closed)?;
+        backend.check_open()?;
+        match std::mem::replace(&mut self.stale, Stale::All) {
+            Stale::All => self.load(&backend).await?,
+            Stale::Fields(fields) => self.read_fields(&backend, fields).await?,
+        }
+        if Instant::now() >= self.next_check {
+            self.next_check = Instant::now() + backend.lease;
+            let length = reply::count(self.query(&backend, "HLEN").await?);
+            if length.ok() != Some(self.copies.hlen(&self.copy_key).await?) {
+                self.load(&backend).await?;
+            }
+        }
+        self.stale = Stale::Fields(BTreeSet::new());
+        Ok(())
+    }
+
+    async fn load(&self, backend: &Backend) -> Result<()> {
+        // Changes after the load must be notified. This returns at once if Redis has confirmed it.
+        let subscribed =
+            (backend.topics).subscribe(SubscriptionKind::Topic, &channel(&self.hash_key));
+        backend.await_subscribed(subscribed).await?;
+        let stored = reply::pairs(self.query(backend, "HGETALL").await?);
+        let stored = stored.map_err(|fault| backend.error(fault))?;
+        let copied = self.copies.hgetall(&self.copy_key).await?.into_iter();
+        let mut fields: BTreeMap<_, _> = copied.map(|(field, _)| (field, None)).collect();
+        fields.extend(stored.into_iter().map(|(field, meta)| (field, Some(meta))));
+        self.apply(&fields).await
+    }
+
+    async fn read_fields(&self, backend: &Backend, fields: BTreeSet<Bytes>) -> Result<()> {
+        if fields.is_empty() {
+            return Ok(());
+        }
+        let (mut reads, key) = (redis::pipe(), backend.prefixed(&self.hash_key));
+        for field in &fields {
+            reads.cmd("HGET").arg(&key).arg(&field[..]);
+        }
+        let replies = backend.link.query_pipeline(&reads).await;
+        let metas: std::result::Result<Vec<_>, _> =
+            replies.and_then(|replies| replies.into_iter().map(reply::bulk).collect());
+        let metas = metas.map_err(|fault| backend.error(fault))?;
+        self.apply(&fields.into_iter().zip(metas).collect()).await
+    }
+
+    async fn query(&self, backend: &Backend, name: &str) -> Result<redis::Value> {
+        let mut command = redis::cmd(name);
+        command.arg(backend.prefixed(&self.hash_key));
+        (backend.query_typed(&command, &[&self.hash_key], Type::Hash)).await
+    }
+
+    /// Joins come first, so that a reader never sees a player between two sessions.
+    async fn apply(&self, fields: &BTreeMap<Bytes, Option<Bytes>>) -> Result<()> {
+        for (field, meta) in fields {
+            if let Some(meta) = meta {
+                self.copies.hset(&self.copy_key, field, meta).await?;
+            }
+        }
+        for (field, _) in fields.iter().filter(|(_, meta)| meta.is_none()) {
+            self.copies.hdel(&self.copy_key, field).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for MirrorTask {
+    fn drop(&mut self) {
+        // This fails only after the backend has stopped.
+        let _ = self.copies.del(&self.copy_key).now_or_never();
+    }
+}
+
+impl Stale {
+    /// A notification names a field, or is empty if the whole topic has changed.
+    fn add(&mut self, event: Event) {
+        match (&mut *self, event) {
+            (Self::Fields(fields), Event::Message { payload, .. })
+                if !payload.is_empty() && fields.len() < MAX_CHANGED_FIELDS =>
+            {
+                fields.insert(payload);
+            }
+            _ => *self = Self::All,
+        }
+    }
+}

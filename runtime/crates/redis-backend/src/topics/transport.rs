@@ -1,0 +1,565 @@
+//! Request transport over Redis pub/sub, and discovery of the request names that each node serves.
+//!
+//! There is one broadcast topic and one topic for each node. One task publishes and one connection
+//! receives, so a node's messages arrive in order across topics. When a node starts serving a name,
+//! it broadcasts all the names that it serves, and every other node replies with its own. Nodes
+//! thus discover each other without storing anything in Redis. They detect failed nodes through the
+//! leases.
+//!
+//! Messages are lost if publishing fails or while the subscriber connection is down. Invariant: a
+//! node that may have missed a message is notified of a gap before it receives the next one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use headcount_cluster::platform::executor::{self, timeout};
+use headcount_cluster::{NodeId, Origin};
+use headcount_presence::Error;
+use headcount_presence::api::handle::PeerWait;
+use headcount_presence::pubsub::QueueBudget;
+use headcount_presence::pubsub::direct::{DirectEvent, LossCount};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::backend::Backend;
+use crate::connections::command_connection::RedisLink;
+use crate::connections::reply;
+use crate::ownership::members::RedisMembers;
+
+use headcount_cluster::MemberState;
+use headcount_rpc::envelope::{self, REPLY_TOPIC, topic_of};
+use headcount_rpc::transport::{InFlight, Recipients, SendReport, TooLong, Transport};
+use headcount_rpc::{Dispatcher, RequestError};
+
+/// The broadcast topic. Its message format is version 1; a new format needs a new topic.
+const BROADCAST_TOPIC: &[u8] = b"\0headcount:all:1";
+
+/// The maximum number of messages published in one pipeline.
+const MAX_PUBLISH_BATCH: usize = 256;
+
+/// The header of a message. Variants are encoded by position: append, never reorder.
+#[derive(Debug, Serialize, Deserialize)]
+struct MessageHeader {
+    node: NodeId,
+    /// Chosen at random when the node starts.
+    origin: Origin,
+    kind: MessageKind,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum MessageKind {
+    /// A request or reply on this topic follows.
+    Data { topic: Vec<u8> },
+    /// Messages from the sender were lost.
+    Gap,
+    /// All topics that the sender serves. It expects replies tagged with `round`, unless that is
+    /// zero.
+    Announce {
+        topics: BTreeSet<Vec<u8>>,
+        round: u64,
+    },
+    /// The reply to `Announce`, with all topics that the sender serves.
+    AnnounceReply {
+        topics: BTreeSet<Vec<u8>>,
+        round: u64,
+    },
+    /// The sender is leaving.
+    Leave,
+}
+
+/// A message waiting to be published.
+struct Outgoing {
+    topic: Vec<u8>,
+    payload: Vec<u8>,
+    /// Receives the number of subscribers that got the message.
+    on_published: Option<oneshot::Sender<usize>>,
+}
+
+#[derive(Debug)]
+struct Peer {
+    origin: Origin,
+    topics: BTreeSet<Vec<u8>>,
+}
+
+#[derive(Debug, Default)]
+struct DiscoveryState {
+    /// The topics that this node serves.
+    local_topics: BTreeSet<Vec<u8>>,
+    peers: BTreeMap<NodeId, Peer>,
+    /// The announcements that are waiting for replies, by round.
+    rounds: BTreeMap<u64, mpsc::UnboundedSender<()>>,
+    last_round: u64,
+}
+
+/// State shared with the publishing task.
+#[derive(Debug, Default)]
+struct PublisherState {
+    bytes: AtomicUsize,
+    /// Whether messages were lost since the last gap notification.
+    has_lost: AtomicBool,
+}
+
+/// One node's transport.
+pub(crate) struct RedisTransport {
+    me: NodeId,
+    origin: Origin,
+    backend: Arc<Backend>,
+    dispatcher: OnceLock<Weak<Dispatcher>>,
+    directory: Mutex<DiscoveryState>,
+    outbox: Arc<PublisherState>,
+    queue: mpsc::UnboundedSender<Outgoing>,
+    _publishing: AbortOnDropHandle<()>,
+}
+
+impl RedisTransport {
+    /// Subscribes to messages from other nodes, and returns once it has discovered them.
+    pub(crate) async fn start(me: NodeId, backend: &Arc<Backend>) -> (Arc<Self>, Arc<Dispatcher>) {
+        let origin = Origin(crate::random());
+        let (queue, queued) = mpsc::unbounded_channel();
+        let outbox = Arc::<PublisherState>::default();
+        let link = Arc::clone(backend.publish_link.as_ref().unwrap_or(&backend.link));
+        let gap = Outgoing {
+            topic: backend.prefixed(BROADCAST_TOPIC),
+            payload: envelope::encode(&MessageHeader {
+                node: me.clone(),
+                origin,
+                kind: MessageKind::Gap,
+            }),
+            on_published: None,
+        };
+        let publishing = AbortOnDropHandle::new(executor::spawn(run_publisher(
+            link,
+            queued,
+            Arc::clone(&outbox),
+            gap,
+        )));
+        let transport = Arc::new(Self {
+            me: me.clone(),
+            origin,
+            backend: Arc::clone(backend),
+            dispatcher: OnceLock::new(),
+            directory: Mutex::default(),
+            outbox,
+            queue,
+            _publishing: publishing,
+        });
+        let dispatcher = Dispatcher::new(
+            me,
+            backend.limits.clone(),
+            Arc::clone(&transport) as Arc<dyn Transport>,
+        );
+        // Cannot fail: the transport was just created and nothing else sets this.
+        let _ = transport.dispatcher.set(Arc::downgrade(&dispatcher));
+        let weak = Arc::downgrade(&transport);
+        let on_message = move |message: Option<Bytes>| {
+            if let Some(transport) = weak.upgrade() {
+                transport.receive(message);
+            }
+        };
+        let listening = backend
+            .topics
+            .listen(
+                vec![BROADCAST_TOPIC.to_vec(), node_topic(origin)],
+                on_message,
+                backend,
+            )
+            .await;
+        match listening.and(transport.announce(PeerWait::All).await) {
+            Ok(()) => {}
+            // Not fatal: an ACL may restrict topics, and a node without rooms or requests does not
+            // need these.
+            Err(error) => tracing::warn!(
+                "this node cannot receive room packets or requests from other nodes: {error}"
+            ),
+        }
+        (transport, dispatcher)
+    }
+
+    /// Tracks membership changes.
+    pub(crate) async fn follow_members(transport: Weak<Self>, mut members: RedisMembers) {
+        while let Some(event) = members.recv().await {
+            let (Some(transport), Ok(node)) =
+                (transport.upgrade(), NodeId::new(&event.member.name))
+            else {
+                continue;
+            };
+            let is_known = transport.directory.lock().peers.contains_key(&node);
+            // The node may already have a new lease.
+            let has_lease = members
+                .current()
+                .iter()
+                .any(|(member, _)| member.name == event.member.name);
+            match event.state {
+                MemberState::Gone if !has_lease => transport.remove_peer(&node),
+                // The node may have been forgotten after a long silence, so exchange served names
+                // again.
+                MemberState::Up if !is_known && node != transport.me => {
+                    drop(transport.announce(PeerWait::All).await);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Notifies the other nodes that this one is leaving.
+    pub(crate) async fn announce_leave(&self) {
+        let (on_published, published) = oneshot::channel();
+        self.send(BROADCAST_TOPIC, MessageKind::Leave, &[], Some(on_published));
+        // Nodes that miss the message find out through the lease.
+        let _ = timeout(self.backend.timeouts.command, published).await;
+    }
+
+    /// Broadcasts the names that this node serves. Returns when all nodes have replied, or after
+    /// the wait's timeout.
+    async fn announce(&self, wait: PeerWait) -> Result<(), Error> {
+        self.backend.check_open()?;
+        let (on_published, published) = oneshot::channel();
+        let (reply_sender, mut replies) = mpsc::unbounded_channel();
+        {
+            let mut directory = self.directory.lock();
+            directory.last_round += 1;
+            let round = directory.last_round;
+            directory.rounds.retain(|_, waiting| !waiting.is_closed());
+            directory.rounds.insert(round, reply_sender);
+            self.send(
+                BROADCAST_TOPIC,
+                MessageKind::Announce {
+                    topics: directory.local_topics.clone(),
+                    round,
+                },
+                &[],
+                Some(on_published),
+            );
+        }
+        let all_replied = async {
+            // The subscriber count includes this node.
+            for _ in 1..published.await.unwrap_or(1) {
+                replies.recv().await;
+            }
+        };
+        if timeout(
+            wait.timeout(self.backend.limits.subscribe_wait),
+            all_replied,
+        )
+        .await
+        .is_err()
+        {
+            tracing::debug!(
+                "not every node confirmed in time that it knows which names this node serves"
+            );
+        }
+        Ok(())
+    }
+
+    /// Queues a message. Returns false if it was dropped.
+    fn send(
+        &self,
+        topic: &[u8],
+        kind: MessageKind,
+        parts: &[&[u8]],
+        on_published: Option<oneshot::Sender<usize>>,
+    ) -> bool {
+        let mut payload = envelope::encode(&MessageHeader {
+            node: self.me.clone(),
+            origin: self.origin,
+            kind,
+        });
+        for part in parts {
+            payload.extend_from_slice(part);
+        }
+        let bytes = payload.len();
+        // An empty queue accepts a message of any length.
+        let queued_bytes = self.outbox.bytes.fetch_add(bytes, Ordering::AcqRel);
+        if queued_bytes > 0 && queued_bytes + bytes > self.backend.limits.peer_queue_bytes {
+            self.outbox.bytes.fetch_sub(bytes, Ordering::AcqRel);
+            self.outbox.has_lost.store(true, Ordering::Release);
+            return false;
+        }
+        self.queue
+            .send(Outgoing {
+                topic: self.backend.prefixed(topic),
+                payload,
+                on_published,
+            })
+            .is_ok()
+    }
+
+    /// Handles a received message, or a gap if `message` is `None`.
+    fn receive(&self, message: Option<Bytes>) {
+        let dispatcher = self.dispatcher.get().and_then(Weak::upgrade);
+        let (Some(dispatcher), Ok(())) = (dispatcher, self.backend.check_open()) else {
+            return;
+        };
+        let Some(message) = message else {
+            dispatcher.notify_gap();
+            return self.reannounce(BROADCAST_TOPIC);
+        };
+        let (MessageHeader { node, origin, kind }, payload) = match envelope::decode(&message) {
+            Ok(opened) => opened,
+            Err(error) => {
+                return tracing::warn!("a message from another node was ignored: {error}");
+            }
+        };
+        if origin == self.origin {
+            return;
+        }
+        match kind {
+            MessageKind::Data { topic } => {
+                dispatcher.dispatch(DirectEvent::Message {
+                    node,
+                    from: origin,
+                    topic: topic.into(),
+                    payload,
+                });
+            }
+            MessageKind::Gap => {
+                dispatcher.notify_gap();
+                self.reannounce(&node_topic(origin));
+            }
+            MessageKind::Announce { topics, round } => {
+                self.update_peer(node, Peer { origin, topics });
+                if round > 0 {
+                    let directory = self.directory.lock();
+                    self.send(
+                        &node_topic(origin),
+                        MessageKind::AnnounceReply {
+                            topics: directory.local_topics.clone(),
+                            round,
+                        },
+                        &[],
+                        None,
+                    );
+                }
+            }
+            MessageKind::AnnounceReply { topics, round } => {
+                self.update_peer(node, Peer { origin, topics });
+                if let Some(waiting) = self.directory.lock().rounds.get(&round) {
+                    // The announcement may have timed out.
+                    let _ = waiting.send(());
+                }
+            }
+            MessageKind::Leave => self.remove_peer(&node),
+        }
+    }
+
+    /// Exchanges served names again after a gap, because either side's announcement may have been
+    /// lost. Does not wait for the replies.
+    fn reannounce(&self, topic: &[u8]) {
+        let directory = self.directory.lock();
+        self.send(
+            topic,
+            MessageKind::Announce {
+                topics: directory.local_topics.clone(),
+                round: u64::MAX,
+            },
+            &[],
+            None,
+        );
+    }
+
+    /// Records the topics that a node serves.
+    fn update_peer(&self, node: NodeId, peer: Peer) {
+        let origin = peer.origin;
+        let previous = self.directory.lock().peers.insert(node, peer);
+        if let Some(previous) = previous.filter(|previous| previous.origin != origin) {
+            self.report_loss(previous.origin);
+        }
+    }
+
+    fn remove_peer(&self, node: &NodeId) {
+        let peer = self.directory.lock().peers.remove(node);
+        if let Some(peer) = peer {
+            self.report_loss(peer.origin);
+        }
+    }
+
+    /// Fails the requests in flight to this peer.
+    fn report_loss(&self, peer: Origin) {
+        if let Some(dispatcher) = self.dispatcher.get().and_then(Weak::upgrade) {
+            dispatcher.dispatch(DirectEvent::Lost {
+                peer,
+                losses: LossCount(1),
+            });
+        }
+    }
+}
+
+impl Transport for RedisTransport {
+    fn queue_budget(&self) -> Arc<QueueBudget> {
+        self.backend.topics.subscribers.queue_budget()
+    }
+
+    fn serve<'a>(&'a self, name: &'a str, wait: PeerWait) -> BoxFuture<'a, Result<(), Error>> {
+        async move {
+            let topic = topic_of(name);
+            self.backend.limits.check_topic_bytes(&topic)?;
+            self.directory.lock().local_topics.insert(topic);
+            self.announce(wait).await
+        }
+        .boxed()
+    }
+
+    fn end_serving(&self, name: &str) {
+        let mut directory = self.directory.lock();
+        if directory.local_topics.remove(&topic_of(name)) && self.backend.check_open().is_ok() {
+            self.send(
+                BROADCAST_TOPIC,
+                MessageKind::Announce {
+                    topics: directory.local_topics.clone(),
+                    round: 0,
+                },
+                &[],
+                None,
+            );
+        }
+    }
+
+    fn nodes(&self, topic: &[u8]) -> Vec<NodeId> {
+        let directory = self.directory.lock();
+        directory
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.topics.contains(topic))
+            .map(|(node, _)| node.clone())
+            .collect()
+    }
+
+    fn send_request(
+        &self,
+        to: &Recipients,
+        name: &str,
+        topic: &[u8],
+        payload: &[&[u8]],
+    ) -> SendReport<'_> {
+        if self.backend.check_open().is_err() {
+            return SendReport {
+                nodes: Vec::new(),
+                send_guard: None,
+            };
+        }
+        let directory = self.directory.lock();
+        let message = || MessageKind::Data {
+            topic: topic.to_vec(),
+        };
+        let in_flight = |is_sent: bool, node: &NodeId, peer: &Peer| {
+            let in_flight = InFlight {
+                peer: peer.origin,
+                since: LossCount::default(),
+            };
+            is_sent
+                .then_some(in_flight)
+                .ok_or_else(|| RequestError::Congested { node: node.clone() })
+        };
+        let nodes = match to {
+            Recipients::All => {
+                let is_sent = self.send(BROADCAST_TOPIC, message(), payload, None);
+                let serving = directory
+                    .peers
+                    .iter()
+                    .filter(|(_, peer)| peer.topics.contains(topic));
+                serving
+                    .map(|(node, peer)| (node.clone(), in_flight(is_sent, node, peer)))
+                    .collect()
+            }
+            Recipients::Nodes(nodes) => {
+                let send = |node: &NodeId| match directory.peers.get(node) {
+                    None => Err(RequestError::UnknownNode {
+                        node: node.to_string(),
+                    }),
+                    Some(peer) if !peer.topics.contains(topic) => Err(RequestError::NotServed {
+                        node: node.clone(),
+                        name: name.to_owned(),
+                    }),
+                    Some(peer) => in_flight(
+                        self.send(&node_topic(peer.origin), message(), payload, None),
+                        node,
+                        peer,
+                    ),
+                };
+                nodes
+                    .iter()
+                    .map(|node| (node.clone(), send(node)))
+                    .collect()
+            }
+        };
+        SendReport {
+            nodes,
+            send_guard: None,
+        }
+    }
+
+    fn reply(&self, peer: Origin, payload: &[&[u8]]) -> Result<(), TooLong> {
+        if self.backend.check_open().is_ok()
+            && !self.send(
+                &node_topic(peer),
+                MessageKind::Data {
+                    topic: REPLY_TOPIC.to_vec(),
+                },
+                payload,
+                None,
+            )
+        {
+            tracing::warn!(%peer, "a reply was dropped: Redis cannot keep up with what this node sends \
+                (peer_queue_bytes)");
+        }
+        Ok(())
+    }
+}
+
+/// The topic for messages to one node.
+fn node_topic(origin: Origin) -> Vec<u8> {
+    format!("\0headcount:to:{:016x}", origin.0).into_bytes()
+}
+
+/// Publishes queued messages in order.
+async fn run_publisher(
+    link: Arc<RedisLink>,
+    mut queued: mpsc::UnboundedReceiver<Outgoing>,
+    outbox: Arc<PublisherState>,
+    gap: Outgoing,
+) {
+    let mut batch = Vec::new();
+    while queued.recv_many(&mut batch, MAX_PUBLISH_BATCH).await > 0 {
+        let mut commands = redis::pipe();
+        let sends_gap = outbox.has_lost.swap(false, Ordering::AcqRel);
+        for outgoing in sends_gap.then_some(&gap).into_iter().chain(&batch) {
+            commands
+                .cmd("PUBLISH")
+                .arg(&outgoing.topic)
+                .arg(&outgoing.payload);
+        }
+        let published = link.query_pipeline(&commands).await;
+        outbox.bytes.fetch_sub(
+            batch.iter().map(|outgoing| outgoing.payload.len()).sum(),
+            Ordering::AcqRel,
+        );
+        match published {
+            Ok(counts) => {
+                for (outgoing, count) in batch
+                    .drain(..)
+                    .zip(counts.into_iter().skip(usize::from(sends_gap)))
+                {
+                    if let Some(on_published) = outgoing.on_published {
+                        // The sender may have stopped waiting.
+                        let _ = on_published.send(reply::count(count).unwrap_or_default());
+                    }
+                }
+            }
+            Err(fault) => {
+                tracing::warn!(
+                    messages = batch.len(),
+                    ?fault,
+                    "messages to other nodes were lost; those nodes will be notified of a gap"
+                );
+                outbox.has_lost.store(true, Ordering::Release);
+                batch.clear();
+            }
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! One client's channel, pattern and shard channel subscriptions, which end on drop.
+//!
+//! Each is registered as a subscription of the node, so every node counts it and publishes to it.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::failover_events;
+use super::presence_channels::PresenceChannels;
+use crate::ServerState;
+use crate::connection::clients::Client;
+use crate::execution::context::Args;
+use crate::protocol::error::RespResult;
+use crate::protocol::replies::ReplyWriter;
+use crate::store::{
+    MessageListener, SHARD_PREFIX, SLICE_ENTRIES, SubscriptionId, SubscriptionKind,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ChannelKind {
+    Channel,
+    Pattern,
+    Shard,
+}
+
+pub(crate) struct Subscriptions {
+    server: Arc<ServerState>,
+    client: Arc<Client>,
+    /// Indexed by [`ChannelKind`], then by the name that the client uses.
+    by_kind: [BTreeMap<Box<[u8]>, SubscriptionId>; 3],
+    /// The total length of those names.
+    name_bytes: usize,
+    presence: PresenceChannels,
+}
+
+impl ChannelKind {
+    const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
+
+    /// The internal topic name for a client's channel name.
+    pub(crate) fn topic(self, name: &[u8]) -> Cow<'_, [u8]> {
+        if self == Self::Shard {
+            [SHARD_PREFIX, name].concat().into()
+        } else {
+            name.into()
+        }
+    }
+
+    /// Rejects a channel name that would collide with a shard channel.
+    pub(crate) fn check(self, name: &[u8]) -> RespResult {
+        if self == Self::Channel && name.starts_with(SHARD_PREFIX) {
+            return Err(
+                "ERR channels that begin with a zero byte and \"shard:\" are reserved; choose \
+                 another name"
+                    .into(),
+            );
+        }
+        Ok(())
+    }
+
+    pub(crate) fn subscription_kind(self) -> SubscriptionKind {
+        if self == Self::Pattern {
+            SubscriptionKind::Pattern
+        } else {
+            SubscriptionKind::Topic
+        }
+    }
+
+    /// The names of the subscribe and unsubscribe confirmations.
+    fn reply_names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Channel => ("subscribe", "unsubscribe"),
+            Self::Pattern => ("psubscribe", "punsubscribe"),
+            Self::Shard => ("ssubscribe", "sunsubscribe"),
+        }
+    }
+}
+
+impl Subscriptions {
+    pub(crate) fn new(server: &Arc<ServerState>, client: &Arc<Client>) -> Self {
+        Self {
+            server: Arc::clone(server),
+            client: Arc::clone(client),
+            by_kind: Default::default(),
+            name_bytes: 0,
+            presence: PresenceChannels::default(),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_kind.iter().all(BTreeMap::is_empty)
+    }
+
+    /// The names are stored here and in the node's table. `max_subscriptions` bounds the rest.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        2 * self.name_bytes
+    }
+
+    /// Subscribes to all names or to none, and confirms each.
+    pub(crate) fn add(
+        &mut self,
+        kind: ChannelKind,
+        names: Args<'_>,
+        out: &mut ReplyWriter,
+    ) -> RespResult {
+        names.iter().try_for_each(|name| kind.check(name))?;
+        let is_new = |name: &&[u8]| !self.by_kind[kind as usize].contains_key(*name);
+        let new: BTreeSet<&[u8]> = names.iter().copied().filter(is_new).collect();
+        let presence = if kind == ChannelKind::Channel {
+            self.presence.open(&self.server, &new)?
+        } else {
+            PresenceChannels::default()
+        };
+        let topics: Vec<Cow<'_, [u8]>> = new.iter().map(|name| kind.topic(name)).collect();
+        let topics: Vec<&[u8]> = topics.iter().map(|topic| &**topic).collect();
+        let listener: Arc<dyn MessageListener> = self.client.clone();
+        let ids = self
+            .server
+            .store
+            .write_topics(|store| store.listen(kind.subscription_kind(), &topics, &listener))?;
+        self.name_bytes += new.iter().map(|name| name.len()).sum::<usize>();
+        self.presence.join(&self.client, presence);
+        if kind == ChannelKind::Channel && new.contains(failover_events::CHANNEL) {
+            self.client.follows_failovers.store(true, Ordering::Relaxed);
+        }
+        let mut ids: BTreeMap<&[u8], SubscriptionId> = new.into_iter().zip(ids).collect();
+        for name in names {
+            self.by_kind[kind as usize].extend(ids.remove(name).map(|id| ((*name).into(), id)));
+            confirm(out, kind.reply_names().0, Some(name), self.count(kind));
+        }
+        self.update_client_info();
+        Ok(())
+    }
+
+    /// Unsubscribes from `names`, or from everything of this sort if it is empty. Each confirmation
+    /// follows that subscription's last message.
+    pub(crate) fn remove(&mut self, kind: ChannelKind, names: Args<'_>, out: &mut ReplyWriter) {
+        let (mut count, of_kind) = (self.count(kind), &mut self.by_kind[kind as usize]);
+        let removed: Vec<(Box<[u8]>, Option<SubscriptionId>)> = if names.is_empty() {
+            std::mem::take(of_kind)
+                .into_iter()
+                .map(|(name, id)| (name, Some(id)))
+                .collect()
+        } else {
+            names
+                .iter()
+                .map(|name| ((*name).into(), of_kind.remove(*name)))
+                .collect()
+        };
+        self.unregister(
+            kind,
+            &removed
+                .iter()
+                .filter_map(|(name, id)| Some((&**name, (*id)?)))
+                .collect::<Vec<_>>(),
+        );
+        self.client.drain_messages(out);
+        for (name, id) in &removed {
+            count -= usize::from(id.is_some());
+            confirm(out, kind.reply_names().1, Some(name), count);
+        }
+        if removed.is_empty() {
+            confirm(out, kind.reply_names().1, None, count);
+        }
+        self.update_client_info();
+    }
+
+    /// Ends all subscriptions without confirmations.
+    pub(crate) fn clear(&mut self) {
+        for (kind, all) in ChannelKind::ALL
+            .into_iter()
+            .zip(std::mem::take(&mut self.by_kind))
+        {
+            self.unregister(
+                kind,
+                &all.iter()
+                    .map(|(name, id)| (&**name, *id))
+                    .collect::<Vec<_>>(),
+            );
+        }
+        self.update_client_info();
+    }
+
+    fn unregister(&mut self, kind: ChannelKind, removed: &[(&[u8], SubscriptionId)]) {
+        self.name_bytes -= removed.iter().map(|(name, _)| name.len()).sum::<usize>();
+        if kind == ChannelKind::Channel {
+            for (name, _) in removed {
+                self.presence.leave(&self.client, name);
+                if *name == failover_events::CHANNEL {
+                    self.client
+                        .follows_failovers
+                        .store(false, Ordering::Relaxed);
+                }
+            }
+        }
+        for batch in removed.chunks(SLICE_ENTRIES) {
+            self.server.store.write_fair(|store| {
+                for (name, id) in batch {
+                    store.unsubscribe(kind.subscription_kind(), &kind.topic(name), *id);
+                }
+            });
+        }
+    }
+
+    /// As in Redis, shard channels are counted separately.
+    fn count(&self, kind: ChannelKind) -> usize {
+        let [channels, patterns, shards] = &self.by_kind;
+        if kind == ChannelKind::Shard {
+            shards.len()
+        } else {
+            channels.len() + patterns.len()
+        }
+    }
+
+    fn update_client_info(&self) {
+        self.client.info.lock().subscriptions = self.by_kind.each_ref().map(BTreeMap::len);
+    }
+}
+
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}
+
+fn confirm(out: &mut ReplyWriter, action: &str, name: Option<&[u8]>, count: usize) {
+    let mark = out.mark();
+    let result = out
+        .push(3)
+        .put(action)
+        .and_then(|()| out.put_flat([(name, count)]));
+    out.finish(mark, result);
+}

@@ -1,0 +1,283 @@
+//! Rooms: named groups of sockets across all nodes, and packet delivery to them.
+//!
+//! A socket is a connected client, such as a player's WebSocket. It is registered on one node,
+//! joins rooms, and receives the packets that any node sends to those rooms. Room membership is
+//! stored in ephemeral entries owned by the socket's session, so every node can answer queries from
+//! its own replica, and a failed node's sockets disappear everywhere. A packet is sent once to each
+//! node that has a selected socket, and to no other node. With the Redis backend, the same entries
+//! are stored in Redis and packets go to all nodes.
+//!
+//! Invariant: the stored entries match the local sockets' room membership, because both change in
+//! the same order.
+
+pub(crate) mod ack_collector;
+mod acks;
+mod changes;
+mod command;
+pub(crate) mod command_queue;
+mod directory;
+mod emitter;
+mod keys;
+mod local_sockets;
+mod namespace;
+mod relay;
+mod selection;
+mod session;
+mod socket;
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headcount_presence::{Error, Names};
+
+#[cfg(feature = "socketioxide")]
+pub(crate) use self::command::CommandResult;
+pub use self::directory::DirectoryStore;
+use self::namespace::Namespace;
+pub use self::namespace::Namespaces;
+use headcount_rpc::{Asked, Replies, RequestError, ServeError, Serving};
+
+pub use self::acks::Acks;
+pub use self::changes::{RoomChange, RoomChanges};
+#[cfg(feature = "socketioxide")]
+pub(crate) use self::command::{RoomCommand, SocketFilter};
+pub use self::emitter::Emitter;
+pub use self::relay::Relay;
+pub use self::selection::Selection;
+pub use self::socket::{Packet, Socket, SocketEvent};
+
+/// A handle to the sockets of one namespace on all nodes. Clones are cheap and can be used from any
+/// thread.
+///
+/// ```
+/// use headcount::{Node, SocketEvent};
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+/// let rooms = node.rooms("/").await?;
+/// let mut alice = rooms.connect("alice", "level 12").await?; // one for each connected client
+/// let bob = rooms.connect("bob", "").await?;
+/// alice.join("game-1").await?;
+/// bob.join("game-1").await?;
+///
+/// bob.to("game-1").broadcast("hello").await?; // all in the room, on any node, but bob
+/// let Some(SocketEvent::Packet(packet)) = alice.recv().await else { panic!("the node runs") };
+/// assert_eq!((packet.payload, packet.from.as_deref()), ("hello".into(), Some("bob")));
+/// drop(alice); // her connection ended, and she is out of every room on every node
+/// assert_eq!(rooms.sockets("game-1").await?, ["bob"]);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Rooms {
+    namespace: Arc<Namespace>,
+}
+
+/// The details of a socket on any node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SocketInfo {
+    /// The socket's id.
+    pub id: String,
+    /// The node that it is connected to.
+    pub node: String,
+    /// The application data attached to the socket.
+    pub data: Bytes,
+    /// The rooms that it has joined, in byte order, excluding the implicit room named after its id.
+    pub rooms: Vec<String>,
+}
+
+/// An error from a room operation. The state is unchanged, except after [`NotAll`](Self::NotAll) or
+/// when the Redis backend does not respond.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RoomsError {
+    /// A socket with this id is already connected.
+    #[error(
+        "a socket with the id {id:?} is already connected to {node}; give each connection a \
+         unique id"
+    )]
+    SocketExists {
+        /// The id.
+        id: String,
+        /// The node that the existing socket is connected to.
+        node: String,
+    },
+    /// The socket has been disconnected.
+    #[error("the socket {id:?} has been disconnected")]
+    Disconnected {
+        /// The socket's id.
+        id: String,
+    },
+    /// A name is empty or contains a zero byte.
+    #[error("{name:?} is not a valid {what} name: it is empty or contains a zero byte")]
+    BadName {
+        /// The kind of name: `"room"`, `"socket"` or `"namespace"`.
+        what: &'static str,
+        /// The name, truncated to 64 characters.
+        name: String,
+    },
+    /// The operation failed for some of the selected sockets.
+    #[error("only {changed} of the selected sockets were changed: {reason}")]
+    NotAll {
+        /// The number of sockets for which it succeeded.
+        changed: u64,
+        /// A description of the failures.
+        reason: String,
+    },
+    /// The namespace's request handlers could not be registered.
+    #[error(transparent)]
+    Serve(#[from] ServeError),
+    /// The socket's entries could not be written, or the packet is too large.
+    #[error(transparent)]
+    Presence(#[from] Error),
+    /// The packet could not be sent to any node.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+impl Rooms {
+    pub(crate) fn new(namespace: Arc<Namespace>) -> Self {
+        Self { namespace }
+    }
+
+    /// Registers a client on this node. `data`, such as a display name, is visible on all nodes.
+    /// The socket starts in only one room, the one named after its id.
+    ///
+    /// # Errors
+    /// [`RoomsError::SocketExists`], [`RoomsError::BadName`], [`RoomsError::Presence`].
+    pub async fn connect(
+        &self,
+        id: impl AsRef<str>,
+        data: impl Into<Bytes>,
+    ) -> Result<Socket, RoomsError> {
+        Socket::connect(&self.namespace, id.as_ref(), data.into(), false).await
+    }
+
+    /// Registers a client that also receives `Moved` events, for servers that track room membership
+    /// themselves.
+    ///
+    /// # Errors
+    /// The same as for [`connect`](Self::connect).
+    #[doc(hidden)] // for the npm package
+    pub async fn connect_with_moves(
+        &self,
+        id: &str,
+        data: impl Into<Bytes>,
+    ) -> Result<Socket, RoomsError> {
+        Socket::connect(&self.namespace, id, data.into(), true).await
+    }
+
+    /// Selects all sockets in the namespace.
+    pub fn all(&self) -> Selection {
+        Selection::new(self.clone())
+    }
+
+    /// Selects the sockets in any of these rooms, each once.
+    pub fn to(&self, rooms: impl Names) -> Selection {
+        self.all().to(rooms)
+    }
+
+    /// Selects all sockets except those in these rooms.
+    pub fn except(&self, rooms: impl Names) -> Selection {
+        self.all().except(rooms)
+    }
+
+    /// Returns the ids of the sockets in any of these rooms, on all nodes, in byte order.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    pub async fn sockets(&self, rooms: impl Names) -> Result<Vec<String>, Error> {
+        self.to(rooms).ids().await
+    }
+
+    /// Returns the rooms that a socket has joined, in byte order. Empty if the socket does not
+    /// exist.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    pub async fn rooms_of(&self, socket: impl AsRef<str>) -> Result<Vec<String>, Error> {
+        self.namespace.directory.rooms_of(socket.as_ref()).await
+    }
+
+    /// Returns all rooms that at least one socket has joined, in byte order.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    pub async fn all_rooms(&self) -> Result<Vec<String>, Error> {
+        self.namespace.directory.all_rooms().await
+    }
+
+    /// Returns the number of sockets in a room, on all nodes.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    pub async fn size(&self, room: impl AsRef<str>) -> Result<usize, Error> {
+        self.namespace.directory.size(room.as_ref()).await
+    }
+
+    /// Returns a stream of room creations, deletions, joins and leaves on all nodes. It starts with
+    /// the current state.
+    ///
+    /// # Errors
+    /// [`Error::TooMany`] at the watch limit, [`Error::Closed`], or [`Error::Backend`] with the
+    /// Redis backend, which does not support watches.
+    pub async fn changes(&self) -> Result<RoomChanges, Error> {
+        RoomChanges::open(&self.namespace.directory).await
+    }
+
+    /// Returns the number of nodes that have opened this namespace, including this one.
+    pub fn server_count(&self) -> usize {
+        self.namespace
+            .dispatcher
+            .other_nodes(&self.namespace.request_name)
+            .len()
+            + 1
+    }
+
+    /// Sends a message to the other servers of this namespace instead of their clients. It is
+    /// delivered to the handlers registered with [`on_server_side`](Self::on_server_side). Drop the
+    /// replies if you do not need them.
+    ///
+    /// # Errors
+    /// [`RequestError`] if the message was not sent to any node.
+    pub fn server_side_emit(
+        &self,
+        payload: impl Into<Bytes>,
+    ) -> Result<Replies<Bytes>, RequestError> {
+        let name = self.namespace.server_side_name();
+        let others = self.namespace.dispatcher.other_nodes(&name);
+        self.namespace
+            .requests()
+            .ask_each_bytes(others, &name, payload)
+    }
+
+    /// Handles messages sent with [`server_side_emit`](Self::server_side_emit) until the returned
+    /// guard is dropped.
+    ///
+    /// # Errors
+    /// The same as for [`Requests::serve_bytes`](headcount_rpc::Requests::serve_bytes).
+    pub async fn on_server_side<R, F>(
+        &self,
+        handler: impl FnMut(Asked<Bytes>) -> F + Send + 'static,
+    ) -> Result<Serving, ServeError>
+    where
+        R: Into<Bytes>,
+        F: Future<Output = R> + Send + 'static,
+    {
+        self.namespace
+            .requests()
+            .serve_bytes(&self.namespace.server_side_name(), handler)
+            .await
+    }
+}
+
+impl fmt::Debug for Rooms {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rooms")
+            .field("namespace", &self.namespace.name)
+            .finish_non_exhaustive()
+    }
+}

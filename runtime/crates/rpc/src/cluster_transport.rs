@@ -1,0 +1,133 @@
+//! Request transport over the cluster's links.
+
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use headcount_cluster::{NodeId, Origin};
+use headcount_presence::Error;
+use headcount_presence::api::handle::{PeerWait, Shared};
+use headcount_presence::protocol::State;
+use headcount_presence::pubsub::QueueBudget;
+use headcount_presence::pubsub::direct::{DirectMessage, SendOutcome};
+
+use super::RequestError;
+use super::envelope::{REPLY_TOPIC, topic_of};
+use super::transport::{InFlight, Recipients, SendReport, TooLong, Transport};
+
+/// The transport that uses this node's links.
+#[derive(Debug)]
+pub struct ClusterTransport(pub Arc<Shared>);
+
+impl ClusterTransport {
+    async fn announce(&self, name: &str, wait: PeerWait) -> Result<(), Error> {
+        let version = self
+            .0
+            .write_topics(|state| state.register_receiver(&topic_of(name)))?;
+        self.0.wait_for_interest(version, wait).await;
+        Ok(())
+    }
+}
+
+impl Transport for ClusterTransport {
+    fn queue_budget(&self) -> Arc<QueueBudget> {
+        self.0.read(|state, _| state.queue_budget())
+    }
+
+    fn serve<'a>(&'a self, name: &'a str, wait: PeerWait) -> BoxFuture<'a, Result<(), Error>> {
+        self.announce(name, wait).boxed()
+    }
+
+    fn end_serving(&self, name: &str) {
+        self.0
+            .write_topics(|state| state.unregister_receiver(&topic_of(name)));
+    }
+
+    fn nodes(&self, topic: &[u8]) -> Vec<NodeId> {
+        self.0.read(|state, _| {
+            state
+                .receivers(topic)
+                .map(|(node, _)| node.clone())
+                .collect()
+        })
+    }
+
+    fn send_request(
+        &self,
+        to: &Recipients,
+        name: &str,
+        topic: &[u8],
+        payload: &[&[u8]],
+    ) -> SendReport<'_> {
+        let message = DirectMessage::new(topic, payload);
+        let (nodes, send_guard) = self.0.write_topics_and_send(|state| {
+            let nodes: Vec<(NodeId, Option<Origin>)> = match to {
+                Recipients::All => state
+                    .receivers(topic)
+                    .map(|(node, peer)| (node.clone(), Some(peer)))
+                    .collect(),
+                Recipients::Nodes(nodes) => nodes
+                    .iter()
+                    .map(|node| (node.clone(), state.receiver(topic, node)))
+                    .collect(),
+            };
+            let send = |(node, peer): (NodeId, Option<Origin>)| {
+                let sent = match peer.map(|peer| (peer, state.publish_to(peer, &message))) {
+                    Some((peer, SendOutcome::Queued(since))) => Ok(InFlight { peer, since }),
+                    Some((_, SendOutcome::NotLinked)) => {
+                        Err(RequestError::Unreachable { node: node.clone() })
+                    }
+                    Some((_, SendOutcome::Full)) => {
+                        Err(RequestError::Congested { node: node.clone() })
+                    }
+                    Some((_, SendOutcome::TooLong { limit })) => {
+                        let bytes = payload.iter().map(|part| part.len()).sum();
+                        Err(RequestError::TooLargeForNode {
+                            node: node.clone(),
+                            bytes,
+                            limit,
+                        })
+                    }
+                    None => Err(not_served_error(state, &node, name)),
+                };
+                (node, sent)
+            };
+            nodes.into_iter().map(send).collect()
+        });
+        SendReport {
+            nodes,
+            send_guard: Some(send_guard),
+        }
+    }
+
+    fn reply(&self, peer: Origin, payload: &[&[u8]]) -> Result<(), TooLong> {
+        let message = DirectMessage::new(REPLY_TOPIC, payload);
+        match self
+            .0
+            .write_topics_and_send(|state| state.publish_to(peer, &message))
+            .0
+        {
+            SendOutcome::Full => {
+                tracing::warn!(%peer, "a reply was dropped: the requesting node cannot keep up with what it is sent \
+                    (peer_queue_bytes)");
+                Ok(())
+            }
+            SendOutcome::TooLong { limit } => Err(TooLong { limit }),
+            SendOutcome::Queued(_) | SendOutcome::NotLinked => Ok(()),
+        }
+    }
+}
+
+/// Returns the error for a node that is not known to serve a name.
+fn not_served_error(state: &State, node: &NodeId, name: &str) -> RequestError {
+    match state.is_linked(node) {
+        None => RequestError::UnknownNode {
+            node: node.to_string(),
+        },
+        Some(false) => RequestError::Unreachable { node: node.clone() },
+        Some(true) => RequestError::NotServed {
+            node: node.clone(),
+            name: name.to_owned(),
+        },
+    }
+}

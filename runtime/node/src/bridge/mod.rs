@@ -1,0 +1,7 @@
+//! The bridge to JavaScript: values, events, handles and the log.
+
+pub(crate) mod event_queue;
+pub(crate) mod fast_path;
+pub(crate) mod js_values;
+pub(crate) mod logging;
+pub(crate) mod thread_tables;

@@ -1,0 +1,14 @@
+//! Joining, leaving and failing.
+
+#[cfg(feature = "http")]
+mod cluster_size;
+pub(crate) mod faults;
+#[cfg(target_os = "linux")]
+mod firewall;
+mod joining;
+pub(crate) mod keys;
+mod log;
+#[cfg(feature = "resp")]
+mod messages;
+mod port_ranges;
+mod restarts;

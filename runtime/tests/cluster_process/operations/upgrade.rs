@@ -1,0 +1,457 @@
+//! Rolling upgrade from a released version while the cluster is in use.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use rustix::process::Signal;
+
+use crate::membership::faults::CRASH_DETECTED;
+use crate::operations::voters::{assert_next_ticket, wait_for_voters, with_majority};
+use crate::process::{Node, Plan, plans, state_of};
+
+/// The released binary, which `./test --long` builds.
+fn released_binary() -> PathBuf {
+    std::env::var_os("HEADCOUNT_RELEASED")
+        .expect("HEADCOUNT_RELEASED is the released binary")
+        .into()
+}
+
+/// What the released binary prints for these arguments.
+fn released_output(args: &[&str]) -> String {
+    let output = Command::new(released_binary()).args(args).output().unwrap();
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// All earlier releases report the version 0.1.0.
+fn is_before_0_1_3() -> bool {
+    released_output(&["--version"]).contains("0.1.0")
+}
+
+/// Waits until a node is ready, and connects to its Redis port.
+#[cfg(feature = "resp")]
+fn connect_when_ready(node: &mut Node) -> crate::wire::Client {
+    let line = node.ready();
+    crate::wire::Client::connect(line.split_once(" resp=").unwrap().1.parse().unwrap())
+}
+
+/// Asserts that every node sees all members, has all entries and receives every node's messages.
+fn assert_healthy(nodes: &mut [Node], entries: &[String], ticket: &mut u64) {
+    let names: Vec<String> = nodes.iter().map(|node| node.plan.name.clone()).collect();
+    for node in &mut *nodes {
+        for name in &names {
+            node.eventually("MEMBERS", &format!("{name} is up"), |lines| {
+                state_of(lines, name) == Some("up")
+            });
+        }
+        let entries: Vec<&str> = entries.iter().map(String::as_str).collect();
+        node.eventually_shows("SMEMBERS rows", &entries);
+        *ticket += 1;
+        assert_eq!(
+            node.ask("HOMED INCR ticket"),
+            [format!("(integer) {ticket}")],
+            "each result is unique"
+        );
+    }
+    for publisher in 0..nodes.len() {
+        let payload = format!("\"from-{publisher}\"");
+        nodes[publisher].ask(&format!("PUBLISH chat {payload}"));
+        for node in &mut *nodes {
+            assert_eq!(
+                node.message(),
+                format!("message chat {payload}"),
+                "{} receives from n{publisher}",
+                node.plan.name
+            );
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_rolling_upgrade_loses_no_entries_or_messages() {
+    let bare = ["a", "b", "c"].map(Plan::new);
+    let plans = bare.clone().map(|plan| plan.seeds(&bare));
+    let mut nodes: Vec<Node> = plans
+        .iter()
+        .map(|plan| plan.clone().binary(released_binary()).spawn())
+        .collect();
+    for node in &mut nodes {
+        node.ready();
+        node.ask("SUBSCRIBE chat");
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let (mut entries, mut ticket) = (Vec::new(), 0);
+    for (index, plan) in plans.iter().enumerate() {
+        for node in &mut nodes {
+            let entry = format!("{}-{index}", node.plan.name);
+            node.ask(&format!("SADD rows {entry}"));
+            entries.push(format!("{entry:?}"));
+        }
+        assert_healthy(&mut nodes, &entries, &mut ticket);
+        nodes[index].signal(Signal::TERM);
+        assert!(nodes[index].exit().success());
+        // The first node gets no `data_dir`, so that released, in-memory and persistent nodes all
+        // meet.
+        let disk = ["--data-dir", directory.path().to_str().unwrap()];
+        nodes[index] = plan
+            .clone()
+            .flags(if index == 0 { &[] } else { &disk })
+            .start();
+        nodes[index].ask("SUBSCRIBE chat");
+        assert_healthy(&mut nodes, &entries, &mut ticket);
+    }
+}
+
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
+    let directory = tempfile::tempdir().unwrap();
+    let plan = Plan::new("new").flags(&["--data-dir", directory.path().to_str().unwrap()]);
+    for _ in 0..3 {
+        plan.start().ask("INCRBY total 10\nSAVE");
+    }
+    let mut new = plan.start();
+    new.eventually("STATS", "old origins are forgotten", |lines| {
+        lines.contains(&"origins:1".to_owned())
+    });
+    let mut old = Plan::new("old")
+        .seeds([&plan])
+        .binary(released_binary())
+        .start();
+    assert_eq!(old.ask("GET total"), ["\"30\""]);
+    new.ask("INCR total");
+    old.eventually_shows("GET total", &["\"31\""]);
+    assert!(
+        old.ask("STATS").contains(&"rows:3".to_owned()),
+        "sum, increment and persistent node name"
+    );
+    assert_eq!(old.ask("DIGEST"), new.ask("DIGEST"));
+}
+
+#[cfg(feature = "resp")]
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
+    let plan = Plan::new("old").binary(released_binary());
+    let mut old = plan.start();
+    let mut new = Plan::new("new")
+        .seeds([&plan])
+        .flags(&["--resp-listen", "127.0.0.1:0"])
+        .spawn();
+    let mut client = connect_when_ready(&mut new);
+    let mut refused = 0;
+    for key in 0..20 {
+        assert_eq!(client.call(&format!("INCR n{key}")), ":1");
+        assert_eq!(
+            client.call(&format!("SET lock{key} me NX PX 600000")),
+            "+OK"
+        );
+        assert_eq!(client.call(&format!("DELEX lock{key} IFEQ me")), ":1");
+        let appended = client.call(&format!("APPEND s{key} x"));
+        refused += usize::from(appended.contains("it runs an older release"));
+        if appended == ":1" {
+            old.eventually_shows(&format!("GET s{key}"), &["\"x\""]);
+        }
+    }
+    // From 0.1.2 on, a node serves the Redis protocol and knows all of these commands.
+    let expected = if released_output(&["node", "--help"]).contains("--resp-listen") {
+        0..1
+    } else {
+        1..20
+    };
+    assert!(expected.contains(&refused), "{refused}");
+    for line in ["RPUSH l a b c", "LTRIM l 1 -1", "ZADD z 1 m"] {
+        client.call(line);
+    }
+    old.eventually_shows("LRANGE l 0 -1", &["\"b\"", "\"c\""]);
+    old.ask("SUBSCRIBE news");
+    assert_eq!(client.call("PUBLISH news counted"), ":1");
+    assert_eq!(old.message(), r#"message news "counted""#);
+    client.call("SUBSCRIBE chat");
+    old.ask("PUBLISH chat hello");
+    assert_eq!(client.read_reply(), r#"*["message" "chat" "hello"]"#);
+    assert!(new.ask("STATS").contains(&"links_lost:0".to_owned()));
+    assert_eq!(old.ask("DIGEST"), new.ask("DIGEST"));
+}
+
+#[cfg(feature = "resp")]
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_home_node_before_0_1_3_is_never_sent_a_fractional_increment() {
+    let plan = Plan::new("old").binary(released_binary());
+    let mut old = plan.start();
+    let mut new = Plan::new("new")
+        .seeds([&plan])
+        .flags(&["--resp-listen", "127.0.0.1:0"])
+        .spawn();
+    let mut client = connect_when_ready(&mut new);
+    let mut refused = 0;
+    for key in 0..20 {
+        assert_eq!(client.call(&format!("ZINCRBY z{key} 2 m")), r#""2""#);
+        let sum = client.call(&format!("ZINCRBY z{key} 0.5 m"));
+        let is_refused = sum.contains("it runs an older release");
+        refused += usize::from(is_refused);
+        let expected = if is_refused { r#""2""# } else { r#""2.5""# };
+        old.eventually_shows(&format!("HGET z{key} m"), &[expected]);
+    }
+    let expected = if is_before_0_1_3() { 1..20 } else { 0..1 };
+    assert!(expected.contains(&refused), "{refused}");
+    assert!(new.ask("STATS").contains(&"links_lost:0".to_owned()));
+}
+
+#[cfg(feature = "lua")]
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn primary_mode_waits_for_a_released_node_which_replicates_all_of_its_data() {
+    let plan = Plan::new("old").binary(released_binary());
+    let mut old = plan.start();
+    let flags = ["--resp-listen", "127.0.0.1:0", "--resp-mode", "primary"];
+    let new_plan = Plan::new("new").seeds([&plan]).flags(&flags);
+    let mut new = new_plan.spawn();
+    let mut client = connect_when_ready(&mut new);
+    let script = "EVAL redis.call('SET','x',1);return(redis.call('INCR','n')) 0";
+    if is_before_0_1_3() {
+        let refusal = client.call(script);
+        assert!(refusal.contains("while old runs a release"), "{refusal}");
+    }
+    assert_eq!(client.call("INCR n"), ":1");
+    assert_eq!(client.call("OWNED SADD free s1"), ":1");
+    old.eventually_shows("SMEMBERS free", &["\"s1\""]);
+    assert_eq!(client.call("RESET"), "+RESET");
+    old.eventually_shows("SCARD free", &["(integer) 0"]);
+
+    // A paused node gets the transaction's markers as operations when it resumes.
+    old.signal(Signal::STOP);
+    new.logs("the primary is now new");
+    assert_eq!(client.call(script), ":2");
+    for line in ["XADD s * f v", "RENAME x y", "SELECT 3", "SET n 9"] {
+        let reply = client.call(line);
+        assert!(!reply.starts_with('-'), "{line}: {reply}");
+    }
+    old.signal(Signal::CONT);
+    for is_restarted in [false, true] {
+        if is_restarted {
+            old = old.kill().seeds([&new_plan]).start();
+        }
+        old.eventually_shows("GET y", &["\"1\""]);
+        old.eventually_shows("GET n", &["\"2\""]);
+        let digest = new.ask("DIGEST");
+        old.eventually("DIGEST", "both have the same data", |it| *it == digest);
+    }
+    assert_eq!(old.ask("HOMED INCR n"), ["(integer) 3"]);
+}
+
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_crash_takes_the_detection_time_only_beside_a_node_before_0_1_3() {
+    let bare = ["a", "b", "old"].map(Plan::new);
+    let [a, b, old] = bare.clone().map(|plan| plan.seeds(&bare));
+    let mut nodes = vec![a.spawn(), b.spawn(), old.binary(released_binary()).spawn()];
+    for node in &mut nodes {
+        node.ready();
+        node.ask("SUBSCRIBE chat");
+    }
+    let mut ticket = 0;
+    assert_healthy(&mut nodes, &["(empty array)".to_owned()], &mut ticket);
+    // First the released node cannot confirm a crash, and then its own cannot be checked.
+    for name in ["b", "old"] {
+        nodes.remove(1).kill();
+        nodes[0].logs(&format!("{name} is not responding"));
+        ticket += 1;
+        let next = nodes[0].ask("HOMED INCR ticket");
+        assert_eq!(next, [format!("(integer) {ticket}")]);
+    }
+    if is_before_0_1_3() {
+        assert_eq!(nodes[0].log_lines(CRASH_DETECTED), [""; 0]);
+    } else {
+        nodes[0].logs(CRASH_DETECTED);
+    }
+}
+
+#[cfg(feature = "resp")]
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn beside_a_released_node_keys_expire_and_large_values_are_refused() {
+    let plan = Plan::new("old").binary(released_binary());
+    let mut old = plan.start();
+    let mut new = Plan::new("new")
+        .seeds([&plan])
+        .flags(&["--resp-listen", "127.0.0.1:0"])
+        .spawn();
+    let mut client = connect_when_ready(&mut new);
+    old.ask("SETEX from-old 1 v");
+    assert_eq!(client.call("SETEX from-new 1 v"), "+OK");
+    old.eventually_shows("GET from-new", &["\"v\""]);
+    for node in [&mut old, &mut new] {
+        node.eventually("STATS", "both keys are removed", |lines| {
+            lines.contains(&"keys:0".to_owned())
+        });
+    }
+    let large = format!("SET large {}", "x".repeat(5_000_000));
+    let reply = client.call(&large);
+    if is_before_0_1_3() || released_output(&["--version"]).contains("0.1.3") {
+        assert!(reply.contains("until all nodes run 0.1.4"), "{reply}");
+    } else {
+        assert_eq!(reply, "+OK");
+    }
+    old.signal(Signal::TERM);
+    assert!(old.exit().success());
+    new.eventually("MEMBERS", "old has left", |lines| {
+        state_of(lines, "old").is_none()
+    });
+    assert_eq!(client.call(&large), "+OK");
+}
+
+#[cfg(feature = "resp")]
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_sorted_set_that_a_release_has_stored_keeps_its_type() {
+    if is_before_0_1_3() {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().to_str().unwrap();
+    let plan = Plan::new("a").flags(&[
+        "--resp-listen",
+        "127.0.0.1:0",
+        "--resp-mode",
+        "primary",
+        "--data-dir",
+        path,
+    ]);
+    let mut old = plan.clone().binary(released_binary()).spawn();
+    assert_eq!(
+        connect_when_ready(&mut old).call("ZADD delayed 1 job"),
+        ":1"
+    );
+    old.signal(Signal::TERM);
+    old.exit();
+    let mut new = plan.spawn();
+    let mut client = connect_when_ready(&mut new);
+    let replies = ["TYPE delayed", "HSET counts a 1", "TYPE counts"].map(|it| client.call(it));
+    assert_eq!(replies, ["+zset", ":1", "+hash"]);
+}
+
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_rolling_upgrade_with_a_majority_fails_no_command() {
+    if is_before_0_1_3() || released_output(&["--version"]).contains("0.1.3") {
+        return;
+    }
+    for (voters, order) in [
+        (&[][..], [0, 1, 2]),
+        (&[], [2, 1, 0]),
+        (&["--voters", "a,b,c"], [0, 1, 2]),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let plans =
+            plans(["a", "b", "c"]).map(|it| with_majority(it, directory.path()).flags(voters));
+        let mut nodes = plans.clone().map(|it| it.binary(released_binary()).spawn());
+        for node in &mut nodes {
+            node.ready();
+            wait_for_voters(node);
+        }
+        let (mut ticket, mut slowest) = (0, std::time::Duration::ZERO);
+        for index in order {
+            let [node, caller] = nodes.get_disjoint_mut([index, (index + 1) % 3]).unwrap();
+            std::thread::scope(|scope| {
+                let upgrade = scope.spawn(|| {
+                    node.signal(Signal::TERM);
+                    assert!(node.exit().success());
+                    *node = plans[index].start();
+                    wait_for_voters(node);
+                });
+                while !upgrade.is_finished() {
+                    let started_at = std::time::Instant::now();
+                    assert_next_ticket(caller, &mut ticket);
+                    slowest = slowest.max(started_at.elapsed());
+                }
+            });
+        }
+        println!("the slowest of {ticket} commands took {slowest:?}");
+    }
+}
+
+/// The guide promises this only for the previous release, but 0.1.4 has the same formats.
+#[cfg(feature = "resp")]
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_rollback_keeps_what_the_new_version_has_written() {
+    if is_before_0_1_3() || released_output(&["--version"]).contains("0.1.3") {
+        return;
+    }
+    let stop = |node: &mut Node| {
+        node.signal(Signal::TERM);
+        assert!(node.exit().success());
+    };
+    let redis = ["--resp-listen", "127.0.0.1:0", "--resp-mode", "primary"];
+    for is_rolling in [true, false] {
+        let directory = tempfile::tempdir().unwrap();
+        let plans = plans(["a", "b", "c"]).map(|it| {
+            let plan = with_majority(it, directory.path());
+            plan.flags(&["--voters", "a,b,c"]).flags(&redis)
+        });
+        let released = plans.clone().map(|it| it.binary(released_binary()));
+        let mut nodes = plans.map(|it| it.spawn());
+        let mut clients = nodes.each_mut().map(connect_when_ready);
+        nodes.iter_mut().for_each(wait_for_voters);
+        let data = [
+            ("SET string v EX 3600", "GET string"),
+            ("HSET hash f v", "HGETALL hash"),
+            ("RPUSH list a b", "LRANGE list 0 -1"),
+            ("SADD set m", "SMEMBERS set"),
+            ("ZADD sorted 1.5 m", "ZRANGE sorted 0 -1 WITHSCORES"),
+            ("XADD stream * f v", "XRANGE stream - +"),
+        ];
+        for (write, _) in data {
+            assert!(!clients[0].call(write).starts_with('-'), "{write}");
+        }
+        let written = data.map(|(_, read)| clients[0].call(read));
+        let mut ticket = 0;
+        assert_next_ticket(&mut nodes[0], &mut ticket);
+        if is_rolling {
+            for (index, plan) in released.iter().enumerate() {
+                stop(&mut nodes[index]);
+                assert_next_ticket(&mut nodes[(index + 1) % 3], &mut ticket);
+                nodes[index] = plan.spawn();
+                clients[index] = connect_when_ready(&mut nodes[index]);
+                wait_for_voters(&mut nodes[index]);
+                assert_next_ticket(&mut nodes[index], &mut ticket);
+            }
+        } else {
+            nodes.iter_mut().for_each(stop);
+            nodes = released.map(|it| it.spawn());
+            clients = nodes.each_mut().map(connect_when_ready);
+        }
+        for (node, client) in nodes.iter_mut().zip(&mut clients) {
+            wait_for_voters(node);
+            assert_next_ticket(node, &mut ticket);
+            assert_eq!(data.map(|(_, read)| client.call(read)), written);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_restarted_first_node_is_found_across_releases() {
+    for (is_first_released, is_own_seed) in
+        [(false, false), (false, true), (true, false), (true, true)]
+    {
+        let bare = Plan::new("first");
+        let own = bare.clone().seeds(is_own_seed.then_some(&bare));
+        let other = Plan::new("other").seeds([&bare]);
+        let (first, other) = if is_first_released {
+            (own.binary(released_binary()), other)
+        } else {
+            (own, other.binary(released_binary()))
+        };
+        let (mut node, mut other) = (first.start(), other.start());
+        other.ask("SADD lobby alice");
+        node.signal(Signal::TERM);
+        assert!(node.exit().success());
+        let mut node = first.spawn();
+        let ready = node.ready();
+        assert!(!is_own_seed || ready.contains("by=synchronised"), "{ready}");
+        node.eventually_shows("SMEMBERS lobby", &["\"alice\""]);
+    }
+}

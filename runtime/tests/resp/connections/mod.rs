@@ -1,0 +1,12 @@
+//! Clients and their connections: access, buffers and misuse.
+
+mod access;
+mod acl;
+mod client_memory;
+mod direct_writes;
+mod large;
+mod lifecycle;
+mod misuse;
+mod refusals;
+
+use super::*;

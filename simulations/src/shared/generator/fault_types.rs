@@ -1,0 +1,286 @@
+//! The types of fault that an exploration offers, and the generation of its plans.
+
+use std::time::Duration;
+
+use super::PlanBuilder;
+use super::faults::{Deaths, FaultClass, add_fault};
+use crate::shared::plan::{Disruption, FaultPlan};
+
+/// When the first fault may occur. By then a cluster has formed.
+pub(crate) const FIRST_FAULT_MS: u64 = 6_000;
+
+/// A gray failure lasts for more than one of its longest periods.
+const MIN_GRAY_FAILURE_MS: u64 = 6_000;
+
+/// A type of fault or operation, for [`Exploration::faults`](crate::Exploration::faults).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum FaultType {
+    /// A process crashes or its machine loses power, and it restarts later.
+    Crashes,
+    /// A server stops gracefully, and restarts later.
+    Leaves,
+    /// A process is paused for 1 to 60 s.
+    Pauses,
+    /// The servers are partitioned, in both directions or in one. Clients still reach all of them.
+    Partitions,
+    /// Traffic between servers is lost, duplicated, delayed, throttled or filtered.
+    BadNetwork,
+    /// A wall clock jumps ahead or back by up to ten minutes.
+    Clocks,
+    /// The clients' connections to a server stall or are reset.
+    ClientDisconnects,
+    /// See [`Disruption::RollingDeploy`].
+    RollingDeploys,
+    /// See [`Disruption::BlueGreenDeploy`].
+    BlueGreenDeploys,
+    /// See [`Disruption::NewNames`].
+    NewNames,
+    /// A server is added, and one is removed.
+    Scaling,
+    /// See [`Disruption::LoseZone`].
+    LostZones,
+    /// See [`Disruption::LoseDisk`]. It needs `data_dir`.
+    LostDisks,
+    /// Syncs take up to two seconds longer. It needs `data_dir`.
+    SlowDisks,
+    /// See [`Disruption::FullRestart`]. It needs `data_dir`.
+    FullRestarts,
+    /// One volume or all have little or no free space. It needs `data_dir`, and is not a default,
+    /// because a server must be written to survive refused writes.
+    FullDisks,
+    /// A machine's link is down for up to 3 s at a time, for half of the time. It is not a default.
+    FlappingLinks,
+    /// A disk blocks for up to 3 s at a time, for half of the time. It needs `data_dir`, and is not a
+    /// default.
+    StallingDisks,
+    /// A process runs for a twentieth of the time, at least once a second. It is not a default.
+    StarvedProcesses,
+    /// A client loses up to 30 % of its traffic, has up to 20 % duplicated, and up to 800 ms of latency.
+    BadClientNetworks,
+    /// See [`Disruption::FreezeClient`].
+    ClientFreezes,
+    /// See [`Disruption::CrashClient`].
+    ClientCrashes,
+    /// See [`Disruption::CrashService`].
+    ServiceCrashes,
+    /// A service is paused or cut off, so that calls to it time out, and may take effect later.
+    ServiceOutages,
+}
+
+impl FaultType {
+    /// The types in which a machine is sick but not dead. Add them to an exploration with
+    /// [`with`](crate::Exploration::with).
+    pub const GRAY_FAILURES: &[Self] = &[
+        Self::FlappingLinks,
+        Self::StallingDisks,
+        Self::StarvedProcesses,
+    ];
+
+    /// The types that [`player_networks`](crate::Simulation::player_networks) adds to the defaults.
+    pub const CLIENT_FAULTS: &[Self] = &[
+        Self::BadClientNetworks,
+        Self::ClientFreezes,
+        Self::ClientCrashes,
+    ];
+
+    /// The types that a [service](crate::Simulation::service) adds to the defaults.
+    pub const SERVICE_FAULTS: &[Self] = &[Self::ServiceCrashes, Self::ServiceOutages];
+
+    /// The types from `Crashes` to `FullDisks`. The others are not included, because a longer list
+    /// would change the plan of every seed.
+    pub const ALL: &[Self] = &[
+        Self::Crashes,
+        Self::Leaves,
+        Self::Pauses,
+        Self::Partitions,
+        Self::BadNetwork,
+        Self::Clocks,
+        Self::ClientDisconnects,
+        Self::RollingDeploys,
+        Self::BlueGreenDeploys,
+        Self::NewNames,
+        Self::Scaling,
+        Self::LostZones,
+        Self::LostDisks,
+        Self::SlowDisks,
+        Self::FullRestarts,
+        Self::FullDisks,
+    ];
+
+    pub(crate) fn needs_disks(self) -> bool {
+        matches!(
+            self,
+            Self::LostDisks
+                | Self::SlowDisks
+                | Self::FullRestarts
+                | Self::FullDisks
+                | Self::StallingDisks
+        )
+    }
+}
+
+/// The numbers of machines.
+#[derive(Clone, Copy)]
+pub(crate) struct Machines {
+    pub(crate) nodes: usize,
+    pub(crate) clients: usize,
+    pub(crate) services: usize,
+}
+
+/// Generates the plan of a seed. Like a [`FaultProfile`](super::FaultProfile), it uses a random
+/// subset of the types.
+pub(crate) fn fault_plan(
+    seed: u64,
+    machines: Machines,
+    storm: Duration,
+    latency_ms: (u32, u32),
+    types: &[FaultType],
+) -> FaultPlan {
+    let mut builder = PlanBuilder::new("exploration", seed, machines.nodes, storm);
+    builder.settings.latency_ms = latency_ms;
+    let dice = &mut builder.dice;
+    let mut order = dice.shuffled(types.len());
+    order.truncate(dice.between(2, 6) as usize);
+    let mix: Vec<_> = order
+        .iter()
+        .map(|it| (types[*it], dice.spread(1, 4)))
+        .collect();
+    let gap_ms = dice.spread(2_000, 8_000);
+    let first_ms = FIRST_FAULT_MS + dice.below(2_000);
+    let mut others = Vec::new();
+    for at_ms in builder.moments(first_ms, gap_ms / 2, gap_ms * 3 / 2) {
+        if let Some(selected) = builder.dice.weighted(&mix) {
+            others.extend(generate(&mut builder, machines, at_ms, selected));
+        }
+    }
+    let mut plan = FaultPlan::from(&builder.finish());
+    plan.steps.extend(
+        others
+            .into_iter()
+            .filter(|(at_ms, _)| *at_ms < plan.storm_ms),
+    );
+    plan.steps.sort_by_key(|(at_ms, _)| *at_ms);
+    plan
+}
+
+/// Adds a fault to the builder, or returns its steps if a `Plan` cannot hold them.
+fn generate(
+    builder: &mut PlanBuilder,
+    machines: Machines,
+    at_ms: u64,
+    selected: FaultType,
+) -> Vec<(u64, Disruption)> {
+    use FaultClass as Class;
+
+    let dice = &mut builder.dice;
+    let (node, ms) = (dice.index(builder.nodes), dice.spread(1_000, 20_000));
+    let once = |disruption| vec![(at_ms, disruption)];
+    let classes: &[Class] = match selected {
+        FaultType::Crashes => &[Class::Restarts],
+        FaultType::Leaves => &[Class::Leaves],
+        FaultType::Pauses => &[Class::Pauses],
+        FaultType::Partitions => &[Class::Partitions, Class::Partitions, Class::OneWay],
+        FaultType::BadNetwork => &[
+            Class::Loss,
+            Class::Repetition,
+            Class::Reordering,
+            Class::Clogs,
+            Class::Narrows,
+        ],
+        FaultType::Clocks => &[Class::Clocks],
+        FaultType::ClientDisconnects if dice.percent(50) => {
+            return once(Disruption::ResetClients { node });
+        }
+        FaultType::ClientDisconnects => return once(Disruption::CutClients { node, ms }),
+        FaultType::RollingDeploys => return once(Disruption::RollingDeploy),
+        FaultType::BlueGreenDeploys => return once(Disruption::BlueGreenDeploy),
+        FaultType::NewNames => return once(Disruption::NewNames),
+        FaultType::Scaling => {
+            return vec![
+                (at_ms, Disruption::ScaleOut),
+                (at_ms + ms, Disruption::ScaleIn { node }),
+            ];
+        }
+        FaultType::LostZones => return once(Disruption::LoseZone { node, ms }),
+        FaultType::LostDisks => return once(Disruption::LoseDisk { node }),
+        FaultType::SlowDisks => {
+            let slow = |sync_ms| Disruption::SlowDisk { node, sync_ms };
+            return vec![(at_ms, slow(dice.spread(50, 2_000))), (at_ms + ms, slow(0))];
+        }
+        FaultType::FullRestarts => return once(Disruption::FullRestart),
+        FaultType::FullDisks => {
+            let free_bytes = dice.spread(100, 200_000) as usize;
+            let nodes = if dice.percent(50) {
+                node..node + 1
+            } else {
+                0..builder.nodes
+            };
+            let fill = |node| Disruption::FillDisk {
+                node,
+                free_bytes,
+                ms,
+            };
+            return nodes.map(|node| (at_ms, fill(node))).collect();
+        }
+        FaultType::FlappingLinks => {
+            let outage_ms = dice.spread(300, 3_000);
+            return once(Disruption::FlapLink {
+                node,
+                outage_ms,
+                period_ms: 2 * outage_ms,
+                ms: ms + MIN_GRAY_FAILURE_MS,
+            });
+        }
+        FaultType::StallingDisks => {
+            let outage_ms = dice.spread(300, 3_000);
+            return once(Disruption::StallDisk {
+                node,
+                outage_ms,
+                period_ms: 2 * outage_ms,
+                ms: ms + MIN_GRAY_FAILURE_MS,
+            });
+        }
+        FaultType::StarvedProcesses => {
+            let period_ms = dice.spread(100, 1_000);
+            return once(Disruption::Starve {
+                node,
+                outage_ms: period_ms - period_ms / 20,
+                period_ms,
+                ms: ms + MIN_GRAY_FAILURE_MS,
+            });
+        }
+        FaultType::BadClientNetworks => {
+            return once(Disruption::DegradeClient {
+                client: dice.index(machines.clients),
+                loss_percent: dice.between(0, 30) as u8,
+                duplicate_percent: dice.between(0, 20) as u8,
+                max_latency_ms: dice.spread(50, 800),
+                ms,
+            });
+        }
+        FaultType::ClientFreezes => {
+            let client = dice.index(machines.clients);
+            return once(Disruption::FreezeClient { client, ms });
+        }
+        FaultType::ClientCrashes => {
+            let client = dice.index(machines.clients);
+            return once(Disruption::CrashClient { client, ms });
+        }
+        FaultType::ServiceCrashes => {
+            let service = dice.index(machines.services);
+            return once(Disruption::CrashService { service, ms });
+        }
+        FaultType::ServiceOutages => {
+            let service = dice.index(machines.services);
+            return once(if dice.percent(50) {
+                Disruption::PauseService { service, ms }
+            } else {
+                Disruption::CutService { service, ms }
+            });
+        }
+    };
+    let class = dice.one(classes);
+    add_fault(builder, &mut Deaths::among(builder.nodes), at_ms, class);
+    Vec::new()
+}

@@ -1,0 +1,452 @@
+//! A simulated machine, and the node, client or service that may run on it.
+//!
+//! The machine's address, clock and disk outlive its processes. A process consists of a complete
+//! node, started by the same builder as in production, and the user's server, if any. Its
+//! randomness is derived from the seed, the machine and the start count. The scenario's commands
+//! also run on the machine, as a game server's would, so they are subject to its clock and
+//! scheduling.
+
+mod blocking;
+pub mod clock;
+mod disk;
+mod lifecycle;
+pub(super) mod process;
+pub(super) mod watchdog;
+
+use std::cell::{Cell, RefCell};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::LocalBoxFuture;
+use headcount::{ClusterPresence, Config, LeaveReport, Node, NodeBuilder};
+use headcount_cluster::World as Outside;
+use tokio::sync::{mpsc, watch};
+use tokio::task::AbortHandle;
+use tokio::time::timeout;
+
+use super::client::Client;
+use super::network::SimulatedNetwork;
+use super::network::fabric::Fabric;
+use super::server::{Program, ProgramError, Server, Signal};
+use super::service::Service;
+use crate::shared::entropy;
+use clock::MachineClock;
+use disk::Disk;
+
+/// The port of every node.
+pub const PORT: u16 = 7946;
+
+/// A handle to a simulated machine. Clones refer to the same machine.
+#[derive(Clone)]
+pub struct Machine {
+    inner: Rc<Inner>,
+}
+
+struct Inner {
+    params: MachineParams,
+    disk: RefCell<Disk>,
+    /// Whether a process should be running. `starts` counts the processes started so far.
+    should_run: Cell<bool>,
+    starts: Cell<u64>,
+    /// Whether its process gets no processor time in this tick.
+    is_starved: Cell<bool>,
+    process: RefCell<Option<RunningNode>>,
+    ending: RefCell<Ending>,
+}
+
+/// How the current process ends.
+#[derive(Default)]
+struct Ending {
+    /// The kind of a failure, and its message.
+    failure: Option<(&'static str, String)>,
+    /// How long it has run since its server received the shutdown signal.
+    since_signal: Option<Duration>,
+    leave_report: Option<LeaveReport>,
+    has_exited: bool,
+    /// The error that a supervised server has returned.
+    error: Option<String>,
+}
+
+/// What a machine runs.
+pub(crate) enum Role {
+    Server {
+        config: Box<RefCell<Config>>,
+        program: Option<Program<Server>>,
+        /// Whether an error of the program ends only its process.
+        is_supervised: bool,
+    },
+    Service(Program<Service>),
+    Client {
+        number: usize,
+        program: Program<Client>,
+    },
+}
+
+/// A node that has started.
+struct RunningNode {
+    node: Node,
+    signal: watch::Sender<Signal>,
+    /// The user's server, while it runs.
+    server: Option<AbortHandle>,
+    jobs: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
+}
+
+/// The settings and shared resources that a world gives to a machine.
+pub(crate) struct MachineParams {
+    pub(crate) name: String,
+    pub(crate) index: usize,
+    pub(crate) seed: u64,
+    pub(crate) role: Role,
+    pub(crate) fabric: Arc<Fabric>,
+    pub(crate) clock: Arc<MachineClock>,
+}
+
+/// The address of the machine with this index.
+pub(crate) fn ip(index: usize) -> IpAddr {
+    let [.., high, low] = (index as u32 + 1).to_be_bytes();
+    IpAddr::V4(Ipv4Addr::new(10, 0, high, low))
+}
+
+/// The address of the node on the machine with this index.
+pub(crate) fn node_address(index: usize) -> String {
+    SocketAddr::new(ip(index), PORT).to_string()
+}
+
+impl MachineParams {
+    fn empty_disk(&self) -> Disk {
+        Disk::new(entropy::derive(!self.seed, self.index as u64))
+    }
+}
+
+impl Machine {
+    pub(crate) fn new(params: MachineParams) -> Self {
+        let inner = Inner {
+            disk: RefCell::new(params.empty_disk()),
+            params,
+            should_run: Cell::new(false),
+            starts: Cell::new(0),
+            is_starved: Cell::new(false),
+            process: RefCell::new(None),
+            ending: RefCell::default(),
+        };
+        Self {
+            inner: Rc::new(inner),
+        }
+    }
+
+    /// The name of the machine and its node.
+    pub fn name(&self) -> &str {
+        &self.inner.params.name
+    }
+
+    /// The machine's IP address.
+    pub fn ip(&self) -> IpAddr {
+        ip(self.inner.params.index)
+    }
+
+    /// Whether a process was started here, and has neither left nor been killed.
+    pub fn is_started(&self) -> bool {
+        self.inner.should_run.get()
+    }
+
+    /// The node, once it is listening.
+    pub fn node(&self) -> Option<Node> {
+        self.inner
+            .process
+            .borrow()
+            .as_ref()
+            .map(|process| process.node.clone())
+    }
+
+    /// A handle to the node's presence, once it is listening.
+    pub(crate) fn presence(&self) -> Option<ClusterPresence> {
+        self.inner
+            .process
+            .borrow()
+            .as_ref()
+            .map(|process| process.node.presence())
+    }
+
+    pub(crate) fn is_client(&self) -> bool {
+        matches!(self.inner.params.role, Role::Client { .. })
+    }
+
+    pub(crate) fn is_server(&self) -> bool {
+        matches!(self.inner.params.role, Role::Server { .. })
+    }
+
+    pub(super) fn has_ever_started(&self) -> bool {
+        self.inner.starts.get() > 0
+    }
+
+    pub(crate) fn zone(&self) -> Option<String> {
+        match &self.inner.params.role {
+            Role::Server { config, .. } => config.borrow().zone.clone(),
+            Role::Client { .. } | Role::Service(_) => None,
+        }
+    }
+
+    /// Changes the seed nodes of later processes.
+    pub(crate) fn set_seeds(&self, seeds: Vec<String>) {
+        if let Role::Server { config, .. } = &self.inner.params.role {
+            config.borrow_mut().seeds = seeds;
+        }
+    }
+
+    pub(super) fn disk(&self) -> Disk {
+        self.inner.disk.borrow().clone()
+    }
+
+    pub(super) fn replace_disk(&self) {
+        self.inner.disk.replace(self.inner.params.empty_disk());
+    }
+
+    pub(crate) fn set_free_space(&self, bytes: usize) {
+        let disk = self.disk();
+        disk.set_capacity(disk.used_bytes().saturating_add(bytes));
+    }
+
+    pub(crate) fn set_sync_delay(&self, delay: Duration) {
+        self.disk().set_sync_delay(delay);
+    }
+
+    pub(super) fn is_starved(&self) -> bool {
+        self.inner.is_starved.get()
+    }
+
+    pub(super) fn set_starved(&self, is_starved: bool) {
+        self.inner.is_starved.set(is_starved);
+    }
+
+    pub(super) fn clock(&self) -> &Arc<MachineClock> {
+        &self.inner.params.clock
+    }
+
+    pub(crate) fn set_clock(&self, ahead_ms: i64) {
+        self.inner.params.clock.set_skew_ms(ahead_ms);
+    }
+
+    /// Takes the kind and the message of a failure, if there has been one since the last call.
+    pub(super) fn take_failure(&self) -> Option<(&'static str, String)> {
+        self.inner.ending.borrow_mut().failure.take()
+    }
+
+    /// Takes the error with which a supervised server has exited.
+    pub(super) fn take_exit_error(&self) -> Option<String> {
+        self.inner.ending.borrow_mut().error.take()
+    }
+
+    pub(super) fn leave_report(&self) -> Option<LeaveReport> {
+        self.inner.ending.borrow().leave_report.clone()
+    }
+
+    pub(super) fn has_exited(&self) -> bool {
+        self.inner.ending.borrow().has_exited
+    }
+
+    /// Adds to the time since the shutdown signal and returns it, or zero without a signal.
+    pub(super) fn count_shutdown_time(&self, elapsed: Duration) -> Duration {
+        let since_signal = &mut self.inner.ending.borrow_mut().since_signal;
+        *since_signal = since_signal.map(|it| it + elapsed);
+        since_signal.unwrap_or_default()
+    }
+
+    /// Prepares for a new process, and returns its random seed.
+    pub(super) fn request_start(&self) -> u64 {
+        self.inner.should_run.set(true);
+        self.inner.starts.update(|count| count + 1);
+        self.inner.ending.take();
+        self.process_seed()
+    }
+
+    fn process_seed(&self) -> u64 {
+        let MachineParams { seed, index, .. } = self.inner.params;
+        entropy::derive(entropy::derive(seed, index as u64), self.inner.starts.get())
+    }
+
+    /// Marks the process as stopped.
+    pub(super) fn clear_process(&self) {
+        self.inner.should_run.set(false);
+        self.inner.process.take();
+    }
+
+    /// Runs `job` in the process. Returns `false` if no node is listening.
+    pub(crate) fn run(&self, job: impl Future<Output = ()> + 'static) -> bool {
+        let process = self.inner.process.borrow();
+        process
+            .as_ref()
+            .is_some_and(|process| process.jobs.send(Box::pin(job)).is_ok())
+    }
+
+    /// Sends the shutdown signal to a server that handles it. Any other is dropped, and its node leaves.
+    /// The process accepts no more jobs. Returns `false` if no node is listening.
+    pub(super) fn terminate(&self) -> bool {
+        let Some(RunningNode {
+            node,
+            signal,
+            server,
+            jobs,
+        }) = self.inner.process.take()
+        else {
+            return false;
+        };
+        self.inner.should_run.set(false);
+        let is_awaited = signal.send_replace(Signal::Sent) == Signal::Awaited;
+        if is_awaited && server.as_ref().is_some_and(|it| !it.is_finished()) {
+            self.inner.ending.borrow_mut().since_signal = Some(Duration::ZERO);
+            return true;
+        }
+        // The clients of a plan still expect the replies of the stopped node.
+        let exits = server.inspect(AbortHandle::abort).is_some();
+        let machine = self.clone();
+        let leave = async move {
+            let report = node.leave().await;
+            let mut ending = machine.inner.ending.borrow_mut();
+            (ending.leave_report, ending.has_exited) = (Some(report), exits);
+        };
+        jobs.send(Box::pin(leave)).is_ok()
+    }
+
+    /// The main task of a process.
+    pub(super) async fn main(self) {
+        match &self.inner.params.role {
+            Role::Server {
+                config, program, ..
+            } => {
+                let config = config.borrow().clone();
+                self.serve(config, program.clone()).await;
+            }
+            Role::Service(program) => {
+                let service = Service {
+                    name: self.name().to_owned(),
+                    start: self.inner.starts.get(),
+                };
+                if let Err(error) = program.run(service).await {
+                    self.fail(
+                        "service",
+                        format!("the service {} failed: {error}", self.name()),
+                    );
+                }
+            }
+            Role::Client { number, program } => {
+                let client = Client {
+                    name: self.name().to_owned(),
+                    index: *number,
+                    start: self.inner.starts.get(),
+                    seed: self.process_seed(),
+                    picks: 0.into(),
+                };
+                if let Err(error) = program.run(client).await {
+                    self.fail(
+                        "client",
+                        format!("the client {} failed: {error}", self.name()),
+                    );
+                }
+                self.inner.ending.borrow_mut().has_exited = true;
+            }
+        }
+    }
+
+    async fn serve(&self, mut config: Config, program: Option<Program<Server>>) {
+        let MachineParams {
+            name,
+            index,
+            fabric,
+            clock,
+            ..
+        } = &self.inner.params;
+        config.name = Some(name.clone());
+        config.listen = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)).to_string();
+        config.advertise = Some(node_address(*index));
+        let environment = Outside {
+            network: Arc::new(SimulatedNetwork::new(*index, self.ip(), fabric)),
+            clock: Arc::clone(clock) as _,
+            rng_seed: self.process_seed(),
+        };
+        let node = match NodeBuilder::from(config)
+            .start_with(environment, Some(Box::new(self.disk())))
+            .await
+        {
+            Ok(node) => node,
+            Err(error) => return self.fail("start", format!("{name} did not start: {error}")),
+        };
+        let (jobs, mut queued) = mpsc::unbounded_channel();
+        let signal = watch::Sender::new(Signal::Unhandled);
+        let server = program.map(|program| {
+            let server = Server {
+                name: name.clone(),
+                start: self.inner.starts.get(),
+                node: node.clone(),
+                clock: Arc::clone(clock),
+                fabric: Arc::clone(fabric),
+                signal: signal.clone(),
+            };
+            tokio::task::spawn_local(self.clone().run_server(program, server)).abort_handle()
+        });
+        *self.inner.process.borrow_mut() = Some(RunningNode {
+            node,
+            signal,
+            server,
+            jobs,
+        });
+        while let Some(job) = queued.recv().await {
+            tokio::task::spawn_local(job);
+        }
+    }
+
+    async fn run_server(self, program: Program<Server>, server: Server) {
+        let node = server.node.clone();
+        let is_supervised = matches!(
+            self.inner.params.role,
+            Role::Server {
+                is_supervised: true,
+                ..
+            }
+        );
+        match program.run(server).await {
+            Ok(()) => {}
+            Err(ProgramError::Returned(error)) if is_supervised => {
+                let mut ending = self.inner.ending.borrow_mut();
+                (ending.error, ending.has_exited) = (Some(error), true);
+                return;
+            }
+            Err(error) => {
+                return self.fail(
+                    "server",
+                    format!("the server of {} failed: {error}", self.name()),
+                );
+            }
+        }
+        let is_exiting = self.inner.ending.borrow().since_signal.is_some();
+        if is_exiting
+            && timeout(Duration::from_millis(1), node.stopped())
+                .await
+                .is_err()
+        {
+            let message = format!(
+                "the server of {} has returned after its shutdown signal, but its node has not left, so \
+                 each deploy is a crash. Call `node.leave().await` first",
+                self.name()
+            );
+            return self.fail("leave", message);
+        }
+        let mut ending = self.inner.ending.borrow_mut();
+        ending.has_exited = ending.since_signal.take().is_some();
+    }
+
+    fn fail(&self, kind: &'static str, message: String) {
+        self.inner.ending.borrow_mut().failure = Some((kind, message));
+    }
+}
+
+impl fmt::Debug for Machine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Machine")
+            .field("name", &self.name())
+            .field("ip", &self.ip())
+            .finish_non_exhaustive()
+    }
+}

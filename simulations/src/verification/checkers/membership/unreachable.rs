@@ -1,0 +1,149 @@
+//! Fault isolation checker: an unreachable node does not delay the others once the failure
+//! detection time has passed.
+//!
+//! It checks requests made while all nodes but one are stable among themselves, and the remaining
+//! node has for some time been dead, paused, or partitioned from each of them, on any protocol and
+//! in either direction. Requests that inherently wait for other nodes, or may legitimately be
+//! rejected, are excluded.
+
+use headcount::Command;
+
+use crate::shared::plan::commands;
+use crate::shared::plan::{ClientRequest, Fault, HandleKind, HomeRequires};
+use crate::verification::checkers::Verdict;
+use crate::verification::checkers::stable_periods::Stability;
+use crate::verification::history::{History, RequestRecord};
+
+/// A silent link is closed after four thirds of the detection time, and all nodes know a second
+/// later. A home node waits two seconds for silent nodes, and a lease may last as long.
+const DETECTION_MS: u64 = 9_000;
+
+/// The time limit for a request, equal to the failure detection time.
+const REPLY_TIMEOUT_MS: u64 = 3_000;
+
+/// Checks a history.
+pub(crate) fn check(history: &History) -> Verdict {
+    let mut verdict = Verdict::new("reach", "an unreachable node does not delay the others");
+    let stability = Stability::new(history);
+    for request in history
+        .asked
+        .iter()
+        .filter(|request| is_checkable(history, request))
+    {
+        let Some(begun) = request.begun else { continue };
+        let (from, by) = (begun.saturating_sub(DETECTION_MS), begun + REPLY_TIMEOUT_MS);
+        let is_over = history.samples.last().is_none_or(|last| last.at < by);
+        if is_over || request.given_up.is_some_and(|at| at < by) || request.loading {
+            continue;
+        }
+        let mut others = (0..history.plan.nodes).filter(|other| *other != request.node);
+        if let Some(isolated) =
+            others.find(|isolated| is_only_unreachable(&stability, *isolated, from, by))
+        {
+            verdict.check(
+                request.answer.as_ref().is_some_and(|(at, _)| *at < by),
+                by,
+                || {
+                    format!(
+                        "client {} sent n{} at {begun} ms `{}`, which had to complete within \
+                         {REPLY_TIMEOUT_MS} ms because n{isolated} had long been unreachable; the \
+                         reply was {:?}",
+                        request.client, request.node, request.ask, request.answer
+                    )
+                },
+            );
+        }
+    }
+    verdict
+}
+
+/// Whether the request completes promptly in a healthy cluster.
+fn is_checkable(history: &History, request: &RequestRecord) -> bool {
+    let is_enough =
+        history.plan.settings.home_requires == HomeRequires::Any || history.plan.nodes > 2;
+    match &request.ask {
+        ClientRequest::Subscribe { .. } | ClientRequest::SubscribePattern { .. } => true,
+        ClientRequest::Command {
+            via: HandleKind::Shared | HandleKind::Atomic | HandleKind::Node | HandleKind::Session,
+            ..
+        } => {
+            let blocks = |command| matches!(command, Command::Brpop { .. } | Command::Blpop { .. });
+            is_enough && !commands::parse(&request.ask).is_some_and(blocks)
+        }
+        _ => false,
+    }
+}
+
+/// Whether a node was unreachable throughout the period, while all others were stable among
+/// themselves.
+fn is_only_unreachable(stability: &Stability<'_>, isolated: usize, from: u64, by: u64) -> bool {
+    let others: Vec<usize> = (0..stability.history.plan.nodes)
+        .filter(|node| *node != isolated)
+        .collect();
+    is_unreachable(stability, isolated, &others, from, by)
+        && others.iter().all(|one| {
+            others
+                .iter()
+                .all(|other| stability.is_quiet_between(*one, *other, from, by))
+        })
+}
+
+fn is_unreachable(
+    stability: &Stability<'_>,
+    isolated: usize,
+    others: &[usize],
+    from: u64,
+    by: u64,
+) -> bool {
+    let processes_of = |node: usize| {
+        stability
+            .history
+            .processes
+            .iter()
+            .filter(move |process| process.node == node)
+    };
+    let changes = processes_of(isolated)
+        .flat_map(|process| [Some(process.from), process.until.map(|(until, _)| until)])
+        .flatten();
+    if changes.into_iter().any(|at| (from..=by).contains(&at)) {
+        return false;
+    }
+    let runs = processes_of(isolated)
+        .any(|process| process.from < from && process.until.is_none_or(|(until, _)| until > by));
+    let lasts = |is_selected: &dyn Fn(&Fault) -> bool| {
+        stability
+            .faults()
+            .any(|(at, until, fault)| is_selected(fault) && at <= from && until >= by)
+    };
+    // Data that it sent over a slow link keeps arriving, so it appears alive.
+    let is_still_arriving = stability.faults().any(|(at, until, fault)| {
+        let is_slow = matches!(
+            fault,
+            Fault::Narrow {
+                bytes_per_second: 1..,
+                ..
+            } | Fault::Clog { .. }
+        );
+        is_slow && fault.ends().0 == isolated && at <= by && until >= from
+    });
+    if is_still_arriving {
+        return false;
+    }
+    let is_partitioned = |other: usize| {
+        lasts(&|fault| {
+            let is_total = matches!(
+                fault,
+                Fault::Cut { .. }
+                    | Fault::Lose { percent: 100, .. }
+                    | Fault::Narrow {
+                        bytes_per_second: 0,
+                        ..
+                    }
+            );
+            is_total && [(isolated, other), (other, isolated)].contains(&fault.ends())
+        })
+    };
+    !runs
+        || lasts(&|fault| *fault == Fault::Pause { node: isolated })
+        || others.iter().all(|other| is_partitioned(*other))
+}

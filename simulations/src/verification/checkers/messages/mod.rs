@@ -1,0 +1,6 @@
+//! Checkers of messages and watch events.
+
+mod message_loss;
+mod message_outages;
+pub(super) mod topics;
+pub(super) mod watchers;

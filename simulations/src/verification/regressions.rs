@@ -1,0 +1,75 @@
+//! Regression seeds: seeds that once exposed a bug.
+//!
+//! They are listed in `regressions.toml`, each with a one-line reason. A seed produces the same
+//! plan only while its scenario is unchanged. A change to the generator can therefore turn it into
+//! an ordinary seed, so each bug also has its own test next to the fix.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::shared::plan::Plan;
+use crate::verification::scenarios;
+use crate::verification::trial::WorldKind;
+
+/// A seed that once exposed a bug.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Regression {
+    /// The scenario.
+    pub scenario: String,
+    /// The seed.
+    pub seed: u64,
+    /// The number of nodes.
+    pub nodes: usize,
+    /// The length of the fault phase, in minutes.
+    pub minutes: u64,
+    /// The world to run it in.
+    pub world: WorldKind,
+    /// The bug that it exposed.
+    pub why: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    #[serde(default)]
+    regression: Vec<Regression>,
+}
+
+/// Returns all regression seeds.
+///
+/// # Panics
+/// If `regressions.toml`, which is compiled in, is invalid.
+pub fn all() -> Vec<Regression> {
+    let file: Result<File, _> = toml::from_str(include_str!("../../regressions.toml"));
+    file.expect("regressions.toml is checked by a test")
+        .regression
+}
+
+impl Regression {
+    /// Generates the seed's plan.
+    ///
+    /// # Panics
+    /// If the scenario does not exist.
+    pub fn plan(&self) -> Plan {
+        let scenario =
+            scenarios::by_name(&self.scenario).expect("regressions.toml is checked by a test");
+        scenario.plan(self.seed, self.nodes, Duration::from_mins(self.minutes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verification::trial::Trial;
+
+    #[test]
+    fn every_noted_seed_keeps_all_promises_now() {
+        for regression in all() {
+            let trial = Trial::of(&regression.plan(), regression.world);
+            let broken: Vec<_> = trial.broken().collect();
+            assert!(broken.is_empty(), "{regression:?}: {broken:#?}");
+        }
+    }
+}

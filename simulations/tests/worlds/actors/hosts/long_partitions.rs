@@ -1,0 +1,416 @@
+//! The actors of the larger side survive a partition of any length, and lost nodes block nothing.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use futures::future::join_all;
+use headcount::{Presence as _, Ttl, Watching as _};
+use headcount_cluster::primitives::knobs::{Knob, KnobGuard};
+use headcount_simulations::{Simulation, World, seeds};
+use rand::RngExt as _;
+use rand::seq::SliceRandom as _;
+
+use crate::actors::guild::{
+    GUILDS, IDLE_TIMEOUT, Order, cluster, expect_gold, guilds, heal, host_of, order, order_all,
+    persistent,
+};
+use crate::inspect::secs;
+
+const GRACE_SECONDS: u64 = 10;
+const NODES: [&str; 12] = [
+    "n0", "n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8", "n9", "n10", "n11",
+];
+
+/// Runs a scenario in which the first nodes have started, and each guild has one gold.
+fn run(simulation: Simulation, started: usize, scenario: impl FnOnce(&mut World) + Send) {
+    let simulation = simulation.tick(secs(1) / 40).fail_on_panics();
+    simulation
+        .configure(|config| config.grace = secs(GRACE_SECONDS))
+        .run(|world| {
+            NODES[..started].iter().for_each(|node| world.boot(node));
+            world.run_for(secs(6));
+            expect_gold(world, "n0", &Order::AddAndWait(1), 1);
+            scenario(world);
+        });
+}
+
+fn wait_for_sleep(world: &mut World, nodes: &[&str]) {
+    world.until("the actors sleep", secs(60), |world| {
+        nodes
+            .iter()
+            .all(|it| world.node(it).stats().presence.actors == 0)
+    });
+}
+
+fn run_for_random(world: &mut World, seconds: Range<u64>) {
+    world.run_for(secs(rand::rng().random_range(seconds)));
+}
+
+#[test]
+fn running_actors_of_the_larger_side_keep_even_their_unsaved_state() {
+    crate::membership::log::capture_warnings();
+    run(cluster::<false>(1, 4), 4, |world| {
+        world.partition(&["n3"], &NODES[..3]);
+        world.run_for(secs(GRACE_SECONDS + 8));
+        expect_gold(world, "n0", &Order::AddUnsaved(100), 101);
+        expect_gold(world, "n3", &Order::AddAndWait(7), 8);
+        heal(world);
+        expect_gold(world, "n3", &Order::Read, 101);
+        let warnings =
+            crate::membership::log::warnings_with("from n3 is discarded, because 3 of 4 nodes");
+        assert_eq!(warnings.len(), GUILDS);
+    });
+}
+
+/// A host of the larger side whose new claim has been accepted, and which has not stored a snapshot in that
+/// epoch yet.
+fn adopting_host(world: &World) -> Option<String> {
+    let mut places = NODES[..4]
+        .iter()
+        .flat_map(|node| (0..GUILDS).map(move |id| (node, id)));
+    places.find_map(|(node, id)| {
+        let claim = world
+            .read(node, async |it| {
+                it.get(format!("headcount:actor:1:guild:{id}")).await
+            })
+            .ok()??;
+        let fields: Vec<&str> = str::from_utf8(&claim).unwrap().split(' ').collect();
+        let (host, epoch, key) = (
+            fields[0],
+            fields[2],
+            format!("headcount:saved:1:guild:{}", fields[3]),
+        );
+        let snapshot = world.read(host, async |it| it.hget(key, epoch).await);
+        (host != "n3" && snapshot == Ok(None)).then(|| host.to_owned())
+    })
+}
+
+#[test]
+fn the_larger_side_wins_if_a_host_fails_while_it_applies_the_vote() {
+    for seed in seeds(0..4) {
+        let simulation = cluster::<false>(seed, 4).latency(secs(1) / 30..secs(1) / 25);
+        run(simulation, 4, |world| {
+            world.partition(&["n3"], &NODES[..3]);
+            world.run_for(secs(GRACE_SECONDS + 8));
+            expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+            expect_gold(world, "n3", &Order::AddAndWait(7), 8);
+            world.heal();
+            world.until("a vote is applied", secs(90), |world| {
+                adopting_host(world).is_some()
+            });
+            let host = adopting_host(world).unwrap();
+            if seed % 2 == 0 {
+                world.crash(&host);
+            } else {
+                world.pause(&host);
+                world.run_for(secs(8));
+                world.resume(&host);
+            }
+            world.run_for(secs(20));
+            expect_gold(world, "n3", &Order::Read, 101);
+        });
+    }
+}
+
+#[test]
+fn a_winner_that_was_changing_hosts_does_not_get_the_losers_snapshot() {
+    run(cluster::<false>(1, 4), 4, |world| {
+        world.partition(&["n3"], &NODES[..3]);
+        world.run_for(secs(8));
+        expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+        expect_gold(world, "n3", &Order::Add(7), 8);
+        world.power_off("n1");
+        // As if it had claimed its actors in the next odd epoch, and stored no snapshot yet.
+        world.on("n0", async |presence| {
+            let mut changed = 0;
+            for key in (0..GUILDS).map(|id| format!("headcount:actor:1:guild:{id}")) {
+                let claim = presence.get(&key).await.unwrap().unwrap();
+                let claim = str::from_utf8(&claim).unwrap();
+                if claim.starts_with("n1 ") && claim.contains(" 1 ") {
+                    presence
+                        .set(&key, claim.replace(" 1 ", " 3 "))
+                        .await
+                        .unwrap();
+                    changed += 1;
+                }
+            }
+            assert!(changed > 0);
+        });
+        heal(world);
+        expect_gold(world, "n3", &Order::Read, 101);
+    });
+}
+
+#[test]
+fn saves_of_the_larger_side_survive_if_their_host_is_paused_through_the_heal() {
+    for nodes in [3, 4] {
+        run(cluster::<false>(1, nodes), nodes, |world| {
+            // After this, the larger side has only half of the members.
+            NODES[3..nodes].iter().for_each(|node| world.crash(node));
+            world.run_for(secs(2));
+            world.partition(&["n2"], &NODES[..2]);
+            let mut ids = (0..GUILDS).map(|id| id.to_string());
+            let id = ids.find(|id| host_of(world, "n0", id) == "n0").unwrap();
+            order(world, "n0", &id, Order::AddAndWait(100));
+            world.pause("n0");
+            world.until("the other side has restored the actor", secs(9), |world| {
+                host_of(world, "n2", &id) == "n2"
+            });
+            world.heal();
+            world.run_for(secs(8));
+            world.resume("n0");
+            heal(world);
+            assert_eq!(order(world, "n2", &id, Order::Read).gold, 101);
+        });
+    }
+}
+
+#[test]
+fn the_larger_side_wins_if_one_of_its_two_nodes_stops_during_the_heal() {
+    for is_graceful in [true, false] {
+        run(cluster::<false>(1, 3), 3, |world| {
+            world.partition(&["n2"], &NODES[..2]);
+            world.run_for(secs(GRACE_SECONDS + 8));
+            expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+            expect_gold(world, "n2", &Order::AddAndWait(7), 8);
+            world.heal();
+            if is_graceful {
+                world.leave("n1");
+            } else {
+                world.crash("n1");
+            }
+            heal(world);
+            expect_gold(world, "n2", &Order::Read, 101);
+        });
+    }
+}
+
+#[test]
+fn nodes_that_start_during_the_heal_do_not_outvote_the_larger_side() {
+    for simulation in [cluster::<false>(1, 5), persistent(cluster::<false>(1, 5))] {
+        run(simulation, 3, |world| {
+            world.partition(&["n0", "n3", "n4"], &["n1", "n2"]);
+            world.run_for(secs(GRACE_SECONDS + 8));
+            expect_gold(world, "n1", &Order::AddAndWait(100), 101);
+            expect_gold(world, "n0", &Order::AddAndWait(7), 8);
+            world.boot("n3");
+            world.boot("n4");
+            world.run_for(secs(1) / 4);
+            heal(world);
+            expect_gold(world, "n0", &Order::Read, 101);
+        });
+    }
+}
+
+#[test]
+fn of_two_equal_sides_the_one_that_has_kept_serving_wins() {
+    for (serving, stopped) in [("n0", "n1"), ("n1", "n0")] {
+        run(persistent(cluster::<false>(1, 2)), 2, |world| {
+            world.partition(&[serving], &[stopped]);
+            world.run_for(secs(GRACE_SECONDS + 8));
+            expect_gold(world, stopped, &Order::AddAndWait(7), 8);
+            world.leave(stopped);
+            expect_gold(world, serving, &Order::AddAndWait(100), 101);
+            world.boot(stopped);
+            heal(world);
+            expect_gold(world, stopped, &Order::Read, 101);
+        });
+    }
+}
+
+#[test]
+fn a_save_that_has_waited_for_the_vote_is_confirmed_only_on_the_winning_side() {
+    for seed in seeds(0..2) {
+        let simulation = cluster::<false>(seed, 3).latency(secs(1) / 30..secs(1) / 10);
+        run(simulation, 3, |world| {
+            world.partition(&["n2"], &NODES[..2]);
+            world.run_for(secs(8));
+            expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+            expect_gold(world, "n2", &Order::Add(7), 8);
+            world.heal();
+            let guilds = guilds::<false>(&world.node("n2"));
+            let confirmed = world.on("n2", async move |_| {
+                let save = async |number: u32| {
+                    tokio::time::sleep(secs(1) / 70 * number).await;
+                    let guild = guilds.get((number as usize % GUILDS).to_string());
+                    Some(guild.ask(Order::AddAndWait(0)).await.ok()?.ok()?.gold)
+                };
+                join_all((0..400).map(save)).await
+            });
+            let gold: BTreeSet<u64> = confirmed.into_iter().flatten().collect();
+            assert_eq!(gold, [101].into());
+        });
+    }
+}
+
+#[test]
+fn the_larger_side_wins_after_the_sides_have_forgotten_each_other() {
+    run(cluster::<false>(1, 3), 3, |world| {
+        let _knobs = KnobGuard::set(&[(Knob::TombstoneRetentionSeconds, 10)]);
+        world.partition(&["n2"], &NODES[..2]);
+        world.run_for(secs(GRACE_SECONDS + 50));
+        expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+        expect_gold(world, "n2", &Order::AddAndWait(7), 8);
+        heal(world);
+        expect_gold(world, "n2", &Order::Read, 101);
+    });
+}
+
+#[test]
+fn sleepers_of_the_larger_side_survive_a_later_writer_in_the_same_epoch() {
+    run(cluster::<true>(1, 4), 4, |world| {
+        wait_for_sleep(world, &NODES[..4]);
+        world.partition(&["n3"], &NODES[..3]);
+        world.run_for(secs(GRACE_SECONDS + 8));
+        expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+        wait_for_sleep(world, &NODES[..3]);
+        expect_gold(world, "n3", &Order::AddAndWait(7), 8);
+        heal(world);
+        expect_gold(world, "n3", &Order::Read, 101);
+    });
+}
+
+#[test]
+fn an_actor_whose_copies_the_smaller_side_has_lost_does_not_expire() {
+    run(cluster::<false>(1, 6), 6, |world| {
+        expect_gold(world, "n0", &Order::Add(1), 2);
+        world.run_for(secs(3));
+        world.partition(&["n5"], &NODES[..5]);
+        world.run_for(secs(GRACE_SECONDS + 12));
+        assert!(
+            order_all(world, "n5", &Order::Read)
+                .iter()
+                .any(Result::is_err)
+        );
+        heal(world);
+        expect_gold(world, "n5", &Order::Read, 2);
+        world.read("n0", async |presence| {
+            for entry in presence
+                .watch_prefix("headcount:saved:1:guild:")
+                .await
+                .unwrap()
+                .current()
+                .unwrap()
+            {
+                assert_eq!(presence.ttl(entry.key).await, Ok(Ttl::Never));
+            }
+        });
+    });
+}
+
+#[test]
+fn a_node_that_restarts_behind_a_partition_replaces_no_actor() {
+    for has_disks in [false, true] {
+        let simulation = cluster::<false>(1, 3);
+        let simulation = if has_disks {
+            persistent(simulation)
+        } else {
+            simulation
+        };
+        run(simulation, 3, |world| {
+            world.leave("n2");
+            world.partition(&["n2"], &NODES[..2]);
+            world.start("n2");
+            expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+            world.run_for(secs(if has_disks { 62 } else { 1 }));
+            expect_gold(world, "n2", &Order::AddAndWait(7), 7 + u64::from(has_disks));
+            heal(world);
+            expect_gold(world, "n2", &Order::Read, 101);
+        });
+    }
+}
+
+#[test]
+fn two_survivors_of_ten_nodes_serve_and_later_win_a_partition() {
+    run(persistent(cluster::<true>(1, 11)), 10, |world| {
+        wait_for_sleep(world, &NODES[..10]);
+        NODES[2..10].iter().for_each(|node| world.power_off(node));
+        world.run_for(secs(GRACE_SECONDS + 5));
+        expect_gold(world, "n0", &Order::AddAndWait(1), 2);
+        wait_for_sleep(world, &NODES[..2]);
+        world.run_for(IDLE_TIMEOUT);
+        world.start("n10");
+        world.partition(&["n0"], &["n1", "n10"]);
+        world.run_for(secs(GRACE_SECONDS + 8));
+        expect_gold(world, "n10", &Order::AddAndWait(100), 102);
+        expect_gold(world, "n0", &Order::AddAndWait(7), 9);
+        heal(world);
+        expect_gold(world, "n0", &Order::Read, 102);
+    });
+}
+
+#[test]
+fn no_later_start_waits_for_a_lost_disk() {
+    run(persistent(cluster::<true>(1, 4)), 3, |world| {
+        wait_for_sleep(world, &NODES[..3]);
+        world.power_off("n2");
+        world.run_for(secs(5));
+        world.start("n3");
+        expect_gold(world, "n3", &Order::AddAndWait(1), 2);
+        let survivors = ["n0", "n1", "n3"];
+        wait_for_sleep(world, &survivors);
+        world.run_for(secs(2));
+        for node in survivors {
+            world.power_off(node);
+        }
+        for node in survivors {
+            world.boot(node);
+        }
+        world.run_for(secs(8));
+        expect_gold(world, "n3", &Order::Read, 2);
+    });
+}
+
+/// Three nodes against two. Each side keeps one seed, and may replace its other nodes.
+#[test]
+fn the_larger_side_wins_with_random_lengths_orders_and_new_names_on_both_sides() {
+    for seed in seeds(0..3) {
+        let simulation = if seed % 3 == 0 {
+            cluster::<false>(seed, 8)
+        } else {
+            cluster::<true>(seed, 8)
+        };
+        let simulation = if seed % 2 == 0 {
+            simulation
+        } else {
+            persistent(simulation)
+        };
+        // With latency, claims change while the sides are still merging.
+        let latency = secs(1) / [40, 500, 25, 100, 60][seed as usize % 5];
+        run(simulation.latency(latency / 2..latency), 5, |world| {
+            run_for_random(world, 0..10);
+            world.partition(&["n0", "n2", "n3", "n5", "n6"], &["n1", "n4", "n7"]);
+            world.run_for(secs(9));
+            let mut replacements = vec![("n2", "n5"), ("n3", "n6"), ("n4", "n7")];
+            replacements.shuffle(&mut rand::rng());
+            replacements.truncate(3 - seed as usize % 4);
+            let mut gold = 101;
+            expect_gold(world, "n0", &Order::AddAndWait(100), gold);
+            for (old, new) in replacements {
+                world.start(new);
+                world.leave(old);
+                run_for_random(world, 0..25);
+                gold += 100;
+                expect_gold(world, "n0", &Order::AddAndWait(100), gold);
+                order_all(world, "n1", &Order::Add(7));
+            }
+            run_for_random(world, 0..12);
+            // The smaller side keeps writing while the partition heals.
+            let guilds = guilds::<false>(&world.node("n1"));
+            let writes = rand::random_range(0..150);
+            world.on("n1", async move |_| {
+                tokio::task::spawn_local(async move {
+                    for id in (0..GUILDS).cycle().take(writes) {
+                        drop(guilds.get(id.to_string()).tell(Order::AddAndWait(0)));
+                        tokio::time::sleep(secs(1) / 20).await;
+                    }
+                });
+            });
+            heal(world);
+            expect_gold(world, "n1", &Order::Read, gold);
+            world.crash("n0");
+            world.run_for(secs(2));
+            expect_gold(world, "n1", &Order::Read, gold);
+        });
+    }
+}

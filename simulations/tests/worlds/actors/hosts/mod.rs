@@ -1,0 +1,9 @@
+//! Hosts that come, go and fail.
+
+mod deploys;
+mod early_takeover;
+mod failover;
+mod heals;
+mod leases;
+mod long_partitions;
+mod regions;

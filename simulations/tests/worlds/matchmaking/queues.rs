@@ -1,0 +1,177 @@
+//! Matchmaking queues, which group parties by rating.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use headcount::HomeRequires;
+use headcount::actors::{ActorError, Found};
+use headcount_simulations::{World, seeds};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use crate::actors::tally::{
+    NODES, cluster, collect_updates, on, run_default, run_scenario, spawn, tallies, wait_for_task,
+};
+use crate::inspect::{secs, value};
+
+fn queue(
+    world: &mut World,
+    node: &str,
+    seats: usize,
+    party: &str,
+    rating: i32,
+) -> JoinHandle<Result<Found, ActorError>> {
+    let party: Vec<String> = party.split(' ').map(str::to_owned).collect();
+    spawn(world, node, async move |node| {
+        tallies(&node)
+            .pool("ranked", seats)
+            .queue(party, rating)
+            .await
+    })
+}
+
+/// The host of the matchmaker, and then the other nodes.
+fn matchmaker_first(world: &mut World) -> [&'static str; 3] {
+    on(world, "n0", async |tallies| {
+        tallies.pool("ranked", 1).queue("first", 0).await.unwrap()
+    });
+    let (claim, mut nodes) = (
+        value(world, "n0", "headcount:actor:1:tally%pools:ranked").unwrap(),
+        NODES,
+    );
+    nodes.sort_by_key(|node| !claim.starts_with(node));
+    nodes
+}
+
+#[test]
+fn the_rating_range_widens_with_time_and_must_suit_the_latest_player() {
+    run_default(|world| {
+        let ann = queue(world, "n0", 2, "ann", 1000);
+        world.run_for(secs(8));
+        let bob = queue(world, "n1", 2, "bob", 1200);
+        assert!(world.until("a match", secs(7), |_| bob.is_finished()) > secs(5));
+        assert_eq!(
+            wait_for_task(world, ann).unwrap(),
+            wait_for_task(world, bob).unwrap()
+        );
+    });
+}
+
+#[test]
+fn a_party_stays_together_and_the_match_is_notified_of_a_no_show() {
+    run_default(|world| {
+        let three = queue(world, "n0", 4, "x y z", 0);
+        let pairs = [
+            queue(world, "n1", 4, "ann bob", 0),
+            queue(world, "n2", 4, "cat dan", 1),
+        ];
+        let [found, same] = pairs.map(|pair| wait_for_task(world, pair).unwrap());
+        assert_eq!(
+            (&found, found.players.join(" ")),
+            (&same, "ann bob cat dan".to_owned())
+        );
+        let received = on(world, "n0", async move |tallies| {
+            assert!(matches!(
+                tallies.join(&found.id, "x").await,
+                Err(ActorError::NoSeat { .. })
+            ));
+            let _others =
+                join_all(["ann", "bob"].map(|player| tallies.join(&found.id, player))).await;
+            collect_updates(tallies.join(&found.id, "cat").await.unwrap().take(2)).await
+        });
+        assert_eq!(received, ["+cat", "-dan"]);
+        assert!(!three.is_finished());
+    });
+}
+
+#[test]
+fn a_player_leaves_the_queue_by_a_drop_by_a_later_ticket_and_with_the_node() {
+    run_default(|world| {
+        let [host, other, third] = matchmaker_first(world);
+        let [dropped, earlier, _] = [(other, "eve"), (other, "ann"), (third, "zoe")]
+            .map(|(node, player)| queue(world, node, 4, player, 0));
+        world.run_for(secs(1));
+        dropped.abort();
+        world.crash(third);
+        let later = queue(world, host, 4, "ann", 0);
+        assert_eq!(wait_for_task(world, earlier), Err(ActorError::Replaced));
+        world.run_for(secs(1));
+        let _pair = queue(world, other, 4, "bob cat", 1);
+        world.run_for(secs(1));
+        let _last = queue(world, other, 4, "dan", 2);
+        assert_eq!(
+            wait_for_task(world, later).unwrap().players,
+            ["ann", "bob", "cat", "dan"]
+        );
+    });
+}
+
+/// Every tenth player cancels, and the matchmaker's host crashes while players are arriving.
+fn check_crowd(seed: u64, count: u64) {
+    run_scenario(cluster(seed, HomeRequires::Any), |world| {
+        let [host, others @ ..] = matchmaker_first(world);
+        let waiting = [0, 1].map(|first| {
+            spawn(world, others[first], async move |node| {
+                let pool = tallies(&node).pool("ranked", 4);
+                let wait = async |player: u64| {
+                    sleep(Duration::from_millis(player * 2000 / count)).await;
+                    let max_wait = if player.is_multiple_of(10) {
+                        Duration::from_millis(player % 70)
+                    } else {
+                        secs(20)
+                    };
+                    (
+                        player,
+                        timeout(
+                            max_wait,
+                            pool.queue(player.to_string(), (player * 7 % 200) as i32),
+                        )
+                        .await
+                        .ok(),
+                    )
+                };
+                join_all((first as u64..count).step_by(2).map(wait)).await
+            })
+        });
+        world.run_for(Duration::from_millis(1000 + seed * 7 % 100));
+        world.power_off(host);
+        let results = waiting
+            .into_iter()
+            .flat_map(|task| wait_for_task(world, task));
+        let results: BTreeMap<u64, _> = results
+            .map(|(player, found)| (player, found.map(Result::unwrap)))
+            .collect();
+        let stays = |player: &u64| !player.is_multiple_of(10);
+        assert!(
+            results
+                .iter()
+                .filter(|(player, found)| stays(player) && found.is_none())
+                .count()
+                < 4
+        );
+        for found in results.values().flatten() {
+            assert_eq!(found.players.len(), 4);
+            for player in found
+                .players
+                .iter()
+                .map(|player| player.parse().unwrap())
+                .filter(stays)
+            {
+                assert_eq!(results[&player].as_ref(), Some(found));
+            }
+        }
+    });
+}
+
+#[test]
+fn each_player_of_a_crowd_is_in_one_group_or_waits() {
+    seeds(0..2).for_each(|seed| check_crowd(seed, 500));
+}
+
+#[test]
+#[ignore = "for ./test --long"]
+fn each_of_ten_thousand_players_is_in_one_group_or_waits() {
+    check_crowd(0, 10_000);
+}

@@ -1,0 +1,11 @@
+//! Nodes that join, leave, crash or are partitioned.
+
+mod clocks;
+mod cold_seeds;
+mod crash_detection;
+mod crashes;
+mod deploy;
+mod joining;
+mod leaving;
+pub(crate) mod log;
+mod partition;

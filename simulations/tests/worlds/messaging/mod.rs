@@ -1,0 +1,7 @@
+//! Topics, presence, rooms and requests.
+
+mod history;
+mod presence;
+mod requests;
+mod rooms;
+mod topics;

@@ -1,0 +1,8 @@
+//! The simulator itself.
+
+mod determinism;
+mod getrandom;
+mod mistakes;
+mod plans;
+pub(crate) mod servers;
+mod storm;
