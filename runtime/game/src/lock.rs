@@ -34,8 +34,12 @@ const MAX_QUEUED_CHANGES: usize = 65_536;
 
 /// A cluster-wide lock, held until this value is dropped or the node is gone.
 ///
-/// A node that is paused or partitioned loses its locks after `detection_time` plus three seconds,
-/// so check [`is_held`](Self::is_held) before each step that needs the lock.
+/// A node that cannot renew its lease, for example because it is paused, loses its locks. That
+/// takes at most `detection_time` plus one second with `home_requires = "majority"`, and plus three
+/// with `"any"`. Check [`is_held`](Self::is_held) before each step that needs the lock.
+///
+/// In a partition with `"majority"`, only the side with most voters holds locks. With `"any"`, each
+/// side renews its own leases, so a lock can have a holder on each side until the partition heals.
 ///
 /// # Examples
 /// Only one caller in the cluster holds a lock at a time:
