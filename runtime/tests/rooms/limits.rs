@@ -1,10 +1,11 @@
 //! Invalid input, and very many sockets and rooms.
 
 use futures::StreamExt as _;
-use headcount::{ClientError, Emitter, Error, Limits, RoomsError, Socket};
+use headcount::{Asked, ClientError, Emitter, Error, Limits, RoomsError, Socket};
 
 use crate::backend::{Backend, Cluster};
 use crate::clients::{client, next, servers};
+use crate::nodes::{TIMEOUT, nodes};
 use crate::wait::until;
 
 cases! {
@@ -86,6 +87,35 @@ async fn a_join_that_fails_joins_nothing_on_any_node() {
     assert_eq!(alice.rooms(), ["red"]);
     alice.join("green").await.unwrap();
     assert_eq!(rooms[0].sockets("green").await.unwrap(), ["alice"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_cannot_be_sent_reports_the_local_sockets_that_it_changed() {
+    let mut limits = Limits::default();
+    limits.max_open_requests = 1;
+    let [here, there] = &nodes(limits).await;
+    let rooms = [
+        here.rooms("/").await.unwrap(),
+        there.rooms("/").await.unwrap(),
+    ];
+    let alice = client(&rooms, 0, "alice", &["red"]).await;
+    let _bob = client(&rooms, 1, "bob", &["red", "blue"]).await;
+    let never = |_: Asked<()>| std::future::pending::<()>();
+    let _serving = there.requests().serve("never", never).await.unwrap();
+    let requests = here.requests().timeout(TIMEOUT);
+    let _only_slot = requests.ask_all::<()>("never", &()).unwrap();
+
+    let partial = rooms[0].to("red").join("green").await;
+    assert!(
+        matches!(partial, Err(RoomsError::NotAll { changed: 1, .. })),
+        "{partial:?}"
+    );
+    assert_eq!(alice.rooms(), ["green", "red"]);
+    let refused = rooms[0].to("blue").join("green").await;
+    assert!(
+        matches!(refused, Err(RoomsError::Request(_))),
+        "{refused:?}"
+    );
 }
 
 async fn an_empty_room_list_selects_no_sockets<B: Backend>() {

@@ -364,19 +364,22 @@ impl Namespace {
             matches!(command, RoomCommand::Join { .. }),
         );
         // Local sockets do not wait for the network.
-        let local = self.execute_local(command, &Bytes::new());
+        let mut local = self.execute_local(command, &Bytes::new());
         let is_local = matches!(&to, Recipients::Nodes(nodes) if nodes.is_empty());
         let has_joined = is_join && local.sockets > 0;
         let result = if is_local {
             local
         } else {
-            local
-                .merge_replies(self.requests().ask_unchecked(
-                    to,
-                    &self.request_name,
-                    value.into(),
-                )?)
-                .await
+            let requests = self.requests();
+            match requests.ask_unchecked(to, &self.request_name, value.into()) {
+                Ok(replies) => local.merge_replies(replies).await,
+                Err(error) if local.sockets == 0 => return Err(error.into()),
+                // Any error but `NotAll` promises that no socket was changed.
+                Err(error) => {
+                    local.failures.push(format!("the other nodes: {error}"));
+                    local
+                }
+            }
         };
         if has_joined {
             self.directory.wait_for_replication().await;
