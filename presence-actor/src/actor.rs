@@ -27,14 +27,11 @@ use crate::api::handle::Shared;
 use crate::api::parsed_command::Command;
 use crate::protocol::monitoring::log;
 use crate::protocol::replication::readiness::ReadyBy;
-use crate::protocol::{State, StateEvent};
+use crate::protocol::{State, StateEvent, TICK_INTERVAL};
 use crate::pubsub::Event;
 use crate::pubsub::direct::DirectEvent;
 use crate::replica::presences::{CountUpdate, Diff};
 use crate::types::reply::Reply;
-
-/// How often expiry is processed. Readers do not depend on it: they hide expired keys immediately.
-pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long the leader asks only its fastest followers to confirm reads. It is the longest delay that
 /// one of them can cause.

@@ -23,6 +23,7 @@ mod tools;
 mod topics;
 
 use std::ops::Deref;
+use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{Member, NodeId, Origin, WallMs};
@@ -66,6 +67,10 @@ use crate::telemetry::hot_names::{HotNames, READS_PER_SAMPLE};
 use crate::telemetry::stats::Stats;
 use crate::types::batch_sizes::BatchSizes;
 use crate::types::limits::Limits;
+
+/// How often the shell calls [`State::work`], which processes expiry. Readers do not depend on it:
+/// they hide expired keys immediately.
+pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The complete state of one node.
 #[derive(Debug)]

@@ -99,11 +99,11 @@ pub struct Config {
     /// the port. Given a range such as `127.0.0.1:7946-7955`, the node binds the first free port.
     /// Default [`DEFAULT_LISTEN`].
     pub listen: String,
-    /// The `ip:port`, or port range, of the HTTP server for `/health`, `/ready`, `/metrics`,
-    /// `/members` and `/stats`. Default: none.
+    /// The `ip:port`, or port range, of the HTTP server for health probes, metrics and the
+    /// dashboard. Default: none.
     pub http: Option<String>,
-    /// The token that `/metrics`, `/members` and `/stats` require as `Authorization: Bearer`, at
-    /// least 16 bytes. It must be set if [`http`](Self::http) is not a loopback address.
+    /// The token that all routes with a node's data require as `Authorization: Bearer`, at least
+    /// 16 bytes. It must be set if [`http`](Self::http) is not a loopback address.
     pub http_token: Option<String>,
     /// The address at which other nodes reach this one: an `ip:port`, or only an IP address to use
     /// the listen port. Default: `listen`, which then must not be `0.0.0.0` or `[::]`.

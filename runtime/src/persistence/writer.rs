@@ -391,8 +391,9 @@ impl DiskWriter {
     }
 
     async fn execute(&self, ops: Vec<StorageOp>) -> io::Result<()> {
+        let mut has_warned = false;
         let warn_once = |waited| {
-            if waited == SLOW_WRITE {
+            if waited >= SLOW_WRITE && !std::mem::replace(&mut has_warned, true) {
                 warn!(node = %self.node, "the disk of {} is slow: one write has taken over {SLOW_WRITE:?}. The node keeps serving, \
                     but its data file is behind", self.file.storage.path().display());
             }

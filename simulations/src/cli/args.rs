@@ -109,8 +109,8 @@ pub(super) struct SwarmArgs {
     /// The first seed. It is added to those of a range
     #[arg(long, default_value_t = 0, value_parser = integer_in::<u64>(0..=u64::MAX))]
     pub(super) from: u64,
-    /// Run only this scenario [default: a storm for every other seed, and the other scenarios in
-    /// turn]
+    /// Run only this scenario [default: a storm for three of eight seeds, and the other scenarios
+    /// in turn]
     #[arg(long)]
     pub(super) scenario: Option<String>,
     /// The number of nodes [default: set by each scenario]

@@ -14,14 +14,14 @@ use headcount_cluster::{NodeId, Origin, WallMs};
 
 use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_PROBES, ProbeReply};
 use crate::protocol::peers::{MAX_WAIT_MS, Peer};
-use crate::protocol::{State, StateEvent};
+use crate::protocol::{State, StateEvent, TICK_INTERVAL};
 use crate::telemetry::health::SlowCause;
 
 /// A link that delivers this much in a gossip round is busy, not slow.
 const BUSY_LINK_BYTES: usize = 256 * 1024;
 
-/// The shell calls [`State::work`] every 50 ms. Any time beyond this is a stall of the process.
-const MAX_WORK_INTERVAL_MS: u64 = 60;
+/// Any time beyond this between two calls of [`State::work`] is a stall of the process.
+const MAX_WORK_INTERVAL_MS: u64 = TICK_INTERVAL.as_millis() as u64 + 10;
 
 /// Gossip rounds after a primary was found starved in which its successor's load is blamed instead.
 const SUCCESSION_ROUNDS: u64 = 150;

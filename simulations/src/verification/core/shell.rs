@@ -12,8 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount::{ClusterPresence, Limits, Member};
 use headcount_cluster::{Class, ClusterEvent, GoneReason, Link, Origin, WallClock};
-use headcount_presence::actor::{READ_QUORUM_LIFETIME, TICK_INTERVAL};
+use headcount_presence::actor::READ_QUORUM_LIFETIME;
 use headcount_presence::api::handle::Shared;
+use headcount_presence::protocol::TICK_INTERVAL;
 use headcount_presence::protocol::{State, StateEvent};
 
 use super::event::Timer;

@@ -191,8 +191,7 @@ impl Leaderboard {
     /// nothing if `for_match` was awarded to the player in the last 15 minutes, or is among the
     /// player's last 64 awarded matches.
     ///
-    /// After the first award, change a player's score only with the methods of this type. Deleting
-    /// the player or the key with any command resets the score.
+    /// Deleting the player or the key with any command resets the score.
     ///
     /// # Errors
     /// The errors of [`compare_and_set`](headcount_presence::Presence::compare_and_set). It is safe

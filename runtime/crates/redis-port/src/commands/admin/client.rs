@@ -77,7 +77,7 @@ fn client(session: &mut Session, args: Args<'_>) -> RespResult {
 }
 
 fn unknown_subcommand(name: &[u8]) -> ErrorReply {
-    let supported = "ID, GETNAME, SETNAME, SETINFO, REPLY, NO-EVICT, INFO, LIST and KILL";
+    let supported = "ID, GETNAME, SETNAME, SETINFO, REPLY, NO-EVICT, NO-TOUCH, INFO, LIST and KILL";
     ErrorReply::unknown_subcommand("CLIENT", name, supported)
 }
 
