@@ -21,8 +21,6 @@ mod resp;
 mod rooms;
 mod tick;
 
-// Shared by the benchmarks.
-
 use std::process::ExitCode;
 use std::time::Instant;
 
