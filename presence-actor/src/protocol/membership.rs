@@ -230,7 +230,7 @@ impl State {
     /// Whether a node may have kept running through the recent end of its incarnation, because a long
     /// partition has healed.
     pub fn may_be_rejoining(&self, node: &NodeId) -> bool {
-        self.peers.is_rejoining(node) && self.is_gc_held()
+        self.peers.is_rejoining(node)
     }
 
     /// The ready peers whose data this node has merged since their links were established.

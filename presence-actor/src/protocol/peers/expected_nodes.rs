@@ -81,6 +81,14 @@ impl Peers {
         self.rejoining.extend(node.map(|node| (node, at)));
     }
 
+    /// Records that a peer is not ready. A node that reincarnates stays ready, so this one is a new
+    /// process.
+    pub(crate) fn record_unready(&mut self, origin: Origin) {
+        if let Some(peer) = self.by_origin.get(&origin) {
+            self.rejoining.remove(&peer.member.node);
+        }
+    }
+
     /// Counts those of the nodes that are not peers as timed out.
     pub(crate) fn record_absent(&mut self, nodes: Vec<NodeId>, at: Uptime) {
         let peers = self.by_origin.values();

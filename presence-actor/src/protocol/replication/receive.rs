@@ -419,6 +419,9 @@ impl State {
         }
         let was_ready = std::mem::replace(&mut peer.ready, ready);
         peer.update_vector(known, |origin| origins.find(origin).is_some());
+        if !ready {
+            self.peers.record_unready(from);
+        }
         self.confirm_tombstones(from, known);
         self.prune_replies(from);
         if was_ready != ready {

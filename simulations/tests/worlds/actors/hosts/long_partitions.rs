@@ -298,10 +298,12 @@ fn an_actor_whose_copies_the_smaller_side_has_lost_does_not_expire() {
     });
 }
 
+/// With disks, it times out the others, which then reincarnate although they have missed no node.
 #[test]
 fn a_node_that_restarts_behind_a_partition_replaces_no_actor() {
-    for has_disks in [false, true] {
-        let simulation = cluster::<false>(1, 3);
+    let runs = seeds(0..10).map(|seed| (seed, true));
+    for (seed, has_disks) in runs.chain([(1, false)]) {
+        let simulation = cluster::<false>(seed, 3);
         let simulation = if has_disks {
             persistent(simulation)
         } else {
