@@ -24,7 +24,7 @@ const RENAMES: &[Rename] = &[
             "presence-actor/src/handle/commands.rs",
             "presence-actor/src/limits.rs",
             "runtime/node/lib/options.ts",
-            "runtime/node/lib/presence.ts",
+            "runtime/node/lib/data/presence.ts",
             "runtime/node/test/node.test.mjs",
             "runtime/redis/src/commands.rs",
             "runtime/resp/src/commands/introspection.rs",

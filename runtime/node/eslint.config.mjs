@@ -14,7 +14,7 @@ export default typescript.config(
   },
   {
     // Colyseus' own interfaces are written so.
-    files: ["lib/colyseus/*.ts"],
+    files: ["lib/colyseus/*.ts", "lib/colyseus/{driver,presence}/*.ts"],
     rules: {
       "@typescript-eslint/no-misused-promises": ["error", { checksVoidReturn: { inheritedMethods: false } }],
       "@typescript-eslint/no-unsafe-function-type": "off",

@@ -1,18 +1,18 @@
 // A cluster node embedded in this process.
 import { EventEmitter } from "node:events";
 
-import { Actors } from "./actors.js";
-import { Dispatcher, nextCallId } from "./dispatcher.js";
+import { Actors } from "./game/actors.js";
+import { Dispatcher, nextCallId } from "./native/dispatcher.js";
 import { type HeadcountError, createError } from "./errors.js";
-import { Leaderboard, type LeaderboardOptions } from "./leaderboard.js";
-import { native, modulePath } from "./native.js";
+import { Leaderboard, type LeaderboardOptions } from "./game/leaderboard.js";
+import { native, modulePath } from "./native/index.js";
 import { type NodeOptions, toOptionError, toToml } from "./options.js";
-import { Lock } from "./lock.js";
-import { Matchmaking } from "./matchmaking.js";
-import { Players } from "./players.js";
-import { type Ending, Presence } from "./presence.js";
-import { RoomHost } from "./room-host.js";
-import { Rooms, type RoomsOptions } from "./rooms.js";
+import { Lock } from "./data/lock.js";
+import { Matchmaking } from "./game/matchmaking.js";
+import { Players } from "./game/players.js";
+import { type Ending, Presence } from "./data/presence.js";
+import { RoomHost } from "./native/room-host.js";
+import { Rooms, type RoomsOptions } from "./game/rooms.js";
 
 /** The default timeout for requests and `save`, in milliseconds. */
 const DEFAULT_TIMEOUT_MS = 5_000;

@@ -8,8 +8,8 @@ import { setImmediate } from "node:timers/promises";
 
 import { HeadcountPresence } from "headcount/colyseus";
 
-import { CallOrder } from "../dist/call-order.js";
-import { fastPaths, native } from "../dist/native.js";
+import { CallOrder } from "../dist/native/call-order.js";
+import { fastPaths, native } from "../dist/native/index.js";
 import { randomFor } from "./durable/random.mjs";
 import { NODE_OPTIONS, startNode } from "./nodes.mjs";
 import { HUNG_MS, TIMEOUT, pause, start, stopAll, until } from "./processes.mjs";

@@ -4,7 +4,7 @@ import { test } from "node:test";
 
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
-import { native } from "../dist/native.js";
+import { native } from "../dist/native/index.js";
 import { startNode } from "./nodes.mjs";
 import { HUNG_MS, pause, start } from "./processes.mjs";
 

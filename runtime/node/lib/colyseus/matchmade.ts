@@ -7,9 +7,9 @@
 import { createHmac, randomUUID, timingSafeEqual } from "node:crypto";
 
 import { type HeadcountError, createError } from "../errors.js";
-import type { Assignment, AssignmentData, GameServer, ServerMatch } from "../game-server.js";
-import { checkInteger } from "../json-arguments.js";
-import { Matchmaking } from "../matchmaking.js";
+import type { Assignment, AssignmentData, GameServer, ServerMatch } from "../game/game-server.js";
+import { checkInteger } from "../native/json-arguments.js";
+import { Matchmaking } from "../game/matchmaking.js";
 import { hostedRoomOf, isDraining } from "./durable/index.js";
 import { type MatchMaker, type Room, isAccepting } from "./durable/internals/core.js";
 import { acceptSeatTokens, listingOf, onRemoved, watchSeats } from "./durable/internals/seats.js";

@@ -1,7 +1,7 @@
 // The adapter's options, and guidance for those of socket.io-redis.
 import { createError } from "../errors.js";
 import type { NodeSource } from "../node.js";
-import { applicationOf } from "./names.js";
+import { applicationOf } from "./protocol/names.js";
 import { warn } from "./warnings.js";
 
 export interface AdapterOptions {

@@ -6,7 +6,7 @@ import { setImmediate } from "node:timers/promises";
 import { requestFromIPC, subscribeIPC } from "@colyseus/core";
 import { HeadcountPresence } from "headcount/colyseus";
 
-import { fastPaths } from "../../dist/native.js";
+import { fastPaths } from "../../dist/native/index.js";
 import { NODE_OPTIONS, startNode } from "../nodes.mjs";
 import { COLYSEUS_CORES, HUNG_MS, TIMEOUT, pause, start, stopAll, until } from "../processes.mjs";
 

@@ -10,7 +10,7 @@ import { Node } from "headcount";
 import { HeadcountDriver, HeadcountPresence, forwardWebSockets } from "headcount/colyseus";
 import { WebSocket } from "ws";
 
-import { FrameTracker } from "../../dist/colyseus/forwarding-frames.js";
+import { FrameTracker } from "../../dist/colyseus/forwarding/frames.js";
 import { start, stopAll, until } from "../processes.mjs";
 
 const ROOMS = "headcount:colyseus:rooms";

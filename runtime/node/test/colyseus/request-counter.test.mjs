@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 
-import { RequestCounter } from "../../dist/colyseus/request-counter.js";
+import { RequestCounter } from "../../dist/colyseus/presence/request-counter.js";
 
 const failure = (code, message) => Object.assign(new Error(message), { code });
 const RETRYABLE = failure("TRYAGAIN", "TRYAGAIN nodes are joining or leaving");

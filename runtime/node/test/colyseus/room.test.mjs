@@ -4,7 +4,7 @@ import { after, test } from "node:test";
 
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
-import { fastPaths } from "../../dist/native.js";
+import { fastPaths } from "../../dist/native/index.js";
 import { until } from "../processes.mjs";
 import { checkCommands, checkPubSub } from "./interface.mjs";
 

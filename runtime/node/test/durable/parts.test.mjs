@@ -10,10 +10,10 @@ import { drainRooms, durable, saveRoom } from "headcount/colyseus";
 
 import { TrackedState } from "../../dist/colyseus/durable/internals/schema.js";
 import { MAX_GROUP_SIZE, scheduleSaves } from "../../dist/colyseus/durable/save-timers.js";
-import { parseSnapshot } from "../../dist/colyseus/durable/snapshot.js";
-import { restoreState, saveState } from "../../dist/colyseus/durable/state.js";
-import { decodeValue, encodeValue } from "../../dist/colyseus/durable/values.js";
-import { ForwardingRouter } from "../../dist/colyseus/forwarding-router.js";
+import { parseSnapshot } from "../../dist/colyseus/durable/snapshot/index.js";
+import { restoreState, saveState } from "../../dist/colyseus/durable/snapshot/state.js";
+import { decodeValue, encodeValue } from "../../dist/colyseus/durable/snapshot/values.js";
+import { ForwardingRouter } from "../../dist/colyseus/forwarding/router.js";
 import { until } from "../processes.mjs";
 
 const { $refId, Decoder, Encoder, StateView, schema, t } = library;

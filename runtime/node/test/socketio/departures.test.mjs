@@ -2,10 +2,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { Departures } from "../../dist/socketio/departures.js";
-import { Inbox } from "../../dist/socketio/inbox.js";
-import { MessageLog } from "../../dist/socketio/message-log.js";
-import { Servers } from "../../dist/socketio/servers.js";
+import { Departures } from "../../dist/socketio/delivery/departures.js";
+import { Inbox } from "../../dist/socketio/delivery/inbox.js";
+import { MessageLog } from "../../dist/socketio/delivery/message-log.js";
+import { Servers } from "../../dist/socketio/membership/servers.js";
 
 /** A number waits that many seconds. Each case ends with whether each reported loss is likely. */
 const CASES = {

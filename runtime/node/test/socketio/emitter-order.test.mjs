@@ -7,9 +7,9 @@ import { after, before, describe, test } from "node:test";
 
 import { Emitter } from "headcount/socket.io";
 
-import { native } from "../../dist/native.js";
-import { CallQueue } from "../../dist/socketio/call-queue.js";
-import { decode, encode } from "../../dist/socketio/codec.js";
+import { native } from "../../dist/native/index.js";
+import { CallQueue } from "../../dist/socketio/emitter/call-queue.js";
+import { decode, encode } from "../../dist/socketio/protocol/codec.js";
 import { startNode } from "../nodes.mjs";
 import { until } from "../processes.mjs";
 import { client, closeAll, connected } from "./cluster.mjs";

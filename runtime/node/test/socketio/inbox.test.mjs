@@ -4,10 +4,10 @@ import { test } from "node:test";
 
 import { MessageType } from "socket.io-adapter";
 
-import { Inbox } from "../../dist/socketio/inbox.js";
-import { MessageLog } from "../../dist/socketio/message-log.js";
-import { decodeEnvelope, encodeEnvelope } from "../../dist/socketio/messages.js";
-import { Servers } from "../../dist/socketio/servers.js";
+import { Inbox } from "../../dist/socketio/delivery/inbox.js";
+import { MessageLog } from "../../dist/socketio/delivery/message-log.js";
+import { decodeEnvelope, encodeEnvelope } from "../../dist/socketio/protocol/messages.js";
+import { Servers } from "../../dist/socketio/membership/servers.js";
 
 const DURATION_MS = 60_000;
 

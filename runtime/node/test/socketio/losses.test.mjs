@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { afterEach, describe, test } from "node:test";
 
-import { MessageLog } from "../../dist/socketio/message-log.js";
+import { MessageLog } from "../../dist/socketio/delivery/message-log.js";
 import { TIMEOUT, pause, stopAll as stopProcesses, until } from "../processes.mjs";
 import { nextWarning } from "../warnings.mjs";
 import { client, closeAll, dropConnection, news, range, reconnect, server } from "./cluster.mjs";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 
-import { SendBuffer } from "../../dist/socketio/send-buffer.js";
+import { SendBuffer } from "../../dist/socketio/delivery/send-buffer.js";
 import { TIMEOUT, until } from "../processes.mjs";
 import { client, closeAll } from "./cluster.mjs";
 import { stopAll, waitForPeers, startServer, startServerOn } from "./servers.mjs";

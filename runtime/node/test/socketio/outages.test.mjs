@@ -5,8 +5,8 @@ import { setTimeout } from "node:timers/promises";
 
 import { Emitter } from "headcount/socket.io";
 
-import { nodeTopic } from "../../dist/socketio/names.js";
-import { hasStalled } from "../../dist/socketio/stalls.js";
+import { nodeTopic } from "../../dist/socketio/protocol/names.js";
+import { hasStalled } from "../../dist/socketio/delivery/stalls.js";
 import { startNode } from "../nodes.mjs";
 import { TIMEOUT, pause, stopAll as stopProcesses, until } from "../processes.mjs";
 import { client, closeAll, join, news, range, server } from "./cluster.mjs";

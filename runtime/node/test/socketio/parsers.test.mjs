@@ -5,7 +5,7 @@ import { afterEach, test } from "node:test";
 import { Emitter } from "headcount/socket.io";
 import msgpack from "socket.io-msgpack-parser";
 
-import { decode, encodeForClients } from "../../dist/socketio/codec.js";
+import { decode, encodeForClients } from "../../dist/socketio/protocol/codec.js";
 import { HUNG_MS, TIMEOUT, until } from "../processes.mjs";
 import { client, closeAll, dropConnection, reconnect } from "./cluster.mjs";
 import { stopAll, waitForPeers, startServer } from "./servers.mjs";

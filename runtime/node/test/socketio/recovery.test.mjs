@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { afterEach, describe, test } from "node:test";
 
-import { encode } from "../../dist/socketio/codec.js";
-import { PacketLog } from "../../dist/socketio/packet-log.js";
+import { encode } from "../../dist/socketio/protocol/codec.js";
+import { PacketLog } from "../../dist/socketio/recovery/packet-log.js";
 import { HUNG_MS, TIMEOUT, until } from "../processes.mjs";
 import { nextWarning } from "../warnings.mjs";
 import { dropConnection, client, closeAll, reconnect, join } from "./cluster.mjs";

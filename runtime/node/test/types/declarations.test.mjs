@@ -26,7 +26,7 @@ for (const [version, types] of versions) {
     assert.ok(files.some(({ fileName }) => fileName.endsWith(`${types}/events.d.ts`)));
     // Errors in other packages' declarations are not this package's.
     const own = files.filter(({ fileName }) => !path.relative(root, fileName).includes("node_modules"));
-    assert.ok(own.some(({ fileName }) => fileName.endsWith("dist/colyseus/presence.d.ts")));
+    assert.ok(own.some(({ fileName }) => fileName.endsWith("dist/colyseus/presence/index.d.ts")));
     const errors = own.flatMap((file) => program.getSemanticDiagnostics(file));
     assert.deepEqual(errors.map(({ file, messageText }) => `${file.fileName}: ${ts.flattenDiagnosticMessageText(messageText, " ")}`), []);
   });

@@ -6,17 +6,17 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { createError } from "../../errors.js";
 import type { Node } from "../../node.js";
-import type { RoomClaim, RoomHost, RoomStatus } from "../../room-host.js";
-import { claim as claimId, claimKey } from "../claim.js";
-import type { DurableRooms, HeadcountDriver } from "../driver.js";
-import { isForwarding } from "../forwarding.js";
-import type { ListingIndex } from "../listing-index.js";
-import type { Listing } from "../listing.js";
+import type { RoomClaim, RoomHost, RoomStatus } from "../../native/room-host.js";
+import { claim as claimId, claimKey } from "../driver/claim.js";
+import type { DurableRooms, HeadcountDriver } from "../driver/index.js";
+import { isForwarding } from "../forwarding/index.js";
+import type { ListingIndex } from "../driver/listing-index.js";
+import type { Listing } from "../driver/listing.js";
 import { warn, warnRarely } from "../warnings.js";
 import { type HostedRoom, type Restoration, type RoomOwner, type RoomSettings, UNLOAD_TIMEOUT_MS, idIsTaken, messageOf, withTimeout } from "./hosted-room.js";
 import { type MatchMaker, failRequest, isAccepting, isShuttingDown, processTopic, roomTopic } from "./internals/core.js";
 import { ListingKeeper } from "./listing-keeper.js";
-import { parseSnapshot } from "./snapshot.js";
+import { parseSnapshot } from "./snapshot/index.js";
 import { outsideRooms, reportCrashes } from "./supervisor.js";
 
 /** How often the host looks for room names that have been defined, and for a shutdown. */

@@ -4,8 +4,8 @@
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 
 import { createError } from "../../errors.js";
-import type { RoomClaim, RoomExit, RoomRequest } from "../../room-host.js";
-import type { Listing } from "../listing.js";
+import type { RoomClaim, RoomExit, RoomRequest } from "../../native/room-host.js";
+import type { Listing } from "../driver/listing.js";
 import { warn, warnRarely } from "../warnings.js";
 import { type Callback, type MatchMaker, type Room, failRequest } from "./internals/core.js";
 import { type Registration, interceptEntryPoints } from "./internals/entry-points.js";
@@ -13,9 +13,9 @@ import { type AdapterOptions, RoomAdapter, type RoomListener } from "./internals
 import { LossDetector, type LossOptions } from "./losses.js";
 import { suspendTimers } from "./room-timers.js";
 import { scheduleSaves } from "./save-timers.js";
-import { Capture, ID_GAP, type Snapshot, applySnapshot } from "./snapshot.js";
+import { Capture, ID_GAP, type Snapshot, applySnapshot } from "./snapshot/index.js";
 import { type Supervised, Supervisor, outsideRooms } from "./supervisor.js";
-import { encodeValue } from "./values.js";
+import { encodeValue } from "./snapshot/values.js";
 
 /** The least time between two snapshots that joins or `saveRoom` have requested. */
 const MIN_SAVE_GAP_MS = 25;

@@ -1,13 +1,13 @@
 // Durable Colyseus rooms: rooms that move when their process leaves, and resume elsewhere when it dies.
 import { createError } from "../../errors.js";
-import { HeadcountDriver } from "../driver.js";
+import { HeadcountDriver } from "../driver/index.js";
 import { warn } from "../warnings.js";
 import { type GameClass, describeClass } from "./game-class.js";
 import { Host } from "./host.js";
 import { HostedRoom, type Restoration, type RoomOwner, type RoomSettings } from "./hosted-room.js";
 import { checkLibraries, checkMatchMaker } from "./internals/check.js";
 import { LOBBY_FIELDS, type MatchMaker, deriveRoomClass, isDevMode, isLobbyClass } from "./internals/core.js";
-import { decodeValue } from "./values.js";
+import { decodeValue } from "./snapshot/values.js";
 
 export interface DurableOptions {
   /** The `matchMaker` that your application imports from Colyseus. */

@@ -1,8 +1,8 @@
 // Upkeep of the listings of durable rooms, which outlive the process that wrote them.
-import type { RoomStatus } from "../../room-host.js";
-import type { HeadcountDriver } from "../driver.js";
-import type { IndexEntry, ListingIndex } from "../listing-index.js";
-import type { Listing } from "../listing.js";
+import type { RoomStatus } from "../../native/room-host.js";
+import type { HeadcountDriver } from "../driver/index.js";
+import type { IndexEntry, ListingIndex } from "../driver/listing-index.js";
+import type { Listing } from "../driver/listing.js";
 import { warnRarely } from "../warnings.js";
 import type { HostedRoom } from "./hosted-room.js";
 import { LOBBY_TOPIC, type MatchMaker } from "./internals/core.js";

@@ -6,7 +6,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 
 import { warn } from "../warnings.js";
-import { isPlainData, isUnsynchronizedObject } from "./fields.js";
+import { isPlainData, isUnsynchronizedObject } from "./snapshot/fields.js";
 import { NOTHING, fingerprint } from "./fingerprint.js";
 import type { GameClass } from "./game-class.js";
 import type { Callback, Room } from "./internals/core.js";

@@ -1,7 +1,7 @@
 // The members of `@colyseus/core` that durable rooms use, including private ones. `check.ts` checks them at startup.
 import type { EventEmitter } from "node:events";
 
-import type { Listing } from "../../listing.js";
+import type { Listing } from "../../driver/listing.js";
 import type { Encoder, View } from "./schema.js";
 
 export const CLOSE = { NORMAL_CLOSURE: 1000, GOING_AWAY: 1001, NO_STATUS_RECEIVED: 1005, ABNORMAL_CLOSURE: 1006, CONSENTED: 4000, WITH_ERROR: 4002, FAILED_TO_RECONNECT: 4003, MAY_TRY_RECONNECT: 4010 };

@@ -1,5 +1,5 @@
 // Interception of a room's lifecycle and traffic, so that it can move.
-import type { Listing } from "../../listing.js";
+import type { Listing } from "../../driver/listing.js";
 import { CLIENT, type Client, FRAME, type MatchMaker, type Room, type Serializer, isLobby, isShuttingDown, wrap } from "./core.js";
 import { type Ref, TrackedState, layoutOf, needsDenseIndexes } from "./schema.js";
 import { type SavedSessions, type SessionListener, Sessions } from "./sessions.js";

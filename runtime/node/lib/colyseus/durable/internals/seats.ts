@@ -1,5 +1,5 @@
 // The private members of a room that matchmade rooms use.
-import type { Listing } from "../../listing.js";
+import type { Listing } from "../../driver/listing.js";
 import { SOCKET, abandonConnection, findClient, holdInPlace, isHeldForAnother, withWebSocketGlobal } from "./clients.js";
 import { type Client, type Room, ignore, wrap } from "./core.js";
 

@@ -1,0 +1,332 @@
+// Colyseus matchmaker driver: the room listings of all processes.
+import { setImmediate, setTimeout } from "node:timers/promises";
+
+import type { HeadcountError } from "../../errors.js";
+import { fastPaths } from "../../native/index.js";
+import type { Node } from "../../node.js";
+import type { Presence } from "../../data/presence.js";
+import { claim, claimKey } from "./claim.js";
+import { LegacyListing } from "./legacy-listing.js";
+import { type IndexEntry, ListingIndex } from "./listing-index.js";
+import { type Listing, type ListingUpdate, ROOMS_KEY, applyUpdate, parseListing, serializeListing } from "./listing.js";
+import { LobbyNotifier } from "./lobby.js";
+import { type Conditions, type SortOptions, type SortableQuery, comparator, matcher } from "./query.js";
+import type { SharedState } from "../presence/shared.js";
+import { isColyseus15, isLegacyColyseus, warnUnlessLegacy } from "../version.js";
+import { warn } from "../warnings.js";
+
+/**
+ * Timeout for the home node's reply to a claim. Failover after a crash takes seconds, but players waiting for the room
+ * give up after half a second and create a second one.
+ */
+const CLAIM_TIMEOUT_MS = 300; // ms
+
+/** How long to poll for the listing of a room that another process has claimed. */
+const LISTING_POLL = { attempts: 50, intervalMs: 20 }; // ms
+
+/** Timeout for replicating a new listing to all processes, so that an unresponsive one cannot delay it further. */
+const REPLICATION_TIMEOUT_MS = 500; // ms
+
+/** How often a process checks that its rooms are still listed. */
+const CHECK_INTERVAL_MS = 1_000; // ms
+
+/** Whether the write was applied locally and only its acknowledgement timed out. */
+const isUnconfirmed = (error: HeadcountError): boolean => error.outcome === "unconfirmed";
+
+/** The source of the driver's node: a `HeadcountPresence`. */
+interface NodeProvider {
+  node: Promise<Node>;
+  shutdown(): Promise<void>;
+  /** @internal */
+  shared?: SharedState;
+}
+
+/** @internal The host of this process's durable rooms, which owns their ids and decides when they are listed. */
+export interface DurableRooms {
+  /** Takes the place of `insert`. */
+  record(room: Listing): Promise<boolean>;
+  mayList(room: Listing): boolean;
+  /** Whether this process is handing the room over. */
+  isLeaving(roomId: string): boolean;
+  /** Whether the room waits for a missing persistent node. */
+  isSuspended(roomId: string): boolean;
+  /** Whether the room is suspended or its process is stalled, so that matchmaking must not choose it. */
+  isUnavailable(roomId: string): boolean;
+  /** Resolves once a room has a host again, or after a timeout. Rejects if the room is suspended. */
+  whileMoving(roomId: string): Promise<void>;
+  /** During a shutdown, resolves once all rooms have been handed over. */
+  settled(): Promise<void>;
+}
+
+/** What a write of a listing needs. */
+interface Handles {
+  index: ListingIndex;
+  presence: Presence;
+  /** Handles that wait for replication to all processes. */
+  acknowledged: { shared: Presence; owned: Presence };
+}
+
+/**
+ * A Colyseus matchmaker driver that lists the rooms of all processes. It uses the node of a `HeadcountPresence`.
+ *
+ * Rooms update and remove their listings without awaiting the result, so a failure there emits a warning and resolves
+ * with `false`.
+ */
+export class HeadcountDriver {
+  readonly #provider: NodeProvider;
+  /** The rooms of this process, from when Colyseus records them until it removes them. */
+  readonly #rooms = new Map<string, Listing>();
+  /** Rooms that an update must not list, because another process may own them or they were removed. */
+  readonly #unlisted = new WeakSet<Listing>();
+  #handles?: Promise<Handles>;
+  #checkTimer: NodeJS.Timeout | undefined;
+  #nextBatch: Promise<void> | undefined;
+  #isShutDown = false;
+  /** @internal */
+  durableRooms?: DurableRooms;
+
+  constructor(presence: NodeProvider) {
+    this.#provider = presence;
+  }
+
+  /** @internal */
+  get node(): Promise<Node> {
+    return this.#provider.node;
+  }
+
+  #open(): Promise<Handles> {
+    return (this.#handles ??= this.#provider.node.then(async ({ presence }) => {
+      const index = await ListingIndex.open(presence);
+      if (this.#provider.shared) new LobbyNotifier(index, presence, this.#provider.shared.topics).start();
+      const acknowledged = (handle: Presence): Presence => handle.acknowledged("all", REPLICATION_TIMEOUT_MS);
+      return { index, presence, acknowledged: { shared: acknowledged(presence), owned: acknowledged(presence.owned()) } };
+    }));
+  }
+
+  async boot(): Promise<void> {
+    await this.#open();
+  }
+
+  /** @internal */
+  async listings(): Promise<ListingIndex> {
+    return (await this.#open()).index;
+  }
+
+  async #readOne(roomId: string): Promise<Listing | undefined> {
+    const entry = (await this.#open()).index.read(roomId);
+    return entry && parseListing(entry.text);
+  }
+
+  async has(roomId: string): Promise<boolean> {
+    return (await this.#open()).presence.hexists(ROOMS_KEY, roomId);
+  }
+
+  /** Returns the matching listings. Each caller parses its own copy from the text, because it may mutate the rooms. */
+  async #find(conditions: Conditions): Promise<IndexEntry[]> {
+    const { index } = await this.#open();
+    const { roomId } = conditions;
+    const matches = matcher(conditions);
+    const found = [];
+    for (const entry of typeof roomId === "string" ? [index.read(roomId)] : await index.candidates(conditions)) if (entry && matches(entry.room)) found.push(entry);
+    return found;
+  }
+
+  async query<Room>(conditions: Conditions, sortOptions?: SortOptions): Promise<Room[]> {
+    const compare = comparator(sortOptions ?? {});
+    return (await this.#find(conditions)).sort((a, b) => compare(a.room, b.room)).map((entry) => this.#copy(entry) as Room);
+  }
+
+  /** The name of `query` in Colyseus 0.15. */
+  find<Room>(conditions: Conditions): Promise<Room[]> {
+    return this.query(conditions);
+  }
+
+  findOne<Room>(conditions: Conditions, sortOptions?: SortOptions): SortableQuery<Room> {
+    const found = isColyseus15 ? this.#waitForBatch().then(() => this.#find(conditions)) : this.#find(conditions);
+    const first = found.then((entries) => this.#choose(entries, conditions, sortOptions ?? {}) as Promise<Room>);
+    const query: SortableQuery<Room> = Object.assign(first, {
+      sort(options: SortOptions) {
+        sortOptions = options;
+        return query;
+      },
+    });
+    return query;
+  }
+
+  /**
+   * Colyseus 0.15 releases a burst of requests at once. If they read one after another, the first would fill the last
+   * open room, and each of the others would create its own. Reading together, as with Redis, makes them retry instead.
+   */
+  #waitForBatch(): Promise<void> {
+    return (this.#nextBatch ??= setImmediate().then(() => (this.#nextBatch = undefined)));
+  }
+
+  async #choose(entries: IndexEntry[], conditions: Conditions, sortOptions: SortOptions): Promise<Listing | undefined> {
+    const compare = comparator(sortOptions);
+    let first: IndexEntry | undefined;
+    const isSkipped = ({ durable, roomId }: Listing): boolean => durable === true && roomId !== conditions.roomId && this.durableRooms?.isUnavailable(roomId) === true;
+    for (const entry of entries) if ((!first || compare(entry.room, first.room) < 0) && !isSkipped(entry.room)) first = entry;
+    if (first?.room.durable) await this.durableRooms?.whileMoving(first.room.roomId);
+    return first && this.#copy(first);
+  }
+
+  #copy({ text }: IndexEntry): Listing {
+    const room = parseListing(text);
+    return isLegacyColyseus ? new LegacyListing(this, room, "copy") : room;
+  }
+
+  /** Makes the listing of a new room, for Colyseus 0.15 and 0.16. The room is listed when they call its `save`. */
+  createInstance(fields: Partial<Listing> = {}): LegacyListing {
+    warnUnlessLegacy();
+    return new LegacyListing(this, fields, "new");
+  }
+
+  async findByIds(roomIds: string[]): Promise<Map<string, Listing>> {
+    const rooms = await Promise.all(roomIds.map(async (roomId) => [roomId, await this.#readOne(roomId)] as const));
+    return new Map(rooms.filter((found): found is [string, Listing] => found[1] !== undefined));
+  }
+
+  /** Records a room unless its id is taken. If several processes insert the same id at once, one gets `true`. */
+  async insert(room: Listing): Promise<boolean> {
+    if (room.durable && this.durableRooms) return this.durableRooms.record(room);
+    const { roomId } = room;
+    if (this.#rooms.has(roomId)) return false;
+    this.#rooms.set(roomId, room);
+    this.#unlisted.add(room);
+    const isTaken = (await this.has(roomId)) || !(await this.#claim(roomId));
+    // The room may have been removed in the meantime.
+    const isRemoved = this.#rooms.get(roomId) !== room;
+    if (isTaken && !isRemoved) this.#rooms.delete(roomId);
+    if (!isTaken && !isRemoved) await this.#addListing(room);
+    return !isTaken;
+  }
+
+  /** Claims a room id. Resolves with `false` only if the home node reports in time that another process has it. */
+  async #claim(roomId: string): Promise<boolean> {
+    const node = await this.#provider.node;
+    let isLate = false;
+    const claimed = claim(node, roomId).then(
+      (isFirst) => {
+        if (!isFirst && isLate) warn(`two processes created the room ${roomId}, because the home node of its claim replied too late`);
+        return isFirst;
+      },
+      () => true,
+    );
+    const timedOut = setTimeout(CLAIM_TIMEOUT_MS, undefined, { ref: false }).then(() => (isLate = true));
+    if (await Promise.race([claimed, timedOut])) return true;
+    // Colyseus immediately looks up the other process's room, so wait until it is listed here.
+    for (let attempt = 0; attempt < LISTING_POLL.attempts && !(await this.has(roomId)); attempt++) await setTimeout(LISTING_POLL.intervalMs);
+    return false;
+  }
+
+  /** Lists a room and waits for all processes to see it, so that none creates another for the next player. */
+  async #addListing(room: Listing): Promise<void> {
+    const { roomId } = room;
+    this.#unlisted.delete(room);
+    this.#rooms.set(roomId, room);
+    this.#checkTimer ??= setInterval(() => void this.#restoreListings(), CHECK_INTERVAL_MS).unref();
+    try {
+      await this.#write(room, true);
+    } catch (error) {
+      if (isUnconfirmed(error as HeadcountError)) return;
+      if (this.#rooms.get(roomId) === room) this.#rooms.delete(roomId);
+      throw error;
+    }
+  }
+
+  async #write(room: Listing, isNew: boolean): Promise<boolean> {
+    const { index, presence, acknowledged } = await this.#open();
+    const { roomId } = room;
+    if (this.#unlisted.has(room) || this.durableRooms?.mayList(room) === false) return false;
+    const text = serializeListing(room);
+    let written: Promise<boolean> | undefined;
+    if (isNew) written = (room.durable ? acknowledged.shared : acknowledged.owned).hset(ROOMS_KEY, roomId, text);
+    else fastPaths.hsetBeyondMemoryLimit((room.durable ? presence : presence.owned()).handle, ROOMS_KEY, roomId, text);
+    // The next query must see the write even if nobody awaits it.
+    try {
+      index.read(roomId);
+    } finally {
+      await written;
+    }
+    return true;
+  }
+
+  /** Restores listings that another process removed because it took this one for dead while it was only paused. */
+  async #restoreListings(): Promise<void> {
+    if (this.#rooms.size === 0) return;
+    try {
+      const { index } = await this.#open();
+      // Fails if the node has stopped, which ends these checks.
+      await index.candidates({});
+      for (const [roomId, room] of this.#rooms) if (!index.peek(roomId) && !(await this.has(roomId))) await this.persist(room);
+    } catch (error) {
+      clearInterval(this.#checkTimer);
+      this.#checkTimer = undefined;
+      this.#warn("could not check this process's room listings; its rooms may no longer be listed", error);
+    }
+  }
+
+  #warn(message: string, error: unknown): false {
+    if (!this.#isShutDown) warn(message, error);
+    return false;
+  }
+
+  /** Creates or updates a room's listing. A room without an id is still being created, and is listed later. */
+  async persist(room: Listing, create = false): Promise<boolean> {
+    if (!room.roomId) return false;
+    if (create && room.durable && this.durableRooms) return this.durableRooms.record(room);
+    if (create) {
+      await this.#addListing(room);
+      return true;
+    }
+    try {
+      return await this.#write(room, false);
+    } catch (error) {
+      return this.#warn(`could not update the listing of the room ${room.roomId}`, error);
+    }
+  }
+
+  async update(room: Listing, operations: ListingUpdate): Promise<boolean> {
+    applyUpdate(room, operations);
+    return this.persist(room);
+  }
+
+  async remove(roomId: string): Promise<boolean> {
+    const room = this.#rooms.get(roomId);
+    if (room) this.#unlisted.add(room);
+    this.#rooms.delete(roomId);
+    // A room that is disposed before it is recorded has no id.
+    if (!roomId) return false;
+    try {
+      const { index, presence } = await this.#open();
+      const listed = index.read(roomId)?.room;
+      const hasMoved = room && listed?.durable && listed.processId !== room.processId;
+      if (hasMoved) return false;
+      const removed = await presence.hdel(ROOMS_KEY, roomId);
+      index.read(roomId);
+      await presence.del(claimKey(roomId));
+      return removed > 0;
+    } catch (error) {
+      return this.#warn(`could not remove the listing of the room ${roomId}; it may still be listed`, error);
+    }
+  }
+
+  /** Removes the listings of a process that has failed or is leaving. Its durable rooms stay listed while they move. */
+  async cleanup(processId: string): Promise<void> {
+    await this.durableRooms?.settled();
+    const rooms = (await this.#find({ processId })).filter(({ room }) => !room.durable);
+    await Promise.all(rooms.map(({ room }) => this.remove(room.roomId)));
+  }
+
+  async clear(): Promise<void> {
+    await Promise.all((await this.#find({})).map(({ room }) => this.remove(room.roomId)));
+  }
+
+  /** Shuts down the presence too: since 0.17, Colyseus awaits its driver before exiting, but not its presence. */
+  shutdown(): Promise<void> {
+    this.#isShutDown = true;
+    clearInterval(this.#checkTimer);
+    this.#handles?.then(({ index }) => index.close()).catch(() => undefined);
+    return this.#provider.shutdown();
+  }
+}

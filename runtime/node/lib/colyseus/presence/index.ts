@@ -1,0 +1,282 @@
+// The Colyseus Presence API, implemented on a headcount node.
+import { EventEmitter } from "node:events";
+
+import { fastPaths } from "../../native/index.js";
+import type { Node, NodeSource } from "../../node.js";
+import { type Value, toData, toDataList, toName, toNumber } from "./arguments.js";
+import { warnIfExitInterrupts } from "./early-exit.js";
+import { isReplyTopic } from "./ipc.js";
+import { PROCESSES_KEY, SharedState } from "./shared.js";
+import type { Callback } from "./topics.js";
+import { isColyseus15, isLegacyColyseus, warnIfUnsupported } from "../version.js";
+
+export type { Value } from "./arguments.js";
+
+/** Whether Colyseus stores per-process data in this hash. Such fields are ephemeral: they go with the process. */
+const isPerProcessKey = (key: unknown): boolean => key === PROCESSES_KEY || (typeof key === "string" && key.startsWith("colyseus:user-rooms:"));
+
+/** Whether Colyseus uses this key to count concurrent requests for the same room. */
+const isRequestCountKey = (key: unknown): boolean => typeof key === "string" && key.startsWith("ch:");
+
+/** The same for Colyseus 0.15, whose counts are not fields of a hash. */
+const isLegacyRequestCountKey = (key: unknown): boolean => isColyseus15 && typeof key === "string" && key.startsWith("c:");
+
+/** Whether this is the list on which early releases of Colyseus 0.16 wait for the room that another request creates. */
+const isNewRoomListKey = (key: unknown): boolean => isLegacyColyseus && !isColyseus15 && typeof key === "string" && key.startsWith("l:");
+
+/** The set in which Colyseus 0.15 and 0.16 list their processes for a proxy. Its members are ephemeral. */
+const ADDRESSES_KEY = "colyseus:nodes";
+
+/**
+ * A Colyseus presence backed by an embedded node in each process.
+ *
+ * ```js
+ * const presence = new HeadcountPresence({ listen: "127.0.0.1:7946", seeds: ["127.0.0.1:7946", "127.0.0.1:7947"] });
+ * new Server({ presence, driver: new HeadcountDriver(presence) });
+ * ```
+ *
+ * Messages are JSON, as with `RedisPresence`, and counters are atomic. Colyseus and rooms ignore many of the returned
+ * promises, so a failure emits a warning and never becomes an unhandled rejection.
+ */
+export class HeadcountPresence {
+  /** Resolves with the node once it is ready, that is, has loaded the cluster's data. */
+  readonly node: Promise<Node>;
+  /** The callbacks by topic, as in Colyseus' own presences. */
+  protected readonly subscriptions: EventEmitter = new EventEmitter();
+  // Holds all mutable state, because each room uses an object that inherits from this one. A `#field` would throw on
+  // that object, and an assignment would affect only that object.
+  /** @internal */
+  readonly shared: SharedState;
+
+  /** Starts a node with these options, or uses an existing node, which the caller must then shut down. */
+  constructor(source: NodeSource = {}) {
+    warnIfUnsupported();
+    this.subscriptions.setMaxListeners(0);
+    this.shared = new SharedState(source, this.subscriptions);
+    this.node = this.shared.node;
+  }
+
+  static {
+    // Colyseus gives each room its own `subscribe`, which wraps this one. Rooms ignore that promise too.
+    const subscribe = Object.getOwnPropertyDescriptor(this.prototype, "subscribe")?.value as HeadcountPresence["subscribe"];
+    Object.defineProperty(this.prototype, "subscribe", {
+      configurable: true,
+      get: () => subscribe,
+      set(this: HeadcountPresence, roomSubscribe: HeadcountPresence["subscribe"]) {
+        const value = (topic: string, callback: Function): Promise<HeadcountPresence> => this.shared.warnOnFailure(["subscribe", topic], roomSubscribe.call(this, topic, callback));
+        Object.defineProperty(this, "subscribe", { configurable: true, enumerable: true, writable: true, value });
+      },
+    });
+  }
+
+  subscribe(topic: string, callback: Function): Promise<this> {
+    const name = toName(topic);
+    const subscribing = this.shared.warnOnFailure(["subscribe", name], this.shared.topics.add(name, callback as Callback).then(() => this));
+    return isReplyTopic(name) ? subscribing.catch(() => this) : subscribing;
+  }
+
+  // eslint-disable-next-line @typescript-eslint/require-await -- an invalid callback rejects
+  async unsubscribe(topic: string, callback?: Function): Promise<this> {
+    this.shared.topics.remove(toName(topic), callback as Callback | undefined);
+    return this;
+  }
+
+  publish(topic: string, data: unknown): Promise<void> {
+    return this.shared.publish(toName(topic), data);
+  }
+
+  channels(pattern = "*"): Promise<string[]> {
+    return this.shared.run("channels", pattern, (presence) => presence.channels(toName(pattern)));
+  }
+
+  /** Whether the key exists. With Colyseus 0.15, as in its own presences, whether the topic has a subscriber. */
+  exists(key: string): Promise<boolean> {
+    if (isColyseus15) return this.shared.run("exists", key, async (presence) => (await presence.channels(key)).length > 0);
+    const keys = toDataList([key]);
+    return this.shared.run("exists", key, async (presence) => (await presence.exists(...keys)) === 1);
+  }
+
+  set(key: string, value: Value): Promise<void> {
+    const name = toData(key);
+    const data = toData(value);
+    return this.shared.runFast("set", name, ({ handle }) => fastPaths.set(handle, name, data));
+  }
+
+  setex(key: string, value: Value, seconds: number): Promise<void> {
+    const [name, data] = [toData(key), toData(value)];
+    return this.shared.run("setex", name, (presence) => presence.setex(name, data, toNumber(seconds)));
+  }
+
+  expire(key: string, seconds: number): Promise<void> {
+    const name = toData(key);
+    return this.shared.run("expire", name, async (presence) => {
+      await presence.expire(name, toNumber(seconds));
+    });
+  }
+
+  get(key: string): Promise<string | null> {
+    const name = toData(key);
+    return this.shared.runFast("get", name, ({ handle }) => fastPaths.get(handle, name));
+  }
+
+  del(key: string): Promise<void> {
+    const keys = toDataList([key]);
+    return this.shared.run("del", key, async (presence) => {
+      await presence.del(...keys);
+    });
+  }
+
+  sadd(key: string, value: Value | Value[]): Promise<number> {
+    const name = toData(key);
+    const isOwned = isLegacyColyseus && key === ADDRESSES_KEY;
+    if (isOwned || Array.isArray(value)) {
+      const members = toDataList([value]);
+      return this.shared.run("sadd", name, (presence) => (isOwned ? presence.owned() : presence).sadd(name, ...members));
+    }
+    const member = toData(value);
+    return this.shared.runFast("sadd", name, ({ handle }) => fastPaths.sadd(handle, name, member));
+  }
+
+  smembers(key: string): Promise<string[]> {
+    const name = toData(key);
+    return this.shared.run("smembers", name, (presence) => presence.smembers(name));
+  }
+
+  sismember(key: string, member: Value): Promise<number> {
+    const name = toData(key);
+    const data = toData(member);
+    return this.shared.runFast("sismember", name, ({ handle }) => Number(fastPaths.sismember(handle, name, data)));
+  }
+
+  srem(key: string, value: Value | Value[]): Promise<number> {
+    const [name, members] = [toData(key), toDataList([value])];
+    return this.shared.run("srem", name, (presence) => presence.srem(name, ...members));
+  }
+
+  scard(key: string): Promise<number> {
+    const name = toData(key);
+    return this.shared.run("scard", name, (presence) => presence.scard(name));
+  }
+
+  sinter(...keys: string[]): Promise<string[]> {
+    const names = toDataList(keys);
+    return this.shared.run("sinter", names[0], (presence) => presence.sinter(...names));
+  }
+
+  hset(key: string, field: string, value: Value): Promise<boolean> {
+    if (key === PROCESSES_KEY) this.shared.noteProcessId(field);
+    const name = toData(key);
+    const fieldName = toData(field);
+    const data = toData(value);
+    if (isPerProcessKey(key)) return this.shared.runFast("hset", name, (presence) => fastPaths.hsetBeyondMemoryLimit(presence.owned().handle, name, fieldName, data));
+    return this.shared.runFast("hset", name, ({ handle }) => fastPaths.hset(handle, name, fieldName, data));
+  }
+
+  hincrby(key: string, field: string, by: number): Promise<number> {
+    if (isLegacyColyseus && isRequestCountKey(key)) return this.shared.requestCounter.add(key, toName(field), by);
+    const name = toData(key);
+    const fieldName = toData(field);
+    return this.shared.run("hincrby", name, (presence) => presence.atomic().incrementField(name, fieldName, toNumber(by)));
+  }
+
+  hincrbyex(key: string, field: string, by: number, seconds: number): Promise<number> {
+    if (isRequestCountKey(key)) return this.shared.requestCounter.add(key, toName(field), by, seconds);
+    const [name, fieldName] = [toData(key), toData(field)];
+    return this.shared.run("hincrbyex", name, (presence) => presence.atomic().hincrbyex(name, fieldName, toNumber(by), toNumber(seconds)));
+  }
+
+  hget(key: string, field: string): Promise<string | null>;
+  /** Makes this class fit the `Presence` of Colyseus 0.15, which omits the `null` from the result. */
+  hget<Result extends string | null>(key: string, field: string): Promise<Result>;
+  hget(key: string, field: string): Promise<string | null> {
+    const name = toData(key);
+    const fieldName = toData(field);
+    return this.shared.runFast("hget", name, ({ handle }) => fastPaths.hget(handle, name, fieldName));
+  }
+
+  hgetall(key: string): Promise<Record<string, string>> {
+    const name = toData(key);
+    // Copy into a plain object, because rooms call methods such as `hasOwnProperty` on the result.
+    return this.shared.run("hgetall", name, async (presence) => ({ ...(await presence.hgetall(name)) }));
+  }
+
+  hdel(key: string, field: string): Promise<boolean> {
+    const [name, fields] = [toData(key), toDataList([field])];
+    return this.shared.run("hdel", name, async (presence) => (await presence.hdel(name, ...fields)) > 0);
+  }
+
+  hlen(key: string): Promise<number> {
+    const name = toData(key);
+    return this.shared.run("hlen", name, (presence) => presence.hlen(name));
+  }
+
+  incr(key: string): Promise<number> {
+    if (isLegacyRequestCountKey(key)) return this.shared.requestCounter.addToKey(key, 1);
+    const name = toData(key);
+    return this.shared.run("incr", name, (presence) => presence.atomic().increment(name, 1));
+  }
+
+  decr(key: string): Promise<number> {
+    if (isLegacyRequestCountKey(key)) return this.shared.requestCounter.addToKey(key, -1);
+    const name = toData(key);
+    return this.shared.run("decr", name, (presence) => presence.atomic().increment(name, -1));
+  }
+
+  llen(key: string): Promise<number> {
+    const name = toData(key);
+    return this.shared.run("llen", name, (presence) => presence.llen(name));
+  }
+
+  rpush(key: string, ...values: (Value | Value[])[]): Promise<number> {
+    const [name, elements] = [toData(key), toDataList(values)];
+    return this.shared.run("rpush", name, (presence) => presence.rpush(name, ...elements));
+  }
+
+  lpush(key: string, ...values: (Value | Value[])[]): Promise<number> {
+    const [name, elements] = [toData(key), toDataList(values)];
+    return this.shared.run("lpush", name, (presence) => presence.lpush(name, ...elements));
+  }
+
+  rpop(key: string): Promise<string | null>;
+  /** As with `hget`, for early releases of Colyseus 0.16. */
+  rpop<Result extends string | null>(key: string): Promise<Result>;
+  rpop(key: string): Promise<string | null> {
+    const name = toData(key);
+    return this.shared.run("rpop", name, (presence) => presence.rpop(name));
+  }
+
+  lpop(key: string): Promise<string | null>;
+  /** As with `hget`, for early releases of Colyseus 0.16. */
+  lpop<Result extends string | null>(key: string): Promise<Result>;
+  lpop(key: string): Promise<string | null> {
+    const name = toData(key);
+    return this.shared.run("lpop", name, (presence) => presence.lpop(name));
+  }
+
+  brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null>;
+  /** As with `hget`, for early releases of Colyseus 0.16. */
+  brpop<Result extends [string, string] | null>(...args: [...keys: string[], timeoutInSeconds: number]): Promise<Result>;
+  brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null> {
+    const keys = toDataList(args);
+    const seconds = toNumber(keys.pop());
+    const popping = this.shared.run("brpop", keys[0], (presence) => presence.brpop(keys, seconds));
+    // Colyseus awaits this where nothing could catch the error. After a timeout, it looks for a room again.
+    return isNewRoomListKey(args[0]) ? popping.catch(() => null) : popping;
+  }
+
+  setMaxListeners(number: number): void {
+    this.subscriptions.setMaxListeners(number);
+  }
+
+  /**
+   * Ends all subscriptions. If this presence started its node, the node leaves gracefully, so that this process's
+   * ephemeral entries are removed everywhere immediately.
+   *
+   * Colyseus 0.15 and 0.16 exit without awaiting this, so they need `server.onShutdown(() => presence.shutdown())`.
+   */
+  shutdown(): Promise<void> {
+    const stopping = this.shared.warnOnFailure(["shutdown"], this.shared.shutdown());
+    if (isLegacyColyseus) warnIfExitInterrupts(stopping);
+    return stopping;
+  }
+}

@@ -1,0 +1,242 @@
+// This process's pub/sub callbacks, by topic. Messages are JSON.
+import { EventEmitter } from "node:events";
+
+import { invokeCallback } from "../../native/dispatcher.js";
+import { fastPaths } from "../../native/index.js";
+import { type StartedStream, warnOfGap } from "../../native/streams.js";
+import { TIMEOUT_REPLY, isIpcSubscription, isNewRoomTopic, isReplyTopic, replyTopicOf, requestIdOf, retryTimeoutOf } from "./ipc.js";
+import { Replies, isAddressedReply } from "./replies.js";
+import type { WhenReady } from "./shared.js";
+import { warn, warnRarely } from "../warnings.js";
+
+/** Retry interval for a request that had no subscriber. */
+const RETRY_INTERVAL_MS = 20;
+
+/** How many requests are remembered until their reply. A method may never return. */
+const MAX_UNANSWERED = 10_000;
+
+/** Colyseus' lobby topic. Its messages are `roomId,1` for a removed room and `roomId,0` for a new or changed one. */
+export const LOBBY_TOPIC = "$lobby";
+
+const GAP_PREFIX = "headcount:gap:";
+
+/**
+ * Returns the topic on which this process learns that it has or may have missed messages of `topic`. Its callbacks
+ * receive a {@link Gap}. If it has none, a gap emits a warning.
+ *
+ * ```js
+ * this.presence.subscribe("gifts", (gift) => this.give(gift));
+ * this.presence.subscribe(gapTopic("gifts"), () => this.reloadGifts());
+ * ```
+ */
+export const gapTopic = (topic: string): string => GAP_PREFIX + topic;
+
+/** The message of a {@link gapTopic}. */
+export interface Gap {
+  topic: string;
+  /** The number of lost messages, or `undefined` if it is unknown and may be zero. */
+  missed: number | undefined;
+}
+
+export type Callback = (message: unknown) => void;
+
+interface Subscription {
+  /** Set once the node is ready. */
+  stream?: StartedStream;
+  active: Promise<unknown>;
+}
+
+interface Request {
+  message: string;
+  replyTopic: string;
+  /** Until when it is retried while the topic has no subscriber. Without one, it is not retried. */
+  deadline: number | undefined;
+}
+
+/** As with `RedisPresence`, a function becomes an empty message, of which subscribers warn. */
+const encode = (data: unknown): string => JSON.stringify(data === undefined ? false : data) || "";
+
+export class Topics {
+  /** Lets the driver repair the lobbies after a gap. */
+  readonly lobby = new EventEmitter<{ message: [message: unknown]; gap: [] }>();
+  readonly #callbacks: EventEmitter;
+  readonly #whenReady: WhenReady;
+  /** Active and pending subscriptions. */
+  readonly #subscriptions = new Map<string, Subscription>();
+  /** The topics on which Colyseus waits for requests or for a reply. */
+  readonly #ipcTopics = new Set<string>();
+  /** The reply topics of received requests, unless their form identifies them. */
+  readonly #unanswered = new Set<string>();
+  /** By topic, the requests that wait for a subscriber, oldest first. */
+  readonly #unsent = new Map<string, Request[]>();
+  readonly #replies: Replies;
+
+  constructor(callbacks: EventEmitter, whenReady: WhenReady) {
+    this.#callbacks = callbacks;
+    this.#whenReady = whenReady;
+    this.#replies = new Replies(whenReady, (topic, message) => this.#deliver(topic, message));
+  }
+
+  async add(topic: string, callback: Callback): Promise<void> {
+    this.#callbacks.on(topic, callback);
+    if (topic.startsWith(GAP_PREFIX)) return;
+    const isIpc = isIpcSubscription(topic, callback);
+    if (isIpc) {
+      this.#ipcTopics.add(topic);
+      this.#replies.open();
+    }
+    // While the shared subscription is pending or full, a reply has one of its own.
+    if (isIpc && isReplyTopic(topic) && this.#replies.canExpect) {
+      this.#replies.expect(topic, () => {
+        this.#ipcTopics.delete(topic);
+        this.#listen(topic, false).catch((error: unknown) => warn(`presence.subscribe("${topic}") failed`, error));
+      });
+      return;
+    }
+    try {
+      await this.#listen(topic, isIpc || topic === LOBBY_TOPIC || isNewRoomTopic(topic));
+    } catch (error) {
+      this.remove(topic, callback);
+      throw error;
+    }
+  }
+
+  /** A player waits for Colyseus' internal subscriptions, so those do not wait for a paused process. */
+  #listen(topic: string, isInternal: boolean): Promise<unknown> {
+    const existing = this.#subscriptions.get(topic);
+    if (existing) return existing.active;
+    const subscription = {} as Subscription;
+    subscription.active = Promise.resolve(
+      this.#whenReady((presence) => {
+        subscription.stream = presence.startSubscription(topic, (message) => this.#deliver(topic, message), { isInternal, gap: (missed) => this.#reportGap(topic, missed) });
+        return subscription.stream.active;
+      }),
+    );
+    this.#subscriptions.set(topic, subscription);
+    subscription.active.catch(() => {
+      if (this.#subscriptions.get(topic) === subscription) this.#subscriptions.delete(topic);
+    });
+    return subscription.active;
+  }
+
+  #deliver(topic: string, message: string): void {
+    let data: unknown;
+    try {
+      data = JSON.parse(message);
+    } catch {
+      warnRarely("invalid message", `ignoring a message on ${JSON.stringify(topic.slice(0, 100))} that is not valid JSON`);
+      return;
+    }
+    if (topic === LOBBY_TOPIC) {
+      this.lobby.emit("message", data);
+      // A `LobbyRoom` handles an update asynchronously and a removal at once. Each message therefore gets its own turn
+      // of the event loop, or a removal would overtake an update that arrived with it.
+      setImmediate(() => this.deliverLocally(topic, data));
+      return;
+    }
+    const id = requestIdOf(data);
+    if (id !== undefined && this.#ipcTopics.has(topic) && !isReplyTopic(topic)) this.#noteRequest(replyTopicOf(id));
+    this.deliverLocally(topic, data);
+  }
+
+  #noteRequest(replyTopic: string): void {
+    if (isAddressedReply(replyTopic)) return;
+    if (this.#unanswered.size >= MAX_UNANSWERED) this.#unanswered.clear();
+    this.#unanswered.add(replyTopic);
+  }
+
+  #reportGap(topic: string, missed: number | undefined): void {
+    const isRepaired = topic === LOBBY_TOPIC && this.lobby.emit("gap");
+    // A caller whose request or reply is lost gets a timeout, and a player who waits for a new room looks for it again.
+    const hasTimeout = this.#ipcTopics.has(topic) || isNewRoomTopic(topic);
+    if (this.has(gapTopic(topic))) this.deliverLocally(gapTopic(topic), { topic, missed } satisfies Gap);
+    else if (!isRepaired && !(hasTimeout && missed === undefined)) warnOfGap("subscription", topic, missed, "subscribe to its gapTopic");
+  }
+
+  /** Whether this process has a callback for the topic. */
+  has(topic: string): boolean {
+    return this.#callbacks.listenerCount(topic) > 0;
+  }
+
+  /** Calls this process's callbacks for the topic, without publishing. */
+  deliverLocally(topic: string, data: unknown): void {
+    for (const callback of this.#callbacks.listeners(topic) as Callback[]) invokeCallback(() => callback(data));
+  }
+
+  /**
+   * Requests and replies are transient: they are not held for a process whose link is broken, because their caller
+   * would have timed out by the time it is back. The data is encoded at once, because the caller may change it.
+   */
+  publish(topic: string, data: unknown): void | Promise<void> {
+    const id = requestIdOf(data);
+    if (id !== undefined && this.#ipcTopics.has(replyTopicOf(id))) {
+      const timeout = retryTimeoutOf(topic, data as unknown[]);
+      const request = { message: encode(this.#replies.address(data)), replyTopic: replyTopicOf(id), deadline: timeout === undefined ? undefined : Date.now() + timeout };
+      return this.#whenReady(({ handle }) => this.#request(handle, topic, request));
+    }
+    const message = encode(data);
+    const isReply = isReplyTopic(topic) && (isAddressedReply(topic) || this.#unanswered.delete(topic));
+    return this.#whenReady(({ handle }) => {
+      if (isReply) fastPaths.publishTransient(handle, topic, message);
+      else fastPaths.publish(handle, topic, message);
+    });
+  }
+
+  #request(handle: number, topic: string, request: Request): void {
+    // The caller may have timed out before the node was ready.
+    if (!this.has(request.replyTopic)) return;
+    const earlier = this.#unsent.get(topic);
+    if (earlier) {
+      earlier.push(request);
+    } else if (fastPaths.publishTransient(handle, topic, request.message) === 0 && request.deadline !== undefined) {
+      this.#unsent.set(topic, [request]);
+      // Colyseus sets its own timeout after `publish` has returned, and only then can a reply clear it.
+      queueMicrotask(() => this.#retry(handle, topic));
+    }
+  }
+
+  /** Retries, then fails, the requests with no subscriber, so that no player waits for a dead process or room. */
+  #retry(handle: number, topic: string): void {
+    const [unsent, failed]: [Request[], Request[]] = [[], []];
+    for (const request of this.#unsent.get(topic) ?? []) {
+      try {
+        if (!this.has(request.replyTopic) || (unsent.length === 0 && fastPaths.publishTransient(handle, topic, request.message) > 0)) continue;
+        (Date.now() >= (request.deadline ?? 0) ? failed : unsent).push(request);
+      } catch (error) {
+        warn(`a request on ${JSON.stringify(topic.slice(0, 100))} failed`, error);
+        failed.push(request);
+      }
+    }
+    if (unsent.length === 0) {
+      this.#unsent.delete(topic);
+    } else {
+      this.#unsent.set(topic, unsent);
+      setTimeout(() => this.#retry(handle, topic), RETRY_INTERVAL_MS);
+    }
+    for (const { replyTopic } of failed) this.#deliver(replyTopic, TIMEOUT_REPLY);
+  }
+
+  /** Removes a callback, or all of the topic's callbacks in this process if none is given. */
+  remove(topic: string, callback?: Callback): void {
+    if (callback) this.#callbacks.removeListener(topic, callback);
+    else this.#callbacks.removeAllListeners(topic);
+    if (!this.has(topic)) this.#unsubscribe(topic);
+  }
+
+  #unsubscribe(topic: string): void {
+    this.#replies.forget(topic);
+    this.#ipcTopics.delete(topic);
+    const subscription = this.#subscriptions.get(topic);
+    this.#subscriptions.delete(topic);
+    // If the node does not start, the subscription reports that to its callers.
+    if (subscription) this.#whenReady(() => subscription.stream?.end())?.catch(() => undefined);
+  }
+
+  /** Ends all subscriptions. */
+  removeAll(): void {
+    this.#callbacks.removeAllListeners();
+    this.#replies.close();
+    for (const topic of this.#subscriptions.keys()) this.#unsubscribe(topic);
+    this.#ipcTopics.clear();
+  }
+}

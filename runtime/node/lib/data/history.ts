@@ -1,0 +1,85 @@
+// Topics that keep their last messages.
+import { keyName, snapshot } from "../native/call-order.js";
+import type { Dispatcher } from "../native/dispatcher.js";
+import type { HeadcountError } from "../errors.js";
+import { type Data, type NativeValue, native } from "../native/index.js";
+import type { Ending, Presence } from "./presence.js";
+import { openStream, warnOfGap } from "../native/streams.js";
+
+/** The limits that each `publish` applies. */
+export interface HistoryOptions {
+  /** How many messages are kept, from 1 to 100,000. The default is 1,000. */
+  maxLen?: number;
+  /** How long a message is kept, in milliseconds. By default there is no age limit. */
+  maxAge?: number;
+}
+
+export interface HistoryMessage<Value = string> {
+  /** The id from which a subscriber resumes after this message, such as `1798267644000-0`. */
+  id: string;
+  payload: Value;
+}
+
+export interface HistorySubscribeOptions {
+  /** The id of the last message seen. Without it, the subscription starts at the oldest stored message. */
+  after?: string | null | undefined;
+  /** Called where messages are or may be missing. Without it, a gap emits a warning. */
+  gap?: () => void;
+  /** Called when the node stops. */
+  end?: (error?: HeadcountError) => void;
+}
+
+/** A history is stored in the key with this prefix. */
+const KEY_PREFIX = "headcount:history:1:";
+
+function toMessage<Value>(item: NativeValue): HistoryMessage<Value> {
+  const [id, payload] = item as [string, Value];
+  return { id, payload };
+}
+
+/** A topic that keeps its last messages, such as a guild's chat. */
+export class History<Value extends string | Buffer = string> {
+  readonly #presence: Presence<Value>;
+  readonly #dispatcher: Dispatcher;
+  readonly #topic: Data;
+  readonly #keys: [string];
+  readonly #options: HistoryOptions;
+
+  /** @internal */
+  constructor(presence: Presence<Value>, dispatcher: Dispatcher, topic: Data, options: HistoryOptions) {
+    this.#presence = presence;
+    this.#dispatcher = dispatcher;
+    this.#topic = snapshot(topic);
+    this.#keys = [KEY_PREFIX + keyName(topic)];
+    this.#options = options;
+  }
+
+  /** Appends a message. Resolves with its id once a second node has it, if one is reachable. */
+  async publish(message: Data): Promise<string> {
+    const { maxLen, maxAge } = this.#options;
+    return (await this.#presence.inOrder(this.#keys, "atomic", [message] as [Data], (handle, [message]) => {
+      return this.#dispatcher.call((call) => native.historyPublish(handle, this.#topic, maxLen, maxAge, message, call));
+    })) as string;
+  }
+
+  /** Returns the last `count` messages that this node has, oldest first. It does not wait for a pending `publish` or `clear`. */
+  recent(count: number): HistoryMessage<Value>[] {
+    return native.historyRecent(this.#presence.handle, this.#topic, count).map(toMessage<Value>);
+  }
+
+  /** Calls `listener` with each stored and future message after an id, once and in order. */
+  async subscribe(listener: (message: HistoryMessage<Value>) => void, options: HistorySubscribeOptions = {}): Promise<Ending> {
+    const { after } = options;
+    const receive = (item: NativeValue): void => {
+      if (item !== null) listener(toMessage(item));
+      else if (options.gap) options.gap();
+      else warnOfGap("history subscription", this.#topic);
+    };
+    return this.#presence.inOrder(this.#keys, "local", [], (handle) => openStream(this.#dispatcher, (stream) => native.historySubscribe(handle, this.#topic, after, stream), options, receive));
+  }
+
+  /** Removes all messages. Later messages still get greater ids. */
+  async clear(): Promise<void> {
+    await this.#presence.inOrder(this.#keys, "atomic", [], (handle) => this.#dispatcher.call((call) => native.historyClear(handle, this.#topic, call)));
+  }
+}

@@ -1,0 +1,586 @@
+// A node's data and pub/sub API. Methods are named after the Redis commands.
+import { setTimeout } from "node:timers/promises";
+
+import { type CallKind, type CallOrder, snapshot } from "../native/call-order.js";
+import { type Dispatcher, nextCallId } from "../native/dispatcher.js";
+import { type HeadcountError, createError } from "../errors.js";
+import { History, type HistoryOptions } from "./history.js";
+import { type Data, type NativeValue, fastPaths, native } from "../native/index.js";
+import { type StartedStream, openStream, reportGap, startStream, whenActive } from "../native/streams.js";
+
+export type { Data } from "../native/index.js";
+
+/** A subscription, session or other resource that stays active until `end` is called. */
+export interface Ending {
+  end(): void;
+}
+
+/** A change to a key, as observed by this node. */
+export interface Change {
+  key: string;
+  kind: "set" | "added" | "pushed" | "removed" | "expired" | "deadline";
+  type: "string" | "set" | "hash" | "list";
+  /** The hash field or set member that changed. */
+  field: string | null;
+  old: string | null;
+  new: string | null;
+  /** The node that made the change, if known. */
+  node: string | null;
+}
+
+/** A tracked session, such as a player's connection. */
+export interface Session {
+  reference: string;
+  node: string | null;
+  meta: string;
+}
+
+/** Tracked sessions, grouped by key. */
+export type Sessions = Record<string, Session[]>;
+
+/** The sessions that have joined and left a topic. */
+export interface PresenceDiff {
+  /** Keys that had no session and now have one. */
+  arrived: string[];
+  /** Keys that had a session and now have none. */
+  gone: string[];
+  joins: Sessions;
+  leaves: Sessions;
+  /** `true` in the first diff, which lists everyone who is present. */
+  snapshot?: boolean;
+}
+
+/** How many are present in a topic. A player has one session for each call of `track`. */
+export interface PresenceCount {
+  topic: string;
+  players: number;
+  sessions: number;
+}
+
+/** The topics whose counts have changed. A count of zero means that the topic has become empty. */
+export interface CountUpdate {
+  counts: PresenceCount[];
+  /** `true` in the first update, which lists all occupied topics. */
+  snapshot: boolean;
+}
+
+/** Some of a topic's players, in the byte order of their keys. */
+export interface PresencePage {
+  players: { key: string; sessions: Session[] }[];
+  /** The `after` of the next page, or `null` on the last. It is a `Buffer` only if the last key is not valid UTF-8. */
+  next: Data | null;
+}
+
+/** Optional callbacks of a subscription or watch: `gap` for missed events, and `end` for when the node stops. */
+export interface Others {
+  /** @internal Makes a subscription wait only for the nodes that respond promptly. */
+  isInternal?: boolean;
+  /** Called where events were missed, with their number, or `undefined` if it is unknown. Without it, a gap emits a warning. */
+  gap?: (missed: number | undefined) => void;
+  end?: (error?: HeadcountError) => void;
+}
+
+/** The largest number of nodes that the native module can represent. */
+const MAX_ACK_COUNT = 2 ** 31 - 1;
+
+/** Converts the argument of `acknowledged` to the native module's form. */
+function encodeAckCount(nodes: number | "majority" | "all"): number {
+  if (nodes === "all") return 0;
+  if (nodes === "majority") return -1;
+  if (!Number.isInteger(nodes) || nodes < 0) throw createError("BADOPTION", `the number of nodes to wait for must be a non-negative integer, "majority" or "all", not ${String(nodes)}`);
+  return nodes === 0 ? -2 : Math.min(nodes, MAX_ACK_COUNT);
+}
+
+/** No native handle has this number. The native module reuses the numbers of ended ones. */
+const ENDED_HANDLE = 2 ** 32 - 1;
+
+/** The longest interval at which a blocking pop checks whether it has become blocked. */
+const MAX_POP_CHECK_INTERVAL_MS = 100;
+
+/**
+ * A handle to a node's data and topics. Promises reject with an error whose `code` identifies the cause.
+ *
+ * Calls on one key or topic take effect in the order in which they were made, through any handle of the node, whether or
+ * not they are awaited.
+ */
+export class Presence<Value extends string | Buffer = string> {
+  #handle: number;
+  readonly #dispatcher: Dispatcher;
+  /** @internal In a session, what ends each of its calls of `track`. Any of them would keep the session open. */
+  protected readonly sessionTracks?: Set<() => void>;
+  readonly #order: CallOrder;
+  /** Whether commands complete synchronously and return strings, so that the fast paths can be used. */
+  readonly #useFastPaths: boolean;
+  readonly #incrementKind: CallKind;
+  /** The number of this handle's calls that wait for earlier ones. */
+  #waitingCalls = 0;
+  #owned?: Presence<Value>;
+  #atomic?: Presence<Value>;
+  #raw?: Presence<Buffer>;
+
+  /** @internal */
+  constructor(handle: number, dispatcher: Dispatcher, useFastPaths = true, incrementKind: CallKind = "local") {
+    this.#handle = handle;
+    this.#dispatcher = dispatcher;
+    this.#order = dispatcher.order;
+    this.#useFastPaths = useFastPaths;
+    this.#incrementKind = incrementKind;
+  }
+
+  /** @internal Whether no earlier call on the key is still to take effect, so that a fast path keeps the order. */
+  isFree(key: Data): boolean {
+    return this.#order.isFree(key);
+  }
+
+  #isFast(key: Data): boolean {
+    return this.#useFastPaths && this.#order.isFree(key);
+  }
+
+  /** @internal Calls `start` with the native handle and `args`, after the earlier calls on the keys. */
+  inOrder<Args extends unknown[], Result>(keys: Data[], kind: CallKind, args: Args, start: (handle: number, args: Args) => Result | Promise<Result>): Result | Promise<Result> {
+    const handle = this.#handle;
+    if (handle === ENDED_HANDLE || keys.every((key) => this.#order.isFree(key, kind))) return this.#holdIfAtomic(keys, kind, start(handle, args));
+    const [keptKeys, keptArgs] = [keys.map(snapshot), args.map(snapshot) as Args];
+    const result = this.#order.enqueue(keptKeys, kind, () => {
+      try {
+        this.#dispatcher.throwIfClosed();
+        return this.#holdIfAtomic(keptKeys, kind, start(handle, keptArgs));
+      } finally {
+        if (--this.#waitingCalls === 0 && this.#handle === ENDED_HANDLE) native.endHandle(handle);
+      }
+    });
+    this.#waitingCalls++;
+    return result;
+  }
+
+  #holdIfAtomic<Result>(keys: Data[], kind: CallKind, result: Result): Result {
+    if (kind === "atomic" && result instanceof Promise) this.#order.hold(keys, kind, result);
+    return result;
+  }
+
+  /** Runs a command whose first argument is its only key. */
+  #run(kind: CallKind, ...args: [command: string, key: Data, ...rest: Data[]]): Promise<NativeValue> | NativeValue {
+    if (kind === "local" && this.#order.isFree(args[1])) return this.#execute(this.#handle, args);
+    return this.#runOn([args[1]], kind, args);
+  }
+
+  #runOn(keys: Data[], kind: CallKind, args: Data[]): Promise<NativeValue> | NativeValue {
+    return this.inOrder(keys, kind, args, (handle, args) => this.#execute(handle, args));
+  }
+
+  #execute(handle: number, args: Data[]): Promise<NativeValue> | NativeValue {
+    const call = nextCallId();
+    const result = native.run(handle, args, call);
+    return result === undefined ? this.#dispatcher.waitFor(call) : result;
+  }
+
+  async #incrementBigInt(by: bigint, command: string, key: Data, ...field: Data[]): Promise<bigint> {
+    if (typeof by !== "bigint") throw createError("InvalidArg", `the increment must be a BigInt, such as 5n, but its type is ${typeof by}`);
+    const sum = this.inOrder([key], this.#incrementKind, [command, key, ...field, String(by)], (handle, args) => this.#dispatcher.call((call) => native.count(handle, args, call)));
+    return BigInt((await sum) as string);
+  }
+
+  async #blockingPop(command: string, keys: Data[], seconds: number): Promise<[string, Value] | null> {
+    return (await this.inOrder(keys, "blockingPop", keys, (handle, keys) => {
+      const popped = this.#execute(handle, [command, ...keys, seconds]);
+      if (popped instanceof Promise && anyExists(handle, keys)) this.#order.hold(keys, "blockingPop", untilServedOrBlocked(handle, keys.map(snapshot), popped));
+      return popped;
+    })) as [string, Value] | null;
+  }
+
+  /** Returns a handle that writes ephemeral entries, which are removed when this node leaves or crashes. */
+  owned(): Presence<Value> {
+    return (this.#owned ??= new Presence(native.derive(this.#handle, "owned"), this.#dispatcher, this.#useFastPaths, this.#incrementKind));
+  }
+
+  /** Returns a handle that writes ephemeral entries, which are removed when `end` is called or this node stops. */
+  session(): Presence<Value> & Ending {
+    return new SessionPresence<Value>(native.derive(this.#handle, "session"), this.#dispatcher, this.#useFastPaths, this.#incrementKind);
+  }
+
+  /**
+   * Returns a handle whose increments are atomic: they run on the key's home node, one at a time, so each caller in the
+   * cluster sees the result of all earlier ones.
+   */
+  atomic(): Presence<Value> {
+    return (this.#atomic ??= new Presence(native.derive(this.#handle, "atomic"), this.#dispatcher, false, "atomic"));
+  }
+
+  /** The former name of {@link atomic}. */
+  homed(): Presence<Value> {
+    return this.atomic();
+  }
+
+  /** Returns a handle that reads values as `Buffer`s instead of strings. */
+  raw(): Presence<Buffer> {
+    return (this.#raw ??= new Presence<Buffer>(native.derive(this.#handle, "raw"), this.#dispatcher, false, this.#incrementKind));
+  }
+
+  /**
+   * Returns a handle whose writes wait until `nodes` other nodes have acknowledged them. A write that is not
+   * acknowledged within `milliseconds` rejects, but is not rolled back. With 0 nodes, writes do not wait.
+   */
+  acknowledged(nodes: number | "majority" | "all", milliseconds: number): Presence<Value> {
+    return new Presence(native.acknowledged(this.#handle, encodeAckCount(nodes), milliseconds), this.#dispatcher, false, this.#incrementKind);
+  }
+
+  async get(key: Data): Promise<Value | null> {
+    return (this.#isFast(key) ? fastPaths.get(this.#handle, key) : await this.#run("local", "GET", key)) as Value | null;
+  }
+
+  async set(key: Data, value: Data): Promise<void> {
+    if (this.#isFast(key)) fastPaths.set(this.#handle, key, value);
+    else await this.#run("local", "SET", key, value);
+  }
+
+  async setex(key: Data, value: Data, seconds: number): Promise<void> {
+    await this.#run("local", "SETEX", key, seconds, value);
+  }
+
+  /** Atomically sets a key if it does not exist. Of concurrent callers in the cluster, only one gets `true`. */
+  async setNx(key: Data, value: Data, seconds?: number): Promise<boolean> {
+    return (await this.#run("atomic", "SET", key, value, "NX", ...(seconds === undefined ? [] : ["EX", seconds]))) !== null;
+  }
+
+  async getset(key: Data, value: Data): Promise<Value | null> {
+    return (await this.#run("atomic", "GETSET", key, value)) as Value | null;
+  }
+
+  /**
+   * Atomically sets a key to `next` if it holds `expected`, where `null` means no value. Resolves with `true` if so.
+   */
+  async compareAndSet(key: Data, expected: Data | null, next: Data | null): Promise<boolean> {
+    const args: [Data, Data | null, Data | null] = [key, expected, next];
+    return (await this.inOrder([key], "atomic", args, (handle, args) => this.#dispatcher.call((call) => native.compareAndSet(handle, ...args, call)))) === 1;
+  }
+
+  async exists(...keys: Data[]): Promise<number> {
+    return (await this.#runOn(keys, "local", ["EXISTS", ...keys])) as number;
+  }
+
+  async del(...keys: Data[]): Promise<number> {
+    return (await this.#runOn(keys, "local", ["DEL", ...keys])) as number;
+  }
+
+  async expire(key: Data, seconds: number): Promise<boolean> {
+    return (await this.#run("local", "EXPIRE", key, seconds)) === 1;
+  }
+
+  async persist(key: Data): Promise<boolean> {
+    return (await this.#run("local", "PERSIST", key)) === 1;
+  }
+
+  /** Resolves with the seconds until the key expires, -1 if it has no expiry, or -2 if it does not exist. */
+  async ttl(key: Data): Promise<number> {
+    return (await this.#run("local", "TTL", key)) as number;
+  }
+
+  async incr(key: Data): Promise<number> {
+    return this.increment(key, 1);
+  }
+
+  async decr(key: Data): Promise<number> {
+    return this.increment(key, -1);
+  }
+
+  async incrby(key: Data, by: number): Promise<number> {
+    return this.increment(key, by);
+  }
+
+  /** Like `incrby`, for values beyond 2^53, up to 64 bits. `by` is a BigInt such as `5n`. */
+  async incrbyBigInt(key: Data, by: bigint): Promise<bigint> {
+    return this.#incrementBigInt(by, "INCRBY", key);
+  }
+
+  async sadd(key: Data, ...members: Data[]): Promise<number> {
+    const [member] = members;
+    if (this.#isFast(key) && members.length === 1 && member !== undefined) return fastPaths.sadd(this.#handle, key, member);
+    return (await this.#run("local", "SADD", key, ...members)) as number;
+  }
+
+  async srem(key: Data, ...members: Data[]): Promise<number> {
+    return (await this.#run("local", "SREM", key, ...members)) as number;
+  }
+
+  async smembers(key: Data): Promise<Value[]> {
+    return (await this.#run("local", "SMEMBERS", key)) as Value[];
+  }
+
+  async sismember(key: Data, member: Data): Promise<boolean> {
+    return this.#isFast(key) ? fastPaths.sismember(this.#handle, key, member) : (await this.#run("local", "SISMEMBER", key, member)) === 1;
+  }
+
+  async scard(key: Data): Promise<number> {
+    return (await this.#run("local", "SCARD", key)) as number;
+  }
+
+  async sinter(...keys: Data[]): Promise<Value[]> {
+    return (await this.#runOn(keys, "local", ["SINTER", ...keys])) as Value[];
+  }
+
+  /** Sets a hash field. Resolves with `true` if the field is new. */
+  async hset(key: Data, field: Data, value: Data): Promise<boolean> {
+    return this.#isFast(key) ? fastPaths.hset(this.#handle, key, field, value) : (await this.#run("local", "HSET", key, field, value)) === 1;
+  }
+
+  async hget(key: Data, field: Data): Promise<Value | null> {
+    return (this.#isFast(key) ? fastPaths.hget(this.#handle, key, field) : await this.#run("local", "HGET", key, field)) as Value | null;
+  }
+
+  /** Resolves with all fields of a hash. Field names are strings, even on a `raw()` handle. */
+  async hgetall(key: Data): Promise<Record<string, Value>> {
+    const pairs = (await this.#run("local", "HGETALL", key)) as Value[];
+    // Field names are user input, so `__proto__` must be an ordinary field.
+    const fields = Object.create(null) as Record<string, Value>;
+    for (let index = 0; index < pairs.length; index += 2) fields[String(pairs[index])] = pairs[index + 1] as Value;
+    return fields;
+  }
+
+  async hdel(key: Data, ...fields: Data[]): Promise<number> {
+    return (await this.#run("local", "HDEL", key, ...fields)) as number;
+  }
+
+  async hexists(key: Data, field: Data): Promise<boolean> {
+    return (await this.#run("local", "HEXISTS", key, field)) === 1;
+  }
+
+  async hlen(key: Data): Promise<number> {
+    return (await this.#run("local", "HLEN", key)) as number;
+  }
+
+  async hincrby(key: Data, field: Data, by: number): Promise<number> {
+    return this.incrementField(key, field, by);
+  }
+
+  /** @internal Like `incrby`, but avoids a promise when the result is available synchronously. */
+  increment(key: Data, by: number): number | Promise<number> {
+    if (!Number.isSafeInteger(by) || !this.#order.isFree(key, this.#incrementKind)) return this.#run(this.#incrementKind, "INCRBY", key, by) as number | Promise<number>;
+    if (this.#useFastPaths) return fastPaths.incrby(this.#handle, key, by);
+    const call = nextCallId();
+    return fastPaths.countKey(this.#handle, key, by, call) ?? this.#waitForSum(key, call);
+  }
+
+  /** @internal Like `increment`, for `hincrby`. */
+  incrementField(key: Data, field: Data, by: number): number | Promise<number> {
+    if (!Number.isSafeInteger(by) || !this.#order.isFree(key, this.#incrementKind)) return this.#run(this.#incrementKind, "HINCRBY", key, field, by) as number | Promise<number>;
+    const call = nextCallId();
+    return fastPaths.countField(this.#handle, key, field, by, call) ?? this.#waitForSum(key, call);
+  }
+
+  #waitForSum(key: Data, call: number): Promise<number> {
+    return this.#holdIfAtomic([key], this.#incrementKind, this.#dispatcher.waitFor(call) as Promise<number>);
+  }
+
+  /** @internal */
+  get handle(): number {
+    return this.#handle;
+  }
+
+  /** Like `hincrby`, and also sets the key to expire after `seconds`. */
+  async hincrbyex(key: Data, field: Data, by: number, seconds: number): Promise<number> {
+    return (await this.#run(this.#incrementKind, "HINCRBYEX", key, field, by, seconds)) as number;
+  }
+
+  /** Like [`incrbyBigInt`](Presence.incrbyBigInt), for a hash field. */
+  async hincrbyBigInt(key: Data, field: Data, by: bigint): Promise<bigint> {
+    return this.#incrementBigInt(by, "HINCRBY", key, field);
+  }
+
+  async rpush(key: Data, ...values: Data[]): Promise<number> {
+    return (await this.#run("local", "RPUSH", key, ...values)) as number;
+  }
+
+  async lpush(key: Data, ...values: Data[]): Promise<number> {
+    return (await this.#run("local", "LPUSH", key, ...values)) as number;
+  }
+
+  /** Removes and returns the last element. All pops are atomic: each element goes to one caller in the cluster. */
+  async rpop(key: Data): Promise<Value | null> {
+    return (await this.#run("atomic", "RPOP", key)) as Value | null;
+  }
+
+  async lpop(key: Data): Promise<Value | null> {
+    return (await this.#run("atomic", "LPOP", key)) as Value | null;
+  }
+
+  /**
+   * Pops the last element, waiting up to `seconds` for one (0 waits indefinitely). Resolves with the key and the
+   * element, or `null` on timeout. While it waits, later calls on its keys proceed.
+   */
+  async brpop(keys: Data | Data[], seconds: number): Promise<[string, Value] | null> {
+    return this.#blockingPop("BRPOP", [keys].flat(), seconds);
+  }
+
+  async blpop(keys: Data | Data[], seconds: number): Promise<[string, Value] | null> {
+    return this.#blockingPop("BLPOP", [keys].flat(), seconds);
+  }
+
+  async llen(key: Data): Promise<number> {
+    return (await this.#run("local", "LLEN", key)) as number;
+  }
+
+  async lrange(key: Data, start: number, stop: number): Promise<Value[]> {
+    return (await this.#run("local", "LRANGE", key, start, stop)) as Value[];
+  }
+
+  /** Publishes a message. Resolves with the number of subscribers that it was sent to. */
+  async publish(topic: Data, message: Data): Promise<number> {
+    return this.#useFastPaths ? fastPaths.publish(this.#handle, topic, message) : ((await this.#execute(this.#handle, ["PUBLISH", topic, message])) as number);
+  }
+
+  /** @internal Like `publish`, for a message that must not arrive after an outage. It counts only linked nodes. */
+  // eslint-disable-next-line @typescript-eslint/require-await -- an error must reject, as for `publish`
+  async publishTransient(topic: Data, message: Data): Promise<number> {
+    return fastPaths.publishTransient(this.#handle, topic, message);
+  }
+
+  /** Returns a topic that keeps its last messages. These topics are unrelated to those of `publish`. */
+  history(topic: Data, options: HistoryOptions = {}): History<Value> {
+    return new History(this, this.#dispatcher, topic, options);
+  }
+
+  /** Lists the topics that have a subscriber anywhere in the cluster. */
+  async channels(pattern?: string): Promise<string[]> {
+    return ((await this.#execute(this.#handle, ["CHANNELS", ...(pattern === undefined ? [] : [pattern])])) as Value[]).map(String);
+  }
+
+  /** Subscribes to a topic. Resolves once every live node knows about the subscription. */
+  async subscribe(topic: Data, listener: (message: Value) => void, callbacks: Others = {}): Promise<Ending> {
+    return whenActive(this.startSubscription(topic, listener, callbacks));
+  }
+
+  /** @internal Like `subscribe`, but the subscription can be ended before the other nodes know about it. */
+  startSubscription(topic: Data, listener: (message: Value) => void, callbacks: Others): StartedStream {
+    return startStream(this.#dispatcher, (stream) => native.subscribe(this.#handle, topic, false, stream, callbacks.isInternal), callbacks, (item) => {
+      if (typeof item === "number") reportGap(callbacks, "subscription", topic, item < 0 ? undefined : item);
+      else listener(item as Value);
+    });
+  }
+
+  /** Subscribes to all topics that match a pattern such as `room:*`. */
+  async psubscribe(pattern: Data, listener: (message: Value, topic: string) => void, callbacks: Others = {}): Promise<Ending> {
+    return this.#openStream((stream) => native.subscribe(this.#handle, pattern, true, stream, callbacks.isInternal), callbacks, (item) => {
+      if (typeof item === "number") reportGap(callbacks, "subscription", pattern, item < 0 ? undefined : item);
+      else listener(...(item as [Value, string]));
+    });
+  }
+
+  /** Calls `listener` for each change to a key or, with `{ prefix: true }`, to any key with that prefix. */
+  async watch(key: Data, listener: (change: Change) => void, callbacks: Others & { prefix?: boolean } = {}): Promise<Ending> {
+    const isPrefix = callbacks.prefix ?? false;
+    const receive = (item: NativeValue): void => {
+      const change = JSON.parse(item as string) as Change | { missed: number | null };
+      if ("missed" in change) reportGap(callbacks, "watch", key, change.missed ?? undefined);
+      else listener(change);
+    };
+    // The watch of a prefix starts at once, so that it misses no later call without making the other keys wait.
+    return this.inOrder(isPrefix ? [] : [key], "local", [key] as [Data], (handle, [key]) => this.#openStream((stream) => native.watch(handle, key, isPrefix, stream), callbacks, receive));
+  }
+
+  /** Tracks `key` as present in a topic until `end` is called on the result or on its session, or the node stops. */
+  async track(topic: Data, key: Data, meta: Data = ""): Promise<Ending> {
+    const call = nextCallId();
+    const end = (): void => {
+      this.sessionTracks?.delete(end);
+      this.#dispatcher.resolve(call);
+      native.untrack(call);
+    };
+    this.sessionTracks?.add(end);
+    try {
+      if (native.track(this.#handle, topic, key, meta, call) === undefined) await this.#dispatcher.waitFor(call);
+    } catch (error) {
+      end();
+      throw error;
+    }
+    return { end };
+  }
+
+  /** Lists the sessions that are present in a topic. */
+  async presences(topic: Data): Promise<Sessions> {
+    return this.#query((call) => native.presences(this.#handle, topic, call));
+  }
+
+  /** Counts the players and the sessions in a topic. */
+  async presenceCount(topic: Data): Promise<PresenceCount> {
+    return this.#query((call) => native.presenceCount(this.#handle, topic, call));
+  }
+
+  /** Lists one player's sessions in a topic. */
+  async presencesOf(topic: Data, key: Data): Promise<Session[]> {
+    return this.#query((call) => native.presencesOf(this.#handle, topic, key, call));
+  }
+
+  /** Returns up to `size` players of a topic, from 1 to 10,000 and by default 100. `after` is the previous page's `next`. */
+  async presencePage(topic: Data, options: { after?: Data | null | undefined; size?: number } = {}): Promise<PresencePage> {
+    const { after, size = 100, ...unknown } = options;
+    if (typeof options !== "object" || Object.keys(unknown).length > 0) throw createError("BADOPTION", "the options of presencePage are { after, size }");
+    // The native module would round a fraction and wrap a large number, but refuses zero.
+    const checkedSize = size === size >>> 0 ? size : 0;
+    const { players, next } = await this.#query<Omit<PresencePage, "next"> & { next: string | number[] | null }>((call) => native.presencePage(this.#handle, topic, after ?? undefined, checkedSize, call));
+    return { players, next: Array.isArray(next) ? Buffer.from(next) : next };
+  }
+
+  /** Lists the topics in which a player has a session, in byte order. */
+  async topicsOf(key: Data): Promise<string[]> {
+    return this.#query((call) => native.topicsOf(this.#handle, key, call));
+  }
+
+  /** Counts each occupied topic that begins with `prefix`, in byte order. */
+  async presenceCounts(prefix: Data = ""): Promise<PresenceCount[]> {
+    return this.#query((call) => native.presenceCounts(this.#handle, prefix, call));
+  }
+
+  /**
+   * Calls `listener` with the joins and leaves in a topic, starting with the sessions that are already present. With
+   * `delayLeaves`, a player who returns within that many milliseconds is neither `gone` nor `arrived`.
+   */
+  async watchPresences(topic: Data, listener: (diff: PresenceDiff) => void, callbacks: Pick<Others, "end"> & { delayLeaves?: number } = {}): Promise<Ending> {
+    checkListener(listener);
+    const { delayLeaves = 0 } = callbacks;
+    if (!(Number.isFinite(delayLeaves) && delayLeaves >= 0)) throw createError("BADOPTION", `delayLeaves must be a non-negative number of milliseconds, not ${String(delayLeaves)}`);
+    return this.#openStream((stream) => native.watchPresences(this.#handle, topic, delayLeaves, stream), callbacks, (item) => listener(JSON.parse(item as string) as PresenceDiff));
+  }
+
+  /** Calls `listener` with the counts of the topics that begin with `prefix`, starting with all that are occupied. */
+  async watchPresenceCounts(prefix: Data, listener: (update: CountUpdate) => void, callbacks: Pick<Others, "end"> = {}): Promise<Ending> {
+    checkListener(listener);
+    return this.#openStream((stream) => native.watchPresenceCounts(this.#handle, prefix, stream), callbacks, (item) => listener(JSON.parse(item as string) as CountUpdate));
+  }
+
+  async #query<Result>(start: (call: number) => string | undefined): Promise<Result> {
+    return JSON.parse((await this.#dispatcher.call(start)) as string) as Result;
+  }
+
+  #openStream(start: (stream: number) => void, callbacks: Others, item: (item: NativeValue) => void): Promise<Ending> {
+    return openStream(this.#dispatcher, start, callbacks, item);
+  }
+
+  /** @internal If calls are waiting, the last of them ends the native handle. */
+  protected endHandle(): void {
+    if (this.#waitingCalls === 0) native.endHandle(this.#handle);
+    this.#handle = ENDED_HANDLE;
+  }
+}
+
+function checkListener(listener: unknown): void {
+  if (typeof listener !== "function") throw createError("BADOPTION", "the second argument must be a function, which is called with each change");
+}
+
+/** Resolves when a blocking pop has its result, or when this node's replica has no element left that it could get. */
+async function untilServedOrBlocked(handle: number, keys: Data[], popped: Promise<unknown>): Promise<void> {
+  const served = popped.then(() => true);
+  for (let interval = 1; ; interval = Math.min(interval * 2, MAX_POP_CHECK_INTERVAL_MS)) {
+    if ((await Promise.race([served, setTimeout(interval, false, { ref: false })])) || !anyExists(handle, keys)) return;
+  }
+}
+
+const anyExists = (handle: number, keys: Data[]): boolean => native.run(handle, ["EXISTS", ...keys], nextCallId()) !== 0;
+
+class SessionPresence<Value extends string | Buffer> extends Presence<Value> implements Ending {
+  protected override readonly sessionTracks = new Set<() => void>();
+
+  end(): void {
+    for (const end of this.sessionTracks) end();
+    this.endHandle();
+  }
+}

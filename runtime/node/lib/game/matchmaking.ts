@@ -1,0 +1,277 @@
+// Matchmaking: queues, ready checks and each player's status.
+import { type Dispatcher, invokeCallback, nextCallId } from "../native/dispatcher.js";
+import { createError } from "../errors.js";
+import { FollowedTickets } from "./followed-tickets.js";
+import { type AssignmentHandler, GameServer, type ServerOptions, type Ticket } from "./game-server.js";
+import { checkInteger, checkString, toJson } from "../native/json-arguments.js";
+import { type ActorKind, native } from "../native/index.js";
+import type { Ending, Presence } from "../data/presence.js";
+import { callAsStream } from "../native/streams.js";
+
+/** A match created by a matchmaking queue. */
+export interface Found {
+  id: string;
+  players: string[];
+  /** The players of each team. A pool without `teams` has one. */
+  teams?: string[][];
+}
+
+/** The optional parts of a ticket. */
+export interface QueueOptions {
+  /** The game's own values, as JSON. The pool compares some of them, and the match receives all. */
+  attributes?: Record<string, unknown>;
+  /** How many milliseconds the party has already waited, as in another pool. */
+  waited?: number;
+  /** Aborting it removes the party from the queue. */
+  signal?: AbortSignal;
+}
+
+/** A match, and how to reach it. */
+export interface Matched extends Required<Found> {
+  /** The match's value of each attribute that the pool compares. */
+  attributes?: Record<string, unknown>;
+  /** The address of its game server. A hosted actor has none. */
+  address?: string;
+  /** What the server has passed to each of the caller's own players, such as a Colyseus seat reservation. */
+  reservations?: Record<string, unknown>;
+}
+
+/** Why the queue has refused a ticket from {@link MatchPool.enqueue}. */
+export interface Refusal {
+  pool: string;
+  code: string;
+  message: string;
+}
+
+/**
+ * Where a player is on the way from the queue to a result. `timeLeft` is in milliseconds. `refused` stays until the
+ * player queues again or is matched.
+ */
+export type MatchStatus = { refused?: Refusal } & (
+  | { state: "idle" }
+  | { state: "queued"; pool: string }
+  | { state: "readyCheck"; pool: string; timeLeft: number }
+  | ({ state: "matched" } & Matched)
+  | { state: "finished"; id: string; result: unknown }
+);
+
+/** The length and the waiting times of a queue, in milliseconds. The average is over the last 100 matched tickets. */
+export interface QueueStats {
+  tickets: number;
+  players: number;
+  longestWait: number;
+  averageWait: number;
+}
+
+interface PoolOptions {
+  name: string;
+  seats: number;
+  equal: string[];
+  overlapping: string[];
+  [other: string]: unknown;
+}
+
+/** The matchmaking of one kind of match. Every call works on any node. */
+export class Matchmaking {
+  /** @internal */
+  readonly kind: ActorKind;
+  /** @internal */
+  readonly followedTickets: FollowedTickets;
+  readonly #dispatcher: Dispatcher;
+
+  /** @internal */
+  constructor(kind: ActorKind, dispatcher: Dispatcher, presence: Presence) {
+    this.kind = kind;
+    this.followedTickets = new FollowedTickets(this, presence);
+    this.#dispatcher = dispatcher;
+  }
+
+  /** Returns the pool with this name, whose matches have `seats` seats each. */
+  pool(name: string, seats: number): MatchPool {
+    return new MatchPool(this, name, seats);
+  }
+
+  /** Offers a game server's capacity to all pools of this kind, and calls `handler` with each assignment. */
+  serve(options: ServerOptions, handler: AssignmentHandler): GameServer {
+    return new GameServer(this, options, checkFunction(handler));
+  }
+
+  /** Returns a player's status, from this node's replica. */
+  status(player: string): MatchStatus {
+    return this.read("status", player) as MatchStatus;
+  }
+
+  /**
+   * Calls `listener` with a player's status and each change, whichever node has queued the player's party. It also keeps
+   * the player's tickets from {@link MatchPool.enqueue} in their queues.
+   */
+  follow(player: string, listener: (status: MatchStatus) => void): Ending {
+    checkFunction(listener);
+    const tickets = this.followedTickets.keep(checkString("a player", player));
+    const report = (status: unknown): void => {
+      tickets.update(status as MatchStatus);
+      listener(status as MatchStatus);
+    };
+    return this.listen((stream) => native.followStatus(this.kind, player, stream), report, () => tickets.end());
+  }
+
+  /** Returns the result that a match has stored within the last hour, or `null`. */
+  result(id: string): unknown {
+    return this.read("result", id);
+  }
+
+  /** Accepts a player's ready check. Resolves with `false` if none is in progress. */
+  accept(player: string): Promise<boolean> {
+    return this.call("accept", [player]);
+  }
+
+  /** Takes a player's party out of the queue, or declines its ready check. Resolves with `false` if it is not waiting. */
+  async cancel(player: string): Promise<boolean> {
+    const [wasWaiting, wasStored] = await Promise.all([this.call<boolean>("cancel", [player]), this.followedTickets.forget(player)]);
+    // A ticket whose process has stopped is in no queue until another resumes it.
+    return wasWaiting || (wasStored && this.status(player).state === "idle");
+  }
+
+  /** @internal */
+  read(command: string, name: string): unknown {
+    return JSON.parse(native.readMatchmaking(this.kind, command, checkString(`the argument of ${command}`, name)));
+  }
+
+  /** @internal */
+  async call<Reply>(command: string, args: string[], signal?: AbortSignal): Promise<Reply> {
+    return JSON.parse(await callAsStream(this.#dispatcher, (stream) => native.callMatchmaking(this.kind, command, args, stream), signal)) as Reply;
+  }
+
+  /** @internal */
+  listen(start: (stream: number) => void, listener: (item: unknown) => void, onEnd?: () => void): Ending & { stream: number } {
+    const stream = nextCallId();
+    const end = () => {
+      this.#dispatcher.remove(stream);
+      native.endStream(stream);
+      onEnd?.();
+    };
+    start(stream);
+    this.#dispatcher.listen(stream, { item: (json) => invokeCallback(() => listener(JSON.parse(json as string))), end });
+    return { stream, end };
+  }
+}
+
+/** A named group of interchangeable matches, and its matchmaking queue. */
+export class MatchPool {
+  /** @internal */
+  options: PoolOptions;
+  readonly #matchmaking: Matchmaking;
+
+  /** @internal */
+  constructor(matchmaking: Matchmaking, name: string, seats: number) {
+    this.#matchmaking = matchmaking;
+    this.options = { name, seats: checkInteger("the number of seats", seats, 1), equal: [], overlapping: [] };
+  }
+
+  /**
+   * Returns a pool whose queue allows ratings to differ by `atFirst`, plus `eachSecond` for each second of waiting. The
+   * defaults are 50 and 25.
+   */
+  widening(atFirst: number, eachSecond: number): this {
+    return this.#with({ widening: [atFirst, eachSecond].map((by) => checkInteger("a widening value", by, 0)) });
+  }
+
+  /** Returns a pool whose queue divides the seats into this many balanced teams. Each party stays in one team. */
+  teams(count: number): this {
+    return this.#with({ teams: checkInteger("the number of teams", count, 1) });
+  }
+
+  /** Returns a pool that matches only tickets with the same value for this attribute. */
+  equal(attribute: string): this {
+    return this.#with({ equal: [...this.options.equal, attribute] });
+  }
+
+  /** Returns a pool that matches only tickets whose lists in this attribute all have an element in common. */
+  overlapping(attribute: string): this {
+    return this.#with({ overlapping: [...this.options.overlapping, attribute] });
+  }
+
+  /** Returns a pool that matches only tickets accepted by the hosts' rule with this name. */
+  rule(name: string): this {
+    return this.#with({ rule: name });
+  }
+
+  /** Returns a pool whose tickets replace their players' tickets in all exclusive pools of this kind. */
+  exclusive(): this {
+    return this.#with({ exclusive: true });
+  }
+
+  /** Returns a pool whose rating tolerance stops growing at this difference. */
+  maxTolerance(difference: number): this {
+    return this.#with({ maxTolerance: checkInteger("a tolerance", difference, 0) });
+  }
+
+  /** Returns a pool whose matches may start with as few as `players`, once one of them has waited this long. */
+  minPlayers(players: number, afterMilliseconds: number): this {
+    return this.#with({ minPlayers: [checkInteger("a minimum", players, 1), checkInteger("a waiting time", afterMilliseconds, 0)] });
+  }
+
+  /** Returns a pool whose matches start only if all players accept within this time. */
+  readyCheck(milliseconds: number): this {
+    return this.#with({ readyCheck: checkInteger("the milliseconds of a ready check", milliseconds, 100, 600_000) });
+  }
+
+  /** Returns the queue's length and waiting times, from this node's replica. */
+  stats(): QueueStats {
+    return this.#matchmaking.read("stats", this.options.name) as QueueStats;
+  }
+
+  /**
+   * Queues a party and resolves once it is placed in a match with players of a similar rating. Aborting the signal
+   * removes the party from the queue. Rejects with `CANCELLED`, `REPLACED`, or `DECLINED`, whose `players` did not accept.
+   */
+  async queue(party: string | string[], rating: number, { signal, ...options }: QueueOptions = {}): Promise<Matched> {
+    const ticket = toTicket("queue", party, rating, options);
+    const { state, ...outcome } = await this.#matchmaking.call<Matched & { state: string; message?: string }>("submit", [toJson(this.options), toJson(ticket)], signal);
+    if (state === "matched") return outcome;
+    throw Object.assign(new Error(outcome.message), outcome);
+  }
+
+  /**
+   * Queues a party for as long as each of its players is {@link Matchmaking.follow | followed} in some Node.js process,
+   * and resolves once it is queued. The ticket survives this process, and keeps its place through gaps of up to 15
+   * seconds. The players' status has the outcome, and `refused` if the queue refuses the ticket later.
+   *
+   * ```js
+   * const following = matchmaking.follow("ann", (status) => client.send("status", status));
+   * await pool.enqueue("ann", 1500);
+   * ```
+   */
+  async enqueue(party: string | string[], rating: number, options: Omit<QueueOptions, "signal"> = {}): Promise<void> {
+    if ("signal" in options) throw createError("BADOPTION", "enqueue takes no signal, because its ticket outlives the call; use matchmaking.cancel(player)");
+    await this.#matchmaking.followedTickets.add({ pool: this.options, ticket: toTicket("enqueue", party, rating, options) });
+  }
+
+  /** @internal */
+  withDefaults(): MatchPool {
+    return this.#matchmaking.pool(this.options.name, this.options.seats);
+  }
+
+  #with(options: Partial<PoolOptions>): this {
+    const pool = this.withDefaults() as this;
+    pool.options = { ...this.options, ...options };
+    return pool;
+  }
+}
+
+function toTicket(method: string, party: string | string[], rating: number, { attributes = {}, waited = 0, ...others }: Omit<QueueOptions, "signal">): Omit<Ticket, "team"> {
+  const unknown = Object.keys(others).join(", ");
+  if (unknown) process.emitWarning(`${method} ignores the options ${unknown}; pass a ticket's own values in \`attributes\``, "HeadcountWarning");
+  if (!toJson(attributes).startsWith("{")) throw createError("BADOPTION", "the attributes are not a JSON object");
+  return {
+    players: [party].flat().map((player) => checkString("a player", player)),
+    rating: checkInteger("a rating", Math.round(rating), -(2 ** 31)),
+    attributes,
+    waited: checkInteger("a waiting time", Math.round(waited), 0),
+  };
+}
+
+function checkFunction<Callback>(callback: Callback): Callback {
+  if (typeof callback === "function") return callback;
+  throw createError("BADOPTION", "the last argument must be a function");
+}

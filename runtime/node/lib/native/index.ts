@@ -1,0 +1,171 @@
+// Loads the native module for this platform and declares its interface. The functions are documented in `src/`.
+import { binaryPath } from "../platform.js";
+
+/** A key or a value. Numbers are stored as text. */
+export type Data = string | number | Uint8Array;
+/** A value returned by the native module. `undefined` means that the result is delivered later. */
+export type NativeValue = null | undefined | number | string | Buffer | NativeValue[];
+
+/** An actor kind, the node that calls it, and the call timeout. */
+export interface ActorKind {
+  node: number;
+  name: string;
+  milliseconds?: number;
+  allowsServers?: boolean;
+}
+
+/** A player on a leaderboard. */
+export interface LeaderboardEntry {
+  /** The rank, starting at 1. Players with equal scores share a rank and are listed by name. */
+  place: number;
+  player: string;
+  score: number;
+}
+
+/** Fast paths for the most common commands. */
+export interface FastPaths {
+  get(handle: number, key: Data): string | null;
+  set(handle: number, key: Data, value: Data): void;
+  incrby(handle: number, key: Data, by: number): number;
+  hget(handle: number, key: Data, field: Data): string | null;
+  hset(handle: number, key: Data, field: Data, value: Data): boolean;
+  /** For the records without which running rooms cannot be reached. There is one for each room, process or session. */
+  hsetBeyondMemoryLimit(handle: number, key: Data, field: Data, value: Data): boolean;
+  sadd(handle: number, key: Data, member: Data): number;
+  sismember(handle: number, key: Data, member: Data): boolean;
+  publish(handle: number, topic: Data, message: Data): number;
+  /** Like `publish`, but the message is not held for a node without a link, so it never arrives after an outage. */
+  publishTransient(handle: number, topic: Data, message: Data): number;
+  countKey(handle: number, key: Data, by: number, call: number): number | undefined;
+  countField(handle: number, key: Data, field: Data, by: number, call: number): number | undefined;
+}
+
+export interface Native {
+  begin(): number;
+  start(options: string, wake: () => void, call: number): number;
+  take(node: number): NativeValue[];
+  ready(node: number, call: number): void;
+  members(node: number): string;
+  respAddress(node: number): string | null;
+  stats(node: number): string;
+  save(node: number, nodes: number, milliseconds: number, call: number): void;
+  leave(node: number, call: number): void;
+  takeLeaveLog(): string;
+  kill(node: number): void;
+
+  presence(node: number): number;
+  derive(handle: number, kind: "owned" | "session" | "atomic" | "raw"): number;
+  acknowledged(handle: number, nodes: number, milliseconds: number): number;
+  endHandle(handle: number): void;
+
+  run(handle: number, args: Data[], call: number): NativeValue;
+  count(handle: number, args: Data[], call: number): string | undefined;
+  compareAndSet(handle: number, key: Data, expected: Data | null, next: Data | null, call: number): NativeValue;
+  commonest(): FastPaths;
+
+  subscribe(handle: number, name: Data, isPattern: boolean, stream: number, isInternal?: boolean): void;
+  watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
+  track(handle: number, topic: Data, key: Data, meta: Data, call: number): null | undefined;
+  untrack(call: number): void;
+  presences(handle: number, topic: Data, call: number): string | undefined;
+  presenceCount(handle: number, topic: Data, call: number): string | undefined;
+  presencesOf(handle: number, topic: Data, key: Data, call: number): string | undefined;
+  presencePage(handle: number, topic: Data, after: Data | undefined, size: number, call: number): string | undefined;
+  topicsOf(handle: number, key: Data, call: number): string | undefined;
+  presenceCounts(handle: number, prefix: Data, call: number): string | undefined;
+  watchPresences(handle: number, topic: Data, delayMs: number, stream: number): void;
+  watchPresenceCounts(handle: number, prefix: Data, stream: number): void;
+  endStream(stream: number): void;
+
+  historyPublish(handle: number, topic: Data, maxLen: number | undefined, maxAge: number | undefined, message: Data, call: number): string | undefined;
+  historyClear(handle: number, topic: Data, call: number): null | undefined;
+  historyRecent(handle: number, topic: Data, count: number): NativeValue[];
+  historySubscribe(handle: number, topic: Data, after: string | null | undefined, stream: number): void;
+
+  lock(node: number, name: string, waits: boolean, stream: number): void;
+  login(node: number, account: string, status: Data, stream: number): void;
+  setStatus(stream: number, status: Data): void;
+  isGuardValid(stream: number): boolean;
+  releaseGuard(stream: number): void;
+  online(node: number, accounts: string[]): [string, string][];
+  followPlayers(node: number, accounts: string[], stream: number): void;
+
+  openRooms(node: number, namespace: string, call: number, application: string | undefined): number;
+  connectSocket(rooms: number, id: string, data: Data, stream: number, wantsGaps: boolean): void;
+  joinRooms(socket: number, rooms: string[]): void;
+  leaveRooms(socket: number, rooms: string[]): void;
+  disconnectSocket(socket: number): void;
+  nodesWith(rooms: number, to: string[]): string[];
+  allRooms(rooms: number): string[];
+  closeRooms(rooms: number): void;
+  orderIn(rooms: number, to: string[], except: string[], operation: string, args: Data[], call: number): void;
+
+  openLeaderboard(node: number, key: string, isLowestFirst: boolean, call: number): void;
+  closeLeaderboard(id: number): void;
+  writeScore(id: number, operation: string, player: string, match: string, score: number, call: number): void;
+  topPlayers(id: number, count: number): LeaderboardEntry[];
+  placeOf(id: number, player: string): LeaderboardEntry | null;
+  playersAround(id: number, player: string, count: number): LeaderboardEntry[];
+  playersAmong(id: number, players: string[]): LeaderboardEntry[];
+  countPlayers(id: number): number;
+
+  maxMessageBytes(node: number): number;
+  serve(node: number, name: string, isRaw: boolean, stream: number): void;
+  reply(requestId: number, value: Data | null): void;
+  ask(node: number, other: string, name: string, value: Data, milliseconds: number, call: number): void;
+  askAll(node: number, name: string, value: Data, milliseconds: number, call: number): void;
+
+  createActor(kind: ActorKind, id: string, stream: number): void;
+  askActor(kind: ActorKind, id: string, name: string, message: string, stream: number): void;
+  tellActor(kind: ActorKind, id: string, name: string, message: string): void;
+  listMatches(kind: ActorKind, pool: string): string;
+  followActor(kind: ActorKind, id: string, stream: number): void;
+  takeSeat(kind: ActorKind, name: string, seats: number | undefined, player: string, stream: number): void;
+  leaveSeat(stream: number, holds: boolean): void;
+  callMatchmaking(kind: ActorKind, command: string, args: string[], stream: number): void;
+  readMatchmaking(kind: ActorKind, command: string, name: string): string;
+  followStatus(kind: ActorKind, player: string, stream: number): void;
+  openServer(kind: ActorKind, server: string, stream: number): void;
+  setServerCapacity(stream: number, capacity: number): void;
+  setBackfill(stream: number, id: string, isWanted: boolean): void;
+  adoptMatch(stream: number, id: string): string[];
+  releaseMatch(stream: number, id: string): void;
+  closeServer(stream: number): void;
+
+  openRoomHost(node: number, name: string, host: number): void;
+  startRoomHost(host: number, capacity: number | undefined, milliseconds: number, backupNodes: number, earlyTakeover: boolean, version: number): void;
+  watchRoomHost(host: number, moveMilliseconds: number | undefined): void;
+  pongRoomHost(host: number): void;
+  drainRoomHost(host: number, call: number): void;
+  stopRoomHost(host: number): void;
+  closeRoomHost(host: number): void;
+  createRoom(host: number, id: string, snapshot: string, call: number): void;
+  roomStatus(host: number, id: string): "absent" | "claimed" | "stalled" | "unclaimed" | number;
+  hasSubscriber(host: number, topic: string): boolean;
+  isRoomActive(host: number, room: number): boolean;
+  saveRoom(host: number, room: number, snapshot: string): void;
+  confirmRoom(host: number, room: number, needsAllNodes: boolean, milliseconds: number, call: number): void;
+  reportUnsavedRoom(host: number, room: number, reason: string): void;
+  reportRoomCrash(host: number, id: string, error: string, isExiting: boolean): void;
+  acceptRoomMove(host: number, room: number): void;
+  exitRoom(host: number, room: number, exit: string, text: string): void;
+
+  openEmitter(cluster: string, key: string | undefined, nodes: string[], wake: () => void, call: number): number;
+  takeForEmitter(emitter: number): NativeValue[];
+  order(emitter: number, namespace: string, to: string[], except: string[], operation: string, args: string[], call: number, application: string): void;
+  emitPacket(emitter: number, namespace: string, to: string[], except: string[], isVolatile: boolean, packet: Data, call: number, application: string): void;
+  askServer(emitter: number, name: string, request: Data, call: number): void;
+  emitToServers(emitter: number, topic: string, event: Data, call: number): void;
+  reservedEvents(): string[];
+  shortName(node: string): string;
+  closeEmitter(emitter: number): void;
+  sendPacket(rooms: number, nodes: string[], to: string[], except: string[], packet: Data): void;
+}
+
+/** The path of the native module. A node cannot be used with the module of another installation of the package. */
+export const modulePath = binaryPath("headcount.node");
+// eslint-disable-next-line @typescript-eslint/no-require-imports -- only `require` loads such modules
+export const native = require(modulePath) as Native;
+/** The index of this copy of the code in its thread, starting at 0. */
+export const copyIndex = native.begin();
+export const fastPaths = native.commonest();

@@ -1,0 +1,108 @@
+// Opens the native module's streams.
+import { keyName } from "./call-order.js";
+import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
+import type { HeadcountError } from "../errors.js";
+import { type Data, type NativeValue, native } from "./index.js";
+import type { Ending, Others } from "../data/presence.js";
+import { warnRarely } from "../warnings.js";
+
+interface StreamCallbacks {
+  end?: (error?: HeadcountError) => void;
+}
+
+/** A stream that can be ended before it is active. */
+export interface StartedStream extends Ending {
+  /** Resolves once the stream is active, or has been ended. */
+  active: Promise<unknown>;
+}
+
+/** Starts a stream, and resolves once it is active. */
+export async function openStream(dispatcher: Dispatcher, start: (stream: number) => void, callbacks: StreamCallbacks, item: (item: NativeValue) => void): Promise<Ending> {
+  return whenActive(startStream(dispatcher, start, callbacks, item));
+}
+
+export async function whenActive(stream: StartedStream): Promise<Ending> {
+  await stream.active;
+  return { end: () => stream.end() };
+}
+
+export function startStream(dispatcher: Dispatcher, start: (stream: number) => void, callbacks: StreamCallbacks, item: (item: NativeValue) => void): StartedStream {
+  const stream = nextCallId();
+  start(stream);
+  dispatcher.listen(stream, { item: (value) => invokeCallback(() => item(value)), end: (error) => callbacks.end?.(error) });
+  const end = (): void => {
+    dispatcher.remove(stream);
+    dispatcher.resolve(stream);
+    native.endStream(stream);
+  };
+  const active = dispatcher.waitFor(stream);
+  active.catch(end);
+  return { active, end };
+}
+
+/** Reports a gap to its callback or, without one, in a warning. */
+export function reportGap(callbacks: Others, what: "subscription" | "watch", name: Data, missed: number | undefined): void {
+  if (callbacks.gap) callbacks.gap(missed);
+  else warnOfGap(what, name, missed);
+}
+
+export function warnOfGap(what: "subscription" | "watch" | "history subscription", name: Data, missed?: number, remedy = "pass a gap callback"): void {
+  const loss = missed === undefined ? "may have missed messages" : `has missed ${String(missed)} of its messages`;
+  warnRarely(`gap in a ${what}`, `the ${what} for ${JSON.stringify(keyName(name).slice(0, 100))} ${loss}; to recover from that, ${remedy}`);
+}
+
+/** Makes a call that the signal can cancel. */
+export async function callAsStream(dispatcher: Dispatcher, start: (stream: number) => void, signal?: AbortSignal): Promise<string> {
+  signal?.throwIfAborted();
+  const stream = nextCallId();
+  const abort = () => dispatcher.reject(stream, signal?.reason as HeadcountError);
+  start(stream);
+  signal?.addEventListener("abort", abort);
+  try {
+    return (await dispatcher.waitFor(stream)) as string;
+  } finally {
+    signal?.removeEventListener("abort", abort);
+    native.endStream(stream);
+  }
+}
+
+/** A lock or a session in the native module. */
+export class Guard {
+  readonly stream = nextCallId();
+  /** Resolves when the native module ends the guard, with whether it sent an item first. Never resolves after `release`. */
+  readonly ended: Promise<boolean>;
+  readonly #dispatcher: Dispatcher;
+
+  constructor(dispatcher: Dispatcher) {
+    this.#dispatcher = dispatcher;
+    this.ended = new Promise((resolve) => {
+      dispatcher.listen(this.stream, {
+        item: () => resolve(true),
+        end: () => {
+          this.release();
+          resolve(false);
+        },
+      });
+    });
+  }
+
+  /** Resolves with whether the guard was acquired. */
+  async acquire(start: (stream: number) => void): Promise<boolean> {
+    try {
+      start(this.stream);
+      return (await this.#dispatcher.waitFor(this.stream)) === 1;
+    } catch (error) {
+      this.release();
+      throw error;
+    }
+  }
+
+  get isValid(): boolean {
+    return native.isGuardValid(this.stream);
+  }
+
+  release(): void {
+    this.#dispatcher.remove(this.stream);
+    native.releaseGuard(this.stream);
+  }
+}

@@ -1,0 +1,206 @@
+// Numbering, batching and routing of the messages to other servers.
+//
+// The broadcasts of one event-loop turn share a batch, because publishing costs more than a small packet does. Any
+// other message sends the batch first, so each server receives this server's messages in order.
+//
+// The node holds batches for a server that is paused or cut off, so they are also sent to servers that have just been
+// removed. Transient messages have batches of their own, which it does not hold. A request has a position, as old
+// servers expect, so a message without content follows it and takes that position wherever the request does not arrive.
+import type { Room } from "socket.io-adapter";
+
+import { type BatchEntry, encodeBatches } from "../protocol/batch.js";
+import type { Content, Membership } from "../membership/index.js";
+import type { MessageLog } from "./message-log.js";
+import { type Broadcast, type Envelope, type Message, type Packet, encodeEnvelope, encodeOmitted, isNumbered, isPlainBroadcast, isTransient, toFullEnvelope } from "../protocol/messages.js";
+import type { Server, Servers } from "../membership/servers.js";
+import { tryOrWarn, warn } from "../warnings.js";
+
+/** A batch is sent as soon as its messages have this many bytes. */
+const BATCH_BYTES = 64 * 1024;
+
+interface QueuedMessage extends BatchEntry {
+  bytes: Buffer;
+  /** Its form for older servers, once one has needed it. */
+  full?: Buffer;
+  /** With `toMembersOnly`, the other nodes that need it. */
+  nodes?: string[] | undefined;
+}
+
+/** The current event-loop turn, from its first broadcast. */
+interface Turn {
+  broadcasts: number;
+  /** Looked up at the second broadcast, to save a lookup for each further one. */
+  hasRustSockets?: boolean;
+}
+
+/** Whether JSON preserves a room name. An application may pass any value. */
+const isPlainRoom = (room: Room): boolean => typeof room === "string" || Number.isFinite(room);
+
+export class Outbox {
+  /** The only outbox with queued messages. A message in another namespace sends them first. */
+  static #queuing: Outbox | undefined;
+  readonly #membership: Membership;
+  readonly #servers: Servers;
+  readonly #log: MessageLog;
+  /** Whether a room's packets go only to servers with a member. With recovery, every server needs them for replay. */
+  readonly isSelective: boolean;
+  #queue: QueuedMessage[] = [];
+  #queuedBytes = 0;
+  /** What the queue contains. */
+  #content: Content = "packets";
+  #isBatching = true;
+  #turn: Turn | undefined;
+  /** Whether the last turn with a broadcast had several. If not, the next broadcast does not wait for others. */
+  #expectsBurst = false;
+  /** The messages that each server was not sent since its last one. It must not mistake them for a loss. */
+  readonly #unsent = new WeakMap<Server, BatchEntry>();
+
+  constructor(membership: Membership, servers: Servers, log: MessageLog, toMembersOnly = false) {
+    this.#membership = membership;
+    this.#servers = servers;
+    this.#log = log;
+    this.isSelective = toMembersOnly && !log.keepsMessages;
+  }
+
+  /** Sends a message to all relevant servers. Returns its encoded form, unless it could not be encoded. */
+  publish(message: Message, sequence: number): Buffer | undefined {
+    const { own } = this.#log;
+    const before = own.position;
+    const after = isNumbered(message) ? before + 1 : before;
+    const envelope: Envelope = [own.id, sequence, message, 1, after];
+    let bytes: Buffer | undefined;
+    try {
+      bytes = encodeEnvelope(envelope);
+      this.#checkSize(bytes);
+    } catch (error) {
+      warn(error as Error);
+      // Fill its position, so that no server waits for it.
+      if (after > before && message.type !== "omitted") this.publish({ type: "omitted", uid: message.uid, nsp: message.nsp, data: {} }, sequence);
+      return bytes;
+    }
+    const content = isTransient(message) ? "transient" : "packets";
+    const omitted = content === "transient" && after > before ? encodeOmitted(envelope) : undefined;
+    if (after > before) this.#log.append(own, omitted ?? bytes);
+    const queued = this.#enqueue({ before, after, bytes, rooms: [], nodes: undefined }, content);
+    if (omitted) this.#enqueue({ before, after, bytes: omitted, rooms: [], nodes: undefined }, "packets");
+    if (isPlainBroadcast(message)) this.#broadcast(queued, message);
+    else this.flush();
+    return bytes;
+  }
+
+  #enqueue(queued: QueuedMessage, content: Content): QueuedMessage {
+    if (Outbox.#queuing !== this || content !== this.#content) Outbox.#queuing?.flush();
+    Outbox.#queuing = this;
+    this.#content = content;
+    this.#queue.push(queued);
+    this.#queuedBytes += queued.bytes.length;
+    return queued;
+  }
+
+  /** Sends an unnumbered message to these servers. Throws if it cannot be encoded or is too large. */
+  sendTo(names: string[], message: Message, sequence: number): void {
+    Outbox.#queuing?.flush();
+    const { id, position } = this.#log.own;
+    const bytes = encodeEnvelope([id, sequence, message, 1, position]);
+    this.#checkSize(bytes);
+    const content = isTransient(message) ? "transient" : "control";
+    const recipients = this.#servers.recipients();
+    for (const name of names) {
+      const server = recipients.get(name);
+      if (server?.hasPositions) this.#sendSelected(name, server, [{ before: position, after: position, bytes, rooms: [] }], content);
+      else this.#send(name, server, [bytes], content);
+    }
+  }
+
+  /** Sends the queued messages. */
+  flush(): void {
+    const [queue, content] = [this.#queue, this.#content];
+    if (queue.length === 0) return;
+    Outbox.#queuing = undefined;
+    this.#queue = [];
+    this.#queuedBytes = 0;
+    let common: Buffer[] | undefined;
+    for (const [name, server] of content === "transient" ? this.#servers.others : this.#servers.recipients()) {
+      if (server.hasPositions && this.isSelective) this.#sendSelected(name, server, queue, content);
+      else if (server.hasPositions) this.#send(name, server, (common ??= this.#encode(queue)), content);
+      else {
+        // A server of unknown version can neither be sent a batch, nor be left with a gap.
+        const needed = server.hasPositions === undefined ? queue : queue.filter(this.#neededBy(name, server));
+        for (const queued of needed) tryOrWarn(() => this.#membership.send(name, server, (queued.full ??= toFullEnvelope(queued.bytes)), content));
+      }
+    }
+  }
+
+  /** Sends the queued messages, and all later ones without delay, because the process may be about to end. */
+  stopBatching(): void {
+    this.#isBatching = false;
+    this.flush();
+  }
+
+  #broadcast(queued: QueuedMessage, { data }: Broadcast): void {
+    const { rooms, except } = data.opts;
+    const { sockets } = this.#membership;
+    if (rooms.every(isPlainRoom)) queued.rooms = rooms;
+    if (this.isSelective) tryOrWarn(() => (queued.nodes = sockets.nodesWith(rooms)));
+    if (!this.#isBatching || this.#queuedBytes >= BATCH_BYTES || !(this.#turn ?? this.#expectsBurst)) this.flush();
+    const turn = (this.#turn ??= this.#startTurn());
+    turn.broadcasts++;
+    if (turn.hasRustSockets === false) return;
+    tryOrWarn(() => {
+      if (turn.broadcasts > 1 && !(turn.hasRustSockets ??= sockets.mayHaveRustSockets())) return;
+      sockets.sendToRust(rooms, except, (data.packet as Packet).data);
+    });
+  }
+
+  #startTurn(): Turn {
+    const turn = { broadcasts: 0 };
+    setImmediate(() => {
+      this.#turn = undefined;
+      this.#expectsBurst = turn.broadcasts > 1;
+      this.flush();
+    });
+    return turn;
+  }
+
+  /** Returns a predicate for the messages that a server needs. */
+  #neededBy(name: string, { node }: Server): (queued: QueuedMessage) => boolean {
+    let isListed: boolean | undefined;
+    return ({ nodes }) => {
+      if (!nodes || node === this.#membership.nodeName || nodes.includes(node)) return true;
+      // The sockets of a server that is down are hidden, so it may need any packet.
+      if (isListed === undefined) tryOrWarn(() => (isListed = this.#membership.list.has(name)));
+      return !isListed;
+    };
+  }
+
+  /** Sends the messages that a server needs, each preceded by the positions of those that it did not. */
+  #sendSelected(name: string, server: Server, queue: QueuedMessage[], content: Content): void {
+    const isNeeded = this.#neededBy(name, server);
+    const entries: BatchEntry[] = [];
+    for (const queued of queue) {
+      const unsent = this.#unsent.get(server);
+      if (isNeeded(queued)) {
+        // The server must get these positions, even if it misses the transient messages.
+        if (unsent && content === "transient") this.#send(name, server, this.#encode([unsent]), "control");
+        else if (unsent) entries.push(unsent);
+        this.#unsent.delete(server);
+        entries.push(queued);
+      } else if (unsent) unsent.after = queued.after;
+      else if (queued.after > queued.before) this.#unsent.set(server, { before: queued.before, after: queued.after, rooms: [] });
+    }
+    this.#send(name, server, this.#encode(entries), content);
+  }
+
+  #encode(entries: BatchEntry[]): Buffer[] {
+    return encodeBatches(this.#log.own.id, entries, this.#membership.maxPayloadBytes);
+  }
+
+  #send(name: string, server: Server | undefined, payloads: Buffer[], content: Content): void {
+    for (const payload of payloads) this.#membership.send(name, server, payload, content);
+  }
+
+  #checkSize({ length }: Buffer): void {
+    const { maxMessageBytes: limit, maxPayloadBytes } = this.#membership;
+    if (length > maxPayloadBytes) throw new Error(`a message was not sent to other Socket.IO servers: it has ${String(length + limit - maxPayloadBytes)} bytes, over the limit of ${String(limit)} (max_message_bytes)`);
+  }
+}

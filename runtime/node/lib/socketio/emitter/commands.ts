@@ -1,0 +1,100 @@
+// Execution of emitters' commands by the one server that acts on their behalf.
+import { type BroadcastOptions, type ClusterMessage, MessageType } from "socket.io-adapter";
+
+import { decode, tryDecode } from "../protocol/codec.js";
+import type { EmitterListener } from "./handlers.js";
+import type { Batch, Command, EmitRequest, RoomOperation, SocketFilter } from "./requests.js";
+import { checkEvent } from "../protocol/events.js";
+import { EVENT, type Packet, type Unaddressed, isExpired } from "../protocol/messages.js";
+import type { Servers } from "../membership/servers.js";
+import { hasStalled } from "../delivery/stalls.js";
+import { tryOrWarn } from "../warnings.js";
+
+/** How long an emitter's next call waits for a stalled server to receive the earlier events, in milliseconds. */
+const FLUSH_TIMEOUT_MS = 1_000;
+
+/** The operations of the adapter that the commands need. */
+export interface CommandHost {
+  /** Defined until this server has joined. Until then, its messages to the others are only buffered. */
+  joining(): Promise<void> | undefined;
+  broadcast(packet: Packet, opts: BroadcastOptions): void;
+  /** Disconnects the selected sockets of all servers from the namespace. */
+  disconnect(opts: BroadcastOptions): Promise<void>;
+  /** Sends a message to all other servers. */
+  publish(message: Unaddressed): void;
+  sendTo(servers: string[], message: Unaddressed): void;
+  /** Sends the queued messages. */
+  flush(): void;
+  /** Calls this server's handlers of a server-side event. */
+  emitLocally(event: unknown[]): void;
+}
+
+const toOptions = ({ rooms, except }: SocketFilter, flags = {}): BroadcastOptions => ({ rooms: new Set(rooms), except: new Set(except), flags });
+
+export class EmitterCommands implements EmitterListener {
+  readonly #servers: Servers;
+  readonly #host: CommandHost;
+
+  constructor(servers: Servers, host: CommandHost) {
+    this.#servers = servers;
+    this.#host = host;
+  }
+
+  emitRequested(bytes: Buffer): void {
+    this.#broadcast(decode(bytes) as EmitRequest);
+    this.#host.flush();
+  }
+
+  async batchRequested(batch: Batch): Promise<void> {
+    if (isExpired(batch) && hasStalled()) throw new Error("discarded the calls of an emitter, which timed out while this server was stalled");
+    const joining = this.#host.joining();
+    if (joining) await joining;
+    await Promise.all(batch.commands.map((command) => this.#execute(command)));
+    if (batch.held) this.#hold(batch.held);
+    // The emitter takes the reply to mean that the events have been sent.
+    this.#host.flush();
+    if (!batch.flush) return;
+    // Servers of every version reply to this, after they have executed the earlier messages. It selects no socket.
+    const send = (requestId: string): void => this.#host.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: { rooms: [requestId], except: [], flags: {} }, requestId } });
+    await this.#servers.request(send, FLUSH_TIMEOUT_MS);
+  }
+
+  serverEvent(bytes: Buffer): void {
+    tryOrWarn(() => {
+      const event = tryDecode(bytes);
+      if (!Array.isArray(event)) throw new Error("ignored a malformed emitter event; check that no other application publishes to headcount:socket.io topics");
+      this.#host.emitLocally(event);
+    });
+  }
+
+  /** Executes a command. It takes effect on Node.js servers before the next command does. */
+  async #execute(command: Command): Promise<void> {
+    switch (command.type) {
+      case "emit":
+        this.#broadcast(command);
+        return;
+      case "serverSideEmit":
+        this.#host.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { packet: decode(command.event as Buffer) as unknown[] } });
+        this.serverEvent(command.event as Buffer);
+        return;
+      case "disconnect":
+        await this.#host.disconnect(toOptions(command));
+    }
+  }
+
+  /** Sends an operation to the servers that may only be paused or cut off. */
+  #hold({ operation, rooms, except, args }: RoomOperation): void {
+    const opts = { rooms, except, flags: {} };
+    const absent = [...this.#servers.recipients().keys()].filter((name) => !this.#servers.others.has(name));
+    const type = { join: MessageType.SOCKETS_JOIN, leave: MessageType.SOCKETS_LEAVE, disconnect: MessageType.DISCONNECT_SOCKETS, fetch: undefined }[operation];
+    const data = { type, data: { opts, rooms: args, close: true } };
+    if (type !== undefined) this.#host.sendTo(absent, { type: "held", data: data as Omit<ClusterMessage, "uid" | "nsp"> });
+  }
+
+  /** Broadcasts an event as the server's own, so that it is also kept for recovery. */
+  #broadcast(request: EmitRequest): void {
+    const data = decode(request.event as Buffer) as unknown[];
+    checkEvent(data);
+    this.#host.broadcast({ type: EVENT, data }, toOptions(request, request.isVolatile ? { volatile: true } : {}));
+  }
+}

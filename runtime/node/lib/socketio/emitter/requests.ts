@@ -1,0 +1,54 @@
+// Requests from an emitter to the one server that acts on its behalf.
+import { tryDecode } from "../protocol/codec.js";
+import type { Expiring } from "../protocol/messages.js";
+
+/** A selection of sockets within a namespace. No `rooms` means all sockets. */
+export interface SocketFilter {
+  rooms: string[];
+  except: string[];
+}
+
+/** An event for clients. `event` is encoded. This is the only request that version 0.1.2 servers accept. */
+export interface EmitRequest extends SocketFilter {
+  isVolatile: boolean;
+  event: Uint8Array;
+}
+
+/** A command in a batch. `disconnect` leaves the connections open. */
+export type Command = ({ type: "emit" } & EmitRequest) | { type: "serverSideEmit"; event: Uint8Array } | ({ type: "disconnect" } & SocketFilter);
+
+/** An operation of the native module on the selected sockets. `disconnect` closes their connections. */
+export interface RoomOperation extends SocketFilter {
+  type: "rooms";
+  operation: "join" | "leave" | "disconnect" | "fetch";
+  args: string[];
+}
+
+/** Commands that the server executes in order. */
+export interface Batch extends Expiring {
+  commands: Command[];
+  /** Whether to delay the reply until the other servers have executed these commands and all earlier ones. */
+  flush: boolean;
+  /** The emitter's application. Emitters up to version 0.1.5 omit it. */
+  application?: string;
+  /** For the servers that are down, whose sockets the emitter's node does not see. Old servers ignore it. */
+  held?: RoomOperation;
+}
+
+function isCommand(value: unknown): boolean {
+  const { type, rooms, except, event } = (value ?? {}) as Record<string, unknown>;
+  const hasFilter = Array.isArray(rooms) && Array.isArray(except);
+  const hasEvent = ArrayBuffer.isView(event);
+  return (type === "emit" && hasFilter && hasEvent) || (type === "serverSideEmit" && hasEvent) || (type === "disconnect" && hasFilter);
+}
+
+function isRoomOperation({ rooms, except, args }: Partial<RoomOperation>): boolean {
+  return [rooms, except, args].every(Array.isArray);
+}
+
+/** Decodes and validates a batch. Any application can send a request with the same name. */
+export function decodeBatch(bytes: Buffer): Batch {
+  const batch = tryDecode(bytes) as Partial<Batch> | null | undefined;
+  if (Array.isArray(batch?.commands) && batch.commands.every(isCommand) && (!batch.held || isRoomOperation(batch.held))) return batch as Batch;
+  throw new Error("ignored a malformed emitter request; check that no other application sends requests named headcount:socket.io");
+}
