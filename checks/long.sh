@@ -295,7 +295,7 @@ long_releases() {
             needs "durable rooms of release $released" node npm || continue
             step "build the npm package of release $released" env CARGO_TARGET_DIR="$old_target" "$old/runtime/node/build" --debug
             step "durable rooms of release $released are upgraded" env HEADCOUNT_RELEASED_PACKAGE="$old_target/npm/package" \
-                node --test "$target/npm/package/test/durable/upgrade.test.mjs"
+                node --test "$target/npm/package/test/durable/processes/upgrade.test.mjs"
         fi
     done
 }

@@ -9,7 +9,7 @@ const { once } = require("node:events");
 const fs = require("node:fs");
 const path = require("node:path");
 
-const polling = import("../runtime/node/test/until.mjs");
+const polling = import("../runtime/node/test/harness/until.mjs");
 
 /** Cargo's target directory. */
 const target = path.resolve(__dirname, "..", process.env.CARGO_TARGET_DIR ?? "target");
@@ -63,7 +63,7 @@ async function launch() {
 
 /** Returns loopback ports that are reserved until this script exits. */
 async function freePorts(count) {
-  return (await import("../runtime/node/test/ports.mjs")).freePorts(count);
+  return (await import("../runtime/node/test/harness/ports.mjs")).freePorts(count);
 }
 
 /** Polls a condition until it holds. `what` describes it in a failure, and may be a function. */

@@ -49,7 +49,7 @@ jobs:
           node runtime/node/build.mjs --debug
           cd target/npm/package
           node bin/headcount.js --version
-          node --test test/node.test.mjs test/actors.test.mjs test/disk.test.mjs
+          node --test test/node/node.test.mjs test/game/actors.test.mjs test/node/disk.test.mjs
 
   site:
     runs-on: ubuntu-24.04

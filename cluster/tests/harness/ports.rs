@@ -2,7 +2,7 @@
 //!
 //! A process claims a block of ports by listening on the block's first port until it exits. It
 //! returns each of the others at most once, so a port stays reserved while its node restarts.
-//! `runtime/node/test/ports.mjs` claims the same blocks, and its constants must match these.
+//! `runtime/node/test/harness/ports.mjs` claims the same blocks, and its constants must match these.
 
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::ops::Range;

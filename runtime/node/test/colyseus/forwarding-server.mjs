@@ -3,7 +3,7 @@ import { Room, defineRoom, defineServer, matchMaker } from "@colyseus/core";
 import { WebSocketTransport } from "@colyseus/ws-transport";
 import { HeadcountDriver, HeadcountPresence, forwardWebSockets } from "headcount/colyseus";
 
-import { serveCommands } from "../child.mjs";
+import { serveCommands } from "../harness/child.mjs";
 
 const { forwarding, ...options } = JSON.parse(process.argv[2]);
 const warnings = [];

@@ -11,7 +11,7 @@ import { HeadcountDriver, HeadcountPresence, forwardWebSockets } from "headcount
 import { WebSocket } from "ws";
 
 import { FrameTracker } from "../../dist/colyseus/forwarding/frames.js";
-import { start, stopAll, until } from "../processes.mjs";
+import { start, stopAll, until } from "../harness/processes.mjs";
 
 const ROOMS = "headcount:colyseus:rooms";
 const ANNOUNCEMENTS = "headcount:colyseus:forwarding";

@@ -5,7 +5,7 @@ import { LobbyRoom, Room, Server, matchMaker } from "@colyseus/core";
 import { WebSocketTransport } from "@colyseus/ws-transport";
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
-import { serveCommands } from "../child.mjs";
+import { serveCommands } from "../harness/child.mjs";
 
 const { port, ...options } = JSON.parse(process.argv[2]);
 const warnings = [];

@@ -9,9 +9,9 @@ import { after, before, describe, test } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { promisify } from "node:util";
 
-import { NODE_OPTIONS } from "../nodes.mjs";
-import { freePorts } from "../ports.mjs";
-import { HUNG_MS, TIMEOUT, exited, start, stopAll, until } from "../processes.mjs";
+import { NODE_OPTIONS } from "../harness/nodes.mjs";
+import { freePorts } from "../harness/ports.mjs";
+import { HUNG_MS, TIMEOUT, exited, start, stopAll, until } from "../harness/processes.mjs";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 
@@ -36,7 +36,7 @@ function makeProject(aliases) {
   for (const [name, version] of Object.entries(aliases)) copy(`node_modules/colyseus-${name}-${version}`, `node_modules/@colyseus/${name}`);
   for (const name of ["dist", "package.json"]) copy(name, `node_modules/headcount/${name}`);
   fs.symlinkSync(path.join(root, "native"), path.join(project, "node_modules/headcount/native"), "junction");
-  for (const name of ["child.mjs", "colyseus/legacy-server.mjs"]) copy(`test/${name}`, name);
+  for (const name of ["harness/child.mjs", "colyseus/legacy-server.mjs"]) copy(`test/${name}`, name);
   fs.writeFileSync(path.join(project, "package.json"), "{}");
   return project;
 }

@@ -7,8 +7,8 @@ import { fileURLToPath } from "node:url";
 
 import { Client } from "@colyseus/sdk";
 
-import { HUNG_MS, TIMEOUT, exited, until } from "../processes.mjs";
-import { PORT_RANGE, freePortRange, freePorts, isListening } from "../ports.mjs";
+import { HUNG_MS, TIMEOUT, exited, until } from "../harness/processes.mjs";
+import { PORT_RANGE, freePortRange, freePorts, isListening } from "../harness/ports.mjs";
 
 // Colyseus creates a second room if the first takes half a second, or if a process does not reply for two.
 process.env.COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME = "6";

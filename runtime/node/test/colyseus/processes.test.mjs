@@ -5,8 +5,8 @@ import os from "node:os";
 import path from "node:path";
 import { after, test } from "node:test";
 
-import { NODE_OPTIONS } from "../nodes.mjs";
-import { COLYSEUS_CORES, TIMEOUT, exited, stopAll, start, until } from "../processes.mjs";
+import { NODE_OPTIONS } from "../harness/nodes.mjs";
+import { COLYSEUS_CORES, TIMEOUT, exited, stopAll, start, until } from "../harness/processes.mjs";
 
 after(stopAll);
 

@@ -3,8 +3,8 @@ import fs from "node:fs";
 
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
-import { serveCommands } from "../child.mjs";
-import { HUNG_MS } from "../processes.mjs";
+import { serveCommands } from "../harness/child.mjs";
+import { HUNG_MS } from "../harness/processes.mjs";
 
 const { version, env, ...options } = JSON.parse(process.argv[2]);
 Object.assign(process.env, env);

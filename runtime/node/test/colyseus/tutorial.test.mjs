@@ -8,8 +8,8 @@ import path from "node:path";
 import { describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 
-import { freePorts } from "../ports.mjs";
-import { HUNG_MS, TIMEOUT, exited, until } from "../processes.mjs";
+import { freePorts } from "../harness/ports.mjs";
+import { HUNG_MS, TIMEOUT, exited, until } from "../harness/processes.mjs";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const page = fs.readFileSync(path.join(root, "docs/tutorial/colyseus.md"), "utf8");

@@ -14,7 +14,7 @@ import { parseSnapshot } from "../../dist/colyseus/durable/snapshot/index.js";
 import { restoreState, saveState } from "../../dist/colyseus/durable/snapshot/state.js";
 import { decodeValue, encodeValue } from "../../dist/colyseus/durable/snapshot/values.js";
 import { ForwardingRouter } from "../../dist/colyseus/forwarding/router.js";
-import { until } from "../processes.mjs";
+import { until } from "../harness/processes.mjs";
 
 const { $refId, Decoder, Encoder, StateView, schema, t } = library;
 const throughJson = (value) => JSON.parse(JSON.stringify(value));

@@ -8,12 +8,12 @@ import { promisify } from "node:util";
 import { Emitter, createAdapter } from "headcount/socket.io";
 
 import { parseArguments } from "../../dist/socketio/options.js";
-import { NODE_OPTIONS } from "../nodes.mjs";
-import { TIMEOUT, until } from "../processes.mjs";
-import { nextWarning } from "../warnings.mjs";
-import { client, closeAll, dropConnection, news, range, reconnect } from "./cluster.mjs";
-import { buildRelease, skipWithout } from "./release.mjs";
-import { startServer, startServerOn, stopAll, synchronize } from "./servers.mjs";
+import { NODE_OPTIONS } from "../harness/nodes.mjs";
+import { TIMEOUT, until } from "../harness/processes.mjs";
+import { nextWarning } from "../harness/warnings.mjs";
+import { client, closeAll, dropConnection, news, range, reconnect } from "./harness/cluster.mjs";
+import { buildRelease, skipWithout } from "./harness/release.mjs";
+import { startServer, startServerOn, stopAll, synchronize } from "./harness/servers.mjs";
 
 const recovery = { connectionStateRecovery: {} };
 const connection = (socket) => socket.join("red");

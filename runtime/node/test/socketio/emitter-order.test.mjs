@@ -10,10 +10,10 @@ import { Emitter } from "headcount/socket.io";
 import { native } from "../../dist/native/index.js";
 import { CallQueue } from "../../dist/socketio/emitter/call-queue.js";
 import { decode, encode } from "../../dist/socketio/protocol/codec.js";
-import { startNode } from "../nodes.mjs";
-import { until } from "../processes.mjs";
-import { client, closeAll, connected } from "./cluster.mjs";
-import { stopAll, waitForPeers, startServer } from "./servers.mjs";
+import { startNode } from "../harness/nodes.mjs";
+import { until } from "../harness/processes.mjs";
+import { client, closeAll, connected } from "./harness/cluster.mjs";
+import { stopAll, waitForPeers, startServer } from "./harness/servers.mjs";
 
 const TIMEOUT = { timeout: 280_000 };
 const BURST = process.env.HEADCOUNT_LONG ? 60_000 : 1_000;

@@ -5,10 +5,10 @@ import { after, before, test } from "node:test";
 import { Node } from "headcount";
 import { Emitter } from "headcount/socket.io";
 
-import { freePorts } from "../ports.mjs";
-import { TIMEOUT, until } from "../processes.mjs";
-import { dropConnection, client, closeAll, reconnect, join } from "./cluster.mjs";
-import { stopAll, waitForPeers, startServer } from "./servers.mjs";
+import { freePorts } from "../harness/ports.mjs";
+import { TIMEOUT, until } from "../harness/processes.mjs";
+import { dropConnection, client, closeAll, reconnect, join } from "./harness/cluster.mjs";
+import { stopAll, waitForPeers, startServer } from "./harness/servers.mjs";
 
 let all, sockets, emitter;
 const warnings = [];

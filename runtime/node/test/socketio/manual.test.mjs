@@ -8,8 +8,8 @@ import { promisify } from "node:util";
 
 import { io as connect } from "socket.io-client";
 
-import { PORT_RANGE, freePortRange, freePorts } from "../ports.mjs";
-import { TIMEOUT, exited, until } from "../processes.mjs";
+import { PORT_RANGE, freePortRange, freePorts } from "../harness/ports.mjs";
+import { TIMEOUT, exited, until } from "../harness/processes.mjs";
 
 const manual = fs.readFileSync(new URL("../../docs/guides/nodejs.md", import.meta.url), "utf8");
 const [, section] = /^## Socket\.IO\n(.*?)^## /ms.exec(manual);

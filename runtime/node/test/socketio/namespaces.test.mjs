@@ -3,9 +3,9 @@ import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 
 import { SendBuffer } from "../../dist/socketio/delivery/send-buffer.js";
-import { TIMEOUT, until } from "../processes.mjs";
-import { client, closeAll } from "./cluster.mjs";
-import { stopAll, waitForPeers, startServer, startServerOn } from "./servers.mjs";
+import { TIMEOUT, until } from "../harness/processes.mjs";
+import { client, closeAll } from "./harness/cluster.mjs";
+import { stopAll, waitForPeers, startServer, startServerOn } from "./harness/servers.mjs";
 
 afterEach(async () => {
   closeAll();

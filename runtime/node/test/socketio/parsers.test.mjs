@@ -6,9 +6,9 @@ import { Emitter } from "headcount/socket.io";
 import msgpack from "socket.io-msgpack-parser";
 
 import { decode, encodeForClients } from "../../dist/socketio/protocol/codec.js";
-import { HUNG_MS, TIMEOUT, until } from "../processes.mjs";
-import { client, closeAll, dropConnection, reconnect } from "./cluster.mjs";
-import { stopAll, waitForPeers, startServer } from "./servers.mjs";
+import { HUNG_MS, TIMEOUT, until } from "../harness/processes.mjs";
+import { client, closeAll, dropConnection, reconnect } from "./harness/cluster.mjs";
+import { stopAll, waitForPeers, startServer } from "./harness/servers.mjs";
 
 afterEach(async () => {
   closeAll();

@@ -7,8 +7,8 @@ import { fileURLToPath } from "node:url";
 
 import { Emitter } from "headcount/socket.io";
 
-import { HUNG_MS, TIMEOUT, exited, stopAll, until } from "../processes.mjs";
-import { client, closeAll, dropConnection, join, reconnect, waitForRoomSize, server, startThreeServers } from "./cluster.mjs";
+import { HUNG_MS, TIMEOUT, exited, stopAll, until } from "../harness/processes.mjs";
+import { client, closeAll, dropConnection, join, reconnect, waitForRoomSize, server, startThreeServers } from "./harness/cluster.mjs";
 
 after(() => {
   closeAll();

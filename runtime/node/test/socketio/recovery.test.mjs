@@ -4,10 +4,10 @@ import { afterEach, describe, test } from "node:test";
 
 import { encode } from "../../dist/socketio/protocol/codec.js";
 import { PacketLog } from "../../dist/socketio/recovery/packet-log.js";
-import { HUNG_MS, TIMEOUT, until } from "../processes.mjs";
-import { nextWarning } from "../warnings.mjs";
-import { dropConnection, client, closeAll, reconnect, join } from "./cluster.mjs";
-import { stopAll, waitForPeers, startServer } from "./servers.mjs";
+import { HUNG_MS, TIMEOUT, until } from "../harness/processes.mjs";
+import { nextWarning } from "../harness/warnings.mjs";
+import { dropConnection, client, closeAll, reconnect, join } from "./harness/cluster.mjs";
+import { stopAll, waitForPeers, startServer } from "./harness/servers.mjs";
 
 const to = (...rooms) => ({ rooms: new Set(rooms), except: new Set() });
 /** Encodes an event as it is sent between servers. */

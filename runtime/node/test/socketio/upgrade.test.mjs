@@ -4,11 +4,11 @@ import { after, afterEach, before, describe, test } from "node:test";
 
 import { Emitter } from "headcount/socket.io";
 
-import { NODE_OPTIONS } from "../nodes.mjs";
-import { TIMEOUT, until } from "../processes.mjs";
-import { client, closeAll, dropConnection, news, range, reconnect } from "./cluster.mjs";
-import { buildRelease, skipWithout } from "./release.mjs";
-import { dropMessages, startServer, startServerOn, stopAll, synchronize } from "./servers.mjs";
+import { NODE_OPTIONS } from "../harness/nodes.mjs";
+import { TIMEOUT, until } from "../harness/processes.mjs";
+import { client, closeAll, dropConnection, news, range, reconnect } from "./harness/cluster.mjs";
+import { buildRelease, skipWithout } from "./harness/release.mjs";
+import { dropMessages, startServer, startServerOn, stopAll, synchronize } from "./harness/servers.mjs";
 
 const COMMIT = "c76576fe";
 const skip = skipWithout(COMMIT);

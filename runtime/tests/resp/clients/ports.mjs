@@ -1,1 +1,1 @@
-../../../node/test/ports.mjs
+../../../node/test/harness/ports.mjs

@@ -1,1 +1,1 @@
-../../../node/test/until.mjs
+../../../node/test/harness/until.mjs

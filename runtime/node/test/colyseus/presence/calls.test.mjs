@@ -1,0 +1,133 @@
+// Colyseus' requests between processes, and the subscriptions that they need.
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { setImmediate } from "node:timers/promises";
+
+import { requestFromIPC, subscribeIPC } from "@colyseus/core";
+import { HeadcountPresence } from "headcount/colyseus";
+
+import { fastPaths } from "../../../dist/native/index.js";
+import { NODE_OPTIONS, startNode } from "../../harness/nodes.mjs";
+import { COLYSEUS_CORES, HUNG_MS, TIMEOUT, pause, start, stopAll, until } from "../../harness/processes.mjs";
+
+/** A paused node is waited for until it is down, which takes as long as the options allow. */
+const PATIENT = { ...NODE_OPTIONS, detectionTime: "20s", limits: { subscribeWait: "300s" } };
+
+const first = await startNode(PATIENT);
+const second = await startNode(PATIENT, [first]);
+const [caller, responder] = [first, second].map((node) => new HeadcountPresence(node));
+after(() => {
+  stopAll();
+  return Promise.all([first.kill(), second.kill()]);
+});
+
+const call = (topic, value, from = caller, request = requestFromIPC) => request(from, topic, "echo", [value], HUNG_MS);
+
+async function serve(topic, handler = (_, [value]) => value) {
+  await subscribeIPC(responder, topic, handler);
+  await until(() => caller.channels(topic), [topic]);
+}
+
+await serve("$echo");
+
+for (const version of COLYSEUS_CORES) {
+  test(`${version}: calls need no subscriptions of their own`, TIMEOUT, async () => {
+    const { requestFromIPC: request } = await import(version);
+    await serve(`$${version}`, () => responder.channels("ipc:*"));
+    await until(() => call(`$${version}`, 0, caller, request), []);
+  });
+}
+
+test("concurrent callers get their own replies, also on one node", TIMEOUT, async () => {
+  const callers = [caller, responder, new HeadcountPresence(first)];
+  const values = Array.from({ length: 300 }, (_, index) => index);
+  assert.deepEqual(await Promise.all(values.map((value) => call("$echo", value, callers[value % 3]))), values);
+});
+
+test("a burst of replies is not limited by the queue of one subscription", TIMEOUT, async () => {
+  const held = [];
+  await serve("$slow", (_, [value]) => new Promise((resolve) => held.push(() => resolve(value))));
+  const calls = [];
+  while (calls.length < 2_500) {
+    for (let count = 0; count < 500; count++) calls.push(call("$slow", calls.length));
+    await until(() => held.length, calls.length);
+  }
+  for (const reply of held) reply();
+  assert.deepEqual(await Promise.all(calls), [...calls.keys()]);
+});
+
+test("requests that wait for a new room keep their order", TIMEOUT, async (t) => {
+  // The retries end after 200 ms, which must not pass on a slow machine.
+  const frozen = Date.now();
+  t.mock.method(Date, "now", () => frozen);
+  const served = [];
+  const calls = [call("$starting", 1), call("$starting", 2)];
+  await setImmediate();
+  subscribeIPC(caller, "$starting", (_, [value]) => served.push(value));
+  await Promise.all([...calls, call("$starting", 3)]);
+  assert.deepEqual(served, [1, 2, 3]);
+});
+
+test("an application's own ipc: topics are ordinary ones", TIMEOUT, async () => {
+  const received = [];
+  await caller.subscribe("ipc:broadcast", (message) => received.push(message));
+  await responder.publish("ipc:broadcast", "hello");
+  await until(() => received, ["hello"]);
+  await caller.publish("ipc:broadcast", ["like a request", "broadcast", []]);
+  await until(() => received[1], ["like a request", "broadcast", []]);
+});
+
+test("a subscription that only looks like that of a reply receives its messages", TIMEOUT, async () => {
+  const IpcProtocol = { SUCCESS: 0 };
+  let isSuccess;
+  await caller.subscribe("ipc:lookalike", (code) => (isSuccess = code === IpcProtocol.SUCCESS));
+  await until(() => responder.channels("ipc:lookalike"), ["ipc:lookalike"]);
+  await responder.publish("ipc:lookalike", IpcProtocol.SUCCESS);
+  await until(() => isSuccess);
+});
+
+test("only an application's subscriptions wait for a paused third process, and not until it resumes", TIMEOUT, async () => {
+  const { child } = await start("harness/peer.mjs", { ...PATIENT, seeds: [first.me().address] });
+  for (const node of [first, second]) await until(() => node.members().filter(({ state }) => state === "up").length, 3);
+  await caller.subscribe("linked", () => {});
+  await pause(child);
+  const confirmed = [];
+  await Promise.all(["chat", "p:ann", "$shop", "ipc:own-topic", "$lobby"].map((topic) => caller.subscribe(topic, () => {}).then(() => confirmed.push(topic))));
+  assert.equal(confirmed[0], "$lobby");
+
+  await serve("$new-room");
+  assert.equal(await call("$new-room", 1), 1);
+  assert.equal(await call("$new-room", 2, new HeadcountPresence(first)), 2, "also the first call");
+  child.kill("SIGCONT");
+});
+
+test("an outage delays an application's messages, but never replays a request", TIMEOUT, async (t) => {
+  const options = { ...NODE_OPTIONS, detectionTime: "2s" };
+  const presence = new HeadcountPresence(options);
+  const node = await presence.node;
+  t.after(() => node.kill());
+  const { child, ask } = await start("colyseus/presence/responder.mjs", { ...options, seeds: [node.me().address] });
+  const waitForTopics = (count) => until(async () => (await presence.channels()).length, count);
+  await waitForTopics(3);
+  await pause(child);
+  await waitForTopics(0);
+  await assert.rejects(call("$room", "abandoned", presence), { message: "ipc_timeout" });
+  await assert.rejects(requestFromIPC(presence, "own channel", "echo", ["abandoned"], 10), { message: "ipc_timeout" });
+  await presence.publish("$shop", ["like a request", "held", []]);
+  child.kill("SIGCONT");
+  await waitForTopics(3);
+  await call("$room", "later", presence);
+  await until(() => ask("received"), { requests: ["later"], messages: ["held"] });
+});
+
+test("replies are transient, with or without the shared subscription", TIMEOUT, async (t) => {
+  const published = t.mock.method(fastPaths, "publishTransient");
+  const fresh = new HeadcountPresence(first);
+  const topics = () => published.mock.calls.map(({ arguments: [, topic] }) => topic.replace(/[\w-]{9,}/g, "ID"));
+  await call("$echo", 1, fresh);
+  assert.deepEqual(topics(), ["$echo", "ipc:ID"]);
+  await until(async () => (await call("$echo", 2, fresh)) && topics().at(-1), "ipc:ID/ID");
+  published.mock.resetCalls();
+  await responder.publish("ipc:broadcast", [0, "like a reply"]);
+  assert.deepEqual(topics(), []);
+});

@@ -1,0 +1,312 @@
+// Calls on one key or topic take effect in the order in which they were made, whether or not they are awaited.
+import assert from "node:assert/strict";
+import fs from "node:fs";
+import os from "node:os";
+import path from "node:path";
+import { after, test } from "node:test";
+import { setImmediate } from "node:timers/promises";
+
+import { HeadcountPresence } from "headcount/colyseus";
+
+import { CallOrder } from "../../dist/native/call-order.js";
+import { fastPaths, native } from "../../dist/native/index.js";
+import { randomFor } from "../harness/random.mjs";
+import { NODE_OPTIONS, startNode } from "../harness/nodes.mjs";
+import { HUNG_MS, TIMEOUT, pause, start, stopAll, until } from "../harness/processes.mjs";
+
+const range = (count) => [...Array(count).keys()];
+
+/** Stays up while its peer is paused. */
+const PATIENT = { ...NODE_OPTIONS, detectionTime: "20s" };
+
+const node = await startNode(PATIENT);
+const { presence } = node;
+const peer = await start("harness/peer.mjs", { ...PATIENT, seeds: [node.me().address] });
+after(() => {
+  stopAll();
+  node.kill();
+});
+
+/** Returns a new key whose atomic commands do not complete on the calling node. */
+async function remoteKey(from = presence) {
+  let key;
+  await until(async () => {
+    key = `key:${Math.random()}`;
+    await from.atomic().incr(key);
+    const isRemote = from.atomic().increment(key, 1) instanceof Promise;
+    await from.del(key);
+    return isRemote;
+  });
+  return key;
+}
+
+async function whilePaused(action) {
+  await pause(peer.child);
+  try {
+    await action();
+  } finally {
+    peer.child.kill("SIGCONT");
+  }
+}
+
+const isSettled = (promise) => Promise.race([promise.then(() => true), setImmediate(false)]);
+
+/** Each returns a method and its arguments, from functions that choose a key and a value. */
+const CALLS = [
+  ...["get", "incr", "decr", "persist", "lpop", "rpop", "llen", "scard", "hlen"].map((method) => (key) => [method, key()]),
+  ...["set", "setNx", "getset", "rpush", "lpush", "sadd", "srem", "sismember", "hget", "hdel", "hexists"].map((method) => (key, value) => [method, key(), value()]),
+  ...["del", "del", "del", "exists", "sinter"].map((method) => (key) => [method, key(), key()]),
+  (key, value) => ["compareAndSet", key(), value(), value()],
+  (key, value) => ["hset", key(), value(), value()],
+  (key, value) => ["hincrby", key(), value(), 2],
+  (key, value) => ["hincrbyex", key(), value(), 1, 1000],
+  (key, value) => ["setex", key(), value(), 1000],
+  (key) => ["incrbyBigInt", key(), 3n],
+  (key) => ["expire", key(), 1000],
+  (key) => ["expire", key(), 0],
+  (key) => ["lrange", key(), 0, -1],
+];
+
+test("a random program has the same results whether or not its calls are awaited", TIMEOUT, async () => {
+  const handles = [presence, presence.atomic(), presence.atomic(), presence.raw(), presence.atomic().raw(), presence.acknowledged(1, HUNG_MS), presence.atomic().acknowledged(1, HUNG_MS)];
+  for (const seed of range(process.env.HEADCOUNT_LONG ? 100 : 3)) {
+    const run = async (isAwaited) => {
+      const { below, pick } = randomFor(seed);
+      // A key has three forms.
+      const key = () => pick([Number, String, (name) => Buffer.from(String(name))])(seed * 10 + below(6));
+      const results = [];
+      for (let count = 0; count < 300; count++) {
+        const [method, ...args] = pick(CALLS)(key, () => below(3));
+        const result = pick(handles)[method](...args).then((value) => (method === "sinter" ? value.sort() : value), ({ code }) => code);
+        results.push(result.then((value) => [method, ...args, value]));
+        if (isAwaited) await result;
+      }
+      await presence.del(...range(6).map((index) => seed * 10 + index));
+      return Promise.all(results);
+    };
+    assert.deepEqual(await run(false), await run(true), `seed ${seed}`);
+  }
+});
+
+test("an expiry does not overtake an increment, also in Colyseus", TIMEOUT, async () => {
+  for (const caller of [presence.atomic(), new HeadcountPresence(node)]) {
+    const key = await remoteKey();
+    const results = await Promise.all([caller.incr(key), caller.expire(key, 1000), caller.get(key), caller.incr(key), caller.get(key)]);
+    assert.deepEqual([results[0], ...results.slice(2)], [1, "1", 2, "2"]);
+    assert.ok((await presence.ttl(key)) > 0);
+  }
+});
+
+test("Colyseus' calls keep their order while the node becomes ready", TIMEOUT, async () => {
+  const colyseus = new HeadcountPresence(node);
+  const received = [];
+  const calls = [colyseus.subscribe("early", (message) => received.push(message))];
+  const call = () => calls.push(colyseus.rpush("early", calls.length), colyseus.publish("early", calls.length));
+  call();
+  await colyseus.node.then(call);
+  call();
+  await Promise.all(calls);
+  assert.deepEqual(await presence.lrange("early", 0, -1), ["1", "3", "5"]);
+  await until(() => received, [1, 3, 5]);
+});
+
+test("a subscription begins and ends between the calls around it", TIMEOUT, async () => {
+  for (const round of range(50)) {
+    const topic = `topic:${round}`;
+    const received = [];
+    const receive = (message) => received.push(message);
+    const before = presence.publish(topic, "before");
+    const subscribing = [presence.subscribe(topic, receive), presence.owned().psubscribe(topic, receive)];
+    assert.deepEqual(await Promise.all([before, presence.raw().publish(topic, "after")]), [0, 2]);
+    await until(() => received, ["after", "after"]);
+    for (const subscription of await Promise.all(subscribing)) subscription.end();
+    assert.equal(await presence.publish(topic, "ended"), 0);
+  }
+});
+
+test("Colyseus unsubscribes at once from a subscription that is still pending", TIMEOUT, async () => {
+  const colyseus = new HeadcountPresence(node);
+  await colyseus.node;
+  await whilePaused(async () => {
+    const [, listed, , unlisted] = await Promise.all([colyseus.subscribe("brief", () => {}), colyseus.channels("brief"), colyseus.unsubscribe("brief"), colyseus.channels("brief")]);
+    assert.deepEqual([listed, unlisted], [["brief"], []]);
+  });
+});
+
+test("a reply reaches a subscription that was made just before the request", TIMEOUT, async (t) => {
+  const responder = await startNode(PATIENT, [node]);
+  t.after(() => responder.leave());
+  await responder.presence.subscribe("requests", (topic) => responder.presence.publish(topic, "reply"));
+  await until(() => presence.channels("requests"), ["requests"]);
+  let replies = 0;
+  for (const round of range(200)) {
+    presence.subscribe(`reply:${round}`, () => replies++);
+    presence.publish("requests", `reply:${round}`);
+  }
+  await until(() => replies, 200);
+});
+
+test("a watch sees the changes of later calls, and none of earlier ones", TIMEOUT, async () => {
+  const key = await remoteKey();
+  const [values, ofPrefix] = [[], []];
+  await Promise.all([
+    presence.getset(key, "before"),
+    presence.watch(key, (change) => values.push(change.new)),
+    presence.set(key, "after"),
+    presence.watch("prefix:", (change) => ofPrefix.push(change.new), { prefix: true }),
+    presence.set("prefix:key", "after"),
+  ]);
+  await until(() => [values, ofPrefix], [["after"], ["after"]]);
+});
+
+test("a tracked session is listed from its call until its end", TIMEOUT, async () => {
+  for (const round of range(50)) {
+    const topic = `arena:${round}`;
+    const [before, tracked, listed] = await Promise.all([presence.presences(topic), presence.track(topic, "ann"), presence.presences(topic)]);
+    tracked.end();
+    assert.deepEqual([before, listed, await presence.presences(topic)].map(Object.keys), [[], ["ann"], []]);
+  }
+});
+
+test("a history's subscription follows the calls before it", TIMEOUT, async () => {
+  for (const round of range(10)) {
+    const history = presence.history(`chat:${round}`);
+    const received = [];
+    await history.publish("old");
+    await Promise.all([history.clear(), history.publish("a"), history.subscribe(({ payload }) => received.push(payload), { gap() {} }), history.publish("b")]);
+    await until(() => received, ["a", "b"]);
+  }
+});
+
+test("a session ends after its waiting calls, and its handle stays closed", TIMEOUT, async () => {
+  const key = await remoteKey();
+  const session = presence.session();
+  const calls = [presence.lpop(key), session.sadd(key, "ann")];
+  session.end();
+  calls.push(presence.scard(key));
+  await assert.rejects(session.get("other"), { code: "CLOSED" });
+  assert.deepEqual(await Promise.all(calls), [null, 1, 0]);
+
+  // This one gets the number of the ended handle.
+  const next = presence.session();
+  await next.set(key, "kept");
+  session.end();
+  await assert.rejects(session.set(key, "changed"), { code: "CLOSED" });
+  assert.equal(await presence.get(key), "kept");
+});
+
+test("a waiting call keeps the bytes that it was given", TIMEOUT, async () => {
+  for (const caller of [presence.atomic(), new HeadcountPresence(node)]) {
+    const key = await remoteKey();
+    const [name, value] = [Buffer.from(key), Buffer.from("given")];
+    const calls = [caller.incr(key), caller.set(name, value), caller.get(key)];
+    for (const bytes of [name, value]) bytes.fill(0);
+    assert.equal((await Promise.all(calls))[2], "given");
+  }
+});
+
+test("a blocking pop takes an element before later calls do", TIMEOUT, async () => {
+  const key = await remoteKey();
+  const results = await Promise.all([presence.rpush(key, "a", "b", "c"), presence.blpop(key, 0), presence.blpop(["empty", key], 0), presence.lpop(key), presence.llen(key)]);
+  assert.deepEqual(results, [3, [key, "a"], [key, "b"], "c", 0]);
+});
+
+test("a blocked pop delays nothing, also if an earlier one has emptied the list", TIMEOUT, async () => {
+  const key = await remoteKey();
+  const pops = [presence.rpush(key, "a"), presence.brpop(key, 0), presence.brpop(key, 0)];
+  assert.equal(await presence.llen(key), 0);
+  await whilePaused(async () => {
+    pops.push(presence.brpop(key, 0));
+    assert.equal(await presence.lpush(key, "b", "c"), 2);
+  });
+  assert.deepEqual(await Promise.all(pops), [1, [key, "a"], [key, "b"], [key, "c"]]);
+});
+
+test("a stalled key delays no other key and no topic, and its atomic calls are pipelined", TIMEOUT, async (t) => {
+  const key = await remoteKey();
+  const sent = t.mock.method(fastPaths, "countKey");
+  let sums, read;
+  await whilePaused(async () => {
+    sums = range(100).map(() => presence.atomic().incr(key));
+    assert.equal(sent.mock.callCount(), 100);
+    read = presence.get(key);
+    assert.deepEqual(await Promise.all([presence.set("free", "yes"), presence.get("free"), presence.publish(key, "message")]), [undefined, "yes", 0]);
+    assert.equal(await isSettled(read), false);
+  });
+  assert.deepEqual(await Promise.all(sums), range(100).map((index) => index + 1));
+  assert.equal(await read, "100");
+});
+
+test("a write does not hold its key while it waits for acknowledgements", TIMEOUT, async () => {
+  let written;
+  await whilePaused(async () => {
+    written = presence.acknowledged(1, HUNG_MS).set("acknowledged", "yes");
+    assert.equal(await presence.get("acknowledged"), "yes");
+  });
+  await written;
+});
+
+test("a burst of atomic calls waits instead of exceeding the node's limit", TIMEOUT, async () => {
+  const keys = [];
+  while (keys.length < 11) keys.push(await remoteKey());
+  let sums;
+  await whilePaused(() => (sums = keys.map((key) => range(1_010).map(() => presence.atomic().incr(key)))));
+  for (const ofKey of sums) assert.deepEqual(await Promise.all(ofKey), range(1_010).map((index) => index + 1));
+});
+
+test("the queue of waiting calls is bounded", async () => {
+  const order = new CallOrder(100);
+  let [release, started] = [undefined, 0];
+  order.hold(["key"], "atomic", new Promise((resolve) => (release = resolve)));
+  const count = () => started++;
+  for (let index = 0; index < 100; index++) order.enqueue(["key"], "local", count);
+  assert.throws(() => order.enqueue(["key"], "local", count), { code: "TRYAGAIN" });
+  release();
+  await until(() => started, 100);
+  assert.ok(order.isFree("key"));
+});
+
+test("save and leave follow the waiting calls, and a kill rejects them", TIMEOUT, async (t) => {
+  const dataDir = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
+  t.after(() => fs.rmSync(dataDir, { recursive: true }));
+  const leaving = await startNode({ ...PATIENT, name: "leaving", dataDir }, [node]);
+  t.after(() => leaving.kill());
+  const key = await remoteKey(leaving.presence);
+  const rateLimit = (caller) => range(3).flatMap(() => [caller.atomic().incr(key), caller.expire(key, 1000)]);
+
+  const calls = rateLimit(leaving.presence);
+  const { save } = native;
+  let saved;
+  t.mock.method(native, "save", (...args) => ((saved = fastPaths.get(leaving.presence.handle, key)), save(...args)));
+  await leaving.save(1, HUNG_MS);
+  assert.equal(saved, "3");
+  await Promise.all([...calls, ...rateLimit(leaving.presence), leaving.leave()]);
+  await until(() => presence.get(key), "6");
+
+  const killed = await startNode(PATIENT, [node]);
+  const stalled = await remoteKey(killed.presence);
+  const rejected = [killed.presence.lpop(stalled), killed.presence.set(stalled, "never"), killed.presence.lpop(stalled)];
+  killed.kill();
+  await Promise.all(rejected.map((call) => assert.rejects(call, { code: "CLOSED" })));
+});
+
+test("pipelined atomic calls keep their order while home nodes change", TIMEOUT, async (t) => {
+  const caller = await startNode();
+  const others = [await startNode({}, [caller])];
+  t.after(() => [caller, ...others].forEach((each) => each.kill()));
+  let isChanging = true;
+  const calling = (async () => {
+    const sums = range(8).map(() => []);
+    for (const deadline = performance.now() + HUNG_MS; isChanging && performance.now() < deadline; await setImmediate()) {
+      for (const [key, ofKey] of sums.entries()) ofKey.push(caller.presence.atomic().incr(key));
+      await sums[0].at(-50);
+    }
+    return Promise.all(sums.map((ofKey) => Promise.all(ofKey)));
+  })();
+  for (let change = 0; change < (process.env.HEADCOUNT_LONG ? 30 : 2); change++) {
+    others.push(await startNode({}, [caller]));
+    await others.shift().leave();
+  }
+  isChanging = false;
+  for (const sums of await calling) assert.deepEqual(sums.filter((sum, index) => sum !== index + 1), []);
+});
