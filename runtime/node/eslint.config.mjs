@@ -21,6 +21,21 @@ export default typescript.config(
     },
   },
   { files: ["bin/**/*.js"], languageOptions: { sourceType: "commonjs", ...globals("process", "require") } },
-  { files: ["other/dashboard/*.js"], languageOptions: globals("AbortSignal", "Intl", "document", "fetch", "performance", "sessionStorage", "setTimeout") },
-  { files: ["bench/**/*.mjs", "other/node/**/*.mjs", "other/node/start", "test/**/*.mjs"], languageOptions: globals("Atomics", "Buffer", "SharedArrayBuffer", "URL", "console", "performance", "process", "setTimeout") },
+  {
+    files: ["other/dashboard/*.js"],
+    languageOptions: globals("AbortSignal", "Intl", "document", "fetch", "performance", "sessionStorage", "setTimeout"),
+  },
+  {
+    files: ["bench/**/*.mjs", "other/node/**/*.mjs", "other/node/start", "test/**/*.mjs"],
+    languageOptions: globals(
+      "Atomics",
+      "Buffer",
+      "SharedArrayBuffer",
+      "URL",
+      "console",
+      "performance",
+      "process",
+      "setTimeout",
+    ),
+  },
 );

@@ -41,7 +41,8 @@ async function serve({ seeds, isDurable }) {
     onCreate() {
       this.setTimestep(() => {
         this.state.tick++;
-        for (const player of this.state.players.values()) player.assign({ x: player.x + Math.cos(player.heading), y: player.y + Math.sin(player.heading) });
+        for (const player of this.state.players.values())
+          player.assign({ x: player.x + Math.cos(player.heading), y: player.y + Math.sin(player.heading) });
       }, TICK_MS);
     }
     onJoin(client) {
@@ -54,8 +55,13 @@ async function serve({ seeds, isDurable }) {
   const server = defineServer({ greet: false, rooms, presence, driver: new HeadcountDriver(presence) });
   await forwardWebSockets(server);
   await server.listen(0, "127.0.0.1");
-  const commands = { create: async () => (await matchMaker.handleCreateRoom("game", {})).roomId, cpu: () => process.cpuUsage() };
-  process.on("message", async (command) => process.send(await commands[command]())).on("disconnect", () => process.exit());
+  const commands = {
+    create: async () => (await matchMaker.handleCreateRoom("game", {})).roomId,
+    cpu: () => process.cpuUsage(),
+  };
+  process
+    .on("message", async (command) => process.send(await commands[command]()))
+    .on("disconnect", () => process.exit());
   process.send({ address: (await presence.node).me().address, port: server.transport.server.address().port });
 }
 
@@ -63,7 +69,11 @@ async function serve({ seeds, isDurable }) {
 async function startCluster(isDurable) {
   const servers = [];
   while (servers.length < 3) {
-    const child = fork(fileURLToPath(import.meta.url), [JSON.stringify({ isDurable, seeds: servers.map(({ address }) => address) })], { env: { ...process.env, HEADCOUNT_LOG: "error" } });
+    const child = fork(
+      fileURLToPath(import.meta.url),
+      [JSON.stringify({ isDurable, seeds: servers.map(({ address }) => address) })],
+      { env: { ...process.env, HEADCOUNT_LOG: "error" } },
+    );
     const reply = async () => (await once(child, "message"))[0];
     servers.push({ child, ...(await reply()), ask: (command) => child.send(command) && reply() });
   }
@@ -75,7 +85,11 @@ async function play(host, port, roomCount) {
   const players = [];
   for (let created = 0; created < roomCount; created++) {
     const roomId = await host.ask("create");
-    players.push(...(await Promise.all(Array.from({ length: PLAYERS }, () => new Client(`http://127.0.0.1:${port}`).joinById(roomId)))));
+    players.push(
+      ...(await Promise.all(
+        Array.from({ length: PLAYERS }, () => new Client(`http://127.0.0.1:${port}`).joinById(roomId)),
+      )),
+    );
   }
   for (const player of players) player.reconnection.minUptime = 0;
   const timer = setInterval(() => players.forEach((player) => player.send("steer", Math.random() * 6)), INPUT_MS);
@@ -90,7 +104,10 @@ async function play(host, port, roomCount) {
 /** A pause is the longest time between two updates at a client, with the SDK's default delays between its attempts. */
 async function measurePauses(roomCount, rounds) {
   const results = {};
-  for (const [name, signal] of [["deploy", "SIGTERM"], ["kill -9", "SIGKILL"]]) {
+  for (const [name, signal] of [
+    ["deploy", "SIGTERM"],
+    ["kill -9", "SIGKILL"],
+  ]) {
     const pauses = [];
     for (let round = 0; round < rounds; round++) {
       const servers = await startCluster(true);
@@ -98,30 +115,40 @@ async function measurePauses(roomCount, rounds) {
       let turn = 0;
       const balancer = net.createServer({ noDelay: true }, (client) => {
         const server = net.connect({ host: "127.0.0.1", port: targets[turn++ % targets.length].port, noDelay: true });
-        client.on("error", () => server.destroy()).pipe(server.on("error", () => client.destroy())).pipe(client);
+        client
+          .on("error", () => server.destroy())
+          .pipe(server.on("error", () => client.destroy()))
+          .pipe(client);
       });
       await once(balancer.listen(0, "127.0.0.1"), "listening");
       const { players, stop } = await play(servers[0], balancer.address().port, roomCount);
       await sleep(1_000);
-      const measured = players.map((player) => new Promise((resolve, reject) => {
-        let updatedAt = performance.now();
-        let longest = 0;
-        let hasReconnected = false;
-        player.onReconnect(() => (hasReconnected = true));
-        player.onLeave((code) => reject(new Error(`a player was thrown out with the code ${code}`)));
-        player.onStateChange(() => {
-          longest = Math.max(longest, performance.now() - updatedAt);
-          updatedAt = performance.now();
-          if (hasReconnected) resolve(longest);
-        });
-      }));
+      const measured = players.map(
+        (player) =>
+          new Promise((resolve, reject) => {
+            let updatedAt = performance.now();
+            let longest = 0;
+            let hasReconnected = false;
+            player.onReconnect(() => (hasReconnected = true));
+            player.onLeave((code) => reject(new Error(`a player was thrown out with the code ${code}`)));
+            player.onStateChange(() => {
+              longest = Math.max(longest, performance.now() - updatedAt);
+              updatedAt = performance.now();
+              if (hasReconnected) resolve(longest);
+            });
+          }),
+      );
       targets = servers.slice(1);
       servers[0].child.kill(signal);
       pauses.push(...(await Promise.all(measured)));
       stop(servers);
       balancer.close();
     }
-    results[`pause, ${name}`] = { "median, ms": Math.round(median(pauses)), "longest, ms": Math.round(Math.max(...pauses)), players: pauses.length };
+    results[`pause, ${name}`] = {
+      "median, ms": Math.round(median(pauses)),
+      "longest, ms": Math.round(Math.max(...pauses)),
+      players: pauses.length,
+    };
   }
   return results;
 }
@@ -133,7 +160,10 @@ async function measureProcessorTime(roomCount, seconds, rounds) {
     for (const kind of Object.keys(times)) {
       const servers = await startCluster(kind === "durable");
       const { stop } = await play(servers[0], servers[0].port, roomCount);
-      const read = () => Promise.all(servers.map(async ({ ask }) => ask("cpu").then(({ user, system }) => (user + system) / 1_000 / seconds)));
+      const read = () =>
+        Promise.all(
+          servers.map(async ({ ask }) => ask("cpu").then(({ user, system }) => (user + system) / 1_000 / seconds)),
+        );
       await sleep(2_000);
       const before = await read();
       await sleep(seconds * 1_000);
@@ -143,7 +173,11 @@ async function measureProcessorTime(roomCount, seconds, rounds) {
   }
   const row = (index) => {
     const [plain, durable] = Object.values(times).map((samples) => median(samples.map((sample) => sample[index])));
-    return { "plain, ms/s": Math.round(plain), "durable, ms/s": Math.round(durable), ratio: Number((durable / plain).toFixed(2)) };
+    return {
+      "plain, ms/s": Math.round(plain),
+      "durable, ms/s": Math.round(durable),
+      ratio: Number((durable / plain).toFixed(2)),
+    };
   };
   return { [`the process with ${roomCount} rooms`]: row(0), "another process, without rooms": row(1) };
 }

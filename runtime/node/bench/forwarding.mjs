@@ -21,7 +21,12 @@ async function serve(seed) {
     messages = { echo: (client, message) => client.send("echo", message) };
   }
   const presence = new HeadcountPresence({ listen: "127.0.0.1:0", seeds: seed ? [seed] : [] });
-  const server = defineServer({ greet: false, rooms: { echo: defineRoom(Echo) }, presence, driver: new HeadcountDriver(presence) });
+  const server = defineServer({
+    greet: false,
+    rooms: { echo: defineRoom(Echo) },
+    presence,
+    driver: new HeadcountDriver(presence),
+  });
   await forwardWebSockets(server);
   await server.listen(0, "127.0.0.1");
   const roomId = seed ? undefined : (await matchMaker.handleCreateRoom("echo", {})).roomId;
@@ -44,8 +49,14 @@ async function compare(messages) {
   }
 
   const row = (fraction) => {
-    const [direct, forwarded] = Object.values(times).map((values) => values.sort((a, b) => a - b)[Math.floor(values.length * fraction)]);
-    return { "direct, us": Math.round(direct), "forwarded, us": Math.round(forwarded), ratio: Number((forwarded / direct).toFixed(2)) };
+    const [direct, forwarded] = Object.values(times).map(
+      (values) => values.sort((a, b) => a - b)[Math.floor(values.length * fraction)],
+    );
+    return {
+      "direct, us": Math.round(direct),
+      "forwarded, us": Math.round(forwarded),
+      ratio: Number((forwarded / direct).toFixed(2)),
+    };
   };
   console.table({ "round trip, median": row(0.5), "round trip, 99th percentile": row(0.99) });
   process.exit();

@@ -32,7 +32,11 @@ async function compare(rooms) {
   const withRedis = await run(redis.port);
   redis.end();
   const withHeadcount = await run();
-  const row = (name) => ({ "RedisDriver, ms": Math.round(withRedis[name]), "HeadcountDriver, ms": Math.round(withHeadcount[name]), ratio: Number((withHeadcount[name] / withRedis[name]).toFixed(2)) });
+  const row = (name) => ({
+    "RedisDriver, ms": Math.round(withRedis[name]),
+    "HeadcountDriver, ms": Math.round(withHeadcount[name]),
+    ratio: Number((withHeadcount[name] / withRedis[name]).toFixed(2)),
+  });
   console.log(`processor time among ${rooms} rooms`);
   console.table(Object.fromEntries(Object.keys(withRedis).map((name) => [name, row(name)])));
   process.exit();
@@ -62,7 +66,8 @@ async function measure(rooms, redisPort) {
     [`${PLAYERS / 5} players join one after another`]: async () => {
       for (let player = 0; player < PLAYERS; player += 5) await join(player);
     },
-    [`${PLAYERS} players create rooms at once`]: () => atOnce(() => matchMaker.joinOrCreate("game", { map: nextNewMap++ })),
+    [`${PLAYERS} players create rooms at once`]: () =>
+      atOnce(() => matchMaker.joinOrCreate("game", { map: nextNewMap++ })),
   };
 
   const times = {};

@@ -18,13 +18,21 @@ const CASES = {
     const owned = presence.owned();
     return (player) => owned.hset(room(player), `player${player}`, "");
   },
-  track: ({ presence }) => (player) => presence.track(room(player), `player${player}`),
-  "session, with one hset": ({ presence }) => async (player) => {
-    const session = presence.session();
-    await session.hset(room(player), `player${player}`, "");
-    return session;
-  },
-  subscribe: ({ presence }) => (player) => presence.subscribe(room(player), ignore),
+  track:
+    ({ presence }) =>
+    (player) =>
+      presence.track(room(player), `player${player}`),
+  "session, with one hset":
+    ({ presence }) =>
+    async (player) => {
+      const session = presence.session();
+      await session.hset(room(player), `player${player}`, "");
+      return session;
+    },
+  subscribe:
+    ({ presence }) =>
+    (player) =>
+      presence.subscribe(room(player), ignore),
   "a socket in a room": async (node) => {
     const rooms = await node.rooms("game");
     return (player) => {
@@ -33,7 +41,10 @@ const CASES = {
       return socket;
     };
   },
-  login: ({ players }) => (player) => players.login(`player${player}`),
+  login:
+    ({ players }) =>
+    (player) =>
+      players.login(`player${player}`),
 };
 
 if (process.send) await measure(Number(process.argv[2]), process.argv[3]);

@@ -59,7 +59,11 @@ if (process.argv[2]) {
   process.send("ready");
 } else {
   const redis = await startRedis();
-  const presences = { LocalPresence: new LocalPresence(), RedisPresence: open.redis(redis.port), HeadcountPresence: open.headcount() };
+  const presences = {
+    LocalPresence: new LocalPresence(),
+    RedisPresence: open.redis(redis.port),
+    HeadcountPresence: open.headcount(),
+  };
   const node = await presences.HeadcountPresence.node;
   const rows = {};
   const calls = {
@@ -71,11 +75,13 @@ if (process.argv[2]) {
   };
   for (const [name, call] of Object.entries(calls)) {
     rows[name] = {};
-    for (const [kind, presence] of Object.entries(presences)) rows[name][kind] = Math.round(await throughput(call(presence)));
+    for (const [kind, presence] of Object.entries(presences))
+      rows[name][kind] = Math.round(await throughput(call(presence)));
   }
   const here = "latency in this process, us";
   rows[here] = {};
-  for (const [kind, presence] of Object.entries(presences)) rows[here][kind] = Math.round(await latency(presence, "echo", "echo", 1));
+  for (const [kind, presence] of Object.entries(presences))
+    rows[here][kind] = Math.round(await latency(presence, "echo", "echo", 1));
   const there = "latency to another process, us";
   rows[there] = {};
   for (const [kind, argument, presence] of [

@@ -20,7 +20,8 @@ const median = (values) => values.sort((a, b) => a - b)[values.length >> 1];
 const started = [];
 
 async function main(count) {
-  if (!(Number.isInteger(count) && count >= 3 && count <= 32)) throw new Error("the number of servers must be from 3 to 32");
+  if (!(Number.isInteger(count) && count >= 3 && count <= 32))
+    throw new Error("the number of servers must be from 3 to 32");
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
   process.on("exit", () => {
     for (const child of started) child.kill("SIGKILL");
@@ -42,7 +43,11 @@ async function main(count) {
       for (const { name, servers, stores } of clusters) {
         const before = cpuTime([...servers, ...stores]);
         const latency = await run(servers, load);
-        record(`CPU for each call, ${label}`, name, (cpuTime([...servers, ...stores]) - before) / load.ticks / load.callsPerTick);
+        record(
+          `CPU for each call, ${label}`,
+          name,
+          (cpuTime([...servers, ...stores]) - before) / load.ticks / load.callsPerTick,
+        );
         if (load.callsPerTick === 1) record("latency", name, latency);
       }
     }
@@ -54,10 +59,14 @@ async function main(count) {
     servers.at(-1).kill("SIGCONT");
   }
   console.log(`${count} servers; microseconds`);
-  console.table(Object.fromEntries(Object.entries(samples).map(([row, byName]) => {
-    const [Redis, headcount] = Object.values(byName).map((values) => Math.round(median(values)));
-    return [row, { Redis, headcount, ratio: Number((headcount / Redis).toFixed(2)) }];
-  })));
+  console.table(
+    Object.fromEntries(
+      Object.entries(samples).map(([row, byName]) => {
+        const [Redis, headcount] = Object.values(byName).map((values) => Math.round(median(values)));
+        return [row, { Redis, headcount, ratio: Number((headcount / Redis).toFixed(2)) }];
+      }),
+    ),
+  );
   process.exit();
 }
 
@@ -68,7 +77,19 @@ async function startRedis(directory, primary) {
   const { port } = free.address();
   await once(free.close(), "close");
   const role = primary ? ["--replicaof", "127.0.0.1", primary.port] : ["--repl-diskless-sync-delay", 0];
-  const child = spawn("redis-server", ["--bind", "127.0.0.1", "--port", port, "--save", "", "--dir", directory, "--dbfilename", `${port}.rdb`, ...role]);
+  const child = spawn("redis-server", [
+    "--bind",
+    "127.0.0.1",
+    "--port",
+    port,
+    "--save",
+    "",
+    "--dir",
+    directory,
+    "--dbfilename",
+    `${port}.rdb`,
+    ...role,
+  ]);
   started.push(child);
   let log = "";
   child.stdout.on("data", (data) => (log += data));
@@ -86,7 +107,8 @@ async function startServers(count, options) {
   return started.slice(-count);
 }
 
-const nextMessage = async (child) => (await once(child, "message", { signal: globalThis.AbortSignal.timeout(6 * TIMEOUT_MS) }))[0];
+const nextMessage = async (child) =>
+  (await once(child, "message", { signal: globalThis.AbortSignal.timeout(6 * TIMEOUT_MS) }))[0];
 
 /** Makes the first server call the room of the second. Resolves with the median time of a tick, in microseconds. */
 function run([caller], load) {
@@ -96,7 +118,9 @@ function run([caller], load) {
 
 /** The processor time of all threads of these processes, in microseconds. */
 function cpuTime(children) {
-  const files = children.flatMap(({ pid }) => fs.readdirSync(`/proc/${pid}/task`).map((thread) => `/proc/${pid}/task/${thread}/schedstat`));
+  const files = children.flatMap(({ pid }) =>
+    fs.readdirSync(`/proc/${pid}/task`).map((thread) => `/proc/${pid}/task/${thread}/schedstat`),
+  );
   return files.reduce((sum, file) => sum + parseInt(fs.readFileSync(file, "utf8")) / 1000, 0);
 }
 
@@ -104,23 +128,32 @@ async function serve({ redisPort, index, seeds }) {
   const { Room, matchMaker } = await import("@colyseus/core");
   const { RedisPresence } = await import("@colyseus/redis-presence");
   const { HeadcountPresence } = await import("headcount/colyseus");
-  const presence = redisPort ? new RedisPresence({ host: "127.0.0.1", port: redisPort }) : new HeadcountPresence({ listen: "127.0.0.1:0", seeds });
+  const presence = redisPort
+    ? new RedisPresence({ host: "127.0.0.1", port: redisPort })
+    : new HeadcountPresence({ listen: "127.0.0.1:0", seeds });
   // A call does not use the driver.
   await matchMaker.setup(presence);
-  matchMaker.defineRoomType("game", class extends Room {
-    autoDispose = false;
-    onCreate() {
-      this.roomId = `room${index}`;
-      this.patchRate = 60_000;
-    }
-  });
+  matchMaker.defineRoomType(
+    "game",
+    class extends Room {
+      autoDispose = false;
+      onCreate() {
+        this.roomId = `room${index}`;
+        this.patchRate = 60_000;
+      }
+    },
+  );
   await matchMaker.accept();
   await matchMaker.handleCreateRoom("game", {});
   process.on("message", async ({ ticks, callsPerTick }) => {
     const times = [];
     for (let tick = 0; tick < ticks; tick++) {
       const start = performance.now();
-      await Promise.all(Array.from({ length: callsPerTick }, () => matchMaker.remoteRoomCall("room1", "hasReachedMaxClients", [], TIMEOUT_MS)));
+      await Promise.all(
+        Array.from({ length: callsPerTick }, () =>
+          matchMaker.remoteRoomCall("room1", "hasReachedMaxClients", [], TIMEOUT_MS),
+        ),
+      );
       times.push((performance.now() - start) * 1000);
       await sleep(2);
     }

@@ -24,7 +24,9 @@ const LATENCY_SAMPLES = 500;
 const DELIVERY_TIMEOUT_MS = 60_000;
 
 const MOVE = { x: 12.5, y: 7, name: "ann" };
-const STATE = { players: Array.from({ length: 20 }, (_, id) => ({ id, name: `player${id}`, x: id * 3, y: 9, hp: 100 })) };
+const STATE = {
+  players: Array.from({ length: 20 }, (_, id) => ({ id, name: `player${id}`, x: id * 3, y: 9, hp: 100 })),
+};
 
 const WORKLOADS = {
   "rooms of four": { target: "room", payload: MOVE, ticks: 40, perTick: 50 },
@@ -41,7 +43,9 @@ const connectToRedis = (port) => createClient({ url: `redis://127.0.0.1:${port}`
 async function serve({ redisPort, seeds }) {
   const node = redisPort ? undefined : await Node.start({ listen: "127.0.0.1:0", seeds });
   await node?.ready();
-  const adapter = node ? createAdapter(node) : createRedisAdapter(await connectToRedis(redisPort), await connectToRedis(redisPort));
+  const adapter = node
+    ? createAdapter(node)
+    : createRedisAdapter(await connectToRedis(redisPort), await connectToRedis(redisPort));
   const http = createServer();
   const io = new Server(http, { adapter });
   const targets = { room: [], socket: [], all: ["all"] };
@@ -55,7 +59,8 @@ async function serve({ redisPort, seeds }) {
   // Runs a workload, if there is one, and replies with the CPU time so far.
   process.on("message", async ({ target, payload, ticks = 0, perTick }) => {
     for (let tick = 0; tick < ticks; tick++) {
-      for (let n = 0; n < perTick; n++) io.to(targets[target][(tick + n) % targets[target].length]).emit("update", payload);
+      for (let n = 0; n < perTick; n++)
+        io.to(targets[target][(tick + n) % targets[target].length]).emit("update", payload);
       await sleep(TICK_MS);
     }
     process.send(sum(Object.values(process.cpuUsage())));
@@ -80,7 +85,11 @@ async function startCluster(size, redisPorts = []) {
     cluster.servers.push(server);
     for (let n = 0; n < CLIENTS_PER_SERVER; n++) {
       // A room has two clients on each of two servers.
-      const client = connect(`http://127.0.0.1:${port}`, { transports: ["websocket"], forceNew: true, auth: { room: `room:${index >> 1}:${n >> 1}` } });
+      const client = connect(`http://127.0.0.1:${port}`, {
+        transports: ["websocket"],
+        forceNew: true,
+        auth: { room: `room:${index >> 1}:${n >> 1}` },
+      });
       cluster.clients.push(client.on("update", () => cluster.received++));
       await once(client, "connect");
     }
@@ -89,7 +98,8 @@ async function startCluster(size, redisPorts = []) {
 }
 
 async function cpuMicroseconds({ servers, redis }) {
-  const ofRedis = async (client) => sum([...(await client.info("cpu")).matchAll(/used_cpu_(?:sys|user):(\S+)/g)].map(([, seconds]) => seconds * 1e6));
+  const ofRedis = async (client) =>
+    sum([...(await client.info("cpu")).matchAll(/used_cpu_(?:sys|user):(\S+)/g)].map(([, seconds]) => seconds * 1e6));
   return sum(await Promise.all([...servers.map((server) => ask(server)), ...redis.map(ofRedis)]));
 }
 
@@ -100,7 +110,8 @@ async function cpuPerBroadcast(cluster, workload) {
   await ask(cluster.servers[0], workload);
   const deadline = performance.now() + DELIVERY_TIMEOUT_MS;
   while (cluster.received !== expected) {
-    if (performance.now() > deadline) throw new Error(`the clients have received ${cluster.received} of ${expected} packets`);
+    if (performance.now() > deadline)
+      throw new Error(`the clients have received ${cluster.received} of ${expected} packets`);
     await sleep(TICK_MS);
   }
   return ((await cpuMicroseconds(cluster)) - before) / broadcasts;
@@ -118,7 +129,8 @@ async function latency({ clients }) {
 async function compare(clusters, rounds, measure) {
   const samples = clusters.map(() => []);
   // The first two rounds warm up the compiler.
-  for (let round = 0; round < 2 + rounds; round++) for (const [index, cluster] of clusters.entries()) samples[index].push(await measure(cluster));
+  for (let round = 0; round < 2 + rounds; round++)
+    for (const [index, cluster] of clusters.entries()) samples[index].push(await measure(cluster));
   const [headcount, redis] = samples.map((values) => median(values.slice(2)));
   return { headcount: Math.round(headcount), Redis: Math.round(redis), ratio: Number((headcount / redis).toFixed(2)) };
 }
@@ -128,10 +140,18 @@ async function main(size) {
   const redis = [await startRedis()];
   process.on("exit", () => redis.forEach(({ end }) => end()));
   while (redis.length < 3) redis.push(await startRedis("--replicaof", "127.0.0.1", redis[0].port));
-  const clusters = [await startCluster(size), await startCluster(size, redis.map(({ port }) => port))];
-  if ((await clusters[1].redis[0].wait(2, DELIVERY_TIMEOUT_MS)) < 2) throw new Error("the Redis replicas have not connected");
+  const clusters = [
+    await startCluster(size),
+    await startCluster(
+      size,
+      redis.map(({ port }) => port),
+    ),
+  ];
+  if ((await clusters[1].redis[0].wait(2, DELIVERY_TIMEOUT_MS)) < 2)
+    throw new Error("the Redis replicas have not connected");
   const rows = {};
-  for (const [name, workload] of Object.entries(WORKLOADS)) rows[`CPU us: ${name}`] = await compare(clusters, ROUNDS, (cluster) => cpuPerBroadcast(cluster, workload));
+  for (const [name, workload] of Object.entries(WORKLOADS))
+    rows[`CPU us: ${name}`] = await compare(clusters, ROUNDS, (cluster) => cpuPerBroadcast(cluster, workload));
   rows["latency, us"] = await compare(clusters, LATENCY_SAMPLES, latency);
   console.table(rows);
   for (const server of clusters.flatMap(({ servers }) => servers)) server.kill("SIGKILL");

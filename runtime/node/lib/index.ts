@@ -6,9 +6,46 @@ export { Leaderboard, type LeaderboardEntry, type LeaderboardOptions } from "./g
 export { type Handler, type Member, Node, type NodeEvents, type NodeSource, type Told } from "./node.js";
 export { History, type HistoryMessage, type HistoryOptions, type HistorySubscribeOptions } from "./data/history.js";
 export { Lock } from "./data/lock.js";
-export { type Found, type Matched, Matchmaking, MatchPool, type MatchStatus, type QueueOptions, type QueueStats, type Refusal } from "./game/matchmaking.js";
-export { type Assignment, type AssignmentData, type AssignmentHandler, GameServer, ServerMatch, type ServerOptions, type Ticket } from "./game/game-server.js";
+export {
+  type Found,
+  type Matched,
+  Matchmaking,
+  MatchPool,
+  type MatchStatus,
+  type QueueOptions,
+  type QueueStats,
+  type Refusal,
+} from "./game/matchmaking.js";
+export {
+  type Assignment,
+  type AssignmentData,
+  type AssignmentHandler,
+  GameServer,
+  ServerMatch,
+  type ServerOptions,
+  type Ticket,
+} from "./game/game-server.js";
 export { Players, PlayerSession } from "./game/players.js";
 export type { Bytes, NodeOptions, Time } from "./options.js";
-export { type Change, type CountUpdate, type Data, type Ending, type Others, Presence, type PresenceCount, type PresenceDiff, type PresencePage, type Session, type Sessions } from "./data/presence.js";
-export { Chosen, type Hears, Rooms, type RoomsOptions, RoomSocket, type SocketCallbacks, type SocketInfo } from "./game/rooms.js";
+export {
+  type Change,
+  type CountUpdate,
+  type Data,
+  type Ending,
+  type Others,
+  Presence,
+  type PresenceCount,
+  type PresenceDiff,
+  type PresencePage,
+  type Session,
+  type Sessions,
+} from "./data/presence.js";
+export {
+  Chosen,
+  type Hears,
+  Rooms,
+  type RoomsOptions,
+  RoomSocket,
+  type SocketCallbacks,
+  type SocketInfo,
+} from "./game/rooms.js";

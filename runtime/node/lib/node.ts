@@ -60,7 +60,9 @@ function parseReply(node: string, text: string): Told {
   try {
     return { reply: JSON.parse(text) as unknown };
   } catch {
-    return { error: `the reply from ${node} is not valid JSON; a Rust handler must use serve_bytes and reply with JSON text` };
+    return {
+      error: `the reply from ${node} is not valid JSON; a Rust handler must use serve_bytes and reply with JSON text`,
+    };
   }
 }
 
@@ -120,7 +122,11 @@ export class Node extends EventEmitter<NodeEvents> {
    * for the cluster's data.
    */
   static async start(options: NodeOptions = {}): Promise<Node> {
-    if (typeof options !== "object" || (options as unknown) === null) throw createError("BADOPTION", "options must be an object, such as { seeds: [\"127.0.0.1:7946\", \"127.0.0.1:7947\"] }");
+    if (typeof options !== "object" || (options as unknown) === null)
+      throw createError(
+        "BADOPTION",
+        'options must be an object, such as { seeds: ["127.0.0.1:7946", "127.0.0.1:7947"] }',
+      );
     const dispatcher = new Dispatcher();
     const call = nextCallId();
     let id: number | undefined;
@@ -203,7 +209,11 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /** @internal */
-  async openRooms<Opened>(namespace: string, Constructor: new (id: number, dispatcher: Dispatcher) => Opened, application: string | undefined): Promise<Opened> {
+  async openRooms<Opened>(
+    namespace: string,
+    Constructor: new (id: number, dispatcher: Dispatcher) => Opened,
+    application: string | undefined,
+  ): Promise<Opened> {
     const call = nextCallId();
     const rooms = native.openRooms(this.#id, namespace, call, application);
     await this.#dispatcher.waitFor(call);
@@ -225,7 +235,11 @@ export class Node extends EventEmitter<NodeEvents> {
     });
   }
 
-  async #serve(name: string, isRaw: boolean, handler: (value: string | Buffer, from: string) => unknown): Promise<Ending> {
+  async #serve(
+    name: string,
+    isRaw: boolean,
+    handler: (value: string | Buffer, from: string) => unknown,
+  ): Promise<Ending> {
     const stream = nextCallId();
     native.serve(this.#id, name, isRaw, stream);
     this.#dispatcher.listen(stream, {
@@ -271,10 +285,12 @@ export class Node extends EventEmitter<NodeEvents> {
    * has a `dataDir`. Rejects with `NOTSAVED` on failure, after at most `timeout` milliseconds (default 5,000).
    */
   async save(nodes = 1, timeout = DEFAULT_TIMEOUT_MS): Promise<void> {
-    if (!Number.isInteger(nodes) || nodes < 1) throw createError("BADOPTION", `the number of nodes to save on must be a positive integer, not ${String(nodes)}`);
+    if (!Number.isInteger(nodes) || nodes < 1)
+      throw createError("BADOPTION", `the number of nodes to save on must be a positive integer, not ${String(nodes)}`);
     const deadline = performance.now() + timeout;
     const flushed = this.#dispatcher.order.flush(timeout);
-    if (flushed && !(await flushed)) throw createError("NOTSAVED", "earlier calls are still waiting for atomic commands; save again later");
+    if (flushed && !(await flushed))
+      throw createError("NOTSAVED", "earlier calls are still waiting for atomic commands; save again later");
     const call = nextCallId();
     native.save(this.#id, nodes, flushed ? deadline - performance.now() : timeout, call);
     await this.#dispatcher.waitFor(call);
@@ -333,11 +349,15 @@ export type NodeSource = NodeOptions | Node | Promise<Node>;
 export function resolveNode(source: NodeSource): { node: Promise<Node>; ownsNode: boolean } {
   // Avoid `instanceof`: test runners reload this file for each test, and have their own `Promise`.
   const given = source as Partial<Node & Promise<Node>> | null;
-  if (given?.leave ?? given?.then) return { node: Promise.resolve(source as Node | Promise<Node>).then(checkSameModule), ownsNode: false };
+  if (given?.leave ?? given?.then)
+    return { node: Promise.resolve(source as Node | Promise<Node>).then(checkSameModule), ownsNode: false };
   return { node: Node.start(source as NodeOptions), ownsNode: true };
 }
 
 function checkSameModule(node: Node): Node {
   if (node.modulePath === modulePath) return node;
-  throw createError("BADOPTION", `this node was started by a different installation of headcount than ${modulePath}; install the package only once, for example with \`npm dedupe\``);
+  throw createError(
+    "BADOPTION",
+    `this node was started by a different installation of headcount than ${modulePath}; install the package only once, for example with \`npm dedupe\``,
+  );
 }

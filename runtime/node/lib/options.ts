@@ -104,7 +104,10 @@ export interface NodeOptions {
 }
 
 const toSnake = (name: string): string => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
-const toCamel = (text: string): string => text.replace(/\b[a-z]+(?:_[a-z]+)+\b/g, (name) => name.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase()));
+const toCamel = (text: string): string =>
+  text.replace(/\b[a-z]+(?:_[a-z]+)+\b/g, (name) =>
+    name.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase()),
+  );
 
 /** Converts options to TOML. Strings, numbers and arrays have the same syntax in JSON and TOML. */
 export function toToml(options: object, table = ""): string {
@@ -113,7 +116,10 @@ export function toToml(options: object, table = ""): string {
     .map(([name, value]) => {
       const key = `${table}${JSON.stringify(toSnake(name))}`;
       if (value === null || typeof value === "function" || typeof value === "symbol") {
-        throw createError("BADOPTION", `the option \`${name}\` is ${value === null ? "null" : `a ${typeof value}`}; omit it to use the default`);
+        throw createError(
+          "BADOPTION",
+          `the option \`${name}\` is ${value === null ? "null" : `a ${typeof value}`}; omit it to use the default`,
+        );
       }
       const isTable = typeof value === "object" && !Array.isArray(value);
       return isTable ? toToml(value as object, `${key}.`) : `${key} = ${JSON.stringify(value)}`;
@@ -123,6 +129,9 @@ export function toToml(options: object, table = ""): string {
 
 /** Rewrites a settings file error so that it refers to the JavaScript option names. Only its wording changes. */
 export function toOptionError(error: HeadcountError): HeadcountError {
-  const text = error.message.replace(/^options, line \d+: /, "").replace(/^setting /, "the option ").replace(/\bsetting(?= `)/, "option");
+  const text = error.message
+    .replace(/^options, line \d+: /, "")
+    .replace(/^setting /, "the option ")
+    .replace(/\bsetting(?= `)/, "option");
   return createError(error.code, toCamel(text));
 }

@@ -10,7 +10,8 @@ import path from "node:path";
  */
 const MEMORY_MAPS = "/proc/self/maps";
 
-const isMusl = (): boolean => process.platform === "linux" && existsSync(MEMORY_MAPS) && readFileSync(MEMORY_MAPS, "latin1").includes("/ld-musl-");
+const isMusl = (): boolean =>
+  process.platform === "linux" && existsSync(MEMORY_MAPS) && readFileSync(MEMORY_MAPS, "latin1").includes("/ld-musl-");
 
 /** The file name of the CLI. */
 export const CLI_FILE_NAME = process.platform === "win32" ? "headcount.exe" : "headcount";

@@ -47,7 +47,8 @@ const POLL_MS = 250;
 
 const UNLIMITED = 2 ** 31 - 1;
 
-const NOT_FROM_QUEUE = "this room is filled by a matchmaking queue; queue the player, and pass the reservation to consumeSeatReservation";
+const NOT_FROM_QUEUE =
+  "this room is filled by a matchmaking queue; queue the player, and pass the reservation to consumeSeatReservation";
 
 const matches = new WeakMap<object, ServerMatch>();
 
@@ -63,7 +64,10 @@ const matches = new WeakMap<object, ServerMatch>();
  *
  * Throws `BADOPTION` for an invalid option, or a version of Colyseus before 0.17. See `docs/guides/colyseus-matchmaking.md`.
  */
-export function matchmade<Class extends abstract new (...args: never[]) => object>(roomClass: Class, options: MatchmadeOptions): Class {
+export function matchmade<Class extends abstract new (...args: never[]) => object>(
+  roomClass: Class,
+  options: MatchmadeOptions,
+): Class {
   class Matchmade extends (roomClass as unknown as new () => Hooks) {
     /** Colyseus calls this only for a client's own request to create or join a room. */
     static onAuth(): never {
@@ -85,7 +89,10 @@ export function matchmade<Class extends abstract new (...args: never[]) => objec
     }
   }
   const server: RoomServer = new RoomServer(Matchmade, options);
-  if (definesOnAuth(roomClass)) warn(`${roomClass.name}.onAuth is not called for players from a queue; authenticate them before you queue them, and remove it`);
+  if (definesOnAuth(roomClass))
+    warn(
+      `${roomClass.name}.onAuth is not called for players from a queue; authenticate them before you queue them, and remove it`,
+    );
   return Object.defineProperty(Matchmade, "name", { value: roomClass.name }) as unknown as Class;
 }
 
@@ -93,14 +100,20 @@ export function matchmade<Class extends abstract new (...args: never[]) => objec
 function definesOnAuth(roomClass: object): boolean {
   const parent = Object.getPrototypeOf(roomClass) as object;
   if (parent === Function.prototype) return false;
-  return [roomClass, (roomClass as { prototype: object }).prototype].some((owner) => Object.hasOwn(owner, "onAuth")) || definesOnAuth(parent);
+  return (
+    [roomClass, (roomClass as { prototype: object }).prototype].some((owner) => Object.hasOwn(owner, "onAuth")) ||
+    definesOnAuth(parent)
+  );
 }
 
 /** Returns the match of a matchmade room, from `onCreate` on. */
 export function matchOf(room: object): ServerMatch {
   const match = matches.get(room);
   if (match) return match;
-  throw createError("BADOPTION", "matchOf needs a room whose class was passed to matchmade, and whose onCreate has begun");
+  throw createError(
+    "BADOPTION",
+    "matchOf needs a room whose class was passed to matchmade, and whose onCreate has begun",
+  );
 }
 
 /** The game server of one room class. */
@@ -117,21 +130,38 @@ class RoomServer {
   constructor(roomClass: object, options: Partial<MatchmadeOptions> = {}) {
     const { matchMaker, matchmaking, capacity = UNLIMITED, attributes = {}, ...others } = options;
     const [unknown] = Object.keys(others);
-    if (unknown !== undefined) throw createError("BADOPTION", `matchmade has no option \`${unknown}\`; its options are matchMaker, matchmaking, capacity and attributes`);
-    if (!matchMaker || !("buildSeatReservation" in matchMaker)) throw createError("BADOPTION", "matchmade needs the option matchMaker, as exported by Colyseus 0.17 or later");
-    if (!(matchmaking instanceof Matchmaking)) throw createError("BADOPTION", 'matchmade needs the option matchmaking, such as (await presence.node).matchmaking("battle")');
+    if (unknown !== undefined)
+      throw createError(
+        "BADOPTION",
+        `matchmade has no option \`${unknown}\`; its options are matchMaker, matchmaking, capacity and attributes`,
+      );
+    if (!matchMaker || !("buildSeatReservation" in matchMaker))
+      throw createError("BADOPTION", "matchmade needs the option matchMaker, as exported by Colyseus 0.17 or later");
+    if (!(matchmaking instanceof Matchmaking))
+      throw createError(
+        "BADOPTION",
+        'matchmade needs the option matchmaking, such as (await presence.node).matchmaking("battle")',
+      );
     this.#roomClass = roomClass;
     this.#matchMaker = matchMaker as MatchMaker;
     this.#matchmaking = matchmaking;
     this.#capacity = checkInteger("a capacity", Math.min(capacity, UNLIMITED), 0);
-    this.#server = matchmaking.serve({ address: `colyseus/${randomUUID()}`, capacity: 0, attributes }, (assignment) => this.#seat(assignment));
+    this.#server = matchmaking.serve({ address: `colyseus/${randomUUID()}`, capacity: 0, attributes }, (assignment) =>
+      this.#seat(assignment),
+    );
     setInterval(() => this.#poll(), POLL_MS).unref();
   }
 
   track(room: Room, id: string, seatSecret: string | undefined): void {
     const { match, players } = this.#server.adopt(id);
     matches.set(room, match);
-    this.#rooms.set(id, { room, match, players: new Map(players.map((player) => [player, this.#sessionOf(player)])), seats: watchSeats(room), seatSecret });
+    this.#rooms.set(id, {
+      room,
+      match,
+      players: new Map(players.map((player) => [player, this.#sessionOf(player)])),
+      seats: watchSeats(room),
+      seatSecret,
+    });
     if (seatSecret) {
       const hosted = hostedRoomOf(room);
       hosted?.useSeatTokens();
@@ -146,11 +176,14 @@ class RoomServer {
 
   #sessionOf(player: string): string | undefined {
     const status = this.#matchmaking.status(player);
-    return status.state === "matched" ? (status.reservations?.[player] as { sessionId?: string } | undefined)?.sessionId : undefined;
+    return status.state === "matched"
+      ? (status.reservations?.[player] as { sessionId?: string } | undefined)?.sessionId
+      : undefined;
   }
 
   get #roomName(): string | undefined {
-    const isOwn = (klass: object) => klass === this.#roomClass || Object.prototype.isPrototypeOf.call(this.#roomClass, klass);
+    const isOwn = (klass: object) =>
+      klass === this.#roomClass || Object.prototype.isPrototypeOf.call(this.#roomClass, klass);
     return Object.entries(this.#matchMaker.getAllHandlers()).find(([, { klass }]) => isOwn(klass))?.[0];
   }
 
@@ -165,17 +198,23 @@ class RoomServer {
   }
 
   async #seat({ accept, ...match }: Assignment): Promise<void> {
-    if (!match.isBackfill) await this.#matchMaker.handleCreateRoom(this.#roomName ?? "", { match, seatSecret: randomUUID() });
+    if (!match.isBackfill)
+      await this.#matchMaker.handleCreateRoom(this.#roomName ?? "", { match, seatSecret: randomUUID() });
     const tracked = this.#rooms.get(match.matchId);
     if (!tracked) throw new Error("its room has ended or moved");
     const { room, seatSecret } = tracked;
     const reserve = async (player: string, team: number) => {
       const reservation = await this.#matchMaker.reserveSeatFor(listingOf(room), {}, { player, team });
-      return [player, { ...reservation, ...(seatSecret && { reconnectionToken: seatToken(seatSecret, reservation.sessionId) }) }] as const;
+      return [
+        player,
+        { ...reservation, ...(seatSecret && { reconnectionToken: seatToken(seatSecret, reservation.sessionId) }) },
+      ] as const;
     };
     try {
       await room.lock();
-      const reservations = await Promise.all(match.tickets.flatMap(({ players, team }) => players.map((player) => reserve(player, team))));
+      const reservations = await Promise.all(
+        match.tickets.flatMap(({ players, team }) => players.map((player) => reserve(player, team))),
+      );
       // A crash would lose seats that are in no snapshot.
       await hostedRoomOf(room)?.tokenIssued();
       await accept(Object.fromEntries(reservations));
@@ -187,7 +226,8 @@ class RoomServer {
   }
 }
 
-const seatToken = (secret: string, sessionId: string): string => createHmac("sha256", secret).update(sessionId).digest("base64url");
+const seatToken = (secret: string, sessionId: string): string =>
+  createHmac("sha256", secret).update(sessionId).digest("base64url");
 
 /** A client may omit either value. */
 function isSeatToken(secret: string, sessionId: unknown, token: unknown): boolean {

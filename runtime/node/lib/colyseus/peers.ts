@@ -12,7 +12,10 @@ export function resolvePeer(name: Peer): string {
   try {
     return load.resolve(name, { paths: [__dirname, process.cwd()] });
   } catch {
-    throw createError("BADOPTION", `headcount could not find ${name}; install @colyseus/core and @colyseus/schema where the server runs`);
+    throw createError(
+      "BADOPTION",
+      `headcount could not find ${name}; install @colyseus/core and @colyseus/schema where the server runs`,
+    );
   }
 }
 
@@ -26,5 +29,8 @@ export function peerVersion(name: Peer): string {
 
 /** The error for a package that lacks an internal which headcount uses. */
 export function unsupportedBuild(name: Peer, member: string): HeadcountError {
-  return createError("BADOPTION", `headcount does not support this build of ${name} ${peerVersion(name)}, because its ${member} is missing or has changed; upgrade headcount, or install another version of ${name}`);
+  return createError(
+    "BADOPTION",
+    `headcount does not support this build of ${name} ${peerVersion(name)}, because its ${member} is missing or has changed; upgrade headcount, or install another version of ${name}`,
+  );
 }

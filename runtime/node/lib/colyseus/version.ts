@@ -25,9 +25,15 @@ function readVersion(): string | undefined {
     // A linked package has no peers of its own, so the application's directory is searched too.
     const main = createRequire(__filename).resolve("@colyseus/core", { paths: [__dirname, process.cwd()] });
     // Colyseus 0.16 does not export its manifest.
-    for (let directory = path.dirname(main); directory !== path.dirname(directory); directory = path.dirname(directory)) {
+    for (
+      let directory = path.dirname(main);
+      directory !== path.dirname(directory);
+      directory = path.dirname(directory)
+    ) {
       const manifest = path.join(directory, "package.json");
-      const { version } = fs.existsSync(manifest) ? (JSON.parse(fs.readFileSync(manifest, "utf8")) as { version?: string }) : {};
+      const { version } = fs.existsSync(manifest)
+        ? (JSON.parse(fs.readFileSync(manifest, "utf8")) as { version?: string })
+        : {};
       if (version !== undefined) return version;
     }
   } catch {
@@ -43,12 +49,17 @@ function warnOnce(message: string): void {
 
 export function warnIfUnsupported(): void {
   if (installed === undefined || SUPPORTED.pattern.test(installed)) return;
-  warnOnce(`headcount supports @colyseus/core ${SUPPORTED.text}, but ${installed} is installed; matchmaking may fail, so install a supported version, or upgrade headcount`);
+  warnOnce(
+    `headcount supports @colyseus/core ${SUPPORTED.text}, but ${installed} is installed; matchmaking may fail, so install a supported version, or upgrade headcount`,
+  );
 }
 
 /** For calls that only Colyseus 0.16 and older make. */
 export function warnUnlessLegacy(): void {
   if (isLegacyColyseus) return;
-  const found = installed === undefined ? "@colyseus/core is not installed" : `the installed @colyseus/core is ${installed}`;
-  warnOnce(`the server runs Colyseus 0.16 or older, but ${found}, so headcount cannot adapt to it; install the server's version of @colyseus/core next to headcount`);
+  const found =
+    installed === undefined ? "@colyseus/core is not installed" : `the installed @colyseus/core is ${installed}`;
+  warnOnce(
+    `the server runs Colyseus 0.16 or older, but ${found}, so headcount cannot adapt to it; install the server's version of @colyseus/core next to headcount`,
+  );
 }

@@ -68,18 +68,30 @@ export class History<Value extends string | Buffer = string> {
   }
 
   /** Calls `listener` with each stored and future message after an id, once and in order. */
-  async subscribe(listener: (message: HistoryMessage<Value>) => void, options: HistorySubscribeOptions = {}): Promise<Ending> {
+  async subscribe(
+    listener: (message: HistoryMessage<Value>) => void,
+    options: HistorySubscribeOptions = {},
+  ): Promise<Ending> {
     const { after } = options;
     const receive = (item: NativeValue): void => {
       if (item !== null) listener(toMessage(item));
       else if (options.gap) options.gap();
       else warnOfGap("history subscription", this.#topic);
     };
-    return this.#presence.inOrder(this.#keys, "local", [], (handle) => openStream(this.#dispatcher, (stream) => native.historySubscribe(handle, this.#topic, after, stream), options, receive));
+    return this.#presence.inOrder(this.#keys, "local", [], (handle) =>
+      openStream(
+        this.#dispatcher,
+        (stream) => native.historySubscribe(handle, this.#topic, after, stream),
+        options,
+        receive,
+      ),
+    );
   }
 
   /** Removes all messages. Later messages still get greater ids. */
   async clear(): Promise<void> {
-    await this.#presence.inOrder(this.#keys, "atomic", [], (handle) => this.#dispatcher.call((call) => native.historyClear(handle, this.#topic, call)));
+    await this.#presence.inOrder(this.#keys, "atomic", [], (handle) =>
+      this.#dispatcher.call((call) => native.historyClear(handle, this.#topic, call)),
+    );
   }
 }

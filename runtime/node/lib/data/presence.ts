@@ -87,7 +87,11 @@ const MAX_ACK_COUNT = 2 ** 31 - 1;
 function encodeAckCount(nodes: number | "majority" | "all"): number {
   if (nodes === "all") return 0;
   if (nodes === "majority") return -1;
-  if (!Number.isInteger(nodes) || nodes < 0) throw createError("BADOPTION", `the number of nodes to wait for must be a non-negative integer, "majority" or "all", not ${String(nodes)}`);
+  if (!Number.isInteger(nodes) || nodes < 0)
+    throw createError(
+      "BADOPTION",
+      `the number of nodes to wait for must be a non-negative integer, "majority" or "all", not ${String(nodes)}`,
+    );
   return nodes === 0 ? -2 : Math.min(nodes, MAX_ACK_COUNT);
 }
 
@@ -137,9 +141,15 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   /** @internal Calls `start` with the native handle and `args`, after the earlier calls on the keys. */
-  inOrder<Args extends unknown[], Result>(keys: Data[], kind: CallKind, args: Args, start: (handle: number, args: Args) => Result | Promise<Result>): Result | Promise<Result> {
+  inOrder<Args extends unknown[], Result>(
+    keys: Data[],
+    kind: CallKind,
+    args: Args,
+    start: (handle: number, args: Args) => Result | Promise<Result>,
+  ): Result | Promise<Result> {
     const handle = this.#handle;
-    if (handle === ENDED_HANDLE || keys.every((key) => this.#order.isFree(key, kind))) return this.#holdIfAtomic(keys, kind, start(handle, args));
+    if (handle === ENDED_HANDLE || keys.every((key) => this.#order.isFree(key, kind)))
+      return this.#holdIfAtomic(keys, kind, start(handle, args));
     const [keptKeys, keptArgs] = [keys.map(snapshot), args.map(snapshot) as Args];
     const result = this.#order.enqueue(keptKeys, kind, () => {
       try {
@@ -175,27 +185,41 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async #incrementBigInt(by: bigint, command: string, key: Data, ...field: Data[]): Promise<bigint> {
-    if (typeof by !== "bigint") throw createError("InvalidArg", `the increment must be a BigInt, such as 5n, but its type is ${typeof by}`);
-    const sum = this.inOrder([key], this.#incrementKind, [command, key, ...field, String(by)], (handle, args) => this.#dispatcher.call((call) => native.count(handle, args, call)));
+    if (typeof by !== "bigint")
+      throw createError("InvalidArg", `the increment must be a BigInt, such as 5n, but its type is ${typeof by}`);
+    const sum = this.inOrder([key], this.#incrementKind, [command, key, ...field, String(by)], (handle, args) =>
+      this.#dispatcher.call((call) => native.count(handle, args, call)),
+    );
     return BigInt((await sum) as string);
   }
 
   async #blockingPop(command: string, keys: Data[], seconds: number): Promise<[string, Value] | null> {
     return (await this.inOrder(keys, "blockingPop", keys, (handle, keys) => {
       const popped = this.#execute(handle, [command, ...keys, seconds]);
-      if (popped instanceof Promise && anyExists(handle, keys)) this.#order.hold(keys, "blockingPop", untilServedOrBlocked(handle, keys.map(snapshot), popped));
+      if (popped instanceof Promise && anyExists(handle, keys))
+        this.#order.hold(keys, "blockingPop", untilServedOrBlocked(handle, keys.map(snapshot), popped));
       return popped;
     })) as [string, Value] | null;
   }
 
   /** Returns a handle that writes ephemeral entries, which are removed when this node leaves or crashes. */
   owned(): Presence<Value> {
-    return (this.#owned ??= new Presence(native.derive(this.#handle, "owned"), this.#dispatcher, this.#useFastPaths, this.#incrementKind));
+    return (this.#owned ??= new Presence(
+      native.derive(this.#handle, "owned"),
+      this.#dispatcher,
+      this.#useFastPaths,
+      this.#incrementKind,
+    ));
   }
 
   /** Returns a handle that writes ephemeral entries, which are removed when `end` is called or this node stops. */
   session(): Presence<Value> & Ending {
-    return new SessionPresence<Value>(native.derive(this.#handle, "session"), this.#dispatcher, this.#useFastPaths, this.#incrementKind);
+    return new SessionPresence<Value>(
+      native.derive(this.#handle, "session"),
+      this.#dispatcher,
+      this.#useFastPaths,
+      this.#incrementKind,
+    );
   }
 
   /**
@@ -213,7 +237,12 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Returns a handle that reads values as `Buffer`s instead of strings. */
   raw(): Presence<Buffer> {
-    return (this.#raw ??= new Presence<Buffer>(native.derive(this.#handle, "raw"), this.#dispatcher, false, this.#incrementKind));
+    return (this.#raw ??= new Presence<Buffer>(
+      native.derive(this.#handle, "raw"),
+      this.#dispatcher,
+      false,
+      this.#incrementKind,
+    ));
   }
 
   /**
@@ -221,11 +250,18 @@ export class Presence<Value extends string | Buffer = string> {
    * acknowledged within `milliseconds` rejects, but is not rolled back. With 0 nodes, writes do not wait.
    */
   acknowledged(nodes: number | "majority" | "all", milliseconds: number): Presence<Value> {
-    return new Presence(native.acknowledged(this.#handle, encodeAckCount(nodes), milliseconds), this.#dispatcher, false, this.#incrementKind);
+    return new Presence(
+      native.acknowledged(this.#handle, encodeAckCount(nodes), milliseconds),
+      this.#dispatcher,
+      false,
+      this.#incrementKind,
+    );
   }
 
   async get(key: Data): Promise<Value | null> {
-    return (this.#isFast(key) ? fastPaths.get(this.#handle, key) : await this.#run("local", "GET", key)) as Value | null;
+    return (
+      this.#isFast(key) ? fastPaths.get(this.#handle, key) : await this.#run("local", "GET", key)
+    ) as Value | null;
   }
 
   async set(key: Data, value: Data): Promise<void> {
@@ -239,7 +275,9 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Atomically sets a key if it does not exist. Of concurrent callers in the cluster, only one gets `true`. */
   async setNx(key: Data, value: Data, seconds?: number): Promise<boolean> {
-    return (await this.#run("atomic", "SET", key, value, "NX", ...(seconds === undefined ? [] : ["EX", seconds]))) !== null;
+    return (
+      (await this.#run("atomic", "SET", key, value, "NX", ...(seconds === undefined ? [] : ["EX", seconds]))) !== null
+    );
   }
 
   async getset(key: Data, value: Data): Promise<Value | null> {
@@ -251,7 +289,11 @@ export class Presence<Value extends string | Buffer = string> {
    */
   async compareAndSet(key: Data, expected: Data | null, next: Data | null): Promise<boolean> {
     const args: [Data, Data | null, Data | null] = [key, expected, next];
-    return (await this.inOrder([key], "atomic", args, (handle, args) => this.#dispatcher.call((call) => native.compareAndSet(handle, ...args, call)))) === 1;
+    return (
+      (await this.inOrder([key], "atomic", args, (handle, args) =>
+        this.#dispatcher.call((call) => native.compareAndSet(handle, ...args, call)),
+      )) === 1
+    );
   }
 
   async exists(...keys: Data[]): Promise<number> {
@@ -294,7 +336,8 @@ export class Presence<Value extends string | Buffer = string> {
 
   async sadd(key: Data, ...members: Data[]): Promise<number> {
     const [member] = members;
-    if (this.#isFast(key) && members.length === 1 && member !== undefined) return fastPaths.sadd(this.#handle, key, member);
+    if (this.#isFast(key) && members.length === 1 && member !== undefined)
+      return fastPaths.sadd(this.#handle, key, member);
     return (await this.#run("local", "SADD", key, ...members)) as number;
   }
 
@@ -307,7 +350,9 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async sismember(key: Data, member: Data): Promise<boolean> {
-    return this.#isFast(key) ? fastPaths.sismember(this.#handle, key, member) : (await this.#run("local", "SISMEMBER", key, member)) === 1;
+    return this.#isFast(key)
+      ? fastPaths.sismember(this.#handle, key, member)
+      : (await this.#run("local", "SISMEMBER", key, member)) === 1;
   }
 
   async scard(key: Data): Promise<number> {
@@ -320,11 +365,15 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Sets a hash field. Resolves with `true` if the field is new. */
   async hset(key: Data, field: Data, value: Data): Promise<boolean> {
-    return this.#isFast(key) ? fastPaths.hset(this.#handle, key, field, value) : (await this.#run("local", "HSET", key, field, value)) === 1;
+    return this.#isFast(key)
+      ? fastPaths.hset(this.#handle, key, field, value)
+      : (await this.#run("local", "HSET", key, field, value)) === 1;
   }
 
   async hget(key: Data, field: Data): Promise<Value | null> {
-    return (this.#isFast(key) ? fastPaths.hget(this.#handle, key, field) : await this.#run("local", "HGET", key, field)) as Value | null;
+    return (
+      this.#isFast(key) ? fastPaths.hget(this.#handle, key, field) : await this.#run("local", "HGET", key, field)
+    ) as Value | null;
   }
 
   /** Resolves with all fields of a hash. Field names are strings, even on a `raw()` handle. */
@@ -354,7 +403,8 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** @internal Like `incrby`, but avoids a promise when the result is available synchronously. */
   increment(key: Data, by: number): number | Promise<number> {
-    if (!Number.isSafeInteger(by) || !this.#order.isFree(key, this.#incrementKind)) return this.#run(this.#incrementKind, "INCRBY", key, by) as number | Promise<number>;
+    if (!Number.isSafeInteger(by) || !this.#order.isFree(key, this.#incrementKind))
+      return this.#run(this.#incrementKind, "INCRBY", key, by) as number | Promise<number>;
     if (this.#useFastPaths) return fastPaths.incrby(this.#handle, key, by);
     const call = nextCallId();
     return fastPaths.countKey(this.#handle, key, by, call) ?? this.#waitForSum(key, call);
@@ -362,7 +412,8 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** @internal Like `increment`, for `hincrby`. */
   incrementField(key: Data, field: Data, by: number): number | Promise<number> {
-    if (!Number.isSafeInteger(by) || !this.#order.isFree(key, this.#incrementKind)) return this.#run(this.#incrementKind, "HINCRBY", key, field, by) as number | Promise<number>;
+    if (!Number.isSafeInteger(by) || !this.#order.isFree(key, this.#incrementKind))
+      return this.#run(this.#incrementKind, "HINCRBY", key, field, by) as number | Promise<number>;
     const call = nextCallId();
     return fastPaths.countField(this.#handle, key, field, by, call) ?? this.#waitForSum(key, call);
   }
@@ -425,7 +476,9 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Publishes a message. Resolves with the number of subscribers that it was sent to. */
   async publish(topic: Data, message: Data): Promise<number> {
-    return this.#useFastPaths ? fastPaths.publish(this.#handle, topic, message) : ((await this.#execute(this.#handle, ["PUBLISH", topic, message])) as number);
+    return this.#useFastPaths
+      ? fastPaths.publish(this.#handle, topic, message)
+      : ((await this.#execute(this.#handle, ["PUBLISH", topic, message])) as number);
   }
 
   /** @internal Like `publish`, for a message that must not arrive after an outage. It counts only linked nodes. */
@@ -441,7 +494,9 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Lists the topics that have a subscriber anywhere in the cluster. */
   async channels(pattern?: string): Promise<string[]> {
-    return ((await this.#execute(this.#handle, ["CHANNELS", ...(pattern === undefined ? [] : [pattern])])) as Value[]).map(String);
+    return (
+      (await this.#execute(this.#handle, ["CHANNELS", ...(pattern === undefined ? [] : [pattern])])) as Value[]
+    ).map(String);
   }
 
   /** Subscribes to a topic. Resolves once every live node knows about the subscription. */
@@ -451,22 +506,39 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** @internal Like `subscribe`, but the subscription can be ended before the other nodes know about it. */
   startSubscription(topic: Data, listener: (message: Value) => void, callbacks: Others): StartedStream {
-    return startStream(this.#dispatcher, (stream) => native.subscribe(this.#handle, topic, false, stream, callbacks.isInternal), callbacks, (item) => {
-      if (typeof item === "number") reportGap(callbacks, "subscription", topic, item < 0 ? undefined : item);
-      else listener(item as Value);
-    });
+    return startStream(
+      this.#dispatcher,
+      (stream) => native.subscribe(this.#handle, topic, false, stream, callbacks.isInternal),
+      callbacks,
+      (item) => {
+        if (typeof item === "number") reportGap(callbacks, "subscription", topic, item < 0 ? undefined : item);
+        else listener(item as Value);
+      },
+    );
   }
 
   /** Subscribes to all topics that match a pattern such as `room:*`. */
-  async psubscribe(pattern: Data, listener: (message: Value, topic: string) => void, callbacks: Others = {}): Promise<Ending> {
-    return this.#openStream((stream) => native.subscribe(this.#handle, pattern, true, stream, callbacks.isInternal), callbacks, (item) => {
-      if (typeof item === "number") reportGap(callbacks, "subscription", pattern, item < 0 ? undefined : item);
-      else listener(...(item as [Value, string]));
-    });
+  async psubscribe(
+    pattern: Data,
+    listener: (message: Value, topic: string) => void,
+    callbacks: Others = {},
+  ): Promise<Ending> {
+    return this.#openStream(
+      (stream) => native.subscribe(this.#handle, pattern, true, stream, callbacks.isInternal),
+      callbacks,
+      (item) => {
+        if (typeof item === "number") reportGap(callbacks, "subscription", pattern, item < 0 ? undefined : item);
+        else listener(...(item as [Value, string]));
+      },
+    );
   }
 
   /** Calls `listener` for each change to a key or, with `{ prefix: true }`, to any key with that prefix. */
-  async watch(key: Data, listener: (change: Change) => void, callbacks: Others & { prefix?: boolean } = {}): Promise<Ending> {
+  async watch(
+    key: Data,
+    listener: (change: Change) => void,
+    callbacks: Others & { prefix?: boolean } = {},
+  ): Promise<Ending> {
     const isPrefix = callbacks.prefix ?? false;
     const receive = (item: NativeValue): void => {
       const change = JSON.parse(item as string) as Change | { missed: number | null };
@@ -474,7 +546,9 @@ export class Presence<Value extends string | Buffer = string> {
       else listener(change);
     };
     // The watch of a prefix starts at once, so that it misses no later call without making the other keys wait.
-    return this.inOrder(isPrefix ? [] : [key], "local", [key] as [Data], (handle, [key]) => this.#openStream((stream) => native.watch(handle, key, isPrefix, stream), callbacks, receive));
+    return this.inOrder(isPrefix ? [] : [key], "local", [key] as [Data], (handle, [key]) =>
+      this.#openStream((stream) => native.watch(handle, key, isPrefix, stream), callbacks, receive),
+    );
   }
 
   /** Tracks `key` as present in a topic until `end` is called on the result or on its session, or the node stops. */
@@ -511,12 +585,18 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   /** Returns up to `size` players of a topic, from 1 to 10,000 and by default 100. `after` is the previous page's `next`. */
-  async presencePage(topic: Data, options: { after?: Data | null | undefined; size?: number } = {}): Promise<PresencePage> {
+  async presencePage(
+    topic: Data,
+    options: { after?: Data | null | undefined; size?: number } = {},
+  ): Promise<PresencePage> {
     const { after, size = 100, ...unknown } = options;
-    if (typeof options !== "object" || Object.keys(unknown).length > 0) throw createError("BADOPTION", "the options of presencePage are { after, size }");
+    if (typeof options !== "object" || Object.keys(unknown).length > 0)
+      throw createError("BADOPTION", "the options of presencePage are { after, size }");
     // The native module would round a fraction and wrap a large number, but refuses zero.
     const checkedSize = size === size >>> 0 ? size : 0;
-    const { players, next } = await this.#query<Omit<PresencePage, "next"> & { next: string | number[] | null }>((call) => native.presencePage(this.#handle, topic, after ?? undefined, checkedSize, call));
+    const { players, next } = await this.#query<Omit<PresencePage, "next"> & { next: string | number[] | null }>(
+      (call) => native.presencePage(this.#handle, topic, after ?? undefined, checkedSize, call),
+    );
     return { players, next: Array.isArray(next) ? Buffer.from(next) : next };
   }
 
@@ -534,17 +614,37 @@ export class Presence<Value extends string | Buffer = string> {
    * Calls `listener` with the joins and leaves in a topic, starting with the sessions that are already present. With
    * `delayLeaves`, a player who returns within that many milliseconds is neither `gone` nor `arrived`.
    */
-  async watchPresences(topic: Data, listener: (diff: PresenceDiff) => void, callbacks: Pick<Others, "end"> & { delayLeaves?: number } = {}): Promise<Ending> {
+  async watchPresences(
+    topic: Data,
+    listener: (diff: PresenceDiff) => void,
+    callbacks: Pick<Others, "end"> & { delayLeaves?: number } = {},
+  ): Promise<Ending> {
     checkListener(listener);
     const { delayLeaves = 0 } = callbacks;
-    if (!(Number.isFinite(delayLeaves) && delayLeaves >= 0)) throw createError("BADOPTION", `delayLeaves must be a non-negative number of milliseconds, not ${String(delayLeaves)}`);
-    return this.#openStream((stream) => native.watchPresences(this.#handle, topic, delayLeaves, stream), callbacks, (item) => listener(JSON.parse(item as string) as PresenceDiff));
+    if (!(Number.isFinite(delayLeaves) && delayLeaves >= 0))
+      throw createError(
+        "BADOPTION",
+        `delayLeaves must be a non-negative number of milliseconds, not ${String(delayLeaves)}`,
+      );
+    return this.#openStream(
+      (stream) => native.watchPresences(this.#handle, topic, delayLeaves, stream),
+      callbacks,
+      (item) => listener(JSON.parse(item as string) as PresenceDiff),
+    );
   }
 
   /** Calls `listener` with the counts of the topics that begin with `prefix`, starting with all that are occupied. */
-  async watchPresenceCounts(prefix: Data, listener: (update: CountUpdate) => void, callbacks: Pick<Others, "end"> = {}): Promise<Ending> {
+  async watchPresenceCounts(
+    prefix: Data,
+    listener: (update: CountUpdate) => void,
+    callbacks: Pick<Others, "end"> = {},
+  ): Promise<Ending> {
     checkListener(listener);
-    return this.#openStream((stream) => native.watchPresenceCounts(this.#handle, prefix, stream), callbacks, (item) => listener(JSON.parse(item as string) as CountUpdate));
+    return this.#openStream(
+      (stream) => native.watchPresenceCounts(this.#handle, prefix, stream),
+      callbacks,
+      (item) => listener(JSON.parse(item as string) as CountUpdate),
+    );
   }
 
   async #query<Result>(start: (call: number) => string | undefined): Promise<Result> {
@@ -563,7 +663,8 @@ export class Presence<Value extends string | Buffer = string> {
 }
 
 function checkListener(listener: unknown): void {
-  if (typeof listener !== "function") throw createError("BADOPTION", "the second argument must be a function, which is called with each change");
+  if (typeof listener !== "function")
+    throw createError("BADOPTION", "the second argument must be a function, which is called with each change");
 }
 
 /** Resolves when a blocking pop has its result, or when this node's replica has no element left that it could get. */
@@ -574,7 +675,8 @@ async function untilServedOrBlocked(handle: number, keys: Data[], popped: Promis
   }
 }
 
-const anyExists = (handle: number, keys: Data[]): boolean => native.run(handle, ["EXISTS", ...keys], nextCallId()) !== 0;
+const anyExists = (handle: number, keys: Data[]): boolean =>
+  native.run(handle, ["EXISTS", ...keys], nextCallId()) !== 0;
 
 class SessionPresence<Value extends string | Buffer> extends Presence<Value> implements Ending {
   protected override readonly sessionTracks = new Set<() => void>();

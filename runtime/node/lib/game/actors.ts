@@ -86,7 +86,10 @@ export class Actors {
 
   /** @internal */
   async takeSeat(name: string, seats: number | undefined, player: string, follower: Follower): Promise<Seat> {
-    const { id, stream, mute } = await this.openStream((stream) => native.takeSeat(this.kind, name, seats, player, stream), follower);
+    const { id, stream, mute } = await this.openStream(
+      (stream) => native.takeSeat(this.kind, name, seats, player, stream),
+      follower,
+    );
     return new Seat(this, id, player, (holds) => {
       mute();
       native.leaveSeat(stream, holds);
@@ -95,7 +98,8 @@ export class Actors {
 
   /** @internal */
   async openStream(start: (stream: number) => void, follower: Follower) {
-    if (typeof follower !== "object") throw createError("BADOPTION", "the last argument must be an object, such as { event: (event) => ... }");
+    if (typeof follower !== "object")
+      throw createError("BADOPTION", "the last argument must be an object, such as { event: (event) => ... }");
     const stream = nextCallId();
     const mute = () => void (follower = {});
     const free = () => {
@@ -141,7 +145,9 @@ export class ActorRef {
   /** Sends the named message and waits for the reply. If it rejects with `UNKNOWN`, the handler may have run. */
   async ask(name: string, message: unknown = null): Promise<unknown> {
     const json = JSON.stringify(message);
-    return JSON.parse(await this.#actors.call((stream) => native.askActor(this.#actors.kind, this.id, name, json, stream)));
+    return JSON.parse(
+      await this.#actors.call((stream) => native.askActor(this.#actors.kind, this.id, name, json, stream)),
+    );
   }
 
   /**
@@ -161,7 +167,10 @@ export class ActorRef {
 
   /** Subscribes to the events that the actor emits from now on, without taking a seat. */
   async follow(follower: Follower): Promise<Ending> {
-    const { mute, free } = await this.#actors.openStream((stream) => native.followActor(this.#actors.kind, this.id, stream), follower);
+    const { mute, free } = await this.#actors.openStream(
+      (stream) => native.followActor(this.#actors.kind, this.id, stream),
+      follower,
+    );
     return {
       end: () => {
         mute();

@@ -41,7 +41,10 @@ export class FollowedTickets {
   async add(stored: StoredTicket): Promise<void> {
     const id = randomUUID();
     const json = JSON.stringify(stored);
-    const writes = this.#keysOf(stored).flatMap((key) => [this.#presence.hset(key, id, json), this.#presence.expire(key, TTL_SECONDS)]);
+    const writes = this.#keysOf(stored).flatMap((key) => [
+      this.#presence.hset(key, id, json),
+      this.#presence.expire(key, TTL_SECONDS),
+    ]);
     try {
       await Promise.all([...writes, this.#submit(id, stored)]);
     } catch (error) {
@@ -51,7 +54,10 @@ export class FollowedTickets {
     }
     // The queue may refuse it so soon that no follower sees a change.
     const check = async (): Promise<unknown> => (await this.#isKept(id, stored)) && this.#submit(id, stored);
-    setTimeout(() => void check().catch((error: unknown) => report(stored.ticket.players[0] as string, error)), RENEWAL_INTERVAL_MS).unref();
+    setTimeout(
+      () => void check().catch((error: unknown) => report(stored.ticket.players[0] as string, error)),
+      RENEWAL_INTERVAL_MS,
+    ).unref();
   }
 
   /** Keeps a player's tickets from being resumed. Resolves with whether there were any. */
@@ -94,10 +100,15 @@ export class FollowedTickets {
 
   /** Starts, renews or resumes a ticket, or removes it if it has ended. */
   async #submit(id: string, stored: StoredTicket): Promise<void> {
-    const outcome = await this.#matchmaking.call<TicketState>("queue", [id, JSON.stringify(stored.pool), JSON.stringify(stored.ticket)]);
+    const outcome = await this.#matchmaking.call<TicketState>("queue", [
+      id,
+      JSON.stringify(stored.pool),
+      JSON.stringify(stored.ticket),
+    ]);
     if (isWaiting(outcome)) return;
     await this.#remove(id, stored);
-    if (outcome.state === "failed" && !ORDINARY_FAILURES.includes(outcome.code)) throw createError(outcome.code, outcome.message);
+    if (outcome.state === "failed" && !ORDINARY_FAILURES.includes(outcome.code))
+      throw createError(outcome.code, outcome.message);
   }
 
   async #remove(id: string, stored: StoredTicket): Promise<void> {
@@ -105,7 +116,10 @@ export class FollowedTickets {
   }
 
   async #ticketsOf(player: string): Promise<[id: string, stored: StoredTicket][]> {
-    return Object.entries(await this.#presence.hgetall(this.#key(player))).map(([id, json]) => [id, JSON.parse(json) as StoredTicket]);
+    return Object.entries(await this.#presence.hgetall(this.#key(player))).map(([id, json]) => [
+      id,
+      JSON.parse(json) as StoredTicket,
+    ]);
   }
 
   #keysOf({ ticket }: StoredTicket): string[] {
@@ -122,5 +136,9 @@ export class FollowedTickets {
 const isClosed = (error: unknown): boolean => (error as HeadcountError).code === "CLOSED";
 
 function report(player: string, error: unknown): void {
-  if (!isClosed(error)) process.emitWarning(`could not keep the player ${JSON.stringify(player)} in the queue: ${(error as Error).message}`, "HeadcountWarning");
+  if (!isClosed(error))
+    process.emitWarning(
+      `could not keep the player ${JSON.stringify(player)} in the queue: ${(error as Error).message}`,
+      "HeadcountWarning",
+    );
 }

@@ -124,8 +124,12 @@ export class GameServer implements Ending {
   async #handle(data: AssignmentData, handler: AssignmentHandler): Promise<void> {
     const match = new ServerMatch(this.#matchmaking, this.#assignments.stream, data.matchId);
     const start = async (reservations: unknown): Promise<ServerMatch> => {
-      if (await this.#matchmaking.call("start", [data.id, toJsonObject("the reservations", reservations)])) return match;
-      throw createError("WITHDRAWN", `the assignment ${data.id} was withdrawn or rejected, so its players will not come; wait for the next`);
+      if (await this.#matchmaking.call("start", [data.id, toJsonObject("the reservations", reservations)]))
+        return match;
+      throw createError(
+        "WITHDRAWN",
+        `the assignment ${data.id} was withdrawn or rejected, so its players will not come; wait for the next`,
+      );
     };
     let accepting = undefined as Promise<ServerMatch> | undefined;
     let reason = "its handler returned without calling accept";
@@ -135,7 +139,8 @@ export class GameServer implements Ending {
     } catch (error) {
       reason = String(error);
       const isExpected = ["WITHDRAWN", "CLOSED"].includes((error as HeadcountError | undefined)?.code ?? "");
-      if (!isExpected) process.emitWarning(`the handler of the match ${data.matchId} failed: ${reason}`, "HeadcountWarning");
+      if (!isExpected)
+        process.emitWarning(`the handler of the match ${data.matchId} failed: ${reason}`, "HeadcountWarning");
     }
     // If this fails, the assignment times out.
     await this.#matchmaking.call("reject", [data.id, reason]).catch(() => undefined);

@@ -35,7 +35,12 @@ export class Leaderboard {
   }
 
   /** @internal */
-  static async open(node: number, dispatcher: Dispatcher, key: string, options: LeaderboardOptions): Promise<Leaderboard> {
+  static async open(
+    node: number,
+    dispatcher: Dispatcher,
+    key: string,
+    options: LeaderboardOptions,
+  ): Promise<Leaderboard> {
     const id = nextCallId();
     const leaderboard = new Leaderboard(id, dispatcher);
     native.openLeaderboard(node, key, options.lowestFirst ?? false, id);
@@ -76,7 +81,8 @@ export class Leaderboard {
 
   /** Like `add`, but only for integers. */
   async award(player: string, match: string, points: number): Promise<number> {
-    if (!Number.isSafeInteger(points)) throw createError("BADOPTION", `points must be an integer, not ${String(points)}; use add for fractions`);
+    if (!Number.isSafeInteger(points))
+      throw createError("BADOPTION", `points must be an integer, not ${String(points)}; use add for fractions`);
     return this.#write("award", player, match, points);
   }
 

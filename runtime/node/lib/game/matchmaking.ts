@@ -112,7 +112,11 @@ export class Matchmaking {
       tickets.update(status as MatchStatus);
       listener(status as MatchStatus);
     };
-    return this.listen((stream) => native.followStatus(this.kind, player, stream), report, () => tickets.end());
+    return this.listen(
+      (stream) => native.followStatus(this.kind, player, stream),
+      report,
+      () => tickets.end(),
+    );
   }
 
   /** Returns the result that a match has stored within the last hour, or `null`. */
@@ -127,7 +131,10 @@ export class Matchmaking {
 
   /** Takes a player's party out of the queue, or declines its ready check. Resolves with `false` if it is not waiting. */
   async cancel(player: string): Promise<boolean> {
-    const [wasWaiting, wasStored] = await Promise.all([this.call<boolean>("cancel", [player]), this.followedTickets.forget(player)]);
+    const [wasWaiting, wasStored] = await Promise.all([
+      this.call<boolean>("cancel", [player]),
+      this.followedTickets.forget(player),
+    ]);
     // A ticket whose process has stopped is in no queue until another resumes it.
     return wasWaiting || (wasStored && this.status(player).state === "idle");
   }
@@ -139,11 +146,21 @@ export class Matchmaking {
 
   /** @internal */
   async call<Reply>(command: string, args: string[], signal?: AbortSignal): Promise<Reply> {
-    return JSON.parse(await callAsStream(this.#dispatcher, (stream) => native.callMatchmaking(this.kind, command, args, stream), signal)) as Reply;
+    return JSON.parse(
+      await callAsStream(
+        this.#dispatcher,
+        (stream) => native.callMatchmaking(this.kind, command, args, stream),
+        signal,
+      ),
+    ) as Reply;
   }
 
   /** @internal */
-  listen(start: (stream: number) => void, listener: (item: unknown) => void, onEnd?: () => void): Ending & { stream: number } {
+  listen(
+    start: (stream: number) => void,
+    listener: (item: unknown) => void,
+    onEnd?: () => void,
+  ): Ending & { stream: number } {
     const stream = nextCallId();
     const end = () => {
       this.#dispatcher.remove(stream);
@@ -151,7 +168,10 @@ export class Matchmaking {
       onEnd?.();
     };
     start(stream);
-    this.#dispatcher.listen(stream, { item: (json) => invokeCallback(() => listener(JSON.parse(json as string))), end });
+    this.#dispatcher.listen(stream, {
+      item: (json) => invokeCallback(() => listener(JSON.parse(json as string))),
+      end,
+    });
     return { stream, end };
   }
 }
@@ -208,7 +228,9 @@ export class MatchPool {
 
   /** Returns a pool whose matches may start with as few as `players`, once one of them has waited this long. */
   minPlayers(players: number, afterMilliseconds: number): this {
-    return this.#with({ minPlayers: [checkInteger("a minimum", players, 1), checkInteger("a waiting time", afterMilliseconds, 0)] });
+    return this.#with({
+      minPlayers: [checkInteger("a minimum", players, 1), checkInteger("a waiting time", afterMilliseconds, 0)],
+    });
   }
 
   /** Returns a pool whose matches start only if all players accept within this time. */
@@ -227,7 +249,11 @@ export class MatchPool {
    */
   async queue(party: string | string[], rating: number, { signal, ...options }: QueueOptions = {}): Promise<Matched> {
     const ticket = toTicket("queue", party, rating, options);
-    const { state, ...outcome } = await this.#matchmaking.call<Matched & { state: string; message?: string }>("submit", [toJson(this.options), toJson(ticket)], signal);
+    const { state, ...outcome } = await this.#matchmaking.call<Matched & { state: string; message?: string }>(
+      "submit",
+      [toJson(this.options), toJson(ticket)],
+      signal,
+    );
     if (state === "matched") return outcome;
     throw Object.assign(new Error(outcome.message), outcome);
   }
@@ -243,8 +269,15 @@ export class MatchPool {
    * ```
    */
   async enqueue(party: string | string[], rating: number, options: Omit<QueueOptions, "signal"> = {}): Promise<void> {
-    if ("signal" in options) throw createError("BADOPTION", "enqueue takes no signal, because its ticket outlives the call; use matchmaking.cancel(player)");
-    await this.#matchmaking.followedTickets.add({ pool: this.options, ticket: toTicket("enqueue", party, rating, options) });
+    if ("signal" in options)
+      throw createError(
+        "BADOPTION",
+        "enqueue takes no signal, because its ticket outlives the call; use matchmaking.cancel(player)",
+      );
+    await this.#matchmaking.followedTickets.add({
+      pool: this.options,
+      ticket: toTicket("enqueue", party, rating, options),
+    });
   }
 
   /** @internal */
@@ -259,9 +292,18 @@ export class MatchPool {
   }
 }
 
-function toTicket(method: string, party: string | string[], rating: number, { attributes = {}, waited = 0, ...others }: Omit<QueueOptions, "signal">): Omit<Ticket, "team"> {
+function toTicket(
+  method: string,
+  party: string | string[],
+  rating: number,
+  { attributes = {}, waited = 0, ...others }: Omit<QueueOptions, "signal">,
+): Omit<Ticket, "team"> {
   const unknown = Object.keys(others).join(", ");
-  if (unknown) process.emitWarning(`${method} ignores the options ${unknown}; pass a ticket's own values in \`attributes\``, "HeadcountWarning");
+  if (unknown)
+    process.emitWarning(
+      `${method} ignores the options ${unknown}; pass a ticket's own values in \`attributes\``,
+      "HeadcountWarning",
+    );
   if (!toJson(attributes).startsWith("{")) throw createError("BADOPTION", "the attributes are not a JSON object");
   return {
     players: [party].flat().map((player) => checkString("a player", player)),

@@ -56,7 +56,16 @@ export class Players {
   }
 
   /** Calls `listener` with each status change, starting with the accounts that are online. `null` means offline. */
-  follow(accounts: string[], listener: (account: string, status: string | null) => void, callbacks: Pick<Others, "end"> = {}): Promise<Ending> {
-    return openStream(this.#dispatcher, (stream) => native.followPlayers(this.#node, accounts, stream), callbacks, (item) => listener(...(item as [string, string | null])));
+  follow(
+    accounts: string[],
+    listener: (account: string, status: string | null) => void,
+    callbacks: Pick<Others, "end"> = {},
+  ): Promise<Ending> {
+    return openStream(
+      this.#dispatcher,
+      (stream) => native.followPlayers(this.#node, accounts, stream),
+      callbacks,
+      (item) => listener(...(item as [string, string | null])),
+    );
   }
 }

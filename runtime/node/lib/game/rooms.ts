@@ -130,7 +130,8 @@ export class Rooms extends Chosen {
     const connected = new RoomSocket(id, socket, this.dispatcher);
     this.dispatcher.listen(socket, {
       item: (packet) => {
-        if (typeof packet === "number") invokeCallback(() => (callbacks.gap ? callbacks.gap(packet || undefined) : this.#warnOfGap()));
+        if (typeof packet === "number")
+          invokeCallback(() => (callbacks.gap ? callbacks.gap(packet || undefined) : this.#warnOfGap()));
         // An array reports a change of rooms, which can be queried instead.
         else if (!Array.isArray(packet)) invokeCallback(() => callbacks.packet(String(packet)));
       },
@@ -143,7 +144,11 @@ export class Rooms extends Chosen {
   }
 
   #warnOfGap(): void {
-    if (!this.#hasWarned) process.emitWarning("sockets may have missed packets; pass a `gap` callback to `connect` to handle that", "headcount");
+    if (!this.#hasWarned)
+      process.emitWarning(
+        "sockets may have missed packets; pass a `gap` callback to `connect` to handle that",
+        "headcount",
+      );
     this.#hasWarned = true;
   }
 }

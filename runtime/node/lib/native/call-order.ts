@@ -69,9 +69,15 @@ export class CallOrder {
 
   /** Calls `start` after the earlier calls on these keys. One of the keys must not be free. Throws if too many calls wait. */
   enqueue<Result>(keys: Data[], kind: CallKind, start: () => Result | Promise<Result>): Promise<Result> {
-    if (this.#waiting >= this.#maxWaiting) throw createError("TRYAGAIN", `TRYAGAIN ${String(this.#maxWaiting)} calls already wait for atomic commands; await some before making more`);
+    if (this.#waiting >= this.#maxWaiting)
+      throw createError(
+        "TRYAGAIN",
+        `TRYAGAIN ${String(this.#maxWaiting)} calls already wait for atomic commands; await some before making more`,
+      );
     // An executor runs at once, and turns an exception into a rejection.
-    return new Promise((resolve) => this.#add(this.#lanesOf(keys), kind, () => resolve(new Promise((settle) => settle(start())))));
+    return new Promise((resolve) =>
+      this.#add(this.#lanesOf(keys), kind, () => resolve(new Promise((settle) => settle(start())))),
+    );
   }
 
   /** Holds the keys of a call that has just started, until `effect` settles. */
@@ -115,7 +121,7 @@ export class CallOrder {
 
   /** Starts the calls that may start, beginning with these lanes. */
   #advance(lanes: Lane[]): void {
-    for (let lane; (lane = lanes.pop() ?? this.#nextThrottled()); ) {
+    for (let lane; (lane = lanes.pop() ?? this.#nextThrottled());) {
       const call = lane.waiting.first;
       if (!call) {
         if (lane.running === 0 && this.#lanes.get(lane.name) === lane) this.#lanes.delete(lane.name);
@@ -149,13 +155,15 @@ export class CallOrder {
     const names = keys.map(keyName);
     return (names.length > 1 ? [...new Set(names)] : names).map((name) => {
       let lane = this.#lanes.get(name);
-      if (!lane) this.#lanes.set(name, (lane = { name, running: 0, kind: "local", waiting: new Queue(), isThrottled: false }));
+      if (!lane)
+        this.#lanes.set(name, (lane = { name, running: 0, kind: "local", waiting: new Queue(), isThrottled: false }));
       return lane;
     });
   }
 }
 
-const admits = (lane: Lane, kind: CallKind): boolean => lane.running === 0 || (lane.kind === kind && lane.running < MAX_RUNNING_PER_KEY);
+const admits = (lane: Lane, kind: CallKind): boolean =>
+  lane.running === 0 || (lane.kind === kind && lane.running < MAX_RUNNING_PER_KEY);
 
 interface Link<Item> {
   item: Item;

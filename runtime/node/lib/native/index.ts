@@ -77,7 +77,14 @@ export interface Native {
   watchPresenceCounts(handle: number, prefix: Data, stream: number): void;
   endStream(stream: number): void;
 
-  historyPublish(handle: number, topic: Data, maxLen: number | undefined, maxAge: number | undefined, message: Data, call: number): string | undefined;
+  historyPublish(
+    handle: number,
+    topic: Data,
+    maxLen: number | undefined,
+    maxAge: number | undefined,
+    message: Data,
+    call: number,
+  ): string | undefined;
   historyClear(handle: number, topic: Data, call: number): null | undefined;
   historyRecent(handle: number, topic: Data, count: number): NativeValue[];
   historySubscribe(handle: number, topic: Data, after: string | null | undefined, stream: number): void;
@@ -133,7 +140,14 @@ export interface Native {
   closeServer(stream: number): void;
 
   openRoomHost(node: number, name: string, host: number): void;
-  startRoomHost(host: number, capacity: number | undefined, milliseconds: number, backupNodes: number, earlyTakeover: boolean, version: number): void;
+  startRoomHost(
+    host: number,
+    capacity: number | undefined,
+    milliseconds: number,
+    backupNodes: number,
+    earlyTakeover: boolean,
+    version: number,
+  ): void;
   watchRoomHost(host: number, moveMilliseconds: number | undefined): void;
   pongRoomHost(host: number): void;
   drainRoomHost(host: number, call: number): void;
@@ -152,8 +166,26 @@ export interface Native {
 
   openEmitter(cluster: string, key: string | undefined, nodes: string[], wake: () => void, call: number): number;
   takeForEmitter(emitter: number): NativeValue[];
-  order(emitter: number, namespace: string, to: string[], except: string[], operation: string, args: string[], call: number, application: string): void;
-  emitPacket(emitter: number, namespace: string, to: string[], except: string[], isVolatile: boolean, packet: Data, call: number, application: string): void;
+  order(
+    emitter: number,
+    namespace: string,
+    to: string[],
+    except: string[],
+    operation: string,
+    args: string[],
+    call: number,
+    application: string,
+  ): void;
+  emitPacket(
+    emitter: number,
+    namespace: string,
+    to: string[],
+    except: string[],
+    isVolatile: boolean,
+    packet: Data,
+    call: number,
+    application: string,
+  ): void;
   askServer(emitter: number, name: string, request: Data, call: number): void;
   emitToServers(emitter: number, topic: string, event: Data, call: number): void;
   reservedEvents(): string[];

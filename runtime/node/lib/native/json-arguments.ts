@@ -4,15 +4,20 @@ import { createError } from "../errors.js";
 /** Like `JSON.stringify`, but refuses the values that it would silently turn into `null` or `{}`. */
 export function toJson(root: unknown): string {
   return JSON.stringify(root ?? null, (name, value: unknown) => {
-    if (typeof value === "number" && !Number.isFinite(value)) throw createError("BADOPTION", `the value of "${name}" is infinite or NaN`);
-    if (value instanceof Set || value instanceof Map) throw createError("BADOPTION", `the value of "${name}" must be an array or a plain object`);
+    if (typeof value === "number" && !Number.isFinite(value))
+      throw createError("BADOPTION", `the value of "${name}" is infinite or NaN`);
+    if (value instanceof Set || value instanceof Map)
+      throw createError("BADOPTION", `the value of "${name}" must be an array or a plain object`);
     return value;
   });
 }
 
 export function checkInteger(what: string, value: number, min: number, max = 2 ** 31 - 1): number {
   if (Number.isInteger(value) && value >= min && value <= max) return value;
-  throw createError("BADOPTION", `${what} must be an integer from ${String(min)} to ${String(max)}, not ${String(value)}`);
+  throw createError(
+    "BADOPTION",
+    `${what} must be an integer from ${String(min)} to ${String(max)}, not ${String(value)}`,
+  );
 }
 
 export function checkString(what: string, value: unknown): string {

@@ -36,7 +36,15 @@ export class RoomHost {
   }
 
   /** Starts hosting. Without that, only `status` and `hasSubscriber` work. */
-  async host({ capacity, backupNodes, earlyTakeover, snapshotVersion, moveTimeout, moveAfterStall, start }: HostingOptions): Promise<void> {
+  async host({
+    capacity,
+    backupNodes,
+    earlyTakeover,
+    snapshotVersion,
+    moveTimeout,
+    moveAfterStall,
+    start,
+  }: HostingOptions): Promise<void> {
     native.startRoomHost(this.#id, capacity, moveTimeout, backupNodes, earlyTakeover, snapshotVersion);
     const handle = (item: NativeValue): void => {
       const [event, number, roomId, snapshot] = item as [RoomRequest | "start" | "ping", number, string, string];
@@ -49,7 +57,9 @@ export class RoomHost {
       this.#claims.set(number, claim);
       start(claim, snapshot);
     };
-    const stopped = new Promise((end) => this.#dispatcher.listen(this.#id, { item: (item) => invokeCallback(() => handle(item)), end }));
+    const stopped = new Promise((end) =>
+      this.#dispatcher.listen(this.#id, { item: (item) => invokeCallback(() => handle(item)), end }),
+    );
     await this.#dispatcher.waitFor(this.#id);
     this.#stopped = stopped;
     native.watchRoomHost(this.#id, moveAfterStall);

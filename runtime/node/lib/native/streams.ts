@@ -17,7 +17,12 @@ export interface StartedStream extends Ending {
 }
 
 /** Starts a stream, and resolves once it is active. */
-export async function openStream(dispatcher: Dispatcher, start: (stream: number) => void, callbacks: StreamCallbacks, item: (item: NativeValue) => void): Promise<Ending> {
+export async function openStream(
+  dispatcher: Dispatcher,
+  start: (stream: number) => void,
+  callbacks: StreamCallbacks,
+  item: (item: NativeValue) => void,
+): Promise<Ending> {
   return whenActive(startStream(dispatcher, start, callbacks, item));
 }
 
@@ -26,10 +31,18 @@ export async function whenActive(stream: StartedStream): Promise<Ending> {
   return { end: () => stream.end() };
 }
 
-export function startStream(dispatcher: Dispatcher, start: (stream: number) => void, callbacks: StreamCallbacks, item: (item: NativeValue) => void): StartedStream {
+export function startStream(
+  dispatcher: Dispatcher,
+  start: (stream: number) => void,
+  callbacks: StreamCallbacks,
+  item: (item: NativeValue) => void,
+): StartedStream {
   const stream = nextCallId();
   start(stream);
-  dispatcher.listen(stream, { item: (value) => invokeCallback(() => item(value)), end: (error) => callbacks.end?.(error) });
+  dispatcher.listen(stream, {
+    item: (value) => invokeCallback(() => item(value)),
+    end: (error) => callbacks.end?.(error),
+  });
   const end = (): void => {
     dispatcher.remove(stream);
     dispatcher.resolve(stream);
@@ -41,18 +54,35 @@ export function startStream(dispatcher: Dispatcher, start: (stream: number) => v
 }
 
 /** Reports a gap to its callback or, without one, in a warning. */
-export function reportGap(callbacks: Others, what: "subscription" | "watch", name: Data, missed: number | undefined): void {
+export function reportGap(
+  callbacks: Others,
+  what: "subscription" | "watch",
+  name: Data,
+  missed: number | undefined,
+): void {
   if (callbacks.gap) callbacks.gap(missed);
   else warnOfGap(what, name, missed);
 }
 
-export function warnOfGap(what: "subscription" | "watch" | "history subscription", name: Data, missed?: number, remedy = "pass a gap callback"): void {
+export function warnOfGap(
+  what: "subscription" | "watch" | "history subscription",
+  name: Data,
+  missed?: number,
+  remedy = "pass a gap callback",
+): void {
   const loss = missed === undefined ? "may have missed messages" : `has missed ${String(missed)} of its messages`;
-  warnRarely(`gap in a ${what}`, `the ${what} for ${JSON.stringify(keyName(name).slice(0, 100))} ${loss}; to recover from that, ${remedy}`);
+  warnRarely(
+    `gap in a ${what}`,
+    `the ${what} for ${JSON.stringify(keyName(name).slice(0, 100))} ${loss}; to recover from that, ${remedy}`,
+  );
 }
 
 /** Makes a call that the signal can cancel. */
-export async function callAsStream(dispatcher: Dispatcher, start: (stream: number) => void, signal?: AbortSignal): Promise<string> {
+export async function callAsStream(
+  dispatcher: Dispatcher,
+  start: (stream: number) => void,
+  signal?: AbortSignal,
+): Promise<string> {
   signal?.throwIfAborted();
   const stream = nextCallId();
   const abort = () => dispatcher.reject(stream, signal?.reason as HeadcountError);

@@ -1,7 +1,17 @@
 // Socket.IO adapter: makes the servers of several processes behave as one.
 import { randomUUID } from "node:crypto";
 
-import { type BroadcastOptions, Adapter, ClusterAdapter, type ClusterMessage, type ClusterResponse, MessageType, type Room, type Session, type SocketId } from "socket.io-adapter";
+import {
+  type BroadcastOptions,
+  Adapter,
+  ClusterAdapter,
+  type ClusterMessage,
+  type ClusterResponse,
+  MessageType,
+  type Room,
+  type Session,
+  type SocketId,
+} from "socket.io-adapter";
 
 import { invokeCallback } from "../native/dispatcher.js";
 import type { HeadcountError } from "../errors.js";
@@ -15,7 +25,24 @@ import { checkEvent, checkServerEvent } from "./protocol/events.js";
 import { Inbox } from "./delivery/inbox.js";
 import { Membership } from "./membership/index.js";
 import { MessageLog } from "./delivery/message-log.js";
-import { type Broadcast, EVENT, type Envelope, GREETING, type Message, type Options, type Packet, type Reply, type ResendRequest, type RoomInterval, type Unaddressed, isExpired, isPlainBroadcast, isTransient, decodeEnvelope, encodeEnvelope } from "./protocol/messages.js";
+import {
+  type Broadcast,
+  EVENT,
+  type Envelope,
+  GREETING,
+  type Message,
+  type Options,
+  type Packet,
+  type Reply,
+  type ResendRequest,
+  type RoomInterval,
+  type Unaddressed,
+  isExpired,
+  isPlainBroadcast,
+  isTransient,
+  decodeEnvelope,
+  encodeEnvelope,
+} from "./protocol/messages.js";
 import { RUN_ID_BYTES } from "./membership/node-inbox.js";
 import { type AdapterOptions, parseArguments } from "./options.js";
 import { Outbox } from "./delivery/outbox.js";
@@ -52,14 +79,28 @@ interface Client {
 interface Namespace {
   name: string;
   sockets: Map<SocketId, Client>;
-  server: { opts: { connectionStateRecovery?: { maxDisconnectionDuration?: number }; pingInterval?: number; pingTimeout?: number } };
+  server: {
+    opts: {
+      connectionStateRecovery?: { maxDisconnectionDuration?: number };
+      pingInterval?: number;
+      pingTimeout?: number;
+    };
+  };
   use(middleware: (socket: unknown, next: () => void) => void): unknown;
   listenerCount(event: unknown): number;
   _onServerSideEmit(event: unknown[]): void;
 }
 
-const toJson = ({ rooms, except, flags }: BroadcastOptions): Options => ({ rooms: [...rooms], except: [...(except ?? [])], flags: flags ?? {} });
-const fromJson = ({ rooms, except, flags }: Options): BroadcastOptions => ({ rooms: new Set(rooms), except: new Set(except), flags });
+const toJson = ({ rooms, except, flags }: BroadcastOptions): Options => ({
+  rooms: [...rooms],
+  except: [...(except ?? [])],
+  flags: flags ?? {},
+});
+const fromJson = ({ rooms, except, flags }: Options): BroadcastOptions => ({
+  rooms: new Set(rooms),
+  except: new Set(except),
+  flags,
+});
 
 /** The socket details that a server reports. */
 interface SocketDetails {
@@ -73,15 +114,23 @@ function toSerializable(socket: unknown): unknown {
     encode((socket as SocketDetails).data ?? null);
     return socket;
   } catch (error) {
-    warn(new Error(`a socket is reported to other servers without its \`socket.data\`, which cannot be serialized as JSON: ${firstLine(error)}`));
+    warn(
+      new Error(
+        `a socket is reported to other servers without its \`socket.data\`, which cannot be serialized as JSON: ${firstLine(error)}`,
+      ),
+    );
     return { ...(socket as SocketDetails), data: {} };
   }
 }
 
 /** The error of a `serverSideEmit` that timed out. The Redis adapter has the same message, which its tests require. */
 function acknowledgementTimeout(received: number, missing: number): Error {
-  const cause = "some servers did not reply to serverSideEmit; check that their handlers acknowledge, or raise requestsTimeout";
-  return new Error(`timeout reached: only ${String(received)} responses received out of ${String(received + missing)}`, { cause });
+  const cause =
+    "some servers did not reply to serverSideEmit; check that their handlers acknowledge, or raise requestsTimeout";
+  return new Error(
+    `timeout reached: only ${String(received)} responses received out of ${String(received + missing)}`,
+    { cause },
+  );
 }
 
 /**
@@ -93,7 +142,10 @@ function acknowledgementTimeout(received: number, missing: number): Error {
  *
  * It starts a node with the given options, or uses an existing node, which the caller must then shut down.
  */
-export function createAdapter(source: NodeSource | (NodeOptions & AdapterOptions) = {}, options: AdapterOptions = {}): (namespace: unknown) => HeadcountAdapter {
+export function createAdapter(
+  source: NodeSource | (NodeOptions & AdapterOptions) = {},
+  options: AdapterOptions = {},
+): (namespace: unknown) => HeadcountAdapter {
   const parsed = parseArguments(source, options);
   const shared = new SharedNode(parsed.source, parsed.settings);
   detectStalls();
@@ -137,20 +189,32 @@ export class HeadcountAdapter extends ClusterAdapter {
     this.#shared = shared;
     const { connectionStateRecovery, pingInterval = 25_000, pingTimeout = 20_000 } = namespace.server.opts;
     if (connectionStateRecovery) {
-      this.#sessions = new Sessions(shared.settings.application, namespace.name, this.#runId, connectionStateRecovery.maxDisconnectionDuration ?? 120_000, pingInterval + pingTimeout);
+      this.#sessions = new Sessions(
+        shared.settings.application,
+        namespace.name,
+        this.#runId,
+        connectionStateRecovery.maxDisconnectionDuration ?? 120_000,
+        pingInterval + pingTimeout,
+      );
     }
-    this.#reconciliation = new Reconciliation(this.#sessions?.packets, this.#servers, (servers) => this.#sendTo(servers, { type: "lost", data: {} }));
+    this.#reconciliation = new Reconciliation(this.#sessions?.packets, this.#servers, (servers) =>
+      this.#sendTo(servers, { type: "lost", data: {} }),
+    );
     this.#log = new MessageLog(this.#runId, this.#sessions?.packets.duration);
     this.#inbox = new Inbox(this.#log, this.#servers, {
       execute: (envelope, bytes) => tryOrWarn(() => this.#execute(envelope, bytes)),
       requestResend: (server, runId, after) => this.#sendTo([server], { type: "resend", data: { runId, after } }),
       lost: () => this.#handleLoss(true),
     });
-    this.#departures = new Departures(this.#servers, {
-      isDown: (node) => this.#membership?.isDown(node) ?? false,
-      isReconciling: () => this.#reconciliation.isRunning,
-      lost: (isLikely) => this.#handleLoss(isLikely),
-    }, this.#sessions?.packets.duration);
+    this.#departures = new Departures(
+      this.#servers,
+      {
+        isDown: (node) => this.#membership?.isDown(node) ?? false,
+        isReconciling: () => this.#reconciliation.isRunning,
+        lost: (isLikely) => this.#handleLoss(isLikely),
+      },
+      this.#sessions?.packets.duration,
+    );
     shared.join();
     if (shared.ready) this.#joining = this.#join(shared.ready);
     else void this.#start();
@@ -168,7 +232,12 @@ export class HeadcountAdapter extends ClusterAdapter {
     } catch (error) {
       // If the application stopped its node, the server continues alone. Other errors go to the application.
       if (!this.#isClosed && (error as Partial<HeadcountError>).code !== "CLOSED") throw error;
-      if (this.#sendBuffer?.isEmpty === false) warn(new Error(`packets in the namespace ${this.#namespace.name} were not sent to other servers, because the node stopped before it was ready`));
+      if (this.#sendBuffer?.isEmpty === false)
+        warn(
+          new Error(
+            `packets in the namespace ${this.#namespace.name} were not sent to other servers, because the node stopped before it was ready`,
+          ),
+        );
       this.#sendBuffer = undefined;
     }
   }
@@ -176,21 +245,28 @@ export class HeadcountAdapter extends ClusterAdapter {
   async #join(node: Node): Promise<void> {
     const { name } = this.#namespace;
     try {
-      const membership = await Membership.join(node, name, { application: this.#shared.settings.application, runId: this.#runId }, this.#servers, {
-        message: (bytes) => (isBatch(bytes) ? tryOrWarn(() => readBatch(bytes, this.#batchReader)) : this.#receive(bytes)),
-        emitters: this.#createEmitterCommands(),
-        interrupted: () => this.#handleInterruption(),
-        leaving: () => this.#sendFarewell(),
-        joined: (name, server) => this.#handleArrival(name, server),
-        left: (server) => this.#handleDeparture(server),
-        stopped: () => this.#departures.close(),
-        foreign: (runId) => {
-          this.#log.run(runId).isForeign = true;
-          this.#log.forgetDeparted(this.#servers.runIds());
+      const membership = await Membership.join(
+        node,
+        name,
+        { application: this.#shared.settings.application, runId: this.#runId },
+        this.#servers,
+        {
+          message: (bytes) =>
+            isBatch(bytes) ? tryOrWarn(() => readBatch(bytes, this.#batchReader)) : this.#receive(bytes),
+          emitters: this.#createEmitterCommands(),
+          interrupted: () => this.#handleInterruption(),
+          leaving: () => this.#sendFarewell(),
+          joined: (name, server) => this.#handleArrival(name, server),
+          left: (server) => this.#handleDeparture(server),
+          stopped: () => this.#departures.close(),
+          foreign: (runId) => {
+            this.#log.run(runId).isForeign = true;
+            this.#log.forgetDeparted(this.#servers.runIds());
+          },
+          sockets: () => this.sids,
+          listener: (id) => this.#listener(id),
         },
-        sockets: () => this.sids,
-        listener: (id) => this.#listener(id),
-      });
+      );
       // The id by which other servers address this one.
       Object.defineProperty(this, "uid", { get: () => membership.id });
       this.#membership = membership;
@@ -226,7 +302,10 @@ export class HeadcountAdapter extends ClusterAdapter {
   #greet(servers: string[]): void {
     const { ended } = this.#departures;
     const { offset = "", knowsAll = false, departed = {} } = this.#sessions?.packets ?? {};
-    this.#sendTo(servers, { type: "greeting", data: { requestId: GREETING, place: offset, knowsAll, departed, progress: this.#log.progress(), ended } });
+    this.#sendTo(servers, {
+      type: "greeting",
+      data: { requestId: GREETING, place: offset, knowsAll, departed, progress: this.#log.progress(), ended },
+    });
   }
 
   /** Handles a server that is new, or returns after a pause or a partition. */
@@ -264,8 +343,14 @@ export class HeadcountAdapter extends ClusterAdapter {
   /** Reports missed packets. With recovery, clients get new sessions unless the loss is merely possible. */
   #handleLoss(isLikely: boolean): void {
     const restartsSessions = isLikely && this.#sessions !== undefined;
-    const outcome = restartsSessions ? "they get new sessions" : `${this.#sessions ? "" : "enable connectionStateRecovery, or "}handle the adapter's "missed-packets" event`;
-    warn(new Error(`the clients of this server in the namespace ${this.#namespace.name} may have missed packets of another server; ${outcome}`));
+    const outcome = restartsSessions
+      ? "they get new sessions"
+      : `${this.#sessions ? "" : "enable connectionStateRecovery, or "}handle the adapter's "missed-packets" event`;
+    warn(
+      new Error(
+        `the clients of this server in the namespace ${this.#namespace.name} may have missed packets of another server; ${outcome}`,
+      ),
+    );
     if (restartsSessions) for (const id of [...this.#namespace.sockets.keys()]) this.#restartSession(id);
     invokeCallback(() => this.emit("missed-packets"));
   }
@@ -287,10 +372,11 @@ export class HeadcountAdapter extends ClusterAdapter {
   #listener(id: SocketId): SocketListener {
     const socket = (): Client | undefined => this.#namespace.sockets.get(id);
     return {
-      event: (event) => tryOrWarn(() => {
-        checkEvent(event);
-        socket()?.emit(...event);
-      }),
+      event: (event) =>
+        tryOrWarn(() => {
+          checkEvent(event);
+          socket()?.emit(...event);
+        }),
       moved: (joined, rooms) => {
         if (joined) socket()?.join(rooms);
         else for (const room of rooms) socket()?.leave(room);
@@ -342,7 +428,10 @@ export class HeadcountAdapter extends ClusterAdapter {
   override addAll(id: SocketId, rooms: Set<Room>): void {
     this.#inbox.open();
     const joined = this.sids.get(id);
-    this.#sessions?.join(id, [...rooms].filter((room) => !joined?.has(room)));
+    this.#sessions?.join(
+      id,
+      [...rooms].filter((room) => !joined?.has(room)),
+    );
     // If the socket is now connected, send it the packets that arrived since its session was restored.
     const socket = this.#namespace.sockets.get(id);
     const missed = socket && this.#sessions ? this.#sessions.takeSinceRestore(id) : [];
@@ -372,7 +461,12 @@ export class HeadcountAdapter extends ClusterAdapter {
   override broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {
     this.#membership?.refreshIfLeft();
     if (this.#isRecoverable(packet, opts)) this.#sequence++;
-    const message: Broadcast = { type: MessageType.BROADCAST, uid: this.uid, nsp: this.#namespace.name, data: { packet, opts: toJson(opts) } };
+    const message: Broadcast = {
+      type: MessageType.BROADCAST,
+      uid: this.uid,
+      nsp: this.#namespace.name,
+      data: { packet, opts: toJson(opts) },
+    };
     // A packet with an id is for a single local client.
     const sent = opts.flags?.local || packet.id !== undefined ? undefined : this.#publish(message);
     Adapter.prototype.broadcast.call(this, this.#withOffset(packet, opts, this.#runId, this.#sequence, sent), opts);
@@ -407,10 +501,17 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   /** Appends the offset after this packet to an event. Clients send the offset back when they reconnect. */
-  #withOffset(packet: Packet, opts: BroadcastOptions, runId: string, sequence: number, message: Buffer | undefined): Packet {
+  #withOffset(
+    packet: Packet,
+    opts: BroadcastOptions,
+    runId: string,
+    sequence: number,
+    message: Buffer | undefined,
+  ): Packet {
     if (!this.#sessions || packet.type !== EVENT || packet.id !== undefined) return packet;
     const { packets } = this.#sessions;
-    const offset = message && this.#isRecoverable(packet, opts) ? packets.append(runId, sequence, opts, message) : packets.offset;
+    const offset =
+      message && this.#isRecoverable(packet, opts) ? packets.append(runId, sequence, opts, message) : packets.offset;
     return { ...packet, data: [...packet.data, offset] };
   }
 
@@ -438,13 +539,16 @@ export class HeadcountAdapter extends ClusterAdapter {
   #timeoutOf(message: ClusterMessage): number {
     const { requestsTimeout } = this.#shared.settings;
     if (message.type === MessageType.BROADCAST) return message.data.opts.flags.timeout ?? 0;
-    return message.type === MessageType.FETCH_SOCKETS ? (message.data.opts.flags.timeout ?? requestsTimeout) : requestsTimeout;
+    return message.type === MessageType.FETCH_SOCKETS
+      ? (message.data.opts.flags.timeout ?? requestsTimeout)
+      : requestsTimeout;
   }
 
   /** Sends a message to these servers. Returns `false` if it cannot be sent. */
   #sendTo(servers: string[], message: Unaddressed): boolean {
     try {
-      if (servers.length > 0) this.#outbox?.sendTo(servers, { ...message, uid: this.uid, nsp: this.#namespace.name }, this.#sequence);
+      if (servers.length > 0)
+        this.#outbox?.sendTo(servers, { ...message, uid: this.uid, nsp: this.#namespace.name }, this.#sequence);
       return true;
     } catch (error) {
       warn(error as Error);
@@ -453,7 +557,8 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   protected override doPublishResponse(server: string, response: ClusterResponse): Promise<void> {
-    if (response.type === MessageType.FETCH_SOCKETS_RESPONSE) response.data.sockets = response.data.sockets.map(toSerializable);
+    if (response.type === MessageType.FETCH_SOCKETS_RESPONSE)
+      response.data.sockets = response.data.sockets.map(toSerializable);
     this.#sendTo([server], response);
     return Promise.resolve();
   }
@@ -496,7 +601,8 @@ export class HeadcountAdapter extends ClusterAdapter {
   #resend({ uid, data: { runId, after } }: ResendRequest): void {
     const page = this.#log.read(runId, after, Math.min(RESEND_BYTES, (this.#membership?.maxMessageBytes ?? 0) / 2));
     // A message that is just within the size limit does not fit into a reply.
-    if (!this.#sendTo([uid], { type: "resent", data: { runId, after, page } })) this.#sendTo([uid], { type: "resent", data: { runId, after, page: null } });
+    if (!this.#sendTo([uid], { type: "resent", data: { runId, after, page } }))
+      this.#sendTo([uid], { type: "resent", data: { runId, after, page: null } });
   }
 
   /** Executes a message whose predecessors have been executed, or are lost. */
@@ -577,7 +683,10 @@ export class HeadcountAdapter extends ClusterAdapter {
   /** Rejects an event that would crash this server. */
   #checkServerEvent(event: unknown[]): void {
     checkServerEvent(event);
-    if (event[0] === "error" && this.#namespace.listenerCount("error") === 0) throw new Error(`ignored a server-side "error" event from another process; add an "error" listener to handle it: ${String(event[1])}`);
+    if (event[0] === "error" && this.#namespace.listenerCount("error") === 0)
+      throw new Error(
+        `ignored a server-side "error" event from another process; add an "error" listener to handle it: ${String(event[1])}`,
+      );
   }
 
   #createEmitterCommands(): EmitterCommands {
@@ -604,7 +713,10 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   // ---- requests to all servers
 
-  async #request(send: (requestId: string) => void, timeout = this.#shared.settings.requestsTimeout): ReturnType<Servers["request"]> {
+  async #request(
+    send: (requestId: string) => void,
+    timeout = this.#shared.settings.requestsTimeout,
+  ): ReturnType<Servers["request"]> {
     // Once this server has joined, the request is sent at once, and so stays in order with the application's next calls.
     if (this.#sendBuffer) await this.#joining;
     return this.#membership?.whileListening(() => this.#servers.request(send, timeout)) ?? { replies: [], missing: 0 };
@@ -613,9 +725,13 @@ export class HeadcountAdapter extends ClusterAdapter {
   override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
     const local = Adapter.prototype.fetchSockets.call(this, opts) as Promise<unknown[]>;
     if (opts.flags?.local) return local;
-    const send = (requestId: string): void => this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: toJson(opts), requestId } });
+    const send = (requestId: string): void =>
+      this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: toJson(opts), requestId } });
     const { replies, missing } = await this.#request(send, opts.flags?.timeout);
-    if (missing > 0) throw new Error(`fetchSockets timed out: ${String(missing)} servers did not reply; retry, or raise requestsTimeout`);
+    if (missing > 0)
+      throw new Error(
+        `fetchSockets timed out: ${String(missing)} servers did not reply; retry, or raise requestsTimeout`,
+      );
     return (await local).concat(...replies.map((reply) => (reply.data as { sockets: unknown[] }).sockets));
   }
 
@@ -626,10 +742,14 @@ export class HeadcountAdapter extends ClusterAdapter {
       return;
     }
     const event = packet.slice(0, -1);
-    const send = (requestId: string): void => this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: event } });
+    const send = (requestId: string): void =>
+      this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: event } });
     const { replies, missing } = await this.#request(send);
     const responses = replies.map((reply) => (reply.data as { packet: unknown }).packet);
-    (callback as (error: Error | null, responses: unknown[]) => void)(missing > 0 ? acknowledgementTimeout(responses.length, missing) : null, responses);
+    (callback as (error: Error | null, responses: unknown[]) => void)(
+      missing > 0 ? acknowledgementTimeout(responses.length, missing) : null,
+      responses,
+    );
   }
 
   // ---- connection state recovery
@@ -648,7 +768,13 @@ export class HeadcountAdapter extends ClusterAdapter {
     await this.#reconciliation.finished(RECOVERY_TIMEOUT_MS);
     const membership = this.#membership;
     if (!membership || !this.#sessions || this.#isClosed) return null;
-    const session = await this.#sessions.restore(pid, offset, membership.node.presence, (...between) => this.#requestMissed(...between), () => this.#reconciliation.start());
+    const session = await this.#sessions.restore(
+      pid,
+      offset,
+      membership.node.presence,
+      (...between) => this.#requestMissed(...between),
+      () => this.#reconciliation.start(),
+    );
     if (!session) return null;
     // The previous server stores the session before it unregisters the socket, whose id cannot be registered twice.
     const isFree = await membership.sockets.waitUntilUnregistered(session.sid, RECOVERY_TIMEOUT_MS).catch(() => false);
@@ -658,12 +784,20 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   /** Asks the other servers in turn for the packets that a client has missed. */
-  async #requestMissed(after: string, until: string, intervals: RoomInterval[], received?: string): Promise<unknown[][] | undefined> {
+  async #requestMissed(
+    after: string,
+    until: string,
+    intervals: RoomInterval[],
+    received?: string,
+  ): Promise<unknown[][] | undefined> {
     // Make two passes, because a packet may still be in flight to the first servers.
     for (const [name, server] of [...this.#servers.others, ...this.#servers.others]) {
       if (server.supportsRecovery === false) continue;
-      const send = (requestId: string): void => void this.#sendTo([name], { type: "missed", data: { requestId, after, until, stays: intervals, received } });
-      const { replies: [reply] } = await this.#servers.request(send, RECOVERY_TIMEOUT_MS, undefined, [name]);
+      const send = (requestId: string): void =>
+        void this.#sendTo([name], { type: "missed", data: { requestId, after, until, stays: intervals, received } });
+      const {
+        replies: [reply],
+      } = await this.#servers.request(send, RECOVERY_TIMEOUT_MS, undefined, [name]);
       if (reply?.type !== "missed-answer") server.supportsRecovery = false;
       else if (reply.data.packets) return reply.data.packets;
     }

@@ -41,7 +41,8 @@ const REPLACEMENTS = new Map(
     "password auth_pass user username tls": "authenticate and encrypt with the node's option `keys`",
     "db database channelPrefix": "separate applications with the option `key`",
     subscriptionMode: "use the option `toMembersOnly`",
-    parser: "servers exchange JSON values, dates and binary data; set a parser for clients with Socket.IO's own option `parser`",
+    parser:
+      "servers exchange JSON values, dates and binary data; set a parser for clients with Socket.IO's own option `parser`",
     publishOnSpecificResponseChannel: "replies always go only to the requesting server",
   }).flatMap(([names, replacement]) => names.split(" ").map((name) => [name, replacement] as const)),
 );
@@ -53,21 +54,39 @@ const MAX_DELAY_MS = 2 ** 31 - 1;
 const CLUSTER_KEY = /^[A-Za-z0-9+/]{43}=$/;
 
 /** Separates the node from the adapter's options. As in socket.io-redis, those may be in the first argument too. */
-export function parseArguments(source: NodeSource, options: AdapterOptions | null): { source: NodeSource; settings: Settings } {
+export function parseArguments(
+  source: NodeSource,
+  options: AdapterOptions | null,
+): { source: NodeSource; settings: Settings } {
   const given = source as { publish?: unknown; leave?: unknown; then?: unknown } | string | null;
-  if (typeof given === "string" || given?.publish) throw createError("BADOPTION", `createAdapter takes a node or its options, not a Redis client or URL: ${USE_SEEDS}`);
+  if (typeof given === "string" || given?.publish)
+    throw createError(
+      "BADOPTION",
+      `createAdapter takes a node or its options, not a Redis client or URL: ${USE_SEEDS}`,
+    );
   const isNodeOptions = typeof given === "object" && given !== null && !(given.leave ?? given.then);
   const first = isNodeOptions ? Object.entries(given) : [];
   // A mistyped `keys` must not leave the node unencrypted.
-  if (first.some(([name, value]) => name === "key" && CLUSTER_KEY.test(String(value)))) throw createError("BADOPTION", "the option `key` names an application; pass a cluster key as `keys: [key]`");
+  if (first.some(([name, value]) => name === "key" && CLUSTER_KEY.test(String(value))))
+    throw createError("BADOPTION", "the option `key` names an application; pass a cluster key as `keys: [key]`");
   const isForAdapter = ([name]: [string, unknown]): boolean => OWN_OPTIONS.has(name) || REPLACEMENTS.has(name);
-  const entries = [...first.filter(isForAdapter), ...Object.entries(options ?? {})].filter(([, value]) => value !== undefined && value !== null);
+  const entries = [...first.filter(isForAdapter), ...Object.entries(options ?? {})].filter(
+    ([, value]) => value !== undefined && value !== null,
+  );
   for (const [name] of entries) {
-    const advice = REPLACEMENTS.get(name) ?? `its options are ${[...OWN_OPTIONS].join(", ")}, and those of a node belong in the first argument`;
+    const advice =
+      REPLACEMENTS.get(name) ??
+      `its options are ${[...OWN_OPTIONS].join(", ")}, and those of a node belong in the first argument`;
     if (!OWN_OPTIONS.has(name)) warn(new Error(`the Socket.IO adapter ignores the option \`${name}\`: ${advice}`));
   }
-  const { key, toMembersOnly = false, requestsTimeout = 0, closeDelay = 1_000 } = Object.fromEntries(entries) as AdapterOptions;
-  if (!(Number.isFinite(closeDelay) && closeDelay >= 0 && closeDelay <= MAX_DELAY_MS)) throw createError("BADOPTION", `closeDelay must be a number of milliseconds, not ${String(closeDelay)}`);
+  const {
+    key,
+    toMembersOnly = false,
+    requestsTimeout = 0,
+    closeDelay = 1_000,
+  } = Object.fromEntries(entries) as AdapterOptions;
+  if (!(Number.isFinite(closeDelay) && closeDelay >= 0 && closeDelay <= MAX_DELAY_MS))
+    throw createError("BADOPTION", `closeDelay must be a number of milliseconds, not ${String(closeDelay)}`);
   return {
     source: isNodeOptions ? Object.fromEntries(first.filter((entry) => !isForAdapter(entry))) : source,
     // The Redis adapter also takes a timeout of zero to mean the default.

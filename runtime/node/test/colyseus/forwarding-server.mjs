@@ -27,7 +27,13 @@ class Game extends Room {
 const presence = new HeadcountPresence({ listen: "127.0.0.1:0", ...options });
 // Pings would disconnect a client that a test keeps from reading for nine seconds.
 const transport = new WebSocketTransport({ pingInterval: 0 });
-const server = defineServer({ greet: false, transport, rooms: { game: defineRoom(Game) }, presence, driver: new HeadcountDriver(presence) });
+const server = defineServer({
+  greet: false,
+  transport,
+  rooms: { game: defineRoom(Game) },
+  presence,
+  driver: new HeadcountDriver(presence),
+});
 await forwardWebSockets(server, forwarding);
 await server.listen(0, "127.0.0.1");
 
@@ -49,4 +55,8 @@ const commands = {
   end: () => server.gracefullyShutdown(false).then(() => warnings),
 };
 
-serveCommands(commands, { address: (await presence.node).me().address, port: server.transport.server.address().port, processId: matchMaker.processId });
+serveCommands(commands, {
+  address: (await presence.node).me().address,
+  port: server.transport.server.address().port,
+  processId: matchMaker.processId,
+});

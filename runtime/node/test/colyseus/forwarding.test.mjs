@@ -22,8 +22,13 @@ process.env.COLYSEUS_PRESENCE_SHORT_TIMEOUT = "30000";
 const node = await Node.start({ name: "test", listen: "127.0.0.1:0", detectionTime: "20s" });
 after(() => (stopAll(), node.kill()));
 
-const server = (name, forwarding) => start("colyseus/forwarding-server.mjs", { name, seeds: [node.me().address], detectionTime: "20s", forwarding });
-const [entry, owner, strict] = await Promise.all([server("entry", { timeout: 120_000, drainTimeout: 120_000 }), server("owner", { timeout: 120_000, maxWaiting: 2, drainTimeout: 1 }), server("strict", { timeout: 50 })]);
+const server = (name, forwarding) =>
+  start("colyseus/forwarding-server.mjs", { name, seeds: [node.me().address], detectionTime: "20s", forwarding });
+const [entry, owner, strict] = await Promise.all([
+  server("entry", { timeout: 120_000, drainTimeout: 120_000 }),
+  server("owner", { timeout: 120_000, maxWaiting: 2, drainTimeout: 1 }),
+  server("strict", { timeout: 50 }),
+]);
 await until(async () => (await node.presence.hlen(ANNOUNCEMENTS)) === 3);
 
 const sdk = ({ port }) => new Client(`http://127.0.0.1:${port}`);
@@ -32,14 +37,20 @@ const pathOf = ({ processId, roomId, sessionId }) => `/${processId}/${roomId}?se
 /** Opens a WebSocket. Its `outcome` resolves with "open", or with the error. */
 function connect({ port }, seat, options) {
   const socket = new WebSocket(`ws://127.0.0.1:${port}${pathOf(seat)}`, options);
-  socket.outcome = new Promise((resolve) => socket.on("open", () => resolve("open")).on("error", ({ message }) => resolve(message)));
+  socket.outcome = new Promise((resolve) =>
+    socket.on("open", () => resolve("open")).on("error", ({ message }) => resolve(message)),
+  );
   socket.closed = new Promise((resolve) => socket.on("close", resolve));
   return socket;
 }
 
 /** Lists a room as durable and on the given process, and waits until the servers have seen it. */
 async function listAt(processId, roomId, servers = [entry, owner]) {
-  await node.presence.hset(ROOMS, roomId, JSON.stringify({ name: "moving", roomId, processId, clients: 0, maxClients: null, durable: true }));
+  await node.presence.hset(
+    ROOMS,
+    roomId,
+    JSON.stringify({ name: "moving", roomId, processId, clients: 0, maxClients: null, durable: true }),
+  );
   for (const server of servers) await until(async () => (await server.ask("listedProcess", roomId)) === processId);
 }
 
@@ -64,7 +75,11 @@ async function playThrough(server) {
 
 test("clients of any process play in the same room, and receive its close code", async () => {
   const seat = await seatAt(owner);
-  const rooms = [await sdk(entry).consumeSeatReservation({ ...seat, processId: "outdated" }), await sdk(entry).joinById(seat.roomId), await sdk(owner).joinById(seat.roomId)];
+  const rooms = [
+    await sdk(entry).consumeSeatReservation({ ...seat, processId: "outdated" }),
+    await sdk(entry).joinById(seat.roomId),
+    await sdk(owner).joinById(seat.roomId),
+  ];
   for (const room of rooms) {
     assert.deepEqual(await echo(room, "hello"), ["owner", "hello"]);
     room.send("kick", 4321);
@@ -84,20 +99,35 @@ test("onAuth sees the same address and headers as on a direct connection", async
     socket.terminate();
     return seen;
   };
-  for (const [headers, ip] of [[{ cookie: "name=caf\u00e9" }, localAddress], [{ "x-forwarded-for": "192.0.2.7" }, "192.0.2.7"]]) {
+  for (const [headers, ip] of [
+    [{ cookie: "name=caf\u00e9" }, localAddress],
+    [{ "x-forwarded-for": "192.0.2.7" }, "192.0.2.7"],
+  ]) {
     const forwarded = await auth(entry, headers);
     assert.equal(forwarded.ip, ip);
     assert.deepEqual(forwarded, await auth(owner, headers));
   }
   const { secret } = JSON.parse(await node.presence.hget(ANNOUNCEMENTS, owner.processId));
-  for (const server of [entry, owner]) assert.equal((await auth(server, { "Headcount-Forwarded": `${secret},192.0.2.7,1` })).ip, localAddress);
+  for (const server of [entry, owner])
+    assert.equal((await auth(server, { "Headcount-Forwarded": `${secret},192.0.2.7,1` })).ip, localAddress);
 });
 
 test("a header that is named like a property of all objects does not crash the room's process", async () => {
   for (const name of ["constructor", "__proto__"]) {
     const request = `GET ${pathOf(await seatAt(owner))} HTTP/1.1`;
     const socket = net.connect(entry.port, "127.0.0.1");
-    socket.write([request, "Host: game", `${name}: a`, "Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13", `Sec-WebSocket-Key: ${"A".repeat(22)}==`, "\r\n"].join("\r\n"));
+    socket.write(
+      [
+        request,
+        "Host: game",
+        `${name}: a`,
+        "Connection: Upgrade",
+        "Upgrade: websocket",
+        "Sec-WebSocket-Version: 13",
+        `Sec-WebSocket-Key: ${"A".repeat(22)}==`,
+        "\r\n",
+      ].join("\r\n"),
+    );
     assert.match(String(await once(socket, "data")), /^HTTP\/1.1 101 /);
     socket.destroy();
   }
@@ -108,17 +138,26 @@ test("the forwarding port refuses connections without the secret", async () => {
   const { port, secret } = JSON.parse(await node.presence.hget(ANNOUNCEMENTS, owner.processId));
   const firstByte = async (presented) => {
     const socket = net.connect(port, "127.0.0.1").on("error", () => {});
-    socket.write(`GET ${pathOf(seat)} HTTP/1.1\r\nheadcount-forwarded: ${presented},192.0.2.7,1\r\nHost: game\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n`);
-    const byte = await new Promise((resolve) => socket.on("data", (data) => resolve(data[0])).on("close", () => resolve(null)));
+    socket.write(
+      `GET ${pathOf(seat)} HTTP/1.1\r\nheadcount-forwarded: ${presented},192.0.2.7,1\r\nHost: game\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n`,
+    );
+    const byte = await new Promise((resolve) =>
+      socket.on("data", (data) => resolve(data[0])).on("close", () => resolve(null)),
+    );
     socket.destroy();
     return byte;
   };
-  for (const wrong of ["", "0".repeat(secret.length), "\u00e9".repeat(secret.length)]) assert.equal(await firstByte(wrong), null);
+  for (const wrong of ["", "0".repeat(secret.length), "\u00e9".repeat(secret.length)])
+    assert.equal(await firstByte(wrong), null);
   assert.equal(await firstByte(secret), 6);
   assert.notEqual(await connect({ port }, seat).outcome, "open");
 });
 
-for (const [situation, processId] of [["is down", () => "crashed"], ["no longer has it", () => strict.processId], ["is the entry process, which no longer has it", () => entry.processId]]) {
+for (const [situation, processId] of [
+  ["is down", () => "crashed"],
+  ["no longer has it", () => strict.processId],
+  ["is the entry process, which no longer has it", () => entry.processId],
+]) {
   test(`a client waits for a durable room whose listed process ${situation}`, async () => {
     const seat = await seatAt(owner);
     await listAt(processId(), seat.roomId);
@@ -149,7 +188,10 @@ test("waiting is bounded in time and in the number of clients", async () => {
   const wait = (server) => connect(server, { processId: "crashed", roomId: "stuck", sessionId: "a" });
   await listAt("crashed", "stuck", [strict, owner]);
   assert.deepEqual(await Promise.all([wait(strict).outcome, wait(strict).outcome]), [REFUSED, REFUSED]);
-  assert.match(String(await strict.ask("warnings")), /^refused a client of the room stuck after 50 ms: its process crashed is down, or has not called forwardWebSockets, and no other has restored it$/);
+  assert.match(
+    String(await strict.ask("warnings")),
+    /^refused a client of the room stuck after 50 ms: its process crashed is down, or has not called forwardWebSockets, and no other has restored it$/,
+  );
 
   const sockets = [wait(owner), wait(owner), wait(owner)];
   assert.equal(await Promise.race(sockets.map(({ outcome }) => outcome)), REFUSED);
@@ -162,7 +204,11 @@ test("only announcements of cluster members are used", async () => {
   let connections = 0;
   const outsider = net.createServer((socket) => (connections++, socket.destroy())).listen(0, "127.0.0.1");
   await once(outsider, "listening");
-  const announcements = { stranger: JSON.stringify({ version: 1, node: "stranger", port: outsider.address().port, secret: "a" }), garbled: "{", "no-port": JSON.stringify({ version: 1, node: "test", port: 65_536, secret: "a" }) };
+  const announcements = {
+    stranger: JSON.stringify({ version: 1, node: "stranger", port: outsider.address().port, secret: "a" }),
+    garbled: "{",
+    "no-port": JSON.stringify({ version: 1, node: "test", port: 65_536, secret: "a" }),
+  };
   const sockets = [];
   for (const [processId, text] of Object.entries(announcements)) {
     await node.presence.hset(ANNOUNCEMENTS, processId, text);
@@ -170,7 +216,10 @@ test("only announcements of cluster members are used", async () => {
     sockets.push(connect(entry, { processId, roomId: processId, sessionId: "a" }));
   }
   await playThrough(entry);
-  assert.deepEqual(sockets.map(({ readyState }) => readyState), Array(3).fill(WebSocket.CONNECTING));
+  assert.deepEqual(
+    sockets.map(({ readyState }) => readyState),
+    Array(3).fill(WebSocket.CONNECTING),
+  );
   assert.equal(connections, 0);
   assert.deepEqual(await entry.ask("warnings"), []);
   for (const socket of sockets) socket.terminate();
@@ -178,7 +227,10 @@ test("only announcements of cluster members are used", async () => {
 });
 
 test("Colyseus itself rejects a client of an unknown room, and accepts latency probes", async () => {
-  await assert.rejects(sdk(strict).consumeSeatReservation({ name: "game", processId: owner.processId, roomId: "unknown", sessionId: "a" }), /seat reservation expired/);
+  await assert.rejects(
+    sdk(strict).consumeSeatReservation({ name: "game", processId: owner.processId, roomId: "unknown", sessionId: "a" }),
+    /seat reservation expired/,
+  );
   const probe = new WebSocket(`ws://127.0.0.1:${entry.port}`);
   await once(probe, "open");
   probe.terminate();
@@ -199,15 +251,19 @@ test("the entry process does not buffer for a client that stops reading", async 
   socket.terminate();
 });
 
-test("a forwarded client is disconnected when its room moves away from a paused process", { skip: process.platform === "win32" }, async (t) => {
-  const seat = await seatAt(owner);
-  const socket = connect(entry, seat);
-  await once(socket, "message");
-  owner.child.kill("SIGSTOP");
-  t.after(() => owner.child.kill("SIGCONT"));
-  await listAt(strict.processId, seat.roomId, [entry]);
-  assert.equal(await socket.closed, 1006);
-});
+test(
+  "a forwarded client is disconnected when its room moves away from a paused process",
+  { skip: process.platform === "win32" },
+  async (t) => {
+    const seat = await seatAt(owner);
+    const socket = connect(entry, seat);
+    await once(socket, "message");
+    owner.child.kill("SIGSTOP");
+    t.after(() => owner.child.kill("SIGCONT"));
+    await listAt(strict.processId, seat.roomId, [entry]);
+    assert.equal(await socket.closed, 1006);
+  },
+);
 
 test("a forwarded client is disconnected when its room's process is killed", async () => {
   const socket = connect(entry, await seatAt(strict));
@@ -218,8 +274,17 @@ test("a forwarded client is disconnected when its room's process is killed", asy
 
 test("frame boundaries are found however the bytes are split", () => {
   const frame = (header, length) => Buffer.concat([Buffer.from(header), Buffer.alloc(length, 0x88)]);
-  const [response, ping] = [Buffer.from("HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\r\n"), frame([0x89, 0], 0)];
-  const frames = [frame([0x82, 125], 125), ping, frame([0x82, 126, 1, 2], 258), frame([0x82, 127, 0, 0, 0, 0, 0, 1, 0, 1], 65_537), frame([0x88, 2], 2)];
+  const [response, ping] = [
+    Buffer.from("HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\r\n"),
+    frame([0x89, 0], 0),
+  ];
+  const frames = [
+    frame([0x82, 125], 125),
+    ping,
+    frame([0x82, 126, 1, 2], 258),
+    frame([0x82, 127, 0, 0, 0, 0, 0, 1, 0, 1], 65_537),
+    frame([0x88, 2], 2),
+  ];
   const bytes = Buffer.concat([response, ping, ...frames]);
   let end = response.length + ping.length;
   const boundaries = frames.map(({ length }) => [(end += length), end === bytes.length]);
@@ -228,7 +293,7 @@ test("frame boundaries are found however the bytes are split", () => {
     const found = [];
     for (let start = 0; start < bytes.length; start += size) {
       const chunk = bytes.subarray(start, start + size);
-      for (let at = 0; at < chunk.length; ) {
+      for (let at = 0; at < chunk.length;) {
         at = tracker.advance(chunk, at);
         if (tracker.canInsert) found.push([start + at, tracker.hasClosed]);
       }
@@ -244,7 +309,10 @@ test("an entry process that shuts down passes on its clients' last messages, dis
   const balancer = net.createServer((client) => {
     const upstream = net.connect(entry.port, "127.0.0.1");
     upstreams.push(upstream);
-    client.on("error", () => upstream.destroy()).pipe(upstream.on("error", () => client.destroy())).pipe(client);
+    client
+      .on("error", () => upstream.destroy())
+      .pipe(upstream.on("error", () => client.destroy()))
+      .pipe(client);
   });
   await once(balancer.listen(0, "127.0.0.1"), "listening");
   t.after(() => balancer.close());
@@ -280,13 +348,24 @@ test("an entry process that shuts down passes on its clients' last messages, dis
 });
 
 test("a connection that never closes does not keep its entry process from shutting down", async (t) => {
-  const silent = net.createServer((socket) => socket.on("error", () => {}).resume().write("\x06accepted"));
+  const silent = net.createServer((socket) =>
+    socket
+      .on("error", () => {})
+      .resume()
+      .write("\x06accepted"),
+  );
   await once(silent.listen(0, "127.0.0.1"), "listening");
   t.after(() => silent.close());
-  await node.presence.hset(ANNOUNCEMENTS, "silent", JSON.stringify({ version: 1, node: "test", port: silent.address().port, secret: "a" }));
+  await node.presence.hset(
+    ANNOUNCEMENTS,
+    "silent",
+    JSON.stringify({ version: 1, node: "test", port: silent.address().port, secret: "a" }),
+  );
   await listAt("silent", "silent", [owner]);
   const socket = net.connect(owner.port, "127.0.0.1").on("error", () => {});
-  socket.write("GET /silent/silent?sessionId=a HTTP/1.1\r\nHost: game\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n");
+  socket.write(
+    "GET /silent/silent?sessionId=a HTTP/1.1\r\nHost: game\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n",
+  );
   await once(socket, "data");
   const closed = new Promise((resolve) => socket.on("close", resolve));
   assert.match((await owner.ask("end")).at(-1), /did not close within 1 ms/);
@@ -297,12 +376,32 @@ test("invalid servers and options are rejected", async () => {
   const taken = Number(node.me().address.split(":")[1]);
   const presence = new HeadcountPresence(node);
   const options = { presence, driver: new HeadcountDriver(presence) };
-  const serverWith = (transport = { server: http.createServer() }) => ({ options, _onTransportReady: Promise.resolve(transport) });
-  const rejects = (server, forwarding, code, message) => assert.rejects(forwardWebSockets(server, forwarding), { code, message });
-  await rejects({ options, listen() {} }, {}, "BADOPTION", /@colyseus\/core 0\.18\.\d+, because its Server._onTransportReady is missing/);
+  const serverWith = (transport = { server: http.createServer() }) => ({
+    options,
+    _onTransportReady: Promise.resolve(transport),
+  });
+  const rejects = (server, forwarding, code, message) =>
+    assert.rejects(forwardWebSockets(server, forwarding), { code, message });
+  await rejects(
+    { options, listen() {} },
+    {},
+    "BADOPTION",
+    /@colyseus\/core 0\.18\.\d+, because its Server._onTransportReady is missing/,
+  );
   await rejects({ options: { presence } }, {}, "BADOPTION", /HeadcountDriver/);
-  for (const transport of [{}, { server: http.createServer(), protocol: "h3" }]) await rejects(serverWith(transport), {}, "BADOPTION", /set publicAddress instead/);
-  for (const invalid of [{ timeout: 0 }, { timeout: "1s" }, { maxWaiting: 0 }, { drainTimeout: 0 }, { drainTimeout: 2 ** 31 }, { listen: 7960 }, { listen: "127.0.0.1:65536" }, { listen: "127.0.0.1:9-8" }, { port: 1 }]) {
+  for (const transport of [{}, { server: http.createServer(), protocol: "h3" }])
+    await rejects(serverWith(transport), {}, "BADOPTION", /set publicAddress instead/);
+  for (const invalid of [
+    { timeout: 0 },
+    { timeout: "1s" },
+    { maxWaiting: 0 },
+    { drainTimeout: 0 },
+    { drainTimeout: 2 ** 31 },
+    { listen: 7960 },
+    { listen: "127.0.0.1:65536" },
+    { listen: "127.0.0.1:9-8" },
+    { port: 1 },
+  ]) {
     await rejects(serverWith(), invalid, "BADOPTION", new RegExp(`\`${Object.keys(invalid)[0]}\``));
   }
   await rejects(serverWith(), { listen: `127.0.0.1:${taken}` }, "NOSTART", /EADDRINUSE/);

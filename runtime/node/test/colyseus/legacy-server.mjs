@@ -9,7 +9,9 @@ import { serveCommands } from "../harness/child.mjs";
 
 const { port, ...options } = JSON.parse(process.argv[2]);
 const warnings = [];
-process.removeAllListeners("warning").on("warning", ({ name, message }) => name === "HeadcountWarning" && warnings.push(message));
+process
+  .removeAllListeners("warning")
+  .on("warning", ({ name, message }) => name === "HeadcountWarning" && warnings.push(message));
 
 class Game extends Room {
   async onCreate() {
@@ -48,22 +50,25 @@ const commands = {
   warnings: () => warnings,
 
   /** Publishes without awaiting the subscription, and returns what it receives. */
-  echo: (topic) => new Promise((resolve) => {
-    const received = [];
-    presence.subscribe(topic, (message) => received.push(message) === 3 && resolve(received));
-    for (const message of [1, 2, 3]) presence.publish(topic, message);
-  }),
+  echo: (topic) =>
+    new Promise((resolve) => {
+      const received = [];
+      presence.subscribe(topic, (message) => received.push(message) === 3 && resolve(received));
+      for (const message of [1, 2, 3]) presence.publish(topic, message);
+    }),
 
   /** Two requests look for an open room in one turn of the event loop, and lock it. Returns whether each found it. */
   async burst(roomId) {
     const room = driver.createInstance({ name: "burst", roomId });
     await room.save();
-    const found = await Promise.all([1, 2].map(async () => {
-      await setImmediate();
-      const open = await driver.findOne({ roomId, locked: false });
-      await room.updateOne({ $set: { locked: true } });
-      return open !== undefined;
-    }));
+    const found = await Promise.all(
+      [1, 2].map(async () => {
+        await setImmediate();
+        const open = await driver.findOne({ roomId, locked: false });
+        await room.updateOne({ $set: { locked: true } });
+        return open !== undefined;
+      }),
+    );
     await room.remove();
     return found;
   },

@@ -32,8 +32,13 @@ after(() => {
 function makeProject(aliases) {
   const project = fs.mkdtempSync(path.join(root, "colyseus-legacy-"));
   projects.push(project);
-  const copy = (from, to) => fs.cpSync(path.join(root, from), path.join(project, to), { recursive: true, filter: (file) => !/\.(map|ts)$/.test(file) });
-  for (const [name, version] of Object.entries(aliases)) copy(`node_modules/colyseus-${name}-${version}`, `node_modules/@colyseus/${name}`);
+  const copy = (from, to) =>
+    fs.cpSync(path.join(root, from), path.join(project, to), {
+      recursive: true,
+      filter: (file) => !/\.(map|ts)$/.test(file),
+    });
+  for (const [name, version] of Object.entries(aliases))
+    copy(`node_modules/colyseus-${name}-${version}`, `node_modules/@colyseus/${name}`);
   for (const name of ["dist", "package.json"]) copy(name, `node_modules/headcount/${name}`);
   fs.symlinkSync(path.join(root, "native"), path.join(project, "node_modules/headcount/native"), "junction");
   for (const name of ["harness/child.mjs", "colyseus/legacy-server.mjs"]) copy(`test/${name}`, name);
@@ -50,7 +55,10 @@ async function stderrOf(project, code) {
   return (await promisify(execFile)(process.execPath, ["-e", script], { cwd: project, timeout: HUNG_MS })).stderr;
 }
 
-for (const [version, schema] of [["0.15", 2], ["0.16", 3]]) {
+for (const [version, schema] of [
+  ["0.15", 2],
+  ["0.16", 3],
+]) {
   const { Client } = await import(`colyseus-sdk-${version}`);
 
   describe(`Colyseus ${version}`, TIMEOUT, () => {
@@ -66,7 +74,8 @@ for (const [version, schema] of [["0.15", 2], ["0.16", 3]]) {
     before(async () => {
       project = makeProject({ core: version, schema, "ws-transport": version });
       const script = pathToFileURL(path.join(project, "colyseus/legacy-server.mjs"));
-      for (const port of await freePorts(2)) servers.push(await start(script, { ...NODE_OPTIONS, port, seeds: servers.map(({ address }) => address) }));
+      for (const port of await freePorts(2))
+        servers.push(await start(script, { ...NODE_OPTIONS, port, seeds: servers.map(({ address }) => address) }));
       [a, b] = servers;
     });
 
@@ -77,7 +86,8 @@ for (const [version, schema] of [["0.15", 2], ["0.16", 3]]) {
       await listed(large, 1);
       await client(a).joinById(large.roomId);
       await listed(large, 2);
-      for (const server of servers) assert.equal((await client(server).joinOrCreate("game", { map: "desert" })).roomId, large.roomId);
+      for (const server of servers)
+        assert.equal((await client(server).joinOrCreate("game", { map: "desert" })).roomId, large.roomId);
       const other = await client(b).joinOrCreate("game", { map: "sea" });
       assert.ok(![small.roomId, large.roomId].includes(other.roomId));
       await other.leave();
@@ -151,7 +161,13 @@ for (const [version, schema] of [["0.15", 2], ["0.16", 3]]) {
     test("a process warns if it exits before its node has left", async () => {
       assert.match(await stderrOf(project, "presence.shutdown(); process.exit();"), /need `server.onShutdown/);
       // Development mode starts with this call.
-      assert.equal(await stderrOf(project, `await presence.hget("processhistory", undefined); await presence.shutdown(); process.exit();`), "");
+      assert.equal(
+        await stderrOf(
+          project,
+          `await presence.hget("processhistory", undefined); await presence.shutdown(); process.exit();`,
+        ),
+        "",
+      );
     });
   });
 }
@@ -167,6 +183,9 @@ test("a version that is not supported, or not the installed one, is named in a w
     ["0.17.0", /runs Colyseus 0.16 or older, but the installed @colyseus\/core is 0.17.0/],
   ]) {
     fs.writeFileSync(path.join(core, "package.json"), JSON.stringify({ version }));
-    assert.match(await stderrOf(project, "new HeadcountDriver(presence).createInstance(); await presence.shutdown();"), expected);
+    assert.match(
+      await stderrOf(project, "new HeadcountDriver(presence).createInstance(); await presence.shutdown();"),
+      expected,
+    );
   }
 });

@@ -17,7 +17,8 @@ process.env.COLYSEUS_PRESENCE_SHORT_TIMEOUT = "60000";
 /** Returns the number of Colyseus processes that the node at this port knows, as the CLI prints it. */
 function countProcesses(port) {
   const cli = fileURLToPath(new URL("../../bin/headcount.js", import.meta.url));
-  return spawnSync(process.execPath, [cli, "ask", `127.0.0.1:${port}`, "HLEN", "roomcount"], { encoding: "utf8" }).stdout;
+  return spawnSync(process.execPath, [cli, "ask", `127.0.0.1:${port}`, "HLEN", "roomcount"], { encoding: "utf8" })
+    .stdout;
 }
 
 /** Saves the first match of `pattern` in a page of the manual as a script with free ports, and returns its path. */
@@ -69,17 +70,19 @@ test("the manual's Redis client shares the presence's data", async () => {
 
 test("colyseus-matchmaking.md: a party and two other players finish a ranked match", TIMEOUT, async () => {
   const { a, b } = await startTwice("colyseus-matchmaking.md", /```js\n(.*?)```/s);
-  const players = await Promise.all(["ann", "bob", "cat", "dan"].map(async (name, index) => {
-    const client = new Client(`http://127.0.0.1:${index % 2 ? a : b}`);
-    const player = { lobby: await client.create("lobby", { player: name }) };
-    player.lobby.onMessage("chat", (line) => (player.line = line));
-    player.lobby.onMessage("status", async ({ state, reservations, result }) => {
-      if (state === "readyCheck") player.lobby.send("accept");
-      if (state === "matched") player.battle = await client.consumeSeatReservation(reservations[name]);
-      player.result ??= result;
-    });
-    return player;
-  }));
+  const players = await Promise.all(
+    ["ann", "bob", "cat", "dan"].map(async (name, index) => {
+      const client = new Client(`http://127.0.0.1:${index % 2 ? a : b}`);
+      const player = { lobby: await client.create("lobby", { player: name }) };
+      player.lobby.onMessage("chat", (line) => (player.line = line));
+      player.lobby.onMessage("status", async ({ state, reservations, result }) => {
+        if (state === "readyCheck") player.lobby.send("accept");
+        if (state === "matched") player.battle = await client.consumeSeatReservation(reservations[name]);
+        player.result ??= result;
+      });
+      return player;
+    }),
+  );
   const [ann, , cat, dan] = players;
   ann.lobby.send("chat", "hi");
   ann.lobby.send("queue", ["bob"]);

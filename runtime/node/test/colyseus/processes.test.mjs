@@ -28,42 +28,46 @@ for (const version of COLYSEUS_CORES) {
   };
   const join = (servers, map) => Promise.all(servers.map((server) => server.ask("joinOrCreate", map)));
 
-  test(`${version}: rooms are created once, callable from all processes and removed with their process`, TIMEOUT, async () => {
-    const all = await startCluster();
-    for (const map of ["desert", "forest", "sea"]) {
-      assert.equal(new Set(await join(all, map)).size, 1, `${map}: racing processes make one room`);
-    }
-    const rooms = await all[0].ask("rooms", {});
-    assert.equal(rooms.length, 3);
-    for (const { roomId, processId } of rooms) {
-      const [owner] = all.filter((server) => server.processId === processId);
-      for (const asked of all) {
-        assert.equal(await asked.ask("call", roomId, "players"), `${roomId} is at ${"abc"[all.indexOf(owner)]}`);
+  test(
+    `${version}: rooms are created once, callable from all processes and removed with their process`,
+    TIMEOUT,
+    async () => {
+      const all = await startCluster();
+      for (const map of ["desert", "forest", "sea"]) {
+        assert.equal(new Set(await join(all, map)).size, 1, `${map}: racing processes make one room`);
       }
-    }
+      const rooms = await all[0].ask("rooms", {});
+      assert.equal(rooms.length, 3);
+      for (const { roomId, processId } of rooms) {
+        const [owner] = all.filter((server) => server.processId === processId);
+        for (const asked of all) {
+          assert.equal(await asked.ask("call", roomId, "players"), `${roomId} is at ${"abc"[all.indexOf(owner)]}`);
+        }
+      }
 
-    const [{ processId }] = await all[1].ask("rooms", { map: "sea" });
-    const dead = all.find((server) => server.processId === processId);
-    const survivors = all.filter((server) => server !== dead);
-    dead.child.kill("SIGKILL");
-    // Its counters fail over to the other nodes.
-    for (const map of ["river", "city", "moon"]) {
-      const created = await join(survivors, map);
-      const listed = (await survivors[0].ask("rooms", { map })).map(({ roomId }) => roomId);
-      assert.deepEqual([...new Set(created)], listed, map);
-    }
-    for (const server of survivors) {
-      await until(async () => (await server.ask("rooms", {})).every((room) => room.processId !== processId));
-      assert.ok(!(await server.ask("processes")).includes(processId));
-    }
+      const [{ processId }] = await all[1].ask("rooms", { map: "sea" });
+      const dead = all.find((server) => server.processId === processId);
+      const survivors = all.filter((server) => server !== dead);
+      dead.child.kill("SIGKILL");
+      // Its counters fail over to the other nodes.
+      for (const map of ["river", "city", "moon"]) {
+        const created = await join(survivors, map);
+        const listed = (await survivors[0].ask("rooms", { map })).map(({ roomId }) => roomId);
+        assert.deepEqual([...new Set(created)], listed, map);
+      }
+      for (const server of survivors) {
+        await until(async () => (await server.ask("rooms", {})).every((room) => room.processId !== processId));
+        assert.ok(!(await server.ask("processes")).includes(processId));
+      }
 
-    const [leaving, last] = survivors;
-    await leaving.ask("end");
-    assert.deepEqual(await last.ask("processes"), [last.processId]);
-    assert.ok((await last.ask("rooms", {})).every((room) => room.processId === last.processId));
-    assert.deepEqual(await exited(leaving.child), [0, null], "the process exits after shutdown");
-    last.child.kill("SIGKILL");
-  });
+      const [leaving, last] = survivors;
+      await leaving.ask("end");
+      assert.deepEqual(await last.ask("processes"), [last.processId]);
+      assert.ok((await last.ask("rooms", {})).every((room) => room.processId === last.processId));
+      assert.deepEqual(await exited(leaving.child), [0, null], "the process exits after shutdown");
+      last.child.kill("SIGKILL");
+    },
+  );
 
   test(`${version}: a stalled process lists its rooms again`, TIMEOUT, async (t) => {
     const a = await server("a", []);

@@ -26,13 +26,15 @@ await matchMaker.accept();
 
 const commands = {
   joinOrCreate: async (map) => (await matchMaker.joinOrCreate("game", { map })).roomId,
-  rooms: async (conditions) => (await matchMaker.query(conditions)).map(({ roomId, processId, metadata }) => ({ roomId, processId, metadata })),
+  rooms: async (conditions) =>
+    (await matchMaker.query(conditions)).map(({ roomId, processId, metadata }) => ({ roomId, processId, metadata })),
   call: (roomId, method) => matchMaker.remoteRoomCall(roomId, method, []),
   /** Creates a file, and blocks the event loop until it is deleted, like a long garbage collection or a VM migration. */
   stall(file) {
     fs.writeFileSync(file, "");
     const deadline = performance.now() + HUNG_MS;
-    while (fs.existsSync(file) && performance.now() < deadline) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+    while (fs.existsSync(file) && performance.now() < deadline)
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
   },
   processes: async () => Object.keys(await presence.hgetall("roomcount")),
   end: async () => {

@@ -106,7 +106,8 @@ class Reader {
     for (const [, name, input, output] of this.take("text").matchAll(/^(\w+)> ?(.*)\n((?:(?!\w+>).+\n)*)/gm)) {
       const terminal = this.terminal(name);
       if (input) terminal.type(input);
-      for (const line of output.trim().split("\n")) await terminal.expect(line, READS.includes(input) ? input : undefined);
+      for (const line of output.trim().split("\n"))
+        await terminal.expect(line, READS.includes(input) ? input : undefined);
     }
   }
 
@@ -129,7 +130,11 @@ class Terminal {
     this.command = command;
     this.name = /\.mjs (\w+)/.exec(command)?.[1];
     // Its own process group lets `close` stop the crash test's children too.
-    this.child = spawn(process.execPath, args, { cwd, detached: true, env: { ...process.env, NODE_TEST_CONTEXT: undefined, ...env } });
+    this.child = spawn(process.execPath, args, {
+      cwd,
+      detached: true,
+      env: { ...process.env, NODE_TEST_CONTEXT: undefined, ...env },
+    });
     for (const stream of [this.child.stdout, this.child.stderr]) stream.on("data", (data) => (this.output += data));
   }
 
@@ -145,7 +150,9 @@ class Terminal {
   async expect(line, repeated) {
     const normalize = (text) => text.replace(/server \d+/, "server N");
     await until(() => {
-      const index = this.output.split("\n").findIndex((each, index) => !this.#matched.has(index) && normalize(each) === normalize(line));
+      const index = this.output
+        .split("\n")
+        .findIndex((each, index) => !this.#matched.has(index) && normalize(each) === normalize(line));
       if (index < 0 && repeated) this.type(repeated);
       if (index >= 0) this.#matched.add(index);
       return index < 0 ? this.output : line;
@@ -222,7 +229,9 @@ describe("the tutorial", { concurrency: 2 }, () => {
   test("step 3: a player keeps reconnecting, and a slow end of the duel is quiet", LONG, async (t) => {
     const reader = await Reader.at(3, t);
     // The last hit's save then begins after the room has ended.
-    fs.appendFileSync(path.join(reader.project, "duel.mjs"), `
+    fs.appendFileSync(
+      path.join(reader.project, "duel.mjs"),
+      `
       const { save } = Duel.prototype;
       let disposed;
       Duel.prototype.save = async function () {
@@ -230,7 +239,8 @@ describe("the tutorial", { concurrency: 2 }, () => {
         await new Promise((resolve) => (disposed = resolve));
         await save.call(this).finally(() => setImmediate(console.error, "late save"));
       };
-      Duel.prototype.onDispose = () => disposed();`);
+      Duel.prototype.onDispose = () => disposed();`,
+    );
     const [server, , balancer, ...players] = reader.take("sh").trim().split("\n");
     const [host, entry] = [server, balancer].map((command) => reader.start(command));
     await Promise.all([host.ready(), entry.ready()]);
@@ -241,10 +251,17 @@ describe("the tutorial", { concurrency: 2 }, () => {
 
     await entry.close();
     let attempts = 0;
-    const refuser = net.createServer((socket) => socket.on("error", () => {}).once("data", (request) => {
-      if (request.includes("reconnectionToken")) attempts++;
-      socket.end("HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
-    })).listen(Number(entry.name), "127.0.0.1").unref();
+    const refuser = net
+      .createServer((socket) =>
+        socket
+          .on("error", () => {})
+          .once("data", (request) => {
+            if (request.includes("reconnectionToken")) attempts++;
+            socket.end("HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
+          }),
+      )
+      .listen(Number(entry.name), "127.0.0.1")
+      .unref();
     await until(() => attempts >= 2);
     await once(refuser.close(), "close");
     reader.start(balancer);

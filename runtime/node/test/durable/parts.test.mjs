@@ -27,12 +27,30 @@ test("invalid arguments are refused", async () => {
   refuses(() => durable(class {}, { matchMaker }), /extends the Room/);
   refuses(() => durable(durable(Game, { matchMaker }), { matchMaker }), /Game is already durable/);
   refuses(() => durable(Game, { matchMaker, saveEvery: 1 }), /no option `saveEvery`/);
-  for (const [name, min, max] of [["saveInterval", 50, 60_000], ["reconnectionTimeout", 100, 86_400_000], ["handoverTimeout", 0, 60_000]]) {
+  for (const [name, min, max] of [
+    ["saveInterval", 50, 60_000],
+    ["reconnectionTimeout", 100, 86_400_000],
+    ["handoverTimeout", 0, 60_000],
+  ]) {
     for (const value of [min, max]) assert.equal(durable(Game, { matchMaker, [name]: value }).name, "Game");
-    for (const value of [min - 1, max + 1, "1s"]) refuses(() => durable(Game, { matchMaker, [name]: value }), new RegExp(name));
+    for (const value of [min - 1, max + 1, "1s"])
+      refuses(() => durable(Game, { matchMaker, [name]: value }), new RegExp(name));
   }
-  const invalid = [{ fields: "deck" }, { fields: [1] }, { fields: ["#deck"] }, { fields: ["clients"] }, { ignore: true }, { capacity: -1 }, { capacity: 1.5 }, { capacity: 2 ** 32 }, { rebalance: "no" }, { backupNodes: 0 }, { backupNodes: 1.5 }];
-  for (const options of invalid) refuses(() => durable(Game, { matchMaker, ...options }), new RegExp(`\`${Object.keys(options)[0]}\``));
+  const invalid = [
+    { fields: "deck" },
+    { fields: [1] },
+    { fields: ["#deck"] },
+    { fields: ["clients"] },
+    { ignore: true },
+    { capacity: -1 },
+    { capacity: 1.5 },
+    { capacity: 2 ** 32 },
+    { rebalance: "no" },
+    { backupNodes: 0 },
+    { backupNodes: 1.5 },
+  ];
+  for (const options of invalid)
+    refuses(() => durable(Game, { matchMaker, ...options }), new RegExp(`\`${Object.keys(options)[0]}\``));
   await assert.rejects(drainRooms({}), { code: "BADOPTION" });
   await assert.rejects(saveRoom(new Game()), { code: "BADOPTION" });
 });
@@ -45,16 +63,36 @@ test("a durable room needs the headcount driver", async (t) => {
   await until(() => mock.callCount() > 0);
   assert.match(mock.calls[0].arguments[0], /durable rooms need a HeadcountDriver/);
   // Colyseus uses the code as the HTTP status of its reply to the client.
-  await assert.rejects(matchMaker.handleCreateRoom("game", {}), { code: 523, message: /durable rooms need a HeadcountDriver/ });
+  await assert.rejects(matchMaker.handleCreateRoom("game", {}), {
+    code: 523,
+    message: /durable rooms need a HeadcountDriver/,
+  });
 });
 
 test("values come back unchanged, or are refused", () => {
-  const values = [null, undefined, "", NaN, -Infinity, 2n ** 70n, new Date(5), [1, undefined], new Map([[{ a: 1 }, new Set([1n])]]), Buffer.of(1, 2), Uint8Array.of(3), { $: "Date", value: 1 }, JSON.parse(`{"__proto__":1}`)];
+  const values = [
+    null,
+    undefined,
+    "",
+    NaN,
+    -Infinity,
+    2n ** 70n,
+    new Date(5),
+    [1, undefined],
+    new Map([[{ a: 1 }, new Set([1n])]]),
+    Buffer.of(1, 2),
+    Uint8Array.of(3),
+    { $: "Date", value: 1 },
+    JSON.parse(`{"__proto__":1}`),
+  ];
   for (const value of values) assert.deepEqual(decodeValue(throughJson(encodeValue(value))), value);
   const nested = (depth) => (depth === 0 ? 0 : [nested(depth - 1)]);
   assert.deepEqual(encodeValue(nested(100)), nested(100));
   assert.throws(() => encodeValue(nested(101)), /circular or nested more than 100 levels/);
-  assert.throws(() => encodeValue({ maps: [new Float32Array(1)] }, { name: "options" }), /options\.maps\[0] is a Float32Array, which cannot be saved/);
+  assert.throws(
+    () => encodeValue({ maps: [new Float32Array(1)] }, { name: "options" }),
+    /options\.maps\[0] is a Float32Array, which cannot be saved/,
+  );
   assert.throws(() => parseSnapshot(`{"version":2}`), /format version 2/);
 });
 
@@ -71,9 +109,20 @@ function move(from, root, idGap = 0) {
 test("a state keeps its ids, classes and shared objects", () => {
   const Unit = schema({ health: t.number(), path: t.array("number"), cooldown: t.number().noSync() }, "Unit");
   const [Archer, Knight] = [Unit.extend({ arrows: t.number() }), Unit.extend({ horse: t.string() })];
-  const State = schema({ units: t.map(Unit), queue: t.array(Unit), bag: t.collection("string"), best: t.ref(Unit), angle: t.quantized({ min: 0, max: 8, bits: 8 }) }, "State");
+  const State = schema(
+    {
+      units: t.map(Unit),
+      queue: t.array(Unit),
+      bag: t.collection("string"),
+      best: t.ref(Unit),
+      angle: t.quantized({ min: 0, max: 8, bits: 8 }),
+    },
+    "State",
+  );
   const old = track(new State({ angle: 3 }));
-  old.root.units.set("a", new Archer({ health: Infinity, arrows: 2, path: [1, 2], cooldown: 7 })).set("k", new Knight({ horse: "grey" }));
+  old.root.units
+    .set("a", new Archer({ health: Infinity, arrows: 2, path: [1, 2], cooldown: 7 }))
+    .set("k", new Knight({ horse: "grey" }));
   old.root.queue.push(old.root.units.get("k"), new Unit({ health: 1 }));
   old.root.best = old.root.units.get("a");
   for (const item of ["x", "y", "y"]) old.root.bag.add(item);
@@ -84,7 +133,10 @@ test("a state keeps its ids, classes and shared objects", () => {
   const leftover = new Unit({ health: 9 });
   const { root, encoder } = move(old, new State({ queue: [leftover] }), 1_000);
   assert.deepEqual(root.toJSON(), old.root.toJSON());
-  assert.deepEqual([root.units.get("a").constructor, root.units.get("k").constructor, root.best.cooldown], [Archer, Knight, 7]);
+  assert.deepEqual(
+    [root.units.get("a").constructor, root.units.get("k").constructor, root.best.cooldown],
+    [Archer, Knight, 7],
+  );
   assert.equal(root.best, root.units.get("a"));
   assert.equal(root.best[$refId], old.root.best[$refId]);
 
@@ -132,7 +184,10 @@ test("a client can apply the patch that empties its collections, whichever of th
   const reports = context.mock.method(console, "error", () => {});
   for (const client of [fresh, outdated]) {
     client.decode(state.clearPatch(undefined), { offset: 1 });
-    assert.deepEqual(reports.mock.calls.map((call) => call.arguments[0]), []);
+    assert.deepEqual(
+      reports.mock.calls.map((call) => call.arguments[0]),
+      [],
+    );
     assert.deepEqual(client.state.toJSON(), { scores: {}, team: { members: [], ranks: {} } });
     client.decode(encoder.encodeAll());
     assert.deepEqual(client.state.toJSON(), root.toJSON());
@@ -144,12 +199,21 @@ test("a new version may add and remove fields, but not change their kind or drop
   const old = track(new (schema({ gone: t.string(), round: t.number(), unit: t.ref(Unit) }))({ gone: "x", round: 3 }));
   const Next = schema({ added: t.string(), round: t.number() });
   assert.deepEqual(move(old, new Next({ added: "new" })).root.toJSON(), { added: "new", round: 3 });
-  assert.deepEqual([new Next(), new old.root.constructor()].map((root) => move(old, root).hasOtherFields), [true, false]);
-  assert.throws(() => move(old, new (schema({ round: t.map("number") }))()), /round was saved with the type "value", but now has the type "map of value"/);
+  assert.deepEqual(
+    [new Next(), new old.root.constructor()].map((root) => move(old, root).hasOtherFields),
+    [true, false],
+  );
+  assert.throws(
+    () => move(old, new (schema({ round: t.map("number") }))()),
+    /round was saved with the type "value", but now has the type "map of value"/,
+  );
 
   const Boss = Unit.extend({ rage: t.number() }, "Boss");
   const withBoss = track(new (schema({ unit: t.ref(Unit) }))({ unit: new Boss() }));
-  assert.throws(() => move(withBoss, new (schema({ unit: t.ref(schema({ health: t.number() }, "Unit")) }))()), /Boss, which is not a known subclass of Unit/);
+  assert.throws(
+    () => move(withBoss, new (schema({ unit: t.ref(schema({ health: t.number() }, "Unit")) }))()),
+    /Boss, which is not a known subclass of Unit/,
+  );
 });
 
 test("a restored view shows the same elements of a collection, and keeps its subscriptions", () => {
@@ -172,7 +236,11 @@ test("a restored view shows the same elements of a collection, and keeps its sub
   const patchCursor = { offset: 0 };
   encoder.encode(patchCursor);
   client.decode(encoder.encodeView(view, patchCursor.offset, patchCursor));
-  assert.deepEqual(client.state.toJSON(), { hands: { mine: { face: "A" } }, table: { open: { face: "7" } }, effects: [{ face: "spark" }] });
+  assert.deepEqual(client.state.toJSON(), {
+    hands: { mine: { face: "A" } },
+    table: { open: { face: "7" } },
+    effects: [{ face: "spark" }],
+  });
 });
 
 test("rooms share a timer up to the size of a group, and it ends with its last room", (context) => {
@@ -186,13 +254,22 @@ test("rooms share a timer up to the size of a group, and it ends with its last r
   const saved = [];
   const stops = Array.from({ length: MAX_GROUP_SIZE + 1 }, (_, room) => scheduleSaves(777, () => saved.push(room)));
   stops.push(scheduleSaves(888, () => saved.push("slower")));
-  assert.deepEqual(timers.map(({ interval }) => interval), [777, 777, 888]);
+  assert.deepEqual(
+    timers.map(({ interval }) => interval),
+    [777, 777, 888],
+  );
   stops[0]();
   timers[0].fire();
-  assert.deepEqual(saved, Array.from({ length: MAX_GROUP_SIZE - 1 }, (_, index) => index + 1));
+  assert.deepEqual(
+    saved,
+    Array.from({ length: MAX_GROUP_SIZE - 1 }, (_, index) => index + 1),
+  );
   assert.equal(cleared.mock.callCount(), 0);
   for (const stop of stops.slice(1)) stop();
-  assert.deepEqual(cleared.mock.calls.map((call) => call.arguments[0]), timers);
+  assert.deepEqual(
+    cleared.mock.calls.map((call) => call.arguments[0]),
+    timers,
+  );
 });
 
 test("the warning about a client of a suspended room names the missing node as the cause", async (context) => {

@@ -14,7 +14,9 @@ before(async () => {
   node = await startNode({ cluster: "arena" });
   const [port] = await freePorts(1);
   const arena = fileURLToPath(new URL("../../../../debug/examples/arena", import.meta.url));
-  host = spawn(arena, ["--port", port, "--listen", "127.0.0.1:0", "--seeds", node.me().address], { stdio: ["ignore", "pipe", "ignore"] });
+  host = spawn(arena, ["--port", port, "--listen", "127.0.0.1:0", "--seeds", node.me().address], {
+    stdio: ["ignore", "pipe", "ignore"],
+  });
   await until(() => {
     assert.equal(host.exitCode, null, "the arena did not start");
     return host.stdout.read() !== null;
@@ -30,11 +32,15 @@ after(() => {
 
 test("two players join, steer and leave, and a follower receives events until the end", async () => {
   const [received, followed] = [[], []];
-  const ann = await duels.pool("friendly", 2).join("ann", { event: (court) => received.push([ann.id, court.sides[0].player]) });
+  const ann = await duels
+    .pool("friendly", 2)
+    .join("ann", { event: (court) => received.push([ann.id, court.sides[0].player]) });
   await until(() => received.length > 0);
   assert.deepEqual(received[0], [ann.id, "ann"]);
   assert.deepEqual(duels.list("friendly"), [{ id: ann.id, node: node.members()[1].name, free: 1 }]);
-  await duels.get(ann.id).follow({ event: (court) => followed.push(court), end: (error) => followed.push(error ?? "end") });
+  await duels
+    .get(ann.id)
+    .follow({ event: (court) => followed.push(court), end: (error) => followed.push(error ?? "end") });
   assert.equal(await ann.ask("steer", { player: "ann", to: 7 }), 1);
   assert.equal(ann.tell("steer", { player: "ann", to: 0.25 }), true);
   await until(() => followed.at(-1)?.sides[0].paddle === 0.25);
@@ -51,14 +57,17 @@ test("two players join, steer and leave, and a follower receives events until th
 test("a queue matches only the players who are still waiting", async () => {
   const pool = duels.pool("rated", 2).widening(10, 0);
   await pool.queue(["one", "party"], 0);
-  await assert.rejects(pool.queue("eve", 1500, { signal: globalThis.AbortSignal.timeout(200) }), { name: "TimeoutError" });
+  await assert.rejects(pool.queue("eve", 1500, { signal: globalThis.AbortSignal.timeout(200) }), {
+    name: "TimeoutError",
+  });
   const [ann, bob] = await Promise.all([pool.queue("ann", 1500.4), pool.queue(["bob"], 1510)]);
   assert.deepEqual([ann, ann.players], [bob, ["ann", "bob"]]);
 });
 
 test("a queue forms teams from the tickets whose attributes agree", async () => {
   const pool = duels.pool("teams", 2).teams(2).equal("mode").overlapping("regions");
-  const queue = (player, mode, regions, { signal } = {}) => pool.queue(player, 0, { attributes: { mode, regions }, signal });
+  const queue = (player, mode, regions, { signal } = {}) =>
+    pool.queue(player, 0, { attributes: { mode, regions }, signal });
   const waiting = new globalThis.AbortController();
   const others = [queue("eve", "race", ["eu"], waiting), queue("fay", "flag", ["asia"], waiting)];
   const [ann, bob] = await Promise.all([queue("ann", "flag", ["eu", "us"]), queue("bob", "flag", ["us"])]);
@@ -72,7 +81,10 @@ test("a ticket keeps its waiting time, and replaces one in another exclusive poo
   const earlier = assert.rejects(duels.pool("first", 2).exclusive().queue("ann", 0), { code: "REPLACED" });
   await duels.pool("solo", 1).queue("bob", 0);
   const pool = duels.pool("second", 2).widening(0, 1).exclusive();
-  const [found] = await Promise.all([pool.queue("ann", 0, { waited: 3_600_000 }), pool.queue("bob", 3000, { waited: 3_600_000 })]);
+  const [found] = await Promise.all([
+    pool.queue("ann", 0, { waited: 3_600_000 }),
+    pool.queue("bob", 3000, { waited: 3_600_000 }),
+  ]);
   assert.deepEqual(found.teams, [["ann", "bob"]]);
   await earlier;
 });
@@ -91,10 +103,16 @@ test("each invalid call fails with a code and a helpful message", async () => {
   const actor = await duels.create("mine");
   await assert.rejects(actor.ask("fly"), { code: "ERR", message: /only \["steer"\]/ });
   await assert.rejects(actor.ask("steer", { player: "ann" }), { code: "ERR", message: /missing field `to`/ });
-  await assert.rejects(actor.follow(() => undefined), { code: "BADOPTION" });
+  await assert.rejects(
+    actor.follow(() => undefined),
+    { code: "BADOPTION" },
+  );
   await assert.rejects(duels.get("other").follow({}), { code: "NOACTOR" });
   await assert.rejects(duels.pool("rated", 2).queue("ann", NaN), { code: "BADOPTION" });
-  await assert.rejects(node.actors("chess").timeout(1).create("a"), { code: "NOTSENT", message: /no reachable node hosts/ });
+  await assert.rejects(node.actors("chess").timeout(1).create("a"), {
+    code: "NOTSENT",
+    message: /no reachable node hosts/,
+  });
   assert.equal(node.actors("chess").within(1).kind.milliseconds, 1, "the former name");
   assert.throws(() => duels.pool("rated", -1), { code: "BADOPTION" });
 });

@@ -13,7 +13,8 @@ const node = await Node.start(OPTIONS);
 after(() => node.leave());
 
 const follow = (matchmaking, ...players) => players.map((player) => matchmaking.follow(player, () => {}));
-const storedTickets = async (kind, player) => Object.keys(await node.presence.hgetall(`headcount:followed:1:${kind}:${player}`)).length;
+const storedTickets = async (kind, player) =>
+  Object.keys(await node.presence.hgetall(`headcount:followed:1:${kind}:${player}`)).length;
 
 describe("followed tickets", { concurrency: true }, () => {
   test("a ticket outlives its node with its waiting time, unless it is cancelled in between", async () => {
@@ -38,7 +39,10 @@ describe("followed tickets", { concurrency: true }, () => {
       return accept();
     });
     await poolOn(node).enqueue("eve", 0);
-    await until(() => ["bob", "cat", "eve"].map((player) => matchmaking.status(player).state), ["matched", "idle", "matched"]);
+    await until(
+      () => ["bob", "cat", "eve"].map((player) => matchmaking.status(player).state),
+      ["matched", "idle", "matched"],
+    );
     assert.deepEqual([ticket.attributes, ticket.waited >= 60_000 + waited], [{ map: "desert" }, true]);
     await until(() => storedTickets("deployed", "bob"), 0);
   });
@@ -71,7 +75,10 @@ describe("followed tickets", { concurrency: true }, () => {
     follow(matchmaking, "ann", "bob");
     await pool.enqueue("ann", 0);
     await until(() => pool.stats().players, 1);
-    await Promise.all([nextWarning(/could not keep the player "bob" in the queue/), matchmaking.pool("ranked", 4).enqueue("bob", 0)]);
+    await Promise.all([
+      nextWarning(/could not keep the player "bob" in the queue/),
+      matchmaking.pool("ranked", 4).enqueue("bob", 0),
+    ]);
   });
 
   test("each player of a ticket that is refused later learns why, on any node, until the next ticket", async (t) => {
@@ -80,11 +87,19 @@ describe("followed tickets", { concurrency: true }, () => {
     await other.ready();
     const [here, there] = [node, other].map((each) => each.matchmaking("refused"));
     const latest = {};
-    for (const [matchmaking, player] of [[here, "ann"], [here, "cat"], [there, "dan"]]) matchmaking.follow(player, (status) => (latest[player] = status));
+    for (const [matchmaking, player] of [
+      [here, "ann"],
+      [here, "cat"],
+      [there, "dan"],
+    ])
+      matchmaking.follow(player, (status) => (latest[player] = status));
     await here.pool("ranked", 6).enqueue("ann", 0);
     await until(() => here.pool("ranked", 6).stats().players, 1);
     await here.pool("ranked", 4).enqueue(["cat", "dan"], 0);
-    await until(() => [latest.cat, latest.dan].map((status) => [status?.state, status?.refused?.pool, status?.refused?.code]), Array(2).fill(["idle", "ranked", "ERR"]));
+    await until(
+      () => [latest.cat, latest.dan].map((status) => [status?.state, status?.refused?.pool, status?.refused?.code]),
+      Array(2).fill(["idle", "ranked", "ERR"]),
+    );
     assert.match(latest.dan.refused.message, /seats/);
     assert.deepEqual([there.status("dan"), latest.ann], [latest.dan, { state: "queued", pool: "ranked" }]);
 
@@ -94,14 +109,22 @@ describe("followed tickets", { concurrency: true }, () => {
     await until(() => [latest.cat, latest.dan], Array(2).fill({ state: "idle" }));
   });
 
-  test("a party leaves the queue once any of its players is no longer followed", { skip: !process.env.HEADCOUNT_LONG && "needs HEADCOUNT_LONG=1" }, async () => {
-    const matchmaking = node.matchmaking("absent");
-    const parties = [["ann", "bob"], ["cat", "dan"], ["eve", "fay"]];
-    const leaving = follow(matchmaking, "cat", "fay");
-    follow(matchmaking, "ann", "bob", "dan", "eve");
-    for (const party of parties) await matchmaking.pool("ranked", 8).enqueue(party, 0);
-    for (const follower of leaving) follower.end();
-    await until(async () => (await storedTickets("absent", "dan")) + (await storedTickets("absent", "eve")), 0);
-    await until(() => parties.map(([player]) => matchmaking.status(player).state), ["queued", "idle", "idle"]);
-  });
+  test(
+    "a party leaves the queue once any of its players is no longer followed",
+    { skip: !process.env.HEADCOUNT_LONG && "needs HEADCOUNT_LONG=1" },
+    async () => {
+      const matchmaking = node.matchmaking("absent");
+      const parties = [
+        ["ann", "bob"],
+        ["cat", "dan"],
+        ["eve", "fay"],
+      ];
+      const leaving = follow(matchmaking, "cat", "fay");
+      follow(matchmaking, "ann", "bob", "dan", "eve");
+      for (const party of parties) await matchmaking.pool("ranked", 8).enqueue(party, 0);
+      for (const follower of leaving) follower.end();
+      await until(async () => (await storedTickets("absent", "dan")) + (await storedTickets("absent", "eve")), 0);
+      await until(() => parties.map(([player]) => matchmaking.status(player).state), ["queued", "idle", "idle"]);
+    },
+  );
 });

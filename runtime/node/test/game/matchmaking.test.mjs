@@ -63,7 +63,9 @@ for (const kind of ["plain", "durable"]) {
     // Bob leaves before the moved room's seats are first polled.
     let isPolling = true;
     const { setInterval } = globalThis;
-    t.mock.method(globalThis, "setInterval", (poll, period) => setInterval(() => isPolling && poll(), period), { times: 1 });
+    t.mock.method(globalThis, "setInterval", (poll, period) => setInterval(() => isPolling && poll(), period), {
+      times: 1,
+    });
     const roomClass = matchmade(Duel, { matchMaker, matchmaking, capacity: 1 });
     if (kind === "plain") server.define(kind, roomClass);
     else define(roomClass, {}, kind);
@@ -85,7 +87,10 @@ for (const kind of ["plain", "durable"]) {
     await until(() => matchmaking.status("bob").state, "idle");
     await assert.rejects(sdk.joinById(room.roomId), /locked/);
     assert.equal((await play("cat")).roomId, room.roomId);
-    assert.deepEqual([...room.clients].map(({ auth }) => auth.player), ["ann", "cat"]);
+    assert.deepEqual(
+      [...room.clients].map(({ auth }) => auth.player),
+      ["ann", "cat"],
+    );
     assert.deepEqual([...room.clients].map(({ auth }) => auth.team).sort(), [0, 1]);
     assert.equal(matchmaking.status("ann").state, "matched");
 
@@ -106,7 +111,9 @@ test("a player keeps the seat if the room replaces client.auth", async () => {
   const matchmaking = node.matchmaking("profiles");
   server.define("profiles", matchmade(Profiles, { matchMaker, matchmaking }));
   const { reservations } = await matchmaking.pool("duel", 2).queue(["ann", "bob"], 0);
-  const [ann, bob] = await Promise.all(["ann", "bob"].map((player) => track(sdk.consumeSeatReservation(reservations[player]))));
+  const [ann, bob] = await Promise.all(
+    ["ann", "bob"].map((player) => track(sdk.consumeSeatReservation(reservations[player]))),
+  );
   const room = matchMaker.getLocalRoomById(ann.roomId);
   for (const client of [ann, bob]) await settle(room, client);
 

@@ -22,13 +22,27 @@ test("a subscriber resumes from an id on another node, and is told of a gap", as
   const ids = [];
   for (const text of ["one", "two", "three", "four"]) ids.push(await chat.publish(text));
   const there = b.presence.history("guild");
-  await until(() => there.recent(9).map(({ payload }) => payload).join() === "three,four");
+  await until(
+    () =>
+      there
+        .recent(9)
+        .map(({ payload }) => payload)
+        .join() === "three,four",
+  );
   const events = [];
-  const subscription = await there.subscribe((message) => events.push(message), { after: ids[0], gap: () => events.push("gap") });
+  const subscription = await there.subscribe((message) => events.push(message), {
+    after: ids[0],
+    gap: () => events.push("gap"),
+  });
   await until(() => events.length === 3);
   const id = await chat.publish("five");
   await until(() => events.length === 4);
-  assert.deepEqual(events, ["gap", { id: ids[2], payload: "three" }, { id: ids[3], payload: "four" }, { id, payload: "five" }]);
+  assert.deepEqual(events, [
+    "gap",
+    { id: ids[2], payload: "three" },
+    { id: ids[3], payload: "four" },
+    { id, payload: "five" },
+  ]);
   subscription.end();
   assert.deepEqual(a.presence.raw().history("guild").recent(1), [{ id, payload: Buffer.from("five") }]);
   await chat.clear();
@@ -36,9 +50,14 @@ test("a subscriber resumes from an id on another node, and is told of a gap", as
 });
 
 test("a history refuses bad limits and ids", async () => {
-  for (const maxLen of [0, -1, NaN, 100_001]) await assert.rejects(a.presence.history("t", { maxLen }).publish("x"), /max_len must be between/);
-  for (const maxAge of [0, -1, NaN, Infinity]) await assert.rejects(a.presence.history("t", { maxAge }).publish("x"), /max_age must be between/);
-  await assert.rejects(a.presence.history("t").subscribe(() => {}, { after: "yesterday" }), /a message id has the form/);
+  for (const maxLen of [0, -1, NaN, 100_001])
+    await assert.rejects(a.presence.history("t", { maxLen }).publish("x"), /max_len must be between/);
+  for (const maxAge of [0, -1, NaN, Infinity])
+    await assert.rejects(a.presence.history("t", { maxAge }).publish("x"), /max_age must be between/);
+  await assert.rejects(
+    a.presence.history("t").subscribe(() => {}, { after: "yesterday" }),
+    /a message id has the form/,
+  );
 });
 
 test("a later login ends the earlier one, and friends see the status", async () => {
@@ -55,7 +74,12 @@ test("a later login ends the earlier one, and friends see the status", async () 
   await until(() => changes.length === 3);
   second.end();
   await until(() => changes.length === 4);
-  assert.deepEqual(changes, [["ann", "lobby"], ["ann", "match"], ["ann", "away"], ["ann", null]]);
+  assert.deepEqual(changes, [
+    ["ann", "lobby"],
+    ["ann", "match"],
+    ["ann", "away"],
+    ["ann", null],
+  ]);
   following.end();
   await assert.rejects(a.players.login("x".repeat(5000)), /max_key_bytes/);
 });
@@ -74,9 +98,13 @@ test("a lock has one holder, and the next one waits for its release", async () =
 test("sockets, sessions and locks can tell that their node has left", async () => {
   const c = await startNode({ name: "c" }, [a]);
   const rooms = await c.rooms("/");
-  const connect = (id) => new Promise((resolve) => {
-    const socket = rooms.connect(id, { packet: () => {}, end: (...args) => resolve(...args, socket.disconnectReason) });
-  });
+  const connect = (id) =>
+    new Promise((resolve) => {
+      const socket = rooms.connect(id, {
+        packet: () => {},
+        end: (...args) => resolve(...args, socket.disconnectReason),
+      });
+    });
   const [kicked, stranded] = [connect("kicked"), connect("stranded")];
   await rooms.to("kicked").disconnect();
   assert.equal(await kicked, "requested");
@@ -89,9 +117,16 @@ test("sockets, sessions and locks can tell that their node has left", async () =
 });
 
 test("the manual's examples run", async () => {
-  for (const [page, expected] of [["topic-history.md", "bob: I'm in"], ["player-sessions.md", "in the lobby"]]) {
-    const [, script] = /```js\n(.*?)```/s.exec(fs.readFileSync(new URL(`../../docs/guides/${page}`, import.meta.url), "utf8"));
-    const example = await import(`data:text/javascript,${encodeURIComponent(`export default async (node, console) => {${script}}`)}`);
+  for (const [page, expected] of [
+    ["topic-history.md", "bob: I'm in"],
+    ["player-sessions.md", "in the lobby"],
+  ]) {
+    const [, script] = /```js\n(.*?)```/s.exec(
+      fs.readFileSync(new URL(`../../docs/guides/${page}`, import.meta.url), "utf8"),
+    );
+    const example = await import(
+      `data:text/javascript,${encodeURIComponent(`export default async (node, console) => {${script}}`)}`
+    );
     const printed = [];
     await example.default(a, { log: (...values) => printed.push(inspect(values)) });
     assert.match(printed.join(), new RegExp(expected));

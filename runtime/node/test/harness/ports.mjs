@@ -20,7 +20,10 @@ export async function freePorts(count) {
     const guard = BLOCKS.firstPort + randomInt(BLOCKS.count) * BLOCKS.size;
     const ports = Array.from({ length: count }, (_, index) => guard + 1 + index);
     if (!(await binds(net.createServer().listen(guard, "127.0.0.1").unref()))) continue;
-    const probes = ports.flatMap((port) => [net.createServer().listen(port, "127.0.0.1"), dgram.createSocket("udp4").bind(port, "127.0.0.1")]);
+    const probes = ports.flatMap((port) => [
+      net.createServer().listen(port, "127.0.0.1"),
+      dgram.createSocket("udp4").bind(port, "127.0.0.1"),
+    ]);
     const bound = await Promise.all(probes.map(binds));
     await Promise.all(probes.map((probe) => once(probe.close(), "close")));
     if (bound.every(Boolean)) return ports;
@@ -37,7 +40,11 @@ export async function freePortRange(count) {
 /** Matches the port ranges in the manual's examples. */
 export const PORT_RANGE = /127\.0\.0\.1:\d+-\d+/g;
 
-const binds = (socket) => once(socket, "listening").then(() => true, () => false);
+const binds = (socket) =>
+  once(socket, "listening").then(
+    () => true,
+    () => false,
+  );
 
 export function isListening(port) {
   return new Promise((resolve) => {

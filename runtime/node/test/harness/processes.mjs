@@ -41,17 +41,22 @@ export async function start(script, options) {
 
 /** Resolves with a child's exit code and signal, even if it has already exited. */
 export async function exited(child) {
-  return child.exitCode === null && child.signalCode === null ? once(child, "exit") : [child.exitCode, child.signalCode];
+  return child.exitCode === null && child.signalCode === null
+    ? once(child, "exit")
+    : [child.exitCode, child.signalCode];
 }
 
 /** Pauses a child, and waits until the signal has taken effect. */
 export async function pause(child) {
-  const state = () => process.platform === "linux"
-    ? fs.readFileSync(`/proc/${child.pid}/stat`, "utf8").split(") ").at(-1)
-    : execFileSync("ps", ["-o", "state=", "-p", String(child.pid)], { encoding: "utf8" });
+  const state = () =>
+    process.platform === "linux"
+      ? fs.readFileSync(`/proc/${child.pid}/stat`, "utf8").split(") ").at(-1)
+      : execFileSync("ps", ["-o", "state=", "-p", String(child.pid)], { encoding: "utf8" });
   child.kill("SIGSTOP");
   await until(() => state().startsWith("T"));
 }
 
 /** The releases of Colyseus for tests that start several processes. */
-export const COLYSEUS_CORES = process.env.HEADCOUNT_LONG ? ["@colyseus/core", "colyseus-core-0.17"] : ["@colyseus/core"];
+export const COLYSEUS_CORES = process.env.HEADCOUNT_LONG
+  ? ["@colyseus/core", "colyseus-core-0.17"]
+  : ["@colyseus/core"];

@@ -10,7 +10,9 @@ export const skip = spawnSync("redis-server", ["--version"]).status === 0 ? fals
 
 export async function startRedis() {
   const [port] = await freePorts(1);
-  const redis = spawn("redis-server", ["--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"], { stdio: "ignore" });
+  const redis = spawn("redis-server", ["--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"], {
+    stdio: "ignore",
+  });
   await until(() => {
     assert.equal(redis.exitCode, null, "redis-server did not start");
     return isListening(port);

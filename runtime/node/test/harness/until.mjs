@@ -13,7 +13,9 @@ export async function until(poll, expected) {
     const actual = await poll();
     if (expected === undefined ? actual : isDeepStrictEqual(actual, expected)) return;
     if (performance.now() > deadline) {
-      assert.fail(`timed out waiting until ${poll} returns ${inspect(expected === undefined ? true : expected)}; it last returned ${inspect(actual)}`);
+      assert.fail(
+        `timed out waiting until ${poll} returns ${inspect(expected === undefined ? true : expected)}; it last returned ${inspect(actual)}`,
+      );
     }
     await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
   }

@@ -79,20 +79,24 @@ test("Colyseus: the gap topic counts the messages that a full queue drops", TIME
   assert.deepEqual(warnings, []);
 });
 
-test("Colyseus: a crash is reported on gap topics, and for other topics of the application in a warning", TIMEOUT, async (t) => {
-  const node = await setUp(t);
-  const presence = new HeadcountPresence(node);
-  const IpcProtocol = { SUCCESS: 0 };
-  const [received, gaps] = [[], []];
-  await presence.subscribe("p:process", () => IpcProtocol.SUCCESS);
-  await presence.subscribe("gifts", (gift) => received.push(gift));
-  await presence.subscribe(gapTopic("gifts"), (gap) => gaps.push(gap));
-  await presence.subscribe("unhandled", () => {});
-  await crashPublisher(node, "gifts", () => received.length);
-  await until(() => gaps[0], { topic: "gifts", missed: undefined });
-  await warned(/subscription for "unhandled" may have missed messages.*gapTopic/);
-  assert.equal(warnings.length, 1);
-});
+test(
+  "Colyseus: a crash is reported on gap topics, and for other topics of the application in a warning",
+  TIMEOUT,
+  async (t) => {
+    const node = await setUp(t);
+    const presence = new HeadcountPresence(node);
+    const IpcProtocol = { SUCCESS: 0 };
+    const [received, gaps] = [[], []];
+    await presence.subscribe("p:process", () => IpcProtocol.SUCCESS);
+    await presence.subscribe("gifts", (gift) => received.push(gift));
+    await presence.subscribe(gapTopic("gifts"), (gap) => gaps.push(gap));
+    await presence.subscribe("unhandled", () => {});
+    await crashPublisher(node, "gifts", () => received.length);
+    await until(() => gaps[0], { topic: "gifts", missed: undefined });
+    await warned(/subscription for "unhandled" may have missed messages.*gapTopic/);
+    assert.equal(warnings.length, 1);
+  },
+);
 
 test("Colyseus: a message that is not JSON is ignored with a warning", TIMEOUT, async (t) => {
   const node = await setUp(t);

@@ -22,7 +22,11 @@ async function warnersOf(code, pattern = "the cluster's data is lost") {
     }
     ${code}
     process.exit();`;
-  const options = { cwd: fileURLToPath(new URL(".", import.meta.url)), env: { ...process.env, HEADCOUNT_LOG: "warn" }, timeout: HUNG_MS };
+  const options = {
+    cwd: fileURLToPath(new URL(".", import.meta.url)),
+    env: { ...process.env, HEADCOUNT_LOG: "warn" },
+    timeout: HUNG_MS,
+  };
   const { stderr } = await promisify(execFile)(process.execPath, ["--input-type=module", "-e", script], options);
   const lines = stderr.split("\n").filter((line) => /last to leave|no other node acknowledged/.test(line));
   for (const line of lines) assert.match(line, new RegExp(pattern));

@@ -39,13 +39,17 @@ test("processes with the same options form a cluster, and a replacement starts a
     });`;
   const [first] = await freePorts(4);
   const start = () => {
-    const child = spawn(process.execPath, ["-e", script, `127.0.0.1:${first}-${first + 3}`], { cwd: packageRoot, stdio: ["pipe", "pipe", "inherit"] });
+    const child = spawn(process.execPath, ["-e", script, `127.0.0.1:${first}-${first + 3}`], {
+      cwd: packageRoot,
+      stdio: ["pipe", "pipe", "inherit"],
+    });
     context.after(() => child.kill("SIGKILL"));
     child.lines = "";
     child.stdout.on("data", (data) => (child.lines += data));
     return child;
   };
-  const waitForMembers = (child, ...ports) => until(() => child.lines.trim().split("\n").at(-1) === ports.map((port) => `game:${first + port}`).join());
+  const waitForMembers = (child, ...ports) =>
+    until(() => child.lines.trim().split("\n").at(-1) === ports.map((port) => `game:${first + port}`).join());
   const workers = [start(), start(), start()];
   for (const child of workers) await waitForMembers(child, 0, 1, 2);
   const successor = start();
@@ -68,12 +72,24 @@ test("a worker thread's node stops with the thread, in any state", async () => {
       ${then}
     })();`;
   const scenarios = [
-    ["is ready", `await node.ready(); await node.presence.owned().set("of the worker", "1"); parentPort.postMessage("up");`],
-    ["waits to be ready", `node.presence.owned().set("of the worker", "1"); node.ready(); parentPort.postMessage("up");`],
-    ["calls process.exit", `await node.ready(); await node.presence.owned().set("of the worker", "1"); parentPort.postMessage("up"); parentPort.once("message", () => process.exit(0));`],
+    [
+      "is ready",
+      `await node.ready(); await node.presence.owned().set("of the worker", "1"); parentPort.postMessage("up");`,
+    ],
+    [
+      "waits to be ready",
+      `node.presence.owned().set("of the worker", "1"); node.ready(); parentPort.postMessage("up");`,
+    ],
+    [
+      "calls process.exit",
+      `await node.ready(); await node.presence.owned().set("of the worker", "1"); parentPort.postMessage("up"); parentPort.once("message", () => process.exit(0));`,
+    ],
   ];
   for (const [what, then] of scenarios) {
-    const worker = new Worker(script(then), { eval: true, workerData: { ...NODE_OPTIONS, name: "worker", seeds: [node.me().address, "127.0.0.1:1"], joinTimeout: "10m" } });
+    const worker = new Worker(script(then), {
+      eval: true,
+      workerData: { ...NODE_OPTIONS, name: "worker", seeds: [node.me().address, "127.0.0.1:1"], joinTimeout: "10m" },
+    });
     await once(worker, "message");
     await until(() => node.presence.exists("of the worker"));
     worker.postMessage("end");
@@ -90,7 +106,13 @@ test("a node that is still starting does not outlive its thread", async () => {
     require("headcount").Node.start(workerData);
     parentPort.postMessage("starting");`;
   // The node waits for a seed that never starts.
-  const options = { name: "unborn", listen: `127.0.0.1:${port}`, seeds: ["127.0.0.1:1"], requireJoin: true, joinTimeout: "10m" };
+  const options = {
+    name: "unborn",
+    listen: `127.0.0.1:${port}`,
+    seeds: ["127.0.0.1:1"],
+    requireJoin: true,
+    joinTimeout: "10m",
+  };
   const worker = new Worker(script, { eval: true, workerData: options });
   await once(worker, "message");
   await until(() => isListening(port));
@@ -100,16 +122,19 @@ test("a node that is still starting does not outlive its thread", async () => {
 
 test("copies of the package in one process do not interfere", async () => {
   const reload = () => {
-    for (const file of Object.keys(require.cache)) if (file.startsWith(path.join(packageRoot, "dist"))) delete require.cache[file];
+    for (const file of Object.keys(require.cache))
+      if (file.startsWith(path.join(packageRoot, "dist"))) delete require.cache[file];
     return require("headcount");
   };
   const nodes = [];
-  for (const copy of [reload(), reload(), reload()]) nodes.push(await copy.Node.start({ ...NODE_OPTIONS, seeds: [node.me().address] }));
+  for (const copy of [reload(), reload(), reload()])
+    nodes.push(await copy.Node.start({ ...NODE_OPTIONS, seeds: [node.me().address] }));
   // A node that is still joining may miss messages.
   await Promise.all(nodes.map((each) => each.ready()));
   const received = nodes.map(() => []);
   const subscriptions = [];
-  for (const [index, { presence }] of nodes.entries()) subscriptions.push(await presence.subscribe("news", (news) => received[index].push(news)));
+  for (const [index, { presence }] of nodes.entries())
+    subscriptions.push(await presence.subscribe("news", (news) => received[index].push(news)));
   subscriptions[0].end();
   await until(async () => (await node.presence.publish("news", "who hears this?")) === 2);
   await until(() => received[1].length > 0 && received[2].length > 0);
@@ -122,7 +147,8 @@ test("copies of the package in one process do not interfere", async () => {
 });
 
 test("a second installation works, but its nodes are rejected by the first", async () => {
-  for (const part of ["dist", "native", "package.json"]) fs.cpSync(path.join(packageRoot, part), path.join(directory, "node_modules/headcount", part), { recursive: true });
+  for (const part of ["dist", "native", "package.json"])
+    fs.cpSync(path.join(packageRoot, part), path.join(directory, "node_modules/headcount", part), { recursive: true });
   const other = createRequire(path.join(directory, "x.js"))("headcount");
   const theirs = await other.Node.start({ ...NODE_OPTIONS, name: "other", seeds: [node.me().address] });
   await theirs.ready();

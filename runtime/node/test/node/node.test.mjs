@@ -78,7 +78,10 @@ test("topic and pattern subscribers receive messages in order until they unsubsc
   const all = await b.presence.psubscribe("chat:*", (message, topic) => matched.push([topic, message]));
   for (let n = 0; n < 1000; n++) await a.presence.publish("chat:1", n);
   await until(() => received.length === 1000 && matched.length === 1000);
-  assert.deepEqual(received, Array.from({ length: 1000 }, (_, n) => String(n)));
+  assert.deepEqual(
+    received,
+    Array.from({ length: 1000 }, (_, n) => String(n)),
+  );
   assert.deepEqual(matched[0], ["chat:1", "0"]);
   chat.end();
   all.end();
@@ -100,7 +103,13 @@ test("a tracked key is present until its session ends, and watchers see the chan
   seat.end();
   session.end();
   await until(() => diffs.some((diff) => diff.gone.includes("ann")) && changes.length === 2);
-  assert.deepEqual(changes.map(({ kind, old, new: now, node }) => [kind, old, now, node]), [["set", null, "open", "a"], ["removed", "open", null, "a"]]);
+  assert.deepEqual(
+    changes.map(({ kind, old, new: now, node }) => [kind, old, now, node]),
+    [
+      ["set", null, "open", "a"],
+      ["removed", "open", null, "a"],
+    ],
+  );
   following.end();
   watching.end();
 });
@@ -135,22 +144,47 @@ test("presence queries count, page and look up players, and a stream follows the
   const updates = [];
   const counting = await b.presence.watchPresenceCounts("hall:", (update) => updates.push(update));
   await until(() => updates, [{ counts: [], snapshot: true }]);
-  const seats = await Promise.all([["hall:1", "10"], ["hall:1", "9"], ["hall:1", "9"], ["hall:1", Buffer.from([0xfe])], ["hall:1", Buffer.from([0xff])], ["hall:2", "9"]].map(([topic, key]) => a.presence.track(topic, key, "here")));
-  const counts = [{ topic: "hall:1", players: 4, sessions: 5 }, { topic: "hall:2", players: 1, sessions: 1 }];
+  const seats = await Promise.all(
+    [
+      ["hall:1", "10"],
+      ["hall:1", "9"],
+      ["hall:1", "9"],
+      ["hall:1", Buffer.from([0xfe])],
+      ["hall:1", Buffer.from([0xff])],
+      ["hall:2", "9"],
+    ].map(([topic, key]) => a.presence.track(topic, key, "here")),
+  );
+  const counts = [
+    { topic: "hall:1", players: 4, sessions: 5 },
+    { topic: "hall:2", players: 1, sessions: 1 },
+  ];
   await until(() => b.presence.presenceCounts("hall:"), counts);
   assert.deepEqual(await b.presence.presenceCount("hall:1"), counts[0]);
   assert.deepEqual(await b.presence.topicsOf("9"), ["hall:1", "hall:2"]);
-  assert.deepEqual((await b.presence.presencesOf("hall:1", "9")).map(({ node, meta }) => [node, meta]), [["a", "here"], ["a", "here"]]);
+  assert.deepEqual(
+    (await b.presence.presencesOf("hall:1", "9")).map(({ node, meta }) => [node, meta]),
+    [
+      ["a", "here"],
+      ["a", "here"],
+    ],
+  );
   const keys = [];
-  for (let after; after !== null; ) {
+  for (let after; after !== null;) {
     const { players, next } = await b.presence.presencePage("hall:1", { after, size: 3 });
     keys.push(players.map(({ key }) => key));
     after = next;
   }
   assert.deepEqual(keys, [["10", "9", "\ufffd"], ["\ufffd"]]);
-  for (const size of [0, -1, 1.5, 10_001, 2 ** 32 + 1, "3"]) await assert.rejects(b.presence.presencePage("hall:1", { size }), /from 1 to 10000/);
-  for (const call of [b.presence.presencePage("hall:1", 1), b.presence.presencePage("hall:1", { limit: 1 }), b.presence.watchPresenceCounts("hall:")]) await assert.rejects(call, { code: "BADOPTION" });
-  const latest = (topic) => updates.flatMap((update) => update.counts).findLast((count) => count.topic === topic)?.players;
+  for (const size of [0, -1, 1.5, 10_001, 2 ** 32 + 1, "3"])
+    await assert.rejects(b.presence.presencePage("hall:1", { size }), /from 1 to 10000/);
+  for (const call of [
+    b.presence.presencePage("hall:1", 1),
+    b.presence.presencePage("hall:1", { limit: 1 }),
+    b.presence.watchPresenceCounts("hall:"),
+  ])
+    await assert.rejects(call, { code: "BADOPTION" });
+  const latest = (topic) =>
+    updates.flatMap((update) => update.counts).findLast((count) => count.topic === topic)?.players;
   await until(() => latest("hall:2"), 1);
   for (const seat of seats) seat.end();
   await until(() => [latest("hall:1"), latest("hall:2")], [0, 0]);
@@ -167,8 +201,14 @@ test("a watcher that delays leaves reports no player who returns in time", async
   await until(() => prompt[1]?.gone, ["ann"]);
   seat = await a.presence.track("porch", "ann", "back");
   await until(() => delayed.at(-1).joins.ann?.[0].meta, "back");
-  assert.deepEqual(delayed.flatMap(({ arrived, gone }) => [...arrived, ...gone]), ["ann"]);
-  await assert.rejects(a.presence.watchPresences("porch", () => {}, { delayLeaves: "5s" }), { code: "BADOPTION" });
+  assert.deepEqual(
+    delayed.flatMap(({ arrived, gone }) => [...arrived, ...gone]),
+    ["ann"],
+  );
+  await assert.rejects(
+    a.presence.watchPresences("porch", () => {}, { delayLeaves: "5s" }),
+    { code: "BADOPTION" },
+  );
   for (const ending of [seat, ...watches]) ending.end();
 });
 
@@ -176,7 +216,10 @@ test("nodes send requests to each other", async () => {
   const ends = [];
   for (const node of [a, b]) ends.push(await node.serve("size", (value, from) => ({ from, length: value.length })));
   assert.deepEqual(await a.ask("b", "size", "arena"), { from: "a", length: 5 });
-  assert.deepEqual({ ...(await b.askAll("size", [1, 2])) }, { a: { reply: { from: "b", length: 2 } }, b: { reply: { from: "b", length: 2 } } });
+  assert.deepEqual(
+    { ...(await b.askAll("size", [1, 2])) },
+    { a: { reply: { from: "b", length: 2 } }, b: { reply: { from: "b", length: 2 } } },
+  );
   const warned = nextWarning(/length/);
   await assert.rejects(a.ask("b", "size"), code("UNKNOWN"));
   await warned;
@@ -237,7 +280,8 @@ test("an invalid call fails with a code and a message", async () => {
   await a.presence.hset("hash", "f", "v");
   await assert.rejects(a.presence.incr("hash"), code("WRONGTYPE"));
   await assert.rejects(a.presence.incrby("hash", 1.5), /not an integer/);
-  for (const value of [undefined, null, {}, true]) await assert.rejects(a.presence.set("k", value), /a string, a number or a Uint8Array/);
+  for (const value of [undefined, null, {}, true])
+    await assert.rejects(a.presence.set("k", value), /a string, a number or a Uint8Array/);
   await assert.rejects(Node.start({ sedes: [] }), /there is no option `sedes`; did you mean `seeds`\?/);
   await assert.rejects(Node.start({ joinTimeout: 5 }), /the option `joinTimeout` is 5, but must be a duration/);
   await assert.rejects(Node.start({ limits: { maxKeyByte: 5 } }), /did you mean `limits.maxKeyBytes`\?/);
@@ -248,7 +292,10 @@ test("an invalid call fails with a code and a message", async () => {
   await waiting;
   await until(() => gone.presence.get("k").then(() => false, code("CLOSED")));
   assert.throws(() => gone.members(), code("CLOSED"));
-  await assert.rejects(gone.presence.subscribe("t", () => {}), code("CLOSED"));
+  await assert.rejects(
+    gone.presence.subscribe("t", () => {}),
+    code("CLOSED"),
+  );
   await assert.rejects(Node.start(null), /options must be an object/);
 });
 
@@ -308,7 +355,9 @@ test("the process exits after its node leaves, and a throwing callback affects n
 
 test("ended subscriptions do not leak", async () => {
   for (let round = 0; round < 20; round++) {
-    const subscriptions = await Promise.all(Array.from({ length: 500 }, (_, n) => a.presence.subscribe(`t${n}`, () => {})));
+    const subscriptions = await Promise.all(
+      Array.from({ length: 500 }, (_, n) => a.presence.subscribe(`t${n}`, () => {})),
+    );
     subscriptions.forEach((subscription) => subscription.end());
   }
   await until(() => a.stats().presence.subscriptions === 0);

@@ -53,8 +53,13 @@ const isSettled = (promise) => Promise.race([promise.then(() => true), setImmedi
 
 /** Each returns a method and its arguments, from functions that choose a key and a value. */
 const CALLS = [
-  ...["get", "incr", "decr", "persist", "lpop", "rpop", "llen", "scard", "hlen"].map((method) => (key) => [method, key()]),
-  ...["set", "setNx", "getset", "rpush", "lpush", "sadd", "srem", "sismember", "hget", "hdel", "hexists"].map((method) => (key, value) => [method, key(), value()]),
+  ...["get", "incr", "decr", "persist", "lpop", "rpop", "llen", "scard", "hlen"].map((method) => (key) => [
+    method,
+    key(),
+  ]),
+  ...["set", "setNx", "getset", "rpush", "lpush", "sadd", "srem", "sismember", "hget", "hdel", "hexists"].map(
+    (method) => (key, value) => [method, key(), value()],
+  ),
   ...["del", "del", "del", "exists", "sinter"].map((method) => (key) => [method, key(), key()]),
   (key, value) => ["compareAndSet", key(), value(), value()],
   (key, value) => ["hset", key(), value(), value()],
@@ -68,7 +73,15 @@ const CALLS = [
 ];
 
 test("a random program has the same results whether or not its calls are awaited", TIMEOUT, async () => {
-  const handles = [presence, presence.atomic(), presence.atomic(), presence.raw(), presence.atomic().raw(), presence.acknowledged(1, HUNG_MS), presence.atomic().acknowledged(1, HUNG_MS)];
+  const handles = [
+    presence,
+    presence.atomic(),
+    presence.atomic(),
+    presence.raw(),
+    presence.atomic().raw(),
+    presence.acknowledged(1, HUNG_MS),
+    presence.atomic().acknowledged(1, HUNG_MS),
+  ];
   for (const seed of range(process.env.HEADCOUNT_LONG ? 100 : 3)) {
     const run = async (isAwaited) => {
       const { below, pick } = randomFor(seed);
@@ -77,7 +90,12 @@ test("a random program has the same results whether or not its calls are awaited
       const results = [];
       for (let count = 0; count < 300; count++) {
         const [method, ...args] = pick(CALLS)(key, () => below(3));
-        const result = pick(handles)[method](...args).then((value) => (method === "sinter" ? value.sort() : value), ({ code }) => code);
+        const result = pick(handles)
+          [method](...args)
+          .then(
+            (value) => (method === "sinter" ? value.sort() : value),
+            ({ code }) => code,
+          );
         results.push(result.then((value) => [method, ...args, value]));
         if (isAwaited) await result;
       }
@@ -91,7 +109,13 @@ test("a random program has the same results whether or not its calls are awaited
 test("an expiry does not overtake an increment, also in Colyseus", TIMEOUT, async () => {
   for (const caller of [presence.atomic(), new HeadcountPresence(node)]) {
     const key = await remoteKey();
-    const results = await Promise.all([caller.incr(key), caller.expire(key, 1000), caller.get(key), caller.incr(key), caller.get(key)]);
+    const results = await Promise.all([
+      caller.incr(key),
+      caller.expire(key, 1000),
+      caller.get(key),
+      caller.incr(key),
+      caller.get(key),
+    ]);
     assert.deepEqual([results[0], ...results.slice(2)], [1, "1", 2, "2"]);
     assert.ok((await presence.ttl(key)) > 0);
   }
@@ -128,7 +152,12 @@ test("Colyseus unsubscribes at once from a subscription that is still pending", 
   const colyseus = new HeadcountPresence(node);
   await colyseus.node;
   await whilePaused(async () => {
-    const [, listed, , unlisted] = await Promise.all([colyseus.subscribe("brief", () => {}), colyseus.channels("brief"), colyseus.unsubscribe("brief"), colyseus.channels("brief")]);
+    const [, listed, , unlisted] = await Promise.all([
+      colyseus.subscribe("brief", () => {}),
+      colyseus.channels("brief"),
+      colyseus.unsubscribe("brief"),
+      colyseus.channels("brief"),
+    ]);
     assert.deepEqual([listed, unlisted], [["brief"], []]);
   });
 });
@@ -162,7 +191,11 @@ test("a watch sees the changes of later calls, and none of earlier ones", TIMEOU
 test("a tracked session is listed from its call until its end", TIMEOUT, async () => {
   for (const round of range(50)) {
     const topic = `arena:${round}`;
-    const [before, tracked, listed] = await Promise.all([presence.presences(topic), presence.track(topic, "ann"), presence.presences(topic)]);
+    const [before, tracked, listed] = await Promise.all([
+      presence.presences(topic),
+      presence.track(topic, "ann"),
+      presence.presences(topic),
+    ]);
     tracked.end();
     assert.deepEqual([before, listed, await presence.presences(topic)].map(Object.keys), [[], ["ann"], []]);
   }
@@ -173,7 +206,12 @@ test("a history's subscription follows the calls before it", TIMEOUT, async () =
     const history = presence.history(`chat:${round}`);
     const received = [];
     await history.publish("old");
-    await Promise.all([history.clear(), history.publish("a"), history.subscribe(({ payload }) => received.push(payload), { gap() {} }), history.publish("b")]);
+    await Promise.all([
+      history.clear(),
+      history.publish("a"),
+      history.subscribe(({ payload }) => received.push(payload), { gap() {} }),
+      history.publish("b"),
+    ]);
     await until(() => received, ["a", "b"]);
   }
 });
@@ -207,7 +245,13 @@ test("a waiting call keeps the bytes that it was given", TIMEOUT, async () => {
 
 test("a blocking pop takes an element before later calls do", TIMEOUT, async () => {
   const key = await remoteKey();
-  const results = await Promise.all([presence.rpush(key, "a", "b", "c"), presence.blpop(key, 0), presence.blpop(["empty", key], 0), presence.lpop(key), presence.llen(key)]);
+  const results = await Promise.all([
+    presence.rpush(key, "a", "b", "c"),
+    presence.blpop(key, 0),
+    presence.blpop(["empty", key], 0),
+    presence.lpop(key),
+    presence.llen(key),
+  ]);
   assert.deepEqual(results, [3, [key, "a"], [key, "b"], "c", 0]);
 });
 
@@ -230,10 +274,16 @@ test("a stalled key delays no other key and no topic, and its atomic calls are p
     sums = range(100).map(() => presence.atomic().incr(key));
     assert.equal(sent.mock.callCount(), 100);
     read = presence.get(key);
-    assert.deepEqual(await Promise.all([presence.set("free", "yes"), presence.get("free"), presence.publish(key, "message")]), [undefined, "yes", 0]);
+    assert.deepEqual(
+      await Promise.all([presence.set("free", "yes"), presence.get("free"), presence.publish(key, "message")]),
+      [undefined, "yes", 0],
+    );
     assert.equal(await isSettled(read), false);
   });
-  assert.deepEqual(await Promise.all(sums), range(100).map((index) => index + 1));
+  assert.deepEqual(
+    await Promise.all(sums),
+    range(100).map((index) => index + 1),
+  );
   assert.equal(await read, "100");
 });
 
@@ -251,7 +301,11 @@ test("a burst of atomic calls waits instead of exceeding the node's limit", TIME
   while (keys.length < 11) keys.push(await remoteKey());
   let sums;
   await whilePaused(() => (sums = keys.map((key) => range(1_010).map(() => presence.atomic().incr(key)))));
-  for (const ofKey of sums) assert.deepEqual(await Promise.all(ofKey), range(1_010).map((index) => index + 1));
+  for (const ofKey of sums)
+    assert.deepEqual(
+      await Promise.all(ofKey),
+      range(1_010).map((index) => index + 1),
+    );
 });
 
 test("the queue of waiting calls is bounded", async () => {
@@ -285,7 +339,11 @@ test("save and leave follow the waiting calls, and a kill rejects them", TIMEOUT
 
   const killed = await startNode(PATIENT, [node]);
   const stalled = await remoteKey(killed.presence);
-  const rejected = [killed.presence.lpop(stalled), killed.presence.set(stalled, "never"), killed.presence.lpop(stalled)];
+  const rejected = [
+    killed.presence.lpop(stalled),
+    killed.presence.set(stalled, "never"),
+    killed.presence.lpop(stalled),
+  ];
   killed.kill();
   await Promise.all(rejected.map((call) => assert.rejects(call, { code: "CLOSED" })));
 });
@@ -297,7 +355,11 @@ test("pipelined atomic calls keep their order while home nodes change", TIMEOUT,
   let isChanging = true;
   const calling = (async () => {
     const sums = range(8).map(() => []);
-    for (const deadline = performance.now() + HUNG_MS; isChanging && performance.now() < deadline; await setImmediate()) {
+    for (
+      const deadline = performance.now() + HUNG_MS;
+      isChanging && performance.now() < deadline;
+      await setImmediate()
+    ) {
       for (const [key, ofKey] of sums.entries()) ofKey.push(caller.presence.atomic().incr(key));
       await sums[0].at(-50);
     }
@@ -308,5 +370,9 @@ test("pipelined atomic calls keep their order while home nodes change", TIMEOUT,
     await others.shift().leave();
   }
   isChanging = false;
-  for (const sums of await calling) assert.deepEqual(sums.filter((sum, index) => sum !== index + 1), []);
+  for (const sums of await calling)
+    assert.deepEqual(
+      sums.filter((sum, index) => sum !== index + 1),
+      [],
+    );
 });

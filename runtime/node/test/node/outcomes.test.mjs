@@ -31,7 +31,10 @@ test("a write that is not acknowledged in time is applied, and its outcome is un
   const { node, child } = await startPausablePair(context);
   await pause(child);
   for (const timeout of [0, 50]) {
-    await assert.rejects(node.presence.acknowledged(1, timeout).set("key", timeout), { code: "ERR", outcome: "unconfirmed" });
+    await assert.rejects(node.presence.acknowledged(1, timeout).set("key", timeout), {
+      code: "ERR",
+      outcome: "unconfirmed",
+    });
     assert.equal(await node.presence.get("key"), String(timeout));
   }
 });
@@ -45,7 +48,8 @@ test("a write that requires no acknowledgement does not wait for any node", asyn
   peer.kill();
   await node.presence.acknowledged(0, 0).set("key", "alone");
   assert.equal(await node.presence.get("key"), "alone");
-  for (const nodes of [-1, 0.5, NaN, "most"]) assert.throws(() => node.presence.acknowledged(nodes, 50), { code: "BADOPTION" });
+  for (const nodes of [-1, 0.5, NaN, "most"])
+    assert.throws(() => node.presence.acknowledged(nodes, 50), { code: "BADOPTION" });
 });
 
 test("a reply that is not valid JSON is an error for its node alone", async (context) => {
@@ -83,7 +87,10 @@ test("the outcome of an atomic command is unknown if its home node crashes", asy
   await assert.rejects(node.presence.acknowledged(1, 50).set("later", "yes"), { outcome: "unconfirmed" });
   child.kill("SIGKILL");
   const errors = (await pending).flatMap(({ reason }) => reason ?? []);
-  assert.ok(errors.some(({ code, outcome }) => code === "ERR" && outcome === "unknown"), [...new Set(errors.map(String))].join("\n"));
+  assert.ok(
+    errors.some(({ code, outcome }) => code === "ERR" && outcome === "unknown"),
+    [...new Set(errors.map(String))].join("\n"),
+  );
 });
 
 test("a command that had no effect has no outcome", async (context) => {

@@ -13,7 +13,12 @@ const directory = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
 after(() => fs.rmSync(directory, { recursive: true }));
 
 function run(program, ...args) {
-  const result = spawnSync(program, args, { cwd: directory, encoding: "utf8", timeout: HUNG_MS, env: { ...process.env, NODE_PATH: "", NODE_TEST_CONTEXT: undefined } });
+  const result = spawnSync(program, args, {
+    cwd: directory,
+    encoding: "utf8",
+    timeout: HUNG_MS,
+    env: { ...process.env, NODE_PATH: "", NODE_TEST_CONTEXT: undefined },
+  });
   assert.equal(result.status, 0, `${program} ${args.join(" ")}\n${result.stdout}${result.stderr}`);
   return result.stdout;
 }
@@ -45,7 +50,11 @@ test("the manual's examples work with the installed package", async (context) =>
   assert.equal(run("node", "first.mjs"), expected);
   assert.equal(run("node", "-p", "typeof require('headcount').Node.start"), "function\n");
   const { version } = JSON.parse(fs.readFileSync(path.join(here, "../../package.json"), "utf8"));
-  assert.equal(run("npx", "headcount", "--version"), `headcount ${version}\n`, "package.json and Cargo.toml have one version");
+  assert.equal(
+    run("npx", "headcount", "--version"),
+    `headcount ${version}\n`,
+    "package.json and Cargo.toml have one version",
+  );
   assert.match(run("npx", "headcount", "keygen"), /^[\w+/]{43}=\n$/);
 
   const [lobby] = /\/\/ lobby\.test\.mjs.*?(?=```)/s.exec(manual);

@@ -6,7 +6,11 @@ import { Node } from "headcount";
 import { createClient } from "redis";
 
 test("a Redis client and the process share their data", async (context) => {
-  const node = await Node.start({ name: "a", listen: "127.0.0.1:0", resp: { listen: "127.0.0.1:0", users: ["web:secret"] } });
+  const node = await Node.start({
+    name: "a",
+    listen: "127.0.0.1:0",
+    resp: { listen: "127.0.0.1:0", users: ["web:secret"] },
+  });
   context.after(() => node.kill());
   await node.ready();
   const redis = await createClient({ url: `redis://web:secret@${node.respAddress}` }).connect();
@@ -17,5 +21,8 @@ test("a Redis client and the process share their data", async (context) => {
 });
 
 test("a Redis listener on a non-loopback address requires a password", async () => {
-  await assert.rejects(Node.start({ resp: { listen: "0.0.0.0:0" } }), { code: "BADOPTION", message: /no password is set/ });
+  await assert.rejects(Node.start({ resp: { listen: "0.0.0.0:0" } }), {
+    code: "BADOPTION",
+    message: /no password is set/,
+  });
 });

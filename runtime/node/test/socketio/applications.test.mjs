@@ -45,9 +45,16 @@ test("servers, emitters, rooms and the CLI reach only their own application", TI
     servers[1].io.on("reload", (from) => events.push(from));
     checks.push({ application, servers, sockets, events });
   }
-  for (const { application, servers: [{ io }], sockets } of checks) {
+  for (const {
+    application,
+    servers: [{ io }],
+    sockets,
+  } of checks) {
     const ids = sockets.map(({ id }) => id).sort();
-    const [emitter, rooms] = [await connectEmitter(context, third, { application }), await third.node.rooms("/", { application })];
+    const [emitter, rooms] = [
+      await connectEmitter(context, third, { application }),
+      await third.node.rooms("/", { application }),
+    ];
     await until(async () => (await rooms.to("red").sockets()).map(({ id }) => id), ids);
     assert.deepEqual([...(await io.allSockets())].sort(), ids);
     io.to("red").emit("news", application);
@@ -57,11 +64,25 @@ test("servers, emitters, rooms and the CLI reach only their own application", TI
     assert.equal(await emitter.to("red").emit("news", application), 2);
     await rooms.to("red").broadcast(JSON.stringify(["news", application]));
     const cli = fileURLToPath(new URL("../../bin/headcount.js", import.meta.url));
-    await promisify(execFile)(process.execPath, [cli, "emit", "--connect", third.node.me().address, "--application", application, "--event", "news", JSON.stringify(application)]);
+    await promisify(execFile)(process.execPath, [
+      cli,
+      "emit",
+      "--connect",
+      third.node.me().address,
+      "--application",
+      application,
+      "--event",
+      "news",
+      JSON.stringify(application),
+    ]);
   }
   for (const { application, servers, sockets, events } of checks) {
     await synchronize(...servers);
-    for (const socket of sockets) await until(() => news(socket), range(4).map(() => application));
+    for (const socket of sockets)
+      await until(
+        () => news(socket),
+        range(4).map(() => application),
+      );
     assert.deepEqual([events, ...servers.map(({ losses }) => losses())], [[application], 0, 0]);
   }
 });
@@ -92,12 +113,23 @@ test("a session is not restored by another application", TIMEOUT, async () => {
 
 test("the other options of socket.io-redis get a warning that names their replacement", (context) => {
   const { mock } = context.mock.method(process, "emitWarning", () => {});
-  const { source, settings } = parseArguments({ host: "redis", key: "shop", listen: "127.0.0.1:0" }, { pubClient: {}, password: "secret", seeds: [], requestsTimeout: 0, db: undefined });
+  const { source, settings } = parseArguments(
+    { host: "redis", key: "shop", listen: "127.0.0.1:0" },
+    { pubClient: {}, password: "secret", seeds: [], requestsTimeout: 0, db: undefined },
+  );
   assert.deepEqual([source, settings.application, settings.requestsTimeout], [{ listen: "127.0.0.1:0" }, "shop", 5000]);
   const expected = [/`host`.*`seeds`/, /`pubClient`.*`seeds`/, /`password`.*`keys`/, /`seeds`.*first argument/];
-  assert.deepEqual(mock.calls.map((call, index) => expected[index].test(call.arguments[0])), expected.map(() => true));
+  assert.deepEqual(
+    mock.calls.map((call, index) => expected[index].test(call.arguments[0])),
+    expected.map(() => true),
+  );
   assert.equal(parseArguments({}, { key: "" }).settings.application, "socket.io");
-  for (const args of [["redis://localhost"], [{ publish() {} }, {}], [{ key: Buffer.alloc(32).toString("base64") }], [{}, { closeDelay: "1s" }]]) {
+  for (const args of [
+    ["redis://localhost"],
+    [{ publish() {} }, {}],
+    [{ key: Buffer.alloc(32).toString("base64") }],
+    [{}, { closeDelay: "1s" }],
+  ]) {
     assert.throws(() => createAdapter(...args), { code: "BADOPTION" });
   }
 });
@@ -116,7 +148,11 @@ describe("an upgrade from 0.1.5, which ignores the key", { skip: skipWithout(REL
     return startServerOn(node, { ...options, connection, create: released.createAdapter });
   }
 
-  for (const [name, options] of Object.entries({ "by default": {}, "with recovery": recovery, "with toMembersOnly": { toMembersOnly: true } })) {
+  for (const [name, options] of Object.entries({
+    "by default": {},
+    "with recovery": recovery,
+    "with toMembersOnly": { toMembersOnly: true },
+  })) {
     test(`loses no packet of servers and emitters of either version, ${name}`, TIMEOUT, async (context) => {
       const old = await startOld(context, { ...options, key: "shop" });
       const start = (name, peer) => startServer(name, [peer], { ...options, connection, key: "shop" });
@@ -124,7 +160,10 @@ describe("an upgrade from 0.1.5, which ignores the key", { skip: skipWithout(REL
       const exchange = async (servers) => {
         await synchronize(...servers);
         const sockets = await Promise.all(servers.map((server) => client(server)));
-        const emitters = [await connectEmitter(context, servers[0], { application: "shop" }), await connectEmitter(context, servers[0], {}, released.Emitter)];
+        const emitters = [
+          await connectEmitter(context, servers[0], { application: "shop" }),
+          await connectEmitter(context, servers[0], {}, released.Emitter),
+        ];
         const room = `round ${round++}`;
         await until(async () => (await emitters[0].to("red").fetchSockets()).length, servers.length);
         await emitters[0].socketsJoin(room);
@@ -138,9 +177,13 @@ describe("an upgrade from 0.1.5, which ignores the key", { skip: skipWithout(REL
           for (const socket of sockets) await until(() => news(socket), range(sent));
         }
         for (const socket of sockets) socket.on("question", (...args) => args.at(-1)("yes"));
-        for (const { io } of servers) assert.equal((await io.timeout(TIMEOUT.timeout).emitWithAck("question")).length, servers.length);
+        for (const { io } of servers)
+          assert.equal((await io.timeout(TIMEOUT.timeout).emitWithAck("question")).length, servers.length);
         await synchronize(...servers);
-        assert.deepEqual(servers.map(({ losses }) => losses()), servers.map(() => 0));
+        assert.deepEqual(
+          servers.map(({ losses }) => losses()),
+          servers.map(() => 0),
+        );
         for (const socket of sockets) socket.close();
         for (const { io } of servers) await until(() => io.of("/").sockets.size, 0);
       };
@@ -157,7 +200,10 @@ describe("an upgrade from 0.1.5, which ignores the key", { skip: skipWithout(REL
 
   test("new servers of two applications stay separate beside an old one", TIMEOUT, async (context) => {
     const old = await startOld(context, recovery);
-    const [shop, game] = [await startServer("shop", [old], { ...recovery, key: "shop" }), await startServer("game", [old], { ...recovery, key: "game" })];
+    const [shop, game] = [
+      await startServer("shop", [old], { ...recovery, key: "shop" }),
+      await startServer("game", [old], { ...recovery, key: "game" }),
+    ];
     const sockets = [await client(old), await client(game)];
     await until(() => old.adapter.serverCount(), 3);
     shop.io.emit("news", "shop");

@@ -57,15 +57,21 @@ describe("an emitter", () => {
     both.emit("banned");
     both.disconnectSockets();
     await until(() => sockets.every((socket) => !socket.connected));
-    for (const socket of sockets) assert.deepEqual(names(socket), [...range(20).map((round) => `round ${round}`), "banned"]);
+    for (const socket of sockets)
+      assert.deepEqual(names(socket), [...range(20).map((round) => `round ${round}`), "banned"]);
   });
 
   test("keeps server-side events in order with events for clients", TIMEOUT, async () => {
     const sockets = await connectClients();
     for (const { io } of servers) io.on("echo", (number) => io.local.emit("number", number));
-    for (const number of range(200)) void (number % 2 ? emitter.serverSideEmit("echo", number) : emitter.emit("number", number));
+    for (const number of range(200))
+      void (number % 2 ? emitter.serverSideEmit("echo", number) : emitter.emit("number", number));
     await until(() => sockets.every(({ received }) => received.length === 200));
-    for (const { received } of sockets) assert.deepEqual(received.map(([, number]) => number), range(200));
+    for (const { received } of sockets)
+      assert.deepEqual(
+        received.map(([, number]) => number),
+        range(200),
+      );
   });
 
   test(`delivers ${BURST} events from one loop, in order`, TIMEOUT, async () => {
@@ -92,26 +98,37 @@ describe("an emitter", () => {
     assert.deepEqual([refused.reason.code, sent.value], ["NOTSENT", 1]);
   });
 
-  for (const [args, closes] of [[[false], false], [[true], true], [[], true]]) {
-    test(`disconnectSockets(${args}) ${closes ? "closes connections" : "leaves other namespaces connected"}`, TIMEOUT, async () => {
-      for (const { io } of servers) io.of("/other");
-      const sockets = await connectClients();
-      const others = sockets.map((socket) => socket.io.socket("/other"));
-      await Promise.all(others.map(connected));
-      await waitForPeers(...servers.map(({ io }) => io.of("/other")));
-      const plain = await (await relay.rooms("/")).connect(`plain ${args}`, { packet() {} });
-      const ids = [...sockets.map(({ id }) => id), plain.id];
-      for (const { adapter } of servers) await until(async () => (await adapter.allRooms()).has(plain.id));
-      await emitter.in(ids).disconnectSockets(...args);
-      await until(() => sockets.every((socket) => !socket.connected) && plain.disconnectReason === "requested");
-      if (closes) await until(() => others.every((other) => !other.connected));
-      else {
-        const greeted = Promise.all(others.map((other) => once(other, "still here")));
-        assert.deepEqual(servers.map(({ io }) => io.of("/other").sockets.size), [1, 1]);
-        await emitter.of("/other").emit("still here");
-        await greeted;
-      }
-    });
+  for (const [args, closes] of [
+    [[false], false],
+    [[true], true],
+    [[], true],
+  ]) {
+    test(
+      `disconnectSockets(${args}) ${closes ? "closes connections" : "leaves other namespaces connected"}`,
+      TIMEOUT,
+      async () => {
+        for (const { io } of servers) io.of("/other");
+        const sockets = await connectClients();
+        const others = sockets.map((socket) => socket.io.socket("/other"));
+        await Promise.all(others.map(connected));
+        await waitForPeers(...servers.map(({ io }) => io.of("/other")));
+        const plain = await (await relay.rooms("/")).connect(`plain ${args}`, { packet() {} });
+        const ids = [...sockets.map(({ id }) => id), plain.id];
+        for (const { adapter } of servers) await until(async () => (await adapter.allRooms()).has(plain.id));
+        await emitter.in(ids).disconnectSockets(...args);
+        await until(() => sockets.every((socket) => !socket.connected) && plain.disconnectReason === "requested");
+        if (closes) await until(() => others.every((other) => !other.connected));
+        else {
+          const greeted = Promise.all(others.map((other) => once(other, "still here")));
+          assert.deepEqual(
+            servers.map(({ io }) => io.of("/other").sockets.size),
+            [1, 1],
+          );
+          await emitter.of("/other").emit("still here");
+          await greeted;
+        }
+      },
+    );
   }
 
   test("sends events in order to a version 0.1.2 server, which accepts no batches", TIMEOUT, async () => {
@@ -121,7 +138,10 @@ describe("an emitter", () => {
       received.push([target, decode(event)]);
     });
     await Promise.all(range(100).map((number) => emitter.of("/old").to("red").emit("number", number)));
-    assert.deepEqual(received, range(100).map((number) => [{ rooms: ["red"], except: [], isVolatile: false }, ["number", number]]));
+    assert.deepEqual(
+      received,
+      range(100).map((number) => [{ rooms: ["red"], except: [], isVolatile: false }, ["number", number]]),
+    );
   });
 
   test("sends plain JSON in order if the namespace has no Node.js server", TIMEOUT, async () => {
@@ -129,18 +149,34 @@ describe("an emitter", () => {
     await (await relay.rooms("/plain")).connect("alice", { packet: (packet) => packets.push(packet) });
     await Promise.all(range(100).map((number) => emitter.of("/plain").emit("at", new Date(number))));
     await until(() => packets.length === 100);
-    assert.deepEqual(packets, range(100).map((number) => JSON.stringify(["at", new Date(number)])));
+    assert.deepEqual(
+      packets,
+      range(100).map((number) => JSON.stringify(["at", new Date(number)])),
+    );
   });
 });
 
 test("a server accepts a version 0.1.2 emitter's request, and rejects malformed batches", TIMEOUT, async () => {
   const [, socket] = await connectClients();
-  for (const batch of [null, {}, { commands: [null] }, { commands: [{ type: "new" }] }, { commands: [{ type: "emit" }] }, { commands: [{ type: "disconnect" }] }]) {
+  for (const batch of [
+    null,
+    {},
+    { commands: [null] },
+    { commands: [{ type: "new" }] },
+    { commands: [{ type: "emit" }] },
+    { commands: [{ type: "disconnect" }] },
+  ]) {
     await assert.rejects(relay.ask("a", "headcount:socket.io:batch:/", batch), { code: "UNKNOWN" });
   }
   const request = encode({ rooms: [socket.id], except: [], isVolatile: false, event: encode(["old"]) });
   const handle = await new Promise((resolve) => {
-    const opened = native.openEmitter("headcount", undefined, [relay.me().address], () => native.takeForEmitter(opened).length > 0 && resolve(opened), 1);
+    const opened = native.openEmitter(
+      "headcount",
+      undefined,
+      [relay.me().address],
+      () => native.takeForEmitter(opened).length > 0 && resolve(opened),
+      1,
+    );
   });
   native.askServer(handle, "headcount:socket.io:emit:/", request, 2);
   await until(() => names(socket).includes("old"));
@@ -149,7 +185,10 @@ test("a server accepts a version 0.1.2 emitter's request, and rejects malformed 
 
 describe("the call queue", () => {
   test("refuses a call beyond 256 MiB, and accepts calls again once it has drained", async () => {
-    const queue = new CallQueue({ canBatch: () => true, execute: async (batch) => batch.forEach(({ call, resolve }) => resolve(call)) });
+    const queue = new CallQueue({
+      canBatch: () => true,
+      execute: async (batch) => batch.forEach(({ call, resolve }) => resolve(call)),
+    });
     const half = 128 * 1024 * 1024 - 256;
     const accepted = [queue.add("first", half), queue.add("second", half)];
     await assert.rejects(queue.add("third", 0), { code: "NOTSENT", message: /queue is full/ });
@@ -166,7 +205,10 @@ describe("the call queue", () => {
     });
     const queue = new CallQueue({ canBatch: () => false, execute });
     const results = await Promise.allSettled(range(10).map((call) => queue.add(call, 0)));
-    assert.deepEqual(results.map(({ reason }) => reason.code), Array(10).fill("NOTSENT"));
+    assert.deepEqual(
+      results.map(({ reason }) => reason.code),
+      Array(10).fill("NOTSENT"),
+    );
     assert.equal(execute.mock.callCount(), 1);
   });
 });

@@ -42,11 +42,20 @@ const received = async (socket, event) => {
 test("an emitter sends binary data and server-side events", TIMEOUT, async () => {
   const bytes = Buffer.from([0, 1, 255]);
   assert.equal(await emitter.emit("bytes", bytes, { deep: [new Uint8Array([7])] }), 2);
-  for (const socket of sockets) assert.deepEqual(await received(socket, "bytes"), [["bytes", bytes, { deep: [Buffer.from([7])] }]]);
-  const serverEvents = Promise.all(all.map(({ io }) => new Promise((resolve) => io.on("reload", (...args) => resolve(args)))));
+  for (const socket of sockets)
+    assert.deepEqual(await received(socket, "bytes"), [["bytes", bytes, { deep: [Buffer.from([7])] }]]);
+  const serverEvents = Promise.all(
+    all.map(({ io }) => new Promise((resolve) => io.on("reload", (...args) => resolve(args)))),
+  );
   await emitter.serverSideEmit("reload", { n: 1 }, bytes);
-  assert.deepEqual(await serverEvents, [[{ n: 1 }, bytes], [{ n: 1 }, bytes]]);
-  await assert.rejects(emitter.serverSideEmit("reload", () => {}), /does not support acknowledgements/);
+  assert.deepEqual(await serverEvents, [
+    [{ n: 1 }, bytes],
+    [{ n: 1 }, bytes],
+  ]);
+  await assert.rejects(
+    emitter.serverSideEmit("reload", () => {}),
+    /does not support acknowledgements/,
+  );
 });
 
 test("numeric room names work across servers in every method", TIMEOUT, async () => {
@@ -87,8 +96,22 @@ test("malformed messages from other applications do not crash a server", TIMEOUT
   const envelope = (type, data) => JSON.stringify(["life", 1, { uid: "nobody", nsp: "/", type, data }]);
   const opts = { rooms: [], except: [], flags: {} };
   const garbage = [
-    "no JSON", "7", "[]", "\0\0", `["life",1,{}]`, envelope(3, {}), envelope(3, { opts, packet: {} }), envelope(3, { opts, packet: { type: 2, data: ["disconnect"] } }),
-    envelope(4, { opts }), envelope(6, {}), envelope(7, { opts: {} }), envelope(9, { packet: ["error", "unhandled"] }), envelope(9, { packet: ["connection", {}] }), envelope(99, {}), envelope("missed", {}), envelope("greeting", {}),
+    "no JSON",
+    "7",
+    "[]",
+    "\0\0",
+    `["life",1,{}]`,
+    envelope(3, {}),
+    envelope(3, { opts, packet: {} }),
+    envelope(3, { opts, packet: { type: 2, data: ["disconnect"] } }),
+    envelope(4, { opts }),
+    envelope(6, {}),
+    envelope(7, { opts: {} }),
+    envelope(9, { packet: ["error", "unhandled"] }),
+    envelope(9, { packet: ["connection", {}] }),
+    envelope(99, {}),
+    envelope("missed", {}),
+    envelope("greeting", {}),
   ];
   for (const message of garbage) {
     assert.ok((await presence.publish("headcount:socket.io:/:b", message)) > 0, "the server is subscribed");
@@ -102,21 +125,41 @@ test("malformed messages from other applications do not crash a server", TIMEOUT
 });
 
 test("unusual room names and recovery offsets do not crash a server", TIMEOUT, async () => {
-  const names = ["", "zero\0byte", "long".repeat(1000), null, true, [], {}, { toString: 1, valueOf: 1 }, 0.5, -1, "1e3", "__proto__"];
+  const names = [
+    "",
+    "zero\0byte",
+    "long".repeat(1000),
+    null,
+    true,
+    [],
+    {},
+    { toString: 1, valueOf: 1 },
+    0.5,
+    -1,
+    "1e3",
+    "__proto__",
+  ];
   const [ann] = sockets;
   for (const name of names) {
     await join(ann, name);
     ann.emit("say", name, "to a strange room", name);
     ann.emit("leave", name);
   }
-  const sessions = [["x", "y"], ["\0", "a 1,a 2,,, "], ["long".repeat(1000), "life 9e99"], ["x", ""], [7, {}]];
+  const sessions = [
+    ["x", "y"],
+    ["\0", "a 1,a 2,,, "],
+    ["long".repeat(1000), "life 9e99"],
+    ["x", ""],
+    [7, {}],
+  ];
   for (const [pid, offset] of sessions) {
     const back = await client(all[1], "/", { auth: { pid, offset } });
     assert.equal(back.recovered, false);
     back.close();
   }
   for (const { io } of all) io.emit("still here");
-  for (const socket of sockets) await until(() => socket.received.filter(([event]) => event === "still here").length === 2);
+  for (const socket of sockets)
+    await until(() => socket.received.filter(([event]) => event === "still here").length === 2);
 });
 
 test("a reconnecting client receives the emitter's events that it missed", TIMEOUT, async () => {
@@ -131,7 +174,10 @@ test("a reconnecting client receives the emitter's events that it missed", TIMEO
   await emitter.to("away").emit("while away", 3);
   await until(() => socket.received.some(([, number]) => number === 3));
   assert.equal(socket.recovered, true);
-  assert.deepEqual((await received(socket, "while away")).map(([, number]) => number), [1, 2, 3]);
+  assert.deepEqual(
+    (await received(socket, "while away")).map(([, number]) => number),
+    [1, 2, 3],
+  );
 });
 
 test("an emitter connects to a node that starts later, and an ignored failure does not crash", TIMEOUT, async () => {
@@ -146,8 +192,14 @@ test("an emitter connects to a node that starts later, and an ignored failure do
   await node.leave();
 });
 
-test("a server-side event that is not acknowledged fails with the message of Socket.IO's adapters", TIMEOUT, async () => {
-  const asking = await startServer("asking", [], { requestsTimeout: 50 });
-  await waitForPeers(asking, await startServer("silent", [asking]));
-  await assert.rejects(asking.io.serverSideEmitWithAck("unanswered"), { message: "timeout reached: only 0 responses received out of 1" });
-});
+test(
+  "a server-side event that is not acknowledged fails with the message of Socket.IO's adapters",
+  TIMEOUT,
+  async () => {
+    const asking = await startServer("asking", [], { requestsTimeout: 50 });
+    await waitForPeers(asking, await startServer("silent", [asking]));
+    await assert.rejects(asking.io.serverSideEmitWithAck("unanswered"), {
+      message: "timeout reached: only 0 responses received out of 1",
+    });
+  },
+);

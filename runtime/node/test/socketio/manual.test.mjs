@@ -22,7 +22,10 @@ const scripts = [...section.matchAll(/```js\n(.*?)```/gs)].map(([, script], numb
 
 const children = [];
 function run(script, env) {
-  const child = spawn(process.execPath, [script], { env: { ...process.env, ...env }, stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(process.execPath, [script], {
+    env: { ...process.env, ...env },
+    stdio: ["ignore", "pipe", "inherit"],
+  });
   children.push(child);
   return child;
 }
@@ -36,7 +39,14 @@ test("the manual's example with two servers and an emitter works", TIMEOUT, asyn
   const [server, emitter] = scripts;
   const ports = await freePorts(2);
   const servers = ports.map((port) => run(server, { PORT: String(port) }));
-  const clients = ports.map((port) => connect(`http://127.0.0.1:${port}`, { transports: ["websocket"], forceNew: true, reconnectionDelay: 50, reconnectionDelayMax: 100 }));
+  const clients = ports.map((port) =>
+    connect(`http://127.0.0.1:${port}`, {
+      transports: ["websocket"],
+      forceNew: true,
+      reconnectionDelay: 50,
+      reconnectionDelayMax: 100,
+    }),
+  );
   const closeClients = () => clients.forEach((client) => client.close());
   context.after(closeClients);
   const received = clients.map(() => undefined);
@@ -47,7 +57,10 @@ test("the manual's example with two servers and an emitter works", TIMEOUT, asyn
     const { stdout } = await promisify(execFile)(process.execPath, [emitter]);
     return stdout === "sockets reached: 2\n" && received.every(Boolean);
   });
-  assert.deepEqual(received, clients.map(() => [7, Buffer.from("bytes too")]));
+  assert.deepEqual(
+    received,
+    clients.map(() => [7, Buffer.from("bytes too")]),
+  );
   closeClients();
   for (const child of servers) child.kill("SIGTERM");
   for (const child of servers) assert.deepEqual(await exited(child), [0, null]);

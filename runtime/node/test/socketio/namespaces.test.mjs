@@ -83,7 +83,9 @@ test("a packet arrives once when nodes have long names", TIMEOUT, async () => {
   const { length } = await first.io.fetchSockets();
   assert.equal(length, 2);
   // Each node knows of the other's socket.
-  await until(async () => (await first.adapter.allRooms()).has(bob.id) && (await second.adapter.allRooms()).has(ann.id));
+  await until(
+    async () => (await first.adapter.allRooms()).has(bob.id) && (await second.adapter.allRooms()).has(ann.id),
+  );
   for (const { io } of [first, second]) for (const event of ["news", "end"]) io.emit(event);
   for (const one of [ann, bob]) {
     await until(() => eventsNamed(one, "end").length === 2);

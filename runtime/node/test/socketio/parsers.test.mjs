@@ -15,10 +15,17 @@ afterEach(async () => {
   await stopAll();
 });
 
-const value = { at: new Date(1_700_000_000_123), numbers: [NaN, Infinity, -Infinity, 1.5], nested: [{ at: new Date(0) }] };
+const value = {
+  at: new Date(1_700_000_000_123),
+  numbers: [NaN, Infinity, -Infinity, 1.5],
+  nested: [{ at: new Date(0) }],
+};
 const asJson = JSON.parse(JSON.stringify(value));
 
-for (const [name, options, expected] of [["MessagePack", { parser: msgpack }, value], ["the default parser", {}, asJson]]) {
+for (const [name, options, expected] of [
+  ["MessagePack", { parser: msgpack }, value],
+  ["the default parser", {}, asJson],
+]) {
   test(`with ${name}, clients of all servers receive the same values`, TIMEOUT, async (context) => {
     const settings = { ...options, connectionStateRecovery: {} };
     const here = await startServer("here", [], settings);
@@ -67,7 +74,9 @@ test("the codec preserves dates beside binary data and within the results of toJ
     }
   }
   const odd = JSON.parse('{"__proto__": 1e999}');
-  const [bytes, wrapped, day, invalid, own] = decode(encodeForClients([Buffer.from("x"), { toJSON: () => value }, new Day(), new Date(NaN), odd]));
+  const [bytes, wrapped, day, invalid, own] = decode(
+    encodeForClients([Buffer.from("x"), { toJSON: () => value }, new Day(), new Date(NaN), odd]),
+  );
   assert.deepEqual([bytes, wrapped, day, invalid.getTime(), own], [Buffer.from("x"), value, "a day", NaN, odd]);
 });
 

@@ -8,7 +8,16 @@ import { fileURLToPath } from "node:url";
 import { Emitter } from "headcount/socket.io";
 
 import { HUNG_MS, TIMEOUT, exited, stopAll, until } from "../harness/processes.mjs";
-import { client, closeAll, dropConnection, join, reconnect, waitForRoomSize, server, startThreeServers } from "./harness/cluster.mjs";
+import {
+  client,
+  closeAll,
+  dropConnection,
+  join,
+  reconnect,
+  waitForRoomSize,
+  server,
+  startThreeServers,
+} from "./harness/cluster.mjs";
 
 after(() => {
   closeAll();
@@ -50,7 +59,10 @@ test("a process can exit at any time", TIMEOUT, async () => {
 
 test("a process exits when its server is closed before it has reached a seed", TIMEOUT, async (context) => {
   // Close one server while it is contacting its seeds, and the other after it has logged that none is reachable.
-  for (const [joinTimeout, awaited] of [["10m", /started/], ["500ms", /no seed was reached/]]) {
+  for (const [joinTimeout, awaited] of [
+    ["10m", /started/],
+    ["500ms", /no seed was reached/],
+  ]) {
     const lonely = `
       const { createAdapter } = require("headcount/socket.io");
       const adapter = createAdapter({ listen: "127.0.0.1:0", seeds: ["127.0.0.1:1"], joinTimeout: "${joinTimeout}" });
@@ -85,12 +97,22 @@ test("an emitter and the CLI reach the sockets of all servers", TIMEOUT, async (
   assert.equal(await emitter.to(cat.id).emit("from outside", { n: 1 }), 1);
   await emitter.to(cat.id).socketsJoin("violet");
   await waitForRoomSize(all, "violet", 1);
-  assert.deepEqual((await emitter.to("violet").fetchSockets()).map(({ id, server }) => [id, server]), [[cat.id, "c"]]);
+  assert.deepEqual(
+    (await emitter.to("violet").fetchSockets()).map(({ id, server }) => [id, server]),
+    [[cat.id, "c"]],
+  );
   const cli = fileURLToPath(new URL("../../bin/headcount.js", import.meta.url));
-  const emitted = spawnSync(process.execPath, [cli, "emit", "--connect", all[1].address, "--room", "violet", "--event", "shell", "[2]"], { encoding: "utf8" });
+  const emitted = spawnSync(
+    process.execPath,
+    [cli, "emit", "--connect", all[1].address, "--room", "violet", "--event", "shell", "[2]"],
+    { encoding: "utf8" },
+  );
   assert.equal(emitted.status, 0, emitted.stderr);
   await until(() => cat.received.length === before + 2);
-  assert.deepEqual(cat.received.slice(before), [["from outside", { n: 1 }], ["shell", [2]]]);
+  assert.deepEqual(cat.received.slice(before), [
+    ["from outside", { n: 1 }],
+    ["shell", [2]],
+  ]);
   await emitter.to("violet").socketsLeave("violet");
   await waitForRoomSize(all, "violet", 0);
   const leaving = await client(all[2]);
@@ -98,7 +120,9 @@ test("an emitter and the CLI reach the sockets of all servers", TIMEOUT, async (
   await until(async () => (await emitter.to(leaving.id).fetchSockets()).length === 1);
   await emitter.to(leaving.id).disconnectSockets();
   await gone;
-  const refused = spawnSync(process.execPath, [cli, "emit", "--connect", all[1].address, "--event", "disconnect"], { encoding: "utf8" });
+  const refused = spawnSync(process.execPath, [cli, "emit", "--connect", all[1].address, "--event", "disconnect"], {
+    encoding: "utf8",
+  });
   assert.notEqual(refused.status, 0);
   assert.match(refused.stderr, /the event name "disconnect" is reserved/);
   emitter.close();

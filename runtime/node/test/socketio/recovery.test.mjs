@@ -152,7 +152,10 @@ describe("a reconnecting client", () => {
 
   test("recovers after another server was killed, also on a server that never emits", TIMEOUT, async () => {
     const silent = await startServer("silent", [], recovery);
-    const [sender, victim] = [await startServer("sender", [silent], recovery), await startServer("victim", [silent], recovery)];
+    const [sender, victim] = [
+      await startServer("sender", [silent], recovery),
+      await startServer("victim", [silent], recovery),
+    ];
     await waitForPeers(silent, sender, victim);
     const [early, late] = [await client(silent), await client(silent)];
     victim.io.emit("news", 0);
@@ -172,7 +175,10 @@ describe("a reconnecting client", () => {
 
   test("recovers a killed server's last packets that only another server received", TIMEOUT, async (context) => {
     const behind = await startServer("behind", [], recovery);
-    const [ahead, victim] = [await startServer("ahead", [behind], recovery), await startServer("crashing", [behind], recovery)];
+    const [ahead, victim] = [
+      await startServer("ahead", [behind], recovery),
+      await startServer("crashing", [behind], recovery),
+    ];
     await waitForPeers(behind, ahead, victim);
     const [away, witness] = [await client(behind), await client(ahead)];
     victim.io.emit("news", 0);
@@ -180,7 +186,9 @@ describe("a reconnecting client", () => {
     await dropConnection(away);
     const { presence } = victim.node;
     const publish = presence.publish.bind(presence);
-    context.mock.method(presence, "publish", async (topic, message) => (topic.endsWith(":behind") ? 0 : publish(topic, message)));
+    context.mock.method(presence, "publish", async (topic, message) =>
+      topic.endsWith(":behind") ? 0 : publish(topic, message),
+    );
     victim.io.emit("news", 1);
     await until(() => numbers(witness).length === 2);
     victim.node.kill();
@@ -244,20 +252,27 @@ describe("a reconnecting client", () => {
     return { socket, next, unregister: () => old.adapter.delAll(id) };
   }
 
-  test("is registered on its new server although its session was replicated before its removal", TIMEOUT, async (context) => {
-    const { socket, next, unregister } = await dropButKeepRegistered(context);
-    // The wait for the removal must not time out, however slow the machine is.
-    const frozen = Date.now();
-    context.mock.method(Date, "now", () => frozen);
-    const claims = context.mock.method(next.node.presence, "del");
-    const back = reconnect(socket, next);
-    await until(() => claims.mock.callCount() > 0);
-    unregister();
-    await back;
-    assert.equal(socket.recovered, true);
-    const registered = await (await next.node.rooms("/")).to(socket.id).sockets();
-    assert.deepEqual(registered.map(({ server }) => server), ["next"]);
-  });
+  test(
+    "is registered on its new server although its session was replicated before its removal",
+    TIMEOUT,
+    async (context) => {
+      const { socket, next, unregister } = await dropButKeepRegistered(context);
+      // The wait for the removal must not time out, however slow the machine is.
+      const frozen = Date.now();
+      context.mock.method(Date, "now", () => frozen);
+      const claims = context.mock.method(next.node.presence, "del");
+      const back = reconnect(socket, next);
+      await until(() => claims.mock.callCount() > 0);
+      unregister();
+      await back;
+      assert.equal(socket.recovered, true);
+      const registered = await (await next.node.rooms("/")).to(socket.id).sockets();
+      assert.deepEqual(
+        registered.map(({ server }) => server),
+        ["next"],
+      );
+    },
+  );
 
   test("gets a new session if its previous server does not unregister it", TIMEOUT, async (context) => {
     const { socket, next } = await dropButKeepRegistered(context);
@@ -302,7 +317,10 @@ describe("a reconnecting client", () => {
     await waitForPeers(server, other);
     const socket = await connectedClient(server);
     const warned = nextWarning(/`socket.data`.*cannot be serialized as JSON/);
-    assert.deepEqual((await other.io.fetchSockets()).map(({ id, data }) => [id, data]), [[socket.id, {}]]);
+    assert.deepEqual(
+      (await other.io.fetchSockets()).map(({ id, data }) => [id, data]),
+      [[socket.id, {}]],
+    );
     await warned;
     await dropConnection(socket);
     await reconnect(socket, server);

@@ -39,30 +39,55 @@ describe("with a server of 0.1.4", { skip }, () => {
     return { servers, sockets };
   }
 
-  for (const [name, options] of Object.entries({ "by default": {}, "with recovery": recovery, "with toMembersOnly": { toMembersOnly: true } })) {
-    test(`all servers receive everything from servers and emitters of both versions, ${name}`, TIMEOUT, async (context) => {
-      const warnings = context.mock.method(process, "emitWarning");
-      const { servers, sockets } = await startMixed(options);
-      const emitters = await Promise.all([released.Emitter, Emitter].flatMap((type) => servers.slice(0, 2).map(({ node }) => type.connect({ nodes: [node.me().address] }))));
-      context.after(() => emitters.forEach((emitter) => emitter.close()));
-      let [sent, events] = [0, 0];
-      for (const { io } of servers) io.on("reload", () => events++);
-      for (const sender of [...servers.map(({ io }) => io), ...emitters]) {
-        const calls = range(20).flatMap(() => [sender.to("empty").emit("news", "unwanted"), sender.to("red").emit("news", sent++, Buffer.from("bytes"))]);
-        await Promise.all([...calls, sender.serverSideEmit("reload")]);
-        for (const socket of sockets) await until(() => news(socket), range(sent));
-      }
-      await until(() => events, 2 * servers.length + 3 * emitters.length);
-      for (const { received } of sockets) assert.ok(received.every(([, , bytes]) => String(bytes) === "bytes"));
-      assert.deepEqual(warnings.mock.calls.map((call) => call.arguments[0]), []);
-    });
+  for (const [name, options] of Object.entries({
+    "by default": {},
+    "with recovery": recovery,
+    "with toMembersOnly": { toMembersOnly: true },
+  })) {
+    test(
+      `all servers receive everything from servers and emitters of both versions, ${name}`,
+      TIMEOUT,
+      async (context) => {
+        const warnings = context.mock.method(process, "emitWarning");
+        const { servers, sockets } = await startMixed(options);
+        const emitters = await Promise.all(
+          [released.Emitter, Emitter].flatMap((type) =>
+            servers.slice(0, 2).map(({ node }) => type.connect({ nodes: [node.me().address] })),
+          ),
+        );
+        context.after(() => emitters.forEach((emitter) => emitter.close()));
+        let [sent, events] = [0, 0];
+        for (const { io } of servers) io.on("reload", () => events++);
+        for (const sender of [...servers.map(({ io }) => io), ...emitters]) {
+          const calls = range(20).flatMap(() => [
+            sender.to("empty").emit("news", "unwanted"),
+            sender.to("red").emit("news", sent++, Buffer.from("bytes")),
+          ]);
+          await Promise.all([...calls, sender.serverSideEmit("reload")]);
+          for (const socket of sockets) await until(() => news(socket), range(sent));
+        }
+        await until(() => events, 2 * servers.length + 3 * emitters.length);
+        for (const { received } of sockets) assert.ok(received.every(([, , bytes]) => String(bytes) === "bytes"));
+        assert.deepEqual(
+          warnings.mock.calls.map((call) => call.arguments[0]),
+          [],
+        );
+      },
+    );
   }
 
   test("a client recovers in both directions, and when the old server leaves", TIMEOUT, async () => {
-    const { servers: [old, one, two], sockets: [socket] } = await startMixed(recovery);
+    const {
+      servers: [old, one, two],
+      sockets: [socket],
+    } = await startMixed(recovery);
     let sent = 0;
     old.io.emit("news", sent++);
-    for (const [target, sender] of [[one, old], [old, one], [two, old]]) {
+    for (const [target, sender] of [
+      [one, old],
+      [old, one],
+      [two, old],
+    ]) {
       await until(() => news(socket), range(sent));
       await dropConnection(socket);
       range(5).forEach(() => sender.io.to("red").emit("news", sent++));
@@ -76,7 +101,10 @@ describe("with a server of 0.1.4", { skip }, () => {
   });
 
   test("its lost packets are resent by a new server, or else clients get new sessions", TIMEOUT, async () => {
-    const { servers: [old, one, two], sockets: [, socket] } = await startMixed(recovery);
+    const {
+      servers: [old, one, two],
+      sockets: [, socket],
+    } = await startMixed(recovery);
     await dropMessages(old, one, () => old.io.emit("news", 0));
     await two.io.fetchSockets();
     old.io.emit("news", 1);
@@ -90,7 +118,9 @@ describe("with a server of 0.1.4", { skip }, () => {
   });
 
   test("without recovery, any broken link counts as a loss, because its packets have no numbers", TIMEOUT, async () => {
-    const { servers: [, one, two] } = await startMixed({});
+    const {
+      servers: [, one, two],
+    } = await startMixed({});
     two.node.kill();
     await until(() => one.losses() > 0);
   });

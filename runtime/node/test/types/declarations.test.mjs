@@ -20,14 +20,27 @@ for (const [version, types] of versions) {
     const typeRoot = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
     context.after(() => fs.rmSync(typeRoot, { recursive: true }));
     fs.symlinkSync(path.join(root, "node_modules", types), path.join(typeRoot, "node"), "junction");
-    const options = { strict: true, noEmit: true, module: ts.ModuleKind.NodeNext, target: ts.ScriptTarget.ES2023, typeRoots: [typeRoot], types: ["node"] };
-    const program = ts.createProgram(["usage.mts", "colyseus.mts"].map((name) => path.join(root, "test/types", name)), options);
+    const options = {
+      strict: true,
+      noEmit: true,
+      module: ts.ModuleKind.NodeNext,
+      target: ts.ScriptTarget.ES2023,
+      typeRoots: [typeRoot],
+      types: ["node"],
+    };
+    const program = ts.createProgram(
+      ["usage.mts", "colyseus.mts"].map((name) => path.join(root, "test/types", name)),
+      options,
+    );
     const files = program.getSourceFiles();
     assert.ok(files.some(({ fileName }) => fileName.endsWith(`${types}/events.d.ts`)));
     // Errors in other packages' declarations are not this package's.
     const own = files.filter(({ fileName }) => !path.relative(root, fileName).includes("node_modules"));
     assert.ok(own.some(({ fileName }) => fileName.endsWith("dist/colyseus/presence/index.d.ts")));
     const errors = own.flatMap((file) => program.getSemanticDiagnostics(file));
-    assert.deepEqual(errors.map(({ file, messageText }) => `${file.fileName}: ${ts.flattenDiagnosticMessageText(messageText, " ")}`), []);
+    assert.deepEqual(
+      errors.map(({ file, messageText }) => `${file.fileName}: ${ts.flattenDiagnosticMessageText(messageText, " ")}`),
+      [],
+    );
   });
 }

@@ -1,7 +1,15 @@
 // Compiled against the package's declarations, and never run.
 import { Room, defineRoom, matchMaker } from "@colyseus/core";
 import { Node } from "headcount";
-import { HeadcountDriver, HeadcountPresence, clearRoomTimer, drainRooms, durable, moveRoom, setRoomTimer } from "headcount/colyseus";
+import {
+  HeadcountDriver,
+  HeadcountPresence,
+  clearRoomTimer,
+  drainRooms,
+  durable,
+  moveRoom,
+  setRoomTimer,
+} from "headcount/colyseus";
 import { Emitter, createAdapter } from "headcount/socket.io";
 import { Server } from "socket.io";
 

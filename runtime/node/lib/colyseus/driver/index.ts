@@ -99,7 +99,11 @@ export class HeadcountDriver {
       const index = await ListingIndex.open(presence);
       if (this.#provider.shared) new LobbyNotifier(index, presence, this.#provider.shared.topics).start();
       const acknowledged = (handle: Presence): Presence => handle.acknowledged("all", REPLICATION_TIMEOUT_MS);
-      return { index, presence, acknowledged: { shared: acknowledged(presence), owned: acknowledged(presence.owned()) } };
+      return {
+        index,
+        presence,
+        acknowledged: { shared: acknowledged(presence), owned: acknowledged(presence.owned()) },
+      };
     }));
   }
 
@@ -127,13 +131,16 @@ export class HeadcountDriver {
     const { roomId } = conditions;
     const matches = matcher(conditions);
     const found = [];
-    for (const entry of typeof roomId === "string" ? [index.read(roomId)] : await index.candidates(conditions)) if (entry && matches(entry.room)) found.push(entry);
+    for (const entry of typeof roomId === "string" ? [index.read(roomId)] : await index.candidates(conditions))
+      if (entry && matches(entry.room)) found.push(entry);
     return found;
   }
 
   async query<Room>(conditions: Conditions, sortOptions?: SortOptions): Promise<Room[]> {
     const compare = comparator(sortOptions ?? {});
-    return (await this.#find(conditions)).sort((a, b) => compare(a.room, b.room)).map((entry) => this.#copy(entry) as Room);
+    return (await this.#find(conditions))
+      .sort((a, b) => compare(a.room, b.room))
+      .map((entry) => this.#copy(entry) as Room);
   }
 
   /** The name of `query` in Colyseus 0.15. */
@@ -164,8 +171,10 @@ export class HeadcountDriver {
   async #choose(entries: IndexEntry[], conditions: Conditions, sortOptions: SortOptions): Promise<Listing | undefined> {
     const compare = comparator(sortOptions);
     let first: IndexEntry | undefined;
-    const isSkipped = ({ durable, roomId }: Listing): boolean => durable === true && roomId !== conditions.roomId && this.durableRooms?.isUnavailable(roomId) === true;
-    for (const entry of entries) if ((!first || compare(entry.room, first.room) < 0) && !isSkipped(entry.room)) first = entry;
+    const isSkipped = ({ durable, roomId }: Listing): boolean =>
+      durable === true && roomId !== conditions.roomId && this.durableRooms?.isUnavailable(roomId) === true;
+    for (const entry of entries)
+      if ((!first || compare(entry.room, first.room) < 0) && !isSkipped(entry.room)) first = entry;
     if (first?.room.durable) await this.durableRooms?.whileMoving(first.room.roomId);
     return first && this.#copy(first);
   }
@@ -207,7 +216,8 @@ export class HeadcountDriver {
     let isLate = false;
     const claimed = claim(node, roomId).then(
       (isFirst) => {
-        if (!isFirst && isLate) warn(`two processes created the room ${roomId}, because the home node of its claim replied too late`);
+        if (!isFirst && isLate)
+          warn(`two processes created the room ${roomId}, because the home node of its claim replied too late`);
         return isFirst;
       },
       () => true,
@@ -215,7 +225,8 @@ export class HeadcountDriver {
     const timedOut = setTimeout(CLAIM_TIMEOUT_MS, undefined, { ref: false }).then(() => (isLate = true));
     if (await Promise.race([claimed, timedOut])) return true;
     // Colyseus immediately looks up the other process's room, so wait until it is listed here.
-    for (let attempt = 0; attempt < LISTING_POLL.attempts && !(await this.has(roomId)); attempt++) await setTimeout(LISTING_POLL.intervalMs);
+    for (let attempt = 0; attempt < LISTING_POLL.attempts && !(await this.has(roomId)); attempt++)
+      await setTimeout(LISTING_POLL.intervalMs);
     return false;
   }
 
@@ -258,7 +269,8 @@ export class HeadcountDriver {
       const { index } = await this.#open();
       // Fails if the node has stopped, which ends these checks.
       await index.candidates({});
-      for (const [roomId, room] of this.#rooms) if (!index.peek(roomId) && !(await this.has(roomId))) await this.persist(room);
+      for (const [roomId, room] of this.#rooms)
+        if (!index.peek(roomId) && !(await this.has(roomId))) await this.persist(room);
     } catch (error) {
       clearInterval(this.#checkTimer);
       this.#checkTimer = undefined;

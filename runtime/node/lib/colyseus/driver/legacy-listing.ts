@@ -57,13 +57,29 @@ export class LegacyListing implements Listing {
 
   /** What clients receive. As with `RedisDriver`, it lacks the options named by `filterBy`, which may be passwords. */
   toJSON(): Record<string, unknown> {
-    const { clients, createdAt, locked, maxClients, metadata, name, processId, publicAddress, roomId, unlisted } = this as Record<string, unknown>;
-    return { clients, createdAt, locked, maxClients, metadata, name, private: this.private, processId, publicAddress, roomId, unlisted };
+    const { clients, createdAt, locked, maxClients, metadata, name, processId, publicAddress, roomId, unlisted } =
+      this as Record<string, unknown>;
+    return {
+      clients,
+      createdAt,
+      locked,
+      maxClients,
+      metadata,
+      name,
+      private: this.private,
+      processId,
+      publicAddress,
+      roomId,
+      unlisted,
+    };
   }
 
   /** A listing is removed with the process that wrote it last, so saving a copy could let it outlive its room. */
   #isWritable(): boolean {
-    if (this.#state === "copy") warn(`the listing of the room ${this.roomId} was not saved, because it is the result of a query; let the room change it, for example with matchMaker.remoteRoomCall(roomId, "setMetadata", [metadata])`);
+    if (this.#state === "copy")
+      warn(
+        `the listing of the room ${this.roomId} was not saved, because it is the result of a query; let the room change it, for example with matchMaker.remoteRoomCall(roomId, "setMetadata", [metadata])`,
+      );
     return this.#state === "new" || this.#state === "listed";
   }
 }

@@ -51,7 +51,9 @@ export class ListingIndex extends EventEmitter<IndexEvents> {
 
   static async open(presence: Presence): Promise<ListingIndex> {
     const index = new ListingIndex(presence);
-    index.#watch = await presence.watch(ROOMS_KEY, (change) => void index.#onChange(change.field), { gap: () => void index.#onChange(null) });
+    index.#watch = await presence.watch(ROOMS_KEY, (change) => void index.#onChange(change.field), {
+      gap: () => void index.#onChange(null),
+    });
     await index.#reload();
     return index;
   }
@@ -78,7 +80,8 @@ export class ListingIndex extends EventEmitter<IndexEvents> {
    * room, so the index first catches up if its size differs from that of the hash.
    */
   async candidates(conditions: Conditions): Promise<Iterable<IndexEntry>> {
-    if (!(await this.#hasSameSize())) await (this.#catchingUp ??= this.#catchUp().finally(() => (this.#catchingUp = undefined)));
+    if (!(await this.#hasSameSize()))
+      await (this.#catchingUp ??= this.#catchUp().finally(() => (this.#catchingUp = undefined)));
     let fewest: ReadonlyMap<string, IndexEntry> = this.#entries;
     for (const [name, value] of Object.entries(conditions)) {
       const entries = this.#fieldIndex(name)?.get(value);
@@ -120,7 +123,8 @@ export class ListingIndex extends EventEmitter<IndexEvents> {
         await this.#reload();
       }
     } catch (error) {
-      if ((error as HeadcountError).code !== "CLOSED") warn("could not read the room listings; matchmaking may use outdated ones", error);
+      if ((error as HeadcountError).code !== "CLOSED")
+        warn("could not read the room listings; matchmaking may use outdated ones", error);
     }
   }
 
@@ -150,7 +154,8 @@ export class ListingIndex extends EventEmitter<IndexEvents> {
       this.#invalid.delete(roomId);
       return { text, room };
     } catch (error) {
-      if (!this.#invalid.has(roomId)) warn(`ignoring the field ${roomId} of ${ROOMS_KEY}, which is not a room listing`, error);
+      if (!this.#invalid.has(roomId))
+        warn(`ignoring the field ${roomId} of ${ROOMS_KEY}, which is not a room listing`, error);
       this.#invalid.add(roomId);
       return undefined;
     }

@@ -39,7 +39,10 @@ export function serializeListing(room: Listing): string {
 }
 
 export function parseListing(text: string): Listing {
-  const room = JSON.parse(text) as Omit<Listing, "maxClients" | "createdAt"> & { maxClients: number | null; createdAt?: string };
+  const room = JSON.parse(text) as Omit<Listing, "maxClients" | "createdAt"> & {
+    maxClients: number | null;
+    createdAt?: string;
+  };
   const { maxClients, createdAt, ...rest } = room;
   return {
     // Defaults for the fields that matchmaking filters on. Only a room not created by Colyseus can lack them.

@@ -22,7 +22,9 @@ export function matcher(conditions: Conditions): (room: Listing) => boolean {
 }
 
 export function comparator(options: SortOptions): (a: Listing, b: Listing) => number {
-  const fields = Object.entries(options).map(([name, direction]) => [name, [1, "asc", "ascending"].includes(direction) ? 1 : -1] as const);
+  const fields = Object.entries(options).map(
+    ([name, direction]) => [name, [1, "asc", "ascending"].includes(direction) ? 1 : -1] as const,
+  );
   return (a, b) => {
     for (const [name, direction] of fields) {
       const [left, right] = [field(a, name) as number, field(b, name) as number];

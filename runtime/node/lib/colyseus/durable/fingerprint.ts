@@ -37,7 +37,12 @@ export function fingerprint(value: unknown, room: object, state: TrackedState | 
       add(`#${String(idOf(part))}`);
     } else if ("sessionId" in part && "ref" in part) {
       visit(part.sessionId, depth);
-    } else if (part instanceof Map || part instanceof Set || Array.isArray(part) || ((ArrayBuffer.isView(part) || isRef(part)) && Symbol.iterator in part)) {
+    } else if (
+      part instanceof Map ||
+      part instanceof Set ||
+      Array.isArray(part) ||
+      ((ArrayBuffer.isView(part) || isRef(part)) && Symbol.iterator in part)
+    ) {
       for (const element of part as Iterable<unknown>) {
         if (remaining-- <= 0) return;
         add("");
@@ -63,6 +68,7 @@ export function fingerprint(value: unknown, room: object, state: TrackedState | 
 
 /** Timers are reported where they are set. The others change all the time, and cannot be saved in any case. */
 function isResource(value: object): boolean {
-  const isTimer = "hasRef" in value || ("handler" in value && "elapsedTime" in value) || ("delayed" in value && "deltaTime" in value);
+  const isTimer =
+    "hasRef" in value || ("handler" in value && "elapsedTime" in value) || ("delayed" in value && "deltaTime" in value);
   return isTimer || value instanceof EventEmitter || value instanceof Promise;
 }

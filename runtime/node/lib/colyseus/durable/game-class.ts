@@ -27,7 +27,8 @@ export interface GameClass {
 export function describeClass(roomClass: object): GameClass {
   const classes = classChain(roomClass);
   const base = classes.pop() as new () => object;
-  const sourceOf = (method: string): string => classes.map(({ prototype }) => methodSource(prototype, method)).join("\n");
+  const sourceOf = (method: string): string =>
+    classes.map(({ prototype }) => methodSource(prototype, method)).join("\n");
   const source = classes.map(normalize).join("\n");
 
   const restoring = sourceOf("onRestoreRoom");
@@ -42,7 +43,14 @@ export function describeClass(roomClass: object): GameClass {
     handledProperties: new Set(propertiesIn([...saving].map(sourceOf).join("\n") + restoring)),
     restoredProperties: new Set(propertiesIn(restoring)),
     // A plugin's own fields are lost like those of the game.
-    builtInFields: new Set([...Object.keys(new base()), ...membersIn(normalize(base)).filter((name) => name.startsWith("_")), ...OPTIONAL_FIELDS, ...TESTING_FIELDS].filter((name) => name !== "plugins")),
+    builtInFields: new Set(
+      [
+        ...Object.keys(new base()),
+        ...membersIn(normalize(base)).filter((name) => name.startsWith("_")),
+        ...OPTIONAL_FIELDS,
+        ...TESTING_FIELDS,
+      ].filter((name) => name !== "plugins"),
+    ),
   };
 }
 
@@ -54,15 +62,21 @@ function methodSource(prototype: object, name: string): string {
 /** Removes comments, and undoes what TypeScript and esbuild make of private fields for older targets. */
 function normalize(code: unknown): string {
   if (typeof code !== "function") return "";
-  return Function.prototype.toString.call(code).replace(/\/\*[\s\S]*?\*\/|(?<=\s)\/\/.*/g, "").replace(/__(?:classPrivateField[GS]et\(this, _[^_\s]+|private[GS]et\(this, )_(\w+)/g, "this.#$1");
+  return Function.prototype.toString
+    .call(code)
+    .replace(/\/\*[\s\S]*?\*\/|(?<=\s)\/\/.*/g, "")
+    .replace(/__(?:classPrivateField[GS]et\(this, _[^_\s]+|private[GS]et\(this, )_(\w+)/g, "this.#$1");
 }
 
-const captures = (source: string, pattern: RegExp): string[] => [...source.matchAll(pattern)].map(([, capture]) => capture as string);
+const captures = (source: string, pattern: RegExp): string[] =>
+  [...source.matchAll(pattern)].map(([, capture]) => capture as string);
 
 const propertiesIn = (source: string): string[] => captures(source, /\.(#?[\w$]+)/g);
 
 /** Finds `this.name`, and the names in `const { name } = this`. */
 function membersIn(source: string): string[] {
-  const destructured = captures(source, /{([^{}]*)}\s*=\s*this\b(?!\.)/g).flatMap((names) => captures(names, /([\w$]+)/g));
+  const destructured = captures(source, /{([^{}]*)}\s*=\s*this\b(?!\.)/g).flatMap((names) =>
+    captures(names, /([\w$]+)/g),
+  );
   return [...captures(source, /\bthis\.(#?[\w$]+)/g), ...destructured];
 }

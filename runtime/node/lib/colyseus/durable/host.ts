@@ -13,8 +13,24 @@ import { isForwarding } from "../forwarding/index.js";
 import type { ListingIndex } from "../driver/listing-index.js";
 import type { Listing } from "../driver/listing.js";
 import { warn, warnRarely } from "../warnings.js";
-import { type HostedRoom, type Restoration, type RoomOwner, type RoomSettings, UNLOAD_TIMEOUT_MS, idIsTaken, messageOf, withTimeout } from "./hosted-room.js";
-import { type MatchMaker, failRequest, isAccepting, isShuttingDown, processTopic, roomTopic } from "./internals/core.js";
+import {
+  type HostedRoom,
+  type Restoration,
+  type RoomOwner,
+  type RoomSettings,
+  UNLOAD_TIMEOUT_MS,
+  idIsTaken,
+  messageOf,
+  withTimeout,
+} from "./hosted-room.js";
+import {
+  type MatchMaker,
+  failRequest,
+  isAccepting,
+  isShuttingDown,
+  processTopic,
+  roomTopic,
+} from "./internals/core.js";
 import { ListingKeeper } from "./listing-keeper.js";
 import { parseSnapshot } from "./snapshot/index.js";
 import { outsideRooms, reportCrashes } from "./supervisor.js";
@@ -35,7 +51,17 @@ const MOVE_POLL_MS = 10;
 /** The hash whose fields are the names of the persistent nodes. A field with a space is not a name. */
 const PERSISTENT_NODES_KEY = "headcount:disks";
 
-type Definition = Pick<RoomSettings, "capacity" | "backupNodes" | "earlyTakeover" | "snapshotVersion" | "handoverTimeout" | "hookTimeout" | "moveAfterStall" | "isLobby">;
+type Definition = Pick<
+  RoomSettings,
+  | "capacity"
+  | "backupNodes"
+  | "earlyTakeover"
+  | "snapshotVersion"
+  | "handoverTimeout"
+  | "hookTimeout"
+  | "moveAfterStall"
+  | "isLobby"
+>;
 
 export interface HostOptions {
   matchMaker: MatchMaker;
@@ -79,8 +105,17 @@ export class Host implements DurableRooms, RoomOwner {
     const { driver, matchMaker } = this.#options;
     this.#listings = await driver.listings();
     this.#node = await driver.node;
-    const keeper = new ListingKeeper({ driver, matchMaker, listings: this.#listings, rooms: this.#rooms, statusOf: (listing) => this.#statusOf(listing) });
-    const check = (): void => void Promise.all([this.#hostDefinedRooms(), keeper.check()]).catch((error: unknown) => this.#warn("could not check the durable rooms", error));
+    const keeper = new ListingKeeper({
+      driver,
+      matchMaker,
+      listings: this.#listings,
+      rooms: this.#rooms,
+      statusOf: (listing) => this.#statusOf(listing),
+    });
+    const check = (): void =>
+      void Promise.all([this.#hostDefinedRooms(), keeper.check()]).catch((error: unknown) =>
+        this.#warn("could not check the durable rooms", error),
+      );
     const timer = setInterval(check, CHECK_INTERVAL_MS).unref();
     this.#node.once("end", () => {
       this.#isClosed = true;
@@ -104,7 +139,8 @@ export class Host implements DurableRooms, RoomOwner {
     }
     const names = [...definitions().keys()].filter((name) => !this.#hosting.has(name));
     if (names.length === 0 || !isAccepting(matchMaker)) return;
-    if (this.#nativeHost(names[0] as string).hasSubscriber(processTopic(matchMaker))) await Promise.all(names.map((name) => this.#host(name)));
+    if (this.#nativeHost(names[0] as string).hasSubscriber(processTopic(matchMaker)))
+      await Promise.all(names.map((name) => this.#host(name)));
   }
 
   #nativeHost(name: string): RoomHost {
@@ -116,9 +152,18 @@ export class Host implements DurableRooms, RoomOwner {
   #host(name: string): Promise<RoomHost> {
     const begin = async (): Promise<RoomHost> => {
       const host = this.#nativeHost(name);
-      const { capacity, backupNodes, earlyTakeover, snapshotVersion, handoverTimeout, hookTimeout, moveAfterStall } = this.#options.definitions().get(name) as Definition;
+      const { capacity, backupNodes, earlyTakeover, snapshotVersion, handoverTimeout, hookTimeout, moveAfterStall } =
+        this.#options.definitions().get(name) as Definition;
       if (this.#isDraining) host.drain().catch(() => undefined);
-      await host.host({ capacity, backupNodes, earlyTakeover, snapshotVersion, moveAfterStall, moveTimeout: handoverTimeout + hookTimeout + UNLOAD_TIMEOUT_MS + MOVE_MARGIN_MS, start: (claim, snapshot) => this.#start(name, claim, snapshot) });
+      await host.host({
+        capacity,
+        backupNodes,
+        earlyTakeover,
+        snapshotVersion,
+        moveAfterStall,
+        moveTimeout: handoverTimeout + hookTimeout + UNLOAD_TIMEOUT_MS + MOVE_MARGIN_MS,
+        start: (claim, snapshot) => this.#start(name, claim, snapshot),
+      });
       return host;
     };
     const hosting = this.#hosting.get(name) ?? begin();
@@ -179,7 +224,11 @@ export class Host implements DurableRooms, RoomOwner {
     const { driver } = this.#options;
     const { roomId } = listing;
     const room = this.#byListing.get(listing);
-    if (!room) throw createError("ERR", `the listing of the room ${roomId} is marked as durable, but its class is not; remove the field \`durable\``);
+    if (!room)
+      throw createError(
+        "ERR",
+        `the listing of the room ${roomId} is marked as durable, but its class is not; remove the field \`durable\``,
+      );
     // A restored room is listed when it can take clients.
     if (room.claim) return true;
     try {
@@ -214,7 +263,8 @@ export class Host implements DurableRooms, RoomOwner {
     const listed = this.#listings.read(roomId)?.room;
     const wasClaimed = host.status(roomId) !== "absent";
     const hasEnded = (): boolean => wasClaimed && host.status(roomId) === "absent";
-    const isInUse = this.#creating.has(roomId) || wasClaimed || (listed !== undefined && !(listed.durable && listed.name === name));
+    const isInUse =
+      this.#creating.has(roomId) || wasClaimed || (listed !== undefined && !(listed.durable && listed.name === name));
     // Rooms with different names have different native hosts, so an id that the game has chosen needs a claim of its own.
     const isChosen = roomId !== room.generatedId;
     const isNew = !isInUse && (!isChosen || (await claimId(this.#node, roomId)));
@@ -227,7 +277,8 @@ export class Host implements DurableRooms, RoomOwner {
       await this.#waitFor(roomId, () => room.claim !== undefined || this.#isReachable(roomId) || hasEnded());
       // The id belonged to a room that was ending.
       if (!this.#isClosed && hasEnded()) return await this.#create(room, roomId);
-      if (!room.claim && !this.#listings.peek(roomId)) throw new Error(`no process has started the room ${roomId} in time; try again`);
+      if (!room.claim && !this.#listings.peek(roomId))
+        throw new Error(`no process has started the room ${roomId} in time; try again`);
       return isNew;
     } catch (error) {
       if (isNew && isChosen) await this.#node.presence.del(claimKey(roomId));
@@ -268,7 +319,11 @@ export class Host implements DurableRooms, RoomOwner {
       if (room?.claim === claim) room.unload();
       if (isShuttingDown(matchMaker)) this.shuttingDown();
       const isUnreadable = claim.isValid && !isShuttingDown(matchMaker);
-      if (isUnreadable) warnRarely(`restore ${name}`, `could not restore the room ${roomId}; its snapshot is kept for a process that can: ${messageOf(error)}`);
+      if (isUnreadable)
+        warnRarely(
+          `restore ${name}`,
+          `could not restore the room ${roomId}; its snapshot is kept for a process that can: ${messageOf(error)}`,
+        );
       claim.exit(isUnreadable ? "unreadable" : "aborted", messageOf(error));
       this.#moves.get(roomId)?.reject(createError("ERR", `could not restore the room ${roomId}: ${messageOf(error)}`));
     }
@@ -277,14 +332,26 @@ export class Host implements DurableRooms, RoomOwner {
   /** Stops a room as for a deploy. Its native host has no other target for it, and so restores it here. */
   async move(room: HostedRoom): Promise<HostedRoom> {
     const { roomId } = room.room;
-    if (!room.isActive || room.isMoving) throw createError("CLOSED", `the room ${roomId} is not running in this process; it is still being created, has ended or is moving`);
+    if (!room.isActive || room.isMoving)
+      throw createError(
+        "CLOSED",
+        `the room ${roomId} is not running in this process; it is still being created, has ended or is moving`,
+      );
     // A room that cannot be saved would fail.
-    await room.saveAndWait().catch((error: unknown) => ((error as { outcome?: string }).outcome === "unconfirmed" ? undefined : Promise.reject(error as Error)));
+    await room
+      .saveAndWait()
+      .catch((error: unknown) =>
+        (error as { outcome?: string }).outcome === "unconfirmed" ? undefined : Promise.reject(error as Error),
+      );
     const restored = new Promise<HostedRoom>((resolve, reject) => this.#moves.set(roomId, { resolve, reject }));
     try {
       restored.catch(() => undefined);
       await room.move();
-      if (!(await withTimeout(restored, MOVE_TIMEOUT_MS))) throw createError("ERR", `the room ${roomId} was not restored in this process within ${String(MOVE_TIMEOUT_MS)} ms; it has ended, failed or moved to another`);
+      if (!(await withTimeout(restored, MOVE_TIMEOUT_MS)))
+        throw createError(
+          "ERR",
+          `the room ${roomId} was not restored in this process within ${String(MOVE_TIMEOUT_MS)} ms; it has ended, failed or moved to another`,
+        );
       return await restored;
     } finally {
       this.#moves.delete(roomId);
@@ -308,7 +375,11 @@ export class Host implements DurableRooms, RoomOwner {
 
   async whileMoving(roomId: string): Promise<void> {
     await this.#opened;
-    await this.#waitFor(roomId, () => this.#rooms.get(roomId)?.isActive === true || this.#isReachable(roomId) || this.#status(roomId) === "absent");
+    await this.#waitFor(
+      roomId,
+      () =>
+        this.#rooms.get(roomId)?.isActive === true || this.#isReachable(roomId) || this.#status(roomId) === "absent",
+    );
   }
 
   /** Polls until `isDone`, or for a limited time. Rejects if the room is suspended. */
@@ -317,7 +388,10 @@ export class Host implements DurableRooms, RoomOwner {
     while (!this.#isClosed && !isDone() && performance.now() < deadline) {
       const status = this.#status(roomId);
       // The message is for players, so it names no node.
-      if (typeof status === "object") throw new Error(`the room ${roomId} is waiting for a server that has not restarted; try again in ${String(Math.max(1, Math.ceil(status.suspendedMs / 1000)))} s`);
+      if (typeof status === "object")
+        throw new Error(
+          `the room ${roomId} is waiting for a server that has not restarted; try again in ${String(Math.max(1, Math.ceil(status.suspendedMs / 1000)))} s`,
+        );
       await sleep(MOVE_POLL_MS);
     }
   }
@@ -327,7 +401,9 @@ export class Host implements DurableRooms, RoomOwner {
     const listing = this.#listings.peek(roomId);
     if (!listing?.durable) return listing !== undefined;
     const status = this.#statusOf(listing);
-    return (status === "claimed" || status === "stalled") && this.#nativeHost(listing.name).hasSubscriber(roomTopic(roomId));
+    return (
+      (status === "claimed" || status === "stalled") && this.#nativeHost(listing.name).hasSubscriber(roomTopic(roomId))
+    );
   }
 
   #status(roomId: string): RoomStatus {
@@ -346,13 +422,18 @@ export class Host implements DurableRooms, RoomOwner {
   }
 
   #warn(message: string, error: unknown): void {
-    if (!this.#isClosed && (error as { code?: string }).code !== "CLOSED") warnRarely(message, `${message}: ${messageOf(error)}`);
+    if (!this.#isClosed && (error as { code?: string }).code !== "CLOSED")
+      warnRarely(message, `${message}: ${messageOf(error)}`);
   }
 }
 
 async function warnOfColdStart(node: Node): Promise<void> {
   const present = new Set(node.members().flatMap(({ name, state }) => (state === "gone" ? [] : [name])));
-  const missing = Object.keys(await node.presence.hgetall(PERSISTENT_NODES_KEY)).filter((name) => !present.has(name) && !name.includes(" "));
+  const missing = Object.keys(await node.presence.hgetall(PERSISTENT_NODES_KEY)).filter(
+    (name) => !present.has(name) && !name.includes(" "),
+  );
   const commands = missing.map((name) => `\`npx headcount ask ${node.me().address} FORGET ${name}\``).join(" and ");
-  warn(`durable rooms wait up to 60 s for missing persistent nodes, whose files may be newer; start ${missing.join(" and ")}, or, for a node that will not return, run ${commands}`);
+  warn(
+    `durable rooms wait up to 60 s for missing persistent nodes, whose files may be newer; start ${missing.join(" and ")}, or, for a node that will not return, run ${commands}`,
+  );
 }

@@ -89,7 +89,13 @@ export class HostedRoom implements RoomListener, Supervised {
   #unloadHook: Promise<unknown> | undefined;
   #disposal: Promise<void> | undefined;
 
-  constructor(room: Room, matchMaker: MatchMaker, settings: RoomSettings, owner: RoomOwner, restoration: Restoration | undefined) {
+  constructor(
+    room: Room,
+    matchMaker: MatchMaker,
+    settings: RoomSettings,
+    owner: RoomOwner,
+    restoration: Restoration | undefined,
+  ) {
     this.room = room;
     this.generatedId = room.roomId;
     this.#matchMaker = matchMaker;
@@ -142,7 +148,9 @@ export class HostedRoom implements RoomListener, Supervised {
     this.listing.durable = true;
     interceptEntryPoints(room, this.#supervisor);
     // The defaults of `defineRoom` are not saved. They may be anything, and each process has its own.
-    const own = Object.entries(options as object).filter(([name]) => !Object.hasOwn(this.#adapter.defaultOptions, name));
+    const own = Object.entries(options as object).filter(
+      ([name]) => !Object.hasOwn(this.#adapter.defaultOptions, name),
+    );
     this.#options = JSON.stringify(snapshot?.options ?? encodeValue(Object.fromEntries(own), { name: "options" }));
     await this.#owner.starting(this).catch(failRequest);
     const resumeTimers = suspendTimers(room);
@@ -170,15 +178,24 @@ export class HostedRoom implements RoomListener, Supervised {
     room.roomId = (this.#claim as RoomClaim).roomId;
     const dropped = await this.#supervisor.run(() => applySnapshot(snapshot, room, this.#adapter));
     if (dropped.length > 0 && this.#settings.snapshotVersion === 0) {
-      warnRarely(`dropped ${room.roomName}`, `the room ${room.roomId} has lost the fields ${dropped.join(", ")}, which its state in this process lacks; if a newer version of the game has added them, raise the option \`snapshotVersion\` of durable with each change of the state`);
+      warnRarely(
+        `dropped ${room.roomName}`,
+        `the room ${room.roomId} has lost the fields ${dropped.join(", ")}, which its state in this process lacks; if a newer version of the game has added them, raise the option \`snapshotVersion\` of durable with each change of the state`,
+      );
     }
     if (this.#adapter.sessions.outdatedClients === 0) return;
-    warnRarely(`schema ${room.roomName}`, `the schema of the room ${room.roomId} has changed, so its clients cannot decode its state and must rejoin; their seats are held for client.reconnect`);
+    warnRarely(
+      `schema ${room.roomName}`,
+      `the schema of the room ${room.roomId} has changed, so its clients cannot decode its state and must rejoin; their seats are held for client.reconnect`,
+    );
   }
 
   /** Throws if the room has been unloaded. Colyseus would otherwise register it, and wait for its disposal at shutdown. */
   checkLoaded(): void {
-    if (this.#phase === "unloaded") throw new Error(`the room ${this.room.roomId} stopped while it was being created, because it threw or this process is leaving or was paused; try again`);
+    if (this.#phase === "unloaded")
+      throw new Error(
+        `the room ${this.room.roomId} stopped while it was being created, because it threw or this process is leaving or was paused; try again`,
+      );
   }
 
   /** Starts taking snapshots. A new room gets its claim here. Returns false if the room has stopped in the meantime. */
@@ -221,8 +238,16 @@ export class HostedRoom implements RoomListener, Supervised {
   /** Rebalancing is optional, so it must cost neither data nor a player. */
   #mayRebalance(): boolean {
     const { sessions } = this.#adapter;
-    const canPlayersFollow = !sessions.hasPlayers || (this.#owner.isForwarding && sessions.timeSinceJoin >= SDK_MIN_UPTIME_MS);
-    return this.#settings.rebalance && this.#phase === "running" && canPlayersFollow && !this.#isFailing && !this.#supervisor.hasUncaughtException && !this.#losses.isLossy;
+    const canPlayersFollow =
+      !sessions.hasPlayers || (this.#owner.isForwarding && sessions.timeSinceJoin >= SDK_MIN_UPTIME_MS);
+    return (
+      this.#settings.rebalance &&
+      this.#phase === "running" &&
+      canPlayersFollow &&
+      !this.#isFailing &&
+      !this.#supervisor.hasUncaughtException &&
+      !this.#losses.isLossy
+    );
   }
 
   // ---- Running
@@ -245,7 +270,8 @@ export class HostedRoom implements RoomListener, Supervised {
 
   changed(): void {
     this.#hasChanged = true;
-    if (this.#saved && this.#adapter.nextId - this.#saved.nextId > ID_GAP / 2) this.#requestSave().catch(() => undefined);
+    if (this.#saved && this.#adapter.nextId - this.#saved.nextId > ID_GAP / 2)
+      this.#requestSave().catch(() => undefined);
   }
 
   /** From now on, a seat is held also if its player closes the game. */
@@ -266,8 +292,16 @@ export class HostedRoom implements RoomListener, Supervised {
   async saveAndWait(): Promise<void> {
     this.#isSaveAwaited = true;
     const isConfirmed = await this.#requestSave();
-    if (!this.isActive) throw createError("CLOSED", `the room ${this.room.roomId} is not running in this process; it is still being created, has ended or has moved`);
-    if (!isConfirmed) throw Object.assign(createError("ERR", `the other nodes did not confirm the snapshot of the room ${this.room.roomId} in time`), { outcome: "unconfirmed" });
+    if (!this.isActive)
+      throw createError(
+        "CLOSED",
+        `the room ${this.room.roomId} is not running in this process; it is still being created, has ended or has moved`,
+      );
+    if (!isConfirmed)
+      throw Object.assign(
+        createError("ERR", `the other nodes did not confirm the snapshot of the room ${this.room.roomId} in time`),
+        { outcome: "unconfirmed" },
+      );
   }
 
   /** Resolves with whether all reachable nodes have confirmed this process's writes in time. The backup nodes may suffice for its snapshot. */
@@ -312,7 +346,10 @@ export class HostedRoom implements RoomListener, Supervised {
       this.#isFailing = false;
     } catch (error) {
       claim.reportUnsaved(messageOf(error));
-      if (!this.#isFailing) warn(`could not save the room ${this.room.roomId}; if it moves before it can be saved, it fails: ${messageOf(error)}`);
+      if (!this.#isFailing)
+        warn(
+          `could not save the room ${this.room.roomId}; if it moves before it can be saved, it fails: ${messageOf(error)}`,
+        );
       this.#isFailing = true;
       this.#saved = undefined;
       throw error;
@@ -355,14 +392,18 @@ export class HostedRoom implements RoomListener, Supervised {
       // One hook may be about to start the next.
       await nextTurn();
       const deadline = performance.now() + timeLeft;
-      while (isActive() && sessions.runningHooks.length > 0 && performance.now() < deadline) await outsideRooms(() => sleep(HOOK_POLL_MS));
+      while (isActive() && sessions.runningHooks.length > 0 && performance.now() < deadline)
+        await outsideRooms(() => sleep(HOOK_POLL_MS));
       timeLeft = deadline - performance.now();
     };
     sessions.beginMove();
     await finishHooks();
     if (!isActive()) return;
     if (!(await withTimeout(sessions.clientsClosed(), handoverTimeout))) {
-      warnRarely("slow clients", `clients of durable rooms did not close within ${String(handoverTimeout)} ms, so their last messages may be lost; see the option \`handoverTimeout\` of durable`);
+      warnRarely(
+        "slow clients",
+        `clients of durable rooms did not close within ${String(handoverTimeout)} ms, so their last messages may be lost; see the option \`handoverTimeout\` of durable`,
+      );
     }
     await finishHooks();
     // This queues the messages that wait for the next patch.
@@ -370,9 +411,16 @@ export class HostedRoom implements RoomListener, Supervised {
     if (!isActive()) return;
     // The hook stops timers on purpose.
     this.#losses.stop(false);
-    if (!(await withTimeout(this.#callUnloadHook(), UNLOAD_TIMEOUT_MS))) warn(`onUnloadRoom of the room ${this.room.roomId} took more than ${String(UNLOAD_TIMEOUT_MS)} ms; the room moves without waiting for it`);
+    if (!(await withTimeout(this.#callUnloadHook(), UNLOAD_TIMEOUT_MS)))
+      warn(
+        `onUnloadRoom of the room ${this.room.roomId} took more than ${String(UNLOAD_TIMEOUT_MS)} ms; the room moves without waiting for it`,
+      );
     if (sessions.runningHooks.length > 0) await finishHooks();
-    if (isActive()) this.#warnOfHooks(sessions.runningHooks, "the room moves without its later changes, and does not repeat an onDrop or onLeave");
+    if (isActive())
+      this.#warnOfHooks(
+        sessions.runningHooks,
+        "the room moves without its later changes, and does not repeat an onDrop or onLeave",
+      );
     this.#unloadWithSnapshot();
   }
 
@@ -381,20 +429,30 @@ export class HostedRoom implements RoomListener, Supervised {
     return (this.#disposal ??= withTimeout(this.#adapter.disposed, this.#settings.hookTimeout).then((isDisposed) => {
       if (isDisposed) return;
       const { runningHooks } = this.#adapter.sessions;
-      this.#warnOfHooks(runningHooks.length > 0 ? runningHooks : ["onDispose"], "the process shuts down without waiting for it");
+      this.#warnOfHooks(
+        runningHooks.length > 0 ? runningHooks : ["onDispose"],
+        "the process shuts down without waiting for it",
+      );
       this.#adapter.abandonDisposal();
     }));
   }
 
   #warnOfHooks(names: string[], consequence: string): void {
     const { roomId, roomName } = this.room;
-    for (const name of names) warnRarely(`${name} ${roomName}`, `${name} of the room ${roomId} did not finish within ${String(this.#settings.hookTimeout)} ms, so ${consequence}; see the option \`hookTimeout\` of durable`);
+    for (const name of names)
+      warnRarely(
+        `${name} ${roomName}`,
+        `${name} of the room ${roomId} did not finish within ${String(this.#settings.hookTimeout)} ms, so ${consequence}; see the option \`hookTimeout\` of durable`,
+      );
   }
 
   /** Stops a room whose claim is no longer valid. Its final snapshot counts only if no other process has adopted it. */
   lose(): void {
     if (this.#hasStopped) return;
-    warnRarely("lost claim", `this process has lost its claim on the room ${this.room.roomId}, because it was paused, partitioned or too slow to shut down; if another process has restored the room meanwhile, this one's latest changes are lost`);
+    warnRarely(
+      "lost claim",
+      `this process has lost its claim on the room ${this.room.roomId}, because it was paused, partitioned or too slow to shut down; if another process has restored the room meanwhile, this one's latest changes are lost`,
+    );
     this.#unloadWithSnapshot();
   }
 
@@ -419,7 +477,9 @@ export class HostedRoom implements RoomListener, Supervised {
 
   #callUnloadHook(): Promise<unknown> {
     const call = async (): Promise<unknown> => await this.room.onUnloadRoom?.();
-    return (this.#unloadHook ??= call().catch((error: unknown) => warn(`onUnloadRoom of the room ${this.room.roomId} failed`, error)));
+    return (this.#unloadHook ??= call().catch((error: unknown) =>
+      warn(`onUnloadRoom of the room ${this.room.roomId} failed`, error),
+    ));
   }
 
   /** Stops the room in this process without ending it. Without an `exit`, the caller must give up the claim. */
@@ -447,7 +507,8 @@ export class HostedRoom implements RoomListener, Supervised {
   }
 }
 
-export const idIsTaken = (roomId: string): string => `a room with the id ${roomId} already exists; join it with joinById`;
+export const idIsTaken = (roomId: string): string =>
+  `a room with the id ${roomId} already exists; join it with joinById`;
 
 export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
 
@@ -456,7 +517,9 @@ export async function withTimeout(promise: Promise<unknown>, milliseconds: numbe
   let timer: NodeJS.Timeout | undefined;
   try {
     // After a stall, timers run before the input that has arrived in the meantime.
-    const timedOut = new Promise<boolean>((resolve) => (timer = setTimeout(() => setImmediate(resolve, false), milliseconds)));
+    const timedOut = new Promise<boolean>(
+      (resolve) => (timer = setTimeout(() => setImmediate(resolve, false), milliseconds)),
+    );
     return await Promise.race([promise.then(() => true), timedOut]);
   } finally {
     clearTimeout(timer);

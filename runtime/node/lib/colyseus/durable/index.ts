@@ -43,14 +43,22 @@ export interface DurableOptions {
   moveAfterStall?: number;
 }
 
-type Options = Omit<RoomSettings, "version" | "gameClass" | "isLobby" | "leaveOnDrop"> & { matchMaker: MatchMaker; leaveOnDrop: boolean | undefined };
+type Options = Omit<RoomSettings, "version" | "gameClass" | "isLobby" | "leaveOnDrop"> & {
+  matchMaker: MatchMaker;
+  leaveOnDrop: boolean | undefined;
+};
 
 const MAX_CAPACITY = 2 ** 32 - 1;
 
 /** A stall is not detected sooner. */
 const MIN_STALL_MS = 2_000;
 
-const RANGES = { saveInterval: [50, 60_000], reconnectionTimeout: [100, 86_400_000], handoverTimeout: [0, 60_000], hookTimeout: [0, 60_000] } as const;
+const RANGES = {
+  saveInterval: [50, 60_000],
+  reconnectionTimeout: [100, 86_400_000],
+  handoverTimeout: [0, 60_000],
+  hookTimeout: [0, 60_000],
+} as const;
 
 /** How often to check whether Colyseus has been given another driver. */
 const SETUP_POLL_MS = 250;
@@ -80,14 +88,26 @@ let restoring: Restoration | undefined;
  *
  * Throws `BADOPTION` for an invalid option or an unsupported version of Colyseus. See `docs/guides/durable-rooms.md`.
  */
-export function durable<Class extends abstract new (...args: never[]) => object>(roomClass: Class, options: DurableOptions): Class {
+export function durable<Class extends abstract new (...args: never[]) => object>(
+  roomClass: Class,
+  options: DurableOptions,
+): Class {
   const version = checkLibraries(roomClass);
   const { matchMaker, ...settings } = { ...checkOptions(options), isLobby: isLobbyClass(roomClass) };
   checkMatchMaker(matchMaker);
-  if (DURABLE in roomClass) throw createError("BADOPTION", `the class ${roomClass.name} is already durable; call durable once for each class`);
+  if (DURABLE in roomClass)
+    throw createError("BADOPTION", `the class ${roomClass.name} is already durable; call durable once for each class`);
   const builtIn = settings.fields.find((name) => gameClassOf(roomClass).builtInFields.has(name));
-  if (builtIn !== undefined) throw createError("BADOPTION", `the option \`fields\` of durable is for the game's own fields, but ${builtIn} belongs to Colyseus; remove it`);
-  if (settings.isLobby) Object.assign(settings, { fields: [...settings.fields, ...LOBBY_FIELDS.saved], ignore: [...settings.ignore, ...LOBBY_FIELDS.rebuilt] });
+  if (builtIn !== undefined)
+    throw createError(
+      "BADOPTION",
+      `the option \`fields\` of durable is for the game's own fields, but ${builtIn} belongs to Colyseus; remove it`,
+    );
+  if (settings.isLobby)
+    Object.assign(settings, {
+      fields: [...settings.fields, ...LOBBY_FIELDS.saved],
+      ignore: [...settings.ignore, ...LOBBY_FIELDS.rebuilt],
+    });
   hostWhenSetUp(matchMaker);
   const derived = deriveRoomClass(roomClass, (room) => {
     const restoration = restoring;
@@ -98,7 +118,13 @@ export function durable<Class extends abstract new (...args: never[]) => object>
     // The room's class may be a subclass of the durable one.
     const gameClass = gameClassOf(room.constructor);
     const leaveOnDrop = settings.leaveOnDrop ?? gameClass.namesAllowReconnection;
-    const hosted = new HostedRoom(room, matchMaker, { version, gameClass, ...settings, leaveOnDrop }, host ?? NO_HOST, restoration);
+    const hosted = new HostedRoom(
+      room,
+      matchMaker,
+      { version, gameClass, ...settings, leaveOnDrop },
+      host ?? NO_HOST,
+      restoration,
+    );
     hostedRooms.set(room, hosted);
     if (host) hosts.set(hosted, host);
   });
@@ -116,7 +142,8 @@ export function durable<Class extends abstract new (...args: never[]) => object>
  * ```
  */
 export async function saveRoom(room: object): Promise<void> {
-  if (!(DURABLE in room.constructor)) throw createError("BADOPTION", "saveRoom needs a room whose class was passed to durable");
+  if (!(DURABLE in room.constructor))
+    throw createError("BADOPTION", "saveRoom needs a room whose class was passed to durable");
   await hostedRooms.get(room)?.saveAndWait();
 }
 
@@ -132,7 +159,11 @@ export async function saveRoom(room: object): Promise<void> {
 export async function moveRoom<Target extends object>(room: Target): Promise<Target> {
   const hosted = hostedRooms.get(room);
   const host = hosted && hosts.get(hosted);
-  if (!host) throw createError("BADOPTION", "moveRoom needs a room whose class was passed to durable, on a server with a HeadcountDriver and without devMode");
+  if (!host)
+    throw createError(
+      "BADOPTION",
+      "moveRoom needs a room whose class was passed to durable, on a server with a HeadcountDriver and without devMode",
+    );
   return (await host.move(hosted)).room as Target;
 }
 
@@ -145,7 +176,8 @@ export async function moveRoom<Target extends object>(room: Target): Promise<Tar
  * ```
  */
 export async function drainRooms(matchMaker: object): Promise<void> {
-  if (!watchedMatchMakers.has(matchMaker as MatchMaker)) throw createError("BADOPTION", "drainRooms needs the matchMaker that was passed to durable");
+  if (!watchedMatchMakers.has(matchMaker as MatchMaker))
+    throw createError("BADOPTION", "drainRooms needs the matchMaker that was passed to durable");
   drainingMatchMakers.add(matchMaker);
   if (!isDevMode(matchMaker as MatchMaker)) await hostOf(matchMaker as MatchMaker)?.drain();
 }
@@ -161,7 +193,8 @@ function gameClassOf(roomClass: object): GameClass {
   return gameClass;
 }
 
-const NO_DRIVER = "durable rooms need a HeadcountDriver; pass `driver: new HeadcountDriver(presence)` to the server, and pass the server's own matchMaker to durable";
+const NO_DRIVER =
+  "durable rooms need a HeadcountDriver; pass `driver: new HeadcountDriver(presence)` to the server, and pass the server's own matchMaker to durable";
 
 const NO_HOST: RoomOwner = {
   isForwarding: false,
@@ -180,7 +213,10 @@ function hostWhenSetUp(matchMaker: MatchMaker): void {
     if (driver === checkedDriver || isDevMode(matchMaker)) return;
     checkedDriver = driver;
     if (!hostOf(matchMaker)) warn(NO_DRIVER);
-    else if (publicAddress) warn(`clients reconnect to the publicAddress ${publicAddress} even after this process has stopped, so they cannot follow its durable rooms; remove publicAddress, and use forwardWebSockets`);
+    else if (publicAddress)
+      warn(
+        `clients reconnect to the publicAddress ${publicAddress} even after this process has stopped, so they cannot follow its durable rooms; remove publicAddress, and use forwardWebSockets`,
+      );
   };
   matchMaker.onReady?.then(check, () => undefined);
   // Never cleared, because tests set Colyseus up again with a new driver.
@@ -194,7 +230,12 @@ function hostOf(matchMaker: MatchMaker): Host | undefined {
   return new Host({
     matchMaker,
     driver,
-    definitions: () => new Map(Object.entries(matchMaker.getAllHandlers()).flatMap(([name, { klass }]) => (DURABLE in klass ? [[name, klass[DURABLE] as RoomSettings]] : []))),
+    definitions: () =>
+      new Map(
+        Object.entries(matchMaker.getAllHandlers()).flatMap(([name, { klass }]) =>
+          DURABLE in klass ? [[name, klass[DURABLE] as RoomSettings]] : [],
+        ),
+      ),
     restore(name, restoration) {
       try {
         restoring = restoration;
@@ -207,28 +248,73 @@ function hostOf(matchMaker: MatchMaker): Host | undefined {
 }
 
 function checkOptions(options: DurableOptions | undefined): Options {
-  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, hookTimeout = 5_000, leaveOnDrop, fields = [], ignore = [], capacity = Infinity, backupNodes = 2, earlyTakeover = false, snapshotVersion = 0, rebalance = true, moveAfterStall, ...others } = options ?? {};
+  const {
+    matchMaker,
+    saveInterval = 1_000,
+    reconnectionTimeout = 30_000,
+    handoverTimeout = 500,
+    hookTimeout = 5_000,
+    leaveOnDrop,
+    fields = [],
+    ignore = [],
+    capacity = Infinity,
+    backupNodes = 2,
+    earlyTakeover = false,
+    snapshotVersion = 0,
+    rebalance = true,
+    moveAfterStall,
+    ...others
+  } = options ?? {};
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, hookTimeout, leaveOnDrop, fields, ignore, capacity, backupNodes, earlyTakeover, snapshotVersion, rebalance and moveAfterStall`);
+  if (unknown !== undefined)
+    throw createError(
+      "BADOPTION",
+      `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, hookTimeout, leaveOnDrop, fields, ignore, capacity, backupNodes, earlyTakeover, snapshotVersion, rebalance and moveAfterStall`,
+    );
   if (typeof (matchMaker as Partial<MatchMaker> | undefined)?.handleCreateRoom !== "function") {
-    throw createError("BADOPTION", "durable needs the matchMaker that Colyseus exports, as in durable(MyRoom, { matchMaker })");
+    throw createError(
+      "BADOPTION",
+      "durable needs the matchMaker that Colyseus exports, as in durable(MyRoom, { matchMaker })",
+    );
   }
   const settings = { saveInterval, reconnectionTimeout, handoverTimeout, hookTimeout };
   for (const [name, [min, max]] of Object.entries(RANGES)) {
     const value = settings[name as keyof typeof RANGES];
     if (!Number.isInteger(value) || value < min || value > max) {
-      throw createError("BADOPTION", `the option \`${name}\` of durable must be from ${String(min)} to ${String(max)} milliseconds, not ${JSON.stringify(value)}`);
+      throw createError(
+        "BADOPTION",
+        `the option \`${name}\` of durable must be from ${String(min)} to ${String(max)} milliseconds, not ${JSON.stringify(value)}`,
+      );
     }
   }
   const refuse = (name: string, requirement: string): never => {
     throw createError("BADOPTION", `the option \`${name}\` of durable must be ${requirement}`);
   };
-  for (const [name, list] of Object.entries({ fields, ignore })) if (!Array.isArray(list) || list.some((each) => typeof each !== "string")) refuse(name, "an array of names");
-  if (fields.some((name) => name.startsWith("#"))) refuse("fields", "without private #fields, which only onCacheRoom can read");
-  if (capacity !== Infinity && !(Number.isInteger(capacity) && capacity >= 0 && capacity <= MAX_CAPACITY)) refuse("capacity", `a number of rooms, not ${JSON.stringify(capacity)}`);
-  if (!(Number.isInteger(snapshotVersion) && snapshotVersion >= 0 && snapshotVersion <= MAX_CAPACITY)) refuse("snapshotVersion", `an integer from 0, not ${JSON.stringify(snapshotVersion)}`);
-  if (backupNodes !== Infinity && !(Number.isInteger(backupNodes) && backupNodes >= 1)) refuse("backupNodes", `at least 1, or Infinity, not ${JSON.stringify(backupNodes)}`);
-  for (const [name, value] of Object.entries({ earlyTakeover, rebalance, leaveOnDrop })) if (value !== undefined && typeof value !== "boolean") refuse(name, "true or false");
-  if (moveAfterStall !== undefined && !(Number.isSafeInteger(moveAfterStall) && moveAfterStall >= MIN_STALL_MS)) refuse("moveAfterStall", `at least ${String(MIN_STALL_MS)} milliseconds, not ${JSON.stringify(moveAfterStall)}`);
-  return { matchMaker: matchMaker as MatchMaker, ...settings, fields, ignore, capacity: capacity === Infinity ? undefined : capacity, backupNodes: Math.min(backupNodes, MAX_CAPACITY), earlyTakeover, snapshotVersion, rebalance, leaveOnDrop, moveAfterStall };
+  for (const [name, list] of Object.entries({ fields, ignore }))
+    if (!Array.isArray(list) || list.some((each) => typeof each !== "string")) refuse(name, "an array of names");
+  if (fields.some((name) => name.startsWith("#")))
+    refuse("fields", "without private #fields, which only onCacheRoom can read");
+  if (capacity !== Infinity && !(Number.isInteger(capacity) && capacity >= 0 && capacity <= MAX_CAPACITY))
+    refuse("capacity", `a number of rooms, not ${JSON.stringify(capacity)}`);
+  if (!(Number.isInteger(snapshotVersion) && snapshotVersion >= 0 && snapshotVersion <= MAX_CAPACITY))
+    refuse("snapshotVersion", `an integer from 0, not ${JSON.stringify(snapshotVersion)}`);
+  if (backupNodes !== Infinity && !(Number.isInteger(backupNodes) && backupNodes >= 1))
+    refuse("backupNodes", `at least 1, or Infinity, not ${JSON.stringify(backupNodes)}`);
+  for (const [name, value] of Object.entries({ earlyTakeover, rebalance, leaveOnDrop }))
+    if (value !== undefined && typeof value !== "boolean") refuse(name, "true or false");
+  if (moveAfterStall !== undefined && !(Number.isSafeInteger(moveAfterStall) && moveAfterStall >= MIN_STALL_MS))
+    refuse("moveAfterStall", `at least ${String(MIN_STALL_MS)} milliseconds, not ${JSON.stringify(moveAfterStall)}`);
+  return {
+    matchMaker: matchMaker as MatchMaker,
+    ...settings,
+    fields,
+    ignore,
+    capacity: capacity === Infinity ? undefined : capacity,
+    backupNodes: Math.min(backupNodes, MAX_CAPACITY),
+    earlyTakeover,
+    snapshotVersion,
+    rebalance,
+    leaveOnDrop,
+    moveAfterStall,
+  };
 }

@@ -44,10 +44,13 @@ export class ListingKeeper {
     const now = performance.now();
     if (this.#remaining.length === 0 && now - this.#roundStartedAt >= ROUND_INTERVAL_MS) {
       this.#roundStartedAt = now;
-      this.#remaining = [...(await this.#options.listings.candidates({ durable: true }))].filter(({ room }) => room.durable);
+      this.#remaining = [...(await this.#options.listings.candidates({ durable: true }))].filter(
+        ({ room }) => room.durable,
+      );
       await this.#repairOwn();
     }
-    for (const { room } of this.#remaining.splice(-BATCH_SIZE)) if (!this.#options.rooms.has(room.roomId)) await this.#checkForeign(room, now);
+    for (const { room } of this.#remaining.splice(-BATCH_SIZE))
+      if (!this.#options.rooms.has(room.roomId)) await this.#checkForeign(room, now);
   }
 
   /** Another process may have removed or locked a listing while this one was paused or partitioned. */
@@ -69,13 +72,20 @@ export class ListingKeeper {
     const since = earlier?.status === status ? earlier.since : now;
     this.#observed.set(listing, { status, since });
     if (status === "stalled" && earlier?.status !== status) {
-      warnRarely(`stalled ${name}`, `matchmaking skips the room ${roomId}, because the event loop of its process ${listing.processId} has stalled; restart that process if it does not recover`);
+      warnRarely(
+        `stalled ${name}`,
+        `matchmaking skips the room ${roomId}, because the event loop of its process ${listing.processId} has stalled; restart that process if it does not recover`,
+      );
     }
     if (status === "absent" && now - since >= REMOVAL_DELAY_MS) {
       // It has failed, was discarded, or ended just before its process crashed.
       if (await driver.remove(roomId)) await matchMaker.presence.publish(LOBBY_TOPIC, `${roomId},1`);
     } else if ((status === "unclaimed" || status === "stalled") && now - since >= LOCK_DELAY_MS && !listing.locked) {
-      if (status === "unclaimed") warnRarely(`no process ${name}`, `no process can run the room ${roomId}; it waits for one that defines "${name}" as durable and can restore it`);
+      if (status === "unclaimed")
+        warnRarely(
+          `no process ${name}`,
+          `no process can run the room ${roomId}; it waits for one that defines "${name}" as durable and can restore it`,
+        );
       // This also hides it from queries, and from older releases. Its host writes the listing again.
       await driver.update({ ...listing }, { $set: { locked: true } });
     }

@@ -30,20 +30,42 @@ const STACK_FRAMES = 10;
 const PACKAGE_DIRECTORY = path.resolve(__dirname, "../..") + path.sep;
 
 /** The documented properties of a client. Those that begin with `_` or `~` are Colyseus' too. */
-const CLIENT_PROPERTIES = new Set(["id", "sessionId", "reconnectionToken", "state", "ref", "auth", "userData", "view", "enqueueRaw", "raw", "leave"]);
+const CLIENT_PROPERTIES = new Set([
+  "id",
+  "sessionId",
+  "reconnectionToken",
+  "state",
+  "ref",
+  "auth",
+  "userData",
+  "view",
+  "enqueueRaw",
+  "raw",
+  "leave",
+]);
 
 const REMEDIES = {
-  field: (names: string[]) => `the fields ${names.join(", ")}: add \`fields: ${JSON.stringify([...new Set(names.map((name) => name.split(".").at(-1)))])}\` to the options of durable, or return them from onCacheRoom`,
-  object: (names: string[]) => `the fields ${names.join(", ")}, which are not plain data: rebuild them in onRestoreRoom`,
-  privateField: (names: string[]) => `the private fields ${names.join(", ")}, if they change: return them from onCacheRoom, and assign them in onRestoreRoom`,
+  field: (names: string[]) =>
+    `the fields ${names.join(", ")}: add \`fields: ${JSON.stringify([...new Set(names.map((name) => name.split(".").at(-1)))])}\` to the options of durable, or return them from onCacheRoom`,
+  object: (names: string[]) =>
+    `the fields ${names.join(", ")}, which are not plain data: rebuild them in onRestoreRoom`,
+  privateField: (names: string[]) =>
+    `the private fields ${names.join(", ")}, if they change: return them from onCacheRoom, and assign them in onRestoreRoom`,
   clientProperty: (names: string[]) => `the properties ${names.join(", ")}: keep them in client.userData`,
-  undecodable: (names: string[]) => `the objects in ${names.join(", ")}, because clients of @colyseus/schema 4 cannot decode a set or a collection of objects: use a map or an array`,
-  timer: (names: string[]) => `the timers set in ${names.join(", ")}: use setRoomTimer(this, "method", delay), or set them again in onRestoreRoom`,
-  stoppedInterval: (names: string[]) => `the end of the intervals set in ${names.join(", ")}, which onCreate starts again: use setRoomTimer, or stop them again in onRestoreRoom`,
-  globalInterval: (names: string[]) => `the intervals set in ${names.join(", ")}, which keep running in the old process: use this.clock.setInterval, or clear them in onUnloadRoom`,
-  loop: (names: string[]) => `the game loop that ${names.join(", ")} starts or stops: start it in onCreate, or again in onRestoreRoom`,
-  handler: (names: string[]) => `the onMessage handlers ${names.join(", ")}: add them in onCreate, or again in onRestoreRoom`,
-  subscription: (names: string[]) => `the presence subscriptions ${names.join(", ")}: subscribe in onCreate, or again in onRestoreRoom`,
+  undecodable: (names: string[]) =>
+    `the objects in ${names.join(", ")}, because clients of @colyseus/schema 4 cannot decode a set or a collection of objects: use a map or an array`,
+  timer: (names: string[]) =>
+    `the timers set in ${names.join(", ")}: use setRoomTimer(this, "method", delay), or set them again in onRestoreRoom`,
+  stoppedInterval: (names: string[]) =>
+    `the end of the intervals set in ${names.join(", ")}, which onCreate starts again: use setRoomTimer, or stop them again in onRestoreRoom`,
+  globalInterval: (names: string[]) =>
+    `the intervals set in ${names.join(", ")}, which keep running in the old process: use this.clock.setInterval, or clear them in onUnloadRoom`,
+  loop: (names: string[]) =>
+    `the game loop that ${names.join(", ")} starts or stops: start it in onCreate, or again in onRestoreRoom`,
+  handler: (names: string[]) =>
+    `the onMessage handlers ${names.join(", ")}: add them in onCreate, or again in onRestoreRoom`,
+  subscription: (names: string[]) =>
+    `the presence subscriptions ${names.join(", ")}: subscribe in onCreate, or again in onRestoreRoom`,
 };
 
 type LossKind = keyof typeof REMEDIES;
@@ -101,16 +123,22 @@ export class LossDetector {
     this.#phase = "restoring";
     this.createdWith = this.#fingerprints();
     // Such as a random secret, which never changes within one run.
-    for (const [name, value] of Object.entries(before ?? {})) if (name in this.createdWith && this.createdWith[name] !== value) this.#noteField(name, Reflect.get(this.#room, name));
-    for (const name of this.#options.gameClass.privateFields) if (!this.#isHandled(name)) this.#note("privateField", name);
-    for (const name of this.#adapter.trackedState()?.undecodableFields ?? []) if (!this.#options.ignore.includes(name)) this.#note("undecodable", name);
+    for (const [name, value] of Object.entries(before ?? {}))
+      if (name in this.createdWith && this.createdWith[name] !== value)
+        this.#noteField(name, Reflect.get(this.#room, name));
+    for (const name of this.#options.gameClass.privateFields)
+      if (!this.#isHandled(name)) this.#note("privateField", name);
+    for (const name of this.#adapter.trackedState()?.undecodableFields ?? [])
+      if (!this.#options.ignore.includes(name)) this.#note("undecodable", name);
     const pending = this.#initialTimers.filter(([{ isPending }]) => isPending());
     for (const [{ kind, isGlobal }, site] of pending) {
       // A timeout would start again from zero, and an interval only loses its phase.
       if (kind === "timeout") this.#noteCall("timer", site);
       else if (isGlobal && !this.#room.onUnloadRoom) this.#noteCall("globalInterval", site);
     }
-    this.#initialTimers = this.#options.gameClass.stopsTimersOnRestore ? [] : pending.filter(([{ kind }]) => kind === "interval");
+    this.#initialTimers = this.#options.gameClass.stopsTimersOnRestore
+      ? []
+      : pending.filter(([{ kind }]) => kind === "interval");
   }
 
   /** The room is complete, with its snapshot if it has one. */
@@ -140,7 +168,8 @@ export class LossDetector {
     if (!site) return;
     if (isTimer && this.#phase === "creating") this.#initialTimers.push([registration, site]);
     else if (isTimer) this.#noteCall("timer", site);
-    else if (!this.#options.gameClass.restoredProperties.has(registration.method)) this.#noteCall(registration.kind, site, "name" in registration ? registration.name : undefined);
+    else if (!this.#options.gameClass.restoredProperties.has(registration.method))
+      this.#noteCall(registration.kind, site, "name" in registration ? registration.name : undefined);
   }
 
   static #checkNext(): void {
@@ -157,17 +186,25 @@ export class LossDetector {
     if (this.#phase !== "running") return;
     const { gameClass, fields, ignore } = this.#options;
     this.#examinedCalls = 0;
-    for (const [name, value] of Object.entries(this.#fingerprints())) if (value !== (this.#expected[name] ?? NOTHING)) this.#noteField(name, Reflect.get(this.#room, name));
+    for (const [name, value] of Object.entries(this.#fingerprints()))
+      if (value !== (this.#expected[name] ?? NOTHING)) this.#noteField(name, Reflect.get(this.#room, name));
     for (const [{ isPending }, site] of this.#initialTimers) if (!isPending()) this.#noteCall("stoppedInterval", site);
     const state = this.#adapter.trackedState();
     for (const ref of state?.refs() ?? []) {
       for (const name of Symbol.iterator in ref ? [] : Object.keys(ref)) {
-        const isUnsaved = isUnsynchronizedObject(ref, name) && !fields.includes(name) && !ignore.includes(name) && !gameClass.handledProperties.has(name);
-        if (isUnsaved && fingerprint(ref[name], this.#room, state) !== NOTHING) this.#noteField(`${ref.constructor.name}.${name}`, ref[name]);
+        const isUnsaved =
+          isUnsynchronizedObject(ref, name) &&
+          !fields.includes(name) &&
+          !ignore.includes(name) &&
+          !gameClass.handledProperties.has(name);
+        if (isUnsaved && fingerprint(ref[name], this.#room, state) !== NOTHING)
+          this.#noteField(`${ref.constructor.name}.${name}`, ref[name]);
       }
     }
     for (const client of this.#room.clients) {
-      for (const name of Object.keys(client)) if (!CLIENT_PROPERTIES.has(name) && !/^[_~]/.test(name) && !ignore.includes(name)) this.#note("clientProperty", `client.${name}`);
+      for (const name of Object.keys(client))
+        if (!CLIENT_PROPERTIES.has(name) && !/^[_~]/.test(name) && !ignore.includes(name))
+          this.#note("clientProperty", `client.${name}`);
     }
     this.#report();
   }
@@ -175,7 +212,8 @@ export class LossDetector {
   #fingerprints(): Record<string, number> {
     const room = this.#room;
     const state = this.#adapter.trackedState();
-    const isWatched = (name: string): boolean => !this.#options.gameClass.builtInFields.has(name) && !this.#isHandled(name);
+    const isWatched = (name: string): boolean =>
+      !this.#options.gameClass.builtInFields.has(name) && !this.#isHandled(name);
     const valueOf = (name: string): unknown => Object.getOwnPropertyDescriptor(room, name)?.value;
     const names = Object.keys(room).filter((name) => typeof valueOf(name) !== "function" && isWatched(name));
     return Object.fromEntries(names.map((name) => [name, fingerprint(valueOf(name), room, state)]));
@@ -194,21 +232,28 @@ export class LossDetector {
   /** `onRestoreRoom` repeats the call if it calls the same method. */
   #noteCall(kind: LossKind, { caller, place }: CallSite, name?: string): void {
     const { gameClass, ignore } = this.#options;
-    if ((caller && gameClass.restoredProperties.has(caller)) || [caller, place, name].some((each) => each && ignore.includes(each))) return;
+    if (
+      (caller && gameClass.restoredProperties.has(caller)) ||
+      [caller, place, name].some((each) => each && ignore.includes(each))
+    )
+      return;
     this.#note(kind, name === undefined ? (caller ? `${caller} (${place})` : place) : JSON.stringify(name));
   }
 
   #note(kind: LossKind, name: string): void {
     const names = reported.get(this.#room.roomName) ?? new Set<string>();
     reported.set(this.#room.roomName, names);
-    if (names.size < MAX_REPORTED_NAMES && names.size < names.add(`${kind} ${name}`).size) this.#found.set(kind, (this.#found.get(kind) ?? new Set<string>()).add(name));
+    if (names.size < MAX_REPORTED_NAMES && names.size < names.add(`${kind} ${name}`).size)
+      this.#found.set(kind, (this.#found.get(kind) ?? new Set<string>()).add(name));
   }
 
   #report(): void {
     if (this.#found.size === 0) return;
     const lines = [...this.#found].map(([kind, names]) => `  - ${REMEDIES[kind]([...names])}\n`);
     this.#found.clear();
-    warn(`the durable room "${this.#room.roomName}" loses these at a deploy or a crash:\n${lines.join("")}  To accept a loss, list its name in the option \`ignore\` of durable.`);
+    warn(
+      `the durable room "${this.#room.roomName}" loses these at a deploy or a crash:\n${lines.join("")}  To accept a loss, list its name in the option \`ignore\` of durable.`,
+    );
   }
 }
 
@@ -220,7 +265,8 @@ function findCallSite(api: Callback): CallSite | undefined {
   Error.captureStackTrace(trace, api);
   Error.stackTraceLimit = limit;
   for (const frame of String(trace.stack).split("\n")) {
-    const [, caller, location, line = ""] = /^\s*at (?:async |new )?(?:(\S+).*? \()?(.+?):(\d+):\d+\)?$/.exec(frame) ?? [];
+    const [, caller, location, line = ""] =
+      /^\s*at (?:async |new )?(?:(\S+).*? \()?(.+?):(\d+):\d+\)?$/.exec(frame) ?? [];
     if (location === undefined || location.startsWith("node:")) continue;
     const file = location.startsWith("file:") ? fileURLToPath(location) : location;
     if (file.startsWith(PACKAGE_DIRECTORY) || file.includes(`${path.sep}node_modules${path.sep}`)) return undefined;

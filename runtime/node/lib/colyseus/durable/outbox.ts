@@ -47,7 +47,11 @@ export class Outbox {
     if (!queue) return [];
     this.discard(sessionId);
     trim(queue, maxBytes);
-    if (queue.dropped > 0) warnRarely("outbox", `the room ${this.#room.roomId} dropped the oldest ${String(queue.dropped)} messages to an absent player, because it keeps only ${String(maxBytes)} bytes of them; put what players must see into the state`);
+    if (queue.dropped > 0)
+      warnRarely(
+        "outbox",
+        `the room ${this.#room.roomId} dropped the oldest ${String(queue.dropped)} messages to an absent player, because it keeps only ${String(maxBytes)} bytes of them; put what players must see into the state`,
+      );
     return queue.messages;
   }
 

@@ -5,7 +5,9 @@ import type { Callback, Delayed, Room } from "./internals/core.js";
 type Argument = string | number | boolean | null;
 
 /** The names of an object's methods. Any string is accepted as well, because `keyof` omits private ones. */
-type MethodName<Target> = { [Name in keyof Target]: Target[Name] extends (...args: never[]) => unknown ? Name : never }[keyof Target] | (string & {});
+type MethodName<Target> =
+  | { [Name in keyof Target]: Target[Name] extends (...args: never[]) => unknown ? Name : never }[keyof Target]
+  | (string & {});
 
 export type SavedTimer = [remainingMs: number, method: string, ...args: Argument[]];
 
@@ -23,9 +25,15 @@ const suspended = new WeakSet<object>();
  * setRoomTimer(this, "respawn", 5000, client.sessionId);
  * ```
  */
-export function setRoomTimer<Target extends object>(room: Target, method: MethodName<Target>, delay: number, ...args: Argument[]): void {
+export function setRoomTimer<Target extends object>(
+  room: Target,
+  method: MethodName<Target>,
+  delay: number,
+  ...args: Argument[]
+): void {
   const key = keyOf(room, method, args);
-  if (!Number.isFinite(delay)) throw createError("BADOPTION", `the delay of setRoomTimer must be a number of milliseconds, not ${String(delay)}`);
+  if (!Number.isFinite(delay))
+    throw createError("BADOPTION", `the delay of setRoomTimer must be a number of milliseconds, not ${String(delay)}`);
   const timers = timersByRoom.get(room) ?? new Map<string, Delayed>();
   timersByRoom.set(room, timers);
   const fire = (): unknown => {
@@ -39,18 +47,34 @@ export function setRoomTimer<Target extends object>(room: Target, method: Method
 }
 
 /** Cancels the timer that `setRoomTimer` has set with this method and these arguments, if there is one. */
-export function clearRoomTimer<Target extends object>(room: Target, method: MethodName<Target>, ...args: Argument[]): void {
-  timersByRoom.get(room)?.get(keyOf(room, method, args))?.clear();
+export function clearRoomTimer<Target extends object>(
+  room: Target,
+  method: MethodName<Target>,
+  ...args: Argument[]
+): void {
+  timersByRoom
+    .get(room)
+    ?.get(keyOf(room, method, args))
+    ?.clear();
   timersByRoom.get(room)?.delete(keyOf(room, method, args));
 }
 
 function keyOf(room: object, method: unknown, args: unknown[]): string {
-  if (typeof (room as Partial<Room> | undefined)?.clock?.setTimeout !== "function") throw createError("BADOPTION", "the first argument of a room timer must be the room");
+  if (typeof (room as Partial<Room> | undefined)?.clock?.setTimeout !== "function")
+    throw createError("BADOPTION", "the first argument of a room timer must be the room");
   if (typeof method !== "string" || typeof room[method as keyof object] !== "function") {
-    throw createError("BADOPTION", `a room timer needs the name of one of the room's methods, but ${room.constructor.name} has no method ${typeof method === "string" ? method : "with that name"}`);
+    throw createError(
+      "BADOPTION",
+      `a room timer needs the name of one of the room's methods, but ${room.constructor.name} has no method ${typeof method === "string" ? method : "with that name"}`,
+    );
   }
-  if (!args.every((arg) => arg === null || typeof arg === "string" || typeof arg === "boolean" || Number.isFinite(arg))) {
-    throw createError("BADOPTION", `the arguments of the timer ${method} must be strings, finite numbers, booleans or null; pass an id in place of an object`);
+  if (
+    !args.every((arg) => arg === null || typeof arg === "string" || typeof arg === "boolean" || Number.isFinite(arg))
+  ) {
+    throw createError(
+      "BADOPTION",
+      `the arguments of the timer ${method} must be strings, finite numbers, booleans or null; pass an id in place of an object`,
+    );
   }
   return JSON.stringify([method, ...args]);
 }

@@ -16,7 +16,8 @@ const groups = new Set<Group>();
 
 /** Calls `save` every `interval` milliseconds, the first time possibly sooner. Returns a function that ends the calls. */
 export function scheduleSaves(interval: number, save: () => void): () => void {
-  const group = [...groups].find((open) => open.interval === interval && open.saves.size < MAX_GROUP_SIZE) ?? addGroup(interval);
+  const group =
+    [...groups].find((open) => open.interval === interval && open.saves.size < MAX_GROUP_SIZE) ?? addGroup(interval);
   group.saves.add(save);
   return () => {
     group.saves.delete(save);

@@ -90,12 +90,18 @@ export class Supervisor implements GameRunner {
 
   readonly #onHandlerError = (error: unknown): undefined => {
     const { roomId, roomName } = this.#hosted.room;
-    warnRarely(`handler ${roomName}`, `a handler of the room ${roomId} threw, and the room continues: ${inspect(error)}`);
+    warnRarely(
+      `handler ${roomName}`,
+      `a handler of the room ${roomId} threw, and the room continues: ${inspect(error)}`,
+    );
   };
 
   readonly #onTimerError = (error: unknown): undefined => {
     const { roomId, roomName } = this.#hosted.room;
-    warnRarely(`timer ${roomName}`, `a timer of the room ${roomId} threw, so the room returns to its last snapshot: ${inspect(error)}`);
+    warnRarely(
+      `timer ${roomName}`,
+      `a timer of the room ${roomId} threw, so the room returns to its last snapshot: ${inspect(error)}`,
+    );
     this.#hosted.threw(summarize(error));
   };
 
@@ -118,7 +124,12 @@ function watchProcess(): void {
   const init = (_id: number, type: string, _trigger: number, resource: object): void => {
     if (type !== "Timeout") return;
     const timer = resource as NodeTimer;
-    current.getStore()?.registered({ kind: timer._repeat === null ? "timeout" : "interval", isGlobal: true, isPending: () => !timer._destroyed }, init as Callback);
+    current
+      .getStore()
+      ?.registered(
+        { kind: timer._repeat === null ? "timeout" : "interval", isGlobal: true, isPending: () => !timer._destroyed },
+        init as Callback,
+      );
   };
   createHook({ init }).enable();
 }

@@ -97,7 +97,7 @@ export class ForwardedConnection {
   }
 
   readonly #track = (chunk: Buffer): void => {
-    for (let offset = 0; offset < chunk.length; ) offset = this.#frames.advance(chunk, offset);
+    for (let offset = 0; offset < chunk.length;) offset = this.#frames.advance(chunk, offset);
   };
 
   /** Gives up the client's socket, so that the local transport can have it. */
@@ -150,7 +150,9 @@ export class ForwardedConnection {
 /** Refuses an upgrade with a status that makes the SDK retry if it is reconnecting. */
 export function refuse({ socket }: Upgrade, reason: string): void {
   socket.on("error", () => socket.destroy());
-  socket.write(`HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: ${String(Buffer.byteLength(reason))}\r\n\r\n${reason}`);
+  socket.write(
+    `HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: ${String(Buffer.byteLength(reason))}\r\n\r\n${reason}`,
+  );
   closeAfterFlush(socket);
 }
 

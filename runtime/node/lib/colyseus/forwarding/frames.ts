@@ -39,7 +39,8 @@ export class FrameTracker {
       return offset + skipped;
     }
     const byte = chunk[offset] as number;
-    if (this.#matched < END_OF_RESPONSE.length) this.#matched = byte === END_OF_RESPONSE[this.#matched] ? this.#matched + 1 : 0;
+    if (this.#matched < END_OF_RESPONSE.length)
+      this.#matched = byte === END_OF_RESPONSE[this.#matched] ? this.#matched + 1 : 0;
     else this.#readHeader(byte);
     return offset + 1;
   }

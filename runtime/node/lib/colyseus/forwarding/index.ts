@@ -62,12 +62,22 @@ export const isForwarding = (driver: HeadcountDriver): boolean => forwardingDriv
  * Resolves once this process accepts forwarded connections. Rejects with `BADOPTION` or `NOSTART`. Forwarding ends when
  * the server shuts down.
  */
-export async function forwardWebSockets(server: { options?: object; transport: unknown }, options: ForwardingOptions = {}): Promise<void> {
+export async function forwardWebSockets(
+  server: { options?: object; transport: unknown },
+  options: ForwardingOptions = {},
+): Promise<void> {
   const { listen, ...limits } = checkOptions(options);
-  if (isLegacyColyseus) throw createError("BADOPTION", "forwardWebSockets needs Colyseus 0.17 or later; with an earlier version, give each process its own publicAddress");
+  if (isLegacyColyseus)
+    throw createError(
+      "BADOPTION",
+      "forwardWebSockets needs Colyseus 0.17 or later; with an earlier version, give each process its own publicAddress",
+    );
   const { presence, driver, publicAddress } = (server as ServerInternals | undefined)?.options ?? {};
   if (!(presence instanceof HeadcountPresence && driver instanceof HeadcountDriver)) {
-    throw createError("BADOPTION", "forwardWebSockets needs a Colyseus server whose options include a HeadcountPresence and a HeadcountDriver");
+    throw createError(
+      "BADOPTION",
+      "forwardWebSockets needs a Colyseus server whose options include a HeadcountPresence and a HeadcountDriver",
+    );
   }
   // The development server of `colyseus/vite` is a single process, and replaces the presence and the driver.
   const { driver: activeDriver = driver, _onTransportReady: transportReady } = server as ServerInternals;
@@ -75,18 +85,28 @@ export async function forwardWebSockets(server: { options?: object; transport: u
   if (!("listen" in server) && !transportReady) return;
   if (typeof transportReady?.then !== "function") throw unsupportedBuild("@colyseus/core", "Server._onTransportReady");
   if (activeDriver !== driver) return;
-  if (forwardingServers.has(server)) throw createError("BADOPTION", "forwardWebSockets was already called for this server; call it once");
+  if (forwardingServers.has(server))
+    throw createError("BADOPTION", "forwardWebSockets was already called for this server; call it once");
   forwardingServers.add(server);
 
   const { server: httpServer, protocol = "ws" } = await transportReady;
   if (!isNodeServer(httpServer) || !protocol.startsWith("ws")) {
-    throw createError("BADOPTION", "forwardWebSockets needs a WebSocket transport on a Node HTTP server, such as @colyseus/ws-transport; with other transports, set publicAddress instead");
+    throw createError(
+      "BADOPTION",
+      "forwardWebSockets needs a WebSocket transport on a Node HTTP server, such as @colyseus/ws-transport; with other transports, set publicAddress instead",
+    );
   }
   const { bun } = process.versions;
   if (bun !== undefined && bun.localeCompare(MIN_BUN_VERSION, "en", { numeric: true }) < 0) {
-    throw createError("BADOPTION", `forwardWebSockets needs Bun ${MIN_BUN_VERSION} or later, not ${bun}; upgrade Bun, or give each process its own publicAddress`);
+    throw createError(
+      "BADOPTION",
+      `forwardWebSockets needs Bun ${MIN_BUN_VERSION} or later, not ${bun}; upgrade Bun, or give each process its own publicAddress`,
+    );
   }
-  if (publicAddress) warn(`clients connect to the publicAddress ${publicAddress}, and so bypass the address that forwardWebSockets lets all processes share; remove publicAddress`);
+  if (publicAddress)
+    warn(
+      `clients connect to the publicAddress ${publicAddress}, and so bypass the address that forwardWebSockets lets all processes share; remove publicAddress`,
+    );
   const { shared } = presence;
   const node = await presence.node;
   const listings = await driver.listings();
@@ -148,14 +168,29 @@ export async function forwardWebSockets(server: { options?: object; transport: u
 }
 
 /** On Bun, HTTP servers do not inherit from `net.Server`. */
-const isNodeServer = (server: unknown): server is net.Server => [net.Server, http.Server, https.Server].some((type) => server instanceof type);
+const isNodeServer = (server: unknown): server is net.Server =>
+  [net.Server, http.Server, https.Server].some((type) => server instanceof type);
 
 function checkOptions(options: ForwardingOptions): typeof DEFAULTS & { listen: string | undefined } {
-  const { listen, timeout = DEFAULTS.timeout, maxWaiting = DEFAULTS.maxWaiting, drainTimeout = DEFAULTS.drainTimeout, ...others } = options;
+  const {
+    listen,
+    timeout = DEFAULTS.timeout,
+    maxWaiting = DEFAULTS.maxWaiting,
+    drainTimeout = DEFAULTS.drainTimeout,
+    ...others
+  } = options;
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw createError("BADOPTION", `forwardWebSockets has no option \`${unknown}\`; its options are listen, timeout, maxWaiting and drainTimeout`);
+  if (unknown !== undefined)
+    throw createError(
+      "BADOPTION",
+      `forwardWebSockets has no option \`${unknown}\`; its options are listen, timeout, maxWaiting and drainTimeout`,
+    );
   for (const [name, value] of Object.entries({ timeout, maxWaiting, drainTimeout })) {
-    if (!Number.isSafeInteger(value) || value < 1 || value > MAX_OPTION) throw createError("BADOPTION", `the option \`${name}\` of forwardWebSockets must be an integer from 1 to ${String(MAX_OPTION)}, not ${JSON.stringify(value)}`);
+    if (!Number.isSafeInteger(value) || value < 1 || value > MAX_OPTION)
+      throw createError(
+        "BADOPTION",
+        `the option \`${name}\` of forwardWebSockets must be an integer from 1 to ${String(MAX_OPTION)}, not ${JSON.stringify(value)}`,
+      );
   }
   if (listen !== undefined) parseListenAddress(listen);
   return { listen, timeout, maxWaiting, drainTimeout };

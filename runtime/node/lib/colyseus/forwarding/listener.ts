@@ -30,7 +30,11 @@ export interface LocalRooms {
 
 export class ForwardingListener {
   readonly secret = randomBytes(16).toString("hex");
-  readonly #server = http.createServer({ maxHeaderSize: MAX_HEADER_BYTES, headersTimeout: REQUEST_TIMEOUT_MS, requestTimeout: REQUEST_TIMEOUT_MS });
+  readonly #server = http.createServer({
+    maxHeaderSize: MAX_HEADER_BYTES,
+    headersTimeout: REQUEST_TIMEOUT_MS,
+    requestTimeout: REQUEST_TIMEOUT_MS,
+  });
 
   constructor(rooms: LocalRooms) {
     this.#server.on("request", (request: http.IncomingMessage) => request.socket.destroy());
@@ -57,7 +61,10 @@ export class ForwardingListener {
       } catch (caught) {
         const error = caught as NodeJS.ErrnoException;
         if (error.code === "EADDRINUSE" && port < last) continue;
-        throw createError("NOSTART", `could not listen for forwarded WebSockets on ${address} (${error.message}); set the option \`listen\` of forwardWebSockets to a local address with a free port`);
+        throw createError(
+          "NOSTART",
+          `could not listen for forwarded WebSockets on ${address} (${error.message}); set the option \`listen\` of forwardWebSockets to a local address with a free port`,
+        );
       }
     }
   }
@@ -77,5 +84,8 @@ export function parseListenAddress(address: unknown): { host: string; first: num
   const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(ports) ?? [];
   const range = { host, first: Number(first), last: Number(last) };
   if (isIP(host) && range.first <= range.last && range.last <= 65_535) return range;
-  throw createError("BADOPTION", `the option \`listen\` of forwardWebSockets must be an ip:port or a port range such as "0.0.0.0:7960-7969", not ${JSON.stringify(address)}`);
+  throw createError(
+    "BADOPTION",
+    `the option \`listen\` of forwardWebSockets must be an ip:port or a port range such as "0.0.0.0:7960-7969", not ${JSON.stringify(address)}`,
+  );
 }

@@ -31,7 +31,10 @@ export function parseRoomId({ url = "" }: IncomingMessage): string | undefined {
 export const isReconnection = ({ url = "" }: IncomingMessage): boolean => /[?&]reconnectionToken=/.test(url);
 
 export function encodeRequest({ request, socket }: Upgrade, secret: string): Buffer {
-  const lines = [`${request.method ?? "GET"} ${request.url ?? "/"} HTTP/1.1`, `${HEADER}: ${secret},${socket.remoteAddress ?? ""},${String(socket.remotePort ?? "")}`];
+  const lines = [
+    `${request.method ?? "GET"} ${request.url ?? "/"} HTTP/1.1`,
+    `${HEADER}: ${secret},${socket.remoteAddress ?? ""},${String(socket.remotePort ?? "")}`,
+  ];
   const { rawHeaders } = request;
   for (let index = 0; index < rawHeaders.length; index += 2) {
     const [name, value] = rawHeaders.slice(index, index + 2) as [string, string];
@@ -46,12 +49,21 @@ export function restoreRequest({ request, socket }: Upgrade, secret: string): bo
   const [presented = "", address, port] = value.split(",");
   const expectedBytes = Buffer.from(secret);
   const presentedBytes = Buffer.from(presented);
-  if (name !== HEADER || presentedBytes.length !== expectedBytes.length || !timingSafeEqual(presentedBytes, expectedBytes)) return false;
+  if (
+    name !== HEADER ||
+    presentedBytes.length !== expectedBytes.length ||
+    !timingSafeEqual(presentedBytes, expectedBytes)
+  )
+    return false;
 
   // Node derives `headers` and `headersDistinct` from `rawHeaders` on first use, with the original count.
   Reflect.deleteProperty(request.headers, HEADER);
   request.rawHeaders.splice(0, 2);
-  Object.defineProperty(request, "headersDistinct", { value: groupHeaders(request.rawHeaders), writable: true, configurable: true });
+  Object.defineProperty(request, "headersDistinct", {
+    value: groupHeaders(request.rawHeaders),
+    writable: true,
+    configurable: true,
+  });
   // A client on a Unix socket has no address.
   Object.defineProperties(socket, {
     remoteAddress: { value: address || undefined },

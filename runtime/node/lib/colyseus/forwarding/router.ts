@@ -44,7 +44,10 @@ export class ForwardingRouter {
   constructor(options: RouterOptions) {
     this.#options = options;
     // The check runs after pending I/O, so that the last bytes of a process that has left are passed on first.
-    this.#targetTimer = setInterval(() => setImmediate(() => this.#guarded(() => this.#checkTargets())), TARGET_CHECK_INTERVAL_MS).unref();
+    this.#targetTimer = setInterval(
+      () => setImmediate(() => this.#guarded(() => this.#checkTargets())),
+      TARGET_CHECK_INTERVAL_MS,
+    ).unref();
   }
 
   route(upgrade: Upgrade, roomId: string): void {
@@ -54,7 +57,10 @@ export class ForwardingRouter {
     } else if (this.#isClosed) {
       refuse(upgrade, "this process is shutting down");
     } else if (this.#waiting.size >= maxWaiting) {
-      this.#warn("full", `refusing clients, because ${String(maxWaiting)} are already waiting for their rooms; see the option \`maxWaiting\` of forwardWebSockets`);
+      this.#warn(
+        "full",
+        `refusing clients, because ${String(maxWaiting)} are already waiting for their rooms; see the option \`maxWaiting\` of forwardWebSockets`,
+      );
       refuse(upgrade, "too many clients are waiting for their rooms");
     } else {
       this.#hold(upgrade, roomId);
@@ -73,7 +79,10 @@ export class ForwardingRouter {
       },
     });
     this.#waiting.add(connection);
-    this.#waitingTimer ??= setInterval(() => this.#guarded(() => this.#checkWaiting()), WAITING_CHECK_INTERVAL_MS).unref();
+    this.#waitingTimer ??= setInterval(
+      () => this.#guarded(() => this.#checkWaiting()),
+      WAITING_CHECK_INTERVAL_MS,
+    ).unref();
     this.#guarded(() => this.#advance(connection, performance.now(), new Map()));
   }
 
@@ -92,14 +101,19 @@ export class ForwardingRouter {
     if (connection.upgrade.socket.destroyed) return;
     const processId = listings.peek(connection.roomId)?.processId;
     if (processId !== undefined) connection.listedAt = now;
-    const isUnknownRoom = connection.listedAt === connection.arrivedAt && now - connection.arrivedAt >= Math.min(UNLISTED_TIMEOUT_MS, timeout);
+    const isUnknownRoom =
+      connection.listedAt === connection.arrivedAt &&
+      now - connection.arrivedAt >= Math.min(UNLISTED_TIMEOUT_MS, timeout);
 
     if (isUnknownRoom || local.has(connection.upgrade)) {
       this.#waiting.delete(connection);
       local.accept(connection.detach());
     } else if (now - connection.arrivedAt >= timeout) {
       this.#waiting.delete(connection);
-      this.#warn("timeout", `refused a client of the room ${connection.roomId} after ${String(timeout)} ms: ${connection.obstacle}`);
+      this.#warn(
+        "timeout",
+        `refused a client of the room ${connection.roomId} after ${String(timeout)} ms: ${connection.obstacle}`,
+      );
       refuse(connection.detach(), "the room's process is unavailable");
     } else if (processId === undefined) {
       connection.obstacle = "the room is no longer listed";
@@ -113,7 +127,8 @@ export class ForwardingRouter {
       if (!routes.has(processId)) routes.set(processId, findRoute(node, processId));
       const route = routes.get(processId);
       if (route) connection.attempt(route, now);
-      else connection.obstacle = `its process ${processId} is down, or has not called forwardWebSockets, and no other has restored it`;
+      else
+        connection.obstacle = `its process ${processId} is down, or has not called forwardWebSockets, and no other has restored it`;
     }
   }
 
@@ -160,7 +175,9 @@ export class ForwardingRouter {
     // After a stall, timers run before the input that has arrived in the meantime.
     const timedOut = sleep(drainTimeout, undefined, { ref: false }).then(() => nextTurn(true));
     if ((await Promise.race([drained, timedOut])) === true) {
-      warn(`forwarded clients did not close within ${String(drainTimeout)} ms, so their last messages may be lost; see the option \`drainTimeout\` of forwardWebSockets`);
+      warn(
+        `forwarded clients did not close within ${String(drainTimeout)} ms, so their last messages may be lost; see the option \`drainTimeout\` of forwardWebSockets`,
+      );
     }
     this.close();
   }

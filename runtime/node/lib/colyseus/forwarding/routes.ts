@@ -33,7 +33,12 @@ export function splitAddress(address: string): [host: string, ports: string] {
 
 export function announce(node: Node, processId: string, port: number, secret: string): void {
   const announcement: Announcement = { version: 1, node: node.me().name, port, secret };
-  fastPaths.hsetBeyondMemoryLimit(node.presence.owned().handle, ANNOUNCEMENTS_KEY, processId, JSON.stringify(announcement));
+  fastPaths.hsetBeyondMemoryLimit(
+    node.presence.owned().handle,
+    ANNOUNCEMENTS_KEY,
+    processId,
+    JSON.stringify(announcement),
+  );
 }
 
 export async function withdraw(node: Node, processId: string): Promise<void> {
@@ -45,14 +50,23 @@ export function findRoute(node: Node, processId: string): Route | undefined {
   const announcement = parseAnnouncement(fastPaths.hget(node.presence.handle, ANNOUNCEMENTS_KEY, processId));
   if (!announcement) return undefined;
   const member = node.members().find(({ name, state }) => name === announcement.node && state === "up");
-  return member && { processId, member, host: splitAddress(member.address)[0], port: announcement.port, secret: announcement.secret };
+  return (
+    member && {
+      processId,
+      member,
+      host: splitAddress(member.address)[0],
+      port: announcement.port,
+      secret: announcement.secret,
+    }
+  );
 }
 
 function parseAnnouncement(text: string | null): Announcement | undefined {
   try {
     const { version, node, port, secret } = JSON.parse(text ?? "{}") as Record<string, unknown>;
     const isPort = typeof port === "number" && Number.isInteger(port) && port > 0 && port <= 65_535;
-    const isValid = version === 1 && typeof node === "string" && isPort && typeof secret === "string" && /^\w+$/.test(secret);
+    const isValid =
+      version === 1 && typeof node === "string" && isPort && typeof secret === "string" && /^\w+$/.test(secret);
     return isValid ? { version, node, port, secret } : undefined;
   } catch {
     return undefined;

@@ -13,16 +13,19 @@ import { isColyseus15, isLegacyColyseus, warnIfUnsupported } from "../version.js
 export type { Value } from "./arguments.js";
 
 /** Whether Colyseus stores per-process data in this hash. Such fields are ephemeral: they go with the process. */
-const isPerProcessKey = (key: unknown): boolean => key === PROCESSES_KEY || (typeof key === "string" && key.startsWith("colyseus:user-rooms:"));
+const isPerProcessKey = (key: unknown): boolean =>
+  key === PROCESSES_KEY || (typeof key === "string" && key.startsWith("colyseus:user-rooms:"));
 
 /** Whether Colyseus uses this key to count concurrent requests for the same room. */
 const isRequestCountKey = (key: unknown): boolean => typeof key === "string" && key.startsWith("ch:");
 
 /** The same for Colyseus 0.15, whose counts are not fields of a hash. */
-const isLegacyRequestCountKey = (key: unknown): boolean => isColyseus15 && typeof key === "string" && key.startsWith("c:");
+const isLegacyRequestCountKey = (key: unknown): boolean =>
+  isColyseus15 && typeof key === "string" && key.startsWith("c:");
 
 /** Whether this is the list on which early releases of Colyseus 0.16 wait for the room that another request creates. */
-const isNewRoomListKey = (key: unknown): boolean => isLegacyColyseus && !isColyseus15 && typeof key === "string" && key.startsWith("l:");
+const isNewRoomListKey = (key: unknown): boolean =>
+  isLegacyColyseus && !isColyseus15 && typeof key === "string" && key.startsWith("l:");
 
 /** The set in which Colyseus 0.15 and 0.16 list their processes for a proxy. Its members are ephemeral. */
 const ADDRESSES_KEY = "colyseus:nodes";
@@ -58,12 +61,14 @@ export class HeadcountPresence {
 
   static {
     // Colyseus gives each room its own `subscribe`, which wraps this one. Rooms ignore that promise too.
-    const subscribe = Object.getOwnPropertyDescriptor(this.prototype, "subscribe")?.value as HeadcountPresence["subscribe"];
+    const subscribe = Object.getOwnPropertyDescriptor(this.prototype, "subscribe")
+      ?.value as HeadcountPresence["subscribe"];
     Object.defineProperty(this.prototype, "subscribe", {
       configurable: true,
       get: () => subscribe,
       set(this: HeadcountPresence, roomSubscribe: HeadcountPresence["subscribe"]) {
-        const value = (topic: string, callback: Function): Promise<HeadcountPresence> => this.shared.warnOnFailure(["subscribe", topic], roomSubscribe.call(this, topic, callback));
+        const value = (topic: string, callback: Function): Promise<HeadcountPresence> =>
+          this.shared.warnOnFailure(["subscribe", topic], roomSubscribe.call(this, topic, callback));
         Object.defineProperty(this, "subscribe", { configurable: true, enumerable: true, writable: true, value });
       },
     });
@@ -71,7 +76,10 @@ export class HeadcountPresence {
 
   subscribe(topic: string, callback: Function): Promise<this> {
     const name = toName(topic);
-    const subscribing = this.shared.warnOnFailure(["subscribe", name], this.shared.topics.add(name, callback as Callback).then(() => this));
+    const subscribing = this.shared.warnOnFailure(
+      ["subscribe", name],
+      this.shared.topics.add(name, callback as Callback).then(() => this),
+    );
     return isReplyTopic(name) ? subscribing.catch(() => this) : subscribing;
   }
 
@@ -91,7 +99,8 @@ export class HeadcountPresence {
 
   /** Whether the key exists. With Colyseus 0.15, as in its own presences, whether the topic has a subscriber. */
   exists(key: string): Promise<boolean> {
-    if (isColyseus15) return this.shared.run("exists", key, async (presence) => (await presence.channels(key)).length > 0);
+    if (isColyseus15)
+      return this.shared.run("exists", key, async (presence) => (await presence.channels(key)).length > 0);
     const keys = toDataList([key]);
     return this.shared.run("exists", key, async (presence) => (await presence.exists(...keys)) === 1);
   }
@@ -131,7 +140,9 @@ export class HeadcountPresence {
     const isOwned = isLegacyColyseus && key === ADDRESSES_KEY;
     if (isOwned || Array.isArray(value)) {
       const members = toDataList([value]);
-      return this.shared.run("sadd", name, (presence) => (isOwned ? presence.owned() : presence).sadd(name, ...members));
+      return this.shared.run("sadd", name, (presence) =>
+        (isOwned ? presence.owned() : presence).sadd(name, ...members),
+      );
     }
     const member = toData(value);
     return this.shared.runFast("sadd", name, ({ handle }) => fastPaths.sadd(handle, name, member));
@@ -168,7 +179,10 @@ export class HeadcountPresence {
     const name = toData(key);
     const fieldName = toData(field);
     const data = toData(value);
-    if (isPerProcessKey(key)) return this.shared.runFast("hset", name, (presence) => fastPaths.hsetBeyondMemoryLimit(presence.owned().handle, name, fieldName, data));
+    if (isPerProcessKey(key))
+      return this.shared.runFast("hset", name, (presence) =>
+        fastPaths.hsetBeyondMemoryLimit(presence.owned().handle, name, fieldName, data),
+      );
     return this.shared.runFast("hset", name, ({ handle }) => fastPaths.hset(handle, name, fieldName, data));
   }
 
@@ -176,13 +190,17 @@ export class HeadcountPresence {
     if (isLegacyColyseus && isRequestCountKey(key)) return this.shared.requestCounter.add(key, toName(field), by);
     const name = toData(key);
     const fieldName = toData(field);
-    return this.shared.run("hincrby", name, (presence) => presence.atomic().incrementField(name, fieldName, toNumber(by)));
+    return this.shared.run("hincrby", name, (presence) =>
+      presence.atomic().incrementField(name, fieldName, toNumber(by)),
+    );
   }
 
   hincrbyex(key: string, field: string, by: number, seconds: number): Promise<number> {
     if (isRequestCountKey(key)) return this.shared.requestCounter.add(key, toName(field), by, seconds);
     const [name, fieldName] = [toData(key), toData(field)];
-    return this.shared.run("hincrbyex", name, (presence) => presence.atomic().hincrbyex(name, fieldName, toNumber(by), toNumber(seconds)));
+    return this.shared.run("hincrbyex", name, (presence) =>
+      presence.atomic().hincrbyex(name, fieldName, toNumber(by), toNumber(seconds)),
+    );
   }
 
   hget(key: string, field: string): Promise<string | null>;
@@ -255,7 +273,9 @@ export class HeadcountPresence {
 
   brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null>;
   /** As with `hget`, for early releases of Colyseus 0.16. */
-  brpop<Result extends [string, string] | null>(...args: [...keys: string[], timeoutInSeconds: number]): Promise<Result>;
+  brpop<Result extends [string, string] | null>(
+    ...args: [...keys: string[], timeoutInSeconds: number]
+  ): Promise<Result>;
   brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null> {
     const keys = toDataList(args);
     const seconds = toNumber(keys.pop());

@@ -10,13 +10,15 @@ export const isReplyTopic = (topic: string): boolean => topic.startsWith("ipc:")
 export const replyTopicOf = (requestId: string): string => `ipc:${requestId}`;
 
 /** Returns the id of a message that has the shape of a request. */
-export const requestIdOf = (data: unknown): string | undefined => (Array.isArray(data) && typeof data[1] === "string" ? data[1] : undefined);
+export const requestIdOf = (data: unknown): string | undefined =>
+  Array.isArray(data) && typeof data[1] === "string" ? data[1] : undefined;
 
 /**
  * Whether Colyseus subscribes to requests or to a reply. The topic alone does not tell, because an application may use
  * `p:ann` or `ipc:broadcast`. Both callbacks name `IpcProtocol.SUCCESS`, of which a minifier keeps the property.
  */
-export const isIpcSubscription = (topic: string, callback: Function): boolean => /^(p:|\$|ipc:[\w-]{9}$)/.test(topic) && callback.toString().includes(".SUCCESS");
+export const isIpcSubscription = (topic: string, callback: Function): boolean =>
+  /^(p:|\$|ipc:[\w-]{9}$)/.test(topic) && callback.toString().includes(".SUCCESS");
 
 /** How long to wait for a new room, which is listed shortly before it subscribes to requests. */
 const NEW_ROOM_TIMEOUT_MS = 200; // ms

@@ -37,11 +37,18 @@ export class Replies {
   open(): void {
     if (this.#subscription) return;
     const head = replyTopicOf(this.#prefix);
-    const receive = (message: string, topic: string): void => this.#deliver(replyTopicOf(topic.slice(head.length)), message);
+    const receive = (message: string, topic: string): void =>
+      this.#deliver(replyTopicOf(topic.slice(head.length)), message);
     const gap = (missed: number | undefined): void => {
-      if (missed) warnRarely("lost replies", `${String(missed)} replies to remote room calls were dropped, so those calls time out; make fewer at once, or raise limits.subscriberQueue`);
+      if (missed)
+        warnRarely(
+          "lost replies",
+          `${String(missed)} replies to remote room calls were dropped, so those calls time out; make fewer at once, or raise limits.subscriberQueue`,
+        );
     };
-    const subscription = Promise.resolve(this.#whenReady((presence) => presence.psubscribe(`${head}*`, receive, { gap, isInternal: true })));
+    const subscription = Promise.resolve(
+      this.#whenReady((presence) => presence.psubscribe(`${head}*`, receive, { gap, isInternal: true })),
+    );
     this.#subscription = subscription;
     subscription.then(
       () => {

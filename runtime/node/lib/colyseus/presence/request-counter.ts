@@ -37,7 +37,9 @@ export class RequestCounter {
   add(key: string, field: string, by: number, seconds?: number): Promise<number> {
     // Clients choose the field, so it can have any length.
     if (field.length > MAX_FIELD_LENGTH) field = createHash("sha256").update(field).digest("hex");
-    return this.#count(key, field, by, (presence) => (seconds === undefined ? presence.hincrby(key, field, by) : presence.hincrbyex(key, field, by, seconds)));
+    return this.#count(key, field, by, (presence) =>
+      seconds === undefined ? presence.hincrby(key, field, by) : presence.hincrbyex(key, field, by, seconds),
+    );
   }
 
   /** Increments like `INCRBY`. Colyseus 0.15 has one count for each room type. */
@@ -50,7 +52,12 @@ export class RequestCounter {
    * high, in which case Colyseus waits half a second and then creates the room. If it were too low, two requests would
    * each create a room.
    */
-  async #count(key: string, field: string | undefined, by: number, increment: (presence: Counters) => Promise<number>): Promise<number> {
+  async #count(
+    key: string,
+    field: string | undefined,
+    by: number,
+    increment: (presence: Counters) => Promise<number>,
+  ): Promise<number> {
     const name = JSON.stringify([key, field]);
     const count = this.#counts.get(name) ?? { local: 0, localOnly: 0 };
     const local = (count.local += by);
@@ -69,7 +76,10 @@ export class RequestCounter {
       const shown = key.slice(0, 100);
       if (by > 0) {
         count.localOnly += by;
-        warn(`could not increment ${shown} cluster-wide; counting room requests locally, so another process may create a duplicate room`, error);
+        warn(
+          `could not increment ${shown} cluster-wide; counting room requests locally, so another process may create a duplicate room`,
+          error,
+        );
       } else {
         warn(`could not decrement ${shown}; the next room request may be delayed briefly`, error);
       }

@@ -42,7 +42,9 @@ export class SharedState {
     this.#ownsNode = ownsNode;
     this.node = this.#open(node);
     this.topics = new Topics(callbacks, (command) => this.#whenReady(command));
-    this.requestCounter = new RequestCounter((increment) => this.#whenReady((presence) => increment(presence.atomic())));
+    this.requestCounter = new RequestCounter((increment) =>
+      this.#whenReady((presence) => increment(presence.atomic())),
+    );
   }
 
   async #open(starting: Promise<Node>): Promise<Node> {
@@ -85,7 +87,11 @@ export class SharedState {
   }
 
   /** Runs a command once the node is ready. A synchronous result costs only one promise. */
-  run<Result>(method: string, key: unknown, command: (presence: Presence) => Result | Promise<Result>): Promise<Result> {
+  run<Result>(
+    method: string,
+    key: unknown,
+    command: (presence: Presence) => Result | Promise<Result>,
+  ): Promise<Result> {
     try {
       return this.#toPromise(method, key, this.#whenReady(command));
     } catch (error) {

@@ -4,7 +4,15 @@ import { EventEmitter } from "node:events";
 import { invokeCallback } from "../../native/dispatcher.js";
 import { fastPaths } from "../../native/index.js";
 import { type StartedStream, warnOfGap } from "../../native/streams.js";
-import { TIMEOUT_REPLY, isIpcSubscription, isNewRoomTopic, isReplyTopic, replyTopicOf, requestIdOf, retryTimeoutOf } from "./ipc.js";
+import {
+  TIMEOUT_REPLY,
+  isIpcSubscription,
+  isNewRoomTopic,
+  isReplyTopic,
+  replyTopicOf,
+  requestIdOf,
+  retryTimeoutOf,
+} from "./ipc.js";
 import { Replies, isAddressedReply } from "./replies.js";
 import type { WhenReady } from "./shared.js";
 import { warn, warnRarely } from "../warnings.js";
@@ -108,7 +116,10 @@ export class Topics {
     const subscription = {} as Subscription;
     subscription.active = Promise.resolve(
       this.#whenReady((presence) => {
-        subscription.stream = presence.startSubscription(topic, (message) => this.#deliver(topic, message), { isInternal, gap: (missed) => this.#reportGap(topic, missed) });
+        subscription.stream = presence.startSubscription(topic, (message) => this.#deliver(topic, message), {
+          isInternal,
+          gap: (missed) => this.#reportGap(topic, missed),
+        });
         return subscription.stream.active;
       }),
     );
@@ -124,7 +135,10 @@ export class Topics {
     try {
       data = JSON.parse(message);
     } catch {
-      warnRarely("invalid message", `ignoring a message on ${JSON.stringify(topic.slice(0, 100))} that is not valid JSON`);
+      warnRarely(
+        "invalid message",
+        `ignoring a message on ${JSON.stringify(topic.slice(0, 100))} that is not valid JSON`,
+      );
       return;
     }
     if (topic === LOBBY_TOPIC) {
@@ -150,7 +164,8 @@ export class Topics {
     // A caller whose request or reply is lost gets a timeout, and a player who waits for a new room looks for it again.
     const hasTimeout = this.#ipcTopics.has(topic) || isNewRoomTopic(topic);
     if (this.has(gapTopic(topic))) this.deliverLocally(gapTopic(topic), { topic, missed } satisfies Gap);
-    else if (!isRepaired && !(hasTimeout && missed === undefined)) warnOfGap("subscription", topic, missed, "subscribe to its gapTopic");
+    else if (!isRepaired && !(hasTimeout && missed === undefined))
+      warnOfGap("subscription", topic, missed, "subscribe to its gapTopic");
   }
 
   /** Whether this process has a callback for the topic. */
@@ -171,7 +186,11 @@ export class Topics {
     const id = requestIdOf(data);
     if (id !== undefined && this.#ipcTopics.has(replyTopicOf(id))) {
       const timeout = retryTimeoutOf(topic, data as unknown[]);
-      const request = { message: encode(this.#replies.address(data)), replyTopic: replyTopicOf(id), deadline: timeout === undefined ? undefined : Date.now() + timeout };
+      const request = {
+        message: encode(this.#replies.address(data)),
+        replyTopic: replyTopicOf(id),
+        deadline: timeout === undefined ? undefined : Date.now() + timeout,
+      };
       return this.#whenReady(({ handle }) => this.#request(handle, topic, request));
     }
     const message = encode(data);
@@ -200,7 +219,11 @@ export class Topics {
     const [unsent, failed]: [Request[], Request[]] = [[], []];
     for (const request of this.#unsent.get(topic) ?? []) {
       try {
-        if (!this.has(request.replyTopic) || (unsent.length === 0 && fastPaths.publishTransient(handle, topic, request.message) > 0)) continue;
+        if (
+          !this.has(request.replyTopic) ||
+          (unsent.length === 0 && fastPaths.publishTransient(handle, topic, request.message) > 0)
+        )
+          continue;
         (Date.now() >= (request.deadline ?? 0) ? failed : unsent).push(request);
       } catch (error) {
         warn(`a request on ${JSON.stringify(topic.slice(0, 100))} failed`, error);

@@ -84,7 +84,16 @@ export class Departures {
     if (server.isClosed || (server.isOld && !wasPaused)) return;
     const at = performance.now();
     const hasGap = at - this.#lastGapAt <= CRASH_GAP_MS;
-    this.#pending.set(runId, { server, at, witnesses: this.#servers.runIds(), wasPaused, hasGap, isCrash: hasGap && !wasPaused, checks: 0, checksSinceEnd: 0 });
+    this.#pending.set(runId, {
+      server,
+      at,
+      witnesses: this.#servers.runIds(),
+      wasPaused,
+      hasGap,
+      isCrash: hasGap && !wasPaused,
+      checks: 0,
+      checksSinceEnd: 0,
+    });
     this.#timer ??= setInterval(() => this.#check(), CHECK_INTERVAL_MS).unref();
   }
 
@@ -106,7 +115,9 @@ export class Departures {
   /** Records that the last positions of these runs are known. */
   confirm(runIds: string[]): void {
     // Another server may have taken a pause for a crash.
-    const running = new Set([...this.#servers.others.values()].filter(({ isClosed }) => !isClosed).map(({ runId }) => runId));
+    const running = new Set(
+      [...this.#servers.others.values()].filter(({ isClosed }) => !isClosed).map(({ runId }) => runId),
+    );
     for (const runId of runIds) if (!running.has(runId)) this.#ended.add(runId);
     for (const oldest of this.#ended) if (this.#ended.size > REPORTED_ENDS) this.#ended.delete(oldest);
   }
@@ -134,6 +145,9 @@ export class Departures {
   #isDue(departure: Departure): boolean {
     const hasEnded = departure.hasGap && (departure.isCrash || !this.#host.isDown(departure.server.node));
     departure.checksSinceEnd = hasEnded ? departure.checksSinceEnd + 1 : 0;
-    return ++departure.checks >= this.#maxChecks || (departure.checksSinceEnd >= CONFIRMATION_CHECKS && !this.#host.isReconciling());
+    return (
+      ++departure.checks >= this.#maxChecks ||
+      (departure.checksSinceEnd >= CONFIRMATION_CHECKS && !this.#host.isReconciling())
+    );
   }
 }

@@ -7,7 +7,18 @@
 // A gap shows in the position of a sender's next message or, if the sender has left, in another server's greeting.
 // With connection state recovery, later messages are held while the servers are asked in turn for the missing ones.
 import type { MessageLog, Run } from "./message-log.js";
-import { type Envelope, type Greeting, type Positions, type Progress, type ResendReply, decodeEnvelope, encodeOmitted, isExpired, isTransient, positionsOf } from "../protocol/messages.js";
+import {
+  type Envelope,
+  type Greeting,
+  type Positions,
+  type Progress,
+  type ResendReply,
+  decodeEnvelope,
+  encodeOmitted,
+  isExpired,
+  isTransient,
+  positionsOf,
+} from "../protocol/messages.js";
 import { parseOffset } from "../recovery/packet-log.js";
 import type { Servers } from "../membership/servers.js";
 import { hasStalled } from "./stalls.js";
@@ -94,7 +105,8 @@ export class Inbox {
     const run = this.#log.run(envelope[0]);
     const positions = positionsOf(envelope, this.#log.keepsMessages);
     if (!positions) {
-      if ((this.#unnumbered.get(run) ?? this.#interruptions) < this.#interruptions && !this.#log.keepsMessages) this.#listener.lost();
+      if ((this.#unnumbered.get(run) ?? this.#interruptions) < this.#interruptions && !this.#log.keepsMessages)
+        this.#listener.lost();
       this.#unnumbered.set(run, this.#interruptions);
       this.#listener.execute(envelope, bytes);
       return;
@@ -130,7 +142,13 @@ export class Inbox {
     for (const [runId, position, age] of data.progress ?? this.#estimateProgress(data)) {
       const run = this.#log.run(runId);
       const isRunning = running.has(runId);
-      if (run === this.#log.own || run.isForeign || position <= run.position || (isRunning && run.unrecoverable !== undefined)) continue;
+      if (
+        run === this.#log.own ||
+        run.isForeign ||
+        position <= run.position ||
+        (isRunning && run.unrecoverable !== undefined)
+      )
+        continue;
       if (this.#precedesOpening(age)) {
         this.#log.skipTo(run, position, age);
         this.#release(run);
@@ -141,7 +159,11 @@ export class Inbox {
   /** Servers up to version 0.1.4 report only recoverable packets, which gives a lower bound for each position. */
   #estimateProgress({ place, departed = {} }: Greeting["data"]): Progress[] {
     if (!this.#log.keepsMessages) return [];
-    return [...parseOffset(place)].map(([runId, sequence]) => [runId, sequence + (this.#log.run(runId).unrecoverable ?? 0), Number(departed[runId]) || 0]);
+    return [...parseOffset(place)].map(([runId, sequence]) => [
+      runId,
+      sequence + (this.#log.run(runId).unrecoverable ?? 0),
+      Number(departed[runId]) || 0,
+    ]);
   }
 
   /** Executes resent messages, and asks for those that are still missing. */
@@ -193,7 +215,14 @@ export class Inbox {
     const retry = (): void => {
       if (++gap.retries > MAX_RETRIES || !this.#requestResend(run, gap)) this.#giveUp();
     };
-    const gap: Gap = { end, source, lacking: new Set(), held: [], retries: 0, timer: setInterval(retry, RETRY_INTERVAL_MS) };
+    const gap: Gap = {
+      end,
+      source,
+      lacking: new Set(),
+      held: [],
+      retries: 0,
+      timer: setInterval(retry, RETRY_INTERVAL_MS),
+    };
     this.#gaps.set(run, gap);
     this.#requestResend(run, gap);
     return gap;
@@ -203,7 +232,9 @@ export class Inbox {
   #requestResend(run: Run, { source, lacking, retries }: Gap): boolean {
     if (!this.#log.keepsMessages) return false;
     const { others } = this.#servers;
-    const candidates = [...new Set([source, ...others.keys()])].filter((name) => !lacking.has(name) && others.get(name)?.hasPositions !== false);
+    const candidates = [...new Set([source, ...others.keys()])].filter(
+      (name) => !lacking.has(name) && others.get(name)?.hasPositions !== false,
+    );
     if (candidates.length === 0) return false;
     this.#listener.requestResend(candidates[retries % candidates.length] as string, run.id, run.position);
     return true;

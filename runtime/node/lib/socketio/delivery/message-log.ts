@@ -118,7 +118,11 @@ export class MessageLog {
   /** The progress of this server's own run, and of the most recently active others. */
   progress(): Progress[] {
     const others = this.#othersByActivity().filter(({ position }) => position > 0);
-    return [this.own, ...others.slice(0, REPORTED_RUNS)].map(({ id, position, activeAt }) => [id, position, ageOf(activeAt)]);
+    return [this.own, ...others.slice(0, REPORTED_RUNS)].map(({ id, position, activeAt }) => [
+      id,
+      position,
+      ageOf(activeAt),
+    ]);
   }
 
   /** Limits the number of runs that are no longer `running`. */
@@ -131,6 +135,8 @@ export class MessageLog {
   }
 
   #othersByActivity(): Run[] {
-    return [...this.#runs.values()].filter((run) => run !== this.own).sort((one, other) => other.activeAt - one.activeAt);
+    return [...this.#runs.values()]
+      .filter((run) => run !== this.own)
+      .sort((one, other) => other.activeAt - one.activeAt);
   }
 }

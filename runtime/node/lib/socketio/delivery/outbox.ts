@@ -11,7 +11,18 @@ import type { Room } from "socket.io-adapter";
 import { type BatchEntry, encodeBatches } from "../protocol/batch.js";
 import type { Content, Membership } from "../membership/index.js";
 import type { MessageLog } from "./message-log.js";
-import { type Broadcast, type Envelope, type Message, type Packet, encodeEnvelope, encodeOmitted, isNumbered, isPlainBroadcast, isTransient, toFullEnvelope } from "../protocol/messages.js";
+import {
+  type Broadcast,
+  type Envelope,
+  type Message,
+  type Packet,
+  encodeEnvelope,
+  encodeOmitted,
+  isNumbered,
+  isPlainBroadcast,
+  isTransient,
+  toFullEnvelope,
+} from "../protocol/messages.js";
 import type { Server, Servers } from "../membership/servers.js";
 import { tryOrWarn, warn } from "../warnings.js";
 
@@ -75,7 +86,8 @@ export class Outbox {
     } catch (error) {
       warn(error as Error);
       // Fill its position, so that no server waits for it.
-      if (after > before && message.type !== "omitted") this.publish({ type: "omitted", uid: message.uid, nsp: message.nsp, data: {} }, sequence);
+      if (after > before && message.type !== "omitted")
+        this.publish({ type: "omitted", uid: message.uid, nsp: message.nsp, data: {} }, sequence);
       return bytes;
     }
     const content = isTransient(message) ? "transient" : "packets";
@@ -107,7 +119,8 @@ export class Outbox {
     const recipients = this.#servers.recipients();
     for (const name of names) {
       const server = recipients.get(name);
-      if (server?.hasPositions) this.#sendSelected(name, server, [{ before: position, after: position, bytes, rooms: [] }], content);
+      if (server?.hasPositions)
+        this.#sendSelected(name, server, [{ before: position, after: position, bytes, rooms: [] }], content);
       else this.#send(name, server, [bytes], content);
     }
   }
@@ -126,7 +139,8 @@ export class Outbox {
       else {
         // A server of unknown version can neither be sent a batch, nor be left with a gap.
         const needed = server.hasPositions === undefined ? queue : queue.filter(this.#neededBy(name, server));
-        for (const queued of needed) tryOrWarn(() => this.#membership.send(name, server, (queued.full ??= toFullEnvelope(queued.bytes)), content));
+        for (const queued of needed)
+          tryOrWarn(() => this.#membership.send(name, server, (queued.full ??= toFullEnvelope(queued.bytes)), content));
       }
     }
   }
@@ -186,7 +200,8 @@ export class Outbox {
         this.#unsent.delete(server);
         entries.push(queued);
       } else if (unsent) unsent.after = queued.after;
-      else if (queued.after > queued.before) this.#unsent.set(server, { before: queued.before, after: queued.after, rooms: [] });
+      else if (queued.after > queued.before)
+        this.#unsent.set(server, { before: queued.before, after: queued.after, rooms: [] });
     }
     this.#send(name, server, this.#encode(entries), content);
   }
@@ -201,6 +216,9 @@ export class Outbox {
 
   #checkSize({ length }: Buffer): void {
     const { maxMessageBytes: limit, maxPayloadBytes } = this.#membership;
-    if (length > maxPayloadBytes) throw new Error(`a message was not sent to other Socket.IO servers: it has ${String(length + limit - maxPayloadBytes)} bytes, over the limit of ${String(limit)} (max_message_bytes)`);
+    if (length > maxPayloadBytes)
+      throw new Error(
+        `a message was not sent to other Socket.IO servers: it has ${String(length + limit - maxPayloadBytes)} bytes, over the limit of ${String(limit)} (max_message_bytes)`,
+      );
   }
 }

@@ -15,7 +15,10 @@ export class SendBuffer {
   /** Buffers a message. Throws if the buffer is full. */
   add(message: Buffer): void {
     if (this.#bytes > 0 && this.#bytes + message.length > MAX_BYTES) {
-      throw createError("ERR", `dropped a message to other Socket.IO servers: the send buffer is full (${String(this.#messages.length)} messages, ${String(this.#bytes)} bytes); await node.ready() before emitting`);
+      throw createError(
+        "ERR",
+        `dropped a message to other Socket.IO servers: the send buffer is full (${String(this.#messages.length)} messages, ${String(this.#bytes)} bytes); await node.ready() before emitting`,
+      );
     }
     this.#messages.push(message);
     this.#bytes += message.length;

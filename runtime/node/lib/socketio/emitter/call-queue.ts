@@ -57,7 +57,12 @@ export class CallQueue<Call> {
   add(call: Call, size: number): Promise<unknown> {
     const bytes = size + CALL_OVERHEAD_BYTES;
     if (this.#first && this.#bytes + bytes > MAX_QUEUED_BYTES) {
-      return Promise.reject(createError("NOTSENT", `the emitter's queue is full (${String(MAX_QUEUED_BYTES)} bytes); await some calls before making more`));
+      return Promise.reject(
+        createError(
+          "NOTSENT",
+          `the emitter's queue is full (${String(MAX_QUEUED_BYTES)} bytes); await some calls before making more`,
+        ),
+      );
     }
     return new Promise((resolve, reject) => {
       const entry = { call, resolve, reject, bytes, queuedAt: performance.now() };

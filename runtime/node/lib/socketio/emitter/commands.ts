@@ -29,7 +29,11 @@ export interface CommandHost {
   emitLocally(event: unknown[]): void;
 }
 
-const toOptions = ({ rooms, except }: SocketFilter, flags = {}): BroadcastOptions => ({ rooms: new Set(rooms), except: new Set(except), flags });
+const toOptions = ({ rooms, except }: SocketFilter, flags = {}): BroadcastOptions => ({
+  rooms: new Set(rooms),
+  except: new Set(except),
+  flags,
+});
 
 export class EmitterCommands implements EmitterListener {
   readonly #servers: Servers;
@@ -46,7 +50,8 @@ export class EmitterCommands implements EmitterListener {
   }
 
   async batchRequested(batch: Batch): Promise<void> {
-    if (isExpired(batch) && hasStalled()) throw new Error("discarded the calls of an emitter, which timed out while this server was stalled");
+    if (isExpired(batch) && hasStalled())
+      throw new Error("discarded the calls of an emitter, which timed out while this server was stalled");
     const joining = this.#host.joining();
     if (joining) await joining;
     await Promise.all(batch.commands.map((command) => this.#execute(command)));
@@ -55,14 +60,21 @@ export class EmitterCommands implements EmitterListener {
     this.#host.flush();
     if (!batch.flush) return;
     // Servers of every version reply to this, after they have executed the earlier messages. It selects no socket.
-    const send = (requestId: string): void => this.#host.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: { rooms: [requestId], except: [], flags: {} }, requestId } });
+    const send = (requestId: string): void =>
+      this.#host.publish({
+        type: MessageType.FETCH_SOCKETS,
+        data: { opts: { rooms: [requestId], except: [], flags: {} }, requestId },
+      });
     await this.#servers.request(send, FLUSH_TIMEOUT_MS);
   }
 
   serverEvent(bytes: Buffer): void {
     tryOrWarn(() => {
       const event = tryDecode(bytes);
-      if (!Array.isArray(event)) throw new Error("ignored a malformed emitter event; check that no other application publishes to headcount:socket.io topics");
+      if (!Array.isArray(event))
+        throw new Error(
+          "ignored a malformed emitter event; check that no other application publishes to headcount:socket.io topics",
+        );
       this.#host.emitLocally(event);
     });
   }
@@ -74,7 +86,10 @@ export class EmitterCommands implements EmitterListener {
         this.#broadcast(command);
         return;
       case "serverSideEmit":
-        this.#host.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { packet: decode(command.event as Buffer) as unknown[] } });
+        this.#host.publish({
+          type: MessageType.SERVER_SIDE_EMIT,
+          data: { packet: decode(command.event as Buffer) as unknown[] },
+        });
         this.serverEvent(command.event as Buffer);
         return;
       case "disconnect":
@@ -86,9 +101,15 @@ export class EmitterCommands implements EmitterListener {
   #hold({ operation, rooms, except, args }: RoomOperation): void {
     const opts = { rooms, except, flags: {} };
     const absent = [...this.#servers.recipients().keys()].filter((name) => !this.#servers.others.has(name));
-    const type = { join: MessageType.SOCKETS_JOIN, leave: MessageType.SOCKETS_LEAVE, disconnect: MessageType.DISCONNECT_SOCKETS, fetch: undefined }[operation];
+    const type = {
+      join: MessageType.SOCKETS_JOIN,
+      leave: MessageType.SOCKETS_LEAVE,
+      disconnect: MessageType.DISCONNECT_SOCKETS,
+      fetch: undefined,
+    }[operation];
     const data = { type, data: { opts, rooms: args, close: true } };
-    if (type !== undefined) this.#host.sendTo(absent, { type: "held", data: data as Omit<ClusterMessage, "uid" | "nsp"> });
+    if (type !== undefined)
+      this.#host.sendTo(absent, { type: "held", data: data as Omit<ClusterMessage, "uid" | "nsp"> });
   }
 
   /** Broadcasts an event as the server's own, so that it is also kept for recovery. */

@@ -13,7 +13,15 @@ import { type NativeValue, native } from "../../native/index.js";
 import { type CallBatch, CallQueue, type QueuedCall, REQUEST_TIMEOUT_MS, isUnreachable } from "./call-queue.js";
 import { decode, encode } from "../protocol/codec.js";
 import type { Batch, Command, EmitRequest, RoomOperation, SocketFilter } from "./requests.js";
-import { DEFAULT_APPLICATION, applicationOf, batchRequestName, emitRequestName, emitterTopic, oldBatchRequestName, upgradedRequestName } from "../protocol/names.js";
+import {
+  DEFAULT_APPLICATION,
+  applicationOf,
+  batchRequestName,
+  emitRequestName,
+  emitterTopic,
+  oldBatchRequestName,
+  upgradedRequestName,
+} from "../protocol/names.js";
 import { warn } from "../warnings.js";
 
 /** How long the finding that a namespace has no old server is reused, in milliseconds. */
@@ -59,10 +67,21 @@ export class EmitterConnection {
   }
 
   /** Connects to the first of these nodes that responds. */
-  static async open(cluster: string, key: string | undefined, addresses: string[], application: string | undefined): Promise<EmitterConnection> {
+  static async open(
+    cluster: string,
+    key: string | undefined,
+    addresses: string[],
+    application: string | undefined,
+  ): Promise<EmitterConnection> {
     const dispatcher = new Dispatcher();
     const call = nextCallId();
-    const handle: number = native.openEmitter(cluster, key, addresses, () => dispatcher.dispatch(native.takeForEmitter(handle)), call);
+    const handle: number = native.openEmitter(
+      cluster,
+      key,
+      addresses,
+      () => dispatcher.dispatch(native.takeForEmitter(handle)),
+      call,
+    );
     try {
       await dispatcher.waitFor(call);
       return new EmitterConnection(handle, dispatcher, application);
@@ -95,12 +114,15 @@ export class EmitterConnection {
       first.resolve(await this.#operate(namespace, operation, operation.operation, operation.args));
     } else if (operation.type === "disconnect") {
       // Version 0.1.2 servers and Rust servers can only close connections.
-      if (!(await this.#sendBatch(namespace, { commands: [operation], flush: true }))) await this.#operate(namespace, operation, "disconnect");
+      if (!(await this.#sendBatch(namespace, { commands: [operation], flush: true })))
+        await this.#operate(namespace, operation, "disconnect");
       first.resolve(undefined);
     } else {
       this.#unflushed.add(namespace);
       const commands = batch.map(({ call }) => call.operation as Command);
-      await ((await this.#sendBatch(namespace, { commands, flush: false })) ? this.#resolveSent(namespace, batch) : this.#sendSingly(namespace, batch));
+      await ((await this.#sendBatch(namespace, { commands, flush: false }))
+        ? this.#resolveSent(namespace, batch)
+        : this.#sendSingly(namespace, batch));
     }
   }
 
@@ -118,13 +140,19 @@ export class EmitterConnection {
 
   /** Resolves with whether a server has accepted the batch. */
   async #sendBatch(namespace: string, batch: Batch): Promise<boolean> {
-    const ask = (name: string): Promise<boolean> => this.#askServer(name, { ...batch, application: this.#application, expiresAt: Date.now() + REQUEST_TIMEOUT_MS });
+    const ask = (name: string): Promise<boolean> =>
+      this.#askServer(name, { ...batch, application: this.#application, expiresAt: Date.now() + REQUEST_TIMEOUT_MS });
     const askOwn = (): Promise<boolean> => ask(batchRequestName(this.#application, namespace));
     if (await askOwn()) return true;
     if (!(await this.#isServed(upgradedRequestName(namespace)))) return ask(oldBatchRequestName(namespace));
     // The new server is of another application, unless it has joined just now.
     if (await askOwn()) return true;
-    if (this.#isImplicit) warn(new Error(`the servers of the namespace ${namespace} have a \`key\`, so this emitter does not reach them; pass that key as its option \`application\``));
+    if (this.#isImplicit)
+      warn(
+        new Error(
+          `the servers of the namespace ${namespace} have a \`key\`, so this emitter does not reach them; pass that key as its option \`application\``,
+        ),
+      );
     this.#isImplicit = false;
     return false;
   }
@@ -143,7 +171,11 @@ export class EmitterConnection {
   async #applicationOfSockets(namespace: string): Promise<string> {
     const isUpgraded = this.#upgraded.namespace === namespace && performance.now() < this.#upgraded.until;
     if (isUpgraded || this.#application === DEFAULT_APPLICATION) return this.#application;
-    if (!(await this.#isServed(upgradedRequestName(namespace))) && (await this.#isServed(oldBatchRequestName(namespace)))) return DEFAULT_APPLICATION;
+    if (
+      !(await this.#isServed(upgradedRequestName(namespace))) &&
+      (await this.#isServed(oldBatchRequestName(namespace)))
+    )
+      return DEFAULT_APPLICATION;
     this.#upgraded = { namespace, until: performance.now() + UPGRADED_TTL_MS };
     return this.#application;
   }
@@ -170,7 +202,9 @@ export class EmitterConnection {
     for (const queued of batch) {
       const startedAt = performance.now();
       try {
-        queued.resolve(await this.#sendEvent(namespace, queued.call.operation as Exclude<Command, { type: "disconnect" }>));
+        queued.resolve(
+          await this.#sendEvent(namespace, queued.call.operation as Exclude<Command, { type: "disconnect" }>),
+        );
       } catch (error) {
         queued.reject(error);
         if (isUnreachable(error, startedAt)) throw error;
@@ -181,12 +215,18 @@ export class EmitterConnection {
   async #sendEvent(namespace: string, command: Exclude<Command, { type: "disconnect" }>): Promise<NativeValue> {
     // Version 0.1.2 servers are only in the default application.
     const isDefault = this.#application === DEFAULT_APPLICATION;
-    if (command.type === "serverSideEmit") return isDefault ? this.#request((call) => native.emitToServers(this.#handle, emitterTopic(namespace), command.event, call)) : null;
+    if (command.type === "serverSideEmit")
+      return isDefault
+        ? this.#request((call) => native.emitToServers(this.#handle, emitterTopic(namespace), command.event, call))
+        : null;
     const { rooms, except, isVolatile, event } = command;
-    if (isDefault && (await this.#askServer(emitRequestName(namespace), { rooms, except, isVolatile, event }))) return this.#count(namespace, command);
+    if (isDefault && (await this.#askServer(emitRequestName(namespace), { rooms, except, isVolatile, event })))
+      return this.#count(namespace, command);
     // The sockets of Rust servers expect plain JSON.
     const packet = encode(decode(event as Buffer));
-    return this.#request((call) => native.emitPacket(this.#handle, namespace, rooms, except, isVolatile, packet, call, this.#application));
+    return this.#request((call) =>
+      native.emitPacket(this.#handle, namespace, rooms, except, isVolatile, packet, call, this.#application),
+    );
   }
 
   /** Counts the recipients of an event that has been sent. A failure must not suggest that it is safe to send it again. */
@@ -194,7 +234,10 @@ export class EmitterConnection {
     try {
       return await this.#operate(namespace, filter, "count");
     } catch (error) {
-      throw createError("UNKNOWN", `the event was sent, but its recipients could not be counted: ${(error as Error).message}`);
+      throw createError(
+        "UNKNOWN",
+        `the event was sent, but its recipients could not be counted: ${(error as Error).message}`,
+      );
     }
   }
 
@@ -202,9 +245,16 @@ export class EmitterConnection {
     return (await this.#request((call) => native.askServer(this.#handle, name, encode(request), call))) === 1;
   }
 
-  async #operate(namespace: string, { rooms, except }: SocketFilter, operation: string, args: string[] = []): Promise<NativeValue> {
+  async #operate(
+    namespace: string,
+    { rooms, except }: SocketFilter,
+    operation: string,
+    args: string[] = [],
+  ): Promise<NativeValue> {
     const application = await this.#applicationOfSockets(namespace);
-    return this.#request((call) => native.order(this.#handle, namespace, rooms, except, operation, args, call, application));
+    return this.#request((call) =>
+      native.order(this.#handle, namespace, rooms, except, operation, args, call, application),
+    );
   }
 
   #request(start: (call: number) => void): Promise<NativeValue> {

@@ -6,7 +6,14 @@
 import type { Node } from "../../node.js";
 import type { Ending } from "../../data/presence.js";
 import { type Batch, decodeBatch } from "./requests.js";
-import { DEFAULT_APPLICATION, batchRequestName, emitRequestName, emitterTopic, oldBatchRequestName, upgradedRequestName } from "../protocol/names.js";
+import {
+  DEFAULT_APPLICATION,
+  batchRequestName,
+  emitRequestName,
+  emitterTopic,
+  oldBatchRequestName,
+  upgradedRequestName,
+} from "../protocol/names.js";
 import { warn } from "../warnings.js";
 
 export interface EmitterListener {
@@ -40,15 +47,26 @@ export class EmitterHandlers {
   /** `isOnlyApplication` is whether all servers of the namespace are known to belong to this application. */
   async open(isOnlyApplication: boolean): Promise<void> {
     const [node, namespace, listener] = [this.#node, this.#namespace, this.#listener];
-    const handlers = [node.serveBytes(batchRequestName(this.#application, namespace), (bytes) => listener.batchRequested(decodeBatch(bytes)))];
+    const handlers = [
+      node.serveBytes(batchRequestName(this.#application, namespace), (bytes) =>
+        listener.batchRequested(decodeBatch(bytes)),
+      ),
+    ];
     if (this.#application === DEFAULT_APPLICATION) {
       // A gap of unknown size is about a node that has failed, which its emitters notice themselves.
       const gap = (missed: number | undefined): void => {
-        if (missed !== undefined) warn(new Error(`this server has missed ${String(missed)} server-side events of emitters in the namespace ${namespace}`));
+        if (missed !== undefined)
+          warn(
+            new Error(
+              `this server has missed ${String(missed)} server-side events of emitters in the namespace ${namespace}`,
+            ),
+          );
       };
       handlers.push(
         node.serveBytes(emitRequestName(namespace), (bytes) => listener.emitRequested(bytes)),
-        node.presence.raw().subscribe(emitterTopic(namespace), (bytes) => listener.serverEvent(bytes), { isInternal: true, gap }),
+        node.presence
+          .raw()
+          .subscribe(emitterTopic(namespace), (bytes) => listener.serverEvent(bytes), { isInternal: true, gap }),
       );
     }
     this.#updated = Promise.resolve();
@@ -79,17 +97,23 @@ export class EmitterHandlers {
   #executeOld(batch: Batch): Promise<void> {
     const { application = this.#application, commands } = batch;
     // A new emitter has taken this server for an old one, at the moment when it joined.
-    if (application !== this.#application && (commands.length > 0 || batch.held)) throw new Error(`refused the request of an emitter of the application ${JSON.stringify(application)}`);
+    if (application !== this.#application && (commands.length > 0 || batch.held))
+      throw new Error(`refused the request of an emitter of the application ${JSON.stringify(application)}`);
     if (batch.application === undefined && this.#application !== DEFAULT_APPLICATION && !this.#hasWarned) {
       this.#hasWarned = true;
-      warn(new Error(`an emitter of version 0.1.5 or earlier can send events to the application ${JSON.stringify(application)}, but cannot count its sockets or change their rooms; upgrade it, and pass the option \`application\``));
+      warn(
+        new Error(
+          `an emitter of version 0.1.5 or earlier can send events to the application ${JSON.stringify(application)}, but cannot count its sockets or change their rooms; upgrade it, and pass the option \`application\``,
+        ),
+      );
     }
     return this.#listener.batchRequested(batch);
   }
 
   /** If a node has two servers, only the first can register a handler. */
   async #retain(handlers: Ending[], registering: Promise<Ending>[]): Promise<void> {
-    for (const result of await Promise.allSettled(registering)) if (result.status === "fulfilled") handlers.push(result.value);
+    for (const result of await Promise.allSettled(registering))
+      if (result.status === "fulfilled") handlers.push(result.value);
     if (!this.#updated) endAll(handlers);
   }
 }

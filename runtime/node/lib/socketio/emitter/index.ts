@@ -77,15 +77,27 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
   }
 
   /** Connects to one of the nodes, retrying for up to ten seconds. */
-  static async connect<Events extends object = AnyEvents, ServerEvents extends object = AnyEvents>(options: EmitterOptions): Promise<Emitter<Events, ServerEvents>> {
+  static async connect<Events extends object = AnyEvents, ServerEvents extends object = AnyEvents>(
+    options: EmitterOptions,
+  ): Promise<Emitter<Events, ServerEvents>> {
     const { nodes, cluster = "headcount", key, application } = (options as EmitterOptions | undefined) ?? { nodes: [] };
     const addresses = [(nodes as EmitterOptions["nodes"] | undefined) ?? []].flat();
-    if (addresses.length === 0) throw createError("BADOPTION", 'an emitter requires the option `nodes`, such as { nodes: ["127.0.0.1:7946"] }');
-    if (typeof key === "string" && key.length < MIN_KEY_LENGTH) throw createError("BADOPTION", "an emitter's option `key` is a cluster key from `headcount keygen`, which has 32 bytes in base64; pass the `key` of the servers' adapter as `application`");
+    if (addresses.length === 0)
+      throw createError("BADOPTION", 'an emitter requires the option `nodes`, such as { nodes: ["127.0.0.1:7946"] }');
+    if (typeof key === "string" && key.length < MIN_KEY_LENGTH)
+      throw createError(
+        "BADOPTION",
+        "an emitter's option `key` is a cluster key from `headcount keygen`, which has 32 bytes in base64; pass the `key` of the servers' adapter as `application`",
+      );
     const startedAt = Date.now();
     for (;;) {
       try {
-        return new Emitter(await EmitterConnection.open(cluster, key, addresses, application), { namespace: "/", rooms: [], except: [], isVolatile: false });
+        return new Emitter(await EmitterConnection.open(cluster, key, addresses, application), {
+          namespace: "/",
+          rooms: [],
+          except: [],
+          isVolatile: false,
+        });
       } catch (error) {
         if ((error as HeadcountError).code === "BADOPTION" || Date.now() - startedAt >= CONNECT_TIMEOUT_MS) throw error;
       }
@@ -98,8 +110,13 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
   }
 
   /** Returns an emitter for another namespace, which may have other event types. */
-  of<Other extends object = Events, OtherServerEvents extends object = ServerEvents>(namespace: string): Emitter<Other, OtherServerEvents> {
-    return new Emitter(this.#connection, { ...this.#target, namespace: namespace.startsWith("/") ? namespace : `/${namespace}` });
+  of<Other extends object = Events, OtherServerEvents extends object = ServerEvents>(
+    namespace: string,
+  ): Emitter<Other, OtherServerEvents> {
+    return new Emitter(this.#connection, {
+      ...this.#target,
+      namespace: namespace.startsWith("/") ? namespace : `/${namespace}`,
+    });
   }
 
   /** Selects the sockets in any of these rooms. Each socket is also in a room named by its id. */
@@ -130,15 +147,25 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
     return warnOnFailure(async () => {
       checkEvent([event]);
       const { namespace, rooms, except, isVolatile } = this.#target;
-      return (await this.#connection.call(namespace, { type: "emit", rooms, except, isVolatile, event: encodeForClients([event, ...args]) })) as number;
+      return (await this.#connection.call(namespace, {
+        type: "emit",
+        rooms,
+        except,
+        isVolatile,
+        event: encodeForClients([event, ...args]),
+      })) as number;
     });
   }
 
   /** Sends an event to the servers themselves, which receive it with `io.on`. */
-  serverSideEmit<Name extends keyof ServerEvents & string>(event: Name, ...args: EventArguments<ServerEvents[Name]>): Promise<void> {
+  serverSideEmit<Name extends keyof ServerEvents & string>(
+    event: Name,
+    ...args: EventArguments<ServerEvents[Name]>
+  ): Promise<void> {
     return warnOnFailure(async () => {
       checkServerEvent([event]);
-      if (typeof args.at(-1) === "function") throw createError("ERR", "an emitter does not support acknowledgements; remove the callback");
+      if (typeof args.at(-1) === "function")
+        throw createError("ERR", "an emitter does not support acknowledgements; remove the callback");
       await this.#connection.call(this.#target.namespace, { type: "serverSideEmit", event: encode([event, ...args]) });
     });
   }
@@ -162,7 +189,9 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
   disconnectSockets(close = true): Promise<void> {
     return warnOnFailure(async () => {
       const { namespace, rooms, except } = this.#target;
-      await (close ? this.#operate("disconnect") : this.#connection.call(namespace, { type: "disconnect", rooms, except }));
+      await (close
+        ? this.#operate("disconnect")
+        : this.#connection.call(namespace, { type: "disconnect", rooms, except }));
     });
   }
 
@@ -180,6 +209,12 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
 
   #operate(operation: "join" | "leave" | "disconnect" | "fetch", args: Room | Room[] = []): Promise<unknown> {
     const { namespace, rooms, except } = this.#target;
-    return this.#connection.call(namespace, { type: "rooms", operation, rooms, except, args: [args].flat().map(String) });
+    return this.#connection.call(namespace, {
+      type: "rooms",
+      operation,
+      rooms,
+      except,
+      args: [args].flat().map(String),
+    });
   }
 }

@@ -15,7 +15,10 @@ export interface EmitRequest extends SocketFilter {
 }
 
 /** A command in a batch. `disconnect` leaves the connections open. */
-export type Command = ({ type: "emit" } & EmitRequest) | { type: "serverSideEmit"; event: Uint8Array } | ({ type: "disconnect" } & SocketFilter);
+export type Command =
+  | ({ type: "emit" } & EmitRequest)
+  | { type: "serverSideEmit"; event: Uint8Array }
+  | ({ type: "disconnect" } & SocketFilter);
 
 /** An operation of the native module on the selected sockets. `disconnect` closes their connections. */
 export interface RoomOperation extends SocketFilter {
@@ -39,7 +42,11 @@ function isCommand(value: unknown): boolean {
   const { type, rooms, except, event } = (value ?? {}) as Record<string, unknown>;
   const hasFilter = Array.isArray(rooms) && Array.isArray(except);
   const hasEvent = ArrayBuffer.isView(event);
-  return (type === "emit" && hasFilter && hasEvent) || (type === "serverSideEmit" && hasEvent) || (type === "disconnect" && hasFilter);
+  return (
+    (type === "emit" && hasFilter && hasEvent) ||
+    (type === "serverSideEmit" && hasEvent) ||
+    (type === "disconnect" && hasFilter)
+  );
 }
 
 function isRoomOperation({ rooms, except, args }: Partial<RoomOperation>): boolean {
@@ -49,6 +56,9 @@ function isRoomOperation({ rooms, except, args }: Partial<RoomOperation>): boole
 /** Decodes and validates a batch. Any application can send a request with the same name. */
 export function decodeBatch(bytes: Buffer): Batch {
   const batch = tryDecode(bytes) as Partial<Batch> | null | undefined;
-  if (Array.isArray(batch?.commands) && batch.commands.every(isCommand) && (!batch.held || isRoomOperation(batch.held))) return batch as Batch;
-  throw new Error("ignored a malformed emitter request; check that no other application sends requests named headcount:socket.io");
+  if (Array.isArray(batch?.commands) && batch.commands.every(isCommand) && (!batch.held || isRoomOperation(batch.held)))
+    return batch as Batch;
+  throw new Error(
+    "ignored a malformed emitter request; check that no other application sends requests named headcount:socket.io",
+  );
 }

@@ -57,7 +57,13 @@ export class Membership {
   #hasLeft = false;
   #hasWarned = false;
 
-  private constructor(node: Node, namespace: string, record: ServerRecord, servers: Servers, listener: MembershipListener) {
+  private constructor(
+    node: Node,
+    namespace: string,
+    record: ServerRecord,
+    servers: Servers,
+    listener: MembershipListener,
+  ) {
     this.node = node;
     this.maxMessageBytes = node.maxMessageBytes();
     this.maxPayloadBytes = this.maxMessageBytes - RUN_ID_BYTES;
@@ -84,7 +90,13 @@ export class Membership {
   }
 
   /** Resolves once this server knows the others and has announced itself. */
-  static async join(node: Node, namespace: string, record: ServerRecord, servers: Servers, listener: MembershipListener): Promise<Membership> {
+  static async join(
+    node: Node,
+    namespace: string,
+    record: ServerRecord,
+    servers: Servers,
+    listener: MembershipListener,
+  ): Promise<Membership> {
     const membership = new Membership(node, namespace, record, servers, listener);
     try {
       await membership.#register();
@@ -109,7 +121,10 @@ export class Membership {
   async #register(): Promise<void> {
     this.node.beforeLeave.add(this.#leaving);
     // These steps do not wait for a paused node. The greetings confirm them with the servers.
-    const steps = await Promise.allSettled([this.sockets.open(), this.#listen().then((listening) => (this.#listening = listening))]);
+    const steps = await Promise.allSettled([
+      this.sockets.open(),
+      this.#listen().then((listening) => (this.#listening = listening)),
+    ]);
     for (const step of steps) if (step.status === "rejected") throw step.reason;
     await Promise.all([this.#emitters.open(this.#isOnlyApplication), this.sockets.update(this.list.hasOldServers)]);
     await this.list.add();
@@ -121,8 +136,12 @@ export class Membership {
     const gap = (): void => {
       if (!this.#hasLeft) this.#listener.interrupted();
     };
-    const inbox = this.node.presence.raw().subscribe(inboxTopic(this.#namespace, this.id), message, { isInternal: true, gap });
-    const shared = this.#hasLeft ? [] : [listenOnNode(this.node, this.nodeName, this.#runId, { message, overflow: gap })];
+    const inbox = this.node.presence
+      .raw()
+      .subscribe(inboxTopic(this.#namespace, this.id), message, { isInternal: true, gap });
+    const shared = this.#hasLeft
+      ? []
+      : [listenOnNode(this.node, this.nodeName, this.#runId, { message, overflow: gap })];
     const steps = await Promise.allSettled([inbox, ...shared, ...this.list.watch()]);
     const end = (): void => steps.forEach((step) => step.status === "fulfilled" && step.value.end());
     try {
@@ -143,7 +162,9 @@ export class Membership {
   /** Makes a request to other servers. If this server has left, it listens again for the replies. */
   async whileListening<Result>(request: () => Promise<Result>): Promise<Result> {
     // If the node has left too, there is no server to ask.
-    const listening = this.#hasLeft ? await this.#listen().catch((error: unknown) => this.#forgetServers(error)) : undefined;
+    const listening = this.#hasLeft
+      ? await this.#listen().catch((error: unknown) => this.#forgetServers(error))
+      : undefined;
     try {
       return await request();
     } finally {
@@ -170,8 +191,12 @@ export class Membership {
 
   send(name: string, server: Server | undefined, payload: Buffer, content: Content): void {
     const { presence } = this.node;
-    const [topic, bytes] = server?.isOld === false ? [nodeTopic(server.node), addressTo(server.runId as string, payload)] : [inboxTopic(this.#namespace, name), payload];
-    const published = content === "transient" ? presence.publishTransient(topic, bytes) : presence.publish(topic, bytes);
+    const [topic, bytes] =
+      server?.isOld === false
+        ? [nodeTopic(server.node), addressTo(server.runId as string, payload)]
+        : [inboxTopic(this.#namespace, name), payload];
+    const published =
+      content === "transient" ? presence.publishTransient(topic, bytes) : presence.publish(topic, bytes);
     published.catch(content === "packets" ? this.#reportUnsent : warn);
   }
 
@@ -179,7 +204,11 @@ export class Membership {
     if (error.code !== "CLOSED") warn(error);
     else if (!this.#hasWarned) {
       this.#hasWarned = true;
-      warn(new Error(`packets in the namespace ${this.#namespace} no longer reach other servers, because the node has left the cluster; await io.close() before node.leave(), and raise the adapter's closeDelay if disconnect handlers take longer`));
+      warn(
+        new Error(
+          `packets in the namespace ${this.#namespace} no longer reach other servers, because the node has left the cluster; await io.close() before node.leave(), and raise the adapter's closeDelay if disconnect handlers take longer`,
+        ),
+      );
     }
   };
 

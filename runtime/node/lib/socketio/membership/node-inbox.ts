@@ -49,10 +49,14 @@ export async function listenOnNode(node: Node, nodeName: string, runId: string, 
 
 function open(node: Node, nodeName: string): NodeInbox {
   const recipients = new Map<string, Recipient>();
-  const receive = (bytes: Buffer): void => recipients.get(bytes.toString("latin1", 0, RUN_ID_BYTES))?.message(bytes.subarray(RUN_ID_BYTES));
+  const receive = (bytes: Buffer): void =>
+    recipients.get(bytes.toString("latin1", 0, RUN_ID_BYTES))?.message(bytes.subarray(RUN_ID_BYTES));
   const gap = (missed: number | undefined): void => {
     // A gap of unknown size is reported on each server's own topic too.
     if (missed !== undefined) for (const recipient of recipients.values()) recipient.overflow();
   };
-  return { recipients, subscription: node.presence.raw().subscribe(nodeTopic(nodeName), receive, { isInternal: true, gap }) };
+  return {
+    recipients,
+    subscription: node.presence.raw().subscribe(nodeTopic(nodeName), receive, { isInternal: true, gap }),
+  };
 }

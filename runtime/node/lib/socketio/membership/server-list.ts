@@ -33,7 +33,11 @@ export interface ServerListListener {
 
 function parseRecord(text: string | null): ServerRecord | undefined {
   const record = tryDecode(Buffer.from(text ?? "null")) as Partial<ServerRecord> | null | undefined;
-  return typeof record?.application === "string" && typeof record.runId === "string" && record.runId.length === RUN_ID_BYTES ? (record as ServerRecord) : undefined;
+  return typeof record?.application === "string" &&
+    typeof record.runId === "string" &&
+    record.runId.length === RUN_ID_BYTES
+    ? (record as ServerRecord)
+    : undefined;
 }
 
 export class ServerList {
@@ -48,7 +52,14 @@ export class ServerList {
   /** The id under which this server is listed, or is about to be. */
   #ownId: string | undefined;
 
-  constructor(presence: Presence, namespace: string, id: string, own: ServerRecord, servers: Servers, listener: ServerListListener) {
+  constructor(
+    presence: Presence,
+    namespace: string,
+    id: string,
+    own: ServerRecord,
+    servers: Servers,
+    listener: ServerListListener,
+  ) {
     this.#presence = presence;
     this.#serversKey = serversKey(namespace);
     this.#recordsKey = recordsKey(namespace);
@@ -66,7 +77,13 @@ export class ServerList {
   /** Follows the list, until the results are ended. */
   watch(): Promise<Ending>[] {
     const callbacks = { gap: () => tryOrWarn(() => this.refresh()), end: () => this.#removeAll() };
-    return [this.#serversKey, this.#recordsKey].map((key) => this.#presence.watch(key, ({ field }) => tryOrWarn(() => this.refresh(field === null ? undefined : [field])), callbacks));
+    return [this.#serversKey, this.#recordsKey].map((key) =>
+      this.#presence.watch(
+        key,
+        ({ field }) => tryOrWarn(() => this.refresh(field === null ? undefined : [field])),
+        callbacks,
+      ),
+    );
   }
 
   /** Lists this server. */
@@ -101,12 +118,14 @@ export class ServerList {
   }
 
   #refreshServer(id: string): void {
-    const read = (): ServerRecord | undefined => parseRecord(fastPaths.hget(this.#presence.handle, this.#recordsKey, id));
+    const read = (): ServerRecord | undefined =>
+      parseRecord(fastPaths.hget(this.#presence.handle, this.#recordsKey, id));
     // The record of a leaving server may be gone after the check, and that of a joining server absent before it.
     const [earlier, isListed] = [read(), this.has(id)];
     const record = read() ?? earlier;
     const known = this.#servers.others.get(id);
-    if (known && !(isListed && record?.runId === (known.isOld ? undefined : known.runId))) this.#removeServer(id, known);
+    if (known && !(isListed && record?.runId === (known.isOld ? undefined : known.runId)))
+      this.#removeServer(id, known);
     this.foreign.delete(id);
     if (!isListed) return;
     if (record && record.application !== this.#own.application) {

@@ -95,7 +95,12 @@ export class Servers {
   }
 
   /** Sends a request. Resolves once each server has replied or left, or after `timeout` milliseconds. */
-  async request(send: (requestId: string) => void, timeout: number, requestId: string = randomUUID(), recipients: Iterable<string> = this.#others.keys()): Promise<{ replies: Reply[]; missing: number }> {
+  async request(
+    send: (requestId: string) => void,
+    timeout: number,
+    requestId: string = randomUUID(),
+    recipients: Iterable<string> = this.#others.keys(),
+  ): Promise<{ replies: Reply[]; missing: number }> {
     const missing = new Set(recipients);
     if (missing.size === 0) return { replies: [], missing: 0 };
     const replies: Reply[] = [];

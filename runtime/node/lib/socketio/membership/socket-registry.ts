@@ -35,7 +35,13 @@ export class SocketRegistry {
   readonly #late: ((sockets: Sockets) => void)[] = [];
 
   /** `hasServer` tells whether a node has a Node.js server in this namespace. */
-  constructor(node: Node, application: string, namespace: string, host: RegistryHost, hasServer: (node: string) => boolean) {
+  constructor(
+    node: Node,
+    application: string,
+    namespace: string,
+    host: RegistryHost,
+    hasServer: (node: string) => boolean,
+  ) {
     this.#node = node;
     this.#application = application;
     this.#namespace = namespace;
@@ -73,7 +79,8 @@ export class SocketRegistry {
       this.#mirrored ??= this.open(DEFAULT_APPLICATION).catch(warn);
     }
     await this.#mirrored;
-    if (this.#mirrored && !this.#hasOldServers) this.#mirrorTimer ??= setTimeout(() => this.#closeMirror(), MIRROR_LINGER_MS).unref();
+    if (this.#mirrored && !this.#hasOldServers)
+      this.#mirrorTimer ??= setTimeout(() => this.#closeMirror(), MIRROR_LINGER_MS).unref();
   }
 
   #closeMirror(): void {
@@ -103,7 +110,9 @@ export class SocketRegistry {
 
   /** Waits until no node has registered this socket id. Resolves with `false` if one still has after `timeout` milliseconds. */
   async waitUntilUnregistered(id: string, timeout: number): Promise<boolean> {
-    const results = await Promise.all([...this.#open.values()].map((sockets) => sockets.waitUntilUnregistered(id, timeout)));
+    const results = await Promise.all(
+      [...this.#open.values()].map((sockets) => sockets.waitUntilUnregistered(id, timeout)),
+    );
     return results.every(Boolean);
   }
 
@@ -114,7 +123,9 @@ export class SocketRegistry {
 
   /** Returns the other nodes with a socket in one of these rooms, or `undefined` if they are not known. */
   nodesWith(rooms: unknown[]): string[] | undefined {
-    return this.#mirrored || !rooms.every(isRegistrable) ? undefined : this.#open.get(this.#application)?.nodesWith(rooms);
+    return this.#mirrored || !rooms.every(isRegistrable)
+      ? undefined
+      : this.#open.get(this.#application)?.nodesWith(rooms);
   }
 
   /** Whether a node without a Node.js server may have sockets in this namespace. */

@@ -27,7 +27,11 @@ function changeRoom(change: () => void): void {
   try {
     change();
   } catch (error) {
-    warn(Object.assign(error as Error, { message: `a change of a socket's rooms is seen only by Node.js servers, not by emitters or Rust: ${(error as Error).message}` }));
+    warn(
+      Object.assign(error as Error, {
+        message: `a change of a socket's rooms is seen only by Node.js servers, not by emitters or Rust: ${(error as Error).message}`,
+      }),
+    );
   }
 }
 
@@ -51,19 +55,20 @@ export class Sockets {
       native.connectSocket(this.#handle, id, "", socket, true);
       this.#sockets.set(id, socket);
       this.#dispatcher.listen(socket, {
-        item: (packet) => invokeCallback(() => {
-          if (typeof packet === "number") {
-            listener.gap(packet);
-            return;
-          }
-          if (Array.isArray(packet)) {
-            const [joined, moved] = packet as [number, string[]];
-            listener.moved(joined === 1, moved);
-            return;
-          }
-          const event = tryDecode(Buffer.from(packet as string));
-          if (Array.isArray(event)) listener.event(event);
-        }),
+        item: (packet) =>
+          invokeCallback(() => {
+            if (typeof packet === "number") {
+              listener.gap(packet);
+              return;
+            }
+            if (Array.isArray(packet)) {
+              const [joined, moved] = packet as [number, string[]];
+              listener.moved(joined === 1, moved);
+              return;
+            }
+            const event = tryDecode(Buffer.from(packet as string));
+            if (Array.isArray(event)) listener.event(event);
+          }),
         // If the node has stopped, the server continues alone and keeps its sockets.
         end: () => {
           if (!this.#dispatcher.isClosed) listener.disconnected();

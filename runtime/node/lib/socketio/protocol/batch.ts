@@ -26,7 +26,12 @@ export function encodeBatches(runId: string, entries: BatchEntry[], limit: numbe
   if (entries.length === 0) return [];
   const single = entries.length === 1 ? entries[0] : undefined;
   if (single?.bytes && single.rooms.length === 0) return [single.bytes];
-  const header = entries.map(({ before, after, bytes, rooms }): HeaderEntry => [before, after, bytes?.length ?? 0, rooms]);
+  const header = entries.map(({ before, after, bytes, rooms }): HeaderEntry => [
+    before,
+    after,
+    bytes?.length ?? 0,
+    rooms,
+  ]);
   const parts: Buffer[] = [Buffer.from(`${String.fromCharCode(VERSION)}${JSON.stringify([runId, header])}\n`)];
   for (const { bytes } of entries) if (bytes) parts.push(bytes);
   const batch = Buffer.concat(parts);
@@ -37,7 +42,11 @@ export function encodeBatches(runId: string, entries: BatchEntry[], limit: numbe
 }
 
 const isHeaderEntry = (value: unknown): value is HeaderEntry =>
-  Array.isArray(value) && typeof value[0] === "number" && typeof value[1] === "number" && typeof value[2] === "number" && Array.isArray(value[3]);
+  Array.isArray(value) &&
+  typeof value[0] === "number" &&
+  typeof value[1] === "number" &&
+  typeof value[2] === "number" &&
+  Array.isArray(value[3]);
 
 function parseHeader(text: string): [runId: string, entries: HeaderEntry[]] {
   try {
@@ -63,7 +72,8 @@ export function readBatch(batch: Buffer, reader: BatchReader): void {
   const [runId, entries] = parseHeader(batch.toString("utf8", 1, start));
   for (const [before, after, length, rooms] of entries) {
     if (length === 0) reader.skip(runId, before, after);
-    else if (reader.needs(rooms) || !reader.skip(runId, before, after)) reader.receive(batch.subarray(start, start + length));
+    else if (reader.needs(rooms) || !reader.skip(runId, before, after))
+      reader.receive(batch.subarray(start, start + length));
     start += length;
   }
 }

@@ -66,7 +66,9 @@ function encodeWith(value: unknown, keepsNonJson: boolean): Buffer {
   if (attachments.length === 0 && !hasNonJson) return Buffer.from(text);
   const lengths = attachments.map((attachment) => attachment.byteLength);
   const nonJson = hasNonJson ? `,"nonJson":${JSON.stringify(findNonJson(value))}` : "";
-  const head = Buffer.from(`{"mark":${JSON.stringify(PLACEHOLDER_KEY)},"lengths":[${lengths.join()}],"value":${text}${nonJson}}`);
+  const head = Buffer.from(
+    `{"mark":${JSON.stringify(PLACEHOLDER_KEY)},"lengths":[${lengths.join()}],"value":${text}${nonJson}}`,
+  );
   const size = Buffer.alloc(5);
   size.writeUInt32BE(head.length, 1);
   return Buffer.concat([size, head, ...attachments]);

@@ -9,8 +9,10 @@ const RESERVED_BY_CLIENTS = new Set<unknown>(native.reservedEvents());
 const RESERVED_BY_SERVERS = new Set<unknown>(["connect", "connection", "new_namespace"]);
 
 function check([name]: unknown[], reserved: Set<unknown>): void {
-  if (reserved.has(name)) throw createError("ERR", `the event name ${JSON.stringify(name)} is reserved by Socket.IO; choose another name`);
-  if (typeof name !== "string" && typeof name !== "number") throw createError("ERR", "an event name must be a string or a number");
+  if (reserved.has(name))
+    throw createError("ERR", `the event name ${JSON.stringify(name)} is reserved by Socket.IO; choose another name`);
+  if (typeof name !== "string" && typeof name !== "number")
+    throw createError("ERR", "an event name must be a string or a number");
 }
 
 /** Throws if clients would reject the event. */

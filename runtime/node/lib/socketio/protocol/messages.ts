@@ -1,6 +1,12 @@
 // Messages between Socket.IO servers. Version 0.1.1 servers understand the types of `socket.io-adapter` and ignore all
 // others.
-import { type BroadcastFlags, type ClusterMessage, type ClusterResponse, MessageType, type Room } from "socket.io-adapter";
+import {
+  type BroadcastFlags,
+  type ClusterMessage,
+  type ClusterResponse,
+  MessageType,
+  type Room,
+} from "socket.io-adapter";
 
 import { decode, encode, encodeForClients, tryDecode } from "./codec.js";
 
@@ -32,14 +38,27 @@ export type Progress = [runId: string, position: number, age: number];
  * milliseconds since each departed run left; version 0.1.2 servers omit it. Those up to 0.1.4 omit `progress`, and
  * those up to 0.1.5 `ended`, the runs whose last position the sender knows. A *farewell* lists the sender's own run there.
  */
-export type Greeting = Addressed & { type: "greeting"; data: { requestId: typeof GREETING; place: string; knowsAll: boolean; departed?: Record<string, number>; progress?: Progress[]; ended?: string[] } };
+export type Greeting = Addressed & {
+  type: "greeting";
+  data: {
+    requestId: typeof GREETING;
+    place: string;
+    knowsAll: boolean;
+    departed?: Record<string, number>;
+    progress?: Progress[];
+    ended?: string[];
+  };
+};
 export const GREETING = "greeting";
 
 /** Reports lost messages or a departed server. Each server responds by greeting the sender again. */
 type Lost = Addressed & { type: "lost"; data: object };
 
 /** Requests the packets between two offsets for a client with these room memberships (`stays`). */
-export type MissedRequest = Addressed & { type: "missed"; data: { requestId: string; after: string; until: string; stays: RoomInterval[]; received?: string | undefined } };
+export type MissedRequest = Addressed & {
+  type: "missed";
+  data: { requestId: string; after: string; until: string; stays: RoomInterval[]; received?: string | undefined };
+};
 
 /** `packets` is null if the responding server also lacks some of them. */
 type MissedReply = Addressed & { type: "missed-answer"; data: { requestId: string; packets: unknown[][] | null } };
@@ -64,8 +83,13 @@ type Omitted = Addressed & { type: "omitted"; data: object };
 type Held = Addressed & { type: "held"; data: Omit<ClusterMessage, keyof Addressed> };
 
 export type Reply = ClusterResponse | MissedReply | Greeting;
-export type Message = (ClusterMessage | Reply | Lost | MissedRequest | ResendRequest | ResendReply | Omitted | Held) & Expiring;
-export type Unaddressed = Message extends infer Each ? (Each extends Message ? Omit<Each, keyof Addressed> : never) : never;
+export type Message = (ClusterMessage | Reply | Lost | MissedRequest | ResendRequest | ResendReply | Omitted | Held) &
+  Expiring;
+export type Unaddressed = Message extends infer Each
+  ? Each extends Message
+    ? Omit<Each, keyof Addressed>
+    : never
+  : never;
 export type Broadcast = Extract<ClusterMessage, { type: MessageType.BROADCAST }>;
 
 /** The Socket.IO packet type of an event. */
@@ -92,7 +116,18 @@ export interface Options {
 export type Envelope = [runId: string, sequence: number, message: Message, countsPackets?: 1, position?: number];
 
 /** The envelope of the most common message, a plain broadcast of an event. Without keys, it is cheaper to encode and parse. */
-type CompactEnvelope = [runId: string, sequence: number, position: number, uid: string, nsp: string, event: unknown[], rooms: Room[], except: Room[], flags: BroadcastFlags, expiresAt?: number];
+type CompactEnvelope = [
+  runId: string,
+  sequence: number,
+  position: number,
+  uid: string,
+  nsp: string,
+  event: unknown[],
+  rooms: Room[],
+  except: Room[],
+  flags: BroadcastFlags,
+  expiresAt?: number,
+];
 
 /** The sender's positions before and after a message. They are equal unless the message is numbered. */
 export interface Positions {
@@ -100,46 +135,73 @@ export interface Positions {
   after: number;
 }
 
-const NUMBERED_TYPES = new Set<Message["type"]>([MessageType.SOCKETS_JOIN, MessageType.SOCKETS_LEAVE, MessageType.DISCONNECT_SOCKETS, MessageType.SERVER_SIDE_EMIT, "omitted"]);
+const NUMBERED_TYPES = new Set<Message["type"]>([
+  MessageType.SOCKETS_JOIN,
+  MessageType.SOCKETS_LEAVE,
+  MessageType.DISCONNECT_SOCKETS,
+  MessageType.SERVER_SIDE_EMIT,
+  "omitted",
+]);
 
 /** Whether the message has an effect that no server may miss. */
-export const isNumbered = (message: Message): boolean => (message.type === MessageType.BROADCAST ? !message.data.opts.flags.volatile : NUMBERED_TYPES.has(message.type));
+export const isNumbered = (message: Message): boolean =>
+  message.type === MessageType.BROADCAST ? !message.data.opts.flags.volatile : NUMBERED_TYPES.has(message.type);
 
 /** Whether the message is a volatile packet or a request. It is neither held for a server that is cut off, nor resent. */
 export function isTransient(message: Message): boolean {
-  if (message.type === MessageType.BROADCAST) return message.data.requestId !== undefined || Boolean(message.data.opts.flags.volatile);
+  if (message.type === MessageType.BROADCAST)
+    return message.data.requestId !== undefined || Boolean(message.data.opts.flags.volatile);
   if (message.type === MessageType.SERVER_SIDE_EMIT) return message.data.requestId !== undefined;
-  return message.type === MessageType.FETCH_SOCKETS || message.type === "missed" || message.type === "resend" || message.type === "lost";
+  return (
+    message.type === MessageType.FETCH_SOCKETS ||
+    message.type === "missed" ||
+    message.type === "resend" ||
+    message.type === "lost"
+  );
 }
 
 export const isExpired = ({ expiresAt = Infinity }: Expiring): boolean => Date.now() > expiresAt;
 
 /** Encodes the message that takes the position of a request, for servers that miss the request itself. */
-export const encodeOmitted = ([runId, sequence, { uid, nsp }, , position = 0]: Envelope): Buffer => encode([runId, sequence, { type: "omitted", uid, nsp, data: {} }, 1, position] satisfies Envelope);
+export const encodeOmitted = ([runId, sequence, { uid, nsp }, , position = 0]: Envelope): Buffer =>
+  encode([runId, sequence, { type: "omitted", uid, nsp, data: {} }, 1, position] satisfies Envelope);
 
 /** Returns a message's positions, if it has any. With recovery, an older server's sequence number serves as one. */
-export function positionsOf([, sequence, message, countsPackets, position]: Envelope, hasRecovery: boolean): Positions | undefined {
+export function positionsOf(
+  [, sequence, message, countsPackets, position]: Envelope,
+  hasRecovery: boolean,
+): Positions | undefined {
   if (position !== undefined) return { before: isNumbered(message) ? position - 1 : position, after: position };
   if (!hasRecovery || sequence === 0) return undefined;
-  const isCounted = !countsPackets || (isPlainBroadcast(message) && isNumbered(message) && (message.data.packet as Packet).type === EVENT);
+  const isCounted =
+    !countsPackets ||
+    (isPlainBroadcast(message) && isNumbered(message) && (message.data.packet as Packet).type === EVENT);
   return { before: isCounted ? sequence - 1 : sequence, after: sequence };
 }
 
 /** Whether the message is a broadcast to clients that needs no acknowledgement. */
-export const isPlainBroadcast = (message: Message): message is Broadcast & Expiring => message.type === MessageType.BROADCAST && message.data.requestId === undefined;
+export const isPlainBroadcast = (message: Message): message is Broadcast & Expiring =>
+  message.type === MessageType.BROADCAST && message.data.requestId === undefined;
 
 const isObject = (value: unknown): value is Record<string, unknown> => typeof value === "object" && value !== null;
-const isOptions = (value: unknown): boolean => isObject(value) && Array.isArray(value["rooms"]) && Array.isArray(value["except"]) && isObject(value["flags"]);
-const isListOf = (value: unknown, isItem: (item: unknown[]) => boolean): boolean => Array.isArray(value) && value.every((item) => Array.isArray(item) && isItem(item));
+const isOptions = (value: unknown): boolean =>
+  isObject(value) && Array.isArray(value["rooms"]) && Array.isArray(value["except"]) && isObject(value["flags"]);
+const isListOf = (value: unknown, isItem: (item: unknown[]) => boolean): boolean =>
+  Array.isArray(value) && value.every((item) => Array.isArray(item) && isItem(item));
 const isTextList = (value: unknown): boolean => Array.isArray(value) && value.every((item) => typeof item === "string");
-const isProgress = ([runId, position, age]: unknown[]): boolean => typeof runId === "string" && Number.isSafeInteger(position) && Number.isFinite(age);
+const isProgress = ([runId, position, age]: unknown[]): boolean =>
+  typeof runId === "string" && Number.isSafeInteger(position) && Number.isFinite(age);
 const isPage = (value: unknown): boolean =>
-  isObject(value) && Number.isSafeInteger(value["after"]) && Number.isFinite(value["age"]) && isListOf(value["messages"], ([age, bytes]) => Number.isFinite(age) && Buffer.isBuffer(bytes));
+  isObject(value) &&
+  Number.isSafeInteger(value["after"]) &&
+  Number.isFinite(value["age"]) &&
+  isListOf(value["messages"], ([age, bytes]) => Number.isFinite(age) && Buffer.isBuffer(bytes));
 
 function isMessage(value: unknown): value is Message {
   if (!isObject(value) || typeof value["uid"] !== "string" || typeof value["nsp"] !== "string") return false;
   const { type, data } = value;
-  if (type === MessageType.INITIAL_HEARTBEAT || type === MessageType.HEARTBEAT || type === MessageType.ADAPTER_CLOSE) return true;
+  if (type === MessageType.INITIAL_HEARTBEAT || type === MessageType.HEARTBEAT || type === MessageType.ADAPTER_CLOSE)
+    return true;
   if (!isObject(data)) return false;
   switch (type) {
     case MessageType.BROADCAST:
@@ -153,10 +215,19 @@ function isMessage(value: unknown): value is Message {
     case MessageType.SERVER_SIDE_EMIT:
       return Array.isArray(data["packet"]);
     case "greeting":
-      return typeof data["place"] === "string" && (data["departed"] === undefined || isObject(data["departed"])) && isListOf(data["progress"] ?? [], isProgress) && isTextList(data["ended"] ?? []);
+      return (
+        typeof data["place"] === "string" &&
+        (data["departed"] === undefined || isObject(data["departed"])) &&
+        isListOf(data["progress"] ?? [], isProgress) &&
+        isTextList(data["ended"] ?? [])
+      );
     case "resend":
     case "resent":
-      return typeof data["runId"] === "string" && Number.isSafeInteger(data["after"]) && (!data["page"] || isPage(data["page"]));
+      return (
+        typeof data["runId"] === "string" &&
+        Number.isSafeInteger(data["after"]) &&
+        (!data["page"] || isPage(data["page"]))
+      );
     case "missed":
       return typeof data["after"] === "string" && typeof data["until"] === "string" && Array.isArray(data["stays"]);
     default:
@@ -169,7 +240,17 @@ export function encodeEnvelope(envelope: Envelope): Buffer {
   const [runId, sequence, message, , position] = envelope;
   if (position !== undefined && isPlainBroadcast(message)) {
     const { packet, opts } = message.data as { packet: Packet; opts: Options };
-    const compact: CompactEnvelope = [runId, sequence, position, message.uid, message.nsp, packet.data, opts.rooms, opts.except, opts.flags];
+    const compact: CompactEnvelope = [
+      runId,
+      sequence,
+      position,
+      message.uid,
+      message.nsp,
+      packet.data,
+      opts.rooms,
+      opts.except,
+      opts.flags,
+    ];
     if (message.expiresAt !== undefined) compact.push(message.expiresAt);
     if (packet.type === EVENT) return encodeForClients(compact);
   }
@@ -182,7 +263,19 @@ export function encodeEnvelope(envelope: Envelope): Buffer {
 function expand(value: unknown): unknown {
   if (!Array.isArray(value) || typeof value[2] !== "number") return value;
   const [runId, sequence, position, uid, nsp, data, rooms, except, flags, expiresAt] = value as CompactEnvelope;
-  return [runId, sequence, { type: MessageType.BROADCAST, uid, nsp, data: { packet: { type: EVENT, data }, opts: { rooms, except, flags } }, expiresAt }, 1, position];
+  return [
+    runId,
+    sequence,
+    {
+      type: MessageType.BROADCAST,
+      uid,
+      nsp,
+      data: { packet: { type: EVENT, data }, opts: { rooms, except, flags } },
+      expiresAt,
+    },
+    1,
+    position,
+  ];
 }
 
 /** Encodes a message again for servers up to version 0.1.4, which cannot read compact envelopes. */
@@ -191,11 +284,22 @@ export const toFullEnvelope = (bytes: Buffer): Buffer => encodeForClients(expand
 /** Decodes and validates a message from another server. Any application can publish to the same topic. */
 export function decodeEnvelope(bytes: Buffer): Envelope {
   const value = expand(tryDecode(bytes));
-  if (Array.isArray(value) && typeof value[0] === "string" && Number.isSafeInteger(value[1]) && isMessage(value[2]) && (value.length < 5 || Number.isSafeInteger(value[4]))) return value as unknown as Envelope;
+  if (
+    Array.isArray(value) &&
+    typeof value[0] === "string" &&
+    Number.isSafeInteger(value[1]) &&
+    isMessage(value[2]) &&
+    (value.length < 5 || Number.isSafeInteger(value[4]))
+  )
+    return value as unknown as Envelope;
   throw malformedMessage();
 }
 
-export const malformedMessage = (): Error => new Error("ignored a malformed server message; check that no other application publishes to headcount:socket.io topics");
+export const malformedMessage = (): Error =>
+  new Error(
+    "ignored a malformed server message; check that no other application publishes to headcount:socket.io topics",
+  );
 
 /** Extracts the event from an encoded broadcast. */
-export const decodeEvent = (bytes: Buffer): unknown[] => ((expand(decode(bytes)) as Envelope)[2] as Broadcast & { data: { packet: Packet } }).data.packet.data;
+export const decodeEvent = (bytes: Buffer): unknown[] =>
+  ((expand(decode(bytes)) as Envelope)[2] as Broadcast & { data: { packet: Packet } }).data.packet.data;

@@ -25,7 +25,8 @@ export const inboxTopic = (namespace: string, server: string): string => `headco
 export const emitterTopic = (namespace: string): string => `headcount:socket.io:emitted:${namespace}`;
 
 /** The request with which an emitter asks one server of an application to execute a batch of commands. */
-export const batchRequestName = (application: string, namespace: string): string => `headcount:socket.io:commands:${JSON.stringify(application)}${namespace}`;
+export const batchRequestName = (application: string, namespace: string): string =>
+  `headcount:socket.io:commands:${JSON.stringify(application)}${namespace}`;
 
 /** The name of that request for old servers and emitters. */
 export const oldBatchRequestName = (namespace: string): string => `headcount:socket.io:batch:${namespace}`;

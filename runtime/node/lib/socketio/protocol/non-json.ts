@@ -23,7 +23,8 @@ export function findNonJson(root: unknown): NonJsonValue[] {
       return;
     }
     if (!isObject(value) || ArrayBuffer.isView(value)) return;
-    const json = typeof value["toJSON"] === "function" ? (value as { toJSON(key?: string): unknown }).toJSON(path.at(-1)) : value;
+    const json =
+      typeof value["toJSON"] === "function" ? (value as { toJSON(key?: string): unknown }).toJSON(path.at(-1)) : value;
     if (!isObject(json)) return;
     for (const [key, child] of Object.entries(json)) {
       path.push(key);
@@ -37,7 +38,8 @@ export function findNonJson(root: unknown): NonJsonValue[] {
 
 /** Replaces the JSON forms of the listed values. It follows only own properties, because the list comes from outside. */
 export function restoreNonJson(root: unknown, values: NonJsonValue[]): void {
-  const has = (parent: unknown, key: string): parent is Record<string, unknown> => isObject(parent) && Object.hasOwn(parent, key);
+  const has = (parent: unknown, key: string): parent is Record<string, unknown> =>
+    isObject(parent) && Object.hasOwn(parent, key);
   for (const [path, type, text] of values) {
     const parent = path.slice(0, -1).reduce((value, key) => (has(value, key) ? value[key] : undefined), root);
     const key = path.at(-1) ?? "";

@@ -7,7 +7,8 @@ export function roomToString(room: unknown): string {
 }
 
 /** Whether the cluster accepts a room name, apart from its length. Socket.IO accepts any. */
-export const isRegistrable = (room: unknown): boolean => typeof room !== "string" || (room !== "" && !room.includes("\0"));
+export const isRegistrable = (room: unknown): boolean =>
+  typeof room !== "string" || (room !== "" && !room.includes("\0"));
 
 /** Converts a numeric room name from string to number, or the reverse. */
 function otherForm(room: unknown): unknown {

@@ -54,10 +54,17 @@ const roomNames = (rooms: Iterable<unknown> = []): Set<string> => new Set([...ro
 
 /** Returns a predicate for the packets addressed to a client with these room memberships. */
 function roomFilter(intervals: RoomInterval[]): (packet: LoggedPacket) => boolean {
-  const parsed = intervals.map(({ room, from, until }) => ({ room: roomToString(room), from: parseOffset(from ?? ""), until: until === undefined ? undefined : parseOffset(until) }));
+  const parsed = intervals.map(({ room, from, until }) => ({
+    room: roomToString(room),
+    from: parseOffset(from ?? ""),
+    until: until === undefined ? undefined : parseOffset(until),
+  }));
   return ({ from: runId, sequence, rooms, except }) => {
     const wasIn = (targets: Set<string>): boolean =>
-      parsed.some(({ room, from, until }) => targets.has(room) && sequence > (from.get(runId) ?? 0) && (!until || sequence <= (until.get(runId) ?? 0)));
+      parsed.some(
+        ({ room, from, until }) =>
+          targets.has(room) && sequence > (from.get(runId) ?? 0) && (!until || sequence <= (until.get(runId) ?? 0)),
+      );
     return (rooms.size === 0 || wasIn(rooms)) && !wasIn(except);
   };
 }
@@ -103,7 +110,15 @@ export class PacketLog {
   /** Stores an encoded packet and returns the offset after it. */
   append(from: string, sequence: number, { rooms, except }: BroadcastOptions, message: Buffer): string {
     this.observe(from, sequence, 1);
-    this.#packets.push({ from, sequence, receivedAt: performance.now(), rooms: roomNames(rooms), except: roomNames(except), message, offset: this.#offset });
+    this.#packets.push({
+      from,
+      sequence,
+      receivedAt: performance.now(),
+      rooms: roomNames(rooms),
+      except: roomNames(except),
+      message,
+      offset: this.#offset,
+    });
     this.#bytes += message.length;
     this.#evict();
     return this.#offset;
@@ -197,7 +212,12 @@ export class PacketLog {
    * missing here. `until` defaults to the current offset. `received` is the offset of the client's server when the
    * client disconnected.
    */
-  between(after: string, until: string | undefined, intervals: RoomInterval[], received?: string): unknown[][] | undefined {
+  between(
+    after: string,
+    until: string | undefined,
+    intervals: RoomInterval[],
+    received?: string,
+  ): unknown[][] | undefined {
     if (received !== undefined && this.#lacksPacketsAfter(parseOffset(received))) return undefined;
     const from = parseOffset(after);
     const to = until === undefined ? undefined : parseOffset(until);

@@ -29,15 +29,24 @@ export class RoomHistory {
 
   leave(id: SocketId, room: Room, until: string): void {
     const now = performance.now();
-    const intervals = (this.#intervals.get(id) ?? []).filter(({ leftAt }) => leftAt === undefined || this.#isRecent(leftAt));
-    for (const interval of intervals) if (interval.room === room && interval.leftAt === undefined) Object.assign(interval, { until, leftAt: now });
+    const intervals = (this.#intervals.get(id) ?? []).filter(
+      ({ leftAt }) => leftAt === undefined || this.#isRecent(leftAt),
+    );
+    for (const interval of intervals)
+      if (interval.room === room && interval.leftAt === undefined) Object.assign(interval, { until, leftAt: now });
     this.#intervals.set(id, intervals);
   }
 
   /** Returns the client's current and recently ended memberships. */
   of(id: SocketId): RoomInterval[] {
-    const recent = (this.#intervals.get(id) ?? []).filter(({ leftAt }) => leftAt === undefined || this.#isRecent(leftAt));
-    return recent.map(({ room, from, until, joinedAt }) => ({ room, ...(this.#isRecent(joinedAt) && { from }), ...(until !== undefined && { until }) }));
+    const recent = (this.#intervals.get(id) ?? []).filter(
+      ({ leftAt }) => leftAt === undefined || this.#isRecent(leftAt),
+    );
+    return recent.map(({ room, from, until, joinedAt }) => ({
+      room,
+      ...(this.#isRecent(joinedAt) && { from }),
+      ...(until !== undefined && { until }),
+    }));
   }
 
   remove(id: SocketId): void {

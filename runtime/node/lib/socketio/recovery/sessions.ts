@@ -18,10 +18,19 @@ const CATCH_UP_INTERVAL_MS = 10;
  * A stored session. `received` is its server's offset at the time, which servers up to version 0.1.4 do not write.
  * Those up to 0.1.5 do not write `application`, and version 0.1.1 servers do not write `stays`.
  */
-export type StoredSession = Pick<Session, "sid" | "pid" | "rooms" | "data"> & { application?: string; stays?: RoomInterval[]; received?: string };
+export type StoredSession = Pick<Session, "sid" | "pid" | "rooms" | "data"> & {
+  application?: string;
+  stays?: RoomInterval[];
+  received?: string;
+};
 
 /** Asks other servers for the packets that a client missed between two offsets. */
-type RequestMissed = (after: string, until: string, intervals: RoomInterval[], received?: string) => Promise<unknown[][] | undefined>;
+type RequestMissed = (
+  after: string,
+  until: string,
+  intervals: RoomInterval[],
+  received?: string,
+) => Promise<unknown[][] | undefined>;
 
 export class Sessions {
   readonly packets: PacketLog;
@@ -70,18 +79,43 @@ export class Sessions {
   persist({ sid, pid, rooms, data }: StoredSession, presence: Presence): void {
     if (this.#discarded.has(sid)) return;
     try {
-      const session = encode({ sid, pid, rooms, data, application: this.#application, stays: this.#history.of(sid), received: this.packets.offset } satisfies StoredSession);
+      const session = encode({
+        sid,
+        pid,
+        rooms,
+        data,
+        application: this.#application,
+        stays: this.#history.of(sid),
+        received: this.packets.offset,
+      } satisfies StoredSession);
       presence.setex(this.#key(pid), session, this.#ttlSeconds).catch(warn);
     } catch (error) {
-      warn(new Error(`a client's session will not be recovered, because its \`socket.data\` cannot be serialized as JSON: ${firstLine(error)}`));
+      warn(
+        new Error(
+          `a client's session will not be recovered, because its \`socket.data\` cannot be serialized as JSON: ${firstLine(error)}`,
+        ),
+      );
     }
   }
 
   /** Restores a client's session with the packets that it missed. Resolves with `null` if any would be missing. */
-  async restore(pid: string, offset: string, presence: Presence, requestMissed: RequestMissed, reconcile: () => void): Promise<Session | null> {
+  async restore(
+    pid: string,
+    offset: string,
+    presence: Presence,
+    requestMissed: RequestMissed,
+    reconcile: () => void,
+  ): Promise<Session | null> {
     const stored = await presence.raw().get(this.#key(pid));
     if (!stored) return null;
-    const { sid, rooms, data, application = this.#application, stays: intervals, received } = decode(stored) as StoredSession;
+    const {
+      sid,
+      rooms,
+      data,
+      application = this.#application,
+      stays: intervals,
+      received,
+    } = decode(stored) as StoredSession;
     // If two connections resume the same session, only the one that deletes the key gets it.
     if (application !== this.#application || (await presence.del(this.#key(pid))) === 0) return null;
     const current = rooms.map((room) => ({ room }));
@@ -93,7 +127,9 @@ export class Sessions {
     }
     const latest = this.packets.offset;
     // A recently started server lacks older packets, so it asks the others.
-    const missed = this.packets.between(offset, latest, intervals ?? current, received) ?? (await requestMissed(offset, latest, intervals ?? current, received));
+    const missed =
+      this.packets.between(offset, latest, intervals ?? current, received) ??
+      (await requestMissed(offset, latest, intervals ?? current, received));
     const since = this.packets.between(latest, undefined, current);
     if (!missed || !since) return null;
     this.#reconnecting.set(sid, { offset: this.packets.offset, intervals: current });

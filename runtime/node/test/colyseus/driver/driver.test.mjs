@@ -15,7 +15,8 @@ const ROOMS = "headcount:colyseus:rooms";
 
 const node = await startNode();
 const [driver, other] = [1, 2].map(() => new HeadcountDriver(new HeadcountPresence(node)));
-const listing = (overrides = {}) => initializeRoomCache({ name: "game", roomId: "room", processId: "one", ...overrides });
+const listing = (overrides = {}) =>
+  initializeRoomCache({ name: "game", roomId: "room", processId: "one", ...overrides });
 
 beforeEach(() => driver.clear());
 after(async () => {
@@ -39,7 +40,9 @@ test("a room cannot be inserted again while it is listed", async () => {
 test("only one of two concurrent inserts of a room succeeds", async (t) => {
   // By design, both succeed if their claims time out, so extend that timer. It is the only unreferenced one here.
   const { setTimeout } = timers;
-  t.mock.method(timers, "setTimeout", (delay, value, options) => setTimeout(options?.ref === false ? HUNG_MS : delay, value, options));
+  t.mock.method(timers, "setTimeout", (delay, value, options) =>
+    setTimeout(options?.ref === false ? HUNG_MS : delay, value, options),
+  );
   const outcomes = await Promise.all([driver, other].map((driver, n) => driver.insert(listing({ processId: `${n}` }))));
   assert.deepEqual([...outcomes].sort(), [false, true]);
   assert.equal((await driver.findOne({ roomId: "room" })).processId, `${outcomes.indexOf(true)}`);
@@ -84,7 +87,11 @@ test("a room without an id is updated but not listed", async () => {
 });
 
 test("rooms are filtered and sorted by their fields and metadata", async () => {
-  for (const [roomId, clients, level] of [["a", 1, 3], ["b", 3, 1], ["c", 2, 2]]) {
+  for (const [roomId, clients, level] of [
+    ["a", 1, 3],
+    ["b", 3, 1],
+    ["c", 2, 2],
+  ]) {
     await driver.persist(listing({ roomId, clients, metadata: { level } }), true);
   }
   const ids = async (...args) => (await driver.query(...args)).map(({ roomId }) => roomId);
@@ -107,7 +114,10 @@ test("queries do not read all listings again", async (t) => {
   assert.equal((await driver.query({})).length, 50);
   const hgetall = t.mock.method(node.presence, "hgetall");
   const found = await Promise.all(Array.from({ length: 50 }, (_, map) => driver.findOne({ name: "game", map })));
-  assert.deepEqual(found.map(({ roomId }) => roomId), Array.from({ length: 50 }, (_, map) => `room-${map}`));
+  assert.deepEqual(
+    found.map(({ roomId }) => roomId),
+    Array.from({ length: 50 }, (_, map) => `room-${map}`),
+  );
   assert.equal(hgetall.mock.callCount(), 0);
   await other.clear();
 });
@@ -151,9 +161,16 @@ test("queries agree with a scan of all rooms, on more fields than are indexed", 
       rooms.set(roomId, Object.fromEntries(names.map((name) => [name, pick(values)])));
       await driver.persist(listing({ roomId, metadata: rooms.get(roomId) }));
     }
-    const conditions = Object.fromEntries(Array.from({ length: 1 + (step % 2) }, () => [pick(names), pick(values.slice(0, -1))]));
-    const expected = [...rooms].filter(([, metadata]) => Object.entries(conditions).every(([name, value]) => metadata[name] === value));
-    assert.deepEqual((await driver.query(conditions)).map(({ roomId }) => roomId).sort(), expected.map(([roomId]) => roomId).sort());
+    const conditions = Object.fromEntries(
+      Array.from({ length: 1 + (step % 2) }, () => [pick(names), pick(values.slice(0, -1))]),
+    );
+    const expected = [...rooms].filter(([, metadata]) =>
+      Object.entries(conditions).every(([name, value]) => metadata[name] === value),
+    );
+    assert.deepEqual(
+      (await driver.query(conditions)).map(({ roomId }) => roomId).sort(),
+      expected.map(([roomId]) => roomId).sort(),
+    );
   }
 });
 
@@ -190,7 +207,12 @@ test("a room id can be used again as soon as its process has crashed", async (t)
   await until(async () => (await driver.query({})).length === 0);
   for (const roomId of roomIds) {
     // Otherwise the claim would time out, which also counts as success.
-    await until(() => node.presence.setNx(`headcount:colyseus:claim:${roomId}`, "").then(() => true, () => false));
+    await until(() =>
+      node.presence.setNx(`headcount:colyseus:claim:${roomId}`, "").then(
+        () => true,
+        () => false,
+      ),
+    );
     assert.equal(await driver.insert(listing({ roomId })), true, roomId);
   }
 });
@@ -204,7 +226,10 @@ test("a durable room stays listed when its process crashes or is cleaned up", as
   peerNode.kill();
   await until(async () => !(await driver.has("plain")));
   await driver.cleanup("two");
-  assert.deepEqual((await driver.query({})).map(({ roomId, durable }) => [roomId, durable]), [["durable", true]]);
+  assert.deepEqual(
+    (await driver.query({})).map(({ roomId, durable }) => [roomId, durable]),
+    [["durable", true]],
+  );
 });
 
 test("a process does not remove the listing of a durable room that has moved to another", async () => {

@@ -13,7 +13,12 @@ const node = await startNode();
 const presence = new HeadcountPresence(node);
 const driver = new HeadcountDriver(presence);
 await matchMaker.setup(presence, driver);
-matchMaker.defineRoomType("lobby", class extends LobbyRoom { autoDispose = false; });
+matchMaker.defineRoomType(
+  "lobby",
+  class extends LobbyRoom {
+    autoDispose = false;
+  },
+);
 await matchMaker.accept();
 after(async () => {
   await matchMaker.gracefullyShutdown();
@@ -101,5 +106,11 @@ test("after a gap, a lobby catches up with the changes whose messages were lost"
   await until(() => !isOffered());
   // A change that is replicated only after the gap.
   await list("game", "late");
-  await until(() => offers.filter(([roomId, name]) => name && roomId !== "announced"), [["missed", "game"], ["late", "game"]]);
+  await until(
+    () => offers.filter(([roomId, name]) => name && roomId !== "announced"),
+    [
+      ["missed", "game"],
+      ["late", "game"],
+    ],
+  );
 });

@@ -86,20 +86,29 @@ test("a subscription that only looks like that of a reply receives its messages"
   await until(() => isSuccess);
 });
 
-test("only an application's subscriptions wait for a paused third process, and not until it resumes", TIMEOUT, async () => {
-  const { child } = await start("harness/peer.mjs", { ...PATIENT, seeds: [first.me().address] });
-  for (const node of [first, second]) await until(() => node.members().filter(({ state }) => state === "up").length, 3);
-  await caller.subscribe("linked", () => {});
-  await pause(child);
-  const confirmed = [];
-  await Promise.all(["chat", "p:ann", "$shop", "ipc:own-topic", "$lobby"].map((topic) => caller.subscribe(topic, () => {}).then(() => confirmed.push(topic))));
-  assert.equal(confirmed[0], "$lobby");
+test(
+  "only an application's subscriptions wait for a paused third process, and not until it resumes",
+  TIMEOUT,
+  async () => {
+    const { child } = await start("harness/peer.mjs", { ...PATIENT, seeds: [first.me().address] });
+    for (const node of [first, second])
+      await until(() => node.members().filter(({ state }) => state === "up").length, 3);
+    await caller.subscribe("linked", () => {});
+    await pause(child);
+    const confirmed = [];
+    await Promise.all(
+      ["chat", "p:ann", "$shop", "ipc:own-topic", "$lobby"].map((topic) =>
+        caller.subscribe(topic, () => {}).then(() => confirmed.push(topic)),
+      ),
+    );
+    assert.equal(confirmed[0], "$lobby");
 
-  await serve("$new-room");
-  assert.equal(await call("$new-room", 1), 1);
-  assert.equal(await call("$new-room", 2, new HeadcountPresence(first)), 2, "also the first call");
-  child.kill("SIGCONT");
-});
+    await serve("$new-room");
+    assert.equal(await call("$new-room", 1), 1);
+    assert.equal(await call("$new-room", 2, new HeadcountPresence(first)), 2, "also the first call");
+    child.kill("SIGCONT");
+  },
+);
 
 test("an outage delays an application's messages, but never replays a request", TIMEOUT, async (t) => {
   const options = { ...NODE_OPTIONS, detectionTime: "2s" };

@@ -35,7 +35,11 @@ class Comparison {
 
   async add() {
     const seeds = this.pairs.map(([, ours]) => ours.address);
-    const pair = await Promise.all([{ redisPort: this.redisPort }, { ...this.options, seeds }].map((options) => start("colyseus/presence/comparison-process.mjs", options)));
+    const pair = await Promise.all(
+      [{ redisPort: this.redisPort }, { ...this.options, seeds }].map((options) =>
+        start("colyseus/presence/comparison-process.mjs", options),
+      ),
+    );
     this.pairs.push(pair);
     await this.waitForMembers();
     await this.compare(pair, "run", this.program.subscriptions());
@@ -55,8 +59,16 @@ class Comparison {
     const [expected, actual] = await Promise.all(pair.map(({ ask }) => ask(command, calls)));
     const index = expected.findIndex((result, at) => JSON.stringify(result) !== JSON.stringify(actual[at]));
     if (index < 0) return;
-    const related = calls.slice(0, index + 1).map((call, at) => [call, expected[at]]).filter(([call]) => String(call[1]) === String(calls[index][1]));
-    assert.fail(`got ${inspect(actual[index])} from the last of these calls, shown with Redis' results:\n${related.slice(-12).map((each) => JSON.stringify(each)).join("\n")}`);
+    const related = calls
+      .slice(0, index + 1)
+      .map((call, at) => [call, expected[at]])
+      .filter(([call]) => String(call[1]) === String(calls[index][1]));
+    assert.fail(
+      `got ${inspect(actual[index])} from the last of these calls, shown with Redis' results:\n${related
+        .slice(-12)
+        .map((each) => JSON.stringify(each))
+        .join("\n")}`,
+    );
   }
 
   async settle() {
@@ -76,16 +88,27 @@ class Comparison {
     subscriptions: async () => {
       await this.compare(this.random.pick(this.pairs), "run", this.program.subscriptions());
       const channels = this.program.channels();
-      for (const [redis, ours] of this.pairs) await until(() => ours.ask("run", channels), await redis.ask("run", channels));
+      for (const [redis, ours] of this.pairs)
+        await until(() => ours.ask("run", channels), await redis.ask("run", channels));
     },
 
     /** All processes take numbers and elements at once. Each must go to one of them. */
     race: async () => {
       const elements = [...Array(50).keys()];
-      await this.compare(this.pairs[0], "run", [["del", ["n1", "l1"]], ["rpush", "l1", ...elements]]);
+      await this.compare(this.pairs[0], "run", [
+        ["del", ["n1", "l1"]],
+        ["rpush", "l1", ...elements],
+      ]);
       await this.settle();
-      const calls = elements.flatMap(() => [["incr", "n1"], ["rpop", "l1"]]);
-      const resultsOf = async (side) => (await Promise.all(this.pairs.map((pair) => pair[side].ask("run", calls)))).flat().map((result) => JSON.stringify(result)).sort();
+      const calls = elements.flatMap(() => [
+        ["incr", "n1"],
+        ["rpop", "l1"],
+      ]);
+      const resultsOf = async (side) =>
+        (await Promise.all(this.pairs.map((pair) => pair[side].ask("run", calls))))
+          .flat()
+          .map((result) => JSON.stringify(result))
+          .sort();
       assert.deepEqual(await resultsOf(1), await resultsOf(0));
     },
 
@@ -100,7 +123,12 @@ class Comparison {
       if (caller !== paused) await begin();
       await setTimeout(PAUSE_MS / 2);
       // By now, a long pause has broken the links.
-      if (caller !== paused) await this.compare(caller, "run", [...Array(50).keys()].map((index) => ["publish", "chat", index]));
+      if (caller !== paused)
+        await this.compare(
+          caller,
+          "run",
+          [...Array(50).keys()].map((index) => ["publish", "chat", index]),
+        );
       await setTimeout(PAUSE_MS / 2);
       for (const { child } of paused) child.kill("SIGCONT");
       this.pairs.push(paused);
@@ -138,10 +166,21 @@ for (const processes of [1, 3]) {
         redis.end();
         if (dataDir) fs.rmSync(dataDir, { recursive: true, maxRetries: 5 });
       });
-      const comparison = new Comparison(seed * 2 + (processes === 1 ? 0 : 1), redis.port, { ...OPTIONS, ...(dataDir && { name: "alone", dataDir }) });
+      const comparison = new Comparison(seed * 2 + (processes === 1 ? 0 : 1), redis.port, {
+        ...OPTIONS,
+        ...(dataDir && { name: "alone", dataDir }),
+      });
       while (comparison.pairs.length < processes) await comparison.add();
 
-      const counts = { calls: IS_LONG ? 40 : 8, burst: 3, subscriptions: 3, race: 1, pause: 1, restart: 1, crash: processes === 1 ? 0 : 1 };
+      const counts = {
+        calls: IS_LONG ? 40 : 8,
+        burst: 3,
+        subscriptions: 3,
+        race: 1,
+        pause: 1,
+        restart: 1,
+        crash: processes === 1 ? 0 : 1,
+      };
       const steps = Object.entries(counts).flatMap(([step, count]) => Array(count).fill(step));
       while (steps.length > 0) {
         const [step] = steps.splice(comparison.random.below(steps.length), 1);

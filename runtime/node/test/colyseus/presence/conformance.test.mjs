@@ -14,7 +14,10 @@ import { OTHER_METHODS, STEPS, checkCommands, checkPubSub } from "./interface.mj
 test("the steps cover the interface", () => {
   const methods = Object.getOwnPropertyNames(LocalPresence.prototype).filter((name) => name !== "constructor");
   const tried = new Set([...STEPS.map(([method]) => method), ...OTHER_METHODS]);
-  assert.deepEqual(methods.filter((method) => !tried.has(method)), []);
+  assert.deepEqual(
+    methods.filter((method) => !tried.has(method)),
+    [],
+  );
   assert.equal(methods.length, 33);
 });
 

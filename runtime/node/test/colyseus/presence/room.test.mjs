@@ -30,10 +30,15 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
 
   /** Creates a room with this `onCreate` method. */
   const createRoom = async (onCreate, options = {}) => {
-    matchMaker.defineRoomType("game", class extends Room {
-      autoDispose = false;
-      onCreate = onCreate;
-    }).filterBy(["map"]);
+    matchMaker
+      .defineRoomType(
+        "game",
+        class extends Room {
+          autoDispose = false;
+          onCreate = onCreate;
+        },
+      )
+      .filterBy(["map"]);
     const { roomId } = await matchMaker.createRoom("game", options);
     return matchMaker.getLocalRoomById(roomId);
   };
@@ -43,7 +48,11 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
       await checkCommands(this.presence);
       await checkPubSub(this.presence);
     });
-    assert.deepEqual(Object.keys(room.presence).sort(), ["subscribe", "unsubscribe"], "no mutable state is stored on the room's presence");
+    assert.deepEqual(
+      Object.keys(room.presence).sort(),
+      ["subscribe", "unsubscribe"],
+      "no mutable state is stored on the room's presence",
+    );
     await room.disconnect();
   });
 
@@ -51,9 +60,11 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     const [received, receivedByOther] = [[], []];
     const rooms = [];
     for (const list of [received, receivedByOther]) {
-      rooms.push(await createRoom(function () {
-        this.presence.subscribe("news", (message) => list.push(message));
-      }));
+      rooms.push(
+        await createRoom(function () {
+          this.presence.subscribe("news", (message) => list.push(message));
+        }),
+      );
     }
     await until(async () => (await presence.channels("news")).length === 1);
     await rooms[0].presence.publish("news", { hello: 1 });
@@ -90,11 +101,20 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
   });
 
   test(`${version}: matchmaking works with a filter value that exceeds all size limits`, async (t) => {
-    matchMaker.defineRoomType("long", class extends Room { autoDispose = false; }).filterBy(["map"]);
+    matchMaker
+      .defineRoomType(
+        "long",
+        class extends Room {
+          autoDispose = false;
+        },
+      )
+      .filterBy(["map"]);
     const joining = [1, 2].map(() => matchMaker.joinOrCreate("long", { map: LONG }));
     // The second request waits 700 ms for the first, and then creates a room. On a slow machine, it must wait longer.
     const schedule = globalThis.setTimeout;
-    t.mock.method(globalThis, "setTimeout", (callback, delay, ...args) => schedule(delay === 700 ? () => Promise.any(joining).then(callback) : callback, delay, ...args));
+    t.mock.method(globalThis, "setTimeout", (callback, delay, ...args) =>
+      schedule(delay === 700 ? () => Promise.any(joining).then(callback) : callback, delay, ...args),
+    );
     const [first, second] = (await Promise.all(joining)).map(({ roomId }) => roomId);
     assert.equal(first, second, "this process counts them");
     await matchMaker.getLocalRoomById(first).disconnect();
@@ -107,7 +127,10 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
         await this.setMetadata({ round: 1 });
       });
       const listed = await matchMaker.query({ name: "game" });
-      assert.deepEqual(listed.map(({ roomId, locked, metadata }) => ({ roomId, locked, metadata })), [{ roomId: room.roomId, locked: true, metadata: { round: 1 } }]);
+      assert.deepEqual(
+        listed.map(({ roomId, locked, metadata }) => ({ roomId, locked, metadata })),
+        [{ roomId: room.roomId, locked: true, metadata: { round: 1 } }],
+      );
       await room.unlock();
       assert.equal((await matchMaker.query({ roomId: room.roomId }))[0].locked, false);
       await room.disconnect();
@@ -145,7 +168,9 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
 
   test(`${version}: a request to a missing process or room fails immediately`, async () => {
     const timeout = 1_000_000; // ms, far longer than the test may take
-    await assert.rejects(requestFromIPC(presence, "p:nobody", undefined, ["game", {}], timeout), { message: "ipc_timeout" });
+    await assert.rejects(requestFromIPC(presence, "p:nobody", undefined, ["game", {}], timeout), {
+      message: "ipc_timeout",
+    });
     await assert.rejects(matchMaker.remoteRoomCall("nobody", "lock", [], timeout), /timed out/);
   });
 

@@ -12,7 +12,9 @@ import { until } from "../../harness/processes.mjs";
 import { define, drop, join, keepAway, schemaClass, server, settle, warnings } from "./local.mjs";
 import { randomFor } from "../../harness/random.mjs";
 
-const [FIRST_SEED, END_SEED] = (process.env.HEADCOUNT_SEEDS ?? (process.env.HEADCOUNT_LONG ? "0..200" : "0..6")).split("..").map(Number);
+const [FIRST_SEED, END_SEED] = (process.env.HEADCOUNT_SEEDS ?? (process.env.HEADCOUNT_LONG ? "0..200" : "0..6"))
+  .split("..")
+  .map(Number);
 const TURNS = 30;
 const SEATS = 4;
 const SPY_TAG = 2;
@@ -45,7 +47,8 @@ const ACTIONS = {
     if (hand.length > 0) hand.splice(number % hand.length, 1);
   },
   toggleChest: ({ state }, { view }) => (view.has(state.chest) ? view.remove(state.chest) : view.add(state.chest)),
-  togglePlan: ({ state }, { view }) => (view.hasTag(state.plan, SPY_TAG) ? view.remove(state.plan, SPY_TAG) : view.add(state.plan, SPY_TAG)),
+  togglePlan: ({ state }, { view }) =>
+    view.hasTag(state.plan, SPY_TAG) ? view.remove(state.plan, SPY_TAG) : view.add(state.plan, SPY_TAG),
   score: (_, client, points) => (client.userData = { ...client.userData, points: client.userData.points + points }),
   whisper: (room, { sessionId }, number) => room.clients.getById(sessionId).send("whisper", number),
   announce: (room, client, number) => room.broadcast("announcement", number, { except: client }),
@@ -55,7 +58,12 @@ const ACTIONS = {
 class Game extends Room {
   maxClients = SEATS;
   seatReservationTimeout = 300;
-  state = new Table().assign({ players: new MapSchema(), chest: new Chest().assign({ gold: 5, trap: 1 }), plan: new Plan().assign({ goal: 7 }), log: new ArraySchema() });
+  state = new Table().assign({
+    players: new MapSchema(),
+    chest: new Chest().assign({ gold: 5, trap: 1 }),
+    plan: new Plan().assign({ goal: 7 }),
+    log: new ArraySchema(),
+  });
   messages = {
     play: (client, turn) => {
       this.play(turn);
@@ -82,7 +90,9 @@ class Game extends Room {
   }
 
   note(event) {
-    this.state.log.push(`${event}: ${this.clients.map(({ userData }) => `${userData.name} ${userData.points}`)}, full: ${this.hasReachedMaxClients()}, locked: ${this.locked}`);
+    this.state.log.push(
+      `${event}: ${this.clients.map(({ userData }) => `${userData.name} ${userData.points}`)}, full: ${this.hasReachedMaxClients()}, locked: ${this.locked}`,
+    );
     this.broadcastPatch();
   }
 }
@@ -118,9 +128,15 @@ async function playGame(seed, roomName) {
   ];
 
   for (let id = 0; id < TURNS; id++) {
-    if (clients.length < 2 || (clients.length < SEATS && random.below(4) === 0)) clients.push(await join(room, { name: `player${id}` }));
+    if (clients.length < 2 || (clients.length < SEATS && random.below(4) === 0))
+      clients.push(await join(room, { name: `player${id}` }));
     if (roomName === "durable") await faults.pick(disturbances)(faults.pick(clients));
-    const turn = { id, action: random.pick(Object.keys(ACTIONS)), position: random.below(clients.length), number: random.below(100) };
+    const turn = {
+      id,
+      action: random.pick(Object.keys(ACTIONS)),
+      position: random.below(clients.length),
+      number: random.below(100),
+    };
     const player = random.pick(clients);
     if (turn.action === "kick" || random.below(2) === 0) {
       // As a turn timer would.
@@ -136,15 +152,21 @@ async function playGame(seed, roomName) {
     }
   }
   for (const client of clients) await connect(client);
-  const result = clients.map(({ state, received, left }) => ({ left, state: state.toJSON(), messages: received.filter(([type]) => !type.startsWith("mark")) }));
+  const result = clients.map(({ state, received, left }) => ({
+    left,
+    state: state.toJSON(),
+    messages: received.filter(([type]) => !type.startsWith("mark")),
+  }));
   await room.disconnect();
   return result;
 }
 
 describe("each client ends with the same state and messages as without durable", { concurrency: 6 }, () => {
   for (let seed = FIRST_SEED; seed < END_SEED; seed++) {
-    test(`seed ${seed}`, async () => assert.deepEqual(...(await Promise.all([playGame(seed, "durable"), playGame(seed, "plain")]))));
+    test(`seed ${seed}`, async () =>
+      assert.deepEqual(...(await Promise.all([playGame(seed, "durable"), playGame(seed, "plain")]))));
   }
 });
 
-test("neither the server nor a client's decoder has reported anything", () => assert.deepEqual([...warnings, ...decoderReports], []));
+test("neither the server nor a client's decoder has reported anything", () =>
+  assert.deepEqual([...warnings, ...decoderReports], []));

@@ -7,7 +7,22 @@ import { Room, matchMaker } from "@colyseus/core";
 import { moveRoom, saveRoom } from "headcount/colyseus";
 
 import { until } from "../../harness/processes.mjs";
-import { connectionOf, crash, create, drop, gate, join, keepAway, lossesOf, schemaClass, sdk, server, settle, track, warnings } from "./local.mjs";
+import {
+  connectionOf,
+  crash,
+  create,
+  drop,
+  gate,
+  join,
+  keepAway,
+  lossesOf,
+  schemaClass,
+  sdk,
+  server,
+  settle,
+  track,
+  warnings,
+} from "./local.mjs";
 
 // Colyseus prints each connection that it refuses.
 console.error = console.warn = () => {};
@@ -61,7 +76,12 @@ async function startHook(hook, options) {
   return { room, log, slow, comeBack };
 }
 
-for (const [hook, calls] of Object.entries({ onLeave: ["onLeave 4000"], onDrop: ["onDrop"], onJoin: ["onJoin"], onReconnect: ["onReconnect", "onReconnect"] })) {
+for (const [hook, calls] of Object.entries({
+  onLeave: ["onLeave 4000"],
+  onDrop: ["onDrop"],
+  onJoin: ["onJoin"],
+  onReconnect: ["onReconnect", "onReconnect"],
+})) {
   test(`a move waits for ${hook}, and takes its effects along`, async () => {
     const { room: old, log, slow, comeBack } = await startHook(hook);
     const moving = moveRoom(old);
@@ -74,7 +94,12 @@ for (const [hook, calls] of Object.entries({ onLeave: ["onLeave 4000"], onDrop: 
   });
 }
 
-for (const [hook, calls, seats] of [["onLeave", ["onLeave 4000"], 0], ["onDrop", ["onDrop"], 1], ["onJoin", ["onJoin", "onLeave 4002"], 0], ["onReconnect", ["onReconnect", "onReconnect"], 1]]) {
+for (const [hook, calls, seats] of [
+  ["onLeave", ["onLeave 4000"], 0],
+  ["onDrop", ["onDrop"], 1],
+  ["onJoin", ["onJoin", "onLeave 4002"], 0],
+  ["onReconnect", ["onReconnect", "onReconnect"], 1],
+]) {
   test(`a move warns of an ${hook} that does not return, and continues`, async () => {
     const { room: old, log, slow, comeBack } = await startHook(hook, { hookTimeout: 20 });
     const room = await moveRoom(old);
@@ -87,7 +112,12 @@ for (const [hook, calls, seats] of [["onLeave", ["onLeave 4000"], 0], ["onDrop",
   });
 }
 
-for (const [hook, calls, seats] of [["onLeave", ["onLeave 4000", "onLeave 4000"], 0], ["onDrop", ["onDrop"], 1], ["onJoin", ["onJoin", "onLeave 4002"], 0], ["onReconnect", ["onReconnect", "onReconnect"], 1]]) {
+for (const [hook, calls, seats] of [
+  ["onLeave", ["onLeave 4000", "onLeave 4000"], 0],
+  ["onDrop", ["onDrop"], 1],
+  ["onJoin", ["onJoin", "onLeave 4002"], 0],
+  ["onReconnect", ["onReconnect", "onReconnect"], 1],
+]) {
   test(`a crash during ${hook} leaves no player half in the room`, async () => {
     const { room: old, log, slow, comeBack } = await startHook(hook);
     await saveRoom(old);
@@ -96,7 +126,14 @@ for (const [hook, calls, seats] of [["onLeave", ["onLeave 4000", "onLeave 4000"]
     if (seats > 0) await settle(room, await comeBack());
     await until(() => seatsOf(room), seats);
     assert.deepEqual(log, calls);
-    if (hook === "onLeave") assert.deepEqual([room.state.finished, isWarned(`the room ${room.roomId} has returned to a snapshot that was taken while its onLeave`)], [1, true]);
+    if (hook === "onLeave")
+      assert.deepEqual(
+        [
+          room.state.finished,
+          isWarned(`the room ${room.roomId} has returned to a snapshot that was taken while its onLeave`),
+        ],
+        [1, true],
+      );
   });
 }
 
@@ -112,7 +149,11 @@ test("a finished onLeave is saved without waiting for the save interval", async 
 });
 
 test("a move waits for the onLeave of an expired seat, and for the code after a failed reconnection", async () => {
-  for (const [hook, limit] of [["onLeave", undefined], ["onLeave", 0.01], ["onDrop", 0.01]]) {
+  for (const [hook, limit] of [
+    ["onLeave", undefined],
+    ["onLeave", 0.01],
+    ["onDrop", 0.01],
+  ]) {
     const [log, slow] = [[], gate()];
     class Game extends Room {
       autoDispose = false;
@@ -137,14 +178,17 @@ test("a move waits for the onLeave of an expired seat, and for the code after a 
 
 test("an onLeave that has allowed a reconnection without awaiting it is not repeated when the seat expires after a move", async () => {
   let calls = 0;
-  const old = await create(class extends Room {
-    autoDispose = false;
+  const old = await create(
+    class extends Room {
+      autoDispose = false;
 
-    onLeave(client) {
-      calls++;
-      this.allowReconnection(client, "manual");
-    }
-  }, { reconnectionTimeout: 100, leaveOnDrop: true });
+      onLeave(client) {
+        calls++;
+        this.allowReconnection(client, "manual");
+      }
+    },
+    { reconnectionTimeout: 100, leaveOnDrop: true },
+  );
   await drop(old, await join(old));
   const room = await moveRoom(await moveRoom(old));
   await until(() => seatsOf(room), 0);
@@ -155,21 +199,31 @@ test("an onLeave that has allowed a reconnection without awaiting it is not repe
 async function reconnectCommand(room, client, seconds, log) {
   await nextTurn();
   log.push("away");
-  await room.allowReconnection(client, seconds).then(() => log.push("back"), () => log.push("gone"));
+  await room.allowReconnection(client, seconds).then(
+    () => log.push("back"),
+    () => log.push("gone"),
+  );
 }
 
-for (const [hook, isAwaited] of [["onLeave", true], ["onDrop", true], ["onDrop", false]]) {
+for (const [hook, isAwaited] of [
+  ["onLeave", true],
+  ["onDrop", true],
+  ["onDrop", false],
+]) {
   test(`allowReconnection works in a command that ${hook} ${isAwaited ? "awaits" : "only starts"}`, async () => {
     const log = [];
     let seconds = 0.01;
-    let room = await create(class extends Room {
-      autoDispose = false;
+    let room = await create(
+      class extends Room {
+        autoDispose = false;
 
-      [hook](client) {
-        const command = reconnectCommand(this, client, seconds, log);
-        return isAwaited ? command : undefined;
-      }
-    }, { leaveOnDrop: hook === "onLeave" });
+        [hook](client) {
+          const command = reconnectCommand(this, client, seconds, log);
+          return isAwaited ? command : undefined;
+        }
+      },
+      { leaveOnDrop: hook === "onLeave" },
+    );
     await drop(room, await join(room));
     await until(async () => [log, await seatsOf(room)], [["away", "gone"], 0]);
 
@@ -210,11 +264,13 @@ test("an onLeave that turns out to allow reconnections gets its own time limit, 
 
 test("allowReconnection for a placeholder sets its time limit, and reports the outcome", async () => {
   const log = [];
-  const room = await create(class extends Room {
-    onLeave() {
-      log.push("left");
-    }
-  });
+  const room = await create(
+    class extends Room {
+      onLeave() {
+        log.push("left");
+      }
+    },
+  );
   const [returning, expiring, rejected] = [await join(room), await join(room), await join(room)];
   const comeBack = await drop(room, returning);
   for (const client of [expiring, rejected]) await drop(room, client);
@@ -230,11 +286,14 @@ test("allowReconnection for a placeholder sets its time limit, and reports the o
 
 test("a time limit from onRestoreRoom applies, and a longer one than reconnectionTimeout survives the next move", async () => {
   let limits = [600, 0.01];
-  const old = await create(class extends Room {
-    onRestoreRoom() {
-      limits.forEach((seconds, index) => this.allowReconnection(this.clients[index], seconds));
-    }
-  }, { reconnectionTimeout: 100, leaveOnDrop: false });
+  const old = await create(
+    class extends Room {
+      onRestoreRoom() {
+        limits.forEach((seconds, index) => this.allowReconnection(this.clients[index], seconds));
+      }
+    },
+    { reconnectionTimeout: 100, leaveOnDrop: false },
+  );
   const [ann, bob] = [await join(old), await join(old)];
   const [comeBack] = [ann, bob].map(keepAway);
   let room = await moveRoom(old);
@@ -268,14 +327,22 @@ test("a proxy that restarts costs no seat", async () => {
 
 // This ends the server, so it is the last.
 test("a shutdown waits for the hooks of rooms that have ended, but not for ever", async () => {
-  const [disposing, hungDisposing, hungLeaving] = [await createSlow("onDispose"), await createSlow("onDispose", { hookTimeout: 20 }), await createSlow("onLeave", { hookTimeout: 20 })];
+  const [disposing, hungDisposing, hungLeaving] = [
+    await createSlow("onDispose"),
+    await createSlow("onDispose", { hookTimeout: 20 }),
+    await createSlow("onLeave", { hookTimeout: 20 }),
+  ];
   await join(hungLeaving.room);
   for (const { room, log } of [disposing, hungDisposing, hungLeaving]) {
     void room.disconnect();
     await until(() => log.length, 1);
   }
   const shutdown = server.gracefullyShutdown(false).then(() => disposing.room.state.finished);
-  await until(() => isWarned(`onDispose of the room ${hungDisposing.room.roomId} did not finish`) && isWarned(`onLeave of the room ${hungLeaving.room.roomId} did not finish`));
+  await until(
+    () =>
+      isWarned(`onDispose of the room ${hungDisposing.room.roomId} did not finish`) &&
+      isWarned(`onLeave of the room ${hungLeaving.room.roomId} did not finish`),
+  );
   await Promise.race([shutdown, sleep(500)]);
   disposing.slow.open();
   assert.deepEqual([await shutdown, disposing.log], [1, ["onDispose"]]);

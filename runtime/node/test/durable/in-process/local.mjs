@@ -15,8 +15,18 @@ console.info = () => {};
 export const warnings = [];
 process.removeAllListeners("warning").on("warning", ({ message }) => warnings.push(message));
 
-const presence = new HeadcountPresence({ listen: "127.0.0.1:0", detectionTime: "20s", limits: { maxValueBytes: "1MiB" } });
-export const server = new Server({ greet: false, gracefullyShutdown: false, transport: new WebSocketTransport({ pingMaxRetries: 100 }), presence, driver: new HeadcountDriver(presence) });
+const presence = new HeadcountPresence({
+  listen: "127.0.0.1:0",
+  detectionTime: "20s",
+  limits: { maxValueBytes: "1MiB" },
+});
+export const server = new Server({
+  greet: false,
+  gracefullyShutdown: false,
+  transport: new WebSocketTransport({ pingMaxRetries: 100 }),
+  presence,
+  driver: new HeadcountDriver(presence),
+});
 await forwardWebSockets(server, { timeout: 120_000 });
 await server.listen(0, "127.0.0.1");
 
@@ -40,7 +50,10 @@ export function schemaClass(fields, base = Schema, name = "") {
 
 /** Defines a durable room type, or deploys a new version of one. Returns its name. */
 export function define(roomClass, options = {}, name = `type${definitions++}`) {
-  server.define(name, durable(roomClass, { matchMaker, reconnectionTimeout: 300_000, handoverTimeout: 60_000, ...options }));
+  server.define(
+    name,
+    durable(roomClass, { matchMaker, reconnectionTimeout: 300_000, handoverTimeout: 60_000, ...options }),
+  );
   return name;
 }
 
@@ -63,7 +76,12 @@ export async function crash(room) {
   }, 0);
   const successor = await successorOf(room);
   // It is listed shortly before it runs.
-  await until(() => saveRoom(successor).then(() => true, () => false));
+  await until(() =>
+    saveRoom(successor).then(
+      () => true,
+      () => false,
+    ),
+  );
   return successor;
 }
 
@@ -92,7 +110,8 @@ export async function join(room, options) {
 }
 
 /** Returns the server's side of a client, once it has been sent the state. */
-export const connectionOf = (room, { sessionId }) => room.clients.find((client) => client.sessionId === sessionId && client.state === ClientState.JOINED);
+export const connectionOf = (room, { sessionId }) =>
+  room.clients.find((client) => client.sessionId === sessionId && client.state === ClientState.JOINED);
 
 /** Resolves once a client is connected to a room and has received all that it has sent, or has left. */
 export async function settle(room, client) {
@@ -105,7 +124,8 @@ export async function settle(room, client) {
 }
 
 /** The warnings about what a room's type would lose. */
-export const lossesOf = (room) => warnings.filter((warning) => warning.startsWith(`the durable room "${room.roomName}" loses`));
+export const lossesOf = (room) =>
+  warnings.filter((warning) => warning.startsWith(`the durable room "${room.roomName}" loses`));
 
 /** Keeps a client from reconnecting, until the returned function is called. */
 export function keepAway({ connection }) {

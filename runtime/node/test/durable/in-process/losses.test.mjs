@@ -44,7 +44,9 @@ test("each thing that a room would lose is named once for its type, before any m
     #secret = 0;
     deck = [1, 2, 3];
     rules = { limit: 5 };
-    world = new (class World { steps = 0; })();
+    world = new (class World {
+      steps = 0;
+    })();
     hostile = new Proxy({}, { has: () => assert.fail("a trap") });
     messages = { start: (client) => this.startRound(client) };
 
@@ -91,7 +93,20 @@ test("each thing that a room would lose is named once for its type, before any m
   await until(() => /later/.test(lossesOf(first)));
   await first.disconnect();
   const text = await finalLossesOf(await play());
-  const named = [/\bdeck, current, Player\.hand/, /fields: \["deck","current","hand"]/, /world, which are not plain data/, /#secret/, /client\.nickname/, /"move"/, /"news"/, /loop that startRound/, /armTimers \(losses.test.mjs:\d+\)/, /later \(/, /timers set in onCreate/, /intervals set in onCreate/];
+  const named = [
+    /\bdeck, current, Player\.hand/,
+    /fields: \["deck","current","hand"]/,
+    /world, which are not plain data/,
+    /#secret/,
+    /client\.nickname/,
+    /"move"/,
+    /"news"/,
+    /loop that startRound/,
+    /armTimers \(losses.test.mjs:\d+\)/,
+    /later \(/,
+    /timers set in onCreate/,
+    /intervals set in onCreate/,
+  ];
   for (const pattern of named) assert.equal(text.split(pattern).length, 2, `${pattern} in ${text}`);
   assert.doesNotMatch(text, /rules|hostile|players|early|\btimer\b|messages/);
 });
@@ -157,25 +172,33 @@ test("a room that saves, rebuilds or ignores everything causes no warning", asyn
 });
 
 test("an interval of onCreate that the game has stopped is named, unless the room ends with it", async () => {
-  for (const [stop, moves, expected] of [["clear", true, /the end of the intervals set in onCreate/], ["pause", true, /the end of the intervals/], ["clear", false, /^$/]]) {
-    const room = await create(class extends Table {
-      onCreate() {
-        this.countdown = this.clock.setInterval(() => {}, HOUR_MS);
-      }
-    });
+  for (const [stop, moves, expected] of [
+    ["clear", true, /the end of the intervals set in onCreate/],
+    ["pause", true, /the end of the intervals/],
+    ["clear", false, /^$/],
+  ]) {
+    const room = await create(
+      class extends Table {
+        onCreate() {
+          this.countdown = this.clock.setInterval(() => {}, HOUR_MS);
+        }
+      },
+    );
     room.countdown[stop]();
     assert.match(await finalLossesOf(moves ? await moveRoom(room) : room), expected);
   }
 });
 
 test("a private field is named if onCacheRoom saves it and nothing restores it, unlike the fields of @colyseus/testing", async () => {
-  const room = await create(class extends Table {
-    #pot = 0;
+  const room = await create(
+    class extends Table {
+      #pot = 0;
 
-    onCacheRoom() {
-      return this.#pot;
-    }
-  });
+      onCacheRoom() {
+        return this.#pot;
+      }
+    },
+  );
   room._waitingForPatch = [0];
   const text = await finalLossesOf(room);
   assert.match(text, /#pot/);
@@ -184,10 +207,14 @@ test("a private field is named if onCacheRoom saves it and nothing restores it, 
 
 test("a field that each onCreate sets differently is named at the first move", async () => {
   let runs = 0;
-  const room = await moveRoom(await create(class extends Table {
-    answer = runs++;
-    limit = 10;
-  }));
+  const room = await moveRoom(
+    await create(
+      class extends Table {
+        answer = runs++;
+        limit = 10;
+      },
+    ),
+  );
   assert.match(await finalLossesOf(room), /the fields answer:/);
 });
 
@@ -209,7 +236,10 @@ test("the named fields move with the room, including schema objects outside the 
   assert.equal(room.current, room.state.players.get(client.sessionId));
   room.state.table.push(room.deck.pop(), room.current.hand.pop());
   await settle(room, client);
-  assert.deepEqual(client.state.table.map(({ face, marks }) => [face, ...(marks ?? [])]), [["K", 1, 2], ["A"]]);
+  assert.deepEqual(
+    client.state.table.map(({ face, marks }) => [face, ...(marks ?? [])]),
+    [["K", 1, 2], ["A"]],
+  );
   assert.equal(await finalLossesOf(room), "");
 });
 
@@ -246,14 +276,21 @@ test("room timers keep their remaining time, fire once, and can be cleared after
   room = await moveRoom(room);
   skip(room, 5 * HOUR_MS);
   assert.deepEqual(rung, ["opening", "turn"]);
-  for (const args of [[room, "missing", 1], [room, "ring", NaN], [room, "ring", 1, {}], [{}, "toString", 1]]) assert.throws(() => setRoomTimer(...args), { code: "BADOPTION" });
+  for (const args of [
+    [room, "missing", 1],
+    [room, "ring", NaN],
+    [room, "ring", 1, {}],
+    [{}, "toString", 1],
+  ])
+    assert.throws(() => setRoomTimer(...args), { code: "BADOPTION" });
   assert.equal(await finalLossesOf(room), "");
 });
 
 test("settings that the game has changed move with the room, and a new version may change the others", async () => {
-  const version = (maxMessagesPerSecond) => class extends Table {
-    maxMessagesPerSecond = maxMessagesPerSecond;
-  };
+  const version = (maxMessagesPerSecond) =>
+    class extends Table {
+      maxMessagesPerSecond = maxMessagesPerSecond;
+    };
   const old = await create(version(10));
   Object.assign(old, { patchRate: 20, seatReservationTimeout: 99 });
   define(version(20), {}, old.roomName);
@@ -266,11 +303,15 @@ test("moveRoom rejects for a room that cannot be saved or restored, or is not ru
   room.heights = new Float32Array(1);
   await assert.rejects(moveRoom(room), /the field heights is a Float32Array/);
   room.heights = [];
-  define(class extends Table {
-    onRestoreRoom() {
-      throw new Error("a bug in the hook");
-    }
-  }, {}, room.roomName);
+  define(
+    class extends Table {
+      onRestoreRoom() {
+        throw new Error("a bug in the hook");
+      }
+    },
+    {},
+    room.roomName,
+  );
   await assert.rejects(moveRoom(room), /could not restore the room .*a bug in the hook/);
   await assert.rejects(moveRoom(room), { code: "CLOSED" });
   await assert.rejects(moveRoom(new Table()), { code: "BADOPTION" });

@@ -7,7 +7,21 @@ import { Room, matchMaker } from "@colyseus/core";
 import { matchmade, moveRoom, saveRoom } from "headcount/colyseus";
 
 import { until } from "../../harness/processes.mjs";
-import { connectionOf, crash, define, drop, gate, keepAway, node, schemaClass, sdk, server, settle, successorOf, track } from "./local.mjs";
+import {
+  connectionOf,
+  crash,
+  define,
+  drop,
+  gate,
+  keepAway,
+  node,
+  schemaClass,
+  sdk,
+  server,
+  settle,
+  successorOf,
+  track,
+} from "./local.mjs";
 
 // Colyseus prints each connection that it refuses.
 console.error = console.warn = () => {};
@@ -67,7 +81,11 @@ function onDrop(client) {
   this.allowReconnection(client, 300).catch(() => {});
 }
 
-const ROOMS = [["a durable room", true], ["a durable room with onDrop", true, { onDrop }], ["a plain room with onDrop", false, { onDrop }]];
+const ROOMS = [
+  ["a durable room", true],
+  ["a durable room with onDrop", true, { onDrop }],
+  ["a plain room with onDrop", false, { onDrop }],
+];
 
 for (const [name, isDurable, hooks] of ROOMS) {
   test(`a relaunched game returns to ${name}, however its connection has ended`, async () => {
@@ -86,7 +104,8 @@ for (const [name, isDurable, hooks] of ROOMS) {
   test(`only its own reservation opens a seat in ${name}, and only until its player leaves`, async () => {
     const { reservations, room, enter } = await startMatch(isDurable, hooks);
     const refuseOthers = async () => {
-      for (const reconnectionToken of [undefined, "wrong", reservations.bob.reconnectionToken]) await assert.rejects(sdk.consumeSeatReservation({ ...reservations.ann, reconnectionToken }), /expired/);
+      for (const reconnectionToken of [undefined, "wrong", reservations.bob.reconnectionToken])
+        await assert.rejects(sdk.consumeSeatReservation({ ...reservations.ann, reconnectionToken }), /expired/);
     };
     const [ann] = [await enter("ann"), await enter("bob")];
     await refuseOthers();
@@ -102,8 +121,17 @@ const MOMENTS = {
   "before onJoin": (room) => reach(room, "_onJoin", () => {}),
   "during onJoin": (room, resumed) => reach(room, "onJoin", () => resumed),
   "before the token is sent": (room) => once(room._events, "join").then(([client]) => client),
-  "before the client confirms": (room) => reach(room, "_onJoin", (client) => client.ref.pause()).then(async (client) => (await until(() => client.ref._socket.readableLength > 0), client)),
-  "before the state is sent": (room) => new Promise((resolve) => (room.sendFullState = ((send) => (client) => ((room.sendFullState = send), resolve(client)))(room.sendFullState))),
+  "before the client confirms": (room) =>
+    reach(room, "_onJoin", (client) => client.ref.pause()).then(
+      async (client) => (await until(() => client.ref._socket.readableLength > 0), client),
+    ),
+  "before the state is sent": (room) =>
+    new Promise(
+      (resolve) =>
+        (room.sendFullState = ((send) => (client) => ((room.sendFullState = send), resolve(client)))(
+          room.sendFullState,
+        )),
+    ),
 };
 
 /** Resolves with the client at the next call of a method, which also awaits `hold(client)`. */
@@ -121,7 +149,12 @@ function reach(room, name, hold) {
 /** Each ends a connection, given its two sockets. The last leaves it open, as a change of network does. */
 const BREAKS = {
   reset: (_, { ref }) => ref.terminate(),
-  ...Object.fromEntries((process.env.HEADCOUNT_LONG ? [undefined, 1000, 1001, 1011, 1012, 4002] : [1012]).map((code) => [`close ${code}`, (socket) => socket.close(code)])),
+  ...Object.fromEntries(
+    (process.env.HEADCOUNT_LONG ? [undefined, 1000, 1001, 1011, 1012, 4002] : [1012]).map((code) => [
+      `close ${code}`,
+      (socket) => socket.close(code),
+    ]),
+  ),
   silence: () => {},
 };
 
@@ -141,10 +174,16 @@ for (const [name, isDurable, hooks] of ROOMS) {
         if (player !== "silence") await Promise.all([closed, first.ref.resume()]);
         // The next attempt may arrive while `onJoin` is still running.
         const [client] = await Promise.all([enter(player), reach(room(), "_onJoin", resumed.open)]);
-        assert.deepEqual([log.splice(0), client.left, matchmaking.status(player).state], [[`${player} joins`, `${player} returns`], undefined, "matched"]);
+        assert.deepEqual(
+          [log.splice(0), client.left, matchmaking.status(player).state],
+          [[`${player} joins`, `${player} returns`], undefined, "matched"],
+        );
         first.ref.resume();
       }
-      assert.deepEqual([room().clients.length, (await matchMaker.query({ roomId: room().roomId }))[0].clients], [players.length, players.length]);
+      assert.deepEqual(
+        [room().clients.length, (await matchMaker.query({ roomId: room().roomId }))[0].clients],
+        [players.length, players.length],
+      );
     });
   }
 
@@ -187,7 +226,10 @@ function connect(reservation) {
   return joining.connection.transport.ws;
 }
 
-for (const [cause, stop] of Object.entries({ "a crash": (room) => saveRoom(room).then(() => crash(room)), "a move": moveRoom })) {
+for (const [cause, stop] of Object.entries({
+  "a crash": (room) => saveRoom(room).then(() => crash(room)),
+  "a move": moveRoom,
+})) {
   test(`a player whose onJoin ${cause} has interrupted joins again`, async () => {
     const { log, reservations, room, enter } = await startMatch(true);
     await Promise.all([reach(room(), "onJoin", () => gate().passed), connect(reservations.ann)]);
@@ -203,7 +245,13 @@ test("a second connection replaces the first, even in a room that allows no reco
   const [old, bob] = [await enter("ann"), await enter("bob")];
   await enter("ann");
   await until(() => old.left?.code, 4002);
-  assert.deepEqual([log, [...room().clients].map(({ sessionId }) => sessionId)], [["ann joins", "bob joins", "ann returns"], [old.sessionId, bob.sessionId]]);
+  assert.deepEqual(
+    [log, [...room().clients].map(({ sessionId }) => sessionId)],
+    [
+      ["ann joins", "bob joins", "ann returns"],
+      [old.sessionId, bob.sessionId],
+    ],
+  );
 });
 
 test("the seats survive a crash just after the players were matched", async () => {
@@ -224,7 +272,9 @@ test("a player whose first connection breaks before it is confirmed keeps the se
 
 test("a player stays matched after a move, and while onDrop has not allowed the reconnection yet", async () => {
   let resume;
-  const { matchmaking, room, enter } = await startMatch(true, { onDrop: () => new Promise((resolve) => (resume = resolve)) });
+  const { matchmaking, room, enter } = await startMatch(true, {
+    onDrop: () => new Promise((resolve) => (resume = resolve)),
+  });
   const [ann, bob] = [await enter("ann"), await enter("bob")];
   await moveRoom(room());
   for (const client of [ann, bob]) await settle(room(), client);

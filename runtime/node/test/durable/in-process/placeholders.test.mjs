@@ -6,7 +6,19 @@ import { ClientState, Room, matchMaker } from "@colyseus/core";
 import { moveRoom, saveRoom } from "headcount/colyseus";
 
 import { until } from "../../harness/processes.mjs";
-import { connectionOf, create, drop, join, keepAway, schemaClass, sdk, settle, successorOf, track, warnings } from "./local.mjs";
+import {
+  connectionOf,
+  create,
+  drop,
+  join,
+  keepAway,
+  schemaClass,
+  sdk,
+  settle,
+  successorOf,
+  track,
+  warnings,
+} from "./local.mjs";
 
 // Colyseus prints each connection that it refuses.
 console.error = console.warn = () => {};
@@ -30,7 +42,8 @@ function logging() {
 }
 
 const idsOf = (clients) => [...clients].map(({ sessionId }) => sessionId);
-const messagesOf = ({ received }) => received.filter(([type]) => !type.startsWith("mark")).map(([, message]) => message);
+const messagesOf = ({ received }) =>
+  received.filter(([type]) => !type.startsWith("mark")).map(([, message]) => message);
 
 /** Each makes placeholders of the clients, and resolves with the room. */
 const ABSENCES = {
@@ -56,7 +69,10 @@ for (const [cause, makeAbsent] of Object.entries(ABSENCES)) {
     let room = await create(Game);
     const [ann, bob] = [await join(room), await join(room)];
     room = await makeAbsent(room, [ann, bob]);
-    assert.deepEqual([...room.clients].map(({ state }) => state), [ClientState.RECONNECTING, ClientState.RECONNECTING]);
+    assert.deepEqual(
+      [...room.clients].map(({ state }) => state),
+      [ClientState.RECONNECTING, ClientState.RECONNECTING],
+    );
     const cat = await join(room);
     await assert.rejects(join(room), /locked/);
 
@@ -65,9 +81,20 @@ for (const [cause, makeAbsent] of Object.entries(ABSENCES)) {
     await assert.rejects(sdk.reconnect(bob.reconnectionToken), /expired/);
     const dan = await join(room);
     // Other players know a session's id.
-    await assert.rejects(sdk.consumeSeatReservation({ name: room.roomName, roomId: room.roomId, processId: matchMaker.processId, sessionId: ann.sessionId }), /expired/);
+    await assert.rejects(
+      sdk.consumeSeatReservation({
+        name: room.roomName,
+        roomId: room.roomId,
+        processId: matchMaker.processId,
+        sessionId: ann.sessionId,
+      }),
+      /expired/,
+    );
     await settle(room, await track(sdk.reconnect(ann.reconnectionToken)));
-    assert.deepEqual([idsOf(room.clients), log, (await matchMaker.query({ roomId: room.roomId }))[0].clients], [idsOf([ann, cat, dan]), [4321], 3]);
+    assert.deepEqual(
+      [idsOf(room.clients), log, (await matchMaker.query({ roomId: room.roomId }))[0].clients],
+      [idsOf([ann, cat, dan]), [4321], 3],
+    );
   });
 
   for (const [name, remove] of Object.entries(REMOVALS)) {
@@ -90,16 +117,18 @@ for (const [cause, makeAbsent] of Object.entries(ABSENCES)) {
 
 test("onRestoreRoom has the players for whom onDrop has not been called, and can remove them", async () => {
   const { Game, log } = logging();
-  const room = await create(class extends Game {
-    onDrop() {
-      log.push("dropped");
-    }
+  const room = await create(
+    class extends Game {
+      onDrop() {
+        log.push("dropped");
+      }
 
-    onRestoreRoom() {
-      log.push(idsOf(this.clients));
-      this.clients[0].leave(4321);
-    }
-  });
+      onRestoreRoom() {
+        log.push(idsOf(this.clients));
+        this.clients[0].leave(4321);
+      }
+    },
+  );
   const [ann, bob] = [await join(room), await join(room)];
   await drop(room, ann);
   await ABSENCES["a move"](room, [bob]);
@@ -118,10 +147,12 @@ test("a player who is removed while its connection closes for a move does not re
 });
 
 test("messages that are sent during a move arrive in order, and a crash does not repeat them", async () => {
-  let room = await create(class extends Room {
-    state = new (schemaClass({ round: "number" }))();
-    patchRate = 3_600_000;
-  });
+  let room = await create(
+    class extends Room {
+      state = new (schemaClass({ round: "number" }))();
+      patchRate = 3_600_000;
+    },
+  );
   const client = await join(room);
   const comeBack = keepAway(client);
   const old = connectionOf(room, client);
@@ -166,18 +197,23 @@ test("a full queue drops its oldest messages with a warning, and does not keep t
   room = await moveRoom(room);
   comeBack();
   await settle(room, clients[0]);
-  assert.deepEqual(messagesOf(clients[0]).map(([number]) => number), [18, 19]);
+  assert.deepEqual(
+    messagesOf(clients[0]).map(([number]) => number),
+    [18, 19],
+  );
   assert.match(warnings.join(), /dropped the oldest 18 messages to an absent player/);
 });
 
 test("a reconnection replaces one whose onReconnect is still running", async () => {
   const { Game, log } = logging();
   let finish;
-  const room = await create(class extends Game {
-    onReconnect() {
-      return finish ? undefined : new Promise((resolve) => (finish = resolve));
-    }
-  });
+  const room = await create(
+    class extends Game {
+      onReconnect() {
+        return finish ? undefined : new Promise((resolve) => (finish = resolve));
+      }
+    },
+  );
   const old = await join(room);
   (await drop(room, old))();
   await until(() => finish);
@@ -187,11 +223,17 @@ test("a reconnection replaces one whose onReconnect is still running", async () 
   assert.deepEqual([client.left, idsOf(room.clients), log], [undefined, [old.sessionId], []]);
 });
 
-test("a restored placeholder has an input", { skip: !Room.prototype.defineInput && "needs Colyseus 0.18" }, async () => {
-  const Input = schemaClass({ x: "int8" });
-  const room = await create(class extends Room {
-    inputs = this.defineInput(Input);
-  });
-  const client = await join(room);
-  assert.equal((await ABSENCES["a move"](room, [client])).inputs.get(client.sessionId).latest.x, 0);
-});
+test(
+  "a restored placeholder has an input",
+  { skip: !Room.prototype.defineInput && "needs Colyseus 0.18" },
+  async () => {
+    const Input = schemaClass({ x: "int8" });
+    const room = await create(
+      class extends Room {
+        inputs = this.defineInput(Input);
+      },
+    );
+    const client = await join(room);
+    assert.equal((await ABSENCES["a move"](room, [client])).inputs.get(client.sessionId).latest.x, 0);
+  },
+);

@@ -11,10 +11,24 @@ import { getStateCallbacks } from "@colyseus/sdk";
 import { moveRoom, saveRoom } from "headcount/colyseus";
 
 import { until } from "../../harness/processes.mjs";
-import { connectionOf, create, define, join, lossesOf, schemaClass, sdk, settle, successorOf, track, warnings } from "./local.mjs";
+import {
+  connectionOf,
+  create,
+  define,
+  join,
+  lossesOf,
+  schemaClass,
+  sdk,
+  settle,
+  successorOf,
+  track,
+  warnings,
+} from "./local.mjs";
 import { randomFor } from "../../harness/random.mjs";
 
-const [FIRST_SEED, END_SEED] = (process.env.HEADCOUNT_SEEDS ?? (process.env.HEADCOUNT_LONG ? "0..400" : "0..8")).split("..").map(Number);
+const [FIRST_SEED, END_SEED] = (process.env.HEADCOUNT_SEEDS ?? (process.env.HEADCOUNT_LONG ? "0..400" : "0..8"))
+  .split("..")
+  .map(Number);
 const STEPS = 8;
 
 /** Its clients cannot decode a set or a collection of objects in any room. A durable one warns of that. */
@@ -43,7 +57,12 @@ class Layout {
   }
 
   #addClass(fieldCount, base) {
-    const added = { name: `Class${this.classes.length}`, base, fields: [], containable: base?.containable ?? [...this.classes] };
+    const added = {
+      name: `Class${this.classes.length}`,
+      base,
+      fields: [],
+      containable: base?.containable ?? [...this.classes],
+    };
     while (added.fields.length < fieldCount) added.fields.push(this.#newField(added));
     this.classes.push(added);
     return added;
@@ -53,7 +72,11 @@ class Layout {
     const { pick, below } = this.#random;
     const kind = pick(["single", "single", ...Object.keys(COLLECTIONS)]);
     const mayHoldObjects = containable.length > 0 && !(IS_SCHEMA_4 && ["set", "collection"].includes(kind));
-    return { name: `field${this.#fieldCount++}`, kind, element: mayHoldObjects && below(2) ? pick(containable) : pick(["string", ...NUMBER_TYPES]) };
+    return {
+      name: `field${this.#fieldCount++}`,
+      kind,
+      element: mayHoldObjects && below(2) ? pick(containable) : pick(["string", ...NUMBER_TYPES]),
+    };
   }
 
   /** Makes one of the changes from which a room can be restored. */
@@ -74,8 +97,17 @@ class Layout {
   /** Returns a room class with this schema. */
   compile() {
     const compiled = new Map();
-    const typeOf = ({ kind, element }) => (kind === "single" ? (compiled.get(element) ?? element) : { [kind]: compiled.get(element) ?? element });
-    for (const each of this.classes) compiled.set(each, schemaClass(Object.fromEntries(each.fields.map((field) => [field.name, typeOf(field)])), compiled.get(each.base), each.name));
+    const typeOf = ({ kind, element }) =>
+      kind === "single" ? (compiled.get(element) ?? element) : { [kind]: compiled.get(element) ?? element };
+    for (const each of this.classes)
+      compiled.set(
+        each,
+        schemaClass(
+          Object.fromEntries(each.fields.map((field) => [field.name, typeOf(field)])),
+          compiled.get(each.base),
+          each.name,
+        ),
+      );
     const State = compiled.get(this.root);
     this.compiled = compiled;
     return class extends Room {
@@ -87,7 +119,9 @@ class Layout {
   /** Makes a random change to an object or to one that it contains. */
   mutate(object) {
     const { pick, below } = this.#random;
-    const { name, kind, element } = pick(this.fieldsOf(this.classes.find((each) => each.name === object.constructor.name)));
+    const { name, kind, element } = pick(
+      this.fieldsOf(this.classes.find((each) => each.name === object.constructor.name)),
+    );
     const value = object[name];
     const children = typeof element === "string" || !value ? [] : kind === "single" ? [value] : [...value.values()];
     if (children.length > 0 && below(2)) return this.mutate(pick(children));
@@ -115,7 +149,9 @@ function plain(value) {
   if (value.push) return value.map(plain);
   if (value.add) return [...value.values()].map((element) => JSON.stringify(plain(element))).sort();
   const entries = value.set ? [...value.entries()] : Object.keys(value.toJSON()).map((name) => [name, value[name]]);
-  return Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1)).map(([key, element]) => [key, plain(element)]));
+  return Object.fromEntries(
+    entries.sort(([a], [b]) => (a < b ? -1 : 1)).map(([key, element]) => [key, plain(element)]),
+  );
 }
 
 async function runCase(seed) {
@@ -151,7 +187,11 @@ async function runCase(seed) {
         await settle(room, client);
         // A class that the state cannot contain is no part of its layout.
         if (!client.left) assert.deepEqual(plain(room.state), before);
-        else assert.deepEqual(client.left, { code: 4003, reason: "the schema of the room's state has changed; rejoin with client.reconnect(token)" });
+        else
+          assert.deepEqual(client.left, {
+            code: 4003,
+            reason: "the schema of the room's state has changed; rejoin with client.reconnect(token)",
+          });
         if (client.left) clients[index] = await track(sdk.reconnect(client.reconnectionToken));
       }
     },
@@ -160,7 +200,11 @@ async function runCase(seed) {
     await until(() => room.clients.every(({ ref }) => ref.readyState === ref.OPEN));
     for (const client of clients) {
       await settle(room, client);
-      assert.deepEqual([client.left, plain(client.state)], [undefined, plain(room.state)], `after ${history.join(", ")}: ${JSON.stringify(plain(client.state))} instead of ${JSON.stringify(plain(room.state))}`);
+      assert.deepEqual(
+        [client.left, plain(client.state)],
+        [undefined, plain(room.state)],
+        `after ${history.join(", ")}: ${JSON.stringify(plain(client.state))} instead of ${JSON.stringify(plain(room.state))}`,
+      );
     }
   };
   mutate();
@@ -182,9 +226,10 @@ describe("clients have the server's state across moves, crashes and deploys", { 
 
 test("no client's decoder has met an unknown object or field", () => assert.deepEqual(decoderReports, []));
 
-const gameWith = (State, initial = () => ({})) => class extends Room {
-  state = new State().assign(initial());
-};
+const gameWith = (State, initial = () => ({})) =>
+  class extends Room {
+    state = new State().assign(initial());
+  };
 
 test("a client of an older schema is refused until it rejoins, also after further moves, and the server logs it", async () => {
   const version = (baseFields) => {
@@ -205,7 +250,12 @@ test("a client of an older schema is refused until it rejoins, also after furthe
 });
 
 test("a value that its field's new type cannot hold keeps the room from being restored", async () => {
-  for (const [type, fits] of [["int16", true], ["int8", false], ["string", false], ["boolean", false]]) {
+  for (const [type, fits] of [
+    ["int16", true],
+    ["int8", false],
+    ["string", false],
+    ["boolean", false],
+  ]) {
     const room = await create(gameWith(schemaClass({ gold: "number" }), () => ({ gold: 128 })));
     define(gameWith(schemaClass({ gold: type })), {}, room.roomName);
     if (fits) assert.equal((await moveRoom(room)).state.gold, 128);
@@ -214,7 +264,9 @@ test("a value that its field's new type cannot hold keeps the room from being re
 });
 
 test("a set's deletions and its callbacks work after a reconnection", async () => {
-  const room = await create(gameWith(schemaClass({ tags: { set: "string" } }), () => ({ tags: new SetSchema(["a", "b", "c"]) })));
+  const room = await create(
+    gameWith(schemaClass({ tags: { set: "string" } }), () => ({ tags: new SetSchema(["a", "b", "c"]) })),
+  );
   const client = await join(room);
   await settle(room, client);
   const added = [];
@@ -230,7 +282,9 @@ test("a set's deletions and its callbacks work after a reconnection", async () =
 });
 
 test("a set of objects causes a warning only if clients cannot decode it", async () => {
-  const room = await create(gameWith(schemaClass({ items: { set: schemaClass({ weight: "number" }) } }, Schema, "State")));
+  const room = await create(
+    gameWith(schemaClass({ items: { set: schemaClass({ weight: "number" }) } }, Schema, "State")),
+  );
   await settle(room, await join(room));
   await room.disconnect();
   await nextTurn();

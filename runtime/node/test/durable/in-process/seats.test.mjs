@@ -42,7 +42,11 @@ class WithOnDrop extends Plain {
   onDrop() {}
 }
 
-for (const [name, roomClass] of Object.entries({ "no hook for it": Plain, onDrop: WithOnDrop, "an awaiting onLeave": awaiting("onLeave").Game })) {
+for (const [name, roomClass] of Object.entries({
+  "no hook for it": Plain,
+  onDrop: WithOnDrop,
+  "an awaiting onLeave": awaiting("onLeave").Game,
+})) {
   test(`a reloaded page keeps its seat while the old connection is open, in a room with ${name}`, async () => {
     const room = await create(roomClass);
     const old = await join(room);
@@ -50,16 +54,21 @@ for (const [name, roomClass] of Object.entries({ "no hook for it": Plain, onDrop
     const client = await track(sdk.reconnect(old.reconnectionToken));
     await until(() => (connectionOf(room, client) ?? stale) !== stale);
     await settle(room, client);
-    assert.deepEqual([client.sessionId, client.left, room.clients.length, room.leaves ?? 0], [old.sessionId, undefined, 1, 0]);
+    assert.deepEqual(
+      [client.sessionId, client.left, room.clients.length, room.leaves ?? 0],
+      [old.sessionId, undefined, 1, 0],
+    );
     assert.equal((await matchMaker.query({ roomId: room.roomId }))[0].clients, 1);
     await until(() => old.left?.code === 4002);
   });
 }
 
 test("the SDK's own reconnection replaces a connection that the server still takes for open", async () => {
-  const room = await create(class extends Plain {
-    seatReservationTimeout = 3_600;
-  });
+  const room = await create(
+    class extends Plain {
+      seatReservationTimeout = 3_600;
+    },
+  );
   const client = await join(room);
   const stale = connectionOf(room, client);
   // As after a change of network: the client gives its socket up, and nothing of that reaches the server.
@@ -95,8 +104,22 @@ for (const hook of ["onDrop", "onLeave"]) {
 }
 
 test("a lobby keeps its clients' filters, and sends them what has changed during a move", async () => {
-  server.define("listed", class extends Room { autoDispose = false; }).enableRealtimeListing();
-  server.define("other", class extends Room { autoDispose = false; }).enableRealtimeListing();
+  server
+    .define(
+      "listed",
+      class extends Room {
+        autoDispose = false;
+      },
+    )
+    .enableRealtimeListing();
+  server
+    .define(
+      "other",
+      class extends Room {
+        autoDispose = false;
+      },
+    )
+    .enableRealtimeListing();
   const old = await create(LobbyRoom);
   const client = await join(old, { filter: { name: "listed" } });
   const last = (type) => client.received.findLast(([received]) => received === type)?.[1];
@@ -117,20 +140,25 @@ test("a lobby keeps its clients' filters, and sends them what has changed during
   assert.deepEqual(lossesOf(lobby), []);
 });
 
-test("a clock that clients estimate advances during a move, and any other does not", { skip: !Room.prototype.defineInput && "needs Colyseus 0.18" }, async () => {
-  const Input = schemaClass({ x: "int8" });
-  class Paused extends Room {
-    autoDispose = false;
+test(
+  "a clock that clients estimate advances during a move, and any other does not",
+  { skip: !Room.prototype.defineInput && "needs Colyseus 0.18" },
+  async () => {
+    const Input = schemaClass({ x: "int8" });
+    class Paused extends Room {
+      autoDispose = false;
 
-    onUnloadRoom() {
-      // The final snapshot is then an hour old.
-      this.clock.tick = () => {};
-      this.clock.currentTime -= HOUR_MS;
+      onUnloadRoom() {
+        // The final snapshot is then an hour old.
+        this.clock.tick = () => {};
+        this.clock.currentTime -= HOUR_MS;
+      }
     }
-  }
-  class Shared extends Paused {
-    inputs = this.defineInput(Input);
-  }
-  const hoursAfterMove = async (roomClass) => Math.round((await moveRoom(await create(roomClass))).clock.elapsedTime / HOUR_MS);
-  assert.deepEqual([await hoursAfterMove(Shared), await hoursAfterMove(Paused)], [1, 0]);
-});
+    class Shared extends Paused {
+      inputs = this.defineInput(Input);
+    }
+    const hoursAfterMove = async (roomClass) =>
+      Math.round((await moveRoom(await create(roomClass))).clock.elapsedTime / HOUR_MS);
+    assert.deepEqual([await hoursAfterMove(Shared), await hoursAfterMove(Paused)], [1, 0]);
+  },
+);

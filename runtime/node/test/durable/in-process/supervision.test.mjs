@@ -22,7 +22,8 @@ const asyncBug = async () => bug();
 
 /** Resolves with the reason once a room has failed. */
 async function failureOf({ roomName, roomId }) {
-  const record = async () => JSON.parse(await node.presence.hget("headcount:failed:1", `colyseus/${roomName}:${roomId}`));
+  const record = async () =>
+    JSON.parse(await node.presence.hget("headcount:failed:1", `colyseus/${roomName}:${roomId}`));
   await until(async () => (await record())?.is_final);
   return (await record()).reason;
 }
@@ -45,25 +46,35 @@ describe("a room that throws", { concurrency: true }, () => {
       plant(old);
       await settle(await successorOf(old), client);
       assert.equal(client.state.count, 1);
-      assert.ok(warnings.some((warning) => warning.startsWith(`a timer of the room ${old.roomId} threw`) && warning.includes("supervision.test.mjs")));
+      assert.ok(
+        warnings.some(
+          (warning) =>
+            warning.startsWith(`a timer of the room ${old.roomId} threw`) && warning.includes("supervision.test.mjs"),
+        ),
+      );
     });
   }
 
   test("in a handler continues, and is logged", async () => {
-    const room = await create(class extends Counter {
-      messages = { bug, asyncBug, count: () => this.state.count++ };
-      onDrop() {}
-      onLeave = asyncBug;
-      async onCreate() {
-        await this.presence.subscribe("topic", bug);
-      }
-    }, { reconnectionTimeout: 100 });
+    const room = await create(
+      class extends Counter {
+        messages = { bug, asyncBug, count: () => this.state.count++ };
+        onDrop() {}
+        onLeave = asyncBug;
+        async onCreate() {
+          await this.presence.subscribe("topic", bug);
+        }
+      },
+      { reconnectionTimeout: 100 },
+    );
     const [client, leaving] = [await join(room), await join(room)];
     leaving.reconnection.maxRetries = 0;
     connectionOf(room, leaving).ref.terminate();
     await room.presence.publish("topic", 1);
     for (const type of ["bug", "asyncBug", "count"]) client.send(type);
-    await until(async () => client.state.count === 1 && (await matchMaker.query({ roomId: room.roomId }))[0].clients === 1);
+    await until(
+      async () => client.state.count === 1 && (await matchMaker.query({ roomId: room.roomId }))[0].clients === 1,
+    );
     assert.equal(matchMaker.getLocalRoomById(room.roomId), room);
     assert.ok(warnings.some((warning) => warning.startsWith(`a handler of the room ${room.roomId} threw`)));
   });
@@ -92,14 +103,25 @@ describe("a room that throws", { concurrency: true }, () => {
     assert.equal(matchMaker.getLocalRoomById(neighbour.roomId), neighbour);
   });
 
-  for (const [name, value, reason] of [["is too large", "x".repeat(2 ** 20), /max_value_bytes/], ["cannot be encoded", new Float32Array(1), /Float32Array/]]) {
+  for (const [name, value, reason] of [
+    ["is too large", "x".repeat(2 ** 20), /max_value_bytes/],
+    ["cannot be encoded", new Float32Array(1), /Float32Array/],
+  ]) {
     test(`while its state ${name} fails instead of returning to an older one`, async () => {
       const room = await create(Counter, { fields: ["extra"] });
       room.extra = value;
       await assert.rejects(saveRoom(room), reason);
       room.clock.setTimeout(bug, 1);
       assert.match(await failureOf(room), reason);
-      await assert.rejects(create(class extends Counter { extra = value; }, { fields: ["extra"] }), reason);
+      await assert.rejects(
+        create(
+          class extends Counter {
+            extra = value;
+          },
+          { fields: ["extra"] },
+        ),
+        reason,
+      );
     });
   }
 });
@@ -120,7 +142,8 @@ test("an id is unique across room names, and free again when its room ends", asy
   }
   const names = [define(Fixed), define(Fixed), define(Fixed)];
   await Promise.allSettled(names.map((name) => matchMaker.createRoom(name, {})));
-  const claims = () => Promise.all(names.map((name) => node.presence.exists(`headcount:actor:1:colyseus/${name}:fixed`)));
+  const claims = () =>
+    Promise.all(names.map((name) => node.presence.exists(`headcount:actor:1:colyseus/${name}:fixed`)));
   assert.deepEqual((await claims()).sort(), [0, 0, 1]);
   const first = matchMaker.getLocalRoomById("fixed");
   await first.disconnect();
@@ -129,11 +152,13 @@ test("an id is unique across room names, and free again when its room ends", asy
 });
 
 test("a room can take the id of one that is still ending", async (context) => {
-  const name = define(class extends Counter {
-    onCreate() {
-      this.roomId = "reused";
-    }
-  });
+  const name = define(
+    class extends Counter {
+      onCreate() {
+        this.roomId = "reused";
+      }
+    },
+  );
   const host = node.roomHost(name);
   context.mock.method(Object.getPrototypeOf(host), "status", () => "claimed", { times: 1 });
   host.close();

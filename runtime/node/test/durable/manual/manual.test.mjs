@@ -26,11 +26,22 @@ test("the manual's auction keeps its bids and its timer across a restart", async
   });
   const [port, nodePort] = await freePorts(2);
   // The package `colyseus` exports everything in `@colyseus/core`.
-  const write = (name, text) => fs.writeFileSync(path.join(project, name), text.replace(`"colyseus"`, `"@colyseus/core"`));
+  const write = (name, text) =>
+    fs.writeFileSync(path.join(project, name), text.replace(`"colyseus"`, `"@colyseus/core"`));
   const [, config] = /```ts\n(.*?)```/s.exec(manual);
   const [auction] = /import { Room, matchMaker } from.*?(?=```)/s.exec(manual);
-  write("auction.mjs", `${auction}\nexport class MyRoom extends DurableAuction { messages = { ...this.messages, skip: () => void (this.clock.currentTime -= 3_600_000) }; }`);
-  write("server.mjs", `${config.replace("./rooms/MyRoom.js", "./auction.mjs").replace(/durable\(MyRoom, {.*?}\)/, "MyRoom").replace("9020-9029", nodePort).replace(`"1s"`, `"100ms"`)}\nawait server.listen(${port}, "127.0.0.1");`);
+  write(
+    "auction.mjs",
+    `${auction}\nexport class MyRoom extends DurableAuction { messages = { ...this.messages, skip: () => void (this.clock.currentTime -= 3_600_000) }; }`,
+  );
+  write(
+    "server.mjs",
+    `${config
+      .replace("./rooms/MyRoom.js", "./auction.mjs")
+      .replace(/durable\(MyRoom, {.*?}\)/, "MyRoom")
+      .replace("9020-9029", nodePort)
+      .replace(`"1s"`, `"100ms"`)}\nawait server.listen(${port}, "127.0.0.1");`,
+  );
   const start = async () => {
     child = spawn(process.execPath, ["server.mjs"], { cwd: project, stdio: ["ignore", "ignore", "inherit"] });
     await until(() => isListening(port));
@@ -52,5 +63,8 @@ test("the manual's auction keeps its bids and its timer across a restart", async
   room.send("skip");
   await start();
   await until(() => received.length === 2);
-  assert.deepEqual(received, [["accepted", 7], ["sold", 7]]);
+  assert.deepEqual(received, [
+    ["accepted", 7],
+    ["sold", 7],
+  ]);
 });

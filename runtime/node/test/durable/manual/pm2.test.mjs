@@ -67,7 +67,11 @@ async function createProject(t, instances, change) {
   };
   const run = async (command) => (await promisify(exec)(command, { cwd: project, env })).stdout;
   const write = (name, text) => fs.writeFileSync(path.join(project, name), text);
-  const log = () => fs.readdirSync(path.join(home, "logs")).map((name) => fs.readFileSync(path.join(home, "logs", name), "utf8")).join("");
+  const log = () =>
+    fs
+      .readdirSync(path.join(home, "logs"))
+      .map((name) => fs.readFileSync(path.join(home, "logs", name), "utf8"))
+      .join("");
   t.after(async () => {
     if (fs.existsSync(path.join(home, "pm2.pid"))) await run("pm2 kill");
     for (const directory of [project, home]) fs.rmSync(directory, { recursive: true, maxRetries: 5 });
@@ -81,7 +85,12 @@ async function createProject(t, instances, change) {
   write("build/index.js", INDEX);
   write("build/rooms/MyRoom.js", ROOM);
   // The package `colyseus` exports everything in `@colyseus/core`.
-  write("build/app.config.js", change(block("ts")).replace(`"colyseus"`, `"@colyseus/core"`).replace(PORT_RANGE, await freePortRange(2 * instances)));
+  write(
+    "build/app.config.js",
+    change(block("ts"))
+      .replace(`"colyseus"`, `"@colyseus/core"`)
+      .replace(PORT_RANGE, await freePortRange(2 * instances)),
+  );
   write("ecosystem.config.cjs", block("js").replace("os.cpus().length", instances));
   return { port, run, log };
 }
@@ -93,59 +102,77 @@ const SETUPS = [
 ];
 
 for (const [name, instances, change] of SETUPS) {
-  test(`pm2 reload keeps data, rooms and players, ${name}`, { skip: !process.env.HEADCOUNT_LONG && "needs HEADCOUNT_LONG=1" }, async (t) => {
-    const players = [];
-    t.after(() => players.forEach(({ room }) => (room.reconnection.maxRetries = 0)));
-    const { port, run, log } = await createProject(t, instances, change);
-    const [start, reload] = block("sh").trim().split("\n");
-    await run(start);
-    await until(() => isListening(port));
-
-    const join = async () => {
-      const player = { room: await new Client(`http://127.0.0.1:${port}`).joinOrCreate("my_room"), sent: 0 };
-      players.push(player);
-      Object.assign(player.room.reconnection, { minUptime: 0, maxDelay: 500, maxRetries: 240, maxEnqueuedMessages: 1_000 });
-      player.room.onError(() => {});
-      player.room.onLeave((code) => (player.leftWith = code));
-      player.room.onMessage("report", (report) => (player.report = report));
-      player.room.send("store", player.room.sessionId);
-    };
-    const reportOf = async (player) => {
-      player.report = undefined;
-      player.room.send("report");
-      await until(() => player.report ?? player.leftWith);
-      assert.equal(player.leftWith, undefined, log());
-      return player.report;
-    };
-    /** Resolves with the processes that have the rooms. */
-    const check = async () => {
-      for (const player of players) {
-        const inRoom = players.filter(({ room }) => room.roomId === player.room.roomId);
-        const expected = { points: inRoom.reduce((sum, { sent }) => sum + sent, 0), joins: inRoom.length, leaves: 0, stored: players.length, pid: 0 };
-        await until(async () => ({ ...(await reportOf(player)), pid: 0 }), expected);
-      }
-      return players.map(({ report }) => report.pid);
-    };
-    const play = () => players.forEach((player) => (player.sent++, player.room.send("point")));
-
-    for (let round = 0; round < RELOADS; round++) {
-      for (let count = 0; count < 3; count++) await join();
-      const before = await check();
-      const timer = setInterval(play, 100);
-      await run(reload).finally(() => clearInterval(timer));
-      assert.deepEqual((await check()).filter((pid) => before.includes(pid)), []);
-    }
-    assert.doesNotMatch(log(), /last to leave|no other node acknowledged|HeadcountWarning/);
-
-    if (name === "as printed") {
-      await run("pm2 restart colyseus-app");
-      await check();
-      await run("pm2 kill");
+  test(
+    `pm2 reload keeps data, rooms and players, ${name}`,
+    { skip: !process.env.HEADCOUNT_LONG && "needs HEADCOUNT_LONG=1" },
+    async (t) => {
+      const players = [];
+      t.after(() => players.forEach(({ room }) => (room.reconnection.maxRetries = 0)));
+      const { port, run, log } = await createProject(t, instances, change);
+      const [start, reload] = block("sh").trim().split("\n");
       await run(start);
-      await check();
-    } else {
-      await run("pm2 stop colyseus-app");
-      assert.match(log(), /this node is the last to leave/);
-    }
-  });
+      await until(() => isListening(port));
+
+      const join = async () => {
+        const player = { room: await new Client(`http://127.0.0.1:${port}`).joinOrCreate("my_room"), sent: 0 };
+        players.push(player);
+        Object.assign(player.room.reconnection, {
+          minUptime: 0,
+          maxDelay: 500,
+          maxRetries: 240,
+          maxEnqueuedMessages: 1_000,
+        });
+        player.room.onError(() => {});
+        player.room.onLeave((code) => (player.leftWith = code));
+        player.room.onMessage("report", (report) => (player.report = report));
+        player.room.send("store", player.room.sessionId);
+      };
+      const reportOf = async (player) => {
+        player.report = undefined;
+        player.room.send("report");
+        await until(() => player.report ?? player.leftWith);
+        assert.equal(player.leftWith, undefined, log());
+        return player.report;
+      };
+      /** Resolves with the processes that have the rooms. */
+      const check = async () => {
+        for (const player of players) {
+          const inRoom = players.filter(({ room }) => room.roomId === player.room.roomId);
+          const expected = {
+            points: inRoom.reduce((sum, { sent }) => sum + sent, 0),
+            joins: inRoom.length,
+            leaves: 0,
+            stored: players.length,
+            pid: 0,
+          };
+          await until(async () => ({ ...(await reportOf(player)), pid: 0 }), expected);
+        }
+        return players.map(({ report }) => report.pid);
+      };
+      const play = () => players.forEach((player) => (player.sent++, player.room.send("point")));
+
+      for (let round = 0; round < RELOADS; round++) {
+        for (let count = 0; count < 3; count++) await join();
+        const before = await check();
+        const timer = setInterval(play, 100);
+        await run(reload).finally(() => clearInterval(timer));
+        assert.deepEqual(
+          (await check()).filter((pid) => before.includes(pid)),
+          [],
+        );
+      }
+      assert.doesNotMatch(log(), /last to leave|no other node acknowledged|HeadcountWarning/);
+
+      if (name === "as printed") {
+        await run("pm2 restart colyseus-app");
+        await check();
+        await run("pm2 kill");
+        await run(start);
+        await check();
+      } else {
+        await run("pm2 stop colyseus-app");
+        assert.match(log(), /this node is the last to leave/);
+      }
+    },
+  );
 }

@@ -21,8 +21,14 @@ console.warn = () => {};
 
 /** Runs the guide's client. `freeze` stops its code, and leaves its connections open. */
 async function openPage(sdk, player) {
-  const code = clientCode.replace(/^import.*/, "").replace(/new Client\(.*?\)/, "sdk").replace(`"ann"`, `"${player}"`);
-  const page = await new AsyncFunction("sdk", "console", `${code}; return () => ({ lobby, battle, status, play });`)(sdk, { log() {}, warn() {} });
+  const code = clientCode
+    .replace(/^import.*/, "")
+    .replace(/new Client\(.*?\)/, "sdk")
+    .replace(`"ann"`, `"${player}"`);
+  const page = await new AsyncFunction("sdk", "console", `${code}; return () => ({ lobby, battle, status, play });`)(
+    sdk,
+    { log() {}, warn() {} },
+  );
   page.freeze = () => {
     sdk.joinOrCreate = sdk.consumeSeatReservation = () => new Promise(() => {});
     if (page().battle) page().battle.reconnection.maxRetries = 0;
@@ -45,7 +51,9 @@ test("players keep their tickets and their seats", async (t) => {
   });
   const start = async () => {
     const [port] = await freePorts(1);
-    const child = spawn(process.execPath, [script, String(port), children.length > 0 ? "60s" : "100ms"], { stdio: ["ignore", "ignore", "inherit"] });
+    const child = spawn(process.execPath, [script, String(port), children.length > 0 ? "60s" : "100ms"], {
+      stdio: ["ignore", "ignore", "inherit"],
+    });
     children.push(child);
     await until(() => isListening(port));
     balancer.servers = [{ port }];

@@ -24,9 +24,14 @@ export const current = { version: "0.18", script: "durable/processes/server.mjs"
 export async function previous(after) {
   const project = fs.mkdtempSync(path.join(root, "colyseus-0.17-"));
   after(() => fs.rmSync(project, { recursive: true }));
-  const copy = (from, to) => fs.cpSync(path.join(root, from), path.join(project, to), { recursive: true, filter: (file) => !/\.(map|ts)$/.test(file) });
+  const copy = (from, to) =>
+    fs.cpSync(path.join(root, from), path.join(project, to), {
+      recursive: true,
+      filter: (file) => !/\.(map|ts)$/.test(file),
+    });
   const aliases = { core: "core-0.17", schema: "schema-4", sdk: "sdk-0.17", "ws-transport": "ws-transport-0.17" };
-  for (const [name, alias] of Object.entries(aliases)) copy(`node_modules/colyseus-${alias}`, `node_modules/@colyseus/${name}`);
+  for (const [name, alias] of Object.entries(aliases))
+    copy(`node_modules/colyseus-${alias}`, `node_modules/@colyseus/${name}`);
   for (const name of ["dist", "package.json"]) copy(name, `node_modules/headcount/${name}`);
   fs.symlinkSync(path.join(root, "native"), path.join(project, "node_modules/headcount/native"), "junction");
   for (const name of ["harness", "durable"]) copy(`test/${name}`, name);
@@ -61,10 +66,18 @@ export class Cluster {
     const server = this.servers[this.#turn++ % this.servers.length];
     if (!server) return client.destroy();
     const upstream = net.connect({ port: server.port, host: "127.0.0.1", noDelay: true });
-    client.once("data", (request) => this.#connections.set(/sessionId=([\w-]+)/.exec(request)?.[1], { client, upstream }));
-    for (const [from, to] of [[client, upstream], [upstream, client]]) {
+    client.once("data", (request) =>
+      this.#connections.set(/sessionId=([\w-]+)/.exec(request)?.[1], { client, upstream }),
+    );
+    for (const [from, to] of [
+      [client, upstream],
+      [upstream, client],
+    ]) {
       this.#sockets.add(from);
-      from.on("error", () => to.destroy()).on("close", () => this.#sockets.delete(from)).pipe(to);
+      from
+        .on("error", () => to.destroy())
+        .on("close", () => this.#sockets.delete(from))
+        .pipe(to);
     }
   }
 
@@ -94,7 +107,16 @@ export class Cluster {
     const name = options.name ?? `server-${this.#started++}`;
     this.prepare(script ? 0 : 1);
     const server = await (script ? start(script, {}) : this.#spares.shift());
-    Object.assign(server, { name }, await server.ask("start", { name, seeds: this.servers.map(({ address }) => address), ...this.options, ...options }));
+    Object.assign(
+      server,
+      { name },
+      await server.ask("start", {
+        name,
+        seeds: this.servers.map(({ address }) => address),
+        ...this.options,
+        ...options,
+      }),
+    );
     // Replies are not numbered, so ask one question at a time.
     const { ask } = server;
     let queue = Promise.resolve();
@@ -159,7 +181,9 @@ export class Cluster {
 
   /** Returns the running rooms by id, each with its `server`. Fails if a room runs twice. */
   async rooms() {
-    const lists = await Promise.all(this.servers.map(async (server) => (await server.ask("rooms")).map(([id, room]) => [id, { ...room, server }])));
+    const lists = await Promise.all(
+      this.servers.map(async (server) => (await server.ask("rooms")).map(([id, room]) => [id, { ...room, server }])),
+    );
     const rooms = new Map(lists.flat());
     assert.equal(rooms.size, lists.flat().length, "no room runs twice");
     return rooms;
@@ -182,15 +206,24 @@ export class Cluster {
 
   /** Waits until all these bots are connected, and have the same public state as their rooms. */
   converge(bots) {
-    return this.#untilEqual(bots, (bot, room) => [bot.isConnected && publicPart(bot.room.state), publicPart(room?.state)]);
+    return this.#untilEqual(bots, (bot, room) => [
+      bot.isConnected && publicPart(bot.room.state),
+      publicPart(room?.state),
+    ]);
   }
 
   async #untilEqual(bots, pairOf) {
     let difference;
     await until(async () => {
-      assert.deepEqual(bots.filter((bot) => bot.leftWith).map((bot) => bot.leftWith), [], "no bot is thrown out");
+      assert.deepEqual(
+        bots.filter((bot) => bot.leftWith).map((bot) => bot.leftWith),
+        [],
+        "no bot is thrown out",
+      );
       const rooms = await this.rooms();
-      difference = bots.map((bot) => pairOf(bot, rooms.get(bot.room.roomId))).find((pair) => !isDeepStrictEqual(...pair));
+      difference = bots
+        .map((bot) => pairOf(bot, rooms.get(bot.room.roomId)))
+        .find((pair) => !isDeepStrictEqual(...pair));
       return !difference;
     }).catch((error) => {
       if (error.message.startsWith("timed out")) assert.deepEqual(...difference);
@@ -200,5 +233,9 @@ export class Cluster {
 }
 
 function publicPart(state = null) {
-  return JSON.parse(JSON.stringify(state, (name, value) => (name === "secret" || name === "plan" ? undefined : name === "badges" ? value.toSorted() : value)));
+  return JSON.parse(
+    JSON.stringify(state, (name, value) =>
+      name === "secret" || name === "plan" ? undefined : name === "badges" ? value.toSorted() : value,
+    ),
+  );
 }

@@ -8,7 +8,11 @@ const TEAM_TAG = 2;
 class Deck {}
 
 /** Values that a snapshot cannot hold. */
-const UNSAVABLE = { instance: () => [new Deck()], function: () => ({ shuffle() {} }), floats: () => ({ heights: new Float32Array(1) }) };
+const UNSAVABLE = {
+  instance: () => [new Deck()],
+  function: () => ({ shuffle() {} }),
+  floats: () => ({ heights: new Float32Array(1) }),
+};
 
 function define(schemaClass, fields) {
   for (const [name, fieldType] of Object.entries(fields)) type(fieldType)(schemaClass.prototype, name);
@@ -33,7 +37,16 @@ view(TEAM_TAG)(Player.prototype, "plan");
 /** `roundType` lets a test start a version that cannot read the others' snapshots, and `newFields` one that has more. */
 export function defineGame({ roundType = "number", newFields, note, onPoint }) {
   class State extends Schema {}
-  define(State, { players: { map: Player }, log: ["string"], items: { map: Item }, badges: { set: "string" }, leader: Player, winner: "string", round: roundType, ...newFields });
+  define(State, {
+    players: { map: Player },
+    log: ["string"],
+    items: { map: Item },
+    badges: { set: "string" },
+    leader: Player,
+    winner: "string",
+    round: roundType,
+    ...newFields,
+  });
 
   return class Game extends Room {
     maxClients = 4;
@@ -74,7 +87,12 @@ export function defineGame({ roundType = "number", newFields, note, onPoint }) {
       if (options.id) this.roomId = options.id;
       this.options = options;
       this.kept = UNSAVABLE[options.keep]?.();
-      this.state = new State().assign({ players: new MapSchema(), log: new ArraySchema(), items: new MapSchema(), badges: new SetSchema() });
+      this.state = new State().assign({
+        players: new MapSchema(),
+        log: new ArraySchema(),
+        items: new MapSchema(),
+        badges: new SetSchema(),
+      });
       this.state.items.set("first", new Item().assign({ weight: 1 }));
       this.state.log.push("created");
       this.players = this.state.players;
@@ -97,7 +115,8 @@ export function defineGame({ roundType = "number", newFields, note, onPoint }) {
       this.cutsReconnection = false;
       // The first message confirms the reconnection, and is answered with the full state.
       if (this.rotatesLog) client.ref.once("message", () => this.state.log.push(`was ${this.state.log.shift()}`));
-      if (this.awaitedMessages > 0) await new Promise((resolve) => client.ref.on("message", () => --this.awaitedMessages === 0 && resolve()));
+      if (this.awaitedMessages > 0)
+        await new Promise((resolve) => client.ref.on("message", () => --this.awaitedMessages === 0 && resolve()));
     }
 
     onLeave(client) {
@@ -113,7 +132,11 @@ export function defineGame({ roundType = "number", newFields, note, onPoint }) {
       if (log.push(`${sessionId} ${score}`) > 5) log.shift();
       const key = `${sessionId} ${score % 3}`;
       if (items.has(key)) items.delete(key);
-      else items.set(key, score % 2 ? new Sword().assign({ weight: score, edge: "sharp" }) : new Item().assign({ weight: score }));
+      else
+        items.set(
+          key,
+          score % 2 ? new Sword().assign({ weight: score, edge: "sharp" }) : new Item().assign({ weight: score }),
+        );
       badges.delete(`${sessionId} ${score - 2}`);
       if (badges.size < 40) badges.add(`${sessionId} ${score}`);
       this.state.leader ??= player;

@@ -16,14 +16,19 @@ export async function prove(cluster, botCount, pauseMs) {
   await cluster.start();
   await Promise.all([cluster.start(), cluster.start()]);
   const bots = [];
-  while (bots.length < botCount) bots.push(await cluster.adopt(await cluster.client().joinOrCreate("game", { name: `bot ${bots.length}` })));
+  while (bots.length < botCount)
+    bots.push(await cluster.adopt(await cluster.client().joinOrCreate("game", { name: `bot ${bots.length}` })));
   const roomIds = [...new Set(bots.map(({ room }) => room.roomId))].sort();
 
   /** Plays before, during and after a fault. Then checks the clients' states, the listings and the user counts. */
   async function playThrough(fault) {
     const play = async () => {
       const before = bots.map(({ counted, sent }) => ({ counted, sent }));
-      await until(() => bots.every((bot, index) => bot.leftWith || (bot.sent > before[index].sent + 2 && bot.counted !== before[index].counted)));
+      await until(() =>
+        bots.every(
+          (bot, index) => bot.leftWith || (bot.sent > before[index].sent + 2 && bot.counted !== before[index].counted),
+        ),
+      );
     };
     const timer = setInterval(() => bots.forEach((bot) => bot.point()), POINT_INTERVAL_MS);
     try {
@@ -37,9 +42,20 @@ export async function prove(cluster, botCount, pauseMs) {
     const rooms = await cluster.rooms();
     assert.deepEqual([...rooms.keys()].sort(), roomIds);
     const seated = (roomId) => bots.filter(({ room }) => room.roomId === roomId).length;
-    const expected = String(roomIds.map((roomId) => [roomId, rooms.get(roomId).server.processId, seated(roomId), seated(roomId) === SEATS]).sort());
+    const expected = String(
+      roomIds
+        .map((roomId) => [roomId, rooms.get(roomId).server.processId, seated(roomId), seated(roomId) === SEATS])
+        .sort(),
+    );
     for (const server of cluster.servers) {
-      await until(async () => String((await server.ask("listings")).map(({ roomId, processId, clients, locked }) => [roomId, processId, clients, locked]).sort()) === expected);
+      await until(
+        async () =>
+          String(
+            (await server.ask("listings"))
+              .map(({ roomId, processId, clients, locked }) => [roomId, processId, clients, locked])
+              .sort(),
+          ) === expected,
+      );
     }
     assert.equal(sum(await Promise.all(cluster.servers.map((server) => server.ask("users"))), Number), botCount);
   }
@@ -74,6 +90,9 @@ export async function prove(cluster, botCount, pauseMs) {
     await until(async () => (await paused.ask("rooms")).length === 0);
     cluster.servers.push(paused);
     // Its sockets were full of points when it woke up. One handler may have been running when it was paused.
-    assert.ok((await paused.ask("pointsSince", resumedAt)) <= 1, "a process that has lost its rooms counts no more points");
+    assert.ok(
+      (await paused.ask("pointsSince", resumedAt)) <= 1,
+      "a process that has lost its rooms counts no more points",
+    );
   });
 }

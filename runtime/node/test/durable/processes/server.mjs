@@ -23,7 +23,10 @@ class Bomb extends Room {
       throw new Error("the bomb went off");
     };
     // The test chooses the moment, but the exception is thrown in the room's context.
-    process.once("SIGHUP", AsyncResource.bind(() => (isAsync ? void sleep(1).then(explode) : setTimeout(explode, 1))));
+    process.once(
+      "SIGHUP",
+      AsyncResource.bind(() => (isAsync ? void sleep(1).then(explode) : setTimeout(explode, 1))),
+    );
   }
 }
 
@@ -56,8 +59,24 @@ async function start({ roundType, newFields, settings, publicAddress, gracefully
   }
 
   const presence = new HeadcountPresence({ listen: "127.0.0.1:0", detectionTime: "20s", ...options });
-  const server = new Server({ greet: false, gracefullyShutdown, publicAddress, transport: new WebSocketTransport({ pingMaxRetries: 100 }), presence, driver: new HeadcountDriver(presence) });
-  server.define("game", durable(Game, { matchMaker, reconnectionTimeout: 300_000, handoverTimeout: 60_000, ...(drainRooms && { ignore: ["cutsReconnection"] }), ...settings }));
+  const server = new Server({
+    greet: false,
+    gracefullyShutdown,
+    publicAddress,
+    transport: new WebSocketTransport({ pingMaxRetries: 100 }),
+    presence,
+    driver: new HeadcountDriver(presence),
+  });
+  server.define(
+    "game",
+    durable(Game, {
+      matchMaker,
+      reconnectionTimeout: 300_000,
+      handoverTimeout: 60_000,
+      ...(drainRooms && { ignore: ["cutsReconnection"] }),
+      ...settings,
+    }),
+  );
   server.define("patient", durable(Patient, { matchMaker, reconnectionTimeout: 100, handoverTimeout: 60_000 }));
   server.define("forgetful", durable(Forgetful, { matchMaker }));
   server.define("bomb", durable(Bomb, { matchMaker }));
@@ -66,16 +85,29 @@ async function start({ roundType, newFields, settings, publicAddress, gracefully
 
   const node = await presence.node;
   const running = new Set();
-  for (const handler of ["game", "patient", "forgetful"].map(matchMaker.getHandler)) handler.on("create", (room) => running.add(room)).on("dispose", (room) => running.delete(room));
+  for (const handler of ["game", "patient", "forgetful"].map(matchMaker.getHandler))
+    handler.on("create", (room) => running.add(room)).on("dispose", (room) => running.delete(room));
 
-  const describe = ({ state, options, dice, locked, clients }) => ({ state, options, dice: inspect(dice, { breakLength: Infinity }), locked, clients: clients.length, swords: [...state.items.values()].filter((item) => item.constructor.name === "Sword").length });
+  const describe = ({ state, options, dice, locked, clients }) => ({
+    state,
+    options,
+    dice: inspect(dice, { breakLength: Infinity }),
+    locked,
+    clients: clients.length,
+    swords: [...state.items.values()].filter((item) => item.constructor.name === "Sword").length,
+  });
 
   Object.assign(commands, {
     /** Resolves once this process knows that all these adopt rooms. */
     hosting: async (hosts) => {
       for (const { name, processId } of hosts) {
-        const isOldHost = async () => Object.values(await node.presence.hgetall("headcount:colyseus:durable:1:hosts")).some((info) => info.includes(processId) && info.includes("game"));
-        await until(async () => (await node.presence.hexists("headcount:hosts:1", `colyseus/game:${name}`)) || isOldHost());
+        const isOldHost = async () =>
+          Object.values(await node.presence.hgetall("headcount:colyseus:durable:1:hosts")).some(
+            (info) => info.includes(processId) && info.includes("game"),
+          );
+        await until(
+          async () => (await node.presence.hexists("headcount:hosts:1", `colyseus/game:${name}`)) || isOldHost(),
+        );
       }
     },
     /** Creates a room in this process. */
@@ -83,7 +115,10 @@ async function start({ roundType, newFields, settings, publicAddress, gracefully
     drain: () => void drainRooms(matchMaker).then(() => note("drained")),
     has: (roomId) => matchMaker.getLocalRoomById(roomId) !== undefined,
     reserve: (roomId, options) => matchMaker.joinById(roomId, options),
-    rooms: () => [...running].filter((room) => matchMaker.getLocalRoomById(room.roomId) === room).map((room) => [room.roomId, describe(room)]),
+    rooms: () =>
+      [...running]
+        .filter((room) => matchMaker.getLocalRoomById(room.roomId) === room)
+        .map((room) => [room.roomId, describe(room)]),
     listings: () => matchMaker.query({}),
     users: () => matchMaker.stats.local.ccu,
     pointsSince: (time) => pointTimes.filter((at) => at >= time).length,

@@ -42,14 +42,22 @@ describe("a stalled process", { concurrency: true }, () => {
   test("keeps its rooms, which matchmaking skips until it responds", TIMEOUT, async (t) => {
     const { cluster, healthy, stalling, roomId } = await setUp(t);
     const resume = stall(stalling);
-    await until(async () => (await healthy.ask("notes")).some((note) => note.includes(`matchmaking skips the room ${roomId}`)));
+    await until(async () =>
+      (await healthy.ask("notes")).some((note) => note.includes(`matchmaking skips the room ${roomId}`)),
+    );
     await assert.rejects(cluster.client().join("game"), /no rooms found/);
     await until(async () => (await cluster.listing(roomId)).locked);
 
     resume();
     await until(async () => !(await cluster.listing(roomId)).locked);
     let room;
-    await until(async () => (room = await cluster.client().join("game", { name: "ann" }).catch(() => undefined)));
+    await until(
+      async () =>
+        (room = await cluster
+          .client()
+          .join("game", { name: "ann" })
+          .catch(() => undefined)),
+    );
     await cluster.adopt(room);
     assert.equal(room.roomId, roomId);
     assert.ok(await stalling.ask("has", roomId));
@@ -72,6 +80,9 @@ describe("a stalled process", { concurrency: true }, () => {
 
 test("an invalid moveAfterStall is refused", () => {
   for (const moveAfterStall of [true, 10, "10s", NaN, null]) {
-    assert.throws(() => durable(class extends Room {}, { matchMaker, moveAfterStall }), { code: "BADOPTION", message: /moveAfterStall/ });
+    assert.throws(() => durable(class extends Room {}, { matchMaker, moveAfterStall }), {
+      code: "BADOPTION",
+      message: /moveAfterStall/,
+    });
   }
 });

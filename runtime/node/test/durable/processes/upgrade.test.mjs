@@ -25,7 +25,8 @@ async function startOldCluster(t, clusterOptions) {
     fs.rmSync(directory, { recursive: true });
   });
   fs.cpSync(fileURLToPath(new URL("../..", import.meta.url)), directory, { recursive: true });
-  const startOld = () => cluster.start({ script: pathToFileURL(path.join(directory, "durable/processes/server.mjs")).href });
+  const startOld = () =>
+    cluster.start({ script: pathToFileURL(path.join(directory, "durable/processes/server.mjs")).href });
   const old = [await startOld(), await startOld()];
   const bots = [];
   const addRoom = async (server) => bots.push(await cluster.join(await server.ask("create", "game"), "ann"));
@@ -55,7 +56,10 @@ test("a canary that is stopped hands its rooms back, and an id stays unique acro
   const { cluster, old, bots, addRoom } = await startOldCluster(t);
   const canary = await cluster.start();
   await addRoom(canary);
-  for (const [id, owner, other] of [["old", old[1], canary], ["new", canary, old[1]]]) {
+  for (const [id, owner, other] of [
+    ["old", old[1], canary],
+    ["new", canary, old[1]],
+  ]) {
     bots.push(await cluster.join(await owner.ask("create", "game", { id }), "ann"));
     assert.equal(await other.ask("create", "game", { id }), id);
     assert.equal((await cluster.room(id)).server, owner);
@@ -66,7 +70,11 @@ test("a canary that is stopped hands its rooms back, and an id stays unique acro
 });
 
 test("the rooms of old processes that crash or are paused resume in a new one", options, async (t) => {
-  const { cluster, old: [crashing, pausing], bots } = await startOldCluster(t, { detectionTime: "3s" });
+  const {
+    cluster,
+    old: [crashing, pausing],
+    bots,
+  } = await startOldCluster(t, { detectionTime: "3s" });
   const next = await cluster.start();
   await cluster.start();
   for (const bot of bots) bot.point("savedPoint");

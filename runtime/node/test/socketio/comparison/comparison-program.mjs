@@ -5,17 +5,60 @@ export const SERVERS = ["a", "b", "c"];
 export const NAMESPACES = ["/", "/chat"];
 
 /** A number and its string form are the same room only in headcount, so no name occurs in both forms. */
-const ROOMS = ["red", "blue", "a#b", "*", "__proto__", "größe 😀", "8", 7, 0, -1.5, "", "zero\0byte", "long".repeat(1500)];
+const ROOMS = [
+  "red",
+  "blue",
+  "a#b",
+  "*",
+  "__proto__",
+  "größe 😀",
+  "8",
+  7,
+  0,
+  -1.5,
+  "",
+  "zero\0byte",
+  "long".repeat(1500),
+];
 const EVENTS = ["news", "", "error", "__proto__", "😀", 42];
 
 /** Arguments that survive JSON, which is all that the Redis adapter sends between servers. It corrupts integers from 2 ** 64. */
 const JSON_VALUES = [
-  ...[null, undefined, true, 0, -0, 1e-21, 2 ** 53, NaN, -Infinity, "", "\0\n\u2028", "x".repeat(70_000), [], {}, [[undefined], { gone: undefined }]],
-  ...[new Date(0), new Map([[1, 2]]), { toJSON: () => "converted" }, { type: "Buffer", data: [1] }, Object.create(null), { constructor: 1, length: 2 }],
+  ...[
+    null,
+    undefined,
+    true,
+    0,
+    -0,
+    1e-21,
+    2 ** 53,
+    NaN,
+    -Infinity,
+    "",
+    "\0\n\u2028",
+    "x".repeat(70_000),
+    [],
+    {},
+    [[undefined], { gone: undefined }],
+  ],
+  ...[
+    new Date(0),
+    new Map([[1, 2]]),
+    { toJSON: () => "converted" },
+    { type: "Buffer", data: [1] },
+    Object.create(null),
+    { constructor: 1, length: 2 },
+  ],
 ];
 
 /** Programs refer to arguments by their index here, because they are sent to other processes as JSON. */
-export const VALUES = [...JSON_VALUES, Buffer.alloc(0), Buffer.from([0, 1, 255]), { deep: [{ bytes: Buffer.from("bytes") }, new Date(1)] }, new Uint8Array([1, 2]).buffer];
+export const VALUES = [
+  ...JSON_VALUES,
+  Buffer.alloc(0),
+  Buffer.from([0, 1, 255]),
+  { deep: [{ bytes: Buffer.from("bytes") }, new Date(1)] },
+  new Uint8Array([1, 2]).buffer,
+];
 
 /** Returns the steps of a program. A call is a namespace, a chain of modifiers, a method and its arguments. */
 export function generateProgram(seed, { rounds, stepsPerFault, burst }) {
@@ -27,21 +70,24 @@ export function generateProgram(seed, { rounds, stepsPerFault, burst }) {
   const values = (all) => some(3, () => ({ value: random(all.length) }));
   const call = (modifiers, method, ...args) => ({ namespace: pick(NAMESPACES), modifiers, method, args });
 
-  const send = (server) => pick([
-    () => call(selection(), "emit", pick(EVENTS), server, ...values(VALUES)),
-    () => call([...selection(), ["compress", false]], "emit", pick(EVENTS), server, ...values(VALUES)),
-    () => call([...selection(), ["local"]], "emit", pick(EVENTS), server),
-    () => call([], "serverSideEmit", "note", server, ...values(JSON_VALUES)),
-  ])();
-  const move = (...modifiers) => call([...selection(), ...modifiers], pick(["socketsJoin", "socketsJoin", "socketsLeave"]), rooms());
+  const send = (server) =>
+    pick([
+      () => call(selection(), "emit", pick(EVENTS), server, ...values(VALUES)),
+      () => call([...selection(), ["compress", false]], "emit", pick(EVENTS), server, ...values(VALUES)),
+      () => call([...selection(), ["local"]], "emit", pick(EVENTS), server),
+      () => call([], "serverSideEmit", "note", server, ...values(JSON_VALUES)),
+    ])();
+  const move = (...modifiers) =>
+    call([...selection(), ...modifiers], pick(["socketsJoin", "socketsJoin", "socketsLeave"]), rooms());
   // The Redis adapter changes a server's own sockets only after a round trip, so later calls would race with that.
   const sendOrMove = (server) => (random(3) === 0 ? move(["except", `on ${server}`]) : send(server));
-  const request = (server) => pick([
-    () => call(selection(), "fetchSockets"),
-    () => call([...selection(), ["local"]], "fetchSockets"),
-    () => call([], "serverSideEmitWithAck", "echo", ...values(JSON_VALUES)),
-    () => call([...selection(), ["timeout", 120_000]], "emitWithAck", "question", server, ...values(VALUES)),
-  ])();
+  const request = (server) =>
+    pick([
+      () => call(selection(), "fetchSockets"),
+      () => call([...selection(), ["local"]], "fetchSockets"),
+      () => call([], "serverSideEmitWithAck", "echo", ...values(JSON_VALUES)),
+      () => call([...selection(), ["timeout", 120_000]], "emitWithAck", "question", server, ...values(VALUES)),
+    ])();
 
   const kinds = [
     (server) => ({ calls: [...some(30, () => sendOrMove(server)), move()] }),
@@ -50,7 +96,10 @@ export function generateProgram(seed, { rounds, stepsPerFault, burst }) {
   ];
   const faults = [
     (server) => ({ calls: [{ ...call([["except", room()]], "emit", "burst", server), times: burst }, send(server)] }),
-    (server, other) => ({ paused: other, calls: [...some(40, () => sendOrMove(server)), call([], "emit", "news", server)] }),
+    (server, other) => ({
+      paused: other,
+      calls: [...some(40, () => sendOrMove(server)), call([], "emit", "news", server)],
+    }),
     (server) => ({ restart: "end", calls: some(10, () => send(server)) }),
     () => ({ restart: "kill", calls: [] }),
   ];
@@ -61,7 +110,11 @@ export function generateProgram(seed, { rounds, stepsPerFault, burst }) {
   const steps = [];
   for (let round = 0; round < rounds; round++) {
     const remaining = [...faults];
-    while (remaining.length > 0) steps.push(...Array.from({ length: stepsPerFault }, () => step(pick(kinds))), step(remaining.splice(random(remaining.length), 1)[0]));
+    while (remaining.length > 0)
+      steps.push(
+        ...Array.from({ length: stepsPerFault }, () => step(pick(kinds))),
+        step(remaining.splice(random(remaining.length), 1)[0]),
+      );
   }
   return [...steps, step(kinds[1])];
 }

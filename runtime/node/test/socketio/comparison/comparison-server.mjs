@@ -28,7 +28,9 @@ async function overHeadcount() {
 }
 
 // The programs use room names that the cluster rejects.
-process.removeAllListeners("warning").on("warning", (warning) => /only by Node.js servers/.test(warning.message) || console.error(warning));
+process
+  .removeAllListeners("warning")
+  .on("warning", (warning) => /only by Node.js servers/.test(warning.message) || console.error(warning));
 
 const [handlers, notes] = [[], []];
 const { adapter, stop, address } = await (redis ? overRedis() : overHeadcount());
@@ -53,12 +55,17 @@ for (const namespace of NAMESPACES.map((path) => io.of(path))) {
 
 async function execute({ namespace, modifiers, method, args, times }) {
   let target = io.of(namespace);
-  for (const [modifier, ...values] of modifiers) target = values.length > 0 ? target[modifier](...values) : target[modifier];
+  for (const [modifier, ...values] of modifiers)
+    target = values.length > 0 ? target[modifier](...values) : target[modifier];
   const values = args.map((arg) => (arg?.value === undefined ? arg : VALUES[arg.value]));
   for (let number = 0; number < times; number++) target[method](...values, number);
   const result = await target[method](...values);
   if (!Array.isArray(result)) return null;
-  const details = ({ id, data, rooms, handshake }) => [data, [...rooms].filter((room) => room !== id), handshake.auth.label];
+  const details = ({ id, data, rooms, handshake }) => [
+    data,
+    [...rooms].filter((room) => room !== id),
+    handshake.auth.label,
+  ];
   return result.map((item) => describe(method === "fetchSockets" ? details(item) : item)).sort();
 }
 

@@ -15,7 +15,9 @@ const { HEADCOUNT_LONG, HEADCOUNT_SEED } = process.env;
 const SEEDS = HEADCOUNT_SEED ? [Number(HEADCOUNT_SEED)] : range(HEADCOUNT_LONG ? 6 : 1).map((index) => index + 1);
 
 /** The long pause outlasts the detection time. */
-const SIZE = HEADCOUNT_LONG ? { rounds: 2, stepsPerFault: 10, burst: 20_000, pauseMs: 14_000 } : { rounds: 1, stepsPerFault: 5, burst: 1_000, pauseMs: 300 };
+const SIZE = HEADCOUNT_LONG
+  ? { rounds: 2, stepsPerFault: 10, burst: 20_000, pauseMs: 14_000 }
+  : { rounds: 1, stepsPerFault: 5, burst: 1_000, pauseMs: 300 };
 
 afterEach(() => {
   closeAll();
@@ -60,7 +62,14 @@ class Deployment {
 
   async #startServer(name) {
     const seeds = [...this.#servers.values()].map(({ address }) => address);
-    this.#servers.set(name, await start("socketio/comparison/comparison-server.mjs", { name, node: { ...NODE_OPTIONS, seeds }, ...this.#options }));
+    this.#servers.set(
+      name,
+      await start("socketio/comparison/comparison-server.mjs", {
+        name,
+        node: { ...NODE_OPTIONS, seeds },
+        ...this.#options,
+      }),
+    );
   }
 
   async #restart(name, how) {
@@ -70,13 +79,18 @@ class Deployment {
     // Even after `end`, the timers of acknowledgements keep the process running.
     child.kill("SIGKILL");
     await exited(child);
-    for (const socket of this.#clients.values()) if (socket.server.child === child) await until(() => !socket.connected);
+    for (const socket of this.#clients.values())
+      if (socket.server.child === child) await until(() => !socket.connected);
     await this.#waitForServers();
     await this.#startServer(name);
   }
 
   async #waitForServers() {
-    for (const server of this.#servers.values()) await until(() => server.ask("servers"), NAMESPACES.map(() => this.#servers.size));
+    for (const server of this.#servers.values())
+      await until(
+        () => server.ask("servers"),
+        NAMESPACES.map(() => this.#servers.size),
+      );
   }
 
   /** Connects clients one at a time, because their order is that of a server's `disconnect` events. */
@@ -95,31 +109,37 @@ class Deployment {
   async #passBarrier(name) {
     const barrier = this.#barriers++;
     await this.#servers.get(name).ask("barrier", barrier);
-    const hasPassed = ({ connected, received }) => !connected || received.some(([event, number]) => event === "barrier" && number === barrier);
+    const hasPassed = ({ connected, received }) =>
+      !connected || received.some(([event, number]) => event === "barrier" && number === barrier);
     await until(() => [...this.#clients.values()].every(hasPassed));
   }
 
   #takeEvents(socket) {
     const events = socket.received.splice(0).filter(([event]) => event !== "barrier");
     // The last argument is the callback of a question, or else the offset for recovery.
-    const strip = (event) => (event[0] === "question" || this.#options.io?.connectionStateRecovery ? event.slice(0, -1) : event);
+    const strip = (event) =>
+      event[0] === "question" || this.#options.io?.connectionStateRecovery ? event.slice(0, -1) : event;
     return events.map((event) => inspect(strip(event), { depth: null, maxStringLength: 100, breakLength: Infinity }));
   }
 }
 
 for (const seed of SEEDS) {
   const io = seed % 2 === 0 ? { connectionStateRecovery: {} } : {};
-  test(`program ${seed} has the same effects as with the Redis adapter${io.connectionStateRecovery ? ", with recovery" : ""}`, { ...TIMEOUT, timeout: SIZE.rounds * TIMEOUT.timeout, skip }, async (context) => {
-    const redis = await startRedis();
-    context.after(redis.end);
-    const deployments = [new Deployment({ io }), new Deployment({ redis: redis.port })];
-    await Promise.all(deployments.map((deployment) => deployment.start()));
-    let events = 0;
-    for (const [index, step] of generateProgram(seed, SIZE).entries()) {
-      const [actual, expected] = await Promise.all(deployments.map((deployment) => deployment.run(step)));
-      assert.deepEqual({ index, ...actual }, { index, ...expected });
-      events += Object.values(expected.clients).flat().length;
-    }
-    assert.ok(events > SIZE.burst);
-  });
+  test(
+    `program ${seed} has the same effects as with the Redis adapter${io.connectionStateRecovery ? ", with recovery" : ""}`,
+    { ...TIMEOUT, timeout: SIZE.rounds * TIMEOUT.timeout, skip },
+    async (context) => {
+      const redis = await startRedis();
+      context.after(redis.end);
+      const deployments = [new Deployment({ io }), new Deployment({ redis: redis.port })];
+      await Promise.all(deployments.map((deployment) => deployment.start()));
+      let events = 0;
+      for (const [index, step] of generateProgram(seed, SIZE).entries()) {
+        const [actual, expected] = await Promise.all(deployments.map((deployment) => deployment.run(step)));
+        assert.deepEqual({ index, ...actual }, { index, ...expected });
+        events += Object.values(expected.clients).flat().length;
+      }
+      assert.ok(events > SIZE.burst);
+    },
+  );
 }

@@ -53,7 +53,10 @@ function suite(open) {
     await all[0].ask("io", ["to", "moved"], ["emit", "fresh", 20]);
     const fresh = () => bob.received.filter(([event]) => event === "fresh").map(([, n]) => n);
     await until(() => fresh().includes(20));
-    assert.deepEqual(fresh(), Array.from({ length: 21 }, (_, n) => n));
+    assert.deepEqual(
+      fresh(),
+      Array.from({ length: 21 }, (_, n) => n),
+    );
   });
 
   test("clients and servers acknowledge events", TIMEOUT, async () => {

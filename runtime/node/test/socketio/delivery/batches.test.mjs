@@ -19,24 +19,31 @@ async function startPair(options) {
   return { sender, receiver, socket: await client(receiver) };
 }
 
-test("a single broadcast is sent at once, a burst shares a message, and only packets for local rooms are decoded", TIMEOUT, async (context) => {
-  const { sender, socket } = await startPair();
-  const publish = context.mock.method(sender.node.presence, "publish");
-  const parse = context.mock.method(JSON, "parse");
-  const callsWith = ({ mock }, text) => mock.calls.filter((call) => call.arguments.join().includes(text)).length;
-  const state = { number: 0 };
-  sender.io.emit("news", state);
-  assert.equal(callsWith(publish, "news"), 1);
-  while (++state.number < 50) {
-    sender.io.to("empty").emit("unwanted");
-    sender.io.to(["empty", "7"]).emit("news", state);
-  }
-  await until(() => news(socket).map(({ number }) => number), range(50));
-  assert.deepEqual([callsWith(publish, "news"), callsWith(parse, "unwanted")], [2, 0]);
-});
+test(
+  "a single broadcast is sent at once, a burst shares a message, and only packets for local rooms are decoded",
+  TIMEOUT,
+  async (context) => {
+    const { sender, socket } = await startPair();
+    const publish = context.mock.method(sender.node.presence, "publish");
+    const parse = context.mock.method(JSON, "parse");
+    const callsWith = ({ mock }, text) => mock.calls.filter((call) => call.arguments.join().includes(text)).length;
+    const state = { number: 0 };
+    sender.io.emit("news", state);
+    assert.equal(callsWith(publish, "news"), 1);
+    while (++state.number < 50) {
+      sender.io.to("empty").emit("unwanted");
+      sender.io.to(["empty", "7"]).emit("news", state);
+    }
+    await until(() => news(socket).map(({ number }) => number), range(50));
+    assert.deepEqual([callsWith(publish, "news"), callsWith(parse, "unwanted")], [2, 0]);
+  },
+);
 
 test("broadcasts stay in order with room changes and disconnects", TIMEOUT, async () => {
-  const { sender: { io }, socket } = await startPair();
+  const {
+    sender: { io },
+    socket,
+  } = await startPair();
   for (const number of range(5)) {
     io.to("red").emit("news", "outside");
     io.socketsJoin("red");
@@ -57,7 +64,10 @@ test("a batch is split to fit max_message_bytes", TIMEOUT, async () => {
   assert.equal(receiver.losses(), 0);
 });
 
-for (const [name, stop] of Object.entries({ "the server closes": ({ end }) => end(), "the node leaves": ({ node }) => node.leave() })) {
+for (const [name, stop] of Object.entries({
+  "the server closes": ({ end }) => end(),
+  "the node leaves": ({ node }) => node.leave(),
+})) {
   test(`the last batch is sent before ${name}`, TIMEOUT, async () => {
     const { sender, socket } = await startPair();
     for (const number of range(5)) sender.io.emit("news", number);

@@ -29,7 +29,10 @@ const shutdowns = {
     return { ...closing, stop: () => closing.end().then(() => closing.node.leave()) };
   },
   "the adapter stops its own node": async (staying) => {
-    const closing = await startServerOn({ ...NODE_OPTIONS, name: "closing", seeds: [staying.node.me().address] }, { connection: announce });
+    const closing = await startServerOn(
+      { ...NODE_OPTIONS, name: "closing", seeds: [staying.node.me().address] },
+      { connection: announce },
+    );
     return { ...closing, stop: closing.end };
   },
 };
@@ -46,43 +49,55 @@ for (const [name, start] of Object.entries(shutdowns)) {
   });
 }
 
-for (const [name, options] of Object.entries({ "by default": {}, "with recovery": { connectionStateRecovery: {} }, "with toMembersOnly": { toMembersOnly: true } })) {
-  test(`a namespace that was cleaned up still reaches all servers, also those that join later, ${name}`, TIMEOUT, async () => {
-    const one = await startServer("one", [], { ...options, cleanupEmptyChildNamespaces: true });
-    const two = await startServer("two", [one], options);
-    one.io.of(/^\/game-/).on("connection", announce);
-    two.io.of("/game-1");
-    const [watcher, leaving] = [await client(two, "/game-1"), await client(one, "/game-1")];
-    const closed = one.io.of("/game-1");
-    await until(() => closed.adapter.serverCount(), 2);
-    leaving.close();
-    await until(() => news(watcher), ["at once", "later"]);
-    assert.equal(one.io._nsps.has("/game-1"), false);
-    await two.io.of("/game-1").adapter.close();
-    const successor = await client(one, "/game-1");
-    let losses = 0;
-    one.io.of("/game-1").adapter.on("missed-packets", () => losses++);
-    for (const number of range(3)) closed.emit("news", number);
-    await until(() => news(successor), range(3));
-    assert.deepEqual([(await closed.fetchSockets()).map(({ id }) => id), losses], [[successor.id], 0]);
-  });
+for (const [name, options] of Object.entries({
+  "by default": {},
+  "with recovery": { connectionStateRecovery: {} },
+  "with toMembersOnly": { toMembersOnly: true },
+})) {
+  test(
+    `a namespace that was cleaned up still reaches all servers, also those that join later, ${name}`,
+    TIMEOUT,
+    async () => {
+      const one = await startServer("one", [], { ...options, cleanupEmptyChildNamespaces: true });
+      const two = await startServer("two", [one], options);
+      one.io.of(/^\/game-/).on("connection", announce);
+      two.io.of("/game-1");
+      const [watcher, leaving] = [await client(two, "/game-1"), await client(one, "/game-1")];
+      const closed = one.io.of("/game-1");
+      await until(() => closed.adapter.serverCount(), 2);
+      leaving.close();
+      await until(() => news(watcher), ["at once", "later"]);
+      assert.equal(one.io._nsps.has("/game-1"), false);
+      await two.io.of("/game-1").adapter.close();
+      const successor = await client(one, "/game-1");
+      let losses = 0;
+      one.io.of("/game-1").adapter.on("missed-packets", () => losses++);
+      for (const number of range(3)) closed.emit("news", number);
+      await until(() => news(successor), range(3));
+      assert.deepEqual([(await closed.fetchSockets()).map(({ id }) => id), losses], [[successor.id], 0]);
+    },
+  );
 }
 
-test("a closed server reaches the sockets of a node without an adapter, and a request in flight gets its replies", TIMEOUT, async () => {
-  const closing = await startServer("closing");
-  const staying = await startServer("staying", [closing]);
-  const received = [];
-  (await staying.node.rooms("/other")).connect("plain", { packet: (text) => received.push(JSON.parse(text)[1]) });
-  const namespace = closing.io.of("/other");
-  await until(async () => (await namespace.adapter.allRooms()).has("plain"));
-  await synchronize(closing, staying);
-  const socket = await client(staying);
-  const fetching = closing.io.allSockets();
-  await closing.end();
-  for (const number of range(3)) namespace.emit("news", number);
-  await until(() => received, range(3));
-  assert.deepEqual([...(await fetching)], [socket.id]);
-});
+test(
+  "a closed server reaches the sockets of a node without an adapter, and a request in flight gets its replies",
+  TIMEOUT,
+  async () => {
+    const closing = await startServer("closing");
+    const staying = await startServer("staying", [closing]);
+    const received = [];
+    (await staying.node.rooms("/other")).connect("plain", { packet: (text) => received.push(JSON.parse(text)[1]) });
+    const namespace = closing.io.of("/other");
+    await until(async () => (await namespace.adapter.allRooms()).has("plain"));
+    await synchronize(closing, staying);
+    const socket = await client(staying);
+    const fetching = closing.io.allSockets();
+    await closing.end();
+    for (const number of range(3)) namespace.emit("news", number);
+    await until(() => received, range(3));
+    assert.deepEqual([...(await fetching)], [socket.id]);
+  },
+);
 
 test("a namespace that closes before it has joined sends its packets", TIMEOUT, async () => {
   const one = await startServer("one");

@@ -18,7 +18,10 @@ const CASES = {
   "an outage that ends": [["disappear", 10, "gap", 10, "return"], []],
   "an outage that does not end": [["witness", "disappear", 30, "gap"], [false]],
   "a restart during an outage": [["witness", "disappear", 10, "restart", "gap"], [false]],
-  "a restart during an outage, whose end another server saw": [["witness", "disappear", 10, "restart", "gap", 1, "confirm"], []],
+  "a restart during an outage, whose end another server saw": [
+    ["witness", "disappear", 10, "restart", "gap", 1, "confirm"],
+    [],
+  ],
 };
 
 for (const [name, [steps, expected]] of Object.entries(CASES)) {
@@ -29,7 +32,11 @@ for (const [name, [steps, expected]] of Object.entries(CASES)) {
     context.mock.method(globalThis, "setInterval", (callback) => (timers.add(callback), { unref: () => callback }));
     context.mock.method(globalThis, "clearInterval", (callback) => timers.delete(callback));
     const [servers, losses] = [new Servers(), []];
-    const departures = new Departures(servers, { isDown: () => isDown, isReconciling: () => false, lost: (isLikely) => losses.push(isLikely) });
+    const departures = new Departures(servers, {
+      isDown: () => isDown,
+      isReconciling: () => false,
+      lost: (isLikely) => losses.push(isLikely),
+    });
     const actions = {
       witness: () => servers.add("other", "other", "other run"),
       disappear: () => departures.begin("run", { node: "sender", isOld: false }),

@@ -36,11 +36,18 @@ function pair() {
     lost: () => executed.push("lost"),
   });
   const send = (payload) => {
-    const bytes = encodeEnvelope(["sender", 0, { type: MessageType.SERVER_SIDE_EMIT, uid: "a", nsp: "/", data: { packet: [payload] } }, 1, log.own.position + 1]);
+    const bytes = encodeEnvelope([
+      "sender",
+      0,
+      { type: MessageType.SERVER_SIDE_EMIT, uid: "a", nsp: "/", data: { packet: [payload] } },
+      1,
+      log.own.position + 1,
+    ]);
     log.append(log.own, bytes);
     return bytes;
   };
-  const reply = ({ uid, runId, after }) => inbox.receiveResent({ uid, data: { runId, after, page: log.read(runId, after, 500) } });
+  const reply = ({ uid, runId, after }) =>
+    inbox.receiveResent({ uid, data: { runId, after, page: log.read(runId, after, 500) } });
   const replyToAll = () => {
     while (requests.length > 0) reply(requests.shift());
   };
@@ -78,7 +85,10 @@ test("under random loss and delay, each message is executed once and in order, o
     let last = 0;
     for (const [index, position] of executed.entries()) {
       if (position === "lost") continue;
-      assert.ok(position === last + 1 || (position > last && executed.slice(0, index).includes("lost")), `seed ${seed}: ${executed}`);
+      assert.ok(
+        position === last + 1 || (position > last && executed.slice(0, index).includes("lost")),
+        `seed ${seed}: ${executed}`,
+      );
       last = position;
     }
     assert.equal(last, 61, `seed ${seed}`);

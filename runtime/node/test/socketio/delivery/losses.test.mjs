@@ -36,34 +36,44 @@ async function crashWhileSending(options) {
 }
 
 describe("with recovery", () => {
-  test("lost packets, room changes and server events are executed in order, within the message limit", TIMEOUT, async () => {
-    const [sender, receiver] = await startServers(2, { ...recovery, node: { limits: { maxMessageBytes: 2000 } } });
-    const socket = await client(receiver);
-    const events = [];
-    receiver.io.on("reload", (value) => events.push(value));
-    await dropMessages(sender, receiver, () => {
-      sender.io.to("red").emit("news", "too early");
-      sender.io.socketsJoin("red");
-      for (const number of range(40)) sender.io.to("red").emit("news", number, Buffer.from([number]));
-      sender.io.serverSideEmit("reload", 1);
-      sender.io.socketsLeave("red");
-      sender.io.to("red").emit("news", "too late");
-    });
-    sender.io.emit("news", 40);
-    await until(() => news(socket), range(41));
-    assert.deepEqual([socket.received[7][2], events, receiver.losses()], [Buffer.from([7]), [1], 0]);
-  });
+  test(
+    "lost packets, room changes and server events are executed in order, within the message limit",
+    TIMEOUT,
+    async () => {
+      const [sender, receiver] = await startServers(2, { ...recovery, node: { limits: { maxMessageBytes: 2000 } } });
+      const socket = await client(receiver);
+      const events = [];
+      receiver.io.on("reload", (value) => events.push(value));
+      await dropMessages(sender, receiver, () => {
+        sender.io.to("red").emit("news", "too early");
+        sender.io.socketsJoin("red");
+        for (const number of range(40)) sender.io.to("red").emit("news", number, Buffer.from([number]));
+        sender.io.serverSideEmit("reload", 1);
+        sender.io.socketsLeave("red");
+        sender.io.to("red").emit("news", "too late");
+      });
+      sender.io.emit("news", 40);
+      await until(() => news(socket), range(41));
+      assert.deepEqual([socket.received[7][2], events, receiver.losses()], [Buffer.from([7]), [1], 0]);
+    },
+  );
 
   test("a crashed server's last packet reaches all clients, and nobody is disconnected", TIMEOUT, async () => {
     const { behind, ahead, sockets } = await crashWhileSending(recovery);
     await until(() => sockets.map(news), [[0], [0]]);
     await synchronize(behind, ahead);
-    assert.deepEqual([behind.losses(), ahead.losses(), ...sockets.map(({ connected }) => connected)], [0, 0, true, true]);
+    assert.deepEqual(
+      [behind.losses(), ahead.losses(), ...sockets.map(({ connected }) => connected)],
+      [0, 0, true, true],
+    );
   });
 
   test("clients reconnect with new sessions if no server can resend a packet", TIMEOUT, async (context) => {
     const [sender, receiver] = await startServers(2, recovery);
-    const [socket, bystander] = [await client(receiver, "/", { reconnection: true, reconnectionDelay: 10 }), await client(sender)];
+    const [socket, bystander] = [
+      await client(receiver, "/", { reconnection: true, reconnectionDelay: 10 }),
+      await client(sender),
+    ];
     const { id } = socket;
     sender.io.emit("news", 0);
     await until(() => news(socket), [0]);
@@ -97,21 +107,25 @@ describe("without recovery", () => {
   });
 
   for (const toMembersOnly of [false, true]) {
-    test(`a lost packet is reported, but not one that is volatile or for other servers (toMembersOnly: ${toMembersOnly})`, TIMEOUT, async () => {
-      const [sender, receiver] = await startServers(2, { toMembersOnly });
-      const socket = await client(receiver);
-      await until(async () => (await sender.adapter.allRooms()).has(socket.id));
-      await dropMessages(sender, receiver, () => sender.io.volatile.emit("news", "volatile"));
-      for (const room of ["empty", "empty", socket.id, "empty"]) sender.io.to(room).emit("news", 0);
-      await synchronize(sender, receiver);
-      assert.equal(receiver.losses(), 0);
-      const warned = nextWarning(/may have missed packets/);
-      await dropMessages(sender, receiver, () => sender.io.emit("news", 1));
-      for (const room of ["empty", socket.id]) sender.io.to(room).emit("news", 2);
-      await until(() => news(socket), [0, 2]);
-      assert.equal(receiver.losses(), 1);
-      await warned;
-    });
+    test(
+      `a lost packet is reported, but not one that is volatile or for other servers (toMembersOnly: ${toMembersOnly})`,
+      TIMEOUT,
+      async () => {
+        const [sender, receiver] = await startServers(2, { toMembersOnly });
+        const socket = await client(receiver);
+        await until(async () => (await sender.adapter.allRooms()).has(socket.id));
+        await dropMessages(sender, receiver, () => sender.io.volatile.emit("news", "volatile"));
+        for (const room of ["empty", "empty", socket.id, "empty"]) sender.io.to(room).emit("news", 0);
+        await synchronize(sender, receiver);
+        assert.equal(receiver.losses(), 0);
+        const warned = nextWarning(/may have missed packets/);
+        await dropMessages(sender, receiver, () => sender.io.emit("news", 1));
+        for (const room of ["empty", socket.id]) sender.io.to(room).emit("news", 2);
+        await until(() => news(socket), [0, 2]);
+        assert.equal(receiver.losses(), 1);
+        await warned;
+      },
+    );
   }
 });
 

@@ -28,13 +28,20 @@ async function startPaused(options, senderOptions) {
   const socket = await client(paused);
   await join(socket, "red");
   // On a busy machine, a request can exceed the short timeout that some tests set.
-  await until(async () => (await sender.adapter.allRooms()).has("red") && (await sender.io.fetchSockets().catch(() => [])).length === 1);
+  await until(
+    async () =>
+      (await sender.adapter.allRooms()).has("red") && (await sender.io.fetchSockets().catch(() => [])).length === 1,
+  );
   await pause(paused.child);
   return { sender, paused, socket };
 }
 
 describe("a paused server", { concurrency: true }, () => {
-  for (const [name, options] of Object.entries({ "by default": [{}], "with recovery": [recovery], "with toMembersOnly": [{}, { toMembersOnly: true }] })) {
+  for (const [name, options] of Object.entries({
+    "by default": [{}],
+    "with recovery": [recovery],
+    "with toMembersOnly": [{}, { toMembersOnly: true }],
+  })) {
     test(`gets every packet once and in order, but no volatile packet and no request, ${name}`, TIMEOUT, async () => {
       const { sender, paused, socket } = await startPaused(options[0], { ...options[1], requestsTimeout: 100 });
       const { io } = sender;
@@ -60,7 +67,10 @@ describe("a paused server", { concurrency: true }, () => {
       io.emit("news", sent);
       await until(() => news(socket).includes(sent));
       assert.deepEqual(news(socket), range(sent + 1));
-      assert.deepEqual(await paused.ask("notes"), range(sent).map((number) => number + 1));
+      assert.deepEqual(
+        await paused.ask("notes"),
+        range(sent).map((number) => number + 1),
+      );
       assert.deepEqual([socket.connected, await paused.ask("losses"), sender.losses()], [true, 0, 0]);
     });
   }
@@ -70,7 +80,12 @@ describe("a paused server", { concurrency: true }, () => {
     const emitter = await Emitter.connect({ nodes: [sender.node.me().address] });
     context.after(() => emitter.close());
     await waitForPeers(sender);
-    const calls = [emitter.in("red").socketsJoin("blue"), emitter.to("blue").emit("news", 0), emitter.socketsLeave("red"), emitter.to("red").emit("news", "unwanted")];
+    const calls = [
+      emitter.in("red").socketsJoin("blue"),
+      emitter.to("blue").emit("news", 0),
+      emitter.socketsLeave("red"),
+      emitter.to("red").emit("news", "unwanted"),
+    ];
     await Promise.all([...calls, emitter.in(socket.id).disconnectSockets()]);
     paused.child.kill("SIGCONT");
     await until(() => socket.connected, false);
@@ -87,25 +102,37 @@ describe("a paused server", { concurrency: true }, () => {
     await assert.rejects(emitter.serverSideEmit("note", "late"), { code: "UNKNOWN" });
     await setTimeout(100);
     paused.child.kill("SIGCONT");
-    await until(async () => (await emitter.serverSideEmit("note", "last").catch(() => {}), (await paused.ask("notes")).includes("last")));
+    await until(
+      async () => (
+        await emitter.serverSideEmit("note", "last").catch(() => {}),
+        (await paused.ask("notes")).includes("last")
+      ),
+    );
     assert.ok(!(await paused.ask("notes")).includes("late"));
   });
 
   for (const [name, options] of Object.entries({ "by default": {}, "with recovery": recovery })) {
-    for (const [ending, end] of Object.entries({ crashes: (sender) => sender.node.kill(), leaves: (sender) => sender.end().then(() => sender.node.leave()) })) {
-      test(`reports the packets of its only peer, which ${ending} and restarts meanwhile, ${name}`, TIMEOUT, async () => {
-        const { sender, paused, socket } = await startPaused(options);
-        // While the link is open, the paused machine still receives the packet.
-        await until(() => sender.node.presence.channels(nodeTopic("paused")), []);
-        sender.io.emit("news", 0);
-        const listen = sender.node.me().address;
-        await end(sender);
-        await startServer("sender", [], { ...options, node: { ...node, listen } });
-        paused.child.kill("SIGCONT");
-        await until(() => paused.ask("losses"), 1);
-        await until(() => socket.connected, options !== recovery);
-        assert.deepEqual(news(socket), []);
-      });
+    for (const [ending, end] of Object.entries({
+      crashes: (sender) => sender.node.kill(),
+      leaves: (sender) => sender.end().then(() => sender.node.leave()),
+    })) {
+      test(
+        `reports the packets of its only peer, which ${ending} and restarts meanwhile, ${name}`,
+        TIMEOUT,
+        async () => {
+          const { sender, paused, socket } = await startPaused(options);
+          // While the link is open, the paused machine still receives the packet.
+          await until(() => sender.node.presence.channels(nodeTopic("paused")), []);
+          sender.io.emit("news", 0);
+          const listen = sender.node.me().address;
+          await end(sender);
+          await startServer("sender", [], { ...options, node: { ...node, listen } });
+          paused.child.kill("SIGCONT");
+          await until(() => paused.ask("losses"), 1);
+          await until(() => socket.connected, options !== recovery);
+          assert.deepEqual(news(socket), []);
+        },
+      );
     }
   }
 });

@@ -6,7 +6,11 @@ import { HUNG_MS, start, until } from "../../harness/processes.mjs";
 
 /** Starts a server with the headcount adapter, or with the Redis adapter if `redis` is a port. */
 export async function server(name, seeds, { redis, node, ...io } = {}) {
-  const started = await start("socketio/harness/server.mjs", { node: { ...NODE_OPTIONS, name, seeds, ...node }, redis, io });
+  const started = await start("socketio/harness/server.mjs", {
+    node: { ...NODE_OPTIONS, name, seeds, ...node },
+    redis,
+    io,
+  });
   return { ...started, waitForDisconnect: (id) => started.ask("waitForDisconnect", id) };
 }
 
@@ -24,7 +28,8 @@ export async function client(server, namespace = "/", options = {}) {
 }
 
 /** Waits until a connecting client is connected. Rejects if it fails to connect. */
-export const connected = (socket) => new Promise((resolve, reject) => socket.once("connect", resolve).once("connect_error", reject));
+export const connected = (socket) =>
+  new Promise((resolve, reject) => socket.once("connect", resolve).once("connect_error", reject));
 
 /** Closes a client's transport, as a network failure would, and waits until every server can restore its session. */
 export async function dropConnection(socket) {

@@ -25,7 +25,10 @@ async function overRedis(port) {
 
 const notes = [];
 const http = createServer();
-const io = new Server(http, { adapter: redis ? await overRedis(redis) : createAdapter(node, adapterOptions), ...overrides });
+const io = new Server(http, {
+  adapter: redis ? await overRedis(redis) : createAdapter(node, adapterOptions),
+  ...overrides,
+});
 
 io.on("connection", (socket) => {
   socket.on("join", (room, done) => {
@@ -57,7 +60,8 @@ const commands = {
     for (const [method, ...args] of calls) value = await value[method](...args);
     return Array.isArray(value) ? value : null;
   },
-  sockets: async (room) => (await io.in(room).fetchSockets()).map((socket) => ({ id: socket.id, rooms: [...socket.rooms] })),
+  sockets: async (room) =>
+    (await io.in(room).fetchSockets()).map((socket) => ({ id: socket.id, rooms: [...socket.rooms] })),
   servers: () => io.of("/").adapter.serverCount(),
   ask: (text) => io.serverSideEmitWithAck("ask", text),
   waitForDisconnect: (id) => waitForDisconnect(io, node, id),

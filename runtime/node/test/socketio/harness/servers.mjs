@@ -13,9 +13,23 @@ import { HUNG_MS, until } from "../../harness/processes.mjs";
 const ends = [];
 
 /** Starts a server on a node. `connection` is called with each socket, and `create` makes the adapter. Other options go to Socket.IO. */
-export async function startServerOn(node, { connection = () => {}, requestsTimeout = HUNG_MS, toMembersOnly, key, closeDelay, create = createAdapter, ...options } = {}) {
+export async function startServerOn(
+  node,
+  {
+    connection = () => {},
+    requestsTimeout = HUNG_MS,
+    toMembersOnly,
+    key,
+    closeDelay,
+    create = createAdapter,
+    ...options
+  } = {},
+) {
   const http = createServer();
-  const io = new Server(http, { adapter: create(node, { requestsTimeout, toMembersOnly, key, closeDelay }), ...options });
+  const io = new Server(http, {
+    adapter: create(node, { requestsTimeout, toMembersOnly, key, closeDelay }),
+    ...options,
+  });
   io.on("connection", connection);
   http.listen(0, "127.0.0.1");
   await once(http, "listening");
@@ -23,7 +37,15 @@ export async function startServerOn(node, { connection = () => {}, requestsTimeo
   ends.unshift(end);
   const losses = mock.fn();
   io.of("/").adapter.on("missed-packets", losses);
-  return { io, node, end, losses: () => losses.mock.callCount(), port: http.address().port, adapter: io.of("/").adapter, waitForDisconnect: (id) => waitForDisconnect(io, node, id) };
+  return {
+    io,
+    node,
+    end,
+    losses: () => losses.mock.callCount(),
+    port: http.address().port,
+    adapter: io.of("/").adapter,
+    waitForDisconnect: (id) => waitForDisconnect(io, node, id),
+  };
 }
 
 /** Waits until a server has noticed that a socket is disconnected, and all nodes have what the server then stored. */
@@ -35,7 +57,10 @@ export async function waitForDisconnect(io, node, id) {
 
 /** Starts a server on a new node, which uses the nodes of `peers` as seeds. */
 export async function startServer(name, peers = [], { node: nodeOptions, ...options } = {}) {
-  const node = await startNode({ name, ...nodeOptions }, peers.map((peer) => peer.node));
+  const node = await startNode(
+    { name, ...nodeOptions },
+    peers.map((peer) => peer.node),
+  );
   ends.push(() => node.kill());
   return startServerOn(node, options);
 }
@@ -54,10 +79,14 @@ export async function synchronize(...servers) {
 /** Drops what a server sends to another while `send` runs. */
 export async function dropMessages(from, to, send) {
   const { presence } = from.node;
-  const dropping = ["publish", "publishTransient"].filter((name) => presence[name]).map((name) => {
-    const publish = presence[name].bind(presence);
-    return mock.method(presence, name, async (topic, message) => (topic.endsWith(`:${to.adapter.uid}`) ? 0 : publish(topic, message)));
-  });
+  const dropping = ["publish", "publishTransient"]
+    .filter((name) => presence[name])
+    .map((name) => {
+      const publish = presence[name].bind(presence);
+      return mock.method(presence, name, async (topic, message) =>
+        topic.endsWith(`:${to.adapter.uid}`) ? 0 : publish(topic, message),
+      );
+    });
   await send();
   // A batch is sent at the end of the event-loop turn.
   await setImmediate();

@@ -2,14 +2,25 @@
 import { EventEmitter } from "node:events";
 
 import { loadPeer } from "../../peers.js";
-import { CLIENT, CLOSE, type Client, FRAME, type FrameEncoder, type Reconnection, type Room, ignore, wrap } from "./core.js";
+import {
+  CLIENT,
+  CLOSE,
+  type Client,
+  FRAME,
+  type FrameEncoder,
+  type Reconnection,
+  type Room,
+  ignore,
+  wrap,
+} from "./core.js";
 
 export const SOCKET = { OPEN: 1, CLOSED: 3 };
 
 let frameEncoder: FrameEncoder | undefined;
 let stubUsers = 0;
 
-const frames = (): FrameEncoder => (frameEncoder ??= (loadPeer("@colyseus/core") as { getMessageBytes: FrameEncoder }).getMessageBytes);
+const frames = (): FrameEncoder =>
+  (frameEncoder ??= (loadPeer("@colyseus/core") as { getMessageBytes: FrameEncoder }).getMessageBytes);
 
 /** The client of a restored session. `Sessions` intercepts its output, as it does for a transport's clients. */
 export class RestoredClient implements Client {
@@ -46,30 +57,40 @@ export class RestoredClient implements Client {
   }
 }
 
-export const findClient = (room: Room, sessionId: string): Client | undefined => room.clients.find((client) => client.sessionId === sessionId);
+export const findClient = (room: Room, sessionId: string): Client | undefined =>
+  room.clients.find((client) => client.sessionId === sessionId);
 
 /** Whether a seat waits for a reconnection with another token. Colyseus 0.17 would use the seat up before it checks that. */
-export const isHeldForAnother = (room: Room, sessionId: string, token = ""): boolean => room._reservedSeats[sessionId]?.[3] === true && room._reconnections[token]?.[0] !== sessionId;
+export const isHeldForAnother = (room: Room, sessionId: string, token = ""): boolean =>
+  room._reservedSeats[sessionId]?.[3] === true && room._reconnections[token]?.[0] !== sessionId;
 
 /** Calls Colyseus' `allowReconnection`, because the intercepted one means that the game has asked for it. */
-export const holdSeat = (room: Room, client: Client, seconds: number | "manual"): Reconnection => (Object.getPrototypeOf(room) as Room).allowReconnection.call(room, client, seconds);
+export const holdSeat = (room: Room, client: Client, seconds: number | "manual"): Reconnection =>
+  (Object.getPrototypeOf(room) as Room).allowReconnection.call(room, client, seconds);
 
 /** Changes the time limit of a seat that is already held, which a second `allowReconnection` does not. */
 export function setSeatTimeout(room: Room, { sessionId, reconnectionToken }: Client, seconds: number | "manual"): void {
   const [, reconnection] = room._reconnections[reconnectionToken] ?? [];
   if (!reconnection) return;
   clearTimeout(room._reservedSeatTimeouts[sessionId]);
-  if (Number.isFinite(seconds)) room._reservedSeatTimeouts[sessionId] = setTimeout(() => reconnection.reject?.(false), (seconds as number) * 1000);
+  if (Number.isFinite(seconds))
+    room._reservedSeatTimeouts[sessionId] = setTimeout(() => reconnection.reject?.(false), (seconds as number) * 1000);
 }
 
 /** Returns an object like the result of `allowReconnection`, which holds no seat. */
-export const createReconnection = (): Reconnection => new (loadPeer("@colyseus/core") as { Deferred: new () => Reconnection }).Deferred();
+export const createReconnection = (): Reconnection =>
+  new (loadPeer("@colyseus/core") as { Deferred: new () => Reconnection }).Deferred();
 
 /**
  * Lets a client reconnect while it stays in `room.clients`, where its next connection takes its position. `expired` is
  * called when the time is over or the room ends. The seat is then still held, until `releaseSeat`.
  */
-export function holdInPlace(room: Room, client: Client, seconds: number | "manual", { replaced = ignore, expired = ignore }: { replaced?: (next: Client) => void; expired?: () => void } = {}): void {
+export function holdInPlace(
+  room: Room,
+  client: Client,
+  seconds: number | "manual",
+  { replaced = ignore, expired = ignore }: { replaced?: (next: Client) => void; expired?: () => void } = {},
+): void {
   const { clients } = room;
   client.state = CLIENT.RECONNECTING;
   // Colyseus holds no seat for a client that has not confirmed its connection.
@@ -86,7 +107,11 @@ export function holdInPlace(room: Room, client: Client, seconds: number | "manua
   reconnection.reject = expired;
   wrap(reconnection, "resolve", (resolve, next) => {
     clients.delete(next);
-    clients.splice(clients.indexOf(client), 1, Object.assign(next, { auth: client.auth, userData: client.userData, view: client.view }));
+    clients.splice(
+      clients.indexOf(client),
+      1,
+      Object.assign(next, { auth: client.auth, userData: client.userData, view: client.view }),
+    );
     replaced(next);
     resolve(next);
   });

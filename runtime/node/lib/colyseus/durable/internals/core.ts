@@ -4,7 +4,16 @@ import type { EventEmitter } from "node:events";
 import type { Listing } from "../../driver/listing.js";
 import type { Encoder, View } from "./schema.js";
 
-export const CLOSE = { NORMAL_CLOSURE: 1000, GOING_AWAY: 1001, NO_STATUS_RECEIVED: 1005, ABNORMAL_CLOSURE: 1006, CONSENTED: 4000, WITH_ERROR: 4002, FAILED_TO_RECONNECT: 4003, MAY_TRY_RECONNECT: 4010 };
+export const CLOSE = {
+  NORMAL_CLOSURE: 1000,
+  GOING_AWAY: 1001,
+  NO_STATUS_RECEIVED: 1005,
+  ABNORMAL_CLOSURE: 1006,
+  CONSENTED: 4000,
+  WITH_ERROR: 4002,
+  FAILED_TO_RECONNECT: 4003,
+  MAY_TRY_RECONNECT: 4010,
+};
 export const CLIENT = { JOINED: 1, RECONNECTING: 2, RECONNECTED: 3, LEAVING: 4 };
 export const FRAME = { JOIN_ROOM: 10, ROOM_DATA: 13, ROOM_STATE_PATCH: 15, ROOM_DATA_BYTES: 17 };
 export const MATCHMAKER = { READY: 1, SHUTTING_DOWN: 2 };
@@ -28,7 +37,8 @@ export interface MatchMaker {
 
 export const isAccepting = (matchMaker: MatchMaker): boolean => matchMaker.state === MATCHMAKER.READY;
 export const isShuttingDown = (matchMaker: MatchMaker): boolean => matchMaker.state === MATCHMAKER.SHUTTING_DOWN;
-export const isDevMode = (matchMaker: MatchMaker): boolean => matchMaker.buildSeatReservation({} as Listing, "").devMode === true;
+export const isDevMode = (matchMaker: MatchMaker): boolean =>
+  matchMaker.buildSeatReservation({} as Listing, "").devMode === true;
 
 /** The topic to which a process subscribes if it creates rooms, as a standalone matchmaker does not. */
 export const processTopic = (matchMaker: MatchMaker): string => `p:${matchMaker.processId}`;
@@ -152,7 +162,10 @@ export interface RoomMembers {
   seatReservationTimeout: number;
   clock: Clock;
   clients: Client[] & { delete(client: Client): boolean };
-  presence: { subscribe(topic: string, callback: Callback): unknown; unsubscribe(topic: string, callback?: Callback): unknown };
+  presence: {
+    subscribe(topic: string, callback: Callback): unknown;
+    unsubscribe(topic: string, callback?: Callback): unknown;
+  };
   onBeforeShutdown(): void;
   onMessage(type: string | number, ...rest: unknown[]): unknown;
   onMessageBytes(type: string | number, ...rest: unknown[]): unknown;
@@ -179,7 +192,11 @@ export interface RoomMembers {
   _reconnections: Record<string, [sessionId: string, reconnection: Reconnection]>;
   _autoDisposeTimeout: NodeJS.Timeout | undefined;
   _reserveSeat(sessionId: string, options: unknown, auth: unknown, ...rest: unknown[]): Promise<boolean>;
-  _onJoin(client: Client, context: unknown, options?: { reconnectionToken?: string; skipHandshake?: boolean }): Promise<void>;
+  _onJoin(
+    client: Client,
+    context: unknown,
+    options?: { reconnectionToken?: string; skipHandshake?: boolean },
+  ): Promise<void>;
   _onLeave(client: Client, code?: number): Promise<unknown>;
   _onMessage(client: Client, message: Uint8Array): void;
 }
@@ -202,18 +219,19 @@ export const LOBBY_FIELDS = { saved: ["clientOptions"], rebuilt: ["rooms"] };
 /** Returns the classes from a game's room class up to Colyseus' `Room`, which is the last. */
 export function classChain(roomClass: object): { prototype: object }[] {
   const chain: { prototype: object }[] = [];
-  for (let next = roomClass; "prototype" in next; next = Object.getPrototypeOf(next) as object) chain.push(next as { prototype: object });
+  for (let next = roomClass; "prototype" in next; next = Object.getPrototypeOf(next) as object)
+    chain.push(next as { prototype: object });
   return chain;
 }
 
 export function ignore(): void {}
 
 /** Replaces a method of one object with a function that also receives the original, or `ignore` if there is none. */
-export function wrap<Target extends object, Name extends keyof Target, Method extends Hook = Extract<Target[Name], Hook>>(
-  target: Target,
-  name: Name,
-  wrapper: (original: Method, ...args: Parameters<Method>) => unknown,
-): void {
+export function wrap<
+  Target extends object,
+  Name extends keyof Target,
+  Method extends Hook = Extract<Target[Name], Hook>,
+>(target: Target, name: Name, wrapper: (original: Method, ...args: Parameters<Method>) => unknown): void {
   const original = (target[name] as Hook | undefined)?.bind(target) ?? ignore;
   target[name] = wrapper.bind(undefined, original as Method) as Target[Name];
 }

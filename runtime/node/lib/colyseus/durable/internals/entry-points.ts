@@ -36,9 +36,13 @@ export function interceptEntryPoints(room: Room, runner: GameRunner): void {
   // After `onDrop`, Colyseus does not catch the exceptions of this hook.
   if (room.onLeave) wrap(room, "onLeave", (onLeave, ...args) => runner.runHandler(() => onLeave(...args)));
   // Colyseus' own version discards the promises of asynchronous handlers.
-  messages.emit = (type, ...args) => messages.events[type]?.forEach((handler) => runner.runHandler(() => handler(...args)));
+  messages.emit = (type, ...args) =>
+    messages.events[type]?.forEach((handler) => runner.runHandler(() => handler(...args)));
 
-  for (const [name, kind] of [["setTimeout", "timeout"], ["setInterval", "interval"]] as const) {
+  for (const [name, kind] of [
+    ["setTimeout", "timeout"],
+    ["setInterval", "interval"],
+  ] as const) {
     intercept(clock, name, (set, api, callback, ...rest) => {
       const guarded = function (this: unknown, ...args: unknown[]): unknown {
         return runner.mayRun() && runner.runTimer(() => (callback as Callback).apply(this, args));
@@ -58,7 +62,12 @@ export function interceptEntryPoints(room: Room, runner: GameRunner): void {
     intercept(room, method, (start, api, step, ...rest) => {
       // Nothing would end a loop that an unloaded room starts.
       if (!runner.mayRun()) return;
-      start(step && ((...args: unknown[]) => runner.hasState() && runner.mayRun() && runner.runTimer(() => (step as Callback)(...args))), ...rest);
+      start(
+        step &&
+          ((...args: unknown[]) =>
+            runner.hasState() && runner.mayRun() && runner.runTimer(() => (step as Callback)(...args))),
+        ...rest,
+      );
       runner.registered({ kind: "loop", method }, api);
     });
   }
@@ -76,11 +85,17 @@ export function interceptEntryPoints(room: Room, runner: GameRunner): void {
     runner.registered({ kind: "subscription", method: "subscribe", name: String(topic) }, api);
     return subscribe(topic, subscribers.get(callback));
   });
-  wrap(presence, "unsubscribe", (unsubscribe, topic, callback) => unsubscribe(topic, callback && (subscribers.get(callback) ?? callback)));
+  wrap(presence, "unsubscribe", (unsubscribe, topic, callback) =>
+    unsubscribe(topic, callback && (subscribers.get(callback) ?? callback)),
+  );
 }
 
 /** Like `wrap`, but the wrapper also receives the function that the game has called, to find that call in the stack. */
-function intercept<Target extends object>(target: Target, name: keyof Target, wrapper: (original: Callback, api: Callback, ...args: unknown[]) => unknown): void {
+function intercept<Target extends object>(
+  target: Target,
+  name: keyof Target,
+  wrapper: (original: Callback, api: Callback, ...args: unknown[]) => unknown,
+): void {
   const original = (target[name] as Callback).bind(target);
   const api: Callback = (...args) => wrapper(original, api, ...args);
   target[name] = api as Target[keyof Target];

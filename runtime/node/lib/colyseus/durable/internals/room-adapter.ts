@@ -1,6 +1,16 @@
 // Interception of a room's lifecycle and traffic, so that it can move.
 import type { Listing } from "../../driver/listing.js";
-import { CLIENT, type Client, FRAME, type MatchMaker, type Room, type Serializer, isLobby, isShuttingDown, wrap } from "./core.js";
+import {
+  CLIENT,
+  type Client,
+  FRAME,
+  type MatchMaker,
+  type Room,
+  type Serializer,
+  isLobby,
+  isShuttingDown,
+  wrap,
+} from "./core.js";
 import { type Ref, TrackedState, layoutOf, needsDenseIndexes } from "./schema.js";
 import { type SavedSessions, type SessionListener, Sessions } from "./sessions.js";
 
@@ -53,7 +63,12 @@ export class RoomAdapter {
   #initialSettings: Settings = {};
   #isUnloaded = false;
 
-  constructor(room: Room, matchMaker: MatchMaker, { version, reconnectionTimeout, leaveOnDrop }: AdapterOptions, listener: RoomListener) {
+  constructor(
+    room: Room,
+    matchMaker: MatchMaker,
+    { version, reconnectionTimeout, leaveOnDrop }: AdapterOptions,
+    listener: RoomListener,
+  ) {
     this.#room = room;
     this.#matchMaker = matchMaker;
     this.#listener = listener;
@@ -63,7 +78,12 @@ export class RoomAdapter {
     this.#interceptLifecycle();
     this.#interceptTraffic();
     this.disposed = new Promise((resolve) => room._events.once("disconnect", resolve));
-    this.sessions = new Sessions(room, matchMaker, { reconnectionSeconds: reconnectionTimeout / 1000, leaveOnDrop, layout: () => this.#layout }, listener);
+    this.sessions = new Sessions(
+      room,
+      matchMaker,
+      { reconnectionSeconds: reconnectionTimeout / 1000, leaveOnDrop, layout: () => this.#layout },
+      listener,
+    );
   }
 
   get listing(): Listing {
@@ -87,8 +107,15 @@ export class RoomAdapter {
 
   /** A digest of the schemas that a client receives when it joins. */
   get #layout(): string {
-    const { _serializer: { encoder }, _inputController: input, state } = this.#room;
-    return (encoder ? layoutOf((state as Ref).constructor, encoder.context.schemas) : "") + (input ? layoutOf(input.options.ctor) : "");
+    const {
+      _serializer: { encoder },
+      _inputController: input,
+      state,
+    } = this.#room;
+    return (
+      (encoder ? layoutOf((state as Ref).constructor, encoder.context.schemas) : "") +
+      (input ? layoutOf(input.options.ctor) : "")
+    );
   }
 
   /** Returns the room's state if it is a schema, and from then on reports its changes. */
@@ -98,7 +125,12 @@ export class RoomAdapter {
     if (!encoder) return undefined;
     const tracked = new TrackedState(state as Ref, encoder);
     const report = (): void => {
-      if (encoder.hasChanges || encoder.hasUnreliableChanges || this.#room.clients.some(({ view }) => view?.changes.size)) this.#listener.changed();
+      if (
+        encoder.hasChanges ||
+        encoder.hasUnreliableChanges ||
+        this.#room.clients.some(({ view }) => view?.changes.size)
+      )
+        this.#listener.changed();
     };
     if (!this.#watchedSerializers.has(serializer)) {
       this.#watchedSerializers.add(serializer);
@@ -122,7 +154,8 @@ export class RoomAdapter {
   /** A returning client gets the full state, to which the changes of its view during its absence no longer apply. */
   #discardMissedViewChanges(): void {
     for (const client of this.#room.clients) {
-      if (client.view?.changes.size && (client.state === CLIENT.RECONNECTING || this.sessions.hasReconnected(client))) client.view.changes.clear();
+      if (client.view?.changes.size && (client.state === CLIENT.RECONNECTING || this.sessions.hasReconnected(client)))
+        client.view.changes.clear();
     }
   }
 
@@ -137,7 +170,9 @@ export class RoomAdapter {
     wrap(room, "onCreate", (onCreate, options) => listener.create(options, (given) => create(onCreate, given)));
     wrap(room, "onDispose", (onDispose) => (this.#isUnloaded ? undefined : onDispose()));
     // At shutdown, Colyseus locks each room just before this hook. That lock must not move with the room.
-    wrap(room, "lock", (lock, ...args) => (isShuttingDown(this.#matchMaker) && !hasShutdownBegun && args.length === 0 ? Promise.resolve() : lock(...args)));
+    wrap(room, "lock", (lock, ...args) =>
+      isShuttingDown(this.#matchMaker) && !hasShutdownBegun && args.length === 0 ? Promise.resolve() : lock(...args),
+    );
     room.onBeforeShutdown = () => {
       hasShutdownBegun = true;
       listener.shuttingDown();
@@ -167,7 +202,8 @@ export class RoomAdapter {
       if (message[0] === FRAME.JOIN_ROOM && client._enqueuedMessages) this.#prepareFullState(client);
       prototype._onMessage.call(room, client, message);
     };
-    room.sendFullState = (client) => (this.sessions.hasReconnected(client) ? this.#resynchronize(client) : this.#sendFullState(client));
+    room.sendFullState = (client) =>
+      this.sessions.hasReconnected(client) ? this.#resynchronize(client) : this.#sendFullState(client);
   }
 
   /** Called when a client confirms its connection, which Colyseus answers with the full state. */
@@ -205,19 +241,30 @@ export class RoomAdapter {
   /** A final snapshot takes the queued messages with it. */
   saveMatchmaking(isFinal: boolean): Matchmaking {
     const room = this.#room;
-    const listing = Object.entries(this.listing).filter(([name]) => !["roomId", "processId", "publicAddress", "clients", "locked", "maxClients"].includes(name));
+    const listing = Object.entries(this.listing).filter(
+      ([name]) => !["roomId", "processId", "publicAddress", "clients", "locked", "maxClients"].includes(name),
+    );
     return {
       listing: { metadata: undefined, ...Object.fromEntries(listing) },
       isLockedExplicitly: room._lockedExplicitly,
       maxClients: room.maxClients,
       autoDispose: room.autoDispose,
-      settings: Object.fromEntries(SETTINGS.filter((name) => room[name] !== this.#initialSettings[name]).map((name) => [name, room[name]])),
+      settings: Object.fromEntries(
+        SETTINGS.filter((name) => room[name] !== this.#initialSettings[name]).map((name) => [name, room[name]]),
+      ),
       ...this.sessions.save(isFinal),
     };
   }
 
   /** Restores the listing and the seats of a room that is being created. */
-  async restoreMatchmaking({ listing, isLockedExplicitly, maxClients, autoDispose, sessions, reservations }: Matchmaking): Promise<void> {
+  async restoreMatchmaking({
+    listing,
+    isLockedExplicitly,
+    maxClients,
+    autoDispose,
+    sessions,
+    reservations,
+  }: Matchmaking): Promise<void> {
     const room = this.#room;
     Object.assign(this.listing, { metadata: undefined }, listing, { clients: sessions.length });
     room.autoDispose = autoDispose;

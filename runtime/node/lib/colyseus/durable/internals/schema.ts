@@ -68,12 +68,18 @@ export type ViewEntry = [id: number, tags: number, isSubscribed: 0 | 1];
 /** An object's id, and the names of the fields that were removed from a view. */
 export type HiddenFields = [id: number, ...names: string[]];
 
-export interface SchemaLibrary extends Record<`${"Map" | "Array" | "Set" | "Collection" | "Stream"}Schema`, new () => Ref> {
+export interface SchemaLibrary extends Record<
+  `${"Map" | "Array" | "Set" | "Collection" | "Stream"}Schema`,
+  new () => Ref
+> {
   Schema: SchemaClass;
   StateView: new (iterable: boolean) => View;
   $changes: string | symbol;
   $refId: string | symbol;
-  encode: Record<string, ((bytes: number[] | Uint8Array, value: unknown, cursor: { offset: number }) => void) | undefined>;
+  encode: Record<
+    string,
+    ((bytes: number[] | Uint8Array, value: unknown, cursor: { offset: number }) => void) | undefined
+  >;
   decode: Record<string, ((bytes: Uint8Array, cursor: { offset: number }) => unknown) | undefined>;
 }
 
@@ -132,14 +138,29 @@ export function fieldsOf(schemaClass: object): Field[] {
   let fields = fieldCache.get(schemaClass);
   if (fields) return fields;
   fieldCache.set(schemaClass, (fields = []));
-  const metadata = (schemaClass as Ref)[(Symbol as unknown as { metadata: symbol }).metadata] as Record<string, { name: string; type: unknown; tag?: number; deprecated?: boolean }> | undefined;
+  const metadata = (schemaClass as Ref)[(Symbol as unknown as { metadata: symbol }).metadata] as
+    Record<string, { name: string; type: unknown; tag?: number; deprecated?: boolean }> | undefined;
   for (const index in metadata) {
     const { name, type, tag, deprecated } = metadata[index] as NonNullable<(typeof metadata)[string]>;
-    const [kind, child] = typeof type === "function" ? ["ref", type] : typeof type === "string" ? ["value"] : (Object.entries(type as object)[0] as [string, unknown]);
+    const [kind, child] =
+      typeof type === "function"
+        ? ["ref", type]
+        : typeof type === "string"
+          ? ["value"]
+          : (Object.entries(type as object)[0] as [string, unknown]);
     const isPrimitive = typeof child !== "function";
     const encoding = child ?? type;
     const primitive = !isPrimitive ? undefined : typeof encoding === "string" ? encoding : JSON.stringify(encoding);
-    if (!deprecated) fields.push({ name, index: Number(index), kind: kind === "quantized" ? "value" : kind, child: isPrimitive ? undefined : (child as SchemaClass), primitive, isFiltered: tag !== undefined, tags: Math.max(tag ?? 0, 0) });
+    if (!deprecated)
+      fields.push({
+        name,
+        index: Number(index),
+        kind: kind === "quantized" ? "value" : kind,
+        child: isPrimitive ? undefined : (child as SchemaClass),
+        primitive,
+        isFiltered: tag !== undefined,
+        tags: Math.max(tag ?? 0, 0),
+      });
   }
   return fields;
 }
@@ -150,9 +171,21 @@ const layoutCache = new WeakMap<object, string>();
 export function layoutOf(root: object, classes = new Map([[root, 0]])): string {
   let layout = layoutCache.get(root);
   if (layout !== undefined) return layout;
-  const describe = ({ index, name, kind, child, primitive }: Field): unknown[] => [index, name, kind, child ? classes.get(child) : primitive];
-  const description = [needsDenseIndexes(), classes.get(root), ...[...classes].map(([schemaClass, id]) => [id, fieldsOf(schemaClass).map(describe)])];
-  layoutCache.set(root, (layout = createHash("sha256").update(JSON.stringify(description)).digest("base64url").slice(0, 12)));
+  const describe = ({ index, name, kind, child, primitive }: Field): unknown[] => [
+    index,
+    name,
+    kind,
+    child ? classes.get(child) : primitive,
+  ];
+  const description = [
+    needsDenseIndexes(),
+    classes.get(root),
+    ...[...classes].map(([schemaClass, id]) => [id, fieldsOf(schemaClass).map(describe)]),
+  ];
+  layoutCache.set(
+    root,
+    (layout = createHash("sha256").update(JSON.stringify(description)).digest("base64url").slice(0, 12)),
+  );
   return layout;
 }
 
@@ -206,7 +239,9 @@ function noteRemoval(view: View, ref: Ref, name: string): void {
 
 /** Whether a field was removed from a view, and has not been added again. */
 const isHidden = (view: View, ref: Ref, { name, isFiltered, tags }: Field): boolean =>
-  isFiltered && removedFields.get(view)?.get(ref)?.has(name) === true && !(tags === 0 ? view.has(ref) : view.hasTag(ref, tags));
+  isFiltered &&
+  removedFields.get(view)?.get(ref)?.has(name) === true &&
+  !(tags === 0 ? view.has(ref) : view.hasTag(ref, tags));
 
 const hasIndexCounter = ({ kind }: Field): boolean => needsDenseIndexes() && (kind === "set" || kind === "collection");
 
@@ -263,7 +298,8 @@ export class TrackedState {
       if (!view.has(ref)) continue;
       let tags = 0;
       for (const field of fieldsOf(ref.constructor)) {
-        for (let bits = field.tags; bits !== 0; bits &= bits - 1) if (view.hasTag(ref, bits & -bits)) tags |= bits & -bits;
+        for (let bits = field.tags; bits !== 0; bits &= bits - 1)
+          if (view.hasTag(ref, bits & -bits)) tags |= bits & -bits;
       }
       entries.push([idOf(ref), tags, view.isSubscribed?.(treeOf(ref)) ? 1 : 0]);
     }
@@ -292,14 +328,19 @@ export class TrackedState {
     for (const [id, changes] of view.changes) {
       const ref = this.#encoder.root.changeTrees[id]?.ref;
       if (!ref) continue;
-      for (const { name, index } of fieldsOf(ref.constructor)) if ((changes instanceof Map ? changes.get(index) : changes[index]) === OPERATION.DELETE) noteRemoval(view, ref, name);
+      for (const { name, index } of fieldsOf(ref.constructor))
+        if ((changes instanceof Map ? changes.get(index) : changes[index]) === OPERATION.DELETE)
+          noteRemoval(view, ref, name);
     }
   }
 
   saveHiddenFields(view: View, refs: Ref[]): HiddenFields[] {
     this.noteHiddenFields(view);
     if (!removedFields.has(view)) return [];
-    const namesIn = (ref: Ref): string[] => fieldsOf(ref.constructor).filter((field) => isHidden(view, ref, field)).map(({ name }) => name);
+    const namesIn = (ref: Ref): string[] =>
+      fieldsOf(ref.constructor)
+        .filter((field) => isHidden(view, ref, field))
+        .map(({ name }) => name);
     return refs.map((ref): HiddenFields => [idOf(ref), ...namesIn(ref)]).filter(({ length }) => length > 1);
   }
 
@@ -312,9 +353,16 @@ export class TrackedState {
 
   /** Builds a patch that unsets each field that is empty or hidden. A full state omits those, so a client would keep its own. */
   unsetPatch(view: View | undefined): Uint8Array | undefined {
-    const isUnset = (ref: Ref, field: Field): boolean => (ref[field.name] ?? null) === null || (view !== undefined && isHidden(view, ref, field));
-    const operations = (ref: Ref): number[] => fieldsOf(ref.constructor).filter((field) => isUnset(ref, field)).map(({ index }) => OPERATION.DELETE | index);
-    return this.#patch(this.refs().map((ref) => [ref, operations(ref)]), view);
+    const isUnset = (ref: Ref, field: Field): boolean =>
+      (ref[field.name] ?? null) === null || (view !== undefined && isHidden(view, ref, field));
+    const operations = (ref: Ref): number[] =>
+      fieldsOf(ref.constructor)
+        .filter((field) => isUnset(ref, field))
+        .map(({ index }) => OPERATION.DELETE | index);
+    return this.#patch(
+      this.refs().map((ref) => [ref, operations(ref)]),
+      view,
+    );
   }
 
   /**
@@ -330,7 +378,8 @@ export class TrackedState {
         const value = ref[name] as Ref | undefined;
         if (kind === "value" || !value || !isVisible(value, view)) continue;
         const assignment = [OPERATION.ADD | index, ...encodeNumber(idOf(value))];
-        if (kind === "ref" && value.constructor !== child) assignment.push(MARKER.TYPE_ID, ...encodeNumber(this.classes.get(value.constructor as SchemaClass) ?? 0));
+        if (kind === "ref" && value.constructor !== child)
+          assignment.push(MARKER.TYPE_ID, ...encodeNumber(this.classes.get(value.constructor as SchemaClass) ?? 0));
         changes.push([ref, assignment]);
         if (kind === "ref") schemas.add(value);
         else changes.push(...this.#emptying(ref, field));
@@ -351,12 +400,18 @@ export class TrackedState {
 
   /** Whether any of the state's classes has a collection that needs dense indexes. */
   get hasIndexCounters(): boolean {
-    return needsDenseIndexes() && [...this.classes.keys()].some((schemaClass) => fieldsOf(schemaClass).some(hasIndexCounter));
+    return (
+      needsDenseIndexes() && [...this.classes.keys()].some((schemaClass) => fieldsOf(schemaClass).some(hasIndexCounter))
+    );
   }
 
   /** The fields that clients cannot decode in any room: version 4 sends a new element of a set before the set's change. */
   get undecodableFields(): string[] {
-    return [...this.classes.keys()].flatMap((owner) => fieldsOf(owner).flatMap((field) => (field.child && hasIndexCounter(field) ? [`${owner.name}.${field.name}`] : [])));
+    return [...this.classes.keys()].flatMap((owner) =>
+      fieldsOf(owner).flatMap((field) =>
+        field.child && hasIndexCounter(field) ? [`${owner.name}.${field.name}`] : [],
+      ),
+    );
   }
 
   /**
@@ -371,24 +426,34 @@ export class TrackedState {
         const collection = owner[field.name] as (Ref & IndexedCollection) | undefined;
         if (!collection) continue;
         const counted = hasNewClient ? 0 : (countedIndexes.get(collection) ?? 0);
-        const hasGap = [...collection.entries()].filter(([index]) => index >= counted).length < nextIndex.get(collection) - counted;
+        const hasGap =
+          [...collection.entries()].filter(([index]) => index >= counted).length < nextIndex.get(collection) - counted;
         countedIndexes.set(collection, hasGap ? collection.size : nextIndex.get(collection));
         if (!hasGap) continue;
         const elements = [...collection];
         collection.clear();
         nextIndex.set(collection, 0);
         for (const element of elements) collection.add(element);
-        const additions = elements.flatMap((element, index) => [OPERATION.ADD, ...encodeNumber(index), ...encodePrimitive(element, field.primitive as string)]);
+        const additions = elements.flatMap((element, index) => [
+          OPERATION.ADD,
+          ...encodeNumber(index),
+          ...encodePrimitive(element, field.primitive as string),
+        ]);
         refills.push([collection, [...this.#emptying(owner, field), [collection, additions]]]);
       }
     }
-    return (view) => this.#patch(refills.flatMap(([collection, changes]) => (isVisible(collection, view) ? changes : [])), view);
+    return (view) =>
+      this.#patch(
+        refills.flatMap(([collection, changes]) => (isVisible(collection, view) ? changes : [])),
+        view,
+      );
   }
 
   #patch(changes: [Ref, number[]][], view: View | undefined): Uint8Array | undefined {
     const parts = [[FRAME.ROOM_STATE_PATCH]];
     for (const [ref, operations] of changes) {
-      if (operations.length > 0 && isVisible(ref, view)) parts.push([MARKER.SWITCH_TO_STRUCTURE, ...encodeNumber(idOf(ref))], operations);
+      if (operations.length > 0 && isVisible(ref, view))
+        parts.push([MARKER.SWITCH_TO_STRUCTURE, ...encodeNumber(idOf(ref))], operations);
     }
     return parts.length > 1 ? Uint8Array.from(parts.flat()) : undefined;
   }

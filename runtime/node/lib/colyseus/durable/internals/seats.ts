@@ -1,6 +1,13 @@
 // The private members of a room that matchmade rooms use.
 import type { Listing } from "../../driver/listing.js";
-import { SOCKET, abandonConnection, findClient, holdInPlace, isHeldForAnother, withWebSocketGlobal } from "./clients.js";
+import {
+  SOCKET,
+  abandonConnection,
+  findClient,
+  holdInPlace,
+  isHeldForAnother,
+  withWebSocketGlobal,
+} from "./clients.js";
 import { type Client, type Room, ignore, wrap } from "./core.js";
 
 export const listingOf = (room: Room): Listing => room._listing;
@@ -16,14 +23,21 @@ export function watchSeats(room: Room): () => Map<string, unknown> {
   });
   return () => {
     const seats = new Map(Object.entries(room._reservedSeats).map(([sessionId, [, auth]]) => [sessionId, auth]));
-    for (const { sessionId, auth } of [...room.clients, ...[...leaving].map(({ client }) => client)]) seats.set(sessionId, auth);
+    for (const { sessionId, auth } of [...room.clients, ...[...leaving].map(({ client }) => client)])
+      seats.set(sessionId, auth);
     return seats;
   };
 }
 
 /** Lets a client enter with a seat token, which stands for whichever reconnection token its session has at the moment. */
-export function acceptSeatTokens(room: Room, isDurable: boolean, isSeatToken: (sessionId: string, token: unknown) => boolean): void {
-  const currentToken = (sessionId: string): string | undefined => Object.entries(room._reconnections).find(([, [held]]) => held === sessionId)?.[0] ?? findClient(room, sessionId)?.reconnectionToken;
+export function acceptSeatTokens(
+  room: Room,
+  isDurable: boolean,
+  isSeatToken: (sessionId: string, token: unknown) => boolean,
+): void {
+  const currentToken = (sessionId: string): string | undefined =>
+    Object.entries(room._reconnections).find(([, [held]]) => held === sessionId)?.[0] ??
+    findClient(room, sessionId)?.reconnectionToken;
   /** By session, the first joins that are in progress. */
   const joins = new Map<string, Promise<unknown>>();
   wrap(room, "hasReservedSeat", (hasSeat, sessionId, token) => {
@@ -49,7 +63,10 @@ export function acceptSeatTokens(room: Room, isDurable: boolean, isSeatToken: (s
     if (reconnectionToken === undefined) {
       if (!room.hasReservedSeat(sessionId)) throw new Error("the seat reservation has expired");
       const joined = finishJoin(room, client, onJoin(client, context, others));
-      joins.set(sessionId, joined.catch(ignore).finally(() => joins.delete(sessionId)));
+      joins.set(
+        sessionId,
+        joined.catch(ignore).finally(() => joins.delete(sessionId)),
+      );
       return joined;
     }
     if (room._reservedSeats[sessionId]) {
@@ -73,7 +90,10 @@ async function finishJoin(room: Room, client: Client, joined: Promise<void>): Pr
   // Colyseus replaces this listener when `onJoin` has finished.
   const failJoin = ref.onleave as Client["ref"]["onleave"] | undefined;
   let earlyEnd: { code: number } | undefined;
-  if (failJoin) ref.removeListener("close", failJoin).once("close", (code: number) => (earlyEnd = ref.onleave === failJoin ? { code } : undefined));
+  if (failJoin)
+    ref
+      .removeListener("close", failJoin)
+      .once("close", (code: number) => (earlyEnd = ref.onleave === failJoin ? { code } : undefined));
   await joined;
   if (earlyEnd) void room._onLeave(client, earlyEnd.code);
 }

@@ -7,8 +7,31 @@
 // waiting for a reconnection. Any other snapshot does, because a crash also undoes what the call has done to the state.
 import { warn, warnRarely } from "../../warnings.js";
 import { Outbox, type SavedOutbox } from "../outbox.js";
-import { RestoredClient, SOCKET, abandonConnection, closeConnection, createReconnection, findClient, holdInPlace, holdSeat, isHeldForAnother, releaseSeat, setSeatTimeout, withWebSocketGlobal } from "./clients.js";
-import { CLIENT, CLOSE, type Client, FRAME, type MatchMaker, type Reconnection, type Room, ignore, wrap } from "./core.js";
+import {
+  RestoredClient,
+  SOCKET,
+  abandonConnection,
+  closeConnection,
+  createReconnection,
+  findClient,
+  holdInPlace,
+  holdSeat,
+  isHeldForAnother,
+  releaseSeat,
+  setSeatTimeout,
+  withWebSocketGlobal,
+} from "./clients.js";
+import {
+  CLIENT,
+  CLOSE,
+  type Client,
+  FRAME,
+  type MatchMaker,
+  type Reconnection,
+  type Room,
+  ignore,
+  wrap,
+} from "./core.js";
 import type { View } from "./schema.js";
 
 /** How many messages are kept for a client whose reconnection is still in progress. */
@@ -147,7 +170,9 @@ export class Sessions {
 
   /** The milliseconds since a player last joined. It is 0 while one is about to. */
   get timeSinceJoin(): number {
-    const isExpectingPlayer = this.#joining.size > 0 || Object.values(this.#room._reservedSeats).some(([, , , isReconnection]) => !isReconnection);
+    const isExpectingPlayer =
+      this.#joining.size > 0 ||
+      Object.values(this.#room._reservedSeats).some(([, , , isReconnection]) => !isReconnection);
     return isExpectingPlayer ? 0 : performance.now() - this.#joinedAt;
   }
 
@@ -162,14 +187,20 @@ export class Sessions {
       const absence = this.#absent.get(client.sessionId);
       return absence?.client === client && absence.awaitedCode !== undefined && absence.until > 0;
     };
-    const leaving = [...this.#inLeaveHook].filter((client) => !isWaiting(client)).map((client) => (this.#lastHooks.get(client) as HookCall).name);
-    const joining = [...this.#joining].map((client) => (this.#unjoined.has(client.sessionId) ? "onJoin" : "onReconnect"));
+    const leaving = [...this.#inLeaveHook]
+      .filter((client) => !isWaiting(client))
+      .map((client) => (this.#lastHooks.get(client) as HookCall).name);
+    const joining = [...this.#joining].map((client) =>
+      this.#unjoined.has(client.sessionId) ? "onJoin" : "onReconnect",
+    );
     return [...new Set([...leaving, ...joining])];
   }
 
   /** Whether the game decides in its own hooks what a lost connection means. */
   get #handlesDrops(): boolean {
-    return this.#room.onDrop !== undefined || this.#options.leaveOnDrop || reconnectingInOnLeave.has(this.#room.constructor);
+    return (
+      this.#room.onDrop !== undefined || this.#options.leaveOnDrop || reconnectingInOnLeave.has(this.#room.constructor)
+    );
   }
 
   #interceptSeats(): void {
@@ -187,7 +218,9 @@ export class Sessions {
       this.#outdatedLayouts.delete(client.sessionId);
       if (this.#absent.get(client.sessionId)?.client === client) this.#absent.delete(client.sessionId);
     });
-    wrap(room, "_reserveSeat", (reserve, ...args) => (this.#listener.mayRun() ? reserve(...args) : Promise.resolve(false)));
+    wrap(room, "_reserveSeat", (reserve, ...args) =>
+      this.#listener.mayRun() ? reserve(...args) : Promise.resolve(false),
+    );
     wrap(room, "hasReservedSeat", (hasSeat, sessionId, token) => {
       const current = this.#currentToken(sessionId, token);
       return !isHeldForAnother(room, sessionId, current) && hasSeat(sessionId, current);
@@ -195,7 +228,9 @@ export class Sessions {
     wrap(room, "checkReconnectionToken", (check, token) => {
       const [sessionId = ""] = [...this.#previousTokens].find(([, previous]) => previous === token) ?? [];
       const current = this.#currentToken(sessionId, token) ?? token;
-      const connected = room.clients.find((client) => client.reconnectionToken === current && !this.#placeholders.has(client));
+      const connected = room.clients.find(
+        (client) => client.reconnectionToken === current && !this.#placeholders.has(client),
+      );
       if (connected) {
         // Colyseus would close it with a code that costs the seat.
         abandonConnection(connected);
@@ -207,7 +242,11 @@ export class Sessions {
       if (found) this.#outdatedLayouts.delete(found);
       return found;
     });
-    wrap(room, "_onJoin", (onJoin, client, context, options = {}) => this.#join(client, options, (token) => onJoin(client, context, { ...options, ...(token && { reconnectionToken: token }) })));
+    wrap(room, "_onJoin", (onJoin, client, context, options = {}) =>
+      this.#join(client, options, (token) =>
+        onJoin(client, context, { ...options, ...(token && { reconnectionToken: token }) }),
+      ),
+    );
     room._onLeave = (client, code) => this.#leave(client, code);
     room.allowReconnection = (client, seconds) => this.#allowReconnection(client, seconds);
   }
@@ -215,7 +254,10 @@ export class Sessions {
   #interceptHooks(): void {
     const room = this.#room;
     for (const name of ["onDrop", "onLeave"] as const) {
-      if (room[name]) wrap(room, name, (call, client, code?: number) => this.#runLeaveHook(client, { name, code }, () => call(client, code)));
+      if (room[name])
+        wrap(room, name, (call, client, code?: number) =>
+          this.#runLeaveHook(client, { name, code }, () => call(client, code)),
+        );
     }
     wrap(room, "onReconnect", async (onReconnect, client) => {
       const unjoined = this.#unjoined.get(client.sessionId);
@@ -240,8 +282,10 @@ export class Sessions {
       this.#inLeaveHook.delete(client);
       if (hook.name === "onLeave") this.#listener.playerLeft();
     }
-    const hasDecided = client.state === CLIENT.RECONNECTED || this.#absent.get(client.sessionId)?.reconnection !== undefined;
-    if (keepsSeat && !hasDecided && this.#listener.mayRun()) this.#hold(client, this.#options.reconnectionSeconds, true).then(ignore, ignore);
+    const hasDecided =
+      client.state === CLIENT.RECONNECTED || this.#absent.get(client.sessionId)?.reconnection !== undefined;
+    if (keepsSeat && !hasDecided && this.#listener.mayRun())
+      this.#hold(client, this.#options.reconnectionSeconds, true).then(ignore, ignore);
   }
 
   // ---- Holding seats
@@ -255,7 +299,10 @@ export class Sessions {
     if (placeholder) return this.#allowForPlaceholder(client, placeholder, seconds);
     if (hook?.name === "onLeave") this.#noteReconnectionInOnLeave();
     const heldFor = (Date.now() - (this.#heldSince.get(client) ?? Infinity)) / 1000;
-    const reconnection = this.#hold(client, typeof seconds === "number" && heldFor > 0 ? Math.max(0, seconds - heldFor) : seconds);
+    const reconnection = this.#hold(
+      client,
+      typeof seconds === "number" && heldFor > 0 ? Math.max(0, seconds - heldFor) : seconds,
+    );
     const absence = this.#absent.get(client.sessionId);
     if (absence?.reconnection !== reconnection) return reconnection;
     if (absence.isDefault) {
@@ -277,13 +324,18 @@ export class Sessions {
   #noteReconnectionInOnLeave(): void {
     if (this.#handlesDrops) return;
     reconnectingInOnLeave.add(this.#room.constructor);
-    warn(`onLeave of the room "${this.#room.roomName}" calls allowReconnection, so from now on this process calls it as soon as a connection is lost, and not after reconnectionTimeout; to have that from the start, pass \`leaveOnDrop: true\` to durable, or move the call to onDrop`);
+    warn(
+      `onLeave of the room "${this.#room.roomName}" calls allowReconnection, so from now on this process calls it as soon as a connection is lost, and not after reconnectionTimeout; to have that from the start, pass \`leaveOnDrop: true\` to durable, or move the call to onDrop`,
+    );
   }
 
   #allowForPlaceholder(client: Client, placeholder: Placeholder, seconds: number | "manual"): Reconnection {
     if (placeholder.reconnection) return placeholder.reconnection;
     const reconnection = createReconnection();
-    Object.assign(placeholder, { reconnection, heldUntil: typeof seconds === "number" ? deadlineAfter(seconds) : Infinity });
+    Object.assign(placeholder, {
+      reconnection,
+      heldUntil: typeof seconds === "number" ? deadlineAfter(seconds) : Infinity,
+    });
     setSeatTimeout(this.#room, client, seconds);
     reconnection.catch(() => this.#placeholders.has(client) && client.leave(CLOSE.FAILED_TO_RECONNECT));
     return reconnection;
@@ -295,7 +347,13 @@ export class Sessions {
     const reconnection = holdSeat(this.#room, client, seconds);
     // A plain promise is a refusal.
     if (!reconnection.reject || this.#absent.get(sessionId)?.reconnection === reconnection) return reconnection;
-    const absence: Absence = { client, reconnection, isDefault, code: this.#lastHooks.get(client)?.code, until: deadlineAfter(seconds) };
+    const absence: Absence = {
+      client,
+      reconnection,
+      isDefault,
+      code: this.#lastHooks.get(client)?.code,
+      until: deadlineAfter(seconds),
+    };
     this.#absent.set(sessionId, absence);
     const forget = (): boolean => this.#absent.get(sessionId) === absence && this.#absent.delete(sessionId);
     reconnection.then(forget, () => {
@@ -322,7 +380,11 @@ export class Sessions {
     return (this.#absent.get(sessionId)?.client ?? findClient(this.#room, sessionId))?.reconnectionToken;
   }
 
-  async #join(client: Client, { reconnectionToken: token, skipHandshake }: NonNullable<Parameters<Room["_onJoin"]>[2]>, onJoin: (token: string | undefined) => Promise<void>): Promise<void> {
+  async #join(
+    client: Client,
+    { reconnectionToken: token, skipHandshake }: NonNullable<Parameters<Room["_onJoin"]>[2]>,
+    onJoin: (token: string | undefined) => Promise<void>,
+  ): Promise<void> {
     if (!this.#listener.mayRun() || (token && this.#isMoving)) {
       closeConnection(client, CLOSE.MAY_TRY_RECONNECT);
       return;
@@ -349,7 +411,9 @@ export class Sessions {
         // A client whose token is in no snapshot could not reconnect after a crash.
         const frame = Uint8Array.from(data);
         // Colyseus gives a client that has been replaced the connection of its successor.
-        tokenSent = this.#listener.tokenIssued().then(() => (this.#listener.mayRun() && client.ref === ref ? raw(frame, ...rest) : undefined));
+        tokenSent = this.#listener
+          .tokenIssued()
+          .then(() => (this.#listener.mayRun() && client.ref === ref ? raw(frame, ...rest) : undefined));
       } else {
         raw(data, ...rest);
       }
@@ -357,8 +421,11 @@ export class Sessions {
     this.#interceptOutput(client);
     this.#joining.add(client);
     try {
-      const isStillConnected = isReconnection && !this.#absent.has(client.sessionId) && !this.#room._reservedSeats[client.sessionId];
-      const joined = token ? this.#keepEarlyMessages(client, () => withWebSocketGlobal(() => onJoin(current))) : onJoin(current);
+      const isStillConnected =
+        isReconnection && !this.#absent.has(client.sessionId) && !this.#room._reservedSeats[client.sessionId];
+      const joined = token
+        ? this.#keepEarlyMessages(client, () => withWebSocketGlobal(() => onJoin(current)))
+        : onJoin(current);
       // Colyseus would wait until the old connection has closed by itself.
       if (isStillConnected) this.#room.checkReconnectionToken(current);
       await joined;
@@ -388,7 +455,10 @@ export class Sessions {
     } finally {
       ref.off("message", keep);
     }
-    if (dropped > 0) warn(`the room ${this.#room.roomId} dropped ${String(dropped)} of the messages that a client sent while it was reconnecting, because it keeps only ${String(MAX_EARLY_MESSAGES)}; send less until the client's onReconnect`);
+    if (dropped > 0)
+      warn(
+        `the room ${this.#room.roomId} dropped ${String(dropped)} of the messages that a client sent while it was reconnecting, because it keeps only ${String(MAX_EARLY_MESSAGES)}; send less until the client's onReconnect`,
+      );
     for (const message of messages) ref.emit("message", message);
   }
 
@@ -407,7 +477,8 @@ export class Sessions {
   /** Makes a client stand for its player, because the game may keep it for longer than its connection lasts. */
   #interceptOutput(client: Client): void {
     const { sessionId } = client;
-    const successor = (): Client | undefined => (client.state === CLIENT.RECONNECTED ? findClient(this.#room, sessionId) : undefined);
+    const successor = (): Client | undefined =>
+      client.state === CLIENT.RECONNECTED ? findClient(this.#room, sessionId) : undefined;
     for (const name of ["enqueueRaw", "raw"] as const) {
       wrap(client, name, (send, data, ...rest) => {
         if (name === "raw" && !this.#listener.mayRun()) return;
@@ -437,9 +508,18 @@ export class Sessions {
   async #leave(client: Client, code: number | undefined): Promise<unknown> {
     const room = this.#room;
     // A reconnection that another has replaced ends later.
-    if (client.state === CLIENT.RECONNECTED || (code === CLOSE.FAILED_TO_RECONNECT && this.#joining.has(client) && this.#placeholders.has(client))) return;
+    if (
+      client.state === CLIENT.RECONNECTED ||
+      (code === CLOSE.FAILED_TO_RECONNECT && this.#joining.has(client) && this.#placeholders.has(client))
+    )
+      return;
     // Colyseus takes a connection that is lost during a reconnection for a refusal by `onReconnect`.
-    if (code === CLOSE.FAILED_TO_RECONNECT && this.#joining.has(client) && client.readyState !== SOCKET.OPEN && !this.#dismissed.has(client)) {
+    if (
+      code === CLOSE.FAILED_TO_RECONNECT &&
+      this.#joining.has(client) &&
+      client.readyState !== SOCKET.OPEN &&
+      !this.#dismissed.has(client)
+    ) {
       // Colyseus frees the old seat a few microtasks from now, and must not free the new one.
       await new Promise((resolve) => process.nextTick(resolve));
       client.state = CLIENT.LEAVING;
@@ -457,7 +537,8 @@ export class Sessions {
       return;
     }
     // A client that has not confirmed its first connection may have no token.
-    if (client._enqueuedMessages && !this.#reconnected.has(client) && !this.hasSeatTokens) return this.#remove(client, code);
+    if (client._enqueuedMessages && !this.#reconnected.has(client) && !this.hasSeatTokens)
+      return this.#remove(client, code);
     if (this.#handlesDrops || this.#heldAbsence(client)) {
       // Colyseus holds no seat for a client that has not confirmed its connection.
       delete client._enqueuedMessages;
@@ -470,8 +551,15 @@ export class Sessions {
   #isConnectionLoss(client: Client, code: number | undefined): boolean {
     if (CONNECTION_LOSSES.includes(code)) return true;
     // A player with a seat token can return however the connection has ended. It is still open when the room removes one.
-    const isRefusedByOnJoin = code === CLOSE.WITH_ERROR && this.#joining.has(client) && this.#unjoined.has(client.sessionId);
-    return this.hasSeatTokens && client.readyState !== SOCKET.OPEN && code !== CLOSE.CONSENTED && !this.#dismissed.has(client) && !isRefusedByOnJoin;
+    const isRefusedByOnJoin =
+      code === CLOSE.WITH_ERROR && this.#joining.has(client) && this.#unjoined.has(client.sessionId);
+    return (
+      this.hasSeatTokens &&
+      client.readyState !== SOCKET.OPEN &&
+      code !== CLOSE.CONSENTED &&
+      !this.#dismissed.has(client) &&
+      !isRefusedByOnJoin
+    );
   }
 
   /** Takes a client out of `room.clients`, and calls `onDrop` or `onLeave`. */
@@ -527,7 +615,9 @@ export class Sessions {
   #holdAbsent(client: Client, seconds: number, hook: LeaveHook | undefined): void {
     if (hook) this.#lastHooks.set(client, { name: hook, code: undefined });
     // Colyseus frees the seat a few microtasks after the rejection.
-    this.#hold(client, seconds).then(ignore, () => process.nextTick(() => this.#removeAbsent(client, CLOSE.FAILED_TO_RECONNECT)));
+    this.#hold(client, seconds).then(ignore, () =>
+      process.nextTick(() => this.#removeAbsent(client, CLOSE.FAILED_TO_RECONNECT)),
+    );
   }
 
   /** Holds a seat, and calls the hook that was waiting for it again, because the rest of that call has not moved. */
@@ -546,14 +636,27 @@ export class Sessions {
     const sessions = new Map<string, Session>();
     const currentLayout = this.#options.layout();
     const present = [...room.clients].map((client) => [client, this.#savePresent(client)] as const);
-    const absent = [...this.#absent.values()].map((absence) => [absence.client, this.#saveAbsent(absence, isFinal)] as const);
+    const absent = [...this.#absent.values()].map(
+      (absence) => [absence.client, this.#saveAbsent(absence, isFinal)] as const,
+    );
     for (const [{ sessionId, reconnectionToken, auth, userData, view }, seat] of [...present, ...absent]) {
       if (!seat || sessions.has(sessionId)) continue;
       const previous = this.#previousTokens.get(sessionId);
       const tokens = previous ? [reconnectionToken, previous] : [reconnectionToken];
-      sessions.set(sessionId, { sessionId, tokens, ...seat, layout: this.#outdatedLayouts.get(sessionId) ?? currentLayout, auth, userData, view });
+      sessions.set(sessionId, {
+        sessionId,
+        tokens,
+        ...seat,
+        layout: this.#outdatedLayouts.get(sessionId) ?? currentLayout,
+        auth,
+        userData,
+        view,
+      });
     }
-    const reserved = Object.entries(room._reservedSeats).filter(([sessionId, [, , , isReconnection]]) => !isReconnection && !sessions.has(sessionId) && !this.#absent.has(sessionId));
+    const reserved = Object.entries(room._reservedSeats).filter(
+      ([sessionId, [, , , isReconnection]]) =>
+        !isReconnection && !sessions.has(sessionId) && !this.#absent.has(sessionId),
+    );
     return {
       sessions: [...sessions.values()],
       reservations: reserved.map(([sessionId, [options, auth]]) => [sessionId, options, auth]),
@@ -584,7 +687,10 @@ export class Sessions {
     const room = this.#room;
     for (const [sessionId, messages] of outbox) this.#outbox.open(sessionId, messages);
     // Up to release 0.1.4, a player had a deadline after any lost connection, even if no hook had been called.
-    for (const session of sessions.filter(({ until, awaitedCode, hook }) => until === undefined || (until > 0 && awaitedCode === undefined && !hook && !this.#handlesDrops))) {
+    for (const session of sessions.filter(
+      ({ until, awaitedCode, hook }) =>
+        until === undefined || (until > 0 && awaitedCode === undefined && !hook && !this.#handlesDrops),
+    )) {
       const client = Object.assign(this.#restoreClient(session), { state: CLIENT.RECONNECTING });
       room.clients.push(client);
       room._inputController?.allocate(client);
@@ -606,17 +712,34 @@ export class Sessions {
       room._autoDisposeTimeout = undefined;
     }
     for (const session of sessions) {
-      const { sessionId, tokens: [, previous], until, awaitedCode, hook, code = CLOSE.FAILED_TO_RECONNECT, unjoined, layout = currentLayout } = session;
+      const {
+        sessionId,
+        tokens: [, previous],
+        until,
+        awaitedCode,
+        hook,
+        code = CLOSE.FAILED_TO_RECONNECT,
+        unjoined,
+        layout = currentLayout,
+      } = session;
       if (previous && until !== 0) this.#previousTokens.set(sessionId, previous);
       if (layout !== currentLayout) this.#outdatedLayouts.set(sessionId, layout);
       if (unjoined) this.#unjoined.set(sessionId, unjoined);
-      if (until === 0 && hook) warnRarely(`interrupted ${room.roomName}`, `the room ${room.roomId} has returned to a snapshot that was taken while its ${hook} was running, so that call may be repeated`);
+      if (until === 0 && hook)
+        warnRarely(
+          `interrupted ${room.roomName}`,
+          `the room ${room.roomId} has returned to a snapshot that was taken while its ${hook} was running, so that call may be repeated`,
+        );
       const placeholder = placeholders.get(sessionId);
       const { heldUntil = until ?? 0, reconnection } = (placeholder && this.#placeholders.get(placeholder)) ?? {};
       // A limit that `onRestoreRoom` has just set applies as it is.
-      const seconds = Math.max(until === 0 || reconnection ? 0 : this.#options.reconnectionSeconds, (heldUntil - Date.now()) / 1000);
+      const seconds = Math.max(
+        until === 0 || reconnection ? 0 : this.#options.reconnectionSeconds,
+        (heldUntil - Date.now()) / 1000,
+      );
       if (placeholder) this.#holdPlaceholder(placeholder, seconds);
-      else if (awaitedCode !== undefined) this.#resumeLeaveHook(this.#restoreClient(session), seconds, awaitedCode, hook);
+      else if (awaitedCode !== undefined)
+        this.#resumeLeaveHook(this.#restoreClient(session), seconds, awaitedCode, hook);
       else if (until === 0) this.#removeAbsent(this.#restoreClient(session), code);
       else this.#holdAbsent(this.#restoreClient(session), seconds, hook);
     }
@@ -643,7 +766,10 @@ export class Sessions {
   /** Resolves when the clients that were asked have closed, and so all their messages have been handled. */
   clientsClosed(): Promise<void> {
     return new Promise((resolve) => {
-      this.#onClientClosed = () => (this.#room.clients.every((client) => this.#placeholders.has(client) || this.#joining.has(client)) ? resolve() : undefined);
+      this.#onClientClosed = () =>
+        this.#room.clients.every((client) => this.#placeholders.has(client) || this.#joining.has(client))
+          ? resolve()
+          : undefined;
       this.#onClientClosed();
     });
   }
@@ -673,7 +799,8 @@ export class Sessions {
 }
 
 /** A manual reconnection has the present time, because after a move the code that would end it may no longer be running. */
-const deadlineAfter = (seconds: number | "manual"): number => Date.now() + (typeof seconds === "number" ? seconds * 1000 : 0);
+const deadlineAfter = (seconds: number | "manual"): number =>
+  Date.now() + (typeof seconds === "number" ? seconds * 1000 : 0);
 
 /** Whether a frame is from `send` or `broadcast`. Any other is valid only on one connection. */
 const isMessage = (frame: Uint8Array): boolean => frame[0] === FRAME.ROOM_DATA || frame[0] === FRAME.ROOM_DATA_BYTES;

@@ -1,6 +1,14 @@
 // The properties that the option `fields` names: those of the room, and unsynchronized ones of objects in its state.
 import type { Room } from "../internals/core.js";
-import { type Ref, type SchemaClass, type SchemaLibrary, type TrackedState, fieldsOf, instantiate, isRef } from "../internals/schema.js";
+import {
+  type Ref,
+  type SchemaClass,
+  type SchemaLibrary,
+  type TrackedState,
+  fieldsOf,
+  instantiate,
+  isRef,
+} from "../internals/schema.js";
 import { type Json, encodeValue } from "./values.js";
 
 /** A property of an object in the state or, without an owner, of the room. */
@@ -10,7 +18,9 @@ export type SavedField = [name: string, value: unknown, owner?: Ref | undefined]
 export type DetachedLink = { className: string; typeId?: number; values: Json };
 
 export function saveFields(room: Room, state: TrackedState | undefined, names: readonly string[]): SavedField[] {
-  const saved = names.filter((name) => Object.hasOwn(room, name)).map((name): SavedField => [name, Reflect.get(room, name)]);
+  const saved = names
+    .filter((name) => Object.hasOwn(room, name))
+    .map((name): SavedField => [name, Reflect.get(room, name)]);
   for (const ref of names.length > 0 ? (state?.refs() ?? []) : []) {
     for (const name of names) if (isUnsynchronizedObject(ref, name)) saved.push([name, ref[name], ref]);
   }
@@ -45,7 +55,11 @@ export function isPlainData(value: unknown): boolean {
 }
 
 /** Copies an instance of one of the state's classes, an `ArraySchema` or a `MapSchema`. Returns nothing for other objects. */
-export function detach(value: object, state: TrackedState | undefined, encode: (part: unknown) => Json): DetachedLink | undefined {
+export function detach(
+  value: object,
+  state: TrackedState | undefined,
+  encode: (part: unknown) => Json,
+): DetachedLink | undefined {
   if (!isRef(value)) return undefined;
   const typeId = state?.classes.get(value.constructor as SchemaClass);
   const className = value.constructor.name;
@@ -57,9 +71,15 @@ export function detach(value: object, state: TrackedState | undefined, encode: (
   return collection && { className: collection, values: encode([...(value as Ref & Iterable<unknown>)]) };
 }
 
-export function attach({ className, typeId, values }: DetachedLink, state: TrackedState | undefined, library: SchemaLibrary, decode: (part: Json) => unknown): Ref {
+export function attach(
+  { className, typeId, values }: DetachedLink,
+  state: TrackedState | undefined,
+  library: SchemaLibrary,
+  decode: (part: Json) => unknown,
+): Ref {
   if (typeId === undefined) {
-    const collection = new library[className as "ArraySchema" | "MapSchema"]() as Ref & Record<"push" | "set", (...args: unknown[]) => void>;
+    const collection = new library[className as "ArraySchema" | "MapSchema"]() as Ref &
+      Record<"push" | "set", (...args: unknown[]) => void>;
     for (const element of decode(values) as unknown[][]) {
       if (className === "MapSchema") collection.set(...element);
       else collection.push(element);
@@ -69,6 +89,7 @@ export function attach({ className, typeId, values }: DetachedLink, state: Track
   // Classes may be anonymous, or share a minified name.
   const named = [...(state?.classes ?? [])].filter(([candidate]) => candidate.name === className);
   const [schemaClass] = (named.length === 1 ? named[0] : named.find(([, id]) => id === typeId)) ?? [];
-  if (!schemaClass) throw new Error(`a saved field has an instance of ${className}, which the state can no longer contain`);
+  if (!schemaClass)
+    throw new Error(`a saved field has an instance of ${className}, which the state can no longer contain`);
   return Object.assign(instantiate(schemaClass), decode(values));
 }

@@ -3,7 +3,18 @@ import { warn } from "../../warnings.js";
 import { type DetachedLink, type SavedField, attach, detach, restoreFields, saveFields } from "./fields.js";
 import type { Room } from "../internals/core.js";
 import type { Matchmaking, RoomAdapter } from "../internals/room-adapter.js";
-import { type HiddenFields, type Ref, type SchemaLibrary, type TrackedState, type View, type ViewEntry, idOf, isRef, isView, libraryOf } from "../internals/schema.js";
+import {
+  type HiddenFields,
+  type Ref,
+  type SchemaLibrary,
+  type TrackedState,
+  type View,
+  type ViewEntry,
+  idOf,
+  isRef,
+  isView,
+  libraryOf,
+} from "../internals/schema.js";
 import { type SavedTimer, restoreTimers, saveTimers } from "../room-timers.js";
 import { type RestoredState, type SavedState, restoreState, saveState } from "./state.js";
 import { type Json, decodeValue, encodeValue } from "./values.js";
@@ -94,7 +105,11 @@ export class Capture {
       matchmaking: this.#encode(matchmaking, "matchmaking"),
       cache: this.#encode(cache, "onCacheRoom()"),
       plainState: this.#encode(this.#state ? undefined : room.state, "state"),
-      fields: saveFields(room, this.#state, fields).map(([name, value, ...owner]) => [name, this.#encode(value, `the field ${name}`, true), ...owner.map((ref) => this.#encode(ref, name))]),
+      fields: saveFields(room, this.#state, fields).map(([name, value, ...owner]) => [
+        name,
+        this.#encode(value, `the field ${name}`, true),
+        ...owner.map((ref) => this.#encode(ref, name)),
+      ]),
       timers: encodeValue(saveTimers(room)),
     };
     this.details = JSON.stringify(details);
@@ -105,9 +120,12 @@ export class Capture {
     const { roomName } = this.#room;
     const onLoss = (kind: string, path: string): void => {
       if (reportedLosses.size === reportedLosses.add(`${roomName} ${name} ${kind}`).size) return;
-      warn(`in the room "${roomName}", ${path} is ${kind}, which will not be restored as such; keep only plain data there, and rebuild the rest in onRestoreRoom`);
+      warn(
+        `in the room "${roomName}", ${path} is ${kind}, which will not be restored as such; keep only plain data there, and rebuild the rest in onRestoreRoom`,
+      );
     };
-    const link = (child: object): Json | undefined => this.#link(child) ?? (isField ? detach(child, this.#state, (part) => this.#encode(part, name, true)) : undefined);
+    const link = (child: object): Json | undefined =>
+      this.#link(child) ?? (isField ? detach(child, this.#state, (part) => this.#encode(part, name, true)) : undefined);
     return encodeValue(value, { name, link, onLoss, reportsToJson: isField });
   }
 
@@ -116,7 +134,9 @@ export class Capture {
     let available = MAX_RESERVATION_BYTES;
     return reservations.filter((reservation) => {
       try {
-        const bytes = Buffer.byteLength(JSON.stringify(encodeValue(reservation, { link: (value) => this.#link(value), depth: RESERVATION_DEPTH })));
+        const bytes = Buffer.byteLength(
+          JSON.stringify(encodeValue(reservation, { link: (value) => this.#link(value), depth: RESERVATION_DEPTH })),
+        );
         if (bytes > available) return false;
         available -= bytes;
         return true;
@@ -139,7 +159,11 @@ export class Capture {
     const state = this.#state;
     if (!state) return `"views":[]`;
     const refs = this.#views.size > 0 ? state.refs() : [];
-    const views = [...this.#views.keys()].map((view): SavedView => ({ entries: state.saveView(view, refs), hidden: state.saveHiddenFields(view, refs), ...(view.items && { items: view.items.map(idOf) }) }));
+    const views = [...this.#views.keys()].map((view): SavedView => ({
+      entries: state.saveView(view, refs),
+      hidden: state.saveHiddenFields(view, refs),
+      ...(view.items && { items: view.items.map(idOf) }),
+    }));
     return JSON.stringify({ state: saveState(state), views }).slice(1, -1);
   }
 
@@ -156,15 +180,27 @@ export function parseSnapshot(text: string): Snapshot {
   if (text === "") throw new Error("its snapshot is missing");
   const snapshot = JSON.parse(text) as Snapshot;
   if (snapshot.version === VERSION) return snapshot;
-  throw new Error(`its snapshot has the format version ${String(snapshot.version)}, but this release of headcount reads version ${String(VERSION)}`);
+  throw new Error(
+    `its snapshot has the format version ${String(snapshot.version)}, but this release of headcount reads version ${String(VERSION)}`,
+  );
 }
 
 /** Applies a snapshot to a room whose `onCreate` has just run, and calls its `onRestoreRoom`. Resolves with the saved fields that its state lacks. */
 export async function applySnapshot(snapshot: Snapshot, room: Room, adapter: RoomAdapter): Promise<string[]> {
   const library = await libraryOf(room.state);
-  const { refs, views, hasOtherFields, droppedFields = [] } = snapshot.state ? applyState(snapshot, snapshot.state, library, adapter) : {};
+  const {
+    refs,
+    views,
+    hasOtherFields,
+    droppedFields = [],
+  } = snapshot.state ? applyState(snapshot, snapshot.state, library, adapter) : {};
   const decode = (json: Json): unknown => decodeValue(json, (link) => follow(link as Link));
-  const follow = (link: Link): unknown => ("id" in link ? refs?.get(link.id) : "view" in link ? views?.[link.view] : attach(link, adapter.trackedState(), library, decode));
+  const follow = (link: Link): unknown =>
+    "id" in link
+      ? refs?.get(link.id)
+      : "view" in link
+        ? views?.[link.view]
+        : attach(link, adapter.trackedState(), library, decode);
   const { matchmaking, cache, plainState, fields, timers } = decode(snapshot.details) as Details;
   if (plainState) room.state = plainState;
   Object.assign(room, matchmaking.settings);
@@ -185,9 +221,17 @@ function restoreClock({ elapsedTime, clockOrigin = Infinity }: Snapshot, { clock
   clock.elapsedTime = Math.max(elapsedTime, clock.currentTime - clockOrigin);
 }
 
-function applyState(snapshot: Snapshot, saved: SavedState, library: SchemaLibrary, adapter: RoomAdapter): RestoredState & { views: View[] } {
+function applyState(
+  snapshot: Snapshot,
+  saved: SavedState,
+  library: SchemaLibrary,
+  adapter: RoomAdapter,
+): RestoredState & { views: View[] } {
   const state = adapter.trackedState();
-  if (!state) throw new Error("its snapshot has a state, but the room has none after onCreate; assign `state` in the class or in onCreate");
+  if (!state)
+    throw new Error(
+      "its snapshot has a state, but the room has none after onCreate; assign `state` in the class or in onCreate",
+    );
   const restored = restoreState(state, saved, library, snapshot.isFinal ? 0 : ID_GAP);
   const { refs } = restored;
   const views = snapshot.views.map(({ entries, items, hidden = [] }) => {
@@ -197,7 +241,7 @@ function applyState(snapshot: Snapshot, saved: SavedState, library: SchemaLibrar
       if (ref) state.showInView(view, ref, entry);
     }
     state.restoreHiddenFields(view, hidden);
-    if (items) view.items = items.flatMap((id) => refs.get(id) ? [refs.get(id) as Ref] : []);
+    if (items) view.items = items.flatMap((id) => (refs.get(id) ? [refs.get(id) as Ref] : []));
     return view;
   });
   return { ...restored, views };

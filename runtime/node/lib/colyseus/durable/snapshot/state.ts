@@ -3,7 +3,19 @@
 // Fields are matched by name, so a new version of a game can add and remove them. Each object keeps the id by which
 // clients know it, so that their objects and callbacks stay attached to it after a move. `Schema.restore` keeps neither
 // ids nor subclasses, sets and shared objects.
-import { type Field, type Ref, type SchemaClass, type SchemaLibrary, type TrackedState, fieldsOf, fitsEncoding, idOf, instantiate, needsDenseIndexes, nextIndex } from "../internals/schema.js";
+import {
+  type Field,
+  type Ref,
+  type SchemaClass,
+  type SchemaLibrary,
+  type TrackedState,
+  fieldsOf,
+  fitsEncoding,
+  idOf,
+  instantiate,
+  needsDenseIndexes,
+  nextIndex,
+} from "../internals/schema.js";
 import { type Json, decodeValue, encodeValue } from "./values.js";
 
 interface SavedClass {
@@ -37,9 +49,16 @@ interface Collection extends Iterable<unknown> {
 
 type ElementRestorer = (element: Json | undefined, existing?: unknown) => unknown;
 
-const COLLECTION_CLASSES = { map: "MapSchema", array: "ArraySchema", set: "SetSchema", collection: "CollectionSchema", stream: "StreamSchema" } as const;
+const COLLECTION_CLASSES = {
+  map: "MapSchema",
+  array: "ArraySchema",
+  set: "SetSchema",
+  collection: "CollectionSchema",
+  stream: "StreamSchema",
+} as const;
 
-const typeOf = ({ kind, child }: Field): string => (kind === "value" || kind === "ref" ? kind : `${kind} of ${child ? "ref" : "value"}`);
+const typeOf = ({ kind, child }: Field): string =>
+  kind === "value" || kind === "ref" ? kind : `${kind} of ${child ? "ref" : "value"}`;
 
 export function saveState(state: TrackedState): SavedState {
   const classes: SavedClass[] = [];
@@ -52,7 +71,12 @@ export function saveState(state: TrackedState): SavedState {
     if (index === undefined) {
       const subclass = isSubclass && { subclass: { name: actual.name, typeId: state.classes.get(actual) } };
       known.set(actual, (index = classes.length));
-      classes.push({ ...subclass, fields: fieldsOf(actual).map((field) => (field.primitive ? [field.name, typeOf(field), field.primitive] : [field.name, typeOf(field)])) });
+      classes.push({
+        ...subclass,
+        fields: fieldsOf(actual).map((field) =>
+          field.primitive ? [field.name, typeOf(field), field.primitive] : [field.name, typeOf(field)],
+        ),
+      });
     }
     return index;
   }
@@ -65,10 +89,18 @@ export function saveState(state: TrackedState): SavedState {
     const saved: SavedRef = [id, classIndex(actual, actual !== declared)];
     for (const field of fields) {
       const value = instance[field.name] ?? null;
-      saved.push(value === null ? null : field.kind === "value" || field.kind === "ref" ? saveElement(value, field) : saveCollection(value as Ref & Collection, field));
+      saved.push(
+        value === null
+          ? null
+          : field.kind === "value" || field.kind === "ref"
+            ? saveElement(value, field)
+            : saveCollection(value as Ref & Collection, field),
+      );
     }
     // Objects in other properties, such as physics bodies, cannot be rebuilt from their properties.
-    const others = Object.keys(instance).filter((name) => !fields.some((field) => field.name === name) && !["object", "function"].includes(typeof instance[name]));
+    const others = Object.keys(instance).filter(
+      (name) => !fields.some((field) => field.name === name) && !["object", "function"].includes(typeof instance[name]),
+    );
     if (others.length > 0) saved.push(encodeValue(others.map((name) => [name, instance[name]])));
     return saved;
   }
@@ -90,7 +122,9 @@ export function saveState(state: TrackedState): SavedState {
       saved.push(nextIndex.get(collection));
       for (const [index, element] of collection.entries()) saved.push(index, saveElement(element, field));
     } else {
-      throw new Error(`the field ${field.name} has the custom collection type "${field.kind}", which cannot be saved; use a built-in collection`);
+      throw new Error(
+        `the field ${field.name} has the custom collection type "${field.kind}", which cannot be saved; use a built-in collection`,
+      );
     }
     return saved;
   }
@@ -111,7 +145,12 @@ export interface RestoredState {
  * Replaces the content of a state. Objects that `onCreate` has put into fields are kept,
  * because it may hold references to them. `idGap` new ids are skipped, because clients may know them as other objects.
  */
-export function restoreState(state: TrackedState, saved: SavedState, library: SchemaLibrary, idGap: number): RestoredState {
+export function restoreState(
+  state: TrackedState,
+  saved: SavedState,
+  library: SchemaLibrary,
+  idGap: number,
+): RestoredState {
   const refs = new Map<number, Ref>();
   const reused = new Set<unknown>();
   let hasOtherFields = false;
@@ -128,9 +167,15 @@ export function restoreState(state: TrackedState, saved: SavedState, library: Sc
     if (!subclass) return declared;
     const names = String(fields.map(([name]) => name));
     // Classes may be anonymous, or share a minified name.
-    const named = [...state.classes.keys()].filter((candidate) => candidate.prototype instanceof declared && candidate.name === subclass.name);
-    const alike = named.length === 1 ? named : named.filter((candidate) => String(fieldsOf(candidate).map(({ name }) => name)) === names);
-    const found = alike.length === 1 ? alike[0] : alike.find((candidate) => state.classes.get(candidate) === subclass.typeId);
+    const named = [...state.classes.keys()].filter(
+      (candidate) => candidate.prototype instanceof declared && candidate.name === subclass.name,
+    );
+    const alike =
+      named.length === 1
+        ? named
+        : named.filter((candidate) => String(fieldsOf(candidate).map(({ name }) => name)) === names);
+    const found =
+      alike.length === 1 ? alike[0] : alike.find((candidate) => state.classes.get(candidate) === subclass.typeId);
     if (found) return found;
     throw new Error(`the state has an instance of ${subclass.name}, which is not a known subclass of ${declared.name}`);
   }
@@ -149,22 +194,32 @@ export function restoreState(state: TrackedState, saved: SavedState, library: Sc
       const value = values[position] ?? null;
       hasOtherFields ||= field !== fields[position];
       if (!field) return void droppedFields.add(name);
-      if (typeOf(field) !== type) throw new Error(`the field ${actual.name}.${name} was saved with the type "${type}", but now has the type "${typeOf(field)}"`);
+      if (typeOf(field) !== type)
+        throw new Error(
+          `the field ${actual.name}.${name} was saved with the type "${type}", but now has the type "${typeOf(field)}"`,
+        );
       const restoreElement: ElementRestorer = (element, existing) => {
         if (field.child) return restoreInstance(element as SavedRef, field.child, existing);
-        return checkEncoding(decodeValue(element ?? null), `${actual.name}.${name}`, primitive, field.primitive as string);
+        return checkEncoding(
+          decodeValue(element ?? null),
+          `${actual.name}.${name}`,
+          primitive,
+          field.primitive as string,
+        );
       };
       if (value === null) instance[name] = undefined;
       else if (field.kind === "value" || field.kind === "ref") instance[name] = restoreElement(value, instance[name]);
       else restoreCollection(value as SavedRef, field, instance, restoreElement);
     });
-    for (const [name, value] of decodeValue(values[savedClass.fields.length] ?? []) as [string, unknown][]) instance[name] = value;
+    for (const [name, value] of decodeValue(values[savedClass.fields.length] ?? []) as [string, unknown][])
+      instance[name] = value;
     return instance;
   }
 
   function restoreCollection(savedRef: SavedRef, field: Field, owner: Ref, restoreElement: ElementRestorer): void {
     if (typeof savedRef === "number") return void (owner[field.name] = shared(savedRef));
-    if (!canReuse(owner[field.name])) owner[field.name] = new library[COLLECTION_CLASSES[field.kind as keyof typeof COLLECTION_CLASSES]]();
+    if (!canReuse(owner[field.name]))
+      owner[field.name] = new library[COLLECTION_CLASSES[field.kind as keyof typeof COLLECTION_CLASSES]]();
     const collection = owner[field.name] as Ref & Collection;
     const [id, ...items] = savedRef;
     refs.set(id, collection);

@@ -54,7 +54,10 @@ export function encodeValue(value: unknown, encoding = NO_OPTIONS, path?: Path):
 }
 
 function encodeObject(value: object, encoding: Encoding, path: Path): Json {
-  if (path.length + (encoding.depth ?? 0) >= MAX_DEPTH) throw new Error(`${formatPath(encoding, path)} is circular or nested more than ${String(MAX_DEPTH)} levels deep; keep only plain data there, such as ids in place of objects`);
+  if (path.length + (encoding.depth ?? 0) >= MAX_DEPTH)
+    throw new Error(
+      `${formatPath(encoding, path)} is circular or nested more than ${String(MAX_DEPTH)} levels deep; keep only plain data there, such as ids in place of objects`,
+    );
   const encode = (child: unknown, key: string | number): Json => {
     path.push(key);
     const json = encodeValue(child, encoding, path);
@@ -67,11 +70,16 @@ function encodeObject(value: object, encoding: Encoding, path: Path): Json {
   if (value instanceof Date) return tagged("Date", encodeValue(value.getTime()));
   if (value instanceof Map) return tagged("Map", Array.from(value, encode));
   if (value instanceof Set) return tagged("Set", Array.from(value, encode));
-  if (value instanceof Uint8Array) return tagged(Buffer.isBuffer(value) ? "Buffer" : "Uint8Array", Buffer.from(value).toString("base64"));
-  if (ArrayBuffer.isView(value)) throw new Error(`${formatPath(encoding, path)} is a ${value.constructor.name}, which cannot be saved; convert it to an array or a Uint8Array`);
+  if (value instanceof Uint8Array)
+    return tagged(Buffer.isBuffer(value) ? "Buffer" : "Uint8Array", Buffer.from(value).toString("base64"));
+  if (ArrayBuffer.isView(value))
+    throw new Error(
+      `${formatPath(encoding, path)} is a ${value.constructor.name}, which cannot be saved; convert it to an array or a Uint8Array`,
+    );
   const hasToJson = "toJSON" in value && typeof value.toJSON === "function";
   const prototype = Object.getPrototypeOf(value) as { constructor?: { name: string } } | null;
-  if (prototype && Object.getPrototypeOf(prototype) && (!hasToJson || encoding.reportsToJson)) encoding.onLoss?.(`an instance of ${prototype.constructor?.name || "a class"}`, formatPath(encoding, path));
+  if (prototype && Object.getPrototypeOf(prototype) && (!hasToJson || encoding.reportsToJson))
+    encoding.onLoss?.(`an instance of ${prototype.constructor?.name || "a class"}`, formatPath(encoding, path));
   if (hasToJson) return encode((value.toJSON as () => unknown)(), "toJSON()");
   const entries: [string, Json][] = [];
   for (const [name, child] of Object.entries(value)) {
