@@ -90,12 +90,11 @@ test("a random program has the same results whether or not its calls are awaited
       const results = [];
       for (let count = 0; count < 300; count++) {
         const [method, ...args] = pick(CALLS)(key, () => below(3));
-        const result = pick(handles)
-          [method](...args)
-          .then(
-            (value) => (method === "sinter" ? value.sort() : value),
-            ({ code }) => code,
-          );
+        const handle = pick(handles);
+        const result = handle[method](...args).then(
+          (value) => (method === "sinter" ? value.sort() : value),
+          ({ code }) => code,
+        );
         results.push(result.then((value) => [method, ...args, value]));
         if (isAwaited) await result;
       }
