@@ -14,13 +14,28 @@ export default typescript.config(
   },
   {
     // Colyseus' own interfaces are written so.
-    files: ["lib/colyseus/*.ts"],
+    files: ["lib/colyseus/*.ts", "lib/colyseus/{driver,presence}/*.ts"],
     rules: {
       "@typescript-eslint/no-misused-promises": ["error", { checksVoidReturn: { inheritedMethods: false } }],
       "@typescript-eslint/no-unsafe-function-type": "off",
     },
   },
   { files: ["bin/**/*.js"], languageOptions: { sourceType: "commonjs", ...globals("process", "require") } },
-  { files: ["other/dashboard/*.js"], languageOptions: globals("AbortSignal", "Intl", "document", "fetch", "performance", "sessionStorage", "setTimeout") },
-  { files: ["bench/**/*.mjs", "other/node/**/*.mjs", "other/node/start", "test/**/*.mjs"], languageOptions: globals("Atomics", "Buffer", "SharedArrayBuffer", "URL", "console", "performance", "process", "setTimeout") },
+  {
+    files: ["other/dashboard/*.js"],
+    languageOptions: globals("AbortSignal", "Intl", "document", "fetch", "performance", "sessionStorage", "setTimeout"),
+  },
+  {
+    files: ["bench/**/*.mjs", "other/node/**/*.mjs", "other/node/start", "test/**/*.mjs"],
+    languageOptions: globals(
+      "Atomics",
+      "Buffer",
+      "SharedArrayBuffer",
+      "URL",
+      "console",
+      "performance",
+      "process",
+      "setTimeout",
+    ),
+  },
 );

@@ -2,10 +2,10 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 
-import { SendBuffer } from "../../dist/socketio/send-buffer.js";
-import { TIMEOUT, until } from "../processes.mjs";
-import { client, closeAll } from "./cluster.mjs";
-import { stopAll, waitForPeers, startServer, startServerOn } from "./servers.mjs";
+import { SendBuffer } from "../../dist/socketio/delivery/send-buffer.js";
+import { TIMEOUT, until } from "../harness/processes.mjs";
+import { client, closeAll } from "./harness/cluster.mjs";
+import { stopAll, waitForPeers, startServer, startServerOn } from "./harness/servers.mjs";
 
 afterEach(async () => {
   closeAll();
@@ -83,7 +83,9 @@ test("a packet arrives once when nodes have long names", TIMEOUT, async () => {
   const { length } = await first.io.fetchSockets();
   assert.equal(length, 2);
   // Each node knows of the other's socket.
-  await until(async () => (await first.adapter.allRooms()).has(bob.id) && (await second.adapter.allRooms()).has(ann.id));
+  await until(
+    async () => (await first.adapter.allRooms()).has(bob.id) && (await second.adapter.allRooms()).has(ann.id),
+  );
   for (const { io } of [first, second]) for (const event of ["news", "end"]) io.emit(event);
   for (const one of [ann, bob]) {
     await until(() => eventsNamed(one, "end").length === 2);

@@ -5,20 +5,27 @@ import { afterEach, test } from "node:test";
 import { Emitter } from "headcount/socket.io";
 import msgpack from "socket.io-msgpack-parser";
 
-import { decode, encodeForClients } from "../../dist/socketio/codec.js";
-import { HUNG_MS, TIMEOUT, until } from "../processes.mjs";
-import { client, closeAll, dropConnection, reconnect } from "./cluster.mjs";
-import { stopAll, waitForPeers, startServer } from "./servers.mjs";
+import { decode, encodeForClients } from "../../dist/socketio/protocol/codec.js";
+import { HUNG_MS, TIMEOUT, until } from "../harness/processes.mjs";
+import { client, closeAll, dropConnection, reconnect } from "./harness/cluster.mjs";
+import { stopAll, waitForPeers, startServer } from "./harness/servers.mjs";
 
 afterEach(async () => {
   closeAll();
   await stopAll();
 });
 
-const value = { at: new Date(1_700_000_000_123), numbers: [NaN, Infinity, -Infinity, 1.5], nested: [{ at: new Date(0) }] };
+const value = {
+  at: new Date(1_700_000_000_123),
+  numbers: [NaN, Infinity, -Infinity, 1.5],
+  nested: [{ at: new Date(0) }],
+};
 const asJson = JSON.parse(JSON.stringify(value));
 
-for (const [name, options, expected] of [["MessagePack", { parser: msgpack }, value], ["the default parser", {}, asJson]]) {
+for (const [name, options, expected] of [
+  ["MessagePack", { parser: msgpack }, value],
+  ["the default parser", {}, asJson],
+]) {
   test(`with ${name}, clients of all servers receive the same values`, TIMEOUT, async (context) => {
     const settings = { ...options, connectionStateRecovery: {} };
     const here = await startServer("here", [], settings);
@@ -67,7 +74,9 @@ test("the codec preserves dates beside binary data and within the results of toJ
     }
   }
   const odd = JSON.parse('{"__proto__": 1e999}');
-  const [bytes, wrapped, day, invalid, own] = decode(encodeForClients([Buffer.from("x"), { toJSON: () => value }, new Day(), new Date(NaN), odd]));
+  const [bytes, wrapped, day, invalid, own] = decode(
+    encodeForClients([Buffer.from("x"), { toJSON: () => value }, new Day(), new Date(NaN), odd]),
+  );
   assert.deepEqual([bytes, wrapped, day, invalid.getTime(), own], [Buffer.from("x"), value, "a day", NaN, odd]);
 });
 

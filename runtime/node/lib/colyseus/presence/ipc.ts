@@ -1,0 +1,36 @@
+// Colyseus inter-process requests. A request is a message `[method, id, arguments]` to a process or a room, and its
+// reply is published on the topic `ipc:id`.
+
+/** The timeout reply for an unanswered request. Colyseus would time out by itself after two seconds. */
+export const TIMEOUT_REPLY = JSON.stringify([1, "ipc_timeout"]);
+
+/** Whether this is a reply topic, for which Colyseus has its own timeout. */
+export const isReplyTopic = (topic: string): boolean => topic.startsWith("ipc:");
+
+export const replyTopicOf = (requestId: string): string => `ipc:${requestId}`;
+
+/** Returns the id of a message that has the shape of a request. */
+export const requestIdOf = (data: unknown): string | undefined =>
+  Array.isArray(data) && typeof data[1] === "string" ? data[1] : undefined;
+
+/**
+ * Whether Colyseus subscribes to requests or to a reply. The topic alone does not tell, because an application may use
+ * `p:ann` or `ipc:broadcast`. Both callbacks name `IpcProtocol.SUCCESS`, of which a minifier keeps the property.
+ */
+export const isIpcSubscription = (topic: string, callback: Function): boolean =>
+  /^(p:|\$|ipc:[\w-]{9}$)/.test(topic) && callback.toString().includes(".SUCCESS");
+
+/** How long to wait for a new room, which is listed shortly before it subscribes to requests. */
+const NEW_ROOM_TIMEOUT_MS = 200; // ms
+
+/** Colyseus considers a process dead if this request fails, so keep retrying: its link may be about to connect. */
+const HEALTH_CHECK = "healthcheck";
+
+/** How long a request waits for a subscriber to appear, in milliseconds. Requests on other topics are not retried. */
+export function retryTimeoutOf(topic: string, [method]: unknown[]): number | undefined {
+  if (!/^(p:|\$)/.test(topic)) return undefined;
+  return method === HEALTH_CHECK ? Infinity : topic.startsWith("$") ? NEW_ROOM_TIMEOUT_MS : 0;
+}
+
+/** Whether this is a topic on which players wait, for about a second, for the room that another request creates. */
+export const isNewRoomTopic = (topic: string): boolean => /^concurrent:[^:]*:/.test(topic);
