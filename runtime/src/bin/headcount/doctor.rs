@@ -1,5 +1,6 @@
 //! `headcount doctor`: checks a configuration, or a running cluster.
 
+use std::io::Write as _;
 use std::process::ExitCode;
 
 use headcount::RemoteConsole;
@@ -8,7 +9,6 @@ use headcount::doctor::check_config;
 
 use crate::args::{ClusterFlags, DoctorArgs};
 use crate::node::{CliError, failure, layers};
-use crate::progress::print;
 
 pub(crate) async fn run(args: DoctorArgs) -> Result<ExitCode, CliError> {
     let flags = ClusterFlags {
@@ -45,6 +45,7 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<ExitCode, CliError> {
             console.diagnose().await.map_err(failure)?
         }
     };
-    print(&diagnosis.to_string());
+    // The exit code reports the result even if standard output is closed.
+    let _ = write!(std::io::stdout(), "{diagnosis}");
     Ok(ExitCode::from(u8::from(diagnosis.problems() > 0)))
 }

@@ -6,36 +6,28 @@
 //! before the node had left.
 //!
 //! # Layout
+//! What the subcommands share:
 //! - `args`: flags
-//! - `log`: logging to stderr; `log_writer`: its non-blocking writer
-//! - `node`: `headcount node`, from startup to shutdown; `signals`: signal handling
-//! - `cli_node`: the node that it runs, in a cluster or with a Redis backend
-//! - `console`: commands on standard input and their replies
-//! - `import`, `export`: copying from and to Redis (feature `redis`); `backup`: backup and restore
-//! - `tool_node`: the temporary node of those commands; `progress`: their output
-//! - `doctor`: `headcount doctor`
-//! - `ask`: `headcount ask`, which sends commands to a running node
-//! - `emit`: `headcount emit`, which sends a packet to sockets
-//! - `demo`: `headcount demo`; `headcount keygen` has no module and is implemented in this file
+//! - `signals`: signal handling
+//! - `console/`: commands on standard input, their replies, and the prompt
+//! - `log/`: logging to stderr
+//!
+//! The subcommands, except for `headcount keygen`, which is implemented in this file:
+//! - `node/`: runs a node
+//! - `demo/`: runs a cluster of such nodes through a partition and a crash
+//! - `ask`, `emit`, `doctor`: clients of a running node
+//! - `transfer/`: backup, restore, import and export
 
 mod args;
 mod ask;
-mod backup;
-mod cli_node;
 mod console;
 mod demo;
 mod doctor;
 mod emit;
-#[cfg(feature = "redis")]
-mod export;
-#[cfg(feature = "redis")]
-mod import;
 mod log;
-mod log_writer;
 mod node;
-mod progress;
 mod signals;
-mod tool_node;
+mod transfer;
 
 use std::fmt::Display;
 use std::io::Write as _;
@@ -45,7 +37,10 @@ use clap::Parser as _;
 use headcount::ClusterKey;
 
 use args::{Cli, CliCommand};
-use log_writer::LogWriter;
+use log::LogWriter;
+use transfer::backup;
+#[cfg(feature = "redis")]
+use transfer::{export, import};
 
 fn main() -> ExitCode {
     let cli = Cli::parse();

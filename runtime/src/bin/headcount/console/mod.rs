@@ -21,7 +21,7 @@ use tokio::sync::watch;
 pub(crate) use input::{Input, Line};
 pub(crate) use output::Output;
 
-use crate::cli_node::CliNode;
+use crate::node::CliNode;
 
 /// Why a console ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,11 +10,11 @@ use headcount_presence::internal::{Blob, Database, matches};
 use headcount_redis::Export;
 use indicatif::HumanCount;
 
+use super::backup::{check_doubt, download, read};
+use super::progress::{Progress, examples, print, quantity};
+use super::tool_node::{interrupted, listen_for_signals, load_config, until_signal};
 use crate::args::ExportArgs;
-use crate::backup::{check_doubt, download, read};
 use crate::node::{CliError, failure};
-use crate::progress::{Progress, examples, print, quantity};
-use crate::tool_node::{interrupted, listen_for_signals, load_config, until_signal};
 
 const CONCURRENT_BATCHES: usize = 4;
 

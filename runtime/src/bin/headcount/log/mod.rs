@@ -3,6 +3,8 @@
 //! A plain log level such as `debug` applies only to headcount's crates: other crates then log at
 //! most warnings and errors. Standard output is reserved for the console.
 
+mod writer;
+
 use std::io::IsTerminal as _;
 
 #[cfg(feature = "http")]
@@ -11,8 +13,9 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
 
+pub(crate) use writer::LogWriter;
+
 use crate::args::CliCommand;
-use crate::log_writer::LogWriter;
 
 /// Starts logging to `lines` at `level`, or at the subcommand's default level.
 ///

@@ -11,10 +11,10 @@ use headcount::{Ack, Import, ImportReport, Node, Presence as _, Type};
 use headcount_presence::core::Access;
 use indicatif::HumanCount;
 
+use super::progress::{Progress, examples, print, quantity};
+use super::tool_node::{interrupted, listen_for_signals, load_config, until_signal, with_writer};
 use crate::args::ImportArgs;
 use crate::node::{CliError, failure};
-use crate::progress::{Progress, examples, print, quantity};
-use crate::tool_node::{interrupted, listen_for_signals, load_config, until_signal, with_writer};
 
 /// The timeout for a peer to acknowledge a write.
 const ACK_TIMEOUT: Duration = Duration::from_secs(10);

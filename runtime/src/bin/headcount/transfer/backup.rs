@@ -11,11 +11,11 @@ use headcount_presence::internal::Database;
 use indicatif::HumanCount;
 use tracing::warn;
 
+use super::progress::{Progress, examples, print, quantity};
+use super::tool_node::{interrupted, listen_for_signals, load_config, with_node, with_writer};
 use crate::args::{BackupArgs, RestoreArgs};
 use crate::node::{CliError, failure};
-use crate::progress::{Progress, examples, print, quantity};
 use crate::signals::Signals;
-use crate::tool_node::{interrupted, listen_for_signals, load_config, with_node, with_writer};
 
 const RESUME: &str = "run the same command again to finish the restore";
 

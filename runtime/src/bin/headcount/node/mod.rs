@@ -3,6 +3,8 @@
 //! Standard output has only the `ready ..` line and the console's replies, so that scripts can
 //! parse it. The node runs until a signal, `QUIT` or Ctrl-D, or until it stops by itself.
 
+mod cli_node;
+
 use std::fmt::Display;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,8 +14,10 @@ use headcount::{NodeBuilder, NodeError};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+pub(crate) use cli_node::CliNode;
+use cli_node::ClusterNode;
+
 use crate::args::{ClusterFlags, NodeArgs};
-use crate::cli_node::{CliNode, ClusterNode};
 use crate::console::{Console, ConsoleExit, Input, Output};
 use crate::signals::{ReloadSignal, Signals};
 
