@@ -6,7 +6,8 @@
 //! passed to gossip. Probing never stops while a seed is missing, so two groups that started
 //! separately merge as soon as one reaches a seed of the other. Each problem is logged once, and
 //! again when it is resolved. An unresponsive seed causes no warning before `join_timeout`, because
-//! nodes that start together do not answer at first.
+//! nodes that start together do not answer at first. The first of the seeds to start logs only
+//! that it is waiting for the others, and gives them longer.
 //!
 //! A seed may expand to several addresses, through DNS or a port range. Processes bind and release
 //! the ports of a range over time, so unused ports are normal and are probed indefinitely.
@@ -35,6 +36,10 @@ const START_PROBE_MAX: Duration = Duration::from_secs(1);
 /// The fewest gossip rounds between two early rounds of probes. Several fit into
 /// [`DISCOVERY_ROUNDS`].
 const EARLY_PROBE_ROUNDS: u32 = 3;
+
+/// How long the first seed waits for another to start before it warns. The warning must come in the
+/// end, because a wrong port or a firewall that rejects connections looks the same.
+const SEED_START_WARNING_DELAY: Duration = Duration::from_mins(1);
 
 /// The configured seeds and their probe results.
 #[derive(Debug)]
@@ -72,6 +77,10 @@ struct Seed {
     last_members: Vec<Member>,
     /// Since when the seed has been unreachable.
     unreachable_since: Option<Duration>,
+    /// Whether every probe so far has found its port closed, or found this node there.
+    is_unstarted: bool,
+    /// Whether this node is the first seed, and has logged that it is waiting for this one.
+    is_awaited: bool,
     is_reported_missing: bool,
 }
 
@@ -122,10 +131,44 @@ impl Seeds {
 
     /// How many seeds are not this node itself.
     fn other_count(&self) -> usize {
+        self.others().count()
+    }
+
+    /// The seeds that are not this node itself.
+    fn others(&self) -> impl Iterator<Item = &Seed> {
         self.all
             .iter()
             .filter(|seed| seed.outcome != Some(ProbeOutcome::OwnAddress))
-            .count()
+    }
+
+    /// Whether this node is a seed, and nothing has been listening at any of the others.
+    fn is_first_to_start(&self) -> bool {
+        (1..self.all.len()).contains(&self.other_count())
+            && self.others().all(|seed| seed.is_unstarted)
+    }
+
+    /// Logs the seeds that have become unreachable in this round.
+    fn log_unreachable(&mut self, node: &NodeId, now: Duration) {
+        let is_first = self.is_first_to_start();
+        let mut awaited = Vec::new();
+        for seed in &mut self.all {
+            let (Some(ProbeOutcome::Unreachable(why)), None) =
+                (&seed.outcome, seed.unreachable_since)
+            else {
+                continue;
+            };
+            seed.unreachable_since = Some(now);
+            seed.is_awaited = is_first;
+            let seed = seed.name.as_str();
+            if is_first {
+                awaited.push(seed);
+            } else {
+                info!(%node, addr = %seed, "seed {seed} is not responding: {why}; this node keeps retrying");
+            }
+        }
+        if !awaited.is_empty() {
+            info!(%node, "this node is the first; waiting for the other seeds to start: {}", awaited.join(", "));
+        }
     }
 
     fn refusals(&self) -> impl Iterator<Item = (&str, &Refusal)> {
@@ -293,6 +336,7 @@ impl Core {
         let addrs = match addrs.and_then(|addrs| self.filter_reachable(addrs)) {
             Ok(addrs) => addrs,
             Err(why) => {
+                self.seeds.all[seed].is_unstarted = false;
                 self.record_seed_outcome(seed, ProbeOutcome::Unreachable(why));
                 return;
             }
@@ -350,6 +394,10 @@ impl Core {
         addr: SocketAddr,
         result: DialResult,
     ) {
+        self.seeds.all[seed].is_unstarted &= matches!(
+            result,
+            DialResult::PortClosed(_) | DialResult::Refused(Refusal::Yourself)
+        );
         let outcome = match result {
             DialResult::Accepted(member, _) => ProbeOutcome::Accepted(vec![member]),
             DialResult::Refused(Refusal::Yourself) => ProbeOutcome::OwnAddress,
@@ -371,6 +419,7 @@ impl Core {
 
     /// Handles a probe that found a process with this node's name.
     pub(super) fn handle_duplicate_name(&mut self, seed: usize, addr: SocketAddr) {
+        self.seeds.all[seed].is_unstarted = false;
         self.record_addr_outcome(seed, addr, ProbeOutcome::DuplicateName);
     }
 
@@ -386,11 +435,12 @@ impl Core {
     }
 
     fn record_seed_outcome(&mut self, seed: usize, outcome: ProbeOutcome) {
-        let now = self.since_start();
         self.seeds.was_reached |= matches!(outcome, ProbeOutcome::Accepted(_));
-        self.seeds.all[seed].record_outcome(&self.me.node, now, outcome);
+        self.seeds.all[seed].record_outcome(&self.me.node, outcome);
         self.seeds.pending -= 1;
         if self.seeds.pending == 0 {
+            let now = self.since_start();
+            self.seeds.log_unreachable(&self.me.node, now);
             self.finish_probe_round();
         }
     }
@@ -621,12 +671,13 @@ impl Core {
 
     /// Reports that this node continues alone. Nothing is logged if other nodes have found it, or
     /// if a seed was reached and has since gone. A node that is waiting for `cluster_size` nodes
-    /// logs that instead.
+    /// logs that instead, and so does the first seed to start.
     fn report_alone(&mut self) {
         self.seeds.may_be_alone = false;
         let tried = self.seeds.failures();
         if self.membership.members().next().is_none()
             && !self.seeds.was_reached
+            && !self.seeds.is_first_to_start()
             && !self.is_below_expected_size()
         {
             self.log_alone(&tried);
@@ -691,6 +742,8 @@ impl Seed {
             pending_addrs: 0,
             last_members: Vec::new(),
             unreachable_since: None,
+            is_unstarted: true,
+            is_awaited: false,
             is_reported_missing: false,
         }
     }
@@ -699,22 +752,18 @@ impl Seed {
         self.spare_ports > 0
     }
 
-    fn record_outcome(&mut self, node: &NodeId, now: Duration, outcome: ProbeOutcome) {
+    fn record_outcome(&mut self, node: &NodeId, outcome: ProbeOutcome) {
         let seed = &self.name;
         match &outcome {
             ProbeOutcome::Accepted(members) => {
                 self.last_members.clone_from(members);
+                self.is_unstarted = false;
                 self.is_reported_missing = false;
                 if self.unreachable_since.take().is_some() {
                     info!(%node, addr = %seed, "seed {seed} is now responding");
                 }
             }
-            ProbeOutcome::Unreachable(why) => {
-                if self.unreachable_since.is_none() {
-                    self.unreachable_since = Some(now);
-                    info!(%node, addr = %seed, "seed {seed} is not responding: {why}; this node keeps retrying");
-                }
-            }
+            ProbeOutcome::Unreachable(_) => {}
             ProbeOutcome::Refused(_) | ProbeOutcome::OwnAddress | ProbeOutcome::DuplicateName => {
                 self.is_reported_missing = false;
                 self.unreachable_since = None;
@@ -729,6 +778,11 @@ impl Seed {
             (&self.outcome, self.unreachable_since)
         else {
             return;
+        };
+        let timeout = if self.is_awaited && self.is_unstarted {
+            timeout.max(SEED_START_WARNING_DELAY)
+        } else {
+            timeout
         };
         if now >= since + timeout && !std::mem::replace(&mut self.is_reported_missing, true) {
             let seed = &self.name;

@@ -170,6 +170,35 @@ fn two_nodes_started_at_once_with_each_other_as_the_only_seed_find_each_other() 
     }
 }
 
+#[test]
+fn the_first_seed_to_start_logs_one_line_and_no_warning_while_it_waits() {
+    let [a, b, c] = ["a", "b", "c"].map(Plan::new);
+    let plan = a.clone().seeds([&a, &b, &c]);
+    let mut first = plan.flags(&["--join-timeout", "500ms"]).spawn();
+    assert!(first.ready().ends_with("members=1 by=alone"));
+    let _second = b.clone().seeds([&a]).start();
+    first.logs(&format!("seed {} is now responding", b.address));
+    let waiting = format!(
+        "waiting for the other seeds to start: {}, {}",
+        b.address, c.address
+    );
+    let logged = first.log_lines(&c.address);
+    assert!(
+        logged.len() == 1 && logged[0].contains(" INFO ") && logged[0].contains(&waiting),
+        "{logged:#?}"
+    );
+}
+
+#[test]
+fn the_first_seed_to_start_warns_if_another_accepts_connections_without_answering() {
+    let [a, silent] = ["a", "silent"].map(Plan::new);
+    let _listener = TcpListener::bind(&silent.address).unwrap();
+    let plan = a.clone().seeds([&a, &silent]);
+    let node = plan.flags(&["--join-timeout", "500ms"]).spawn();
+    node.logs("no seed was reached");
+    assert!(node.log_lines("no seed was reached")[0].contains(" WARN "));
+}
+
 /// "No seed was reached" would make the operator check the firewall, although the seed has merely
 /// left.
 #[test]
