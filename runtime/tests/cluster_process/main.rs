@@ -29,6 +29,7 @@
 //! - `deploy`: the files for systemd, Compose and Kubernetes
 //! - `import`: copying a Redis into a cluster
 //! - `port_ranges`: port ranges, for processes with identical settings on one machine
+//! - `prompt`: the console on a terminal
 //! - `redis`: the CLI with the Redis backend
 //! - `redis_port`: the Redis port's log lines and TLS certificate
 //! - `upgrade`: mixed clusters with a released version, and rollbacks
@@ -85,6 +86,7 @@ mod namespaces;
 #[cfg(all(feature = "http", feature = "resp"))]
 mod port_health;
 mod port_ranges;
+mod prompt;
 #[cfg(feature = "redis")]
 mod redis;
 #[cfg(all(feature = "http", feature = "resp"))]

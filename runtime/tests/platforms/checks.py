@@ -29,7 +29,9 @@ class Checks(unittest.TestCase):
         return output
 
     def test_the_demo_passes(self):
-        self.output_of(FOREIGN, "demo", "--seconds", "8", "--nodes", "3" if IS_WINDOWS else "2")
+        # Under QEMU, the demo would start its nodes without the emulator.
+        flags = ["--nodes", "3"] if IS_WINDOWS else ["--nodes", "2", "--program", FOREIGN]
+        self.output_of(FOREIGN, "demo", "--seconds", "8", *flags)
 
     def test_a_simulation_replays_in_a_second_process(self):
         # Under QEMU, a debug build is too slow for the full world.

@@ -60,7 +60,7 @@ pub(crate) enum CliCommand {
     /// Generate a cluster key, which nodes must then have in order to join
     #[command(after_long_help = KEYGEN_NOTES)]
     Keygen,
-    /// Run a demo cluster with simulated players, crash a node, and verify the data at the end
+    /// Watch a local cluster go through a network partition and a crash, with every claim checked
     Demo(DemoArgs),
 }
 
@@ -70,10 +70,10 @@ A node reads its settings from the configuration file, then from HEADCOUNT_* var
                           then from flags. A later source overrides an earlier one.
 
 Standard input is a console: it takes one command per line, in Redis syntax, and HELP lists the \
-                          commands. On a terminal, Ctrl-D makes the node leave. When any other \
-                          input ends, the console closes and the node keeps running. On SIGINT or \
-                          SIGTERM the node leaves gracefully; on a second signal it stops \
-                          immediately.
+                          commands. On a terminal it has line editing and history, and Ctrl-D \
+                          makes the node leave. When any other input ends, the console closes \
+                          and the node keeps running. On SIGINT or SIGTERM the node leaves \
+                          gracefully; on a second signal it stops immediately.
 
 Two nodes on one machine. Both have the same seeds, so that either finds the other after a restart:
   headcount node --name a --listen 127.0.0.1:7946 --seeds 127.0.0.1:7946,127.0.0.1:7947
@@ -132,6 +132,9 @@ pub(crate) struct NodeArgs {
     /// Do not read standard input; required when the node runs as a background job of a terminal
     #[arg(long)]
     pub(crate) no_console: bool,
+    /// Leave when standard input ends, so that the demo's nodes cannot outlive it
+    #[arg(long, hide = true)]
+    pub(crate) leave_at_eof: bool,
 }
 
 /// Options for joining a cluster.
@@ -427,9 +430,13 @@ pub(crate) struct DemoArgs {
     /// Number of nodes, 2 to 16
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=16))]
     pub(crate) nodes: u8,
-    /// Playing time in seconds, 4 to 3600; the crash and the checks take additional time
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(4..=3600))]
+    /// About how long the demo takes, 4 to 3600 seconds. This sets the pauses for reading; waiting
+    /// for the nodes always takes a few seconds
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(4..=3600))]
     pub(crate) seconds: u16,
+    /// The program that runs the nodes, if this one needs a launcher such as an emulator
+    #[arg(long, hide = true)]
+    pub(crate) program: Option<PathBuf>,
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! `headcount ask`: a remote console for a running node.
 
+use std::io::IsTerminal as _;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use headcount::console::{reply, tokenizer};
 use crate::args::{AskArgs, ClusterFlags};
 use crate::console::{Input, Line, Output};
 use crate::emit::cluster_key;
-use crate::node::{CliError, failure, layers};
+use crate::node::{CliError, EXIT_INTERRUPTED, failure, layers};
+use crate::signals::Signals;
 
 /// The timeout for flushing the last reply.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,8 +53,22 @@ pub(crate) async fn run(args: AskArgs) -> Result<ExitCode, CliError> {
         output: output.clone(),
         is_subscribed: false,
     };
-    let result = if args.command.is_empty() {
-        session.run_stdin().await
+    let result = if args.command.is_empty() && std::io::stdin().is_terminal() {
+        // A signal must not end the process before the terminal is restored.
+        let mut signals =
+            Signals::new().map_err(|e| failure(format!("cannot listen for signals: {e}")))?;
+        let result = tokio::select! {
+            biased;
+            _ = signals.next() => None,
+            result = session.run_stdin(&args.nodes) => Some(result),
+        };
+        let Some(result) = result else {
+            output.finish(FLUSH_TIMEOUT).await;
+            return Ok(ExitCode::from(EXIT_INTERRUPTED));
+        };
+        result
+    } else if args.command.is_empty() {
+        session.run_stdin(&args.nodes).await
     } else {
         // A single argument is a whole command line, and may contain spaces.
         let quoted: Vec<String> = args
@@ -109,8 +125,8 @@ impl ConsoleSession {
 
     /// Runs the commands on standard input. If that is not a terminal, subscriptions continue after
     /// it ends.
-    async fn run_stdin(&mut self) -> Result<bool, CliError> {
-        let (mut input, mut is_ok) = (Input::start(), true);
+    async fn run_stdin(&mut self, label: &str) -> Result<bool, CliError> {
+        let (mut input, mut is_ok) = (Input::start(label), true);
         loop {
             let line = tokio::select! {
                 biased;

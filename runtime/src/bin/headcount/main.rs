@@ -37,6 +37,7 @@ use clap::Parser as _;
 use headcount::ClusterKey;
 
 use args::{Cli, CliCommand};
+use console::AbovePrompt;
 use log::LogWriter;
 use transfer::backup;
 #[cfg(feature = "redis")]
@@ -44,14 +45,14 @@ use transfer::{export, import};
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    let mut log_writer = match LogWriter::spawn(std::io::stderr()) {
+    let mut log_writer = match LogWriter::spawn(AbovePrompt::new(std::io::stderr())) {
         Ok(log_writer) => log_writer,
         Err(reason) => return failure(&format!("cannot start the logging thread: {reason}")),
     };
     if let Err(reason) = log::start(cli.log.as_deref(), &cli.command, &log_writer) {
         return usage_error(&reason);
     }
-    // The node has its own thread. This one runs the console or the demo's players.
+    // The node has its own thread. This one runs the console, or the demo's clients and relays.
     let runtime = match tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -76,7 +77,9 @@ fn main() -> ExitCode {
             println!("{}", ClusterKey::generate().to_base64());
             Ok(ExitCode::SUCCESS)
         }
-        CliCommand::Demo(subcommand) => runtime.block_on(demo::run(&subcommand)),
+        CliCommand::Demo(subcommand) => {
+            runtime.block_on(demo::run(&subcommand, cli.log.as_deref()))
+        }
     };
     let code = result.unwrap_or_else(|reason| {
         // Use the log's writer, so that the error follows everything already logged.

@@ -9,6 +9,8 @@ use std::io::{self, BufRead, IsTerminal as _, Read as _};
 use tokio::sync::mpsc;
 use tracing::warn;
 
+use super::prompt::Prompt;
+
 /// The longest line, in bytes: a command of the largest size, with every byte written as `\xHH`.
 pub(super) const MAX_LINE_BYTES: usize = 16 << 20;
 
@@ -21,7 +23,7 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// One line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Line {
-    /// Its bytes, with the line break.
+    /// Its bytes, with or without the line break.
     Text(Vec<u8>),
     /// It is longer than [`MAX_LINE_BYTES`]; the rest of it was skipped.
     TooLong,
@@ -32,11 +34,21 @@ pub(crate) enum Line {
 pub(crate) struct Input {
     lines: mpsc::Receiver<Line>,
     is_terminal: bool,
+    /// Restores the terminal when the input is dropped.
+    _prompt: Option<Prompt>,
 }
 
 impl Input {
-    /// Starts reading.
-    pub(crate) fn start() -> Self {
+    /// Starts reading. On a terminal, `label` is shown as the prompt, and the caller must have
+    /// installed its signal handlers, because the editor reinstates those that it finds.
+    pub(crate) fn start(label: &str) -> Self {
+        if let Some((prompt, lines)) = Prompt::start(label) {
+            return Self {
+                lines,
+                is_terminal: true,
+                _prompt: Some(prompt),
+            };
+        }
         let (sender, lines) = mpsc::channel(MAX_QUEUED_LINES);
         let read = move || {
             read_all(&mut io::stdin().lock(), MAX_LINE_BYTES, |line| {
@@ -54,6 +66,7 @@ impl Input {
         Self {
             lines,
             is_terminal: io::stdin().is_terminal(),
+            _prompt: None,
         }
     }
 

@@ -6,9 +6,11 @@
 //!
 //! - `headcount::console`: parsing, reply formatting and subscriptions
 //! - `input`, `output`: the two threads
+//! - `prompt`: line editing, which replaces plain input on a terminal
 
 mod input;
 mod output;
+mod prompt;
 
 use std::future::pending;
 
@@ -20,6 +22,7 @@ use tokio::sync::watch;
 
 pub(crate) use input::{Input, Line};
 pub(crate) use output::Output;
+pub(crate) use prompt::AbovePrompt;
 
 use crate::node::CliNode;
 

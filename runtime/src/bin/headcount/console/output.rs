@@ -11,6 +11,8 @@ use headcount::console::subscriptions;
 use tokio::sync::{mpsc, oneshot};
 use tracing::warn;
 
+use super::AbovePrompt;
+
 /// The capacity of the output queue.
 const MAX_QUEUED_TEXTS: usize = 256;
 
@@ -31,7 +33,7 @@ impl Output {
     /// Starts writing.
     pub(crate) fn start() -> Self {
         let (texts, queue) = mpsc::channel(MAX_QUEUED_TEXTS);
-        let write = move || write_all(&mut io::stdout().lock(), queue);
+        let write = move || write_all(&mut AbovePrompt::new(io::stdout().lock()), queue);
         if let Err(reason) = std::thread::Builder::new()
             .name("console-output".to_owned())
             .spawn(write)

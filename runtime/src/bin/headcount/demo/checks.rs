@@ -1,252 +1,247 @@
-//! The demo's final consistency checks and summary.
+//! What a client can observe on a node, and its comparison with the expected state.
 //!
-//! All players are stopped first. The nodes get a bounded time to converge, because messages may
-//! still be in flight. Any remaining difference is reported as a failure.
+//! Replication is asynchronous, so a difference is usually [`Verdict::Pending`], and fails only at
+//! the timeout. A state that no order of the demo's writes can produce fails at once.
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::time::Instant;
+use std::time::Duration;
 
-use headcount::Presence as _;
-use indicatif::HumanCount;
+use tokio::time::{Instant, sleep};
 
-use super::DemoError;
-use super::display::delay;
-use super::players::{LOBBIES, lobby_key};
-use super::runner::Demo;
-use super::scenario::CrashReport;
+use super::{DemoError, WAIT_TIMEOUT};
 
-/// The demo's measurements and check results.
-#[derive(Debug)]
-pub(super) struct Summary {
-    title: String,
-    measurements: Vec<String>,
-    checks: Vec<Check>,
+/// The shortest time between two observations. After a slow one the pause is as long as that took,
+/// so that polling leaves the processor to the nodes.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How long a subscriber with a gap still waits for a message. A gap says only that messages may be
+/// missing.
+const WAIT_AFTER_GAP: Duration = Duration::from_secs(10);
+
+/// The result of one comparison. The text describes the difference.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Verdict {
+    Holds,
+    Pending(String),
+    Violated(String),
 }
 
-/// One comparison.
-#[derive(Debug)]
-struct Check {
-    description: String,
-    /// What differs; empty when the check holds.
-    differences: Vec<String>,
-}
-
-impl Summary {
-    /// Stops the players, waits until the nodes agree, and compares.
-    ///
-    /// # Errors
-    /// [`DemoError::Command`] only; a difference is part of the summary.
-    pub(super) async fn collect(demo: &mut Demo, crash: CrashReport) -> Result<Self, DemoError> {
-        demo.players.pause_all();
-        demo.narrate("the players stop; checking every node's data against their actions");
-        let stopped = Instant::now();
-        // After a timeout, the checks below report the differences.
-        let converged = demo
-            .wait_until("all nodes converge", async |demo| Ok(has_converged(demo)))
-            .await;
-        let took = stopped.elapsed().as_secs_f64();
-        if let Err(failure @ (DemoError::Command(_) | DemoError::Start { .. })) = converged {
-            return Err(failure);
-        }
-        let checks = vec![
-            check_state(demo),
-            check_counters(demo).await?,
-            check_lobbies(demo).await?,
-            check_chat(demo),
-        ];
-        let (nodes, players) = (demo.cluster.len(), demo.players.count());
-        let title = format!(
-            "{nodes} nodes, {players} players at the end, {:.0} s",
-            demo.elapsed().as_secs_f64()
-        );
-        Ok(Self {
-            title,
-            measurements: format_measurements(demo, &crash, took),
-            checks,
-        })
-    }
-
-    /// Whether every check passed.
-    pub(super) fn has_passed(&self) -> bool {
-        self.checks.iter().all(|check| check.differences.is_empty())
-    }
-}
-
-/// Whether all nodes hold the same entries, and all messages between the surviving nodes have
-/// arrived.
-fn has_converged(demo: &Demo) -> bool {
-    let digests: BTreeSet<u64> = demo
-        .cluster
-        .digests()
-        .into_iter()
-        .map(|(_, digest)| digest)
-        .collect();
-    digests.len() == 1 && message_mismatches(demo).is_empty()
-}
-
-fn check_state(demo: &Demo) -> Check {
-    let digests = demo.cluster.digests();
-    let differences = match digests.first() {
-        Some((_, first)) if digests.iter().all(|(_, digest)| digest == first) => Vec::new(),
-        Some(_) | None => digests
-            .iter()
-            .map(|(name, digest)| format!("{name} has {digest:016x}"))
-            .collect(),
-    };
-    let digest = digests.first().map_or(0, |(_, digest)| *digest);
-    Check {
-        description: format!("all nodes hold the same state, digest {digest:016x}"),
-        differences,
-    }
-}
-
-async fn check_counters(demo: &Demo) -> Result<Check, DemoError> {
-    let mut differences = Vec::new();
-    let mut added = 0;
-    for (counter, sum) in demo.players.totals().sums() {
-        added += sum;
-        for (name, presence) in demo.cluster.named_presences() {
-            let actual = counter.read(presence).await?;
-            if actual != sum {
-                differences.push(format!(
-                    "{counter} is {actual} on {name}, but {sum} was added"
-                ));
-            }
-        }
-    }
-    let count = demo.players.totals().len();
-    Ok(Check {
-        description: format!(
-            "all {count} counters have the expected value on every node, {added} in total"
-        ),
-        differences,
-    })
-}
-
-async fn check_lobbies(demo: &Demo) -> Result<Check, DemoError> {
-    let mut differences = Vec::new();
-    for (lobby, lobby_name) in LOBBIES.iter().enumerate() {
-        let expected = demo.players.in_lobby(lobby);
-        for (name, presence) in demo.cluster.named_presences() {
-            let members = presence.smembers(lobby_key(lobby)).await?;
-            let actual: BTreeSet<&[u8]> = members.iter().map(AsRef::as_ref).collect();
-            if actual != expected {
-                let (missing, extra) = (
-                    expected.difference(&actual).count(),
-                    actual.difference(&expected).count(),
-                );
-                differences.push(format!(
-                    "{lobby_name} on {name} lacks {missing} players and has {extra} too many"
-                ));
-            }
-        }
-    }
-    let (count, players) = (LOBBIES.len(), demo.players.count());
-    Ok(Check {
-        description: format!(
-            "the {count} lobbies on every node list exactly the {players} live players"
-        ),
-        differences,
-    })
-}
-
-fn check_chat(demo: &Demo) -> Check {
-    let survivors = demo.cluster.last();
-    let sent: u64 = (0..survivors).map(|sender| demo.players.sent(sender)).sum();
-    let description = format!(
-        "each of {} messages between the surviving nodes was received once on each",
-        HumanCount(sent)
-    );
-    Check {
-        description,
-        differences: message_mismatches(demo),
-    }
-}
-
-/// Compares the messages sent and received between each pair of surviving nodes. The killed node is
-/// excluded, because it is expected to miss messages while down and to lose those it had not sent.
-fn message_mismatches(demo: &Demo) -> Vec<String> {
-    let survivors = 0..demo.cluster.last();
-    let mut differences = Vec::new();
-    for receiver in survivors.clone() {
-        let Some(counts) = demo.cluster.received(receiver) else {
-            continue;
-        };
-        for sender in survivors.clone() {
-            let (name, sent) = (demo.cluster.name(sender), demo.players.sent(sender));
-            let arrived = counts.count_from(name);
-            if arrived != sent {
-                let missed = counts.missed;
-                differences.push(format!(
-                    "{} received {arrived} of {sent} messages from {name}, and counted {missed} \
-                     as missed",
-                    demo.cluster.name(receiver)
-                ));
-            }
-        }
-    }
-    differences
-}
-
-fn format_measurements(demo: &Demo, crash: &CrashReport, took: f64) -> Vec<String> {
-    let CrashReport {
-        node,
-        players,
-        after,
-    } = crash;
-    let mut lines = vec![
-        format!(
-            "{node} was killed; its {players} players disappeared from the other nodes in {:.1} s",
-            after.as_secs_f64()
-        ),
-        format!("{node} rejoined; all nodes converged {took:.2} s after the last write"),
-    ];
-    if let Some((median, longest, count)) = demo.probe.summary() {
-        lines.push(format!(
-            "a write is visible on another node after {} (median of {count}, longest {})",
-            delay(Some(median)),
-            delay(Some(longest))
-        ));
-    }
-    lines
-}
-
-impl fmt::Display for Summary {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        /// The maximum number of differences printed per check, so that the summary fits on one
-        /// screen.
-        const MAX_PRINTED: usize = 5;
-        writeln!(f, "\n{}", self.title)?;
-        for line in &self.measurements {
-            writeln!(f, "       {line}")?;
-        }
-        for check in &self.checks {
-            writeln!(
-                f,
-                "{} {}",
-                if check.differences.is_empty() {
-                    "  ok  "
-                } else {
-                    " FAIL "
-                },
-                check.description
-            )?;
-            for line in check.differences.iter().take(MAX_PRINTED) {
-                writeln!(f, "         {line}")?;
-            }
-            if check.differences.len() > MAX_PRINTED {
-                writeln!(
-                    f,
-                    "         and {} more",
-                    check.differences.len() - MAX_PRINTED
-                )?;
-            }
-        }
-        f.write_str(if self.has_passed() {
-            "all checks passed"
+impl Verdict {
+    /// Holds if the condition does, and is pending otherwise.
+    pub(super) fn once(condition: bool, difference: String) -> Self {
+        if condition {
+            Self::Holds
         } else {
-            "a check FAILED"
-        })
+            Self::Pending(difference)
+        }
+    }
+}
+
+/// Observes until the worst of the verdicts holds, and returns that observation.
+pub(super) async fn eventually<T>(
+    mut observe: impl AsyncFnMut() -> Result<T, DemoError>,
+    judge: impl Fn(&T) -> Vec<Verdict>,
+) -> Result<T, DemoError> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    loop {
+        let started = Instant::now();
+        let observed = observe().await?;
+        match judge(&observed).into_iter().max() {
+            Some(Verdict::Holds) | None => return Ok(observed),
+            Some(Verdict::Pending(_)) if Instant::now() < deadline => {
+                sleep(POLL_INTERVAL.max(started.elapsed())).await;
+            }
+            Some(Verdict::Pending(difference)) => {
+                let difference = format!("after {WAIT_TIMEOUT:?}, {difference}");
+                return Err(DemoError::CheckFailed(difference));
+            }
+            Some(Verdict::Violated(difference)) => return Err(DemoError::CheckFailed(difference)),
+        }
+    }
+}
+
+/// The game's data, as one node shows it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct View {
+    /// The number of nodes that are Up and linked.
+    pub(super) nodes_up: usize,
+    /// A set of ephemeral entries.
+    pub(super) lobby: BTreeSet<String>,
+    /// A set of shared entries.
+    pub(super) maps: BTreeSet<String>,
+    /// A counter.
+    pub(super) gold: u64,
+}
+
+impl View {
+    /// Compares a node's view with the expected one. `written` has everything that was ever added.
+    pub(super) fn judge(&self, node: char, expected: &Self, written: &Self) -> Verdict {
+        if self.lobby.is_subset(&written.lobby)
+            && self.maps.is_subset(&written.maps)
+            && self.gold <= written.gold
+        {
+            let difference = format!("{node} shows {self}, instead of {expected}");
+            Verdict::once(self == expected, difference)
+        } else {
+            Verdict::Violated(format!(
+                "{node} shows data that the demo never wrote: {self}"
+            ))
+        }
+    }
+}
+
+impl fmt::Display for View {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} nodes up, lobby {:?}, maps {:?} and gold {}",
+            self.nodes_up, self.lobby, self.maps, self.gold
+        )
+    }
+}
+
+/// What one subscriber of the chat has received.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Inbox {
+    pub(super) messages: Vec<String>,
+    /// Whether it was notified that it may have missed messages.
+    pub(super) has_gap: bool,
+}
+
+impl Inbox {
+    /// How often a message has arrived.
+    pub(super) fn count(&self, message: &str) -> usize {
+        self.messages.iter().filter(|it| *it == message).count()
+    }
+
+    /// Checks the guarantee of pub/sub: no message arrives twice, and none is lost without a gap.
+    pub(super) fn judge_delivery(&self, node: char, message: &str, waited: Duration) -> Verdict {
+        match self.messages.iter().find(|it| self.count(it) > 1) {
+            Some(repeated) => Verdict::Violated(format!("{node} received {repeated:?} twice")),
+            None => Verdict::once(
+                self.count(message) == 1 || (self.has_gap && waited >= WAIT_AFTER_GAP),
+                format!("{node} has not received {message:?}"),
+            ),
+        }
+    }
+
+    /// Checks that a message from the other side of the partition has not arrived.
+    pub(super) fn judge_isolation(&self, node: char, message: &str) -> Verdict {
+        if self.count(message) == 0 {
+            Verdict::Holds
+        } else {
+            Verdict::Violated(format!("{node} received {message:?} across the partition"))
+        }
+    }
+}
+
+/// Compares the survivors' values of a counter that only the crashed node incremented. They must
+/// agree, and keep at least what one of them had `replicated` before the crash.
+pub(super) fn judge_survivors(values: &[u64], replicated: u64) -> Verdict {
+    if values.iter().all(|value| *value < replicated) {
+        Verdict::Violated(format!(
+            "the survivors count {values:?}, although {replicated} increments were replicated"
+        ))
+    } else {
+        Verdict::once(
+            values.iter().all(|value| *value == values[0]),
+            format!("the survivors disagree about the counter: {values:?}"),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn view(lobby: &str, maps: &str, gold: u64) -> View {
+        let set = |names: &str| names.split_whitespace().map(str::to_owned).collect();
+        View {
+            nodes_up: 3,
+            lobby: set(lobby),
+            maps: set(maps),
+            gold,
+        }
+    }
+
+    fn kind(verdict: &Verdict) -> &'static str {
+        match verdict {
+            Verdict::Holds => "holds",
+            Verdict::Pending(_) => "pending",
+            Verdict::Violated(_) => "violated",
+        }
+    }
+
+    #[test]
+    fn a_view_holds_only_if_it_is_exactly_the_expected_one() {
+        let expected = view("alice", "castle", 22);
+        let written = view("alice carol", "castle forest", 22);
+        let partitioned = View {
+            nodes_up: 2,
+            ..expected.clone()
+        };
+        for (actual, verdict) in [
+            (expected.clone(), "holds"),
+            (partitioned, "pending"),
+            (view("", "castle", 22), "pending"),
+            (view("alice carol", "castle", 22), "pending"),
+            (view("alice", "castle forest", 22), "pending"),
+            (view("alice", "castle", 17), "pending"),
+            (view("alice", "castle", 32), "violated"),
+            (view("alice eve", "castle", 22), "violated"),
+            (view("alice", "castle moon", 22), "violated"),
+        ] {
+            let judged = actual.judge('a', &expected, &written);
+            assert_eq!(kind(&judged), verdict, "{actual}");
+        }
+    }
+
+    #[test]
+    fn a_message_must_arrive_once_or_cause_a_gap_and_never_cross_a_partition() {
+        for (messages, has_gap, delivery, isolation) in [
+            ("hi", false, "holds", "violated"),
+            ("", false, "pending", "holds"),
+            ("", true, "holds", "holds"),
+            ("hi hi", true, "violated", "violated"),
+            ("earlier earlier hi", false, "violated", "violated"),
+        ] {
+            let messages = messages.split_whitespace().map(str::to_owned).collect();
+            let inbox = Inbox { messages, has_gap };
+            let delivered = inbox.judge_delivery('a', "hi", WAIT_AFTER_GAP);
+            assert_eq!(kind(&delivered), delivery, "{inbox:?}");
+            let isolated = inbox.judge_isolation('a', "hi");
+            assert_eq!(kind(&isolated), isolation, "{inbox:?}");
+        }
+    }
+
+    #[test]
+    fn survivors_must_agree_and_keep_what_was_replicated() {
+        for (values, verdict) in [
+            ([12, 12], "holds"),
+            ([10, 10], "holds"),
+            ([12, 9], "pending"),
+            ([9, 9], "violated"),
+        ] {
+            assert_eq!(kind(&judge_survivors(&values, 10)), verdict, "{values:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_difference_on_one_node_is_awaited_and_fails_at_the_timeout() {
+        let poll_until = async |last: u32| {
+            let mut polls = 0;
+            let observe = async || {
+                polls += 1;
+                Ok(polls)
+            };
+            let late = |polls: u32| Verdict::once(polls == last, "b is behind".to_owned());
+            eventually(observe, |polls| vec![Verdict::Holds, late(*polls)]).await
+        };
+        assert_eq!(poll_until(5).await.unwrap(), 5);
+        assert_eq!(
+            poll_until(u32::MAX).await.unwrap_err().to_string(),
+            "a check failed: after 120s, b is behind"
+        );
     }
 }

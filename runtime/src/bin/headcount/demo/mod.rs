@@ -1,64 +1,81 @@
-//! `headcount demo`: runs a cluster in one process, crashes a node halfway through, and verifies
-//! the data at the end.
+//! `headcount demo`: runs a cluster of node processes through a partition and a crash.
 //!
-//! The nodes are real: each has its own thread, loopback sockets and seed list, and they
-//! communicate only through those sockets. The demo records what its players did, and finally
-//! compares that with every node's state. The exit code is 0 only if all match.
+//! The demo is a client of each node's console. Every value that it prints was read from a node,
+//! and every claim is checked against those values. It waits for conditions, so a slow machine only
+//! makes it longer. The exit code is 0 only if all checks pass.
 //!
-//! - `scenario`: the sequence of steps
-//! - `runner`: running the players until a time or a condition
-//! - `cluster`: the nodes; `chat_counts`: the chat messages that each receives
-//! - `players`: the simulated players; `totals`: the expected counter totals
-//! - `latency_probe`: replication latency
-//! - `display`: a table on a terminal, and plain lines otherwise
-//! - `checks`: the final checks and the summary
+//! - `network`: relays between the nodes, which can partition them
+//! - `process`: one node process and its console
+//! - `cluster`: all nodes, and waiting until they show what is expected
+//! - `checks`: what a client can observe, and its comparison with the expected state
+//! - `narrator`: the output and its pace
+//! - `scenario`: the steps
 
-#![allow(clippy::disallowed_methods)] // the demo measures real time and its players are random
-
-mod chat_counts;
 mod checks;
 mod cluster;
-mod display;
-mod latency_probe;
-mod players;
-mod runner;
+mod narrator;
+mod network;
+mod process;
 mod scenario;
-mod totals;
 
-use std::fmt::Display;
+use std::io;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use crate::args::DemoArgs;
+use crate::console::Output;
+use crate::node::{CliError, EXIT_INTERRUPTED, failure};
+use crate::signals::Signals;
+use narrator::Narrator;
+use process::Launcher;
 
-/// Runs the demo.
+/// The timeout of every wait. On an idle machine, the longest takes a few seconds.
+const WAIT_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// Runs the demo. Its nodes log at `log_level`.
 ///
 /// # Errors
-/// If the demo could not run to completion. A failed check is reported through the exit code
-/// instead.
-pub(crate) async fn run(args: &DemoArgs) -> Result<ExitCode, Box<dyn Display>> {
-    let demo = runner::Demo::new(args).await.map_err(boxed)?;
-    let summary = scenario::run(demo, args).await.map_err(boxed)?;
-    Ok(if summary.has_passed() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+/// If a check fails, or a node does not start or respond.
+pub(crate) async fn run(args: &DemoArgs, log_level: Option<&str>) -> Result<ExitCode, CliError> {
+    let mut signals =
+        Signals::new().map_err(|e| failure(format!("cannot listen for signals: {e}")))?;
+    let program = args.program.clone().map_or_else(std::env::current_exe, Ok);
+    let launcher = Launcher {
+        program: program.map_err(|e| failure(DemoError::Spawn(e)))?,
+        log_level: log_level.unwrap_or("error").to_owned(),
+    };
+    let output = Output::start();
+    let narrator = Narrator::new(output.clone(), Duration::from_secs(args.seconds.into()));
+    // However the scenario ends, dropping it kills its nodes.
+    let result = tokio::select! {
+        biased;
+        _ = signals.next() => return Ok(ExitCode::from(EXIT_INTERRUPTED)),
+        result = Box::pin(scenario::run(&launcher, args.nodes.into(), &narrator)) => result,
+    };
+    tokio::select! {
+        biased;
+        _ = output.flush() => result.map(|()| ExitCode::SUCCESS).map_err(failure),
+        _ = signals.next() => Ok(ExitCode::from(EXIT_INTERRUPTED)),
+    }
 }
 
-fn boxed(failure: DemoError) -> Box<dyn Display> {
-    Box::new(failure)
-}
-
-/// Why the demo could not run to completion.
+/// Why the demo failed.
 #[derive(Debug, thiserror::Error)]
 enum DemoError {
-    #[error("node {name} did not start: {reason}")]
-    Start {
-        name: String,
-        reason: headcount::NodeError,
+    #[error("the demo cannot open a port on 127.0.0.1: {0}")]
+    Bind(io::Error),
+    #[error("the demo cannot start a node process: {0}")]
+    Spawn(io::Error),
+    #[error("node {node} exited unexpectedly; `--log info` shows the nodes' logs")]
+    Exited { node: char },
+    #[error("node {node} did not respond within {WAIT_TIMEOUT:?}; `--log info` shows its log")]
+    Unresponsive { node: char },
+    #[error("node {node} replied to `{command}` with {reply:?}")]
+    UnexpectedReply {
+        node: char,
+        command: String,
+        reply: String,
     },
-    #[error("a command failed: {0}")]
-    Command(#[from] headcount::Error),
-    #[error("the demo timed out after {seconds} s waiting until {what}")]
-    TimedOut { what: String, seconds: u64 },
+    #[error("a check failed: {0}")]
+    CheckFailed(String),
 }

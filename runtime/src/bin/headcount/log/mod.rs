@@ -37,7 +37,7 @@ pub(crate) fn start(
         | CliCommand::Emit(_)
         | CliCommand::Ask(_)
         | CliCommand::Keygen => "warn",
-        // The demo narrates its own events, including the staged crash that would cause warnings.
+        // The demo narrates its own events, including the faults that would cause warnings.
         CliCommand::Demo(_) => "error",
     });
     let lines = lines.clone();

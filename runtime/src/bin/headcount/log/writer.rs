@@ -102,10 +102,10 @@ impl Shared {
             // A closed stderr is not fatal.
             let _ = sink.write_all(&text);
             if dropped > 0 {
-                let _ = writeln!(
-                    sink,
-                    "warning: {dropped} lines of this log were dropped because its reader stalled"
+                let warning = format!(
+                    "warning: {dropped} lines of this log were dropped because its reader stalled\n"
                 );
+                let _ = sink.write_all(warning.as_bytes());
             }
             let _ = sink.flush();
         }

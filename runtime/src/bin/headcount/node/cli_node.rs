@@ -19,6 +19,9 @@ pub(crate) trait CliNode {
     /// Returns the target of console commands.
     fn console_target(&self) -> &Self::Node;
 
+    /// Its name.
+    fn name(&self) -> String;
+
     /// The handle to its data.
     fn presence(&self) -> <Self::Node as ConsoleNode>::Presence;
 
@@ -58,6 +61,10 @@ impl CliNode for ClusterNode {
 
     fn console_target(&self) -> &Node {
         &self.node
+    }
+
+    fn name(&self) -> String {
+        self.node.me().node.to_string()
     }
 
     fn presence(&self) -> headcount::ClusterPresence {
@@ -117,6 +124,10 @@ impl CliNode for RedisNode {
 
     fn console_target(&self) -> &Self {
         self
+    }
+
+    fn name(&self) -> String {
+        self.name().to_owned()
     }
 
     fn presence(&self) -> headcount::RedisPresence {

@@ -148,7 +148,7 @@ async fn run_until_shutdown(
         signal = signals.next() => ShutdownCause::Signal(signal),
         reason = node.stopped() => ShutdownCause::Stopped(reason),
         never = reloads.for_each(|| reload(&node, args)) => match never {},
-        cause = serve(&node, !args.no_console, &output) => cause,
+        cause = Box::pin(serve(&node, args, &output)) => cause,
     };
     let end = match cause {
         ShutdownCause::Signal(signal) => Ok(leave(node, signal, signals).await),
@@ -221,10 +221,10 @@ pub(crate) fn layers(flags: &ClusterFlags) -> Result<Layers, ConfigError> {
 /// Prints the `ready` line and runs the console until it ends. Data commands wait until the node is
 /// ready, because they could otherwise read incomplete data. `MEMBERS`, `STATS` and `QUIT` do not
 /// wait, so that an operator can investigate a slow start.
-async fn serve(node: &impl CliNode, with_console: bool, output: &Output) -> ShutdownCause {
+async fn serve(node: &impl CliNode, args: &NodeArgs, output: &Output) -> ShutdownCause {
     // Start reading first, so that input typed during startup is not lost in the terminal's line
     // buffer.
-    let input = with_console.then(Input::start);
+    let input = (!args.no_console).then(|| Input::start(&node.name()));
     let (ready_sender, ready) = watch::channel(false);
     let announce = async {
         match node.ready().await {
@@ -242,6 +242,9 @@ async fn serve(node: &impl CliNode, with_console: bool, output: &Output) -> Shut
             match Console::new(node, output, ready).run(input).await {
                 ConsoleExit::Quit => return ShutdownCause::Console("QUIT"),
                 ConsoleExit::TerminalClosed => return ShutdownCause::Console("Ctrl-D"),
+                ConsoleExit::InputClosed if args.leave_at_eof => {
+                    return ShutdownCause::Console("end of input");
+                }
                 ConsoleExit::InputClosed => {
                     info!(
                         "the console's input has ended; the node keeps running until it receives \
