@@ -6,6 +6,7 @@ mod demo;
 mod emit;
 #[cfg(feature = "redis")]
 mod import;
+mod prompt;
 #[cfg(feature = "redis")]
 mod redis;
 mod usage;

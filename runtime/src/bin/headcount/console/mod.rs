@@ -6,9 +6,11 @@
 //!
 //! - `headcount::console`: parsing, reply formatting and subscriptions
 //! - `input`, `output`: the two threads
+//! - `prompt`: line editing, which replaces plain input on a terminal
 
 mod input;
 mod output;
+mod prompt;
 
 use std::future::pending;
 
@@ -20,8 +22,9 @@ use tokio::sync::watch;
 
 pub(crate) use input::{Input, Line};
 pub(crate) use output::Output;
+pub(crate) use prompt::AbovePrompt;
 
-use crate::cli_node::CliNode;
+use crate::node::CliNode;
 
 /// Why a console ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
