@@ -68,7 +68,8 @@ impl Session {
         let is_shown = blocking_poll(|| self.screen.lock().contains(text));
         let mut screen = self.screen.lock();
         assert!(is_shown, "{text:?} is missing in {screen:?}");
-        *screen = screen.split_once(text).unwrap().1.to_owned();
+        let end = screen.find(text).unwrap() + text.len();
+        screen.drain(..end);
     }
 
     fn is_raw(&self) -> bool {
