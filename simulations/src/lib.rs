@@ -6,7 +6,7 @@
 //! process and build, down to each delivered byte. The [`Trace`] records the run, and shows where
 //! two runs differ.
 //!
-//! An [`Exploration`] needs no scenario: it runs your server and clients, on the sockets of [`net`](simulator::net),
+//! An [`Exploration`] needs no scenario: it runs your server and clients, on the sockets of [`net`],
 //! under random faults.
 //!
 //! # Example

@@ -20,7 +20,7 @@ export class Lock {
     return (await guard.acquire((stream) => native.lock(node, name, waits, stream))) ? new Lock(guard) : null;
   }
 
-  /** Whether this node still holds the lock. A paused or partitioned node loses it, so check before each step. */
+  /** Whether this node still holds the lock. It is lost when the lease expires, so check before each step. */
   get isHeld(): boolean {
     return this.#guard.isValid;
   }

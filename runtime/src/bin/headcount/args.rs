@@ -159,7 +159,8 @@ pub(crate) struct ClusterFlags {
         hide_env_values = true
     )]
     pub(crate) config: Option<PathBuf>,
-    /// How long to try to reach a seed before continuing alone [default: 10s]
+    /// How long to try to reach a seed; a node then continues alone, and other commands fail
+    /// [default: 10s]
     #[arg(long, value_name = "TIME")]
     pub(crate) join_timeout: Option<String>,
     /// Whether atomic commands (pops, locks and atomic counters) require a majority of the nodes to

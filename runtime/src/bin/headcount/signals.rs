@@ -1,5 +1,5 @@
 //! Signal handling: SIGINT (Ctrl-C) and SIGTERM request a graceful leave, and SIGHUP reloads the
-//! TLS certificate. On Windows, the console's events request the leave.
+//! TLS certificate and the users. On Windows, the console's events request the leave.
 //!
 //! Once a [`Signals`] exists, SIGINT and SIGTERM no longer terminate the process. The caller
 //! decides how to handle both the first signal and a repeated one.
@@ -89,8 +89,8 @@ impl Signals {
     }
 }
 
-/// Requests to reload the TLS certificate: SIGHUP, which no longer ends the process once this
-/// exists.
+/// Requests to reload the TLS certificate and the users: SIGHUP, which no longer ends the process
+/// once this exists.
 #[derive(Debug)]
 pub(crate) struct ReloadSignal {
     #[cfg(unix)]

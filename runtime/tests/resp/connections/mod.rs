@@ -1,7 +1,7 @@
 //! Clients and their connections: access, buffers and misuse.
 
 mod access;
-mod acl;
+pub(crate) mod acl;
 mod client_memory;
 mod direct_writes;
 mod large;

@@ -88,7 +88,7 @@ fn each_subscriber_of_a_status_channel_gets_the_status_and_its_changes() {
 
 #[test]
 fn a_status_channel_needs_a_valid_name_room_and_the_permission_to_read_the_status() {
-    let users = crate::connections::acl::acl_file("user default on nopass ~arena &* +@all");
+    let users = connections::acl::acl_file("user default on nopass ~arena &* +@all");
     let node = start_with("a", |config| {
         config.resp.max_presence_subscriptions = 1;
         config.resp.acl_file = Some(users.path().into());

@@ -1,6 +1,6 @@
 //! Node leases and other services shared by hosted actors, locks and leaderboards.
 //!
-//! These features are built on the [`Store`] and on requests. This module adds:
+//! These features are built on the `Store` and on requests. This module adds:
 //!
 //! - `renewal`: the node's lease, which bounds how long it may hold actors and locks without
 //!   renewal

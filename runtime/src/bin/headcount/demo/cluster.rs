@@ -4,7 +4,7 @@
 //! ones.
 
 use futures::future::try_join_all;
-use headcount_cluster::open_files;
+use headcount_cluster::platform::open_files;
 use tokio::time::Instant;
 
 use super::DemoError;
