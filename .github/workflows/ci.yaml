@@ -91,9 +91,14 @@ jobs:
     needs: test
     strategy:
       matrix:
-        # The oldest Ubuntu, so that the binaries run with an older C library.
-        os: [ubuntu-22.04, ubuntu-22.04-arm, macos-15, windows-2025]
+        # The Dockerfile's Debian has an older C library than the runners, so the binaries run on more systems.
+        include:
+          - { os: ubuntu-24.04, container: "rust:1.95-bookworm" }
+          - { os: ubuntu-24.04-arm, container: "rust:1.95-bookworm" }
+          - { os: macos-15 }
+          - { os: windows-2025 }
     runs-on: ${{ matrix.os }}
+    container: ${{ matrix.container }}
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
