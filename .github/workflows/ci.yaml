@@ -108,7 +108,7 @@ jobs:
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - name: The tag is the version
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
-      - run: node runtime/node/build.mjs
+      - run: node runtime/node/build.mjs --full-lto
       - name: Name the files after the platform
         run: |
           platform=$(ls target/npm/package/native)
