@@ -321,6 +321,14 @@ long_dependencies() {
 
 long_install() {
     needs "installation" git node npm || return
+    # npm 12 is the first that refuses git dependencies by default. It needs a newer Node than the package does.
+    local PATH=$tools/npm-12/node_modules/.bin:$tools/node-24/bin:$PATH
+    if has micromamba; then
+        step "install Node 24" micromamba create --yes --prefix "$tools/node-24" --channel conda-forge nodejs=24
+        step "install npm 12" npm install --prefix "$tools/npm-12" --no-audit --no-fund npm@12
+    elif [ "$(npm --version | cut -d. -f1)" -lt 12 ]; then
+        add_to_summary "SKIPPED        installation with npm 12: install it, or micromamba"
+    fi
     step "installation, in four ways" runtime/tests/install/run
 }
 
