@@ -16,7 +16,8 @@ def path_of(line: str) -> str:
 
 def current_api(json_dir: Path, released: dict[str, set[str]]) -> Listing:
     paths = {path_of(line) for lines in released.values() for line in lines if ": use " not in line}
-    return Listing(Crates(json_dir), list(released), paths)
+    modules = {path_of(line).rpartition("::")[0] for lines in released.values() for line in lines}
+    return Listing(Crates(json_dir), list(released), paths, modules)
 
 
 def report(missing: set[str], added: set[str]) -> None:

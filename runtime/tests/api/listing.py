@@ -22,8 +22,9 @@ class Listing:
     name if it is exported later.
     """
 
-    def __init__(self, crates: Crates, public: list[str], released_paths: set[str]) -> None:
+    def __init__(self, crates: Crates, public: list[str], released_paths: set[str], released_modules: set[str]) -> None:
         self.released_paths = released_paths
+        self.released_modules = released_modules
         self.names: dict[Item, str] = {}
         self.unexported: set[Item] = set()
         self.formats = {crate: Signatures(crate, self.names) for crate in crates.by_name.values()}
@@ -78,7 +79,7 @@ class Listing:
             path = f"{prefix}::{name}{'!' if item and item.kind == 'macro' else ''}"
             hides = is_hidden or child.is_internal or bool(item and item.is_internal)
             yield path, item or self.formats[child.crate].name(child["id"]), hides
-            if item and item.kind == "module" and (not hides or path in self.released_paths):
+            if item and item.kind == "module" and (not hides or path in self.released_modules):
                 yield from self.exports(item, path, hides)
 
     def item(self, item: Item, path: str) -> Iterator[str]:

@@ -59,6 +59,11 @@ COMPATIBLE = {
     "now_hidden": (METHOD, "pub fn", "#[doc(hidden)] pub fn"),
     "moved": (METHOD, "pub struct S;", "mod m { pub struct S; } pub use m::S;"),
     "renamed": (METHOD, "pub struct S;", "pub struct New; #[doc(hidden)] pub use New as S;"),
+    "alias_in_hidden_module": (
+        "pub mod a { pub struct S; } pub mod b { pub use super::a; }",
+        "pub mod b",
+        "#[doc(hidden)] pub mod b",
+    ),
     "new_field": (FIELDS, "b:", "pub c: u8, b:"),
     "new_derive": (FIELDS, "Clone", "Clone, Debug"),
     "new_variant": (VARIANTS, "A,", "A, D,"),
