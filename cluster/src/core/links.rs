@@ -1,9 +1,10 @@
 //! Link lifecycle: registration, heartbeats and closing.
 //!
-//! Every `heartbeat_interval`, this node pings each peer for its time, which shows each side that
-//! the other is alive. A peer of version 0.1.0 does not answer pings; it is sent a heartbeat
-//! whenever nothing else was sent for that interval. A link that receives nothing for
-//! `read_timeout` is closed.
+//! This node pings each peer for its time, which also shows each side that the other is alive. In a
+//! small cluster it does so every `heartbeat_interval`. A large cluster would spend most of its idle
+//! time on that, so pings become less frequent there. A link on which nothing was sent for the
+//! interval gets a heartbeat, which needs no reply. A peer of version 0.1.0 gets only heartbeats. A
+//! link that receives nothing for `read_timeout` is closed.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -33,6 +34,13 @@ const LEGACY_READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// Only so many new links in a gossip round start an exchange of gossip. Each exchange lists all
 /// members, so one for each link would make the start of a cluster cubic.
 const MAX_GOSSIPS_FOR_LINKS: usize = 4;
+
+/// The most pings that a node sends in a heartbeat interval, on average.
+const MAX_PINGS_PER_INTERVAL: usize = 16;
+
+/// With more links than that, pings and heartbeats are sent in so many batches in each interval, so
+/// that the links share their wake-ups.
+const BATCHES_PER_INTERVAL: u32 = 4;
 
 /// A link that is in use.
 #[derive(Debug)]
@@ -237,6 +245,7 @@ impl Core {
     /// Checks a link's read timeout, sends a ping or heartbeat if one is due, and schedules the
     /// next check.
     pub(super) fn check_link(&mut self, node: &NodeId, number: u64) {
+        let intervals_per_ping = self.links.len().div_ceil(MAX_PINGS_PER_INTERVAL) as u32;
         let Some(active) = self
             .links
             .get_mut(node)
@@ -267,27 +276,123 @@ impl Core {
             }
             since + READ_GRACE
         };
-        let heartbeat = if active.supports_pings() && self.now >= active.next_ping_at {
-            active.next_ping_at = self.now + heartbeat_interval;
+        let batched = |at: Duration| {
+            if intervals_per_ping == 1 {
+                at
+            } else {
+                round_down(at, heartbeat_interval / BATCHES_PER_INTERVAL)
+            }
+        };
+        let heartbeat_at = || batched(link.last_sent() + heartbeat_interval);
+        let frame = if active.supports_pings() && self.now >= active.next_ping_at {
+            active.next_ping_at = batched(self.now + heartbeat_interval * intervals_per_ping);
             Some(ControlFrame::Ping(self.now.as_micros() as u64))
         } else {
-            let is_silent =
-                !active.supports_pings() && self.now >= link.last_sent() + heartbeat_interval;
-            is_silent.then_some(ControlFrame::Heartbeat)
+            (self.now >= heartbeat_at()).then_some(ControlFrame::Heartbeat)
         };
-        let next_heartbeat = if active.supports_pings() {
-            active.next_ping_at
-        } else {
-            link.last_sent().max(self.now) + heartbeat_interval
-        };
-        if let Some(heartbeat) = heartbeat {
-            link.outbox_mut().push_control(&heartbeat);
+        if let Some(frame) = frame {
+            link.outbox_mut().push_control(&frame);
             link.record_sent(self.now);
             self.outputs.push_back(Output::Send(link.clone()));
         }
+        let next_heartbeat = if active.supports_pings() {
+            heartbeat_at().min(active.next_ping_at)
+        } else {
+            heartbeat_at()
+        };
         self.timers.insert((
             next_check.min(next_heartbeat),
             Timer::CheckLink(node.clone(), number),
         ));
+    }
+}
+
+fn round_down(time: Duration, step: Duration) -> Duration {
+    let excess = time.as_nanos() % step.as_nanos().max(1);
+    time.saturating_sub(Duration::from_nanos(excess as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::rc::Rc;
+
+    use super::*;
+    use crate::config::ClusterConfig;
+    use crate::link::handshake::PROTOCOL_MAX;
+    use crate::primitives::clock::WallMs;
+    use crate::primitives::id::Incarnation;
+
+    const SECONDS: u64 = 60;
+
+    /// What an idle node has done, with peers that never fall silent.
+    #[derive(Default)]
+    struct IdleWork {
+        wake_ups: u64,
+        pings: BTreeMap<NodeId, u64>,
+        longest_silence: Duration,
+    }
+
+    fn idle_with(peers: u16) -> IdleWork {
+        let config = ClusterConfig::new(NodeId::new("z").unwrap(), ([127, 0, 0, 1], 1).into());
+        let mut core = Core::new(Rc::new(config), Duration::ZERO, WallMs(1), 1);
+        core.start();
+        core.handle_gossip_started();
+        let mut sent_at = BTreeMap::new();
+        for number in 0..peers {
+            let peer = Member {
+                node: NodeId::new(format!("n{number}")).unwrap(),
+                incarnation: Incarnation(1),
+                addr: ([127, 0, 0, 1], 2 + number).into(),
+            };
+            let now = Duration::from_millis(7) * u32::from(number);
+            core.handle_accepted(now, &core.me.clone(), &peer, PROTOCOL_MAX);
+            sent_at.insert(peer.node, now);
+        }
+        core.links().for_each(|it| drop(it.outbox_mut().pop()));
+        let mut work = IdleWork::default();
+        while let Some(now) = core.next_wake().filter(|it| it.as_secs() < SECONDS) {
+            work.wake_ups += 1;
+            core.links().for_each(|link| link.record_received(now));
+            core.handle_time(now);
+            for link in core.links() {
+                let Some((_, frame)) = link.outbox_mut().pop() else {
+                    continue;
+                };
+                let node = &link.peer().node;
+                let is_ping = matches!(ControlFrame::parse(&frame), Ok(ControlFrame::Ping(_)));
+                *work.pings.entry(node.clone()).or_default() += u64::from(is_ping);
+                let before = sent_at.insert(node.clone(), now).unwrap();
+                work.longest_silence = work.longest_silence.max(now.saturating_sub(before));
+            }
+        }
+        work
+    }
+
+    #[test]
+    fn a_small_cluster_pings_each_peer_in_each_interval() {
+        let work = idle_with(16);
+        assert_eq!(work.pings.len(), 16);
+        assert!(work.pings.values().all(|count| *count == SECONDS - 1));
+    }
+
+    #[test]
+    fn pings_and_wake_ups_do_not_grow_with_the_cluster() {
+        for peers in [17, 99, 400] {
+            let work = idle_with(peers);
+            assert_eq!(work.pings.len(), usize::from(peers));
+            assert!(work.pings.values().all(|count| *count >= 2));
+            // The first links were registered while the cluster was smaller.
+            let pings: u64 = work.pings.values().sum();
+            assert!(pings <= 16 * SECONDS + u64::from(peers), "{pings} pings");
+            assert!(work.wake_ups <= 5 * SECONDS, "{} wake-ups", work.wake_ups);
+        }
+    }
+
+    #[test]
+    fn no_link_is_silent_for_longer_than_the_interval() {
+        for peers in [1, 16, 17, 99] {
+            assert_eq!(idle_with(peers).longest_silence, Duration::from_secs(1));
+        }
     }
 }

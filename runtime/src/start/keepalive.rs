@@ -28,8 +28,8 @@ pub(super) struct Keepalive {
 impl Keepalive {
     pub(super) fn start(shared: Arc<Shared>, heartbeat_interval: Duration) -> io::Result<Self> {
         let interval = heartbeat_interval / CHECKS_PER_HEARTBEAT;
-        // A link's task sends a ping in every heartbeat interval, so it is late if it misses more
-        // checks than that.
+        // A link's task writes in every heartbeat interval, so it is late if it misses more checks
+        // than that.
         let overdue = CHECKS_PER_HEARTBEAT + 1..=MAX_BUSY.div_duration_f64(interval) as u32;
         let (running, stopped) = mpsc::channel();
         std::thread::Builder::new()
