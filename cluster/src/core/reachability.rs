@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::links::ActiveLink;
 use super::{Core, Output, Phase};
 use crate::config::ClusterConfig;
 use crate::event::ClusterEvent;
@@ -55,7 +56,8 @@ struct LinkHealth {
     received_at: Option<Duration>,
     /// The number of its last gossip heartbeat, and when that arrived.
     heartbeat: Option<(u64, Duration)>,
-    /// When its heartbeats last resumed after a gap: it was paused, or this node was.
+    /// When progress last resumed: its heartbeats after a pause of either node, or the first links
+    /// with other members after a delay.
     resumed_at: Duration,
     is_broken: bool,
 }
@@ -94,6 +96,11 @@ impl LinkHealth {
                 || now >= broken_from
                     && self.was_alive_at(broken_from.saturating_sub(config.read_timeout / 4))
         };
+    }
+
+    /// Whether this node has been waiting for its first link with the member for the detection time.
+    fn is_first_link_late(&self, now: Duration, config: &ClusterConfig) -> bool {
+        self.received_at.is_none() && now >= self.since + config.detection_time()
     }
 
     /// Records the number of the member's last gossip heartbeat.
@@ -149,6 +156,7 @@ impl Core {
             return;
         }
         let now = self.now;
+        self.extend_wait_for_first_links();
         let mut before = std::mem::take(&mut self.reachability.links);
         for (member, _) in self
             .membership
@@ -184,6 +192,21 @@ impl Core {
             self.reachability.published = broken;
         }
         self.update_excluded();
+    }
+
+    /// While late first links still succeed, the missing ones are probably late too, as when a hundred
+    /// nodes start together. Gossiping a report about each of them would delay them further.
+    fn extend_wait_for_first_links(&mut self) {
+        let links = &mut self.reachability.links;
+        let was_late = |active: &ActiveLink| {
+            let health = links.get(&active.link.peer().origin());
+            health.is_some_and(|it| it.is_first_link_late(self.now, &self.config))
+        };
+        if self.links.values().any(was_late) {
+            for health in links.values_mut().filter(|it| it.received_at.is_none()) {
+                health.resumed_at = self.now;
+            }
+        }
     }
 
     /// Forces the broken links to be published again, for a new gossip instance.
@@ -295,8 +318,54 @@ fn exclude_greedily(reports: &[Report<'_>], protected: &BTreeSet<NodeId>) -> Vec
 
 #[cfg(test)]
 mod tests {
+    use std::rc::Rc;
+
     use super::*;
+    use crate::core::membership::LiveNode;
+    use crate::link::handshake::PROTOCOL_MAX;
+    use crate::primitives::clock::WallMs;
     use crate::primitives::id::{Incarnation, NodeId};
+
+    /// Gossip shows some members at once, which link at these seconds, and one that never does.
+    /// Returns the second in which the first report is published, and the number of links in it.
+    fn first_report(linked_at: &[u64]) -> (u64, usize) {
+        let config = ClusterConfig::new(NodeId::new("z").unwrap(), ([127, 0, 0, 1], 1).into());
+        let mut core = Core::new(Rc::new(config), Duration::ZERO, WallMs(0), 1);
+        core.start();
+        core.handle_gossip_started();
+        let live: Vec<LiveNode> = (0..=linked_at.len() as u16)
+            .map(|n| LiveNode {
+                member: Member {
+                    node: NodeId::new(format!("n{n}")).unwrap(),
+                    incarnation: Incarnation(1),
+                    addr: ([127, 0, 0, 1], 2 + n).into(),
+                },
+                left: false,
+                broken_links: Some(BTreeSet::new()),
+                version: None,
+                zone: None,
+            })
+            .collect();
+        core.handle_live(Duration::ZERO, &live);
+        for second in 0..60 {
+            let now = Duration::from_secs(second);
+            for (node, _) in live.iter().zip(linked_at).filter(|it| *it.1 == second) {
+                core.handle_accepted(now, &core.me.clone(), &node.member, PROTOCOL_MAX);
+            }
+            core.links().for_each(|link| link.record_received(now));
+            core.handle_round(now, WallMs(second * 1_000));
+            if !core.reachability.published.is_empty() {
+                return (second, core.reachability.published.len());
+            }
+        }
+        panic!("no link was reported");
+    }
+
+    #[test]
+    fn a_missing_first_link_is_reported_only_once_late_ones_stop_succeeding() {
+        assert_eq!(first_report(&[0, 1, 2]), (6, 1));
+        assert_eq!(first_report(&[2, 5, 8, 11, 14]), (18, 1));
+    }
 
     /// Returns the excluded nodes, given the reports of nodes `n0`, `n1`, .. that started in this
     /// order.
