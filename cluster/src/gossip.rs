@@ -247,16 +247,14 @@ impl Gossip {
     /// How many incarnations are known, this node's included.
     pub(crate) async fn known_incarnations(&self) -> usize {
         let chitchat = self.handle.chitchat();
-        let hash = |id: &ChitchatId| xxh3_64(&id.serialize_to_vec());
-        let ids: BTreeSet<u64> = chitchat
-            .lock()
-            .await
-            .node_states()
-            .keys()
-            .map(hash)
-            .collect();
+        let chitchat = chitchat.lock().await;
+        let ids = chitchat.node_states().keys();
         let count = ids.len();
-        self.known.replace(ids);
+        // The socket records every id that chitchat gets, so equally many are the same ones.
+        if count != self.known.len() {
+            let hash = |id: &ChitchatId| xxh3_64(&id.serialize_to_vec());
+            self.known.replace(ids.map(hash).collect());
+        }
         count
     }
 
@@ -264,15 +262,16 @@ impl Gossip {
     /// relayed.
     pub(crate) async fn heartbeats(&self) -> Vec<(Origin, u64)> {
         let chitchat = self.handle.chitchat();
-        let heartbeat = |(id, state): (_, &NodeState)| {
-            Some((parse_member(id)?.origin(), state.heartbeat().into()))
+        let heartbeat = |(id, state): (&ChitchatId, &NodeState)| {
+            let origin = Origin::of_wire_name(&id.node_id, Incarnation(id.generation_id));
+            (origin, state.heartbeat().into())
         };
         chitchat
             .lock()
             .await
             .node_states()
             .iter()
-            .filter_map(heartbeat)
+            .map(heartbeat)
             .collect()
     }
 
@@ -427,6 +426,10 @@ pub(crate) struct DatagramCounters {
 struct KnownIds(Mutex<BTreeSet<u64>>);
 
 impl KnownIds {
+    fn len(&self) -> usize {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).len()
+    }
+
     fn replace(&self, ids: BTreeSet<u64>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = ids;
     }

@@ -235,8 +235,13 @@ pub struct Origin(pub u64);
 impl Origin {
     /// Returns the origin of the given incarnation of a node.
     pub fn of(node: &NodeId, incarnation: Incarnation) -> Self {
+        Self::of_wire_name(node.as_str(), incarnation)
+    }
+
+    /// The same for a name in the form of [`NodeId::as_str`].
+    pub(crate) fn of_wire_name(name: &str, incarnation: Incarnation) -> Self {
         Self(xxhash_rust::xxh3::xxh3_64_with_seed(
-            node.as_str().as_bytes(),
+            name.as_bytes(),
             incarnation.0,
         ))
     }

@@ -246,34 +246,22 @@ impl State {
     /// Prunes operations that every peer has. Above the size limit it also prunes the oldest, even
     /// if peers lack them.
     pub(crate) fn prune_logs(&mut self) {
-        let me = self.me;
+        let retention = Knob::LogRetentionRounds.cap_rounds(LOG_RETENTION_ROUNDS);
+        let before_round = self.uptime.round().saturating_sub(retention);
         for ix in self.origins.indices() {
-            let OriginState {
-                origin, ref log, ..
-            } = *self.origins.get(ix);
-            if log.bytes() == 0 {
-                continue; // most logs are empty, and checking all peers for each is slow in a large cluster
-            }
-            let others = self
-                .peers
-                .iter()
-                .filter(|(peer, _)| **peer != origin)
-                .map(|(_, peer)| peer);
-            let min_acked = if ix == me {
-                others.map(|peer| peer.applied).min()
-            } else {
-                others
-                    .map(|peer| peer.vector.get(&origin).copied().unwrap_or(0))
-                    .min()
-            };
-            let state = self.replica.origins.get_mut(ix);
-            state.log.prune_through(
-                min_acked.unwrap_or(state.applied),
-                self.replica
-                    .uptime
-                    .round()
-                    .saturating_sub(Knob::LogRetentionRounds.cap_rounds(LOG_RETENTION_ROUNDS)),
-            );
+            let is_mine = ix == self.me;
+            let OriginState { origin, log, .. } = self.replica.origins.get_mut(ix);
+            // Ask the peers last, and stop at the first that lags. Otherwise each round is quadratic.
+            log.prune_acked(before_round, |seq| {
+                let mut others = self.peers.iter().filter(|(peer, _)| **peer != *origin);
+                others.all(|(_, peer)| {
+                    if is_mine {
+                        peer.applied >= seq
+                    } else {
+                        peer.vector.get(origin).is_some_and(|known| *known >= seq)
+                    }
+                })
+            });
         }
         let mut bytes: usize = self
             .origins

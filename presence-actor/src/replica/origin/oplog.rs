@@ -146,13 +146,13 @@ impl Oplog {
         })
     }
 
-    /// Prunes whole segments whose operations all have numbers up to `seq` and came before a gossip
-    /// round.
-    pub(crate) fn prune_through(&mut self, seq: u64, before_round: u64) {
+    /// Prunes whole segments whose operations came before a gossip round, as long as `is_acked`
+    /// accepts the number of their last one.
+    pub(crate) fn prune_acked(&mut self, before_round: u64, is_acked: impl Fn(u64) -> bool) {
         while self
             .segments
             .front()
-            .is_some_and(|segment| segment.last() <= seq && segment.round < before_round)
+            .is_some_and(|segment| segment.round < before_round && is_acked(segment.last()))
         {
             self.prune_oldest();
         }
@@ -222,13 +222,13 @@ mod tests {
     fn pruning_removes_whole_segments_and_updates_the_covered_range() {
         let mut log = log(1, 200, 1000);
         let bytes = log.bytes();
-        log.prune_through(100, 1);
+        log.prune_acked(1, |seq| seq <= 100);
         assert_eq!(
             log.first(),
             Some(1),
             "the first segment has operations of round 1"
         );
-        log.prune_through(100, 2);
+        log.prune_acked(2, |seq| seq <= 100);
         let first = log.first().unwrap();
         assert!(first > 1 && first <= 101);
         assert!(log.bytes() < bytes);
@@ -238,7 +238,7 @@ mod tests {
             log.covers(201, 200),
             "nothing is missing beyond what was applied"
         );
-        log.prune_through(200, u64::MAX);
+        log.prune_acked(u64::MAX, |seq| seq <= 200);
         assert_eq!((log.bytes(), log.first()), (0, None));
     }
 
@@ -247,7 +247,7 @@ mod tests {
         let mut log = log(1, 3, 10);
         log.close_segment();
         log.append(4, 9, |bytes| bytes.push(4));
-        log.prune_through(4, 9);
+        log.prune_acked(9, |seq| seq <= 4);
         assert_eq!((log.first(), log.bytes()), (Some(4), 1));
     }
 
