@@ -37,8 +37,8 @@ pub trait TrackedEntry: Send + Sync {
 
 struct ReplicaEntry {
     presence: ClusterPresence,
-    hash_key: Bytes,
-    field: Bytes,
+    hash_key: Box<[u8]>,
+    field: Box<[u8]>,
 }
 
 impl Tracked {
@@ -51,13 +51,13 @@ impl Tracked {
         let written = presence.begin_write(|replica, owner, now| {
             replica.track(ephemeral_owner(owner), &hash_key, key, meta, now)
         })?;
-        let (reference, field) = written.value.clone();
+        let (reference, ref field) = written.value;
         // From here on the guard removes the entry, also when the confirmation fails or the caller
         // drops this future.
         let entry = Entry::Replica(ReplicaEntry {
             presence: presence.clone(),
-            hash_key,
-            field,
+            hash_key: Vec::from(hash_key).into(),
+            field: field[..].into(),
         });
         let tracked = Self { reference, entry };
         presence.confirm(Ok(written)).await?;
@@ -140,7 +140,7 @@ impl Drop for Tracked {
         // anyway.
         let _ = entry.presence.shared().loop_priority.call(|| {
             (entry.presence)
-                .write(|state, _, now| state.replica.hdel(&entry.hash_key, &[&entry.field], now))
+                .write(|state, _, now| state.replica.hdel(&entry.hash_key, &[&*entry.field], now))
         });
     }
 }
