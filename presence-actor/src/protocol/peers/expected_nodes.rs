@@ -82,7 +82,7 @@ impl Peers {
     }
 
     /// Records that a peer is not ready. A node that reincarnates stays ready, so this one is a new
-    /// process.
+    /// process, or is leaving and has already handed over its actors.
     pub(crate) fn record_unready(&mut self, origin: Origin) {
         if let Some(peer) = self.by_origin.get(&origin) {
             self.rejoining.remove(&peer.member.node);
