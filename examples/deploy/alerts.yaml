@@ -1,4 +1,4 @@
-# Prometheus alerting rules for headcount. Add this file to `rule_files`; docs/guides/monitoring.md explains the metrics.
+# Prometheus alerting rules for headcount. Add this file to `rule_files`; docs/guides/operate/monitoring.md explains the metrics.
 groups:
   - name: headcount
     rules:

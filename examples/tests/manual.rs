@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The only page for users that may name earlier releases.
-const UPGRADE_PAGE: &str = "guides/upgrading.md";
+const UPGRADE_PAGE: &str = "guides/operate/upgrading.md";
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -168,7 +168,7 @@ fn notes_on_earlier_releases_stay_on_the_upgrade_page() {
         let named = earlier_releases(&text);
         assert!(
             named.is_empty(),
-            "{} names {named:?}; move that to docs/guides/upgrading.md",
+            "{} names {named:?}; move that to docs/guides/operate/upgrading.md",
             page.display()
         );
     }

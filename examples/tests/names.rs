@@ -91,7 +91,7 @@ const RENAMES: &[Rename] = &[
 
 /// The files and folders that may use any former name.
 const EXEMPT: &[&str] = &[
-    "docs/guides/upgrading.md",
+    "docs/guides/operate/upgrading.md",
     "examples/tests/names.rs",
     "presence-actor/src/protocol/tests", // a literal of `Limits` must name its fields
     "runtime/tests/cluster_process/operations/upgrade.rs",

@@ -85,9 +85,10 @@ function stageSources() {
 function stageManual() {
   copy(root, ["docs"], staging);
   remove(staging, ["docs/theme"]);
-  const page = fs.readFileSync(path.join(root, "docs/guides/nodejs.md"), "utf8");
+  const guide = "docs/guides/nodejs/nodejs.md";
+  const page = fs.readFileSync(path.join(root, guide), "utf8");
   // Relative links start at the top of the package instead of the page's directory.
-  const readme = page.replace(/]\((?!#|[a-z]+:)([^)\s]+)\)/g, (_, link) => `](${path.posix.join("docs/guides", link)})`);
+  const readme = page.replace(/]\((?!#|[a-z]+:)([^)\s]+)\)/g, (_, link) => `](${path.posix.join(guide, "..", link)})`);
   fs.writeFileSync(path.join(staging, "README.md"), readme);
 }
 

@@ -209,7 +209,7 @@ impl Condition {
                 "Start the other nodes, and check `seeds`, `keys` and the firewall. If they are lost for good, run `headcount ask ADDRESS PROCEED`. If the cluster has shrunk, also lower `cluster_size`."
             }
             Self::NoMajority => {
-                "Start or reconnect the missing voters, check their disks, and finish any upgrade. If a node is lost for good, see \"The majority is lost\" in docs/guides/operations.md."
+                "Start or reconnect the missing voters, check their disks, and finish any upgrade. If a node is lost for good, see \"The majority is lost\" in docs/guides/operate/operations.md."
             }
             Self::NoPrimary => {
                 "Allow TCP between all nodes, in both directions. MEMBERS shows the broken links."

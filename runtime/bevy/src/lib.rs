@@ -42,5 +42,5 @@ pub use plugin::{HeadcountPlugin, HeadcountSystems};
 pub use presence::{Headcount, PresenceWatch, Subscribed, TrackedPlayer};
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guides/bevy.md")]
+#[doc = include_str!("../../../docs/guides/setup/bevy.md")]
 struct Manual;

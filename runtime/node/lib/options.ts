@@ -50,9 +50,9 @@ export interface NodeOptions {
   clientGrace?: Time;
   homeRequires?: "any" | "majority";
   voters?: string[];
-  /** Enables the server for Redis clients. See `docs/guides/redis-clients.md`. */
+  /** Enables the server for Redis clients. See `docs/guides/redis/redis-clients.md`. */
   resp?: {
-    /** With `"primary"`, all nodes act as one Redis. See `docs/guides/primary-mode.md`. Default `"local"`. */
+    /** With `"primary"`, all nodes act as one Redis. See `docs/guides/redis/primary-mode.md`. Default `"local"`. */
     mode?: "local" | "primary";
     /** An `ip:port` or a port range. Without a password it must be a loopback address. */
     listen?: string;

@@ -94,7 +94,7 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
             Finding::new(
                 is_exposed,
                 "there is no cluster key, so any process that reaches `listen` can read and delete all data",
-                "Generate one with `headcount keygen`, and set `keys_file`; see docs/guides/encryption.md.",
+                "Generate one with `headcount keygen`, and set `keys_file`; see docs/guides/deploy/encryption.md.",
             ),
         ),
         (
@@ -178,7 +178,7 @@ fn is_world_readable(_: &str) -> bool {
 pub(super) fn check_users(config: &Config, users: &headcount_resp::Users) -> Option<Finding> {
     (config.resp.is_enabled() && users.can_all_flush()).then(|| Finding::note(
         "every user of the Redis port may send FLUSHALL",
-        "Give game servers a user with -@dangerous in `resp.acl_file`; see docs/guides/access-control.md.",
+        "Give game servers a user with -@dangerous in `resp.acl_file`; see docs/guides/deploy/access-control.md.",
     ))
 }
 

@@ -113,7 +113,7 @@ impl Server {
 
     /// Starts one with the ACL user from the manual, and returns options for that user.
     pub async fn with_minimal_acl() -> (Self, RedisBuilder) {
-        let (_, command) = include_str!("../../../docs/guides/redis-backend.md")
+        let (_, command) = include_str!("../../../docs/guides/redis/redis-backend.md")
             .split_once("redis-cli ACL SETUSER")
             .unwrap();
         let command = format!(

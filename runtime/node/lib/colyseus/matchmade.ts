@@ -62,7 +62,7 @@ const matches = new WeakMap<object, ServerMatch>();
  * const rooms = { battle: defineRoom(matchmade(Battle, { matchMaker, matchmaking })) };
  * ```
  *
- * Throws `BADOPTION` for an invalid option, or a version of Colyseus before 0.17. See `docs/guides/colyseus-matchmaking.md`.
+ * Throws `BADOPTION` for an invalid option, or a version of Colyseus before 0.17. See `docs/guides/nodejs/colyseus-matchmaking.md`.
  */
 export function matchmade<Class extends abstract new (...args: never[]) => object>(
   roomClass: Class,

@@ -21,7 +21,7 @@ after(() => {
 const names = (entries) => entries.map(({ place, player }) => `${place} ${player}`);
 
 test("the manual's example runs", async () => {
-  const manual = fs.readFileSync(new URL("../../docs/guides/leaderboards.md", import.meta.url), "utf8");
+  const manual = fs.readFileSync(new URL("../../docs/guides/matches/leaderboards.md", import.meta.url), "utf8");
   const [, script] = /```js\n(.*?)```/s.exec(manual);
   const printed = [];
   const AsyncFunction = (async () => undefined).constructor;

@@ -122,7 +122,7 @@ test("the manual's examples run", async () => {
     ["player-sessions.md", "in the lobby"],
   ]) {
     const [, script] = /```js\n(.*?)```/s.exec(
-      fs.readFileSync(new URL(`../../docs/guides/${page}`, import.meta.url), "utf8"),
+      fs.readFileSync(new URL(`../../docs/guides/players/${page}`, import.meta.url), "utf8"),
     );
     const example = await import(
       `data:text/javascript,${encodeURIComponent(`export default async (node, console) => {${script}}`)}`

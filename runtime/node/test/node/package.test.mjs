@@ -29,7 +29,7 @@ test("the manual's examples work with the installed package", async (context) =>
   const archive = fs.readdirSync(archives).find((name) => name.endsWith(".tgz"));
   fs.writeFileSync(path.join(directory, "package.json"), "{}");
   run("npm", "install", "--offline", "--no-audit", "--no-fund", "--omit=peer", path.join(archives, archive));
-  const manual = fs.readFileSync(path.join(here, "../../docs/guides/nodejs.md"), "utf8");
+  const manual = fs.readFileSync(path.join(here, "../../docs/guides/nodejs/nodejs.md"), "utf8");
 
   const [server] = /\/\/ server\.mjs\n.*?(?=```)/s.exec(manual);
   // The example handles SIGINT only after it has printed its line, so a further line says when it can be stopped.

@@ -11,7 +11,7 @@ import { io as connect } from "socket.io-client";
 import { PORT_RANGE, freePortRange, freePorts } from "../harness/ports.mjs";
 import { TIMEOUT, exited, until } from "../harness/processes.mjs";
 
-const manual = fs.readFileSync(new URL("../../docs/guides/nodejs.md", import.meta.url), "utf8");
+const manual = fs.readFileSync(new URL("../../docs/guides/nodejs/nodejs.md", import.meta.url), "utf8");
 const [, section] = /^## Socket\.IO\n(.*?)^## /ms.exec(manual);
 const nodePorts = await freePortRange(10);
 const scripts = [...section.matchAll(/```js\n(.*?)```/gs)].map(([, script], number) => {

@@ -228,7 +228,7 @@ pub(crate) struct ImportArgs {
 
 const BACKUP_NOTES: &str = "\
 The command joins the cluster as a temporary node, so it needs the cluster's settings, and memory for all its data. \
-A node's own configuration file or environment will do. See docs/guides/backups.md.
+A node's own configuration file or environment will do. See docs/guides/operate/backups.md.
 
   headcount backup monday.backup --seeds 127.0.0.1:7946
   headcount restore monday.backup --seeds 127.0.0.1:7946 --prefix player: --replace
@@ -342,7 +342,7 @@ pub(crate) struct ToolFlags {
 const KEYGEN_NOTES: &str = "Give the key to all nodes as `keys` in the configuration file, as \
                             HEADCOUNT_KEYS, or as a line of the file that `keys_file` names. To \
                             add or rotate a key in a running cluster without downtime, see \
-                            docs/guides/encryption.md.";
+                            docs/guides/deploy/encryption.md.";
 
 const EMIT_NOTES: &str = "\
 If the cluster has a key, it is read from HEADCOUNT_KEYS or HEADCOUNT_KEYS_FILE.

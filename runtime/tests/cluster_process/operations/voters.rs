@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use crate::process::{Node, Plan, plans, program};
 use crate::wait::blocking_until;
 
-const OPERATIONS: &str = include_str!("../../../../docs/guides/operations.md");
+const OPERATIONS: &str = include_str!("../../../../docs/guides/operate/operations.md");
 
 pub(crate) fn with_majority(plan: Plan, directory: &Path) -> Plan {
     plan.flags(&["--home-requires", "majority", "--cluster-size", "3"])

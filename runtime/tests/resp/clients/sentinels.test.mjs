@@ -1,4 +1,4 @@
-// Clients that use the nodes as their sentinels, as in "Client failover" in docs/guides/redis-clients.md.
+// Clients that use the nodes as their sentinels, as in "Client failover" in docs/guides/redis/redis-clients.md.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 

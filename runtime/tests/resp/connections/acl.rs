@@ -166,7 +166,7 @@ fn only_a_user_with_dangerous_writes_the_keys_that_the_cluster_depends_on() {
         user app on >secret ~* &* +@all -@dangerous +info
         user writer on >secret ~* +@write"
     ));
-    let manual = include_str!("../../../../docs/guides/access-control.md");
+    let manual = include_str!("../../../../docs/guides/deploy/access-control.md");
     let (_, table) = manual.split_once("| purpose | names |").unwrap();
     let (table, _) = table.split_once("##").unwrap();
     for node in &primary_and_other(&file) {

@@ -2,7 +2,7 @@
 //! another node.
 //!
 //! `Node::actors` returns the [`Actors`] handle for a kind. That type has a
-//! short example, and `docs/guides/hosted-actors.md` has a complete game.
+//! short example, and `docs/guides/matches/hosted-actors.md` has a complete game.
 
 mod actor_ref;
 #[doc(hidden)] // for the node

@@ -1,7 +1,7 @@
 //! The keys that the cluster depends on. Only a user with `@dangerous` may write them.
 //!
 //! The names are protected in every database, because `MOVE` and `COPY` can write to database 0 from
-//! any other. `docs/guides/access-control.md` lists them.
+//! any other. `docs/guides/deploy/access-control.md` lists them.
 
 /// Each follows `headcount:`, and ends the key or is followed by a colon.
 const NAMES: &[&str] = &[

@@ -86,7 +86,7 @@ let restoring: Restoration | undefined;
  * const server = defineServer({ rooms, presence, driver: new HeadcountDriver(presence) });
  * ```
  *
- * Throws `BADOPTION` for an invalid option or an unsupported version of Colyseus. See `docs/guides/durable-rooms.md`.
+ * Throws `BADOPTION` for an invalid option or an unsupported version of Colyseus. See `docs/guides/nodejs/durable-rooms.md`.
  */
 export function durable<Class extends abstract new (...args: never[]) => object>(
   roomClass: Class,

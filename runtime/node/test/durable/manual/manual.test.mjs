@@ -15,7 +15,7 @@ import { until } from "../../harness/processes.mjs";
 console.info = () => {};
 
 test("the manual's auction keeps its bids and its timer across a restart", async (t) => {
-  const manual = fs.readFileSync(new URL("../../../docs/guides/durable-rooms.md", import.meta.url), "utf8");
+  const manual = fs.readFileSync(new URL("../../../docs/guides/nodejs/durable-rooms.md", import.meta.url), "utf8");
   const project = fs.mkdtempSync(fileURLToPath(new URL("manual-", import.meta.url)));
   let child, room;
   t.after(async () => {

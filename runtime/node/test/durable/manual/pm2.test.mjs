@@ -20,7 +20,7 @@ const { Client } = await import("@colyseus/sdk");
 console.info = () => {};
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
-const manual = fs.readFileSync(path.join(root, "docs/guides/pm2.md"), "utf8");
+const manual = fs.readFileSync(path.join(root, "docs/guides/nodejs/pm2.md"), "utf8");
 const block = (language) => new RegExp(`\`\`\`${language}\n(.*?)\`\`\``, "s").exec(manual)[1];
 
 /** They are installed only here, because no other test needs them. */

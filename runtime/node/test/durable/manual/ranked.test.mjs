@@ -9,7 +9,7 @@ import { PORT_RANGE, freePortRange, freePorts, isListening } from "../../harness
 import { exited, until } from "../../harness/processes.mjs";
 import { Cluster, current } from "../processes/cluster.mjs";
 
-const guide = fs.readFileSync(new URL("../../../docs/guides/colyseus-matchmaking.md", import.meta.url), "utf8");
+const guide = fs.readFileSync(new URL("../../../docs/guides/nodejs/colyseus-matchmaking.md", import.meta.url), "utf8");
 const [serverCode, clientCode] = [...guide.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => code);
 const AsyncFunction = (async () => {}).constructor;
 

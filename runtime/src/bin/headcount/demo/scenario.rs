@@ -275,7 +275,7 @@ impl Scenario<'_> {
         for line in [
             &outcome,
             "Replication is asynchronous: a crash can lose the last writes, even acknowledged ones.",
-            "For a write that must survive, wait for its replication (docs/guides/presence.md).",
+            "For a write that must survive, wait for its replication (docs/guides/players/presence.md).",
         ] {
             narrator.detail(line).await;
         }

@@ -1,4 +1,4 @@
-"""Tests redis-py with the nodes as its sentinels, as in "Client failover" of docs/guides/redis-clients.md."""
+"""Tests redis-py with the nodes as its sentinels, as in "Client failover" of docs/guides/redis/redis-clients.md."""
 
 import unittest
 from signal import SIGKILL, SIGTERM
