@@ -53,17 +53,16 @@ fn main() -> ExitCode {
 /// Returns the path and text of each source file, with all mutants added.
 fn mutate(tree: &Path) -> Result<Vec<(PathBuf, String)>, String> {
     let sources = sources(tree)?;
-    let files =
-        fs::read_dir(tree.join("simulations/mutants")).map_err(|error| error.to_string())?;
-    let paths = files.filter_map(|file| Some(file.ok()?.path()));
-    let mut mutants: Vec<PathBuf> = paths
-        .filter(|path| path.extension().is_some_and(|end| end == "txt"))
-        .collect();
+    let folder = tree.join("simulations/mutants");
+    let mut mutants = Vec::new();
+    for area in entries(&folder)?.iter().filter(|path| path.is_dir()) {
+        mutants.extend(entries(area)?);
+    }
     mutants.sort();
 
     let (mut added, mut errors) = (Vec::new(), Vec::new());
     for mutant in &mutants {
-        let name = mutant.file_stem().unwrap_or_default().to_string_lossy();
+        let name = name_of(mutant);
         match mutated_bodies(mutant, &sources) {
             Ok(bodies) => added.extend(bodies.map(|(body, text)| (body, branch(&name, &text)))),
             Err(error) => errors.push(format!("{name}: {error}")),
@@ -84,6 +83,20 @@ fn mutate(tree: &Path) -> Result<Vec<(PathBuf, String)>, String> {
         files[body.file].1.insert_str(body.start, branch);
     }
     Ok(files)
+}
+
+/// A mutant's name, such as `ack/when-sent`.
+fn name_of(mutant: &Path) -> String {
+    let area = mutant.parent().and_then(Path::file_name);
+    let [area, description] = [area, mutant.file_stem()].map(Option::unwrap_or_default);
+    format!("{}/{}", area.display(), description.display())
+}
+
+fn entries(folder: &Path) -> Result<Vec<PathBuf>, String> {
+    let entries = fs::read_dir(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    Ok(entries
+        .filter_map(|entry| Some(entry.ok()?.path()))
+        .collect())
 }
 
 fn write(files: &[(PathBuf, String)]) -> Result<(), String> {
@@ -111,9 +124,7 @@ fn sources(tree: &Path) -> Result<Vec<Source>, String> {
     let mut folders: Vec<PathBuf> = SOURCES.iter().map(|folder| tree.join(folder)).collect();
     let mut sources = Vec::new();
     while let Some(folder) = folders.pop() {
-        let entries =
-            fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-        for path in entries.filter_map(|entry| Some(entry.ok()?.path())) {
+        for path in entries(&folder)? {
             if path.file_stem().is_some_and(|name| name == "tests") {
                 continue;
             }
