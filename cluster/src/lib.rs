@@ -41,5 +41,5 @@ pub use primitives::id::{Incarnation, InvalidNodeId, NodeId, Origin};
 pub use primitives::member::{GoneReason, Member, MemberDetails, MemberState};
 pub use primitives::rendezvous::home;
 
-/// This build's version of headcount, such as `0.1.3`.
+/// This build's version of headcount, as `major.minor.patch`.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

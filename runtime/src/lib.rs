@@ -28,7 +28,8 @@
 //! ```
 //!
 //! The futures work on any executor, and a game loop needs none: see [`Call`] and [`block_on`].
-//! Continue with [`presence`] for data, [`pubsub`] for messages, or [`actors`] for matches.
+//! Continue with [`presence`] for data, [`pubsub`] for messages, or [`actors`] for matches. The
+//! manual, with its tutorials and guides, starts at `docs/README.md` in the repository.
 
 mod any_node;
 mod any_presence;

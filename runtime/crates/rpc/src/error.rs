@@ -10,7 +10,7 @@ use headcount_cluster::NodeId;
 #[non_exhaustive]
 pub enum RequestError {
     /// No node has this name.
-    #[error("no node named {node:?} is in the cluster; `Node::members` lists the members")]
+    #[error("no node named {node:?} is in the cluster; check the list of members")]
     UnknownNode {
         /// The name.
         node: String,
