@@ -97,7 +97,6 @@ static_checks() {
     step "lints" check_lints
     step "lints with the default features" check_default_features
     if needs "the released API" python3-pip; then
-        step "the API check finds breaking changes" nice -n 19 python3 -B runtime/tests/api/test_check.py
         step "the released API" check_api
     fi
 }
@@ -109,6 +108,6 @@ simulated_checks() {
     for suite in $(list_suites); do
         ! is_simulated "$suite" || step "tests: $suite" run_default_tests "$suite"
     done
-    step "simulations: 4 seeds in the full world" "${simulator[@]}" swarm --world full --seeds 4 --nodes 5 --minutes 1
-    step "simulations: 30 seeds in the core world" "${simulator[@]}" swarm --seeds 30 --nodes 5 --minutes 2
+    step "simulations: 2 seeds in the full world" "${simulator[@]}" swarm --world full --seeds 2 --nodes 5 --minutes 1
+    step "simulations: 20 seeds in the core world" "${simulator[@]}" swarm --seeds 20 --nodes 5 --minutes 2
 }

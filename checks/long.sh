@@ -302,6 +302,7 @@ long_releases() {
 
 long_api() {
     needs "the released API, with Bevy" python3-pip || return
+    step "the API check finds breaking changes" python3 -B runtime/tests/api/test_check.py
     step "the released API, with Bevy" check_api headcount_bevy ${FREEZE_API:+--freeze}
 }
 

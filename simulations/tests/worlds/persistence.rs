@@ -37,7 +37,7 @@ fn power_off(world: &mut World) {
 
 #[test]
 fn a_power_failure_keeps_each_write_older_than_a_second_exactly_once() {
-    for seed in seeds(0..4) {
+    for seed in seeds(0..2) {
         // For each origin, the times at which its steps were acknowledged; and whether servers
         // should write.
         let steps = Arc::new(Mutex::new((

@@ -136,6 +136,9 @@ test("the other options of socket.io-redis get a warning that names their replac
 
 const RELEASE_0_1_5 = "d810fc1e";
 
+/** Socket.IO's cluster adapter keeps the process alive for this long, even if all clients have answered. */
+const ACK_TIMEOUT_MS = 30_000;
+
 describe("an upgrade from 0.1.5, which ignores the key", { skip: skipWithout(RELEASE_0_1_5) }, () => {
   let released;
   before(() => (released = buildRelease(RELEASE_0_1_5)));
@@ -178,7 +181,7 @@ describe("an upgrade from 0.1.5, which ignores the key", { skip: skipWithout(REL
         }
         for (const socket of sockets) socket.on("question", (...args) => args.at(-1)("yes"));
         for (const { io } of servers)
-          assert.equal((await io.timeout(TIMEOUT.timeout).emitWithAck("question")).length, servers.length);
+          assert.equal((await io.timeout(ACK_TIMEOUT_MS).emitWithAck("question")).length, servers.length);
         await synchronize(...servers);
         assert.deepEqual(
           servers.map(({ losses }) => losses()),

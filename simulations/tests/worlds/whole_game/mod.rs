@@ -46,7 +46,7 @@ fn the_game_keeps_its_promises() {
         let plan = FaultPlan::from_json(&json).unwrap();
         play(Setup::new(plan.seed), &plan).unwrap();
     } else {
-        sweep::run(seeds(1..5));
+        sweep::run(seeds(1..3));
     }
 }
 

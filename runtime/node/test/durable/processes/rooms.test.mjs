@@ -190,7 +190,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
     scenario(
       current,
       `a room is set aside after two uncaught exceptions, at which its process ${ending}`,
-      { gracefullyShutdown, long: !gracefullyShutdown },
+      { gracefullyShutdown, long: true },
       async (cluster, t) => {
         cluster.prepare(3);
         // Without a disk, the second process would be the last replica, and would not try the room.
@@ -252,7 +252,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
   scenario(
     current,
     "at the memory limit, a client follows its room to a new process",
-    { limits: { maxMemoryBytes: "1MiB" } },
+    { limits: { maxMemoryBytes: "1MiB" }, long: true },
     async (cluster) => {
       cluster.prepare(2);
       const first = await cluster.start();
@@ -339,7 +339,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
     return roomId;
   }
 
-  scenario(current, "a room never returns to a process with a lower snapshotVersion", {}, async (cluster) => {
+  scenario(current, "a room never returns to a process with a lower snapshotVersion", { long: true }, async (cluster) => {
     const next = { newFields: { skin: "string" }, settings: { snapshotVersion: 1 } };
     cluster.prepare(3);
     const [old, canary] = [await cluster.start(), await cluster.start(next)];

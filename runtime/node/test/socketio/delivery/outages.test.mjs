@@ -118,7 +118,7 @@ describe("a paused server", { concurrency: true }, () => {
     })) {
       test(
         `reports the packets of its only peer, which ${ending} and restarts meanwhile, ${name}`,
-        TIMEOUT,
+        { ...TIMEOUT, skip: ending === "leaves" && !process.env.HEADCOUNT_LONG && "needs HEADCOUNT_LONG=1" },
         async () => {
           const { sender, paused, socket } = await startPaused(options);
           // While the link is open, the paused machine still receives the packet.
