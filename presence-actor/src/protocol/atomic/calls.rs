@@ -233,7 +233,7 @@ impl State {
             return Err(Error::TryAgain(TryAgain::NoAnswer));
         }
         let is_immediate = self.atomic.queue.is_empty() && !self.snapshot_loader.is_merging();
-        if is_immediate && home == Some(self.origin()) && self.check_lease(now) {
+        if is_immediate && home == Some(self.origin()) && self.use_lease(now) {
             return self.execute_own(command, now).map(Some);
         }
         Ok(None)

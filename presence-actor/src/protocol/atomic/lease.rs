@@ -44,10 +44,11 @@ const GRANT_PERIOD: Period = Period {
     rounds: 8,
     ms: 1_600,
 };
-/// Gossip rounds after which a lease that is still needed is renewed.
-const RENEW_ROUNDS: u64 = 2;
-/// Gossip rounds without a command after which leases are no longer renewed.
-const IDLE_ROUNDS: u64 = 10;
+/// A lease that is still needed is renewed once either measure has passed. The time matters if gossip
+/// is slower than by default.
+const RENEW_PERIOD: Period = Period { rounds: 2, ms: 450 };
+/// The fewest gossip rounds without a command after which leases are no longer renewed.
+const MIN_IDLE_ROUNDS: u64 = 10;
 /// How long to wait for unresponsive nodes before serving without them.
 const RESPONSE_TIMEOUT: Period = Period {
     rounds: 2,
@@ -195,6 +196,19 @@ impl State {
         serving
     }
 
+    /// Like [`check_lease`](Self::check_lease), for a command that is executed without being queued.
+    /// It keeps the lease from lapsing while such commands arrive.
+    pub(super) fn use_lease(&mut self, now: WallMs) -> bool {
+        let is_serving = self.check_lease(now);
+        if is_serving && !self.peers.is_empty() {
+            self.atomic.lease.last_needed_round = Some(self.uptime.round());
+            if self.is_renewal_due(now) {
+                self.send_lease_requests(now);
+            }
+        }
+        is_serving
+    }
+
     /// Whether this node is serving and its lease has not expired since that was last checked.
     pub(super) fn is_serving(&self, now: WallMs) -> bool {
         self.atomic.lease.serving && self.has_lease(now)
@@ -280,9 +294,10 @@ impl State {
     }
 
     /// Requests leases from the view because a command needs them, unless a request was just sent.
-    /// While this node serves, [`renew_lease`](Self::renew_lease) sends the requests.
+    /// While this node serves, [`renew_lease`](Self::renew_lease) sends the requests, unless a gossip
+    /// round is too long for that.
     pub(super) fn acquire_lease(&mut self, now: WallMs) {
-        let is_renewed = self.should_renew_lease();
+        let is_renewed = self.should_renew_lease() && !self.is_renewal_due(now);
         let round = self.uptime.round();
         self.atomic.lease.last_needed_round = Some(round);
         let just_sent = self
@@ -399,10 +414,8 @@ impl State {
 
     /// Renews leases while commands keep arriving.
     pub(super) fn renew_lease(&mut self, now: WallMs) {
-        let round = self.uptime.round();
-        let last = self.atomic.lease.requests.values().next_back().copied();
-        let due = last.is_none_or(|last| round >= last.sent_at.round + RENEW_ROUNDS);
-        if self.should_renew_lease() && (!self.check_lease(now) || due) {
+        let is_due = self.is_renewal_due(now);
+        if self.should_renew_lease() && (!self.check_lease(now) || is_due) {
             self.send_lease_requests(now);
         }
         let time = self.lease_time(now);
@@ -412,10 +425,18 @@ impl State {
             .retain(|_, (_, at)| !at.is_older_than(GRANT_PERIOD, time));
     }
 
+    fn is_renewal_due(&self, now: WallMs) -> bool {
+        let last = self.atomic.lease.requests.values().next_back();
+        last.is_none_or(|last| !last.sent_at.is_within(RENEW_PERIOD, self.lease_time(now)))
+    }
+
     /// Whether leases are renewed before they expire.
     fn should_renew_lease(&self) -> bool {
+        // The cost of resuming is quadratic in the number of nodes, and that of a renewal is linear.
+        // Renew for about as long as it is the cheaper choice.
+        let idle_rounds = MIN_IDLE_ROUNDS.max(self.peers.len() as u64 / 2);
         let needed_in = self.atomic.lease.last_needed_round;
-        needed_in.is_some_and(|needed| self.uptime.round() < needed + IDLE_ROUNDS)
+        needed_in.is_some_and(|needed| self.uptime.round() < needed + idle_rounds)
             || self.is_primary()
             || !self.atomic.queue.is_empty()
     }

@@ -58,7 +58,7 @@ impl State {
         if !self.is_primary() || self.requires_majority() {
             return self.status_of_other_primary();
         }
-        if !self.check_lease(now) {
+        if !self.use_lease(now) {
             self.acquire_lease(now);
             return PrimaryStatus::Pending;
         }

@@ -72,13 +72,18 @@ fn measure(program: &str, size: usize) {
     });
     let resident: f64 = members.iter().map(|it| resident_mb(&it.process.0)).sum();
     row("idle: resident MB for each", resident / size as f64);
-    for (prefix, suffix, rate) in [("SET key:", " v", 100), ("INCR counter:", "", 50)] {
+    // The first atomic commands make each home node acquire its lease.
+    let commands = [
+        ("SET", "SET key:", " v", 100),
+        ("first INCRs", "INCR counter:", "", 50),
+        ("later INCRs", "INCR counter:", "", 50),
+    ];
+    for (name, prefix, suffix, rate) in commands {
         let count = rate * WINDOW.as_secs() as u32;
         let (busy, latencies) = traffic(&members, || send(&members, prefix, suffix, rate, count));
         let [frames, bytes] = [0, 1].map(|it| {
             (busy.totals[it] - idle.totals[it] * busy.seconds / idle.seconds) / f64::from(count)
         });
-        let name = prefix.split(' ').next().unwrap_or_default();
         row(&format!("{name} at {rate} a second: frames"), frames);
         row("  kB", bytes / 1e3);
         row("  failed", f64::from(count) - latencies.len() as f64);

@@ -94,3 +94,46 @@ fn a_denied_renewal_that_is_granted_later_does_not_resume_serving() {
     }
     assert_eq!(world.call(0, incr(&name)).outcome(), None);
 }
+
+#[test]
+fn a_home_keeps_its_lease_for_its_own_commands_however_slow_gossip_is() {
+    for round_ms in [200, 500, 1_000, 5_000] {
+        let mut world = serving(9);
+        let name = world.key_with_home(0);
+        for elapsed_ms in (100..=10_000).step_by(100) {
+            world.advance(100);
+            if elapsed_ms % round_ms == 0 {
+                world.gossip_undelivered(&[0, 1]);
+            }
+            let outcome = world.call(0, incr(&name)).outcome();
+            assert!(outcome.is_some(), "{round_ms} ms, after {elapsed_ms} ms");
+            world.flush();
+        }
+    }
+}
+
+#[test]
+fn an_idle_home_renews_its_lease_for_longer_in_a_large_cluster() {
+    for (nodes, rounds, is_serving) in [
+        (3, 8, true),
+        (3, 16, false),
+        (33, 16, true),
+        (33, 22, false),
+    ] {
+        let mut world = World::new(nodes);
+        let name = world.key_with_home(0);
+        drop(world.call(0, incr(&name)));
+        world.flush();
+        for _ in 0..rounds {
+            world.advance(ROUND_MS);
+            world.gossip_undelivered(&[0]);
+            world.flush();
+        }
+        let outcome = world.call(0, incr(&name)).outcome();
+        assert_eq!(
+            outcome.is_some(),
+            is_serving,
+            "{nodes} nodes, {rounds} rounds"
+        );
+    }
+}
