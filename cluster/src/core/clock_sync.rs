@@ -169,12 +169,12 @@ impl Core {
             }
             self.clock_sync.correction.by_ms =
                 self.clock_sync.correction.by_ms.saturating_sub(step_ms);
-            for clock in self
-                .links
-                .values_mut()
-                .filter_map(|active| active.clock.as_mut())
-            {
-                clock.ahead_ms = clock.ahead_ms.saturating_sub(step_ms);
+            for active in self.links.values_mut() {
+                // In a large cluster, the next reading could otherwise be many seconds away.
+                active.next_ping_at = self.now;
+                if let Some(clock) = &mut active.clock {
+                    clock.ahead_ms = clock.ahead_ms.saturating_sub(step_ms);
+                }
             }
         }
         is_stepped

@@ -49,7 +49,7 @@ pub(super) struct ActiveLink {
     pub(super) established_at: Duration,
     pub(super) clock: Option<ClockSample>,
     /// When the next ping is due.
-    next_ping_at: Duration,
+    pub(super) next_ping_at: Duration,
     /// When the read timeout was found to have expired, if it has.
     suspected_at: Option<Duration>,
 }
@@ -284,7 +284,10 @@ impl Core {
             }
         };
         let heartbeat_at = || batched(link.last_sent() + heartbeat_interval);
-        let frame = if active.supports_pings() && self.now >= active.next_ping_at {
+        // A peer with a longer detection time sends its heartbeats too rarely for this node.
+        let is_peer_late = self.now >= link.last_received() + heartbeat_interval * 3 / 2;
+        let is_ping_due = self.now >= active.next_ping_at || intervals_per_ping > 1 && is_peer_late;
+        let frame = if active.supports_pings() && is_ping_due {
             active.next_ping_at = batched(self.now + heartbeat_interval * intervals_per_ping);
             Some(ControlFrame::Ping(self.now.as_micros() as u64))
         } else {
@@ -325,7 +328,7 @@ mod tests {
 
     const SECONDS: u64 = 60;
 
-    /// What an idle node has done, with peers that never fall silent.
+    /// What an idle node has done.
     #[derive(Default)]
     struct IdleWork {
         wake_ups: u64,
@@ -333,12 +336,11 @@ mod tests {
         longest_silence: Duration,
     }
 
-    fn idle_with(peers: u16) -> IdleWork {
+    fn linked_with(peers: u16) -> Core {
         let config = ClusterConfig::new(NodeId::new("z").unwrap(), ([127, 0, 0, 1], 1).into());
         let mut core = Core::new(Rc::new(config), Duration::ZERO, WallMs(1), 1);
         core.start();
         core.handle_gossip_started();
-        let mut sent_at = BTreeMap::new();
         for number in 0..peers {
             let peer = Member {
                 node: NodeId::new(format!("n{number}")).unwrap(),
@@ -347,20 +349,35 @@ mod tests {
             };
             let now = Duration::from_millis(7) * u32::from(number);
             core.handle_accepted(now, &core.me.clone(), &peer, PROTOCOL_MAX);
-            sent_at.insert(peer.node, now);
         }
         core.links().for_each(|it| drop(it.outbox_mut().pop()));
+        core
+    }
+
+    /// Removes a link's next frame, and returns whether it is a ping.
+    fn pop_ping(link: &Link) -> Option<bool> {
+        let (_, frame) = link.outbox_mut().pop()?;
+        Some(matches!(
+            ControlFrame::parse(&frame),
+            Ok(ControlFrame::Ping(_))
+        ))
+    }
+
+    /// Runs a node whose peers never fall silent.
+    fn idle_with(peers: u16) -> IdleWork {
+        let mut core = linked_with(peers);
+        let last_sent = |link: &Link| (link.peer().node.clone(), link.last_sent());
+        let mut sent_at: BTreeMap<NodeId, Duration> = core.links().map(last_sent).collect();
         let mut work = IdleWork::default();
         while let Some(now) = core.next_wake().filter(|it| it.as_secs() < SECONDS) {
             work.wake_ups += 1;
             core.links().for_each(|link| link.record_received(now));
             core.handle_time(now);
             for link in core.links() {
-                let Some((_, frame)) = link.outbox_mut().pop() else {
+                let Some(is_ping) = pop_ping(link) else {
                     continue;
                 };
                 let node = &link.peer().node;
-                let is_ping = matches!(ControlFrame::parse(&frame), Ok(ControlFrame::Ping(_)));
                 *work.pings.entry(node.clone()).or_default() += u64::from(is_ping);
                 let before = sent_at.insert(node.clone(), now).unwrap();
                 work.longest_silence = work.longest_silence.max(now.saturating_sub(before));
@@ -387,6 +404,42 @@ mod tests {
             assert!(pings <= 16 * SECONDS + u64::from(peers), "{pings} pings");
             assert!(work.wake_ups <= 5 * SECONDS, "{} wake-ups", work.wake_ups);
         }
+    }
+
+    #[test]
+    fn a_peer_that_only_answers_pings_is_heard_within_the_detection_time() {
+        let mut core = linked_with(99);
+        while let Some(now) = core.next_wake().filter(|it| it.as_secs() < SECONDS) {
+            core.handle_time(now);
+            for link in core.links() {
+                assert!(now < link.last_received() + core.config.detection_time());
+                if pop_ping(link) == Some(true) {
+                    link.record_received(now);
+                }
+            }
+        }
+        assert_eq!(core.links().count(), 99);
+    }
+
+    #[test]
+    fn all_clocks_are_read_again_within_an_interval_of_a_clock_step() {
+        let mut core = linked_with(99);
+        let stepped_at = Duration::from_secs(10);
+        let mut pinged = Vec::new();
+        for now in (3..=44).map(|quarters| Duration::from_millis(250) * quarters) {
+            core.links().for_each(|link| link.record_received(now));
+            core.handle_time(now);
+            pinged.extend(
+                core.links()
+                    .filter(|it| pop_ping(it) == Some(true))
+                    .map(Link::number),
+            );
+            if now == stepped_at {
+                assert!(core.detect_clock_step(WallMs(60_000)));
+                pinged.clear();
+            }
+        }
+        assert_eq!(pinged.len(), 99);
     }
 
     #[test]
