@@ -23,7 +23,9 @@ function countProcesses(port) {
 
 /** Saves the first match of `pattern` in a page of the manual as a script with free ports, and returns its path. */
 async function saveExample(page, pattern, name) {
-  const [, script] = pattern.exec(fs.readFileSync(new URL(`../../docs/guides/nodejs/${page}`, import.meta.url), "utf8"));
+  const [, script] = pattern.exec(
+    fs.readFileSync(new URL(`../../docs/guides/nodejs/${page}`, import.meta.url), "utf8"),
+  );
   const file = fileURLToPath(new URL(name, import.meta.url));
   fs.writeFileSync(file, script.replace(PORT_RANGE, await freePortRange(10)));
   after(() => fs.rmSync(file));

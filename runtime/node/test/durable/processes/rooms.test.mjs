@@ -339,17 +339,22 @@ describe("durable rooms", { concurrency: 3 }, () => {
     return roomId;
   }
 
-  scenario(current, "a room never returns to a process with a lower snapshotVersion", { long: true }, async (cluster) => {
-    const next = { newFields: { skin: "string" }, settings: { snapshotVersion: 1 } };
-    cluster.prepare(3);
-    const [old, canary] = [await cluster.start(), await cluster.start(next)];
-    const roomId = await createWithSkin(cluster, canary);
-    await cluster.stop(canary);
-    await until(async () => /colyseus\/game.*cannot read 1 snapshot/.test(await ask(old, "ACTORS")));
-    assert.equal((await cluster.rooms()).size, 0);
-    await cluster.start(next);
-    assert.equal((await cluster.room(roomId)).state.skin, "gold");
-  });
+  scenario(
+    current,
+    "a room never returns to a process with a lower snapshotVersion",
+    { long: true },
+    async (cluster) => {
+      const next = { newFields: { skin: "string" }, settings: { snapshotVersion: 1 } };
+      cluster.prepare(3);
+      const [old, canary] = [await cluster.start(), await cluster.start(next)];
+      const roomId = await createWithSkin(cluster, canary);
+      await cluster.stop(canary);
+      await until(async () => /colyseus\/game.*cannot read 1 snapshot/.test(await ask(old, "ACTORS")));
+      assert.equal((await cluster.rooms()).size, 0);
+      await cluster.start(next);
+      assert.equal((await cluster.room(roomId)).state.skin, "gold");
+    },
+  );
 
   scenario(
     current,
