@@ -428,17 +428,29 @@ impl World {
     /// linked, have acknowledged each other's writes, and hold the same entries.
     pub fn is_settled(&self) -> bool {
         let running = self.running();
-        running.iter().all(|name| {
+        let is_linked = running.iter().all(|name| {
             let node = self.node(name);
-            let stats = node.stats();
             let members = node.members().current();
             members.len() == running.len()
                 && members
                     .iter()
                     .all(|(member, state)| self.is_present(member, *state))
-                && stats.cluster.links_up == running.len() - 1
-                && stats.presence.unconfirmed_ops == 0
-        }) && self.agree()
+                && node.stats().cluster.links_up == running.len() - 1
+        });
+        is_linked && self.agree() && self.check_acks()
+    }
+
+    /// Whether all writes are acknowledged. It requests the missing acknowledgements, because they
+    /// otherwise wait for gossip, and nodes that write periodically might never have all at once.
+    fn check_acks(&self) -> bool {
+        let mut is_acked = true;
+        for node in self.running().into_iter().map(|name| self.node(name)) {
+            if node.stats().presence.unconfirmed_ops > 0 {
+                node.presence().shared().request_acks();
+                is_acked = false;
+            }
+        }
+        is_acked
     }
 
     /// Whether all running nodes hold the same entries, including hidden ones.

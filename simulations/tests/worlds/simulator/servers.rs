@@ -37,6 +37,24 @@ pub(crate) fn panic_message(fails: impl FnOnce()) -> String {
 }
 
 #[test]
+fn a_cluster_settles_between_periodic_writes() {
+    Simulation::new(1)
+        .nodes(3)
+        .node(async |server| {
+            loop {
+                tokio::time::sleep(SECOND / 5).await;
+                server.presence().incr(server.name()).await?;
+            }
+        })
+        .run(|world| {
+            world.start_all();
+            world.run_for(SECOND);
+            assert!(world.settle() < SECOND);
+            assert_eq!(world.node("n0").stats().presence.unconfirmed_ops, 0);
+        });
+}
+
+#[test]
 fn a_server_runs_in_each_process_of_its_machine_and_ends_with_it() {
     Simulation::new(1)
         .nodes(3)
