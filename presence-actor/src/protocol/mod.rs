@@ -299,6 +299,7 @@ impl State {
         self.merge_slice(now);
         self.replica.notify_watchers(None, now);
         self.handle_time(now);
+        self.renew_lease(now);
         self.drive_atomic(now);
         let due = self.keyspace.deadlines.is_due(now) || self.has_atomic_work(now);
         due || self.has_backlog()

@@ -202,9 +202,6 @@ impl State {
         let is_serving = self.check_lease(now);
         if is_serving && !self.peers.is_empty() {
             self.atomic.lease.last_needed_round = Some(self.uptime.round());
-            if self.is_renewal_due(now) {
-                self.send_lease_requests(now);
-            }
         }
         is_serving
     }
@@ -294,10 +291,9 @@ impl State {
     }
 
     /// Requests leases from the view because a command needs them, unless a request was just sent.
-    /// While this node serves, [`renew_lease`](Self::renew_lease) sends the requests, unless a gossip
-    /// round is too long for that.
+    /// While this node serves, [`renew_lease`](Self::renew_lease) sends the requests.
     pub(super) fn acquire_lease(&mut self, now: WallMs) {
-        let is_renewed = self.should_renew_lease() && !self.is_renewal_due(now);
+        let is_renewed = self.should_renew_lease();
         let round = self.uptime.round();
         self.atomic.lease.last_needed_round = Some(round);
         let just_sent = self
@@ -412,8 +408,17 @@ impl State {
         Hlc(lease.timestamps.used_before(lease.view).0.saturating_add(1))
     }
 
-    /// Renews leases while commands keep arriving.
-    pub(super) fn renew_lease(&mut self, now: WallMs) {
+    /// Renews leases while commands keep arriving. It runs at every tick, because a gossip round may be
+    /// longer than a lease.
+    pub(crate) fn renew_lease(&mut self, now: WallMs) {
+        if !self.peers.is_empty() && self.should_renew_lease() && self.is_renewal_due(now) {
+            self.send_lease_requests(now);
+        }
+    }
+
+    /// Periodic work of a gossip round: asks for the leases that are needed, and forgets expired
+    /// grants.
+    pub(super) fn lease_round(&mut self, now: WallMs) {
         let is_due = self.is_renewal_due(now);
         if self.should_renew_lease() && (!self.check_lease(now) || is_due) {
             self.send_lease_requests(now);

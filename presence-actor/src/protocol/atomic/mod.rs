@@ -190,7 +190,7 @@ impl State {
         if self.requires_majority() {
             self.consensus_round();
         } else {
-            self.renew_lease(now);
+            self.lease_round(now);
         }
         self.peers.forget_lost_nodes(self.uptime.uptime());
         self.route_all();

@@ -12,7 +12,7 @@ fn candidate() -> Limits {
 }
 
 /// Candidates that start in the order of their numbers.
-fn candidates(count: usize) -> World {
+pub(super) fn candidates(count: usize) -> World {
     let mut world = World::new(0);
     for index in 0..count {
         world.add(member(index, 1 + index as u64), candidate());

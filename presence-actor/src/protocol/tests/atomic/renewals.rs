@@ -3,6 +3,7 @@
 use headcount_cluster::Hlc;
 
 use super::faults::{InFlightFrame, ROUND_MS};
+use super::primary::candidates;
 use super::*;
 use crate::format::wire::Frame;
 
@@ -95,20 +96,44 @@ fn a_denied_renewal_that_is_granted_later_does_not_resume_serving() {
     assert_eq!(world.call(0, incr(&name)).outcome(), None);
 }
 
+/// Runs two nodes for 10 s. `check` is called at each of their ticks, with the elapsed time.
+fn run_with_gossip_every(round_ms: u64, world: &mut World, check: impl Fn(&mut World, u64)) {
+    for elapsed_ms in (50..=10_000).step_by(50) {
+        world.advance(50);
+        if elapsed_ms % round_ms == 0 {
+            world.gossip_undelivered(&[0, 1]);
+        }
+        world.work();
+        check(world, elapsed_ms);
+        world.flush();
+    }
+}
+
 #[test]
 fn a_home_keeps_its_lease_for_its_own_commands_however_slow_gossip_is() {
     for round_ms in [200, 500, 1_000, 5_000] {
-        let mut world = serving(9);
-        let name = world.key_with_home(0);
-        for elapsed_ms in (100..=10_000).step_by(100) {
-            world.advance(100);
-            if elapsed_ms % round_ms == 0 {
-                world.gossip_undelivered(&[0, 1]);
-            }
-            let outcome = world.call(0, incr(&name)).outcome();
-            assert!(outcome.is_some(), "{round_ms} ms, after {elapsed_ms} ms");
-            world.flush();
+        for pause_ms in [100, 1_250] {
+            let mut world = serving(9);
+            let name = world.key_with_home(0);
+            run_with_gossip_every(round_ms, &mut world, |world, elapsed_ms| {
+                if elapsed_ms % pause_ms == 0 {
+                    let outcome = world.call(0, incr(&name)).outcome();
+                    assert!(outcome.is_some(), "{round_ms} ms, after {elapsed_ms} ms");
+                }
+            });
         }
+    }
+}
+
+#[test]
+fn a_primary_keeps_its_lease_for_reads_however_slow_gossip_is() {
+    for round_ms in [200, 500, 1_000, 5_000] {
+        let mut world = candidates(2);
+        world.run_until_serving(0, &[0, 1]);
+        run_with_gossip_every(round_ms, &mut world, |world, elapsed_ms| {
+            let can_read = world.nodes[0].can_read_as_primary(world.now);
+            assert!(can_read, "{round_ms} ms, after {elapsed_ms} ms");
+        });
     }
 }
 
