@@ -2,6 +2,7 @@
 
 use std::{io, thread};
 
+use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, LocalSet};
 use tokio_util::sync::CancellationToken;
@@ -33,7 +34,7 @@ impl Spawner {
                 {
                     Ok(runtime) => {
                         drop(error_sender);
-                        LocalSet::new().block_on(&runtime, run(starts, shutdown));
+                        run_local(&runtime, run(starts, shutdown));
                     }
                     Err(error) => drop(error_sender.send(error)),
                 }
@@ -52,6 +53,14 @@ impl Spawner {
                 .send(Box::new(|tasks| drop(tasks.spawn_local(make())))),
         );
     }
+}
+
+/// Runs `main` and the local tasks that it spawns, until `main` ends or panics.
+pub fn run_local(runtime: &Runtime, main: impl Future<Output = ()> + 'static) {
+    // As a task, `main` is polled only when it is woken. `block_on` polls its future whenever any
+    // task is.
+    let tasks = LocalSet::new();
+    drop(tasks.block_on(runtime, tasks.spawn_local(main)));
 }
 
 async fn run(mut starts: mpsc::UnboundedReceiver<SpawnFn>, shutdown: CancellationToken) {

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use actix::Actor;
 use headcount_cluster::platform::open_files::{self, NODE_FILES};
+use headcount_cluster::platform::spawner;
 use headcount_cluster::primitives::clock::ExactClock;
 use headcount_cluster::{Member, WallClock, World};
 use headcount_presence::ClusterPresence;
@@ -82,8 +83,7 @@ impl NodeBuilder {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(started.send(Err(NodeError::Thread(error.to_string())))),
             };
-            let tasks = tokio::task::LocalSet::new();
-            tasks.block_on(
+            spawner::run_local(
                 &runtime,
                 run(
                     joining.join(world, None),
