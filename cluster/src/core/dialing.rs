@@ -490,26 +490,13 @@ impl Core {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-
     use super::*;
-    use crate::config::ClusterConfig;
+    use crate::core::fixtures::{peer, running_core};
     use crate::link::handshake::PROTOCOL_MAX;
-    use crate::primitives::clock::WallMs;
-    use crate::primitives::id::Incarnation;
 
     fn dialing_a_member() -> (Core, Member) {
-        let (now, name) = (Duration::ZERO, |name| NodeId::new(name).unwrap());
-        let config = ClusterConfig::new(name("a"), ([127, 0, 0, 1], 1).into());
-        let mut core = Core::new(Rc::new(config), now, WallMs(1), 1);
-        core.start();
-        core.handle_gossip_started();
-        let member = Member {
-            node: name("b"),
-            incarnation: Incarnation(1),
-            addr: ([127, 0, 0, 1], 2).into(),
-        };
-        core.membership.handle_contact(now, &member);
+        let (mut core, member) = (running_core("a"), peer(0));
+        core.membership.handle_contact(Duration::ZERO, &member);
         core.process_membership_events();
         (core, member)
     }
@@ -536,7 +523,7 @@ mod tests {
             if is_alive {
                 core.handle_accepted(now, &core.me.clone(), &member, PROTOCOL_MAX);
             }
-            let was_logged = !core.log.should_log_once(format!("b refuses: {refusal}"));
+            let was_logged = !core.log.should_log_once(format!("n0 refuses: {refusal}"));
             assert_eq!(was_logged, is_alive);
         }
     }

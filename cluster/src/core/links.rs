@@ -318,13 +318,11 @@ fn round_down(time: Duration, step: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::rc::Rc;
 
     use super::*;
-    use crate::config::ClusterConfig;
+    use crate::core::fixtures::{peer, running_core};
     use crate::link::handshake::PROTOCOL_MAX;
     use crate::primitives::clock::WallMs;
-    use crate::primitives::id::Incarnation;
 
     const SECONDS: u64 = 60;
 
@@ -337,18 +335,10 @@ mod tests {
     }
 
     fn linked_with(peers: u16) -> Core {
-        let config = ClusterConfig::new(NodeId::new("z").unwrap(), ([127, 0, 0, 1], 1).into());
-        let mut core = Core::new(Rc::new(config), Duration::ZERO, WallMs(1), 1);
-        core.start();
-        core.handle_gossip_started();
+        let mut core = running_core("z");
         for number in 0..peers {
-            let peer = Member {
-                node: NodeId::new(format!("n{number}")).unwrap(),
-                incarnation: Incarnation(1),
-                addr: ([127, 0, 0, 1], 2 + number).into(),
-            };
             let now = Duration::from_millis(7) * u32::from(number);
-            core.handle_accepted(now, &core.me.clone(), &peer, PROTOCOL_MAX);
+            core.handle_accepted(now, &core.me.clone(), &peer(number), PROTOCOL_MAX);
         }
         core.links().for_each(|it| drop(it.outbox_mut().pop()));
         core

@@ -29,6 +29,8 @@ mod accepting;
 mod clock_sync;
 mod crash_detection;
 mod dialing;
+#[cfg(test)]
+mod fixtures;
 mod introductions;
 mod leave;
 mod links;

@@ -318,9 +318,8 @@ fn exclude_greedily(reports: &[Report<'_>], protected: &BTreeSet<NodeId>) -> Vec
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-
     use super::*;
+    use crate::core::fixtures::{peer, running_core};
     use crate::core::membership::LiveNode;
     use crate::link::handshake::PROTOCOL_MAX;
     use crate::primitives::clock::WallMs;
@@ -329,17 +328,10 @@ mod tests {
     /// Gossip shows some members at once, which link at these seconds, and one that never does.
     /// Returns the second in which the first report is published, and the number of links in it.
     fn first_report(linked_at: &[u64]) -> (u64, usize) {
-        let config = ClusterConfig::new(NodeId::new("z").unwrap(), ([127, 0, 0, 1], 1).into());
-        let mut core = Core::new(Rc::new(config), Duration::ZERO, WallMs(0), 1);
-        core.start();
-        core.handle_gossip_started();
+        let mut core = running_core("z");
         let live: Vec<LiveNode> = (0..=linked_at.len() as u16)
             .map(|n| LiveNode {
-                member: Member {
-                    node: NodeId::new(format!("n{n}")).unwrap(),
-                    incarnation: Incarnation(1),
-                    addr: ([127, 0, 0, 1], 2 + n).into(),
-                },
+                member: peer(n),
                 left: false,
                 broken_links: Some(BTreeSet::new()),
                 version: None,
@@ -353,7 +345,7 @@ mod tests {
                 core.handle_accepted(now, &core.me.clone(), &node.member, PROTOCOL_MAX);
             }
             core.links().for_each(|link| link.record_received(now));
-            core.handle_round(now, WallMs(second * 1_000));
+            core.handle_round(now, WallMs(1 + second * 1_000));
             if !core.reachability.published.is_empty() {
                 return (second, core.reachability.published.len());
             }
