@@ -710,7 +710,7 @@ impl Config {
         cluster.max_heartbeat_interval = (self.detection_time * 2 / 3).max(gossip * 2);
         // TCP retransmits after 200 ms at the earliest. Allow two attempts before a link times out.
         cluster.read_timeout = (self.detection_time * 4 / 3).max(Duration::from_secs(1));
-        // Every link has pings, so they are most of a large cluster's idle work once gossip is slower.
+        // Every link has heartbeats, which would be most of a large cluster's idle work with slow gossip.
         let longest = (gossip * 5).clamp(Duration::from_secs(1), Duration::from_secs(5));
         cluster.heartbeat_interval = (cluster.read_timeout / 4).min(longest);
         Ok(())

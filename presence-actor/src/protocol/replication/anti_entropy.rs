@@ -253,12 +253,14 @@ impl State {
             let OriginState { origin, log, .. } = self.replica.origins.get_mut(ix);
             // Ask the peers last, and stop at the first that lags. Otherwise each round is quadratic.
             log.prune_acked(before_round, |seq| {
-                let mut others = self.peers.iter().filter(|(peer, _)| **peer != *origin);
-                others.all(|(_, peer)| {
+                self.peers.values().all(|peer| {
                     if is_mine {
                         peer.applied >= seq
                     } else {
-                        peer.vector.get(origin).is_some_and(|known| *known >= seq)
+                        peer.has(Dot {
+                            origin: *origin,
+                            seq,
+                        })
                     }
                 })
             });
