@@ -9,3 +9,4 @@ mod joining;
 mod leaving;
 pub(crate) mod log;
 mod partition;
+mod steady_state;
