@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use rustix::process::Signal;
 
@@ -99,6 +100,26 @@ fn a_rolling_upgrade_loses_no_entries_or_messages() {
             .start();
         nodes[index].ask("SUBSCRIBE chat");
         assert_healthy(&mut nodes, &entries, &mut ticket);
+    }
+}
+
+/// Beyond 16 links, a node pings less often than released nodes do.
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn an_idle_released_node_keeps_its_links_in_a_large_cluster() {
+    let seed = Plan::new("old").binary(released_binary());
+    let mut nodes = vec![seed.start()];
+    nodes.extend((0..18).map(|number| Plan::new(&format!("n{number}")).seeds([&seed]).start()));
+    for node in &mut nodes {
+        node.ask("SUBSCRIBE chat");
+    }
+    // Twice the time after which a silent link is closed.
+    std::thread::sleep(Duration::from_secs(8));
+    nodes[0].ask("SADD rows old");
+    assert_healthy(&mut nodes, &["\"old\"".to_owned()], &mut 0);
+    for node in &mut nodes {
+        let stats = node.ask("STATS");
+        assert!(stats.contains(&"links_lost:0".to_owned()), "{}", node.log());
     }
 }
 
@@ -351,7 +372,7 @@ fn a_rolling_upgrade_with_a_majority_fails_no_command() {
             node.ready();
             wait_for_voters(node);
         }
-        let (mut ticket, mut slowest) = (0, std::time::Duration::ZERO);
+        let (mut ticket, mut slowest) = (0, Duration::ZERO);
         for index in order {
             let [node, caller] = nodes.get_disjoint_mut([index, (index + 1) % 3]).unwrap();
             std::thread::scope(|scope| {
