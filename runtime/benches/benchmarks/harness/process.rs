@@ -1,16 +1,29 @@
-//! The CPU time and memory of another process, as Linux reports them.
+//! The CPU time, wake-ups and memory of another process, as Linux reports them.
 
 use std::process::Child;
 
 /// The CPU time of all running threads, in microseconds.
 pub(crate) fn cpu_micros(process: &Child) -> f64 {
+    sum_over_threads(process, "schedstat", |stat| stat.split(' ').next()) / 1e3
+}
+
+/// How often the running threads have gone to sleep, and so have been woken.
+pub(crate) fn wake_ups(process: &Child) -> f64 {
+    sum_over_threads(process, "status", |status| {
+        let mut lines = status.lines();
+        lines.find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))
+    })
+}
+
+fn sum_over_threads(process: &Child, file: &str, find: fn(&str) -> Option<&str>) -> f64 {
     let threads = std::fs::read_dir(format!("/proc/{}/task", process.id()));
-    let stats = threads
+    let texts = threads
         .expect("this needs Linux")
         .flatten()
-        .filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
-    let nanos = stats.filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok());
-    nanos.sum::<f64>() / 1e3
+        .filter_map(|thread| std::fs::read_to_string(thread.path().join(file)).ok());
+    texts
+        .filter_map(|text| find(&text)?.trim().parse::<f64>().ok())
+        .sum()
 }
 
 /// The resident size, in megabytes.

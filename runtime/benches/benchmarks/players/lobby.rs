@@ -85,6 +85,14 @@ impl Lobby {
             .sum()
     }
 
+    /// The wake-ups of the servers and of Valkey.
+    pub(super) fn wake_ups(&self) -> f64 {
+        let servers = self.servers.iter().map(|it| process::wake_ups(&it.0));
+        servers
+            .chain(self.valkey.as_ref().map(Server::wake_ups))
+            .sum()
+    }
+
     pub(super) fn resident_mb(&self) -> f64 {
         self.servers
             .iter()

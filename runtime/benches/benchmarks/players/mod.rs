@@ -66,23 +66,27 @@ async fn compare(players: usize, rounds: usize) -> Result<(), Unavailable> {
             let mut crowd = Crowd::new(&lobby.ports);
             crowd.add_talking(players).await;
             sleep(WARM_UP).await;
-            let before = lobby.cpu_micros();
+            let (cpu_before, wake_ups_before) = (lobby.cpu_micros(), lobby.wake_ups());
             let window = crowd.observe(WINDOW).await;
             assert_eq!(window.lost, 0, "{backend} has lost messages");
-            let cpu = (lobby.cpu_micros() - before) / window.sent as f64;
-            samples.push([cpu, window.percentile_ms(0.5), window.percentile_ms(0.99)]);
+            samples.push([
+                (lobby.cpu_micros() - cpu_before) / window.sent as f64,
+                (lobby.wake_ups() - wake_ups_before) / window.sent as f64,
+                window.percentile_ms(0.5),
+                window.percentile_ms(0.99),
+            ]);
         }
     }
-    println!("{players} players: CPU us per message with its six deliveries; latency in ms");
+    println!("{players} players: for a message with its six deliveries; latency in ms");
     println!(
-        "{:16}{:>8}{:>16}{:>8}{:>8}",
-        "", "CPU", "cluster's ratio", "median", "99 %"
+        "{:16}{:>8}{:>16}{:>10}{:>8}{:>8}",
+        "", "CPU us", "cluster's ratio", "wake-ups", "median", "99 %"
     );
     let medians =
-        samples.map(|all| [0, 1, 2].map(|it| median(all.iter().map(|row| row[it]).collect())));
-    for (backend, [cpu, middle, tail]) in Backend::ALL.into_iter().zip(medians) {
+        samples.map(|all| [0, 1, 2, 3].map(|it| median(all.iter().map(|row| row[it]).collect())));
+    for (backend, [cpu, wake_ups, middle, tail]) in Backend::ALL.into_iter().zip(medians) {
         let ratio = medians[0][0] / cpu;
-        println!("{backend:16}{cpu:8.0}{ratio:16.2}{middle:8.2}{tail:8.2}");
+        println!("{backend:16}{cpu:8.0}{ratio:16.2}{wake_ups:10.1}{middle:8.2}{tail:8.2}");
     }
     Ok(())
 }
