@@ -1,38 +1,71 @@
 //! The adapter for `socketioxide`, with clients that have no connection. `examples/chat/` has real
 //! ones.
 
+use std::sync::mpsc;
+
+use bytes::Bytes;
 use engineioxide::Packet;
 use futures::StreamExt as _;
 use futures::stream::FusedStream as _;
-use headcount::{HeadcountAdapter, Limits};
+use headcount::{HeadcountAdapter, Limits, Node};
 use socketioxide::SocketIo;
+use socketioxide::adapter::Emitter;
 
 use crate::nodes::nodes;
 use crate::wait::until;
 
-#[tokio::test]
-async fn the_ack_stream_terminates_right_after_the_last_ack() {
-    let nodes = nodes::<2>(Limits::default()).await;
-    let mut servers = Vec::new();
-    for node in &nodes {
+/// Starts a server on each node, and waits until they know each other.
+async fn servers(nodes: &[Node; 2]) -> [SocketIo<HeadcountAdapter<Emitter>>; 2] {
+    let servers = nodes.each_ref().map(|node| {
         let (_, io) = SocketIo::builder()
             .with_adapter::<HeadcountAdapter<_>>(node.socketio())
             .build_layer();
         io.ns("/", async || ());
-        servers.push(io);
-    }
-    let mut clients = Vec::new();
-    for server in [0, 1, 1] {
-        let (sender, mut receiver) = servers[server].new_dummy_sock("/", ()).await;
-        receiver.recv().await.expect("the server greets");
-        clients.push((sender, receiver));
-    }
+        io
+    });
     until("the servers meet", async || {
         nodes
             .iter()
             .all(|node| node.requests().nodes("socketio:/").len() == 2)
     })
     .await;
+    servers
+}
+
+#[tokio::test]
+async fn a_broadcast_that_misses_a_congested_server_fails_and_still_reaches_local_clients() {
+    let mut limits = Limits::default();
+    limits.peer_queue_bytes = 1 << 20;
+    let nodes = nodes::<2>(limits).await;
+    let [io, _stalled] = servers(&nodes).await;
+    let (_sender, mut receiver) = io.new_dummy_sock("/", ()).await;
+    receiver.recv().await.expect("the server greets");
+    // A node stops reading from its links while its state is locked.
+    let (stalled, (stall, end)) = (nodes[1].presence(), mpsc::sync_channel(0));
+    std::thread::spawn(move || stalled.shared().write(|_, _| end.iter().count()));
+    stall.send(()).unwrap();
+    let data = Bytes::from(vec![0; 100_000]);
+    for _ in 0..1_000 {
+        let sent = io.emit("state", &data).await;
+        receiver.recv().await.expect("the client gets the event");
+        receiver.recv().await.expect("and its attachment");
+        if let Err(error) = sent {
+            return assert!(error.to_string().contains("n1 cannot keep up"), "{error}");
+        }
+    }
+    panic!("all broadcasts have succeeded");
+}
+
+#[tokio::test]
+async fn the_ack_stream_terminates_right_after_the_last_ack() {
+    let nodes = nodes::<2>(Limits::default()).await;
+    let servers = servers(&nodes).await;
+    let mut clients = Vec::new();
+    for server in [0, 1, 1] {
+        let (sender, mut receiver) = servers[server].new_dummy_sock("/", ()).await;
+        receiver.recv().await.expect("the server greets");
+        clients.push((sender, receiver));
+    }
     // The last ack comes from the other server's client in one round, and from this server's in the
     // next.
     for (id, order) in [(1, [0, 1, 2]), (2, [2, 1, 0])] {

@@ -115,12 +115,22 @@ impl From<SocketIoError> for AdapterError {
 }
 
 impl<E: SocketEmitter> HeadcountAdapter<E> {
-    /// Sends a command to all other servers of the namespace, without waiting for the network.
-    fn send_to_others(&self, command: &AdapterCommand) -> Result<(), SocketIoError> {
-        let command = encode(command, self.dispatcher.limits())?;
-        self.dispatcher
-            .send_one_way(&Recipients::All, &self.name, &[&command]);
-        Ok(())
+    /// Sends a command to all other servers of the namespace, unless `options` are local. It does not
+    /// wait for the network. An error concerns only some servers, so the caller still executes the
+    /// command locally.
+    fn send_to_others(
+        &self,
+        options: &BroadcastOptions,
+        command: impl FnOnce(BroadcastOptions) -> AdapterCommand,
+    ) -> Result<(), SocketIoError> {
+        if options.is_local(self.local.server_id()) {
+            return Ok(());
+        }
+        let command = encode(&command(options.clone()), self.dispatcher.limits())?;
+        let sent = self
+            .dispatcher
+            .try_send_one_way(&Recipients::All, &self.name, &[&command]);
+        Ok(sent?)
     }
 
     /// Queries all other servers of the namespace and appends their lists to `results`. Servers
@@ -227,11 +237,8 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         packet: Packet,
         options: BroadcastOptions,
     ) -> Result<(), BroadcastError> {
-        let sent = if options.is_local(self.local.server_id()) {
-            Ok(())
-        } else {
-            self.send_to_others(&AdapterCommand::Broadcast(options.clone(), packet.clone()))
-        };
+        let sent =
+            self.send_to_others(&options, |it| AdapterCommand::Broadcast(it, packet.clone()));
         self.local.broadcast(packet, options)?;
         Ok(sent.map_err(AdapterError::from)?)
     }
@@ -261,11 +268,9 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         rooms: impl RoomParam,
     ) -> Result<(), SocketIoError> {
         let rooms: Vec<Room> = rooms.into_room_iter().collect();
-        if !options.is_local(self.local.server_id()) {
-            self.send_to_others(&AdapterCommand::Join(options.clone(), rooms.clone()))?;
-        }
+        let sent = self.send_to_others(&options, |it| AdapterCommand::Join(it, rooms.clone()));
         self.join_local(options, rooms);
-        Ok(())
+        sent
     }
 
     async fn del_sockets(
@@ -274,19 +279,15 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         rooms: impl RoomParam,
     ) -> Result<(), SocketIoError> {
         let rooms: Vec<Room> = rooms.into_room_iter().collect();
-        if !options.is_local(self.local.server_id()) {
-            self.send_to_others(&AdapterCommand::Leave(options.clone(), rooms.clone()))?;
-        }
+        let sent = self.send_to_others(&options, |it| AdapterCommand::Leave(it, rooms.clone()));
         self.local.del_sockets(options, rooms);
-        Ok(())
+        sent
     }
 
     async fn disconnect_socket(&self, options: BroadcastOptions) -> Result<(), BroadcastError> {
-        if !options.is_local(self.local.server_id()) {
-            self.send_to_others(&AdapterCommand::Disconnect(options.clone()))
-                .map_err(AdapterError::from)?;
-        }
-        Ok(self.local.disconnect_socket(options)?)
+        let sent = self.send_to_others(&options, AdapterCommand::Disconnect);
+        self.local.disconnect_socket(options)?;
+        Ok(sent.map_err(AdapterError::from)?)
     }
 
     async fn rooms(&self, options: BroadcastOptions) -> Result<Vec<Room>, SocketIoError> {
