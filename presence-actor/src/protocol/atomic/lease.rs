@@ -201,7 +201,11 @@ impl State {
     pub(super) fn use_lease(&mut self, now: WallMs) -> bool {
         let is_serving = self.check_lease(now);
         if is_serving && !self.peers.is_empty() {
-            self.atomic.lease.last_needed_round = Some(self.uptime.round());
+            let round = self.uptime.round();
+            // After a pause in renewals, the lease might not last until the next tick.
+            if self.atomic.lease.last_needed_round.replace(round) != Some(round) {
+                self.renew_lease(now);
+            }
         }
         is_serving
     }

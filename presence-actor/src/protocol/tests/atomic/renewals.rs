@@ -138,6 +138,20 @@ fn a_primary_keeps_its_lease_for_reads_however_slow_gossip_is() {
 }
 
 #[test]
+fn a_command_after_renewals_have_stopped_renews_the_lease_at_once() {
+    let mut world = serving(9);
+    let name = world.key_with_home(0);
+    assert!(world.call(0, incr(&name)).outcome().is_some());
+    for _ in 0..11 {
+        world.advance(ROUND_MS);
+        world.gossip_undelivered(&[0]);
+        world.flush();
+    }
+    assert!(world.call(0, incr(&name)).outcome().is_some());
+    assert_eq!(requests_within(&mut world, 0).len(), 1);
+}
+
+#[test]
 fn an_idle_home_renews_its_lease_for_longer_in_a_large_cluster() {
     for (nodes, rounds, is_serving) in [
         (3, 8, true),
