@@ -106,8 +106,8 @@ pub enum RequestError {
         /// The node.
         node: NodeId,
     },
-    /// The handler panicked or was stopped before it replied.
-    #[error("the handler on {node} panicked or was stopped; see the log of {node}")]
+    /// The handler panicked, threw an exception or was stopped before it replied.
+    #[error("the handler on {node} failed or was stopped; see the log of {node}")]
     HandlerFailed {
         /// The node.
         node: NodeId,
