@@ -145,7 +145,8 @@ impl Dispatcher {
     /// Like [`send_one_way`](Self::send_one_way).
     ///
     /// # Errors
-    /// Why the message was dropped for the first node that will not get it.
+    /// Why the message was dropped for a node that will not get it. `Unreachable` is reported only if
+    /// there is no other reason.
     pub fn try_send_one_way(
         &self,
         to: &Recipients,
@@ -164,10 +165,10 @@ impl Dispatcher {
             .collect();
         let topic = topic_of(name);
         let report = self.transport.send_request(to, name, &topic, &parts);
-        report
-            .nodes
-            .into_iter()
-            .try_for_each(|(_, sent)| sent.map(drop))
+        let errors = report.nodes.into_iter().filter_map(|(_, sent)| sent.err());
+        errors
+            .min_by_key(|error| matches!(error, RequestError::Unreachable { .. }))
+            .map_or(Ok(()), Err)
     }
 
     /// Delivers a one-way message to the local receiver.

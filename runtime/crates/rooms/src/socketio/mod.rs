@@ -130,7 +130,11 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         let sent = self
             .dispatcher
             .try_send_one_way(&Recipients::All, &self.name, &[&command]);
-        Ok(sent?)
+        match sent {
+            // A server without a link has usually crashed, so it has no clients to miss the command.
+            Ok(()) | Err(RequestError::Unreachable { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Queries all other servers of the namespace and appends their lists to `results`. Servers
