@@ -18,7 +18,8 @@
 //! A grant also ends when its holder is found to have crashed.
 //!
 //! Among connected nodes, a view change waits for no timer. A home node releases its leases by
-//! requesting leases for the new view. A node that had to deny a request grants it as soon as it can.
+//! requesting leases for the new view, or for no view if it is idle. A node that had to deny a request
+//! grants it as soon as it can.
 //!
 //! Time is measured both in gossip rounds and by the wall clock. The holder uses a lease only while
 //! it is valid by both measures, and the granting node is bound until the lease has expired by
@@ -31,6 +32,7 @@ use headcount_cluster::{Hlc, NodeId, Origin, WallMs};
 use super::timestamps::TimestampBounds;
 use crate::format::atomic::Rejection;
 use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_RENEWALS, LeaseTerms, WireVector};
+use crate::protocol::peers::Peer;
 use crate::protocol::{State, StateEvent};
 use crate::replica::CallContext;
 
@@ -59,6 +61,8 @@ const RESPONSE_TIMEOUT: Period = Period {
 const MIN_TIMESTAMP_RANGE: u64 = 1 << 16;
 /// Milliseconds within which a lease request is not repeated in the same round.
 const MIN_REQUEST_INTERVAL_MS: u64 = 100;
+/// A view that no node has. Requesting it releases a lease without acquiring a new one.
+const NO_VIEW: u64 = 0;
 
 #[derive(Debug, Clone, Copy)]
 struct Period {
@@ -629,8 +633,24 @@ impl State {
         self.route_all();
         let (time, since) = (self.lease_time(now), self.atomic.lease.blocked_peers_at);
         let is_awaited = since.is_some_and(|since| !since.is_older_than(GRANT_PERIOD, time));
-        if is_awaited || self.should_renew_lease() {
+        if self.should_renew_lease() {
             self.acquire_lease(now);
+        } else if is_awaited && !self.has_stepped_down() {
+            // New leases would have to be released at the next view change, and so on.
+            self.release_leases();
         }
+    }
+
+    /// Ends all grants to this node, which must no longer serve under them, and makes the callers
+    /// that it has rejected retry.
+    pub(super) fn release_leases(&mut self) {
+        self.atomic.lease.blocked_peers_at = None;
+        let terms = LeaseTerms {
+            number: 0,
+            view: NO_VIEW,
+            until: Hlc::default(),
+        };
+        self.peers
+            .broadcast(Peer::is_linked, &Frame::LeaseRequest(terms));
     }
 }

@@ -10,17 +10,9 @@
 //! enough, because the report may come from an operator's `FORGET` of a home node that is still
 //! serving.
 
-use headcount_cluster::Hlc;
-
 use super::queue::CallQueue;
-use crate::format::wire::{Frame, LeaseTerms};
 use crate::protocol::State;
-use crate::protocol::peers::Peer;
 use crate::types::error::{Error, Result};
-
-/// A view that no node has. Requesting it releases a lease without acquiring a new one, which would
-/// delay a restarted node.
-const NO_VIEW: u64 = 0;
 
 /// A node's progress through a graceful leave.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,14 +89,7 @@ impl State {
 
     pub(super) fn step_down(&mut self) {
         self.atomic.leave_stage = LeaveStage::SteppedDown;
-        self.peers.broadcast(
-            Peer::is_linked,
-            &Frame::LeaseRequest(LeaseTerms {
-                number: 0,
-                view: NO_VIEW,
-                until: Hlc::default(),
-            }),
-        );
+        self.release_leases();
         self.announce_readiness();
     }
 

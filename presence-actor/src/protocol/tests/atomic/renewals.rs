@@ -176,3 +176,29 @@ fn an_idle_home_renews_its_lease_for_longer_in_a_large_cluster() {
         );
     }
 }
+
+/// Otherwise the start of a cluster, with a view change for each node, would be cubic.
+#[test]
+fn an_idle_home_releases_its_lease_once_however_often_its_view_changes() {
+    let mut world = World::new(3);
+    let name = world.key_with_home(0);
+    drop(world.call(0, incr(&name)));
+    world.flush();
+    for _ in 0..10 {
+        world.advance(ROUND_MS);
+        world.gossip_undelivered(&[0]);
+        world.flush();
+    }
+    for is_up in [false, true, false, true, false] {
+        world.set_status(0, 2, is_up);
+    }
+    let requests = requests_within(&mut world, 0);
+    assert_eq!(requests.len(), 1);
+    // The other node need not wait for its grant to expire.
+    world.deliver_frame(&requests[0]);
+    world.set_status(1, 2, false);
+    let name = world.key_with_home(1);
+    let mut call = world.call(1, incr(&name));
+    world.flush();
+    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))));
+}
