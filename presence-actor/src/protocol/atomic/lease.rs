@@ -634,7 +634,7 @@ impl State {
         let (time, since) = (self.lease_time(now), self.atomic.lease.blocked_peers_at);
         let is_awaited = since.is_some_and(|since| !since.is_older_than(GRANT_PERIOD, time));
         if self.should_renew_lease() {
-            self.acquire_lease(now);
+            self.send_lease_requests(now);
         } else if is_awaited && !self.has_stepped_down() {
             // New leases would have to be released at the next view change, and so on.
             self.release_leases();

@@ -24,8 +24,15 @@ fn requests_within(world: &mut World, rounds: usize) -> Vec<InFlightFrame> {
         world.gossip_undelivered(&[0]);
     }
     let mut sent = world.take_sent(0, 1);
-    sent.retain(|it| matches!(it.decode(), Frame::LeaseRequest(_) | Frame::LeaseRenewal(_)));
+    sent.retain(is_lease_request);
     sent
+}
+
+fn is_lease_request(frame: &InFlightFrame) -> bool {
+    matches!(
+        frame.decode(),
+        Frame::LeaseRequest(_) | Frame::LeaseRenewal(_)
+    )
 }
 
 #[test]
@@ -201,4 +208,20 @@ fn an_idle_home_releases_its_lease_once_however_often_its_view_changes() {
     let mut call = world.call(1, incr(&name));
     world.flush();
     assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))));
+}
+
+/// Every starting node is its own primary until it learns that an older one is ready.
+#[test]
+fn a_former_primary_without_commands_stops_requesting_leases() {
+    let mut world = candidates(3);
+    for (older, is_up) in [(0, false), (1, false), (1, true)] {
+        world.set_status(2, older, is_up);
+    }
+    world.flush();
+    for is_up in [true, false, true] {
+        world.set_status(2, 0, is_up);
+    }
+    world.gossip_undelivered(&[2]);
+    let sent = world.take_sent(2, 1);
+    assert!(!sent.iter().any(is_lease_request));
 }
