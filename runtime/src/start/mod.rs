@@ -21,7 +21,6 @@ use std::time::Duration;
 
 use actix::Actor;
 use headcount_cluster::platform::open_files::{self, NODE_FILES};
-use headcount_cluster::platform::spawner;
 use headcount_cluster::primitives::clock::ExactClock;
 use headcount_cluster::{Member, WallClock, World};
 use headcount_presence::ClusterPresence;
@@ -83,7 +82,9 @@ impl NodeBuilder {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(started.send(Err(NodeError::Thread(error.to_string())))),
             };
-            spawner::run_local(
+            // `block_on` polls the main loop before any task, so a killed node answers no later frame.
+            let tasks = tokio::task::LocalSet::new();
+            tasks.block_on(
                 &runtime,
                 run(
                     joining.join(world, None),
