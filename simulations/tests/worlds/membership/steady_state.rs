@@ -19,7 +19,7 @@ const DURATION: Duration = Duration::from_secs(6);
 
 /// Whether a command on `n0` completes without waiting for another node.
 fn is_immediate(world: &World, key: &str) -> bool {
-    let presence = world.presence("n0").homed();
+    let presence = world.presence("n0").atomic();
     let result = presence.incr(key).now_or_never();
     result.map(Result::unwrap).is_some()
 }
@@ -29,7 +29,7 @@ fn key_served_by_n0(world: &mut World) -> String {
     let mut keys = (0..100).map(|number| format!("key{number}"));
     let found = keys.find(|key| {
         let first = key.clone();
-        world.on("n0", async |it| it.homed().incr(first).await.unwrap());
+        world.on("n0", async |it| it.atomic().incr(first).await.unwrap());
         is_immediate(world, key)
     });
     found.expect("n0 is a home node")
