@@ -153,12 +153,6 @@ impl Server {
         nodes.map(|node| process::cpu_micros(&node.0)).sum()
     }
 
-    /// The wake-ups of all threads.
-    pub(crate) fn wake_ups(&self) -> f64 {
-        let nodes = self.processes.iter();
-        nodes.map(|node| process::wake_ups(&node.0)).sum()
-    }
-
     /// The resident size of the first process, in megabytes.
     pub(crate) fn resident_mb(&self) -> f64 {
         process::resident_mb(&self.processes[0].0)

@@ -1,4 +1,4 @@
-//! The processes of the example `lobby`, on one of its backends.
+//! The processes of the example `lobby`, as a cluster or alone.
 
 use std::fmt;
 use std::io::{Read as _, Write as _};
@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-use crate::harness::competitor::{Competitor, Unavailable};
+use crate::harness::competitor::Competitor;
 use crate::harness::process;
-use crate::harness::servers::{PROGRAM, Server};
+use crate::harness::servers::PROGRAM;
 use crate::ports::free_port;
 use crate::wait::blocking_until;
 
@@ -17,40 +17,34 @@ static BINARY: LazyLock<PathBuf> =
     LazyLock::new(|| std::env::var_os("LOBBY_BINARY").map_or_else(build, PathBuf::from));
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Backend {
+pub(super) enum Layout {
     Cluster,
-    Valkey,
     SingleProcess,
 }
 
 pub(super) struct Lobby {
     servers: Vec<Competitor>,
     pub(super) ports: Vec<u16>,
-    valkey: Option<Server>,
 }
 
-impl Backend {
-    pub(super) const ALL: [Self; 3] = [Self::Cluster, Self::Valkey, Self::SingleProcess];
+impl Layout {
+    pub(super) const ALL: [Self; 2] = [Self::Cluster, Self::SingleProcess];
 }
 
-impl fmt::Display for Backend {
+impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Cluster => "cluster",
-            Self::Valkey => "Valkey",
             Self::SingleProcess => "single process",
         })
     }
 }
 
 impl Lobby {
-    pub(super) fn start(backend: Backend) -> Result<Self, Unavailable> {
-        let valkey = (backend == Backend::Valkey).then(Server::replicated_valkey);
-        let valkey = valkey.transpose()?;
-        let count = if backend == Backend::SingleProcess {
-            1
-        } else {
-            3
+    pub(super) fn start(layout: Layout) -> Self {
+        let count = match layout {
+            Layout::Cluster => 3,
+            Layout::SingleProcess => 1,
         };
         let ports: Vec<u16> = (0..count).map(|_| free_port()).collect();
         let nodes: Vec<_> = (0..count)
@@ -60,37 +54,25 @@ impl Lobby {
             let mut command = Command::new(&*BINARY);
             command.args(["--port", &port.to_string(), "--listen", node]);
             command.args(["--seeds", &nodes.join(",")]);
-            if let Some(valkey) = &valkey {
-                let url = format!("valkey://127.0.0.1:{}", valkey.ports[0]);
-                command.env("HEADCOUNT_BACKEND", url);
-            }
             Competitor::start(&mut command).expect("the lobby runs")
         };
         let servers = ports.iter().zip(&nodes).map(start).collect();
         for port in &ports {
             blocking_until("a server serves its page", || serves_page(*port).is_ok());
         }
-        Ok(Self {
-            servers,
-            ports,
-            valkey,
-        })
+        Self { servers, ports }
     }
 
-    /// The CPU time of the servers and of Valkey.
+    /// The CPU time of all servers.
     pub(super) fn cpu_micros(&self) -> f64 {
         let servers = self.servers.iter().map(|it| process::cpu_micros(&it.0));
-        servers
-            .chain(self.valkey.as_ref().map(Server::cpu_micros))
-            .sum()
+        servers.sum()
     }
 
-    /// The wake-ups of the servers and of Valkey.
+    /// The wake-ups of all servers.
     pub(super) fn wake_ups(&self) -> f64 {
         let servers = self.servers.iter().map(|it| process::wake_ups(&it.0));
-        servers
-            .chain(self.valkey.as_ref().map(Server::wake_ups))
-            .sum()
+        servers.sum()
     }
 
     pub(super) fn resident_mb(&self) -> f64 {

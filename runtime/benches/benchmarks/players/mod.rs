@@ -1,7 +1,7 @@
-//! Players on WebSocket connections: the example `lobby` as a cluster, on Valkey, and in a single process.
+//! Players on WebSocket connections: the example `lobby` as a cluster and in a single process.
 //!
-//! `cargo bench -p headcount --all-features -- players [ARGS]` needs Linux and `valkey-server`. It
-//! builds the lobby, unless `LOBBY_BINARY` names one.
+//! `cargo bench -p headcount --all-features -- players [ARGS]` needs Linux. It builds the lobby,
+//! unless `LOBBY_BINARY` names one.
 //!
 //! - `[COUNT [ROUNDS]]` compares CPU time and latency. The clients' CPU time is not counted.
 //! - `most` adds players until the 99th percentile exceeds 50 ms. The clients share the cores.
@@ -18,8 +18,8 @@ use tokio::task::LocalSet;
 use tokio::time::sleep;
 
 use self::crowd::{Crowd, Window};
-use self::lobby::{Backend, Lobby};
-use crate::harness::competitor::{Competitor, Unavailable};
+use self::lobby::{Layout, Lobby};
+use crate::harness::competitor::Competitor;
 use crate::harness::measure::{median, run_in_subprocess, subprocess};
 
 const PLAYERS: usize = 1_200;
@@ -45,30 +45,26 @@ pub(crate) fn run(args: &[String]) {
             Some("quiet") => hold_quiet().await,
             Some("--hold") => hold(number(1).expect("a server"), number(2).expect("a port")).await,
             Some("--share") => memory::print_share(QUIET_PLAYERS).await,
-            _ => return compare(number(0).unwrap_or(PLAYERS), number(1).unwrap_or(ROUNDS)).await,
+            _ => compare(number(0).unwrap_or(PLAYERS), number(1).unwrap_or(ROUNDS)).await,
         }
-        Ok(())
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    let measured = LocalSet::new().block_on(&runtime.expect("a runtime"), measuring);
-    if let Err(unavailable) = measured {
-        println!("nothing to compare with: {unavailable}");
-    }
+    LocalSet::new().block_on(&runtime.expect("a runtime"), measuring);
 }
 
-async fn compare(players: usize, rounds: usize) -> Result<(), Unavailable> {
-    let mut samples = Backend::ALL.map(|_| Vec::new());
+async fn compare(players: usize, rounds: usize) {
+    let mut samples = Layout::ALL.map(|_| Vec::new());
     for _ in 0..rounds {
-        for (backend, samples) in Backend::ALL.into_iter().zip(&mut samples) {
-            let lobby = Lobby::start(backend)?;
+        for (layout, samples) in Layout::ALL.into_iter().zip(&mut samples) {
+            let lobby = Lobby::start(layout);
             let mut crowd = Crowd::new(&lobby.ports);
             crowd.add_talking(players).await;
             sleep(WARM_UP).await;
             let (cpu_before, wake_ups_before) = (lobby.cpu_micros(), lobby.wake_ups());
             let window = crowd.observe(WINDOW).await;
-            assert_eq!(window.lost, 0, "{backend} has lost messages");
+            assert_eq!(window.lost, 0, "{layout} has lost messages");
             samples.push([
                 (lobby.cpu_micros() - cpu_before) / window.sent as f64,
                 (lobby.wake_ups() - wake_ups_before) / window.sent as f64,
@@ -84,22 +80,15 @@ async fn compare(players: usize, rounds: usize) -> Result<(), Unavailable> {
     );
     let medians =
         samples.map(|all| [0, 1, 2, 3].map(|it| median(all.iter().map(|row| row[it]).collect())));
-    for (backend, [cpu, wake_ups, middle, tail]) in Backend::ALL.into_iter().zip(medians) {
+    for (layout, [cpu, wake_ups, middle, tail]) in Layout::ALL.into_iter().zip(medians) {
         let ratio = medians[0][0] / cpu;
-        println!("{backend:16}{cpu:8.0}{ratio:16.2}{wake_ups:10.1}{middle:8.2}{tail:8.2}");
+        println!("{layout:16}{cpu:8.0}{ratio:16.2}{wake_ups:10.1}{middle:8.2}{tail:8.2}");
     }
-    Ok(())
 }
 
 async fn find_most() {
-    for backend in Backend::ALL {
-        let lobby = match Lobby::start(backend) {
-            Ok(lobby) => lobby,
-            Err(unavailable) => {
-                println!("nothing to compare with: {unavailable}");
-                continue;
-            }
-        };
+    for layout in Layout::ALL {
+        let lobby = Lobby::start(layout);
         let (mut crowd, mut most) = (Crowd::new(&lobby.ports), 0);
         let is_served = |it: Window| it.lost == 0 && it.percentile(0.99) <= LATENCY_LIMIT;
         while most < MAX_PLAYERS {
@@ -113,13 +102,13 @@ async fn find_most() {
             }
             most += STEP;
         }
-        println!("{backend:16}{most:8} players within {LATENCY_LIMIT:?} at the 99th percentile");
+        println!("{layout:16}{most:8} players within {LATENCY_LIMIT:?} at the 99th percentile");
     }
 }
 
 async fn hold_quiet() {
     let share = run_in_subprocess("players", "--share");
-    let mut lobby = Lobby::start(Backend::Cluster).expect("a cluster needs no other program");
+    let mut lobby = Lobby::start(Layout::Cluster);
     let empty_mb = lobby.resident_mb();
     // A process for each server's players, because of the limit on open files.
     let start_holder = |(server, port): (usize, &u16)| {
