@@ -19,37 +19,70 @@ env:
   RUSTUP_TOOLCHAIN: "1.95"
 
 jobs:
-  test:
-    strategy:
-      fail-fast: false
-      matrix:
-        os: [ubuntu-24.04, macos-15, windows-2025]
-    runs-on: ${{ matrix.os }}
-    timeout-minutes: 60
+  test-linux:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
         with:
           node-version: 22
+      # Debian 12's version, with which the tests' Python packages are pinned.
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
-      - if: runner.os == 'Linux'
+      - uses: taiki-e/install-action@nextest
+      # The tests install packages only as root, and in CI a skipped step is an error.
+      - name: Install Redis and the firewall tools
         run: |
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends redis-server
-          ./test
-          CHROMIUM=$(command -v google-chrome) ./test --long browser
-      # Windows has no redis-server, and many other tests need Unix.
-      - if: runner.os != 'Linux'
+          sudo apt-get install --yes --no-install-recommends redis-server iproute2 nftables
+          # The tests start their own servers.
+          sudo systemctl stop redis-server
+      - name: Allow user namespaces, for the firewall tests
+        run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
+      - run: ./test --full
+      - run: CHROMIUM=$(command -v google-chrome) ./test --long browser
+
+  # These runners have no redis-server, and many other tests need Unix.
+  test-macos-windows:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-15, windows-2025]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 120
+    env:
+      CARGO_INCREMENTAL: 0
+      # A random case runs a whole cluster. The same few in each run, so that a failure is caused by the change.
+      PROPTEST_CASES: 6
+      PROPTEST_RNG_SEED: 1
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - name: Test the cores and real nodes
         run: |
+          # By default, macOS allows a process 256 open files, which a few nodes exceed.
+          [ "$(ulimit -n)" != 256 ] || ulimit -Sn 10240
           cargo test --locked -p headcount-cluster -p headcount-presence
-          cargo test --locked --no-default-features --features cli,http,resp --test nodes --test requests --test conformance
+          cargo test --locked -p headcount --test nodes --test requests --test conformance -- --skip redis::
+      - name: Test the simulator
+        run: |
           cargo test --locked -p headcount-simulations --lib entropy::
           cargo test --locked -p headcount-examples --features tutorial --test tutorial_simulation
-          cargo run --locked -- demo --seconds 12
+      - run: cargo run --locked -- demo --seconds 12
+      - name: Test the npm package
+        run: |
+          # It hosts the matches of actors.test.mjs.
+          cargo build --locked -p headcount-examples --example arena
           node runtime/node/build.mjs --debug
           cd target/npm/package
           node bin/headcount.js --version
-          node --test test/node/node.test.mjs test/game/actors.test.mjs test/node/disk.test.mjs
+          node --test --test-timeout=300000 test/node/node.test.mjs test/game/actors.test.mjs test/node/disk.test.mjs
 
   site:
     runs-on: ubuntu-24.04
@@ -88,7 +121,7 @@ jobs:
 
   build:
     if: github.ref_type == 'tag'
-    needs: test
+    needs: [test-linux, test-macos-windows]
     strategy:
       matrix:
         # The Dockerfile's Debian has an older C library than the runners, so the binaries run on more systems.
@@ -99,7 +132,7 @@ jobs:
           - { os: windows-2025 }
     runs-on: ${{ matrix.os }}
     container: ${{ matrix.container }}
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
@@ -124,7 +157,7 @@ jobs:
   # Static binaries of the CLI, which run on any Linux, including Alpine.
   build-musl:
     if: github.ref_type == 'tag'
-    needs: test
+    needs: [test-linux, test-macos-windows]
     strategy:
       matrix:
         include:
