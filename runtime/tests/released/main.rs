@@ -14,6 +14,7 @@
 //! - `fourth`: users of the release `28a0c01b`, and data files that it wrote
 //! - `fifth`: users of the release `c76576fe`, and data directories and a backup that it wrote
 //! - `sixth`: users of the release `d810fc1e`, and data directories and plans that it wrote
+//! - `seventh`: users of the release `fbc877f1`, and data directories, entries and plans that it wrote
 //! - `api/`: the released Rust API, which `../api/check.py` compares with the current one
 
 #![cfg(unix)]
@@ -32,6 +33,7 @@ mod program;
 mod readme;
 mod second;
 mod settings;
+mod seventh;
 mod sixth;
 mod third;
 
