@@ -11,7 +11,9 @@ mod stream_edit;
 
 pub(crate) use self::command::Rejection;
 pub use self::command::{AtomicCommand, AtomicReply};
-pub(crate) use self::dedup::{CallReply, Dot, PoppedElement, ReplyCache, ReplyKey, ReplyRecord};
+pub(crate) use self::dedup::{
+    CallReply, Dot, KeyHash, PoppedElement, ReplyCache, ReplyKey, ReplyRecord,
+};
 pub use self::edit::{Edit, ReplacePolicy, SetExpiry, WriteCondition};
 pub(crate) use self::pops::{PopRecord, RecentPops};
 pub use self::stream_edit::{NewEntry, NewEntryId, StreamTrim, TrimThreshold};

@@ -64,6 +64,9 @@ struct PendingCall {
     needs: WireVector,
     /// The latest home node's reply, and the operation of that node for which the reply is waiting.
     held_reply: Option<(u64, Result<AtomicReply, Rejection>)>,
+    /// The reply of a former home node, at which the call wrote nothing. It counts if the call cannot
+    /// be repeated, because a later one has written.
+    former_reply: Option<Result<AtomicReply, Rejection>>,
     /// Whether the caller has stopped waiting.
     is_cancelled: bool,
     reply_to: ReplyTo,
@@ -74,6 +77,16 @@ impl PendingCall {
     /// node would know that. A pop can be undone.
     fn may_have_executed(&self, certain: Option<Origin>) -> bool {
         self.tried_homes.iter().any(|tried| Some(*tried) != certain) && !self.is_pop()
+    }
+
+    fn keep_former_reply(&mut self, outcome: Result<AtomicReply, Rejection>) {
+        let is_refusal = matches!(
+            outcome,
+            Err(Rejection::NotHome | Rejection::Cancelled | Rejection::TryAgain(_))
+        );
+        if !is_refusal {
+            self.former_reply = Some(outcome);
+        }
     }
 
     fn is_pop(&self) -> bool {
@@ -118,6 +131,10 @@ impl PendingCalls {
     /// Whether any call has a waiting caller.
     pub(super) fn has_waiting_caller(&self) -> bool {
         self.open.values().any(|call| !call.is_cancelled)
+    }
+
+    pub(super) fn has_open_call_before(&self, number: u64) -> bool {
+        self.open.range(..number).next().is_some()
     }
 
     /// Whether the outcomes of all calls are known.
@@ -265,6 +282,7 @@ impl State {
             after,
             needs,
             held_reply: None,
+            former_reply: None,
             is_cancelled: false,
             reply_to,
         };
@@ -273,26 +291,24 @@ impl State {
         number
     }
 
-    /// Sends a call to its home node, unless it was already sent there.
+    /// Sends a call to its home node, unless it has been sent.
     fn route(&mut self, number: u64) {
         let Some(call) = self.atomic.calls.open.get(&number) else {
             return;
         };
-        let (previous, after) = (call.sent_to, call.after);
-        let home = self.home_of(call.command.key());
-        let Some(home) = home.filter(|home| previous != Some(*home) && !call.is_cancelled) else {
+        if call.sent_to.is_some() || call.is_cancelled {
+            return;
+        }
+        let Some(home) = self.home_of(call.command.key()) else {
             return;
         };
-        let command = call.command.clone();
+        let (command, after) = (call.command.clone(), call.after);
         let dependencies: WireVector = call
             .needs
             .iter()
             .copied()
             .filter(|(origin, _)| *origin != home)
             .collect();
-        if let Some(previous) = previous {
-            self.send_atomic(previous, Frame::Cancel { number });
-        }
         let is_older = |peer: &Peer| peer.is_established() && !peer.link.supports(&command);
         if self.peers.get(&home).is_some_and(is_older) {
             return self.fail_unsupported(number, home);
@@ -322,7 +338,9 @@ impl State {
         // With `majority`, a cancelled pop stays open until a leader has reported on it.
         let needs_report = home != self.origin() && !self.requires_majority();
         if let Some(call) = self.atomic.calls.open.get_mut(&number) {
-            call.held_reply = None;
+            if let Some((_, outcome)) = call.held_reply.take() {
+                call.keep_former_reply(outcome);
+            }
             call.sent_to = sent.then_some(home);
             call.is_resent |= sent && !call.tried_homes.is_empty();
             call.tried_homes.extend(call.sent_to);
@@ -367,6 +385,9 @@ impl State {
     /// Routes each call to its current home node, and ends cancelled calls that will get no reply.
     pub(super) fn route_all(&mut self) {
         let numbers: Vec<u64> = self.atomic.calls.open.keys().copied().collect();
+        for number in numbers.iter().rev() {
+            self.withdraw_from_former_home(*number);
+        }
         for number in numbers {
             let Some(call) = self.atomic.calls.open.get(&number) else {
                 continue;
@@ -383,6 +404,19 @@ impl State {
         }
         self.query_unreported_pops();
         self.register_blocking_pops();
+    }
+
+    /// Withdraws a call from the node to which it was sent, if its key now has another home node.
+    fn withdraw_from_former_home(&mut self, number: u64) {
+        let open = self.atomic.calls.open.get(&number);
+        let home = open.and_then(|call| self.home_of(call.command.key()));
+        if let Some(home) = home
+            && let Some(call) = self.atomic.calls.open.get_mut(&number)
+            && !call.is_cancelled
+            && let Some(former) = call.sent_to.take_if(|sent_to| *sent_to != home)
+        {
+            self.send_atomic(former, Frame::Cancel { number });
+        }
     }
 
     /// Resends all calls and blocking pops, because a new leader knows none of them.
@@ -480,9 +514,8 @@ impl State {
         let Some(call) = self.atomic.calls.open.get_mut(&number) else {
             return;
         };
-        // Ignore a reply from a previous home node.
         if call.sent_to != Some(from) {
-            return;
+            return call.keep_former_reply(outcome);
         }
         if outcome == Err(Rejection::NotHome) && (!call.is_cancelled || certain.is_none()) {
             call.sent_to = None;
@@ -490,9 +523,13 @@ impl State {
             self.atomic.calls.rejected_by.insert(from);
             return;
         }
-        // A home node that refuses the only request for a call has not executed it.
-        let is_refused_outright =
-            !call.is_resent && outcome == Err(Rejection::TryAgain(TryAgain::Overloaded));
+        let is_overtaken = outcome == Err(Rejection::TryAgain(TryAgain::NoAnswer));
+        let former_reply = call.former_reply.take_if(|_| is_overtaken);
+        let outcome = former_reply.unwrap_or(outcome);
+        // A home node that refuses the only request for a call has not executed it. One that finds it
+        // overtaken knows that it has written nothing for it.
+        let is_refused_outright = is_overtaken && call.tried_homes.len() == 1
+            || !call.is_resent && outcome == Err(Rejection::TryAgain(TryAgain::Overloaded));
         let (key, may_have_executed) = (
             call.command.key().clone(),
             call.may_have_executed(certain) && !is_refused_outright,
@@ -542,6 +579,7 @@ impl State {
         }
         let Some(AtomicWrite {
             dot,
+            key,
             popped,
             reply: call_reply,
             is_absent,
@@ -566,6 +604,9 @@ impl State {
         else {
             return;
         };
+        if let Some(key) = key {
+            self.atomic.latest_writes.record(caller, key, number);
+        }
         let record = ReplyRecord { dot, reply, popped };
         if !self.is_own_origin(caller) {
             return self.store_reply(caller, number, record);
@@ -857,7 +898,7 @@ impl State {
         }
         self.atomic.calls.previous_origins.insert(old);
         self.atomic.calls.announced_through = self.atomic.calls.ended_through;
-        self.atomic.queue.drop_caller(old);
+        self.drop_calls_of(old);
         self.remove_waiters_of(old, now);
         self.forget_registrations_at(old);
         self.register_blocking_pops();

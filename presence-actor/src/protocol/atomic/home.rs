@@ -11,7 +11,7 @@ use crate::format::wire::{Frame, WireVector};
 use crate::protocol::State;
 use crate::protocol::consensus::Chore;
 use crate::protocol::peers::Peer;
-use crate::types::error::{Result, TryAgain};
+use crate::types::error::{Error, Result, TryAgain};
 
 /// A request to a home node.
 #[derive(Debug)]
@@ -29,27 +29,38 @@ impl State {
     pub(crate) fn handle_call(&mut self, caller: Origin, request: CallRequest, now: WallMs) {
         let number = request.number;
         let is_older = || self.peers.get(&caller).is_some_and(Peer::is_before_raft);
+        let is_home = self.is_home(request.command.key());
+        let queue = if is_home {
+            &self.atomic.queue
+        } else {
+            &self.atomic.misrouted
+        };
         if !self.should_execute(caller, number) {
             // The call already has a reply or has ended.
-        } else if self.closed
-            || !self.is_home(request.command.key())
-            || self.requires_majority() && is_older()
-        {
-            self.reject_not_home(caller, number, now);
-        } else if self.atomic.queue.contains(caller, number) {
+        } else if self.closed || self.requires_majority() && (!is_home || is_older()) {
+            self.send_reply(caller, number, Err(Rejection::NotHome));
+        } else if queue.contains(caller, number) {
             // The call was resent after a link broke.
-        } else if !self.atomic.queue.has_room(&request) {
+        } else if !queue.has_room(&request) {
             self.send_reply(
                 caller,
                 number,
                 Err(Rejection::TryAgain(TryAgain::Overloaded)),
             );
-        } else {
+        } else if is_home {
             self.acquire_lease(now);
             self.record_needed(&request.dependencies, caller);
             self.fetch_missing();
             self.atomic.queue.add(caller, request);
+        } else {
+            self.atomic.misrouted.add(caller, request);
         }
+    }
+
+    /// Drops the calls of a caller that will send them again, if it still needs them.
+    pub(super) fn drop_calls_of(&mut self, caller: Origin) {
+        self.atomic.queue.drop_caller(caller);
+        self.atomic.misrouted.drop_caller(caller);
     }
 
     #[cfg(test)]
@@ -79,6 +90,7 @@ impl State {
     /// carries the reply.
     pub(crate) fn handle_cancel(&mut self, caller: Origin, number: u64, now: WallMs) {
         self.atomic.queue.take(caller, number);
+        self.atomic.misrouted.take(caller, number);
         self.add_chore(Chore::Cancel(caller, number), now);
     }
 
@@ -119,7 +131,7 @@ impl State {
             if self.is_home(request.command.key()) {
                 self.execute_for(caller, &request, now);
             } else {
-                self.reject_not_home(caller, request.number, now);
+                self.handle_call(caller, *request, now);
             }
         }
         budget
@@ -154,8 +166,13 @@ impl State {
         };
         // The dependencies of this node's own calls do not apply to this caller.
         let unfenced = std::mem::take(&mut self.replica.unfenced);
-        let executed =
-            self.execute_call(&request.command, context, (!is_mine).then_some(number), now);
+        let executed = if self.is_overtaken(caller, request) {
+            // The caller may use a former home node's reply, which needs the same fence.
+            self.fence_before_command(request.command.key(), context);
+            Err(Error::TryAgain(TryAgain::NoAnswer))
+        } else {
+            self.execute_call(&request.command, context, (!is_mine).then_some(number), now)
+        };
         self.replica.unfenced = unfenced;
         if let AtomicCommand::Pop {
             wait: Some(wait), ..
@@ -170,6 +187,13 @@ impl State {
             Ok(executed) if is_mine => self.end_call(number, Ok(executed), RequeueAt::End),
             Ok(_) => {}
         }
+    }
+
+    /// Whether it is too late for a call. The claims of blocking pops have no order among them.
+    fn is_overtaken(&self, caller: Origin, request: &CallRequest) -> bool {
+        let (command, latest) = (&request.command, &self.atomic.latest_writes);
+        !matches!(command, AtomicCommand::Pop { wait: Some(_), .. })
+            && latest.has_overtaken(caller, command.key(), request.number)
     }
 
     /// Executes a command of this node that need not wait.

@@ -30,7 +30,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use headcount_cluster::{Hlc, NodeId, Origin, WallMs};
 
 use super::timestamps::TimestampBounds;
-use crate::format::atomic::Rejection;
 use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_RENEWALS, LeaseTerms, WireVector};
 use crate::protocol::peers::Peer;
 use crate::protocol::{State, StateEvent};
@@ -138,8 +137,7 @@ pub(crate) struct ViewLease {
     granted: BTreeMap<Origin, (u64, LeaseTime)>,
     /// The last request of each node, if this node denied it.
     denied_requests: BTreeMap<Origin, ReceivedRequest>,
-    /// When this node last requested leases or rejected a call. Both make other nodes wait for its
-    /// next view.
+    /// When this node last requested leases, which makes other nodes wait for its next view.
     blocked_peers_at: Option<LeaseTime>,
     timestamps: TimestampBounds,
 }
@@ -474,6 +472,8 @@ impl State {
             .granted
             .retain(|requester, (granted_view, _)| *requester != from || *granted_view == view);
         self.atomic.lease.denied_requests.remove(&from);
+        // Before the grant, with which that node would execute the later calls first.
+        self.retry_rejected_by(from);
         if !self.try_grant(from, request, now) {
             let used = self.atomic.lease.timestamps.used_before(view);
             self.send_atomic(
@@ -485,7 +485,6 @@ impl State {
                 },
             );
         }
-        self.retry_rejected_by(from);
     }
 
     /// Grants a lease if possible, and otherwise stores the request. Returns whether it was
@@ -534,19 +533,6 @@ impl State {
                 self.try_grant(from, request, now);
             }
         }
-    }
-
-    /// Rejects a call for a key of which this node is not the home node. The caller retries when it
-    /// receives this node's next lease request.
-    pub(super) fn reject_not_home(&mut self, caller: Origin, number: u64, now: WallMs) {
-        self.atomic.lease.blocked_peers_at = Some(self.lease_time(now));
-        self.send_atomic(
-            caller,
-            Frame::AtomicReply {
-                number,
-                outcome: Err(Rejection::NotHome),
-            },
-        );
     }
 
     /// Handles the response to a lease request.
@@ -641,8 +627,7 @@ impl State {
         }
     }
 
-    /// Ends all grants to this node, which must no longer serve under them, and makes the callers
-    /// that it has rejected retry.
+    /// Ends all grants to this node, which must no longer serve under them.
     pub(super) fn release_leases(&mut self) {
         self.atomic.lease.blocked_peers_at = None;
         let terms = LeaseTerms {

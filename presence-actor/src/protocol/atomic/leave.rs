@@ -55,6 +55,7 @@ impl State {
     pub(crate) fn close_atomic(&mut self) {
         self.advance_leave(LeaveStage::Closed);
         self.atomic.queue = CallQueue::default();
+        self.atomic.misrouted = CallQueue::default();
         self.close_blocking_pops();
         self.close_calls();
     }

@@ -8,7 +8,8 @@
 //! The home node writes an ordinary operation that also carries the reply. Every node that has
 //! applied the operation therefore has the reply: a caller reads its own write, and a new home node
 //! knows its predecessor's replies. Calls are numbered, and a call that already has a reply is not
-//! executed again. The caller also sees what the key's previous users wrote ([`causality`]).
+//! executed again. The caller also sees what the key's previous users wrote ([`causality`]), and its
+//! own calls on a key stay in order ([`call_order`]).
 //!
 //! A home node serves only while all nodes in its view share that view and have granted it a
 //! one-second lease, during which they support no other view. The resulting guarantees are
@@ -18,6 +19,7 @@
 //! key, and executes the calls in its rounds.
 
 mod blocking_pop;
+mod call_order;
 mod calls;
 mod causality;
 mod fetch_dependencies;
@@ -38,6 +40,7 @@ use headcount_cluster::{Origin, WallMs};
 
 pub(crate) use self::blocking_pop::BlockingPopReply;
 use self::blocking_pop::{BlockingPops, Waiters};
+use self::call_order::LatestWrites;
 pub(crate) use self::calls::{CallStart, Executed, PendingCalls};
 use self::causality::Causality;
 use self::fetch_dependencies::Fetches;
@@ -70,6 +73,9 @@ pub(crate) struct AtomicState {
     blocking_pops: BlockingPops,
     waiters: Waiters,
     pub(crate) queue: CallQueue,
+    /// Calls on keys that have another home node in this node's view.
+    misrouted: CallQueue,
+    latest_writes: LatestWrites,
     /// Frames that this node sends to itself when it is the home node.
     loopback: VecDeque<Frame>,
     /// Whether anything has happened since pending work was last processed.
@@ -135,6 +141,7 @@ impl State {
         if std::mem::take(&mut self.atomic.is_view_dirty) {
             self.handle_primary_change();
             self.handle_view_change(now);
+            self.review_misrouted_calls(now);
         }
         self.retry_denied_grants(now);
         self.offer_changed_lists(now);
@@ -195,6 +202,7 @@ impl State {
         self.peers.forget_lost_nodes(self.uptime.uptime());
         self.route_all();
         self.announce_ended_calls(now);
+        self.prune_latest_writes();
         self.track_unknown_callers();
         self.wake_atomic();
     }
@@ -203,7 +211,7 @@ impl State {
     /// those it still needs.
     pub(crate) fn atomic_link_changed(&mut self, peer: Origin, now: WallMs) {
         self.atomic.lease.forget_request_of(peer);
-        self.atomic.queue.drop_caller(peer);
+        self.drop_calls_of(peer);
         self.remove_waiters_of(peer, now);
         self.drop_held_replies(peer);
         self.reroute(peer);
@@ -220,6 +228,8 @@ impl State {
             + atomic.blocking_pops.len()
             + atomic.waiters.len()
             + atomic.queue.len()
+            + atomic.misrouted.len()
+            + atomic.latest_writes.len()
             + atomic.replies.count(|caller| !self.origins.is_gone(caller))
     }
 }

@@ -82,6 +82,13 @@ impl CallQueue {
         Some(request)
     }
 
+    /// All calls, with those of each caller in order.
+    pub(super) fn into_calls(self) -> impl Iterator<Item = (Origin, CallRequest)> {
+        self.by_caller.into_iter().flat_map(|(caller, calls)| {
+            calls.into_values().map(move |call| (caller, *call.request))
+        })
+    }
+
     pub(super) fn drop_caller(&mut self, caller: Origin) {
         for call in self.by_caller.remove(&caller).unwrap_or_default().values() {
             self.len -= 1;

@@ -7,7 +7,7 @@ use headcount_cluster::{Hlc, Origin, WallMs};
 use smallvec::SmallVec;
 
 use super::transaction::TransactionStage;
-use crate::format::atomic::{AtomicReply, CallReply, Dot, PoppedElement};
+use crate::format::atomic::{AtomicReply, CallReply, Dot, KeyHash, PoppedElement};
 use crate::format::dot::OriginIx;
 use crate::format::encoding::op::{OpKind, OwnerRestriction};
 use crate::format::op::{Action, ObservedEntries, Op};
@@ -31,6 +31,7 @@ pub(crate) struct CallContext {
 #[derive(Debug)]
 pub(crate) struct AtomicWrite {
     pub(crate) dot: Dot,
+    pub(crate) key: Option<KeyHash>,
     pub(crate) popped: Option<PoppedElement>,
     pub(crate) reply: Option<CallReply>,
     /// Whether it is another node's pop of an element that this node does not store.
@@ -230,6 +231,7 @@ impl Replica {
         if popped.is_some() || op.result.is_some() {
             self.atomic_write = Some(AtomicWrite {
                 dot,
+                key: op.action.key().map(KeyHash::of),
                 popped,
                 reply: op.result.as_deref().cloned(),
                 is_absent,

@@ -2,6 +2,7 @@
 //! frames.
 
 mod blocked_pops;
+mod call_order;
 mod causality;
 mod chaos;
 mod edits;

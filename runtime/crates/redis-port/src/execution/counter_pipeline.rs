@@ -1,8 +1,8 @@
 //! Pipelined counters in local mode: consecutive increments wait for their home nodes together.
 //!
 //! As in Redis Cluster, commands on different keys may then be executed in any order. A batch ends
-//! before a second command on a pending key, because a call that is sent again after a view change
-//! could overtake an earlier one. All other commands wait for the whole batch, so a lock is never
+//! before a second command on a pending key, because home nodes of releases before 0.1.7 may reorder
+//! calls during a view change. All other commands wait for the whole batch, so a lock is never
 //! released before the increments that it guards.
 
 use std::cell::{Cell, RefCell};
