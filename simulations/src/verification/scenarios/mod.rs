@@ -90,6 +90,7 @@ const ADDED: &[Scenario] = &[
     network::rejecting_firewall::SCENARIO,
     workloads::game_servers::SCENARIO,
     time::sliding_expiry::SCENARIO,
+    atomic::pipelined_calls::SCENARIO,
 ];
 
 pub(crate) const FULL_SHUTDOWN: &str = restarts::full_shutdown::SCENARIO.name;

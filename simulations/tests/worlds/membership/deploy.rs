@@ -1,12 +1,15 @@
 //! Normal operation: cluster startup, and rolling restarts under load.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use headcount::{Asked, HomeRequires, Presence};
 use headcount_simulations::{Server, ServerResult, Simulation};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, interval, sleep};
 
 use crate::inspect::{TIMEOUT, secs};
 use crate::seeds::seeds;
@@ -103,6 +106,57 @@ fn no_call_fails_or_waits_for_a_timer_while_all_nodes_are_restarted_in_turn() {
                     "{requires}, {voters} voters: {longest:?}"
                 );
             });
+    }
+}
+
+/// Begins an increment of each of eight counters in every millisecond, without waiting for replies.
+async fn pipeline(server: Server, replies: Arc<AtomicUsize>) -> ServerResult {
+    server.node().ready().await?;
+    let atomic = server.presence().atomic();
+    let mut calls = FuturesUnordered::new();
+    let mut ticks = interval(Duration::from_millis(1));
+    let mut turn = 0;
+    loop {
+        tokio::select! {
+            _ = ticks.tick(), if server.name() == "a" => {
+                turn += 1;
+                for key in 0..8 {
+                    let sum = atomic.incr(key.to_string());
+                    calls.push(async move { assert_eq!(sum.await, Ok(turn), "counter {key}") });
+                }
+            }
+            Some(()) = calls.next() => drop(replies.fetch_add(1, Ordering::Relaxed)),
+            else => std::future::pending().await,
+        }
+    }
+}
+
+#[test]
+fn pipelined_calls_keep_their_order_and_succeed_while_home_nodes_change() {
+    for requires in [HomeRequires::Any, HomeRequires::Majority] {
+        for seed in seeds(&[]) {
+            let replies = Arc::new(AtomicUsize::new(0));
+            let counted = Arc::clone(&replies);
+            Simulation::of(["a", "b", "c"])
+                .seed(seed)
+                .latency(LATENCY / 5..LATENCY / 2)
+                .configure(|config| config.home_requires = requires)
+                .tick(LATENCY / 5)
+                .node(move |server| pipeline(server, Arc::clone(&counted)))
+                .run(|world| {
+                    world.start_all();
+                    for (name, other) in [("b", "c"), ("c", "b")] {
+                        // The caller learns of the leave before the next home node does.
+                        world.slow_link(name, other, LATENCY * 4..LATENCY * 8);
+                        world.leave(name);
+                        world.start(name);
+                    }
+                    let so_far = replies.load(Ordering::Relaxed);
+                    world.until("the calls continue", TIMEOUT, |_| {
+                        replies.load(Ordering::Relaxed) > so_far + 1_000
+                    });
+                });
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Atomic counters with only positive increments: no result is returned twice, and results grow by
-//! the requested amounts.
+//! the requested amounts, in the order of each process's calls.
+
+use std::collections::BTreeMap;
 
 use headcount::{Command, Error, Reply};
 
@@ -49,6 +51,7 @@ pub(super) fn check(anomalies: &Anomalies, key: &KeyRequests, verdict: &mut Verd
         verdict,
     );
     check_growth(anomalies, key, &increments, verdict);
+    check_order(anomalies, &increments, verdict);
     let reads = requests
         .iter()
         .filter(|(_, command)| matches!(command, Command::Get { .. }));
@@ -190,6 +193,39 @@ fn check_growth(
             )
         });
     }
+}
+
+/// Checks that an increment returns more than the previous one of its process, even if that had no
+/// reply yet.
+fn check_order(anomalies: &Anomalies, increments: &[&RequestRecord], verdict: &mut Verdict) {
+    let is_serial = has_one_caller_and_one_history(increments);
+    let mut latest = BTreeMap::new();
+    for later in increments.iter().filter(|it| sum(it).is_some()) {
+        let Some(earlier) = latest.insert(later.process, later) else {
+            continue;
+        };
+        if is_serial || anomalies.must_differ(earlier, later) {
+            verdict.check(sum(earlier) <= sum(later), span(later).1, || {
+                format!(
+                    "a later call has overtaken an earlier one: {} was executed after {}",
+                    describe(earlier),
+                    describe(later)
+                )
+            });
+        }
+    }
+}
+
+/// Whether one process made all increments, and their results follow each other from zero. They then
+/// show in which order the calls were executed, whatever the faults were.
+fn has_one_caller_and_one_history(increments: &[&RequestRecord]) -> bool {
+    let mut by_result = increments.to_vec();
+    by_result.sort_by_key(|increment| sum(increment));
+    let mut total = 0;
+    by_result.iter().all(|increment| {
+        total += increment_of(increment);
+        sum(increment) == Some(total) && increment.process == increments[0].process
+    })
 }
 
 /// What a command adds to a counter.

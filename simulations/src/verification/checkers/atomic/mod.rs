@@ -1,6 +1,7 @@
 //! G6, atomic commands: a home node returns each result once.
 //!
-//! - Atomic increments of one sign return distinct results.
+//! - Atomic increments of one sign return distinct results, and those of one process take effect in
+//!   the order in which it began them.
 //! - A counter grows by at least the completed increments and, without partitions, by at most the
 //!   requested ones.
 //! - An element that was pushed once is popped at most once, and only pushed elements are popped or

@@ -77,6 +77,14 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
 }
 
 #[test]
+fn a_call_that_overtakes_an_earlier_one_of_its_process_is_rejected() {
+    assert_rejects(atomic::check, "has overtaken", |history| {
+        let first = find_request(history, "INCRBY tickets 1");
+        first.answer = Some((13_000, Ok(Reply::Integer(4))));
+    });
+}
+
+#[test]
 fn results_stay_unique_across_failover_while_the_first_caller_lives() {
     let twice = |history: &mut History| set_reply(history, "INCRBY spanning 3", Reply::Integer(2));
     assert_rejects(atomic::check, "the same sum", twice);
