@@ -51,6 +51,7 @@ use self::sweep::Sweep;
 use super::ActorError;
 use super::backups::sender::Sender;
 use super::context::HostData;
+use super::instance::actix_check;
 use super::instance::cell::{ActorCells, DesiredState};
 use super::placement::cold_start::ColdStart;
 use super::placement::host_status::{HostStatus, Hosts};
@@ -198,6 +199,7 @@ async fn spawn_host(
     options: HostOptions,
     signals: HostSignals,
 ) -> Result<(), ActorError> {
+    actix_check::check()?;
     if options.backup_nodes == 0 {
         return Err(ActorError::invalid(
             "`backup_nodes` must be at least 1, or a crash would lose the host's actors",

@@ -5,7 +5,8 @@
 //! awaited future itself waits for one. An `actix::ActorFuture` would receive the actor at each poll,
 //! but an award inside an `async` block does not, and nothing else runs until the wait has ended.
 //! No safe design serves those programs, so this module reads the actor inside `actix`'s future.
-//! `Cargo.toml` pins the version of `actix` for that reason.
+//! That depends on how `actix` stores the actor, which [`actix_check`](super::actix_check) verifies
+//! before a node hosts any.
 //!
 //! The actor's address is normally the one at which `actix` has lent it to the driver. The driver
 //! runs only after `started` and any wait that it begins, however. For that time, the offset is
@@ -66,7 +67,7 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> {
         };
         cache.0.get_or_init(|| layout);
         let mut future = ctx.into_future(actor);
-        let context_offset = address(future.ctx()) - address(&future);
+        let context_offset = address(future.ctx()).wrapping_sub(address(&future));
         let is_same_layout = ARE_LAYOUTS_REPEATABLE
             && size_of_val(&future) == layout.size
             && context_offset == layout.context_offset;
@@ -89,14 +90,15 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> {
         );
         let actor = ptr::from_ref(&self.future).cast::<A>();
         let actor = actor.wrapping_byte_add(offset);
+        let last_offset = size_of_val(&self.future).checked_sub(size_of::<A>());
         assert!(
-            offset <= size_of_val(&self.future) - size_of::<A>()
+            last_offset.is_some_and(|last| offset <= last)
                 && actor.is_aligned()
                 && self.measured_offset.is_none_or(|it| it == offset),
             "the actor is not where this version of headcount expects it in actix's future"
         );
-        // SAFETY: The future holds the actor at this offset until it is dropped. It lends the actor
-        // out only during a poll, which the borrow of `self` excludes.
+        // SAFETY: The future holds the actor at this offset until it is dropped, as `actix_check` has
+        // verified. It lends the actor out only during a poll, which the borrow of `self` excludes.
         unsafe { &*actor }
     }
 }
@@ -139,8 +141,8 @@ fn measure<A: Unpin + 'static>(actor: A) -> (A, Layout) {
         .expect("the first poll completes a wait that is ready");
     let layout = Layout {
         size: size_of_val(&future),
-        context_offset: address(future.ctx()) - address(&future),
-        actor_offset: actor_address - address(&future),
+        context_offset: address(future.ctx()).wrapping_sub(address(&future)),
+        actor_offset: actor_address.wrapping_sub(address(&future)),
     };
     (actor, layout)
 }
