@@ -48,20 +48,21 @@ pub fn timeout_at<F: Future>(deadline: Instant, future: F) -> Timeout<F> {
 /// Starts a task that never blocks.
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     let _runtime = ensure_runtime();
-    tokio::spawn(task)
+    // With a box, tokio's task code is compiled once for each output instead of for each future.
+    tokio::spawn(task.boxed())
 }
 
 /// Starts a task that executes users' code.
 pub fn spawn_handler(task: impl Future<Output = ()> + Send + 'static) {
     callers_runtime()
         .unwrap_or_else(|| HANDLERS.clone())
-        .spawn(task);
+        .spawn(task.boxed());
 }
 
 /// Like [`spawn_handler`], but outside tokio the task gets a thread, which it may block.
 pub fn spawn_blocking_handler(task: impl Future<Output = ()> + Send + 'static) {
     if let Some(runtime) = callers_runtime() {
-        return drop(runtime.spawn(task));
+        return drop(runtime.spawn(task.boxed()));
     }
     let thread = std::thread::Builder::new().name("headcount-serve".to_owned());
     if let Err(error) = thread.spawn(|| futures::executor::block_on(task)) {

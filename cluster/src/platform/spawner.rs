@@ -2,12 +2,14 @@
 
 use std::{io, thread};
 
+use futures::future::LocalBoxFuture;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, LocalSet};
 use tokio_util::sync::CancellationToken;
 
-type SpawnFn = Box<dyn FnOnce(&mut JoinSet<()>) + Send>;
+/// The future is boxed, so that tokio's task code is compiled once instead of for each type.
+type SpawnFn = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
 
 /// Spawns tasks on one thread, from any thread.
 #[derive(Debug, Clone)]
@@ -48,10 +50,7 @@ impl Spawner {
         make: impl FnOnce() -> F + Send + 'static,
     ) {
         // Sending fails only if the node has stopped.
-        drop(
-            self.0
-                .send(Box::new(|tasks| drop(tasks.spawn_local(make())))),
-        );
+        drop(self.0.send(Box::new(|| Box::pin(make()))));
     }
 }
 
@@ -70,7 +69,7 @@ async fn run(mut starts: mpsc::UnboundedReceiver<SpawnFn>, shutdown: Cancellatio
             biased;
             () = shutdown.cancelled() => return,
             Some(_) = tasks.join_next() => {}
-            Some(start) = starts.recv() => start(&mut tasks),
+            Some(start) = starts.recv() => drop(tasks.spawn_local(start())),
         }
     }
 }
