@@ -4,7 +4,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --features lua
+RUN cargo build --release --locked -p headcount --features lua
 
 FROM debian:bookworm-slim
 # The certificates are for a rediss:// backend or import.

@@ -4,15 +4,14 @@
 //! - `chat`: a Socket.IO server in Rust, on several machines
 //! - `game`: players on three servers, one of which may die
 //! - `game_loop`: a lobby with chat on three processes, without `async`
-//! - `hello`: two nodes share a set and a topic
 //! - `lobby`: rooms, presence and chat in actix-web, in a cluster or on Redis
-//! - `seats`: testing your own server against crashes and partitions; it needs
-//!   `--features simulations`
-//! - `trade`: a trade between two actors that survives faults; it needs that feature too
+//! - `trade`: a trade between two actors that survives faults; it needs `--features simulations`
 //!
-//! Run one with `cargo run -p headcount-examples --example hello`. Most exit by themselves, and
+//! Run one with `cargo run -p headcount-examples --example arena`. Most exit by themselves, and
 //! fail if their assertions do not hold. Arena, chat, game and lobby run until Ctrl-C; the `play`
 //! script in each of their folders tests them.
+//!
+//! `quickstart/` has the README's examples, `hello` and `seats`.
 //!
 //! `tutorial/` builds and tests the code of `docs/tutorial/rust.md`, with `--features tutorial`.
 
@@ -20,10 +19,6 @@
 
 pub mod launcher;
 pub mod processes;
-
-use std::time::{Duration, Instant};
-
-use headcount::Error;
 
 /// The Rust code in the README and the manual, run as doctests. Some of it needs these features.
 /// `tutorial/simulation_guide.rs` runs that of `simulation-testing.md`.
@@ -61,29 +56,4 @@ mod manual {
         Netcode: "../docs/guides/matches/simulation-netcode.md",
         Scripts: "../docs/guides/matches/simulation-scripts.md",
     }
-}
-
-/// The longest wait for a condition.
-const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Polls a condition until it is true, and returns how long that took.
-///
-/// # Errors
-/// Returns any error from the condition.
-///
-/// # Panics
-/// If the condition is still false after 30 seconds.
-pub async fn until(
-    what: &str,
-    condition: impl AsyncFn() -> Result<bool, Error>,
-) -> Result<Duration, Error> {
-    let started = Instant::now();
-    while !condition().await? {
-        assert!(
-            started.elapsed() < TIMEOUT,
-            "timed out after {TIMEOUT:?} waiting until {what}"
-        );
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    Ok(started.elapsed())
 }

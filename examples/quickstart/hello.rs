@@ -6,7 +6,6 @@
 use std::error::Error;
 
 use headcount::{Event, Node, Presence as _};
-use headcount_examples::until;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -27,14 +26,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("game-1 and game-2 have found each other");
 
     let (presence_one, presence_two) = (first.presence(), second.presence());
-    presence_one.sadd("lobby", ["alice", "bob"]).await?;
-    let elapsed = until("game-2 sees bob", async || {
-        presence_two.sismember("lobby", "bob").await
-    })
-    .await?;
-    println!("game-1 added alice and bob to the lobby; game-2 saw them after {elapsed:?}");
-
     let mut chat = presence_two.subscribe("chat").await?;
+    presence_one.sadd("lobby", ["alice", "bob"]).await?;
+    println!("game-1 added alice and bob to the lobby");
     let receivers = presence_one.publish("chat", "hello all").await?;
     assert_eq!(receivers, 1);
     match chat.recv().await {
@@ -44,6 +38,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
         other => panic!("the chat ended with {other:?}"),
     }
+    // A message arrives after the writes that its publisher made before it.
+    let players = presence_two.scard("lobby").await?;
+    assert_eq!(players, 2);
+    println!("game-2 sees {players} players in the lobby");
 
     second.leave().await;
     first.leave().await;

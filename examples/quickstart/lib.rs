@@ -1,0 +1,7 @@
+//! The examples of the README, in a package of their own so that they need no web framework.
+//!
+//! - `hello`: two nodes share a set and a topic
+//! - `seats`: testing your own server against crashes and partitions; it needs
+//!   `--features simulations`
+//!
+//! Run one with `cargo run -p headcount-quickstart --example hello`.
