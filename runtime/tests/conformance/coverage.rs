@@ -225,7 +225,7 @@ fn every_method_has_a_row_in_the_table() {
 fn backends() -> Vec<(&'static str, Behaviour)> {
     let mut backends = Vec::new();
     macro_rules! column {
-        ($module:ident, $backend:ty;) => {
+        (#[$condition:meta] $module:ident, $backend:ty;) => {
             backends.push((<$backend>::NAME, <$backend>::BEHAVIOUR));
         };
     }
@@ -286,7 +286,7 @@ impl<T: Tracking + Watching> WatchProbe<T> {
 #[test]
 fn tracking_and_watching_are_implemented_as_the_table_says() {
     macro_rules! check {
-        ($module:ident, $backend:ty;) => {
+        (#[$condition:meta] $module:ident, $backend:ty;) => {
             assert_eq!(
                 WatchProbe::<<$backend as Backend>::Presence>::SUPPORT,
                 <$backend>::BEHAVIOUR.watches

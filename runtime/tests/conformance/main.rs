@@ -8,13 +8,13 @@
 
 #![allow(clippy::unwrap_used)] // The helpers are test code too.
 
-/// Invokes a macro once for each backend.
+/// Invokes a macro once for each backend, with an attribute for its tests.
 macro_rules! backends {
     ($run:ident! { $($args:tt)* }) => {
-        $run! { local, crate::local::Local; $($args)* }
-        $run! { cluster, crate::cluster::Cluster; $($args)* }
+        $run! { #[cfg(test)] local, crate::local::Local; $($args)* }
+        $run! { #[cfg(test)] cluster, crate::cluster::Cluster; $($args)* }
         #[cfg(feature = "redis")]
-        $run! { redis, crate::over_redis::OverRedis; $($args)* }
+        $run! { #[macro_harness::needs_redis] redis, crate::over_redis::OverRedis; $($args)* }
     };
 }
 
@@ -26,8 +26,9 @@ macro_rules! cases {
 }
 
 macro_rules! tests_on {
-    ($module:ident, $backend:ty; $($case:ident),+) => {
+    (#[$condition:meta] $module:ident, $backend:ty; $($case:ident),+) => {
         mod $module {$(
+            #[$condition]
             #[test]
             fn $case() {
                 crate::fixture::run_on_each_executor(|| Box::pin(super::$case::<$backend>()));

@@ -83,6 +83,7 @@ const DIFFERENCES: [Difference; 3] = [
     },
 ];
 
+#[macro_harness::needs_redis]
 #[test]
 fn each_difference_behaves_as_documented() {
     let redis = Redis::start();
@@ -102,6 +103,7 @@ fn each_difference_behaves_as_documented() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn the_manual_lists_every_difference() {
     let page = include_str!("../../../docs/guides/redis/redis-backend.md");

@@ -36,6 +36,7 @@ fn runner(cases: u32) -> TestRunner {
     TestRunner::new(config)
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn local_presence_replies_like_redis() {
     let redis = Redis::start();

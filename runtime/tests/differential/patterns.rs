@@ -17,6 +17,7 @@ use crate::sequence::Step;
 const TOPIC_BYTES: &[u8] = b"aab-]^\\*?[\xff";
 const PATTERN_BYTES: &[u8] = b"aabc-]^\\*?[";
 
+#[macro_harness::needs_redis]
 #[test]
 fn a_pattern_matches_what_it_matches_in_redis() {
     let redis = Redis::start();

@@ -8,6 +8,7 @@ use redis::Value;
 
 use crate::redis_server::{Server, until};
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn the_documented_acl_allows_restore_sweep_and_import_within_a_prefix() {
     let (server, options) = Server::with_minimal_acl().await;

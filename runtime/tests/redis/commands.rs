@@ -9,6 +9,7 @@ use headcount::{
 
 use crate::redis_server::{DEADLINE, Server, next};
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_foreign_key_type_is_named_in_the_error() {
     let server = Server::start().await;
@@ -34,6 +35,7 @@ async fn a_foreign_key_type_is_named_in_the_error() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn other_clients_see_plain_keys_and_a_prefix_isolates_deployments() {
     let server = Server::start().await;
@@ -76,6 +78,7 @@ async fn other_clients_see_plain_keys_and_a_prefix_isolates_deployments() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn connects_by_unix_socket_database_number_and_supplied_clients() {
     let server = Server::start().await;
@@ -110,6 +113,7 @@ async fn connects_by_unix_socket_database_number_and_supplied_clients() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn an_unsupported_guarantee_is_a_backend_error_and_writes_nothing() {
     let server = Server::start().await;
@@ -146,6 +150,7 @@ async fn an_unsupported_guarantee_is_a_backend_error_and_writes_nothing() {
     assert_eq!(redis.atomic().incr("n").await, Ok(2));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_blocked_pop_gets_a_later_push_and_a_cancelled_pop_takes_nothing() {
     let server = Server::start().await;
@@ -181,6 +186,7 @@ async fn a_blocked_pop_gets_a_later_push_and_a_cancelled_pop_takes_nothing() {
     assert_eq!(redis.llen("jobs").await, Ok(0));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn commands_with_as_many_values_as_the_cap_allows_work() {
     let server = Server::start().await;
@@ -196,6 +202,7 @@ async fn commands_with_as_many_values_as_the_cap_allows_work() {
 }
 
 /// RESP3 replies with sets and maps where RESP2 has arrays.
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn every_reply_type_is_parsed_in_resp2_and_resp3() {
     let server = Server::start().await;
@@ -243,6 +250,7 @@ async fn every_reply_type_is_parsed_in_resp2_and_resp3() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn the_concurrent_calls_of_a_task_keep_their_order() {
     let server = Server::start().await;

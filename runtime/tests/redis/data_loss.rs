@@ -9,6 +9,7 @@ use headcount::{Error, Node, Presence, Ttl};
 use crate::ownership::{sorted_members, wait_for_sweep};
 use crate::redis_server::{DEADLINE, Server, until};
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_are_restored_after_a_rollback() {
     let mut server = Server::start().await;
@@ -77,6 +78,7 @@ async fn acknowledged_writes_are_restored_after_a_rollback() {
     assert_eq!(b.hget("clients", "r1").await.unwrap().unwrap(), "2");
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_after_a_rollback_are_newer_than_all_earlier_ones() {
     let mut server = Server::start().await;
@@ -103,6 +105,7 @@ async fn writes_after_a_rollback_are_newer_than_all_earlier_ones() {
     assert_eq!(a.hget("at", "alice").await.unwrap().unwrap(), "after");
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rollback_under_load_loses_no_acknowledged_write() {
     let mut server = Server::start().await;
@@ -146,6 +149,7 @@ async fn a_rollback_under_load_loses_no_acknowledged_write() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_takeover_holds_even_if_the_former_owner_was_not_notified() {
     let server = Server::start().await;
@@ -173,6 +177,7 @@ async fn a_takeover_holds_even_if_the_former_owner_was_not_notified() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expired_entries_are_not_restored_but_later_writes_are() {
     let server = Server::start().await;
@@ -207,6 +212,7 @@ async fn expired_entries_are_not_restored_but_later_writes_are() {
     assert_eq!(b.ttl("lobby").await, Ok(Ttl::Never));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_value_and_other_nodes_increments_are_restored_in_either_order() {
     let server = Server::start().await;
@@ -233,6 +239,7 @@ async fn a_value_and_other_nodes_increments_are_restored_in_either_order() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_later_writer_of_a_field_wins_even_if_the_earlier_was_not_notified() {
     let server = Server::start().await;
@@ -261,6 +268,7 @@ async fn the_later_writer_of_a_field_wins_even_if_the_earlier_was_not_notified()
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_foreign_key_type_blocks_only_the_restore_of_that_key() {
     let server = Server::start().await;
@@ -293,6 +301,7 @@ async fn a_foreign_key_type_blocks_only_the_restore_of_that_key() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removal_during_a_restore_is_not_undone() {
     let server = Server::start().await;
@@ -328,6 +337,7 @@ async fn a_removal_during_a_restore_is_not_undone() {
     assert_eq!(b.smembers("z").await.unwrap(), ["stays"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_is_restored_with_its_ttl_whoever_set_it() {
     let server = Server::start().await;
@@ -361,6 +371,7 @@ async fn a_key_is_restored_with_its_ttl_whoever_set_it() {
     assert_eq!(b.ttl("persisted").await, Ok(Ttl::Never));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_with_several_owners_is_restored_with_its_latest_ttl() {
     let server = Server::start().await;
@@ -382,6 +393,7 @@ async fn a_key_with_several_owners_is_restored_with_its_latest_ttl() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_stay_owned_after_a_rejected_command() {
     let server = Server::start().await;
@@ -416,6 +428,7 @@ async fn entries_stay_owned_after_a_rejected_command() {
     assert_eq!(a.hget("at", "alice").await.unwrap().unwrap(), "1");
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_loss_is_detected_without_permission_for_info() {
     let mut server = Server::start().await;
@@ -440,6 +453,7 @@ async fn data_loss_is_detected_without_permission_for_info() {
     .await;
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rollback_is_detected_when_the_same_process_is_primary_again() {
     const NO_SYNC_DELAY: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
@@ -478,6 +492,7 @@ async fn a_rollback_is_detected_when_the_same_process_is_primary_again() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_detect_data_loss_without_permission_for_info() {
     let mut server = Server::start().await;
@@ -504,6 +519,7 @@ async fn two_nodes_detect_data_loss_without_permission_for_info() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_keep_their_leases_when_only_one_may_call_info() {
     let server = Server::start().await;
@@ -532,6 +548,7 @@ async fn nodes_keep_their_leases_when_only_one_may_call_info() {
     assert_eq!((server.origin("a").await, server.origin("b").await), before);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_after_a_rollback_survive_the_former_owners_return() {
     let mut server = Server::start().await;
@@ -585,6 +602,7 @@ async fn writes_after_a_rollback_survive_the_former_owners_return() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_is_not_locked_out_by_its_own_lease_from_a_snapshot() {
     let mut server = Server::start().await;
@@ -608,6 +626,7 @@ async fn a_node_is_not_locked_out_by_its_own_lease_from_a_snapshot() {
     assert_eq!(sorted_members(&a, "lobby").await, ["0", "1", "alice"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_lease_is_not_reported_as_held() {
     let mut server = Server::start().await;

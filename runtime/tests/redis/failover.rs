@@ -30,6 +30,7 @@ async fn gaps_before(chat: &mut Subscription, message: &str) -> usize {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscribers_leave_a_demoted_primary_and_get_a_gap_for_a_late_publisher() {
     let (old, new) = (Server::start().await, Server::start_with(&FAST_SYNC).await);
@@ -61,6 +62,7 @@ async fn subscribers_leave_a_demoted_primary_and_get_a_gap_for_a_late_publisher(
     assert!(gaps_before(&mut chat, "after").await > 0);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_for_publishing_follows_a_failover_although_its_first_attempt_fails() {
     let (old, new) = (Server::start().await, Server::start_with(&FAST_SYNC).await);
@@ -218,6 +220,7 @@ async fn fail_over_under_load(
     .await;
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_follow_sentinel_after_a_crash_of_the_primary() {
     let (mut primary, replica, _sentinels, options) = start_sentinels().await;
@@ -227,6 +230,7 @@ async fn nodes_follow_sentinel_after_a_crash_of_the_primary() {
     .await;
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_follow_sentinel_while_the_old_primary_still_accepts_writes() {
     let (primary, replica, sentinels, options) = start_sentinels().await;
@@ -244,6 +248,7 @@ async fn nodes_follow_sentinel_while_the_old_primary_still_accepts_writes() {
     assert!(primary.info("replication").await.contains("role:master"));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn mistakes_in_the_settings_of_sentinel_are_explained() {
     let primary = Server::start().await;

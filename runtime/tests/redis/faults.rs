@@ -26,6 +26,7 @@ fn message(error: Error) -> String {
     message
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn connecting_without_redis_fails_at_once_and_names_the_address() {
     let port = free_port();
@@ -51,6 +52,7 @@ async fn connecting_without_redis_fails_at_once_and_names_the_address() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn wait_for_redis_connects_when_redis_starts() {
     let port = free_port();
@@ -65,6 +67,7 @@ async fn wait_for_redis_connects_when_redis_starts() {
     assert_eq!(presence.incr("n").await, Ok(1));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_wrong_password_fails_at_once_despite_wait_for_redis() {
     let server = Server::start_with(&["--requirepass", "secret"]).await;
@@ -87,6 +90,7 @@ async fn a_wrong_password_fails_at_once_despite_wait_for_redis() {
     assert_eq!(presence.incr("n").await, Ok(1));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_missing_database_fails_at_once_despite_wait_for_redis() {
     let server = Server::start().await;
@@ -101,6 +105,7 @@ async fn a_missing_database_fails_at_once_despite_wait_for_redis() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
     let mut server = Server::start().await;
@@ -207,6 +212,7 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
     .await;
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_redis_times_calls_out_and_loses_no_owned_entries() {
     let server = Server::start().await;
@@ -267,6 +273,7 @@ fn start_rejecting_server(error_reply: &'static str) -> u16 {
     port
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn an_unusable_redis_is_reported_with_the_cause_and_the_remedy() {
     let cluster = "Redis Cluster, which headcount does not support; use the address of a primary";
@@ -325,6 +332,7 @@ async fn an_unusable_redis_is_reported_with_the_cause_and_the_remedy() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn connecting_to_a_silent_server_times_out() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
@@ -342,6 +350,7 @@ async fn connecting_to_a_silent_server_times_out() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn real_acl_maxmemory_and_replica_errors_are_explained() {
     let server = Server::start().await;
@@ -389,6 +398,7 @@ async fn real_acl_maxmemory_and_replica_errors_are_explained() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flushed_scripts_are_reloaded_and_a_changed_password_is_reported() {
     let server = Server::start().await;
@@ -433,6 +443,7 @@ async fn flushed_scripts_are_reloaded_and_a_changed_password_is_reported() {
     .await;
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_demoted_primary_is_left_for_the_new_one_at_the_same_address() {
     let (old, new) = (Server::start().await, Server::start().await);
@@ -495,6 +506,7 @@ struct WriterState {
     attempted: i64,
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
     const WRITERS: usize = 16;
@@ -623,6 +635,7 @@ async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_is_told_to_wait_waits_while_a_redis_is_loading_its_data() {
     let mut server = Server::start_with(&[
@@ -647,6 +660,7 @@ async fn who_is_told_to_wait_waits_while_a_redis_is_loading_its_data() {
 }
 
 /// Redis closes idle connections (`timeout`), and so do firewalls.
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn idle_connections_that_are_closed_are_reopened_before_use() {
     let server = Server::start().await;
@@ -685,6 +699,7 @@ async fn idle_connections_that_are_closed_are_reopened_before_use() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_node_of_a_redis_cluster_is_refused_even_when_it_has_all_slots() {
     let server = Server::start_with(&["--cluster-enabled", "yes"]).await;
@@ -707,6 +722,7 @@ async fn a_node_of_a_redis_cluster_is_refused_even_when_it_has_all_slots() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn any_password_works_and_an_unescaped_one_in_a_url_is_explained() {
     let password = "p#a/s?s%41w@rd";
@@ -781,6 +797,7 @@ async fn any_password_works_and_an_unescaped_one_in_a_url_is_explained() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn settings_select_the_redis_to_connect_to() {
     let server = Server::start().await;

@@ -59,6 +59,7 @@ async fn content(presence: &impl Presence, key: &[u8], kind: Type) -> Vec<Bytes>
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn keys_go_to_database_0_unless_another_target_is_given() {
     let server = Server::start().await;
@@ -74,6 +75,7 @@ async fn keys_go_to_database_0_unless_another_target_is_given() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn every_type_is_copied_with_its_bytes_order_and_ttl() {
     let server = Server::start().await;
@@ -150,6 +152,7 @@ async fn every_type_is_copied_with_its_bytes_order_and_ttl() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn rejected_keys_are_counted_by_reason_and_the_rest_is_copied() {
     let server = Server::start().await;
@@ -203,6 +206,7 @@ async fn rejected_keys_are_counted_by_reason_and_the_rest_is_copied() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn sorted_sets_become_hashes_on_request() {
     let server = Server::start().await;
@@ -223,6 +227,7 @@ async fn sorted_sets_become_hashes_on_request() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_second_run_adds_what_is_missing_and_doubles_nothing() {
     let server = Server::start().await;
@@ -261,6 +266,7 @@ async fn a_second_run_adds_what_is_missing_and_doubles_nothing() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn existing_keys_are_overwritten_only_on_request() {
     let server = Server::start().await;
@@ -304,6 +310,7 @@ async fn existing_keys_are_overwritten_only_on_request() {
     assert_eq!(target.smembers("type other").await.unwrap(), ["v"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_pattern_and_a_prefix_select_keys_and_ownership_records_are_skipped() {
     let server = Server::start().await;
@@ -338,6 +345,7 @@ async fn a_pattern_and_a_prefix_select_keys_and_ownership_records_are_skipped() 
     assert_eq!(target.get("lobby").await.unwrap().unwrap(), "v");
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cancelled_import_of_ten_thousand_keys_can_be_resumed() {
     let server = Server::start().await;
@@ -375,6 +383,7 @@ async fn a_cancelled_import_of_ten_thousand_keys_can_be_resumed() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_redis_crash_ends_the_import_with_an_error_and_a_report() {
     let mut server = Server::start().await;
@@ -421,6 +430,7 @@ async fn a_redis_crash_ends_the_import_with_an_error_and_a_report() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_closed_target_ends_the_import() {
     let server = Server::start().await;
@@ -436,6 +446,7 @@ async fn a_closed_target_ends_the_import() {
     assert_eq!((failed.cause, failed.report.seen()), (Error::Closed, 0));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_node_of_a_redis_cluster_is_refused_because_it_has_a_share_of_the_keys() {
     // The default bus port is 10,000 higher, where a connection of another test may use it.
@@ -468,6 +479,7 @@ async fn a_hash_whose_fields_expire_one_by_one_is_refused_and_others_are_copied(
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn an_import_can_be_spawned() {
     let server = Server::start().await;
@@ -477,6 +489,7 @@ async fn an_import_can_be_spawned() {
     assert_eq!(task.await.unwrap().unwrap().copied(), 1);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_replica_is_imported_only_while_it_is_synchronized() {
     let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]).await;

@@ -24,6 +24,7 @@ async fn next_change(members: &mut RedisMembers) -> (String, MemberState) {
     (event.member.name, event.state)
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_come_and_go_with_their_leases() {
     let server = Server::start().await;
@@ -70,6 +71,7 @@ fn member_names(members: &RedisMembers) -> Vec<String> {
         .collect()
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_stops_with_its_last_handle_even_if_presence_handles_remain() {
     let server = Server::start().await;
@@ -102,6 +104,7 @@ async fn a_node_stops_with_its_last_handle_even_if_presence_handles_remain() {
     assert_eq!(left.ask_members().await, Err(Error::Closed));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_redis_lost_its_data_is_not_ready_until_it_has_a_lease_again() {
     let server = Server::start().await;
@@ -130,6 +133,7 @@ async fn a_node_whose_redis_lost_its_data_is_not_ready_until_it_has_a_lease_agai
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_configuration_for_a_redis_does_not_start_a_node_of_a_cluster() {
     let mut config = Config::default();
@@ -156,6 +160,7 @@ async fn a_configuration_for_a_redis_does_not_start_a_node_of_a_cluster() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn unnamed_nodes_get_distinct_names() {
     let server = Server::start().await;

@@ -25,6 +25,7 @@ pub(crate) async fn wait_for_sweep(server: &Server, live_nodes: usize) {
     .await;
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_nodes_entries_are_removed_and_other_entries_stay() {
     let server = Server::start().await;
@@ -101,6 +102,7 @@ async fn a_dead_nodes_entries_are_removed_and_other_entries_stay() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leave_removes_owned_entries_before_returning_and_closes_the_handle() {
     let server = Server::start().await;
@@ -121,6 +123,7 @@ async fn leave_removes_owned_entries_before_returning_and_closes_the_handle() {
     assert_eq!(again.name(), "a", "its name is free at once");
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropping_a_sessions_last_handle_removes_only_its_entries() {
     let server = Server::start().await;
@@ -140,6 +143,7 @@ async fn dropping_a_sessions_last_handle_removes_only_its_entries() {
     assert_eq!(sorted_members(&a, "lobby").await, ["bob", "both", "node's"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_end_at_once_and_without_a_heartbeat_for_each() {
     let server = Server::start().await;
@@ -168,6 +172,7 @@ async fn sessions_end_at_once_and_without_a_heartbeat_for_each() {
     assert_eq!(server.call_count("zadd").await, 3);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_owned_value_overwritten_by_another_client_is_not_removed() {
     let server = Server::start().await;
@@ -189,6 +194,7 @@ async fn an_owned_value_overwritten_by_another_client_is_not_removed() {
     assert_eq!(b.get("short").await.unwrap().unwrap(), "theirs");
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_entries_leave_no_records_and_are_not_restored() {
     let server = Server::start().await;
@@ -224,6 +230,7 @@ async fn removed_entries_leave_no_records_and_are_not_restored() {
     assert_eq!(b.exists(["h", "e"]).await, Ok(0));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
     let server = Server::start().await;
@@ -276,6 +283,7 @@ async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
     assert_eq!(b.get("players").await.unwrap().unwrap(), "40");
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_with_many_owned_entries_is_deleted_in_few_steps() {
     let server = Server::start().await;
@@ -304,6 +312,7 @@ async fn a_key_with_many_owned_entries_is_deleted_in_few_steps() {
     assert_eq!(left, [""; 0]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_owners_are_notified_of_a_deletion_and_keep_their_later_writes() {
     let server = Server::start().await;
@@ -352,6 +361,7 @@ async fn origin_of_a(server: &Server) -> String {
     redis::from_redis_value(server.other(&["HGET", "headcount:names", "a"]).await).unwrap()
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_whose_reply_was_lost_is_reused_on_retry() {
     let server = Server::start().await;
@@ -368,6 +378,7 @@ async fn a_lease_whose_reply_was_lost_is_reused_on_retry() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_that_expired_before_its_reply_is_reacquired_without_loss() {
     let server = Server::start().await;
@@ -395,6 +406,7 @@ async fn a_lease_that_expired_before_its_reply_is_reacquired_without_loss() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connecting_survives_a_disconnect_during_the_lease_request() {
     let server = Server::start().await;
@@ -412,6 +424,7 @@ async fn connecting_survives_a_disconnect_during_the_lease_request() {
 
 /// Data can be lost between two steps of a heartbeat. An audit right after that once mistook the
 /// lost entries for removed ones.
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn owned_entries_are_restored_after_repeated_data_loss() {
     let server = Server::start().await;
@@ -446,6 +459,7 @@ async fn owned_entries_are_restored_after_repeated_data_loss() {
     assert_eq!(sorted_members(&b, "lobby").await, ["alice", "bob"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sweeping_an_expired_counter_leaves_its_key_unchanged() {
     let server = Server::start().await;
@@ -469,6 +483,7 @@ async fn sweeping_an_expired_counter_leaves_its_key_unchanged() {
     assert_eq!(b.smembers("games").await.unwrap(), ["chess"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_by_others_after_data_loss_survive_the_owners_restore() {
     let server = Server::start().await;
@@ -493,6 +508,7 @@ async fn writes_by_others_after_data_loss_survive_the_owners_restore() {
     assert_eq!(b.get("leader").await.unwrap().unwrap(), "b");
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removal_is_reported_by_heartbeat_however_many_entries_are_owned() {
     let server = Server::start().await;
@@ -519,6 +535,7 @@ async fn a_removal_is_reported_by_heartbeat_however_many_entries_are_owned() {
     assert_eq!(b.smembers("z").await.unwrap(), ["stays"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_name_is_exclusive_until_its_lease_expires() {
     let server = Server::start().await;

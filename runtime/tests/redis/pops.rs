@@ -42,6 +42,7 @@ async fn jobs(server: &Server) -> Vec<String> {
     redis::from_redis_value(server.other(&["LRANGE", "jobs", "0", "-1"]).await).unwrap()
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_cancelled_pop_returns_its_element_to_the_same_end() {
     let server = Server::start().await;
@@ -66,6 +67,7 @@ async fn a_cancelled_pop_returns_its_element_to_the_same_end() {
     .await;
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn an_element_is_returned_even_after_the_last_handle_is_dropped() {
     let server = Server::start().await;
@@ -80,6 +82,7 @@ async fn an_element_is_returned_even_after_the_last_handle_is_dropped() {
     .await;
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn returning_an_element_to_a_full_redis_is_retried() {
     let server = Server::start().await;
@@ -104,6 +107,7 @@ async fn returning_an_element_to_a_full_redis_is_retried() {
 
 /// A pop on a stalled connection may have taken an element, which closing the connection would
 /// lose.
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn an_element_on_a_connection_that_answers_late_is_put_back_however_late_it_is() {
     let server = Server::start().await;
@@ -157,6 +161,7 @@ async fn pop_concurrently(redis: &RedisPresence, lists: usize) {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn the_first_pops_after_a_restart_of_the_redis_work() {
     let mut server = Server::start().await;
@@ -175,6 +180,7 @@ async fn the_first_pops_after_a_restart_of_the_redis_work() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn demotion_fails_a_pop_and_the_next_pop_uses_the_new_primary() {
     let (old, new) = (Server::start().await, Server::start().await);
@@ -211,6 +217,7 @@ async fn demotion_fails_a_pop_and_the_next_pop_uses_the_new_primary() {
 }
 
 /// Such a connection reports no error, so the pop could otherwise wait forever.
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_pop_on_a_silent_connection_times_out_and_frees_its_slot() {
     let server = Server::start().await;
@@ -235,6 +242,7 @@ async fn a_pop_on_a_silent_connection_times_out_and_frees_its_slot() {
 }
 
 /// The pop is reissued periodically, which the caller does not notice.
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_pop_can_block_for_longer_than_one_redis_call() {
     let server = Server::start().await;

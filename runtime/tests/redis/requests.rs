@@ -20,6 +20,7 @@ async fn start_nodes<const N: usize>(server: &Server) -> [RedisNode; N] {
     nodes.try_into().unwrap()
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_that_serves_a_name_replies_and_is_known_once_it_serves() {
     let server = Server::start().await;
@@ -65,6 +66,7 @@ async fn every_node_that_serves_a_name_replies_and_is_known_once_it_serves() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_to_a_node_that_died_or_left_fails_before_the_deadline() {
     let server = Server::start().await;

@@ -18,6 +18,7 @@ macro_rules! script {
     };
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn live_nodes_renew_their_leases_during_a_large_sweep() {
     let server = Server::start().await;
@@ -50,6 +51,7 @@ async fn live_nodes_renew_their_leases_during_a_large_sweep() {
     .await;
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_sweep_ends_only_leases_that_expired_before_the_sweepers_renewal() {
     let server = Server::start().await;
@@ -116,6 +118,7 @@ async fn a_sweep_ends_only_leases_that_expired_before_the_sweepers_renewal() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_redis_pause_of_a_third_of_a_lease_expires_no_lease() {
     let server = Server::start().await;
@@ -152,6 +155,7 @@ async fn a_redis_pause_of_a_third_of_a_lease_expires_no_lease() {
     assert_eq!(origins().await, before);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leave_completes_when_redis_replies_late() {
     let server = Server::start().await;
@@ -172,6 +176,7 @@ async fn leave_completes_when_redis_replies_late() {
     assert_eq!(b.exists("lobby").await, Ok(0));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leave_removes_owned_entries_while_the_lease_is_being_reacquired() {
     let server = Server::start().await;
@@ -190,6 +195,7 @@ async fn leave_removes_owned_entries_while_the_lease_is_being_reacquired() {
     assert_eq!(b.exists(["lobby:1", "lobby:2"]).await, Ok(0));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_failed_leave_reports_what_remains_and_when_it_is_removed() {
     let mut server = Server::start().await;

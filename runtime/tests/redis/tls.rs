@@ -82,6 +82,7 @@ fn message(error: &Error) -> &str {
     message
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_messages_and_pops_go_over_tls() {
     let tls = start_tls_server().await;
@@ -105,6 +106,7 @@ async fn commands_messages_and_pops_go_over_tls() {
     presence.leave().await.unwrap();
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn an_untrusted_certificate_or_a_tls_mismatch_is_rejected() {
     let tls = start_tls_server().await;
@@ -150,6 +152,7 @@ async fn an_untrusted_certificate_or_a_tls_mismatch_is_rejected() {
     assert!(message(&garbage).contains("BEGIN CERTIFICATE"), "{garbage}");
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_node_takes_the_certificates_from_the_file_that_its_settings_name() {
     let tls = start_tls_server().await;
@@ -180,6 +183,7 @@ async fn a_node_takes_the_certificates_from_the_file_that_its_settings_name() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_client_certificate_is_presented_and_a_missing_one_is_named() {
     let [client, stranger] = [(); 2].map(|()| certificate());

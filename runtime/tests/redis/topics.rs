@@ -12,6 +12,7 @@ fn message(topic: &'static str, pattern: Option<&'static str>, payload: &'static
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_message_reaches_every_subscriber_of_every_node_once_for_each_subscription() {
     let server = Server::start().await;
@@ -43,6 +44,7 @@ async fn a_message_reaches_every_subscriber_of_every_node_once_for_each_subscrip
     assert_eq!(a.channels(Some("room:*")).await.unwrap(), ["room:1"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn dropping_the_last_subscriber_unsubscribes_from_redis() {
     let server = Server::start().await;
@@ -70,6 +72,7 @@ async fn dropping_the_last_subscriber_unsubscribes_from_redis() {
     assert_eq!(next(&mut resubscribed).await, Some(message("t", None, "m")));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_subscription_ends_with_the_last_handle() {
     let server = Server::start().await;
@@ -79,6 +82,7 @@ async fn a_subscription_ends_with_the_last_handle() {
     assert_eq!(next(&mut subscription).await, None);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_slow_subscriber_gets_a_gap_with_the_number_missed() {
     let server = Server::start().await;
@@ -96,6 +100,7 @@ async fn a_slow_subscriber_gets_a_gap_with_the_number_missed() {
     assert_eq!(next(&mut slow).await, Some(message("t", None, "2")));
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_star_does_not_match_the_empty_topic_with_a_key_prefix() {
     let server = Server::start().await;
@@ -123,6 +128,7 @@ async fn a_star_does_not_match_the_empty_topic_with_a_key_prefix() {
     assert_eq!(a.channels(None).await.unwrap(), ["", "t"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_forbidden_topic_is_rejected_without_affecting_others() {
     let server = Server::start().await;
@@ -163,6 +169,7 @@ async fn a_forbidden_topic_is_rejected_without_affecting_others() {
 }
 
 /// The queue would otherwise grow for as long as messages arrive faster than they are delivered.
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_flooded_subscriber_gets_a_gap_and_can_still_subscribe() {
     let server = Server::start().await;

@@ -24,6 +24,7 @@ impl Room {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watcher_follows_a_crash_an_unannounced_removal_and_a_restart_of_redis() {
     let mut server = Server::start().await;
@@ -77,6 +78,7 @@ async fn a_watcher_follows_a_crash_an_unannounced_removal_and_a_restart_of_redis
     room.until_it_shows(&["alice", "dan"]).await;
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_reaches_a_watcher_and_leaves_nothing_behind() {
     let server = Server::start().await;

@@ -22,6 +22,7 @@ fn two_nodes_have_the_replies_of_the_release() {
 }
 
 #[cfg(feature = "redis")]
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_node_over_a_redis_has_the_replies_of_the_release() {
     let server = crate::server::Server::start().await;

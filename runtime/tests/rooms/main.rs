@@ -18,12 +18,13 @@
 /// Generates a test for each case on the cluster and on the Redis backend.
 macro_rules! cases {
     ($($case:ident),+ $(,)?) => {
-        cases! { in_cluster, crate::backend::Cluster; $($case),+ }
+        cases! { #[cfg(test)] in_cluster, crate::backend::Cluster; $($case),+ }
         #[cfg(feature = "redis")]
-        cases! { over_redis, crate::backend::OverRedis; $($case),+ }
+        cases! { #[macro_harness::needs_redis] over_redis, crate::backend::OverRedis; $($case),+ }
     };
-    ($module:ident, $backend:ty; $($case:ident),+) => {
+    (#[$condition:meta] $module:ident, $backend:ty; $($case:ident),+) => {
         mod $module {$(
+            #[$condition]
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn $case() {
                 super::$case::<$backend>().await;

@@ -32,6 +32,7 @@ fn expected(sets: &[(&str, &[&str])]) -> BTreeMap<String, Vec<String>> {
         .collect()
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_holds_the_socket_io_redis_sets_without_a_dead_nodes_sockets() {
     let (mut nodes, rooms) = servers::<OverRedis>().await;
@@ -75,6 +76,7 @@ async fn redis_holds_the_socket_io_redis_sets_without_a_dead_nodes_sockets() {
     .await;
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_key_is_configurable_and_change_events_are_refused_with_the_reason() {
     let server = Server::start().await;
@@ -93,6 +95,7 @@ async fn the_key_is_configurable_and_change_events_are_refused_with_the_reason()
     assert!(refused.contains("does not report changes"), "{refused}");
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sockets_get_a_gap_after_a_lost_connection_and_continue() {
     let (mut nodes, rooms) = servers::<OverRedis>().await;
@@ -129,6 +132,7 @@ async fn sockets_get_a_gap_after_a_lost_connection_and_continue() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn internal_topics_are_invisible_to_users() {
     let nodes = OverRedis::start(Limits::default()).await;

@@ -54,6 +54,7 @@ fn key_count(node: &mut Node) -> u32 {
         .unwrap()
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn an_import_copies_the_redis_and_the_importer_leaves() {
     let server = Server::start().await;
@@ -100,6 +101,7 @@ async fn an_import_copies_the_redis_and_the_importer_leaves() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn keys_that_cannot_be_copied_are_listed_and_the_exit_code_is_1() {
     let server = Server::start().await;
@@ -148,6 +150,7 @@ async fn keys_that_cannot_be_copied_are_listed_and_the_exit_code_is_1() {
     a.eventually_shows("GET k", &["\"v\""]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn rerunning_a_killed_import_duplicates_nothing() {
     const LISTS: u32 = 30_000;
@@ -192,6 +195,7 @@ async fn rerunning_a_killed_import_duplicates_nothing() {
     });
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_second_importer_and_a_killed_redis_fail_with_clear_errors() {
     let mut server = Server::start().await;
@@ -237,6 +241,7 @@ async fn a_second_importer_and_a_killed_redis_fail_with_clear_errors() {
     });
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn an_interrupted_importer_leaves_gracefully_and_explains_how_to_resume() {
     let server = Server::start().await;
@@ -278,6 +283,7 @@ async fn an_interrupted_importer_leaves_gracefully_and_explains_how_to_resume() 
     });
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn an_import_that_cannot_start_reports_why() {
     let server = Server::start_with(&["--requirepass", "secret"]).await;
@@ -317,6 +323,7 @@ async fn an_import_that_cannot_start_reports_why() {
     assert!(code == Some(1) && error.contains("error: "), "{error}");
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn an_import_uses_the_redis_settings() {
     let server = Server::start().await;

@@ -30,6 +30,7 @@ fn url(server: &Server) -> String {
     format!("redis://127.0.0.1:{}/0", server.port)
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn sigkill_removes_only_the_killed_nodes_ephemeral_entries() {
     let server = Server::start().await;
@@ -71,6 +72,7 @@ async fn sigkill_removes_only_the_killed_nodes_ephemeral_entries() {
     );
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn the_console_works_over_redis_and_reports_unsupported_commands() {
     let server = Server::start().await;
@@ -151,6 +153,7 @@ async fn the_console_works_over_redis_and_reports_unsupported_commands() {
     });
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_duplicate_node_name_is_refused_and_the_first_node_continues() {
     let server = Server::start().await;
@@ -167,6 +170,7 @@ async fn a_duplicate_node_name_is_refused_and_the_first_node_continues() {
     assert_eq!(first.ask("OWNED SADD lobby bob"), ["(integer) 1"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn without_redis_a_node_exits_with_an_error_or_waits_as_configured() {
     let port = free_port();
@@ -200,6 +204,7 @@ async fn without_redis_a_node_exits_with_an_error_or_waits_as_configured() {
     assert_eq!(waiting.ask("INCR n"), ["(integer) 1"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_wrong_password_or_invalid_url_is_a_fatal_error() {
     let server = Server::start_with(&["--requirepass", "secret"]).await;
@@ -233,6 +238,7 @@ async fn a_wrong_password_or_invalid_url_is_a_fatal_error() {
     assert_eq!(right.ask("INCR n"), ["(integer) 1"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn ephemeral_entries_and_subscriptions_are_restored_after_redis_restarts() {
     let mut server = Server::start().await;
@@ -258,6 +264,7 @@ async fn ephemeral_entries_and_subscriptions_are_restored_after_redis_restarts()
     });
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn settings_without_effect_over_redis_are_logged() {
     let server = Server::start().await;
@@ -268,6 +275,7 @@ async fn settings_without_effect_over_redis_are_logged() {
     assert_eq!(node.ask("PING"), ["PONG"]);
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn only_a_policy_known_to_evict_causes_a_startup_warning() {
     const WARNING: &str = "maxmemory-policy noeviction";
@@ -313,6 +321,7 @@ async fn only_a_policy_known_to_evict_causes_a_startup_warning() {
     }
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_failing_lease_renewal_is_logged_once_with_the_reason() {
     let server = Server::start().await;
@@ -334,6 +343,7 @@ async fn a_failing_lease_renewal_is_logged_once_with_the_reason() {
     node.logs("renewal of this node's lease has resumed");
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_node_whose_name_was_taken_logs_once_and_refuses_only_owned_writes() {
     let server = Server::start().await;
@@ -367,6 +377,7 @@ async fn a_node_whose_name_was_taken_logs_once_and_refuses_only_owned_writes() {
     });
 }
 
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_nonzero_database_without_a_key_prefix_warns_that_topics_are_shared() {
     let server = Server::start().await;

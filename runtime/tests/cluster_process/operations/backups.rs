@@ -301,6 +301,7 @@ fn a_flush_is_logged_disconnects_owners_and_can_be_undone() {
 }
 
 #[cfg(feature = "redis")]
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_round_trip_through_redis_keeps_types_values_and_deadlines() {
     let redis = crate::redis_server::Server::start().await;
@@ -325,6 +326,7 @@ async fn a_round_trip_through_redis_keeps_types_values_and_deadlines() {
 }
 
 #[cfg(feature = "redis")]
+#[macro_harness::needs_redis]
 #[tokio::test]
 async fn an_export_or_import_during_an_outage_changes_nothing() {
     let redis = crate::redis_server::Server::start().await;

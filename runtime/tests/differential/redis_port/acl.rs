@@ -130,6 +130,7 @@ fn assert_same_permissions(redis: &Redis, rules: &[impl std::fmt::Display]) {
     assert!(differences.is_empty(), "{differences:#?}");
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn every_category_lists_and_grants_the_same_commands_as_in_redis() {
     let redis = Redis::start();
@@ -149,6 +150,7 @@ fn every_category_lists_and_grants_the_same_commands_as_in_redis() {
     assert_same_permissions(&redis, &rules);
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn a_rule_can_name_every_command_and_subcommand_of_redis() {
     let redis = Redis::start();
@@ -161,11 +163,13 @@ fn a_rule_can_name_every_command_and_subcommand_of_redis() {
     assert_same_permissions(&redis, &rules);
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn published_rules_grant_the_same_commands_as_in_redis() {
     assert_same_permissions(&Redis::start(), &PUBLISHED_RULES);
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn a_user_is_denied_the_same_commands_as_in_redis() {
     let redis = Redis::start();

@@ -9,6 +9,7 @@ const PROBES: &str = "a|a b|a b c|a b c d|a b c d e|2 a b|2 a b LEFT|a 2 b c|a 2
                       COUNT 1 STREAMS a b 0 0";
 
 /// A key that the table does not list would be read or written in database 0.
+#[macro_harness::needs_redis]
 #[test]
 fn every_command_has_its_keys_where_redis_has_them() {
     let redis = Redis::start();
@@ -43,12 +44,14 @@ fn events(client: &RefCell<Client>, listener: &RefCell<Client>) -> Vec<String> {
         .collect()
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn commands_in_several_databases_get_the_replies_and_cause_the_events_of_redis() {
     let nodes = two_nodes();
     assert_same_replies_and_events(&nodes[0], templates::sequences);
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn commands_of_primary_mode_cause_the_events_of_redis() {
     assert_same_replies_and_events(&primary(), templates::primary_sequences);
@@ -64,6 +67,7 @@ fn primary() -> Node {
     node
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn every_command_has_the_arity_and_the_acl_categories_of_redis() {
     let (redis, node) = (Redis::start(), primary());

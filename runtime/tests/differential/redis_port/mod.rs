@@ -118,6 +118,7 @@ fn clients(node: &Node, redis: &Redis, protocol: &str) -> [RefCell<Client>; 2] {
     })
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn a_node_replies_like_redis_in_resp2_and_resp3() {
     let (redis, nodes) = (Redis::start(), two_nodes());
@@ -145,6 +146,7 @@ fn a_node_replies_like_redis_in_resp2_and_resp3() {
 }
 
 /// Time is not advanced here, so short TTLs are lengthened and blocking pops are omitted.
+#[macro_harness::needs_redis]
 #[test]
 fn the_local_presence_sequences_get_the_same_replies_at_the_redis_port() {
     let (redis, nodes) = (Redis::start(), two_nodes());

@@ -14,6 +14,7 @@ use super::{normalise, templates};
 use crate::reference::Redis;
 use crate::runner;
 
+#[macro_harness::needs_redis]
 #[test]
 fn three_nodes_in_primary_mode_reply_like_one_redis() {
     assert_same_replies(100, templates::primary_sequences());

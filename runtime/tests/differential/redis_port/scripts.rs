@@ -53,6 +53,7 @@ fn replies(pair: &[RefCell<Client>; 2], command: &[&str]) -> [String; 2] {
     })
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn scripts_reply_like_in_redis() {
     let (redis, node) = (Redis::start(), primary());
@@ -93,6 +94,7 @@ fn scripts_reply_like_in_redis() {
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn string_patterns_match_like_in_redis() {
     let (redis, node) = (Redis::start(), primary());

@@ -96,6 +96,7 @@ fn without_tree_sizes(line: &str, mut reply: Frame) -> Frame {
     reply
 }
 
+#[macro_harness::needs_redis]
 #[test]
 fn streams_reply_like_redis_in_resp2_and_resp3() {
     let (redis, nodes) = (Redis::start(), two_nodes());

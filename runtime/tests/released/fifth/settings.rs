@@ -56,6 +56,7 @@ async fn a_restore_replaces_and_deletes_the_keys_with_a_prefix() {
 }
 
 #[cfg(all(feature = "redis", feature = "resp"))]
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_backup_of_the_release_is_exported_to_redis() {
     let server = crate::server::Server::start().await;

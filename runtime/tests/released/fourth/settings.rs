@@ -73,6 +73,7 @@ async fn the_console_lists_hosts_and_failed_actors() {
 }
 
 #[cfg(all(feature = "redis", feature = "resp"))]
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_import_copies_fractional_scores_into_a_chosen_database() {
     use headcount::{Import, ImportRefusal, ImportRefusedKeys};
