@@ -1,6 +1,20 @@
 # shellcheck shell=bash
 # `./test --long`: the function `long_PART` runs each part.
 
+long_checks() {
+    local part
+    if [ ${#parts[@]} -eq 0 ]; then
+        full_checks
+        parts=("${all_parts[@]}")
+    else
+        build_programs
+        ! has node npm || build_npm_package
+    fi
+    for part in "${parts[@]}"; do
+        "long_$part"
+    done
+}
+
 long_seeds() {
     # Link-time optimisation takes minutes, and halves the time of a seed.
     local simulations=$target/release/headcount-simulations
@@ -12,11 +26,11 @@ long_seeds() {
 
 # Runs the unit tests of all crates. Without `rustc-wrapper`, those of the cores are optimised.
 run_optimised_unit_tests() {
-    RUSTC_WORKSPACE_WRAPPER='' cargo test "${workspace_flags[@]}" --no-fail-fast --lib -- "${skip_redis[@]}" "$@"
+    RUSTC_WORKSPACE_WRAPPER='' cargo test "${workspace_flags[@]}" --no-fail-fast --lib -- "$@"
 }
 
 run_slow_integration_tests() {
-    cargo test "${workspace_flags[@]}" --no-fail-fast --test '*' -- "${slow_tests[@]}" "${skip_redis[@]}"
+    cargo test "${workspace_flags[@]}" --no-fail-fast --test '*' -- "${slow_tests[@]}"
 }
 
 long_slow() {
@@ -230,7 +244,7 @@ long_mutants() {
 
 long_properties() {
     local -x PROPTEST_CASES=10000
-    step "the properties in all unit tests, 10,000 cases each" run_optimised_unit_tests "${slow_tests[@]/#/--skip=}"
+    step "the properties in all unit tests, 10,000 cases each" run_optimised_unit_tests "${skip_slow[@]}"
 }
 
 long_redis() {
@@ -260,7 +274,7 @@ releases=(913a2d2 8e51a8f 813fd2a 28a0c01b c76576fe d810fc1e fbc877f1)
 
 has_release() {
     git cat-file -e "$1^{commit}" 2>/dev/null && return
-    add_to_summary "skipped        release $1: this clone does not have that commit; run git fetch --unshallow"
+    add_to_summary "SKIPPED        release $1: this clone does not have that commit; run git fetch --unshallow"
     return 1
 }
 
@@ -330,7 +344,7 @@ long_install() {
     elif [ "$(npm --version | cut -d. -f1)" -lt 12 ]; then
         add_to_summary "SKIPPED        installation with npm 12: install it, or micromamba"
     fi
-    step "installation, in four ways" runtime/tests/install/run
+    step "installation, in each way" runtime/tests/install/run
 }
 
 long_deploy() {

@@ -48,6 +48,10 @@ step() {
     add_to_summary "$(printf '%-8s %4ss  %4ss CPU  %s' "$outcome" "$((SECONDS - start))" "$(($(tail -n 1 "$log.cpu")))" "$name")"
 }
 
+has_failed() {
+    grep -q "^FAILED.*  $1\$" "$logs/summary"
+}
+
 # Succeeds when a command fails.
 fails() {
     ! "$@"
@@ -65,10 +69,23 @@ finish() {
     cat "$logs/$1.output"
 }
 
+# Prints the steps' results, a remark if one is given, and the totals of cargo, nextest and Node.js.
 summary() {
     printf '\n== summary (%ss)\n' "$SECONDS"
     cat "$logs/summary"
-    awk '/^test result:/ { passed += $4; failed += $6 } /^(# |ℹ )pass / { passed += $3 }
-        /^(# |ℹ )(fail|cancelled) / { failed += $3 } END { printf "%d passed, %d failed\n", passed, failed }' "$logs"/step.*
+    [ $# -eq 0 ] || printf '\n%s\n\n' "$1"
+    awk '/^test result:/ || /^ +Summary \[/ {
+            for (i = 2; i <= NF; i++) {
+                if ($i ~ /^passed/) passed += $(i - 1)
+                if ($i ~ /^(failed|timed)/) failed += $(i - 1)
+            }
+        }
+        /^(# |ℹ )pass / { passed += $3 }
+        /^(# |ℹ )(fail|cancelled) / { failed += $3 }
+        END { printf "%d passed, %d failed\n", passed, failed }' "$logs"/step.*
+    if [ "${CI:-}" = true ] && grep -q '^SKIPPED' "$logs/summary"; then
+        echo "error: CI must skip no step; install what the summary names"
+        return 1
+    fi
     ! grep -q '^FAILED' "$logs/summary"
 }

@@ -7,25 +7,7 @@ workspace_flags=(--workspace --exclude headcount-bevy --all-features --locked)
 optimised_flags=(--profile long "${workspace_flags[@]}")
 
 read -d '' -ra slow_tests <<<"$(grep -v '^#' checks/slow-tests)"
-
-# The tests that start redis-server, besides the suites `redis` and `differential`.
-redis_tests=(
-    redis::
-    import::
-    redis_storage::
-    a_round_trip_through_redis
-    an_export_or_import_during_an_outage
-    a_node_over_a_redis_has_the_replies
-    an_import_takes_its_flags
-    an_import_copies_fractional_scores
-    the_backup_of_the_release_is_exported
-)
-
-# Flags that skip those tests, if redis-server is missing.
-skip_redis=()
-check_for_redis() {
-    needs "the tests that start Redis" redis-server || skip_redis=("${redis_tests[@]/#/--skip=}")
-}
+skip_slow=("${slow_tests[@]/#/--skip=}")
 
 # `cargo install` resolves a manifest without its dev-dependencies, which no other command does. It looks for the
 # program afterwards, so asking for an unknown one stops it before it compiles anything.
@@ -65,53 +47,34 @@ check_default_features() {
     nice -n 19 cargo test "${workspace_flags[@]}" --no-fail-fast --doc
 }
 
-# Builds tests with this niceness, and records the suite, the executable and the package's directory of each.
-build_suites() {
-    local package='"manifest_path":"([^"]*)/Cargo.toml"' suite='"target":\{[^}]*"name":"([^"]*)"'
-    local is_test='"profile":\{[^}]*"test":true' executable='"executable":"([^"]*)"' tab=$'\t'
-    build "$1" test "${@:2}" --no-run --message-format json-render-diagnostics |
-        sed -nE "s#.*$package.*$suite.*$is_test.*$executable.*#\\2$tab\\3$tab\\1#p" | sort >"$logs/suites" || return
-    if [ ! -s "$logs/suites" ]; then
-        echo "error: found no test in cargo's messages; adapt build_suites to their format"
-        return 1
-    fi
+# Builds tests with this niceness, and lists their executables for `run_tests`.
+build_tests() {
+    build "$1" test "${@:2}" --no-run &&
+        cargo nextest list "${workspace_flags[@]}" "${@:2}" --cargo-quiet \
+            --list-type binaries-only --message-format json >"$logs/binaries.json"
 }
 
-# The suites that have been built, and can run here.
-list_suites() {
-    cut -f 1 "$logs/suites" | sort -u | if has redis-server; then cat; else grep -vxE 'redis|differential'; fi
+# Runs nextest with this niceness. With a list of executables it does not wait for cargo's lock, which a build may hold.
+run_tests() {
+    nice -n "$1" cargo nextest run --binaries-metadata "$logs/binaries.json" "${@:2}"
+}
+
+# Runs the tests of a profile in .config/nextest.toml that match a filterset, except the slow ones.
+run_profile() {
+    run_tests "$1" --profile "$2" --filterset "$3" --no-tests pass -- "${skip_slow[@]}"
 }
 
 # These suites need no real time. They use the processor while the others wait for timers and processes.
-is_simulated() {
-    case $1 in
-        headcount_presence | headcount_simulations | tutorial_simulation | worlds | swarm) ;;
-        *) return 1 ;;
-    esac
+core='binary_id(headcount-presence)'
+simulated="$core + binary_id(headcount-simulations) + binary(worlds) + binary(tutorial_simulation)"
+
+simulated_tests() {
+    PROPTEST_CASES=$core_cases step "tests of the presence core" run_profile 19 "$1" "$core"
+    step "tests in virtual time" run_profile 19 "$1" "($simulated) - $core"
 }
 
-# Runs a suite with these arguments. It needs no cargo, whose lock a build may hold meanwhile.
-run_suite() {
-    local suite=$1 name executable directory niceness=0 status=
-    shift
-    ! is_simulated "$suite" || niceness=19
-    [ "$suite" != headcount_presence ] || local -x PROPTEST_CASES=$core_cases
-    # The library `headcount` and the CLI have the same name.
-    while IFS=$'\t' read -r name executable directory; do
-        [ "$name" = "$suite" ] || continue
-        status=${status:-0}
-        (
-            cd "$directory" || exit
-            CARGO_PKG_NAME=$(awk -F '"' '/^name = / { print $2; exit }' Cargo.toml) CARGO_MANIFEST_DIR=$directory \
-                nice -n "$niceness" "$executable" "$@" </dev/null
-        ) || status=1
-    done <"$logs/suites"
-    [ -n "$status" ] || echo "error: the suite $suite has not been built" >&2
-    return "${status:-1}"
-}
-
-run_default_tests() {
-    run_suite "$@" "${slow_tests[@]/#/--skip=}" "${skip_redis[@]}"
+real_time_tests() {
+    step "tests in real time" run_profile 0 "$1" "not ($simulated)"
 }
 
 # Compares the crates with runtime/tests/released/api. Further crates, and --freeze, are passed to the check.

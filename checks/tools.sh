@@ -43,6 +43,12 @@ install_from_conda_forge() {
     fi
 }
 
+install_nextest() {
+    install_from_conda_forge cargo-nextest
+    has cargo-nextest || step "build cargo-nextest" env -u RUSTFLAGS -u RUSTC_WORKSPACE_WRAPPER \
+        cargo install --debug --locked --root "$tools/cargo-nextest" cargo-nextest
+}
+
 find_browser() {
     local on_macos="/Applications/Google Chrome.app/Contents/MacOS/Google Chrome"
     echo "${CHROMIUM:-$(command -v chromium chromium-browser google-chrome "$on_macos" | head -n 1)}"
@@ -55,7 +61,6 @@ has_namespaces() {
 
 install_missing_tools() {
     local missing=()
-    has redis-server redis-cli || missing+=(redis-server)
     has node || missing+=(nodejs)
     has ip nft || missing+=(iproute2 nftables)
     has npm || missing+=(npm)

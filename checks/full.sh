@@ -1,12 +1,15 @@
 # shellcheck shell=bash
-# `./test` and `./test --quick`.
+# `./test --full` and `./test --slow`.
+
+convergence_cases=128
 
 # Tests in real time mostly wait, so two groups of them run at once. Builds and simulations have the lowest priority,
 # and use the processor time that remains.
-default_checks() {
+full_checks() {
+    build_programs
     start client_checks
     start example_checks
-    step "build the tests" build_suites 19
+    step "build the tests" build_tests 19
     start static_checks
     start simulated_checks
     finish example_checks
@@ -16,20 +19,18 @@ default_checks() {
     finish simulated_checks
 }
 
-quick_checks() {
-    local suite
-    step "lints" cargo clippy --profile test "${workspace_flags[@]}" --all-targets -- -D warnings
-    step "build" build_suites 0 --lib --test conformance --test structure --test manual --test names
-    for suite in $(list_suites); do
-        step "tests: $suite" run_default_tests "$suite"
-    done
+slow_checks() {
+    step "build the tests" build_tests 0
+    PROPTEST_CASES=$convergence_cases step "convergence properties, $convergence_cases cases each" \
+        run_tests 0 --filterset "$core & test(replication::convergence::)"
+    PROPTEST_CASES=$core_cases step "the slow tests in virtual time" \
+        run_tests 0 --filterset "$simulated" -- "${slow_tests[@]}"
 }
 
 build_programs() {
     start install_missing_tools
     step "build the programs" build 0 build --bins --lib --examples
     finish install_missing_tools
-    check_for_redis
 }
 
 # All npm packages are pinned, and are installed below cargo's target directory.
@@ -49,12 +50,9 @@ client_checks() {
 
 example_checks() {
     step "simulations: protocol mutants still apply" "$built/examples/mutate" .
-    step "example: hello" "$built/examples/hello"
+    readme_examples
     step "example: game loop" "$built/examples/game_loop"
-    step "example: seats" env HEADCOUNT_SIMULATION_SEEDS=1..3 "$built/examples/seats"
-    step "example: seats, with a bug that must be found" fails "$built/examples/seats" --with-a-bug
     step "example: trade" env HEADCOUNT_SIMULATION_SEEDS=1..3 "$built/examples/trade"
-    step "demo" "$built/headcount" demo --seconds 12
     if needs "the example of Socket.IO" node npm; then
         step "example: chat, with the real Socket.IO client" examples/chat/play
     fi
@@ -72,10 +70,8 @@ example_checks() {
 }
 
 real_time_suites() {
-    local suite interop
-    for suite in $(list_suites); do
-        is_simulated "$suite" || step "tests: $suite" run_default_tests "$suite"
-    done
+    local interop
+    real_time_tests default
     if needs "interoperation with @colyseus/redis-presence" node npm redis-server; then
         # Colyseus' own presence and ours on one Redis.
         interop=$target/tmp/interop
@@ -83,10 +79,12 @@ real_time_suites() {
         # Not `npm ci`: it wants an optional dependency's builds for every platform to be in the lock file.
         step "install @colyseus/redis-presence" \
             npm install --prefix "$interop" --omit=optional --ignore-scripts --no-audit --no-fund --prefer-offline
-        step "interoperation with @colyseus/redis-presence" run_suite redis interop --ignored
+        step "interoperation with @colyseus/redis-presence" \
+            run_tests 0 --run-ignored only --filterset 'binary(redis) & test(interop)'
     fi
     if has_namespaces; then
-        step "firewalls, in network namespaces" run_suite cluster_process firewall:: --ignored --test-threads 5
+        step "firewalls, in network namespaces" \
+            run_tests 0 --run-ignored only --filterset 'binary(cluster_process) & test(firewall::)'
     else
         add_to_summary "SKIPPED        firewalls: they need Linux with user namespaces, iproute2 and nftables"
     fi
@@ -103,11 +101,9 @@ static_checks() {
 
 # A failing seed prints its replay command. The steps that use several cores come last, when the other groups have ended.
 simulated_checks() {
-    local suite simulator=(nice -n 19 "$built/headcount-simulations")
+    local simulator=(nice -n 19 "$built/headcount-simulations")
     step "simulations: determinism of the full world" "${simulator[@]}" meta --world full --scenario wide-storm
-    for suite in $(list_suites); do
-        ! is_simulated "$suite" || step "tests: $suite" run_default_tests "$suite"
-    done
+    simulated_tests default
     step "simulations: 2 seeds in the full world" "${simulator[@]}" swarm --world full --seeds 2 --nodes 5 --minutes 1
     step "simulations: 20 seeds in the core world" "${simulator[@]}" swarm --seeds 20 --nodes 5 --minutes 2
 }

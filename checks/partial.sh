@@ -1,0 +1,36 @@
+# shellcheck shell=bash
+# `./test --quick` and `./test AREA`, which share one incremental build.
+
+quick_checks() {
+    step "lints" cargo clippy --profile test "${workspace_flags[@]}" --all-targets -- -D warnings
+    step "build" build_tests 0 --lib --test conformance --test structure --test manual --test names
+    has_failed build && return
+    real_time_tests default
+    simulated_tests default
+}
+
+area_checks() {
+    local targets
+    read -d '' -ra targets <<<"$(area_setting targets)"
+    step "build" build_tests 0 "${targets[@]}"
+    has_failed build && return
+    step "lints" check_lints
+    start simulations_of_area
+    real_time_tests "area-$area"
+    finish simulations_of_area
+}
+
+simulations_of_area() {
+    local swarm
+    simulated_tests "area-$area"
+    read -ra swarm <<<"$(area_setting swarm)"
+    [ ${#swarm[@]} -eq 0 ] || step "swarm" nice -n 19 "$built/headcount-simulations" swarm "${swarm[@]}"
+    if [ "$area" = released ] && needs "the released API" python3; then
+        step "the released API" check_api
+    fi
+}
+
+# Prints a setting that nextest does not have, from a comment in the area's profile.
+area_setting() {
+    sed -n "/^\[profile\.area-$area]/,/^\$/s/^# $1: //p" .config/nextest.toml
+}
