@@ -162,7 +162,8 @@ csharp_checks() {
             step "C# client: tests under Mono" mono "$output/bin/Tests/release_netstandard2.1/Tests.dll" "$built/headcount"
         fi
     fi
-    step "C# client: the frozen program" "$output/bin/Released/release/Released" "$built/headcount"
+    step "C# client: the frozen program of 0.1.5" "$output/bin/Released/release/Released" "$built/headcount"
+    step "C# client: the frozen program of 0.1.6" "$output/bin/ReleasedSeventh/release/ReleasedSeventh" "$built/headcount"
     local server=$output/bin/Server/release/Server
     play_server "C#" "$server"
     if has_namespaces; then

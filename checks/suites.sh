@@ -7,7 +7,7 @@ workspace_flags=(--workspace --exclude headcount-bevy --all-features --locked)
 optimised_flags=(--profile long "${workspace_flags[@]}")
 
 read -d '' -ra slow_tests <<<"$(grep -v '^#' checks/slow-tests)"
-skip_slow=("${slow_tests[@]/#/--skip=}")
+read -d '' -ra skip_slow <<<"$(printf -- '--skip %s\n' "${slow_tests[@]}")"
 
 # `cargo install` resolves a manifest without its dev-dependencies, which no other command does. It looks for the
 # program afterwards, so asking for an unknown one stops it before it compiles anything.

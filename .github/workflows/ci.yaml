@@ -55,9 +55,8 @@ jobs:
     timeout-minutes: 120
     env:
       CARGO_INCREMENTAL: 0
-      # A random case runs a whole cluster. The same few in each run, so that a failure is caused by the change.
+      # A random case runs a whole cluster.
       PROPTEST_CASES: 6
-      PROPTEST_RNG_SEED: 1
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
@@ -176,7 +175,7 @@ jobs:
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target "$RUST_TARGET"
       # The same C compiler and linker as in runtime/tests/platforms/build.
       - run: pip install ziglang==0.14.1 cargo-zigbuild==0.24.1
-      - run: cargo zigbuild --release --locked --features lua --target "$RUST_TARGET"
+      - run: cargo zigbuild --release --locked -p headcount --features lua --target "$RUST_TARGET"
       - name: Run the demo, and pack the binary
         run: |
           built=target/$RUST_TARGET/release

@@ -10,7 +10,7 @@ const USAGE = `Builds the npm package headcount for this platform. It needs a Ru
   runtime/node/build              the release build, for servers
   runtime/node/build --full-lto   the same, with the CLI as optimised as the native module; it takes longer
   runtime/node/build --debug      a build that is ready sooner and runs slower
-  runtime/node/build --test       the package of the binaries that ./test has built
+  runtime/node/build --test       the package of the binaries that ./test --full has built
   runtime/node/build --for-git    the release build, copied to the top of the repository; npm runs this for a git URL`;
 
 const PACKAGES = ["-p", "headcount", "-p", "headcount-node"];
@@ -25,7 +25,7 @@ const BUILDS = new Map([
   ["--for-git", RELEASE],
   ["--full-lto", FULL_LTO],
   ["--debug", { directory: "debug", flags: PACKAGES }],
-  // ./test compiles the Rust tests meanwhile, so cargo would wait for its lock.
+  // ./test --full compiles the Rust tests meanwhile, so cargo would wait for its lock.
   ["--test", { directory: "debug" }],
 ]);
 

@@ -1,4 +1,4 @@
-"""Fails if a crate no longer has something that it has released. `./test` runs it; see CONTRIBUTING.md."""
+"""Fails if a crate no longer has something that it has released. See CONTRIBUTING.md."""
 
 import argparse
 import sys

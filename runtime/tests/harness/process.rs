@@ -163,8 +163,8 @@ pub fn program() -> Command {
     without_settings(Command::new(program_path()))
 }
 
-/// Cargo passes the path to the tests that it runs. Without cargo, as in `./test AREA`, the binary
-/// is found beside the directory `deps`, which holds the running test.
+/// Cargo passes the path to the tests that it runs. Without cargo, the binary is found beside the
+/// directory `deps`, which holds the running test.
 fn program_path() -> PathBuf {
     if let Some(path) = env::var_os("CARGO_BIN_EXE_headcount") {
         return path.into();

@@ -1,8 +1,8 @@
 //! Colyseus' `RedisPresence` and ours on one Redis: each reads the other's writes and receives the
 //! other's messages.
 //!
-//! `./test` installs the npm package, pinned, below cargo's target directory and runs this; a plain
-//! `cargo test` says that it is ignored.
+//! `./test --full` installs the npm package, pinned, below cargo's target directory and runs this; a
+//! plain `cargo test` says that it is ignored.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -30,7 +30,7 @@ impl Colyseus {
             .current_dir(&installed);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let hint =
-            "`node` is needed, and the package in `tests/redis/interop` installed by `./test`";
+            "`node` is needed, and the package in `tests/redis/interop` installed by `./test --full`";
         let mut process = command
             .spawn()
             .unwrap_or_else(|reason| panic!("{hint}: {reason}"));
@@ -95,7 +95,7 @@ impl Drop for Colyseus {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs an npm package, which ./test installs"]
+#[ignore = "needs an npm package, which ./test --full installs"]
 async fn what_either_writes_the_other_reads() {
     let server = Server::start().await;
     let ours = server.presence("ours").await;
@@ -179,7 +179,7 @@ async fn what_either_writes_the_other_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs an npm package, which ./test installs"]
+#[ignore = "needs an npm package, which ./test --full installs"]
 async fn each_receives_the_others_messages_until_it_unsubscribes() {
     let server = Server::start().await;
     let ours = server.presence("ours").await;

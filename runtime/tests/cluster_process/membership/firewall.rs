@@ -1,5 +1,5 @@
-//! Real packet filters that make a live node look crashed. `./test` runs these tests where it can
-//! create [namespaces](crate::namespaces).
+//! Real packet filters that make a live node look crashed. `./test --full` runs these tests where
+//! it can create [namespaces](crate::namespaces).
 
 use rustix::process::Signal;
 

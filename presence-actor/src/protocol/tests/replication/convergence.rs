@@ -234,7 +234,7 @@ pub(in crate::protocol::tests) fn assert_same_view(world: &World) {
     }
 }
 
-/// `PROPTEST_CASES` sets the number of cases, and `./test --long` raises it.
+/// `PROPTEST_CASES` sets the number of cases, and `./test --slow` raises it.
 pub(in crate::protocol::tests) fn test_config() -> ProptestConfig {
     ProptestConfig {
         max_shrink_iters: 20_000,
