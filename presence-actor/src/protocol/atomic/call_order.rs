@@ -39,7 +39,8 @@ impl LatestWrites {
 }
 
 impl State {
-    /// Queues the misrouted calls of which this node has become the home node.
+    /// Queues the misrouted calls of which this node has become the home node, and drops those that
+    /// a former home node has answered, which their caller does not withdraw.
     pub(super) fn review_misrouted_calls(&mut self, now: WallMs) {
         for (caller, request) in std::mem::take(&mut self.atomic.misrouted).into_calls() {
             self.handle_call(caller, request, now);
@@ -48,12 +49,12 @@ impl State {
 
     /// Forgets the writes before which all calls of their caller have ended.
     pub(super) fn prune_latest_writes(&mut self) {
-        let (me, atomic) = (self.origin(), &mut self.atomic);
+        let (me, origins, atomic) = (self.origin(), &self.replica.origins, &mut self.atomic);
         atomic.latest_writes.0.retain(|(caller, _), number| {
             if *caller == me {
                 atomic.calls.has_open_call_before(*number)
             } else {
-                atomic.replies.contains(*caller, *number)
+                atomic.replies.contains(*caller, *number) && !origins.is_gone(*caller)
             }
         });
     }

@@ -202,6 +202,7 @@ impl State {
         self.peers.forget_lost_nodes(self.uptime.uptime());
         self.route_all();
         self.announce_ended_calls(now);
+        self.review_misrouted_calls(now);
         self.prune_latest_writes();
         self.track_unknown_callers();
         self.wake_atomic();

@@ -62,6 +62,22 @@ fn a_call_at_the_wrong_node_delays_no_other_key_and_is_dropped_with_its_caller()
 }
 
 #[test]
+fn a_call_at_the_wrong_node_is_dropped_when_its_home_has_answered_it() {
+    let mut world = World::new(3);
+    let name = key_where(|key| world.home(0, key) == 2 && world.home_among(&[0, 1], key) == 1);
+    world.run_until_serving(2, &[0, 1, 2]);
+    let mut call = world.call(0, incr(&name));
+    world.deliver_all(0, 2);
+    world.set_status(0, 2, false);
+    world.deliver_all(0, 1);
+    world.flush();
+    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))));
+    world.set_status(0, 2, true);
+    world.settle_and_prune();
+    world.assert_no_open_calls();
+}
+
+#[test]
 fn a_former_home_executes_no_call_whose_predecessor_is_withdrawn() {
     let mut world = World::new(4);
     let name = key_where(|key| world.home(0, key) == 2 && world.home_among(&[0, 1, 3], key) == 1);
