@@ -29,8 +29,7 @@ impl Colyseus {
             .args(["bridge.mjs", &server.port.to_string()])
             .current_dir(&installed);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let hint =
-            "`node` is needed, and the package in `tests/redis/interop` installed by `./test --full`";
+        let hint = "`node` is needed, and the package in `tests/redis/interop` installed by `./test --full`";
         let mut process = command
             .spawn()
             .unwrap_or_else(|reason| panic!("{hint}: {reason}"));
