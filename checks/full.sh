@@ -1,7 +1,9 @@
 # shellcheck shell=bash
 # `./test --full` and `./test --slow`.
 
-convergence_cases=128
+convergence_cases=96
+# These take as long as all other slow tests together, and `.ci/run` must end within 50 minutes.
+slowest='test(every_noted_seed) + test(ten_thousand_restarts) + test(command_pairs::concurrent_pairs)'
 
 # Tests in real time mostly wait, so two groups of them run at once. Builds and simulations have the lowest priority,
 # and use the processor time that remains.
@@ -22,9 +24,9 @@ full_checks() {
 slow_checks() {
     step "build the tests" build_tests 0
     PROPTEST_CASES=$convergence_cases step "convergence properties, $convergence_cases cases each" \
-        run_tests 0 --filterset "$core & test(replication::convergence::)"
+        run_tests 0 --filterset "$core & test(/converge|::oracle::/)"
     PROPTEST_CASES=$core_cases step "the slow tests in virtual time" \
-        run_tests 0 --filterset "$simulated" -- "${slow_tests[@]}"
+        run_tests 0 --filterset "($simulated) - ($slowest)" -- "${slow_tests[@]}"
 }
 
 build_programs() {
