@@ -17,6 +17,7 @@ fn main() {
     }
     println!("cargo::rerun-if-env-changed=PATH");
     println!("cargo::rerun-if-env-changed=HEADCOUNT_REDIS_SERVER");
+    // Cargo scans a directory recursively, and others on the PATH can be large.
     for directory in directories.iter().filter(|it| it.ends_with("bin")) {
         println!("cargo::rerun-if-changed={}", directory.display());
     }
