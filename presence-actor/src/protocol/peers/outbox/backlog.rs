@@ -27,8 +27,11 @@ impl Backlog {
     }
 
     pub(super) fn push(&mut self, item: TopicItem) {
-        self.bytes += item.cost_bytes();
-        self.items.push_back(item);
+        // A short message may fit after a longer one was dropped.
+        for item in notices(std::mem::take(&mut self.later)).chain([item]) {
+            self.bytes += item.cost_bytes();
+            self.items.push_back(item);
+        }
     }
 
     pub(super) fn add_missed(&mut self, topic: &[u8]) {
@@ -66,12 +69,13 @@ impl Backlog {
     }
 
     pub(super) fn into_items(self) -> impl Iterator<Item = TopicItem> {
-        let notices = |missed: MissedMessages| {
-            let counts = missed.into_counts();
-            counts.map(|(topic, count)| TopicItem::Missed { topic, count })
-        };
         notices(self.earlier)
             .chain(self.items)
             .chain(notices(self.later))
     }
+}
+
+fn notices(missed: MissedMessages) -> impl Iterator<Item = TopicItem> {
+    let counts = missed.into_counts();
+    counts.map(|(topic, count)| TopicItem::Missed { topic, count })
 }

@@ -87,6 +87,26 @@ impl MessageListener for RedisClient {
 }
 
 #[test]
+fn a_gap_precedes_a_shorter_message_that_still_fits_into_the_backlog() {
+    let limits = Limits {
+        peer_queue_bytes: 2000,
+        ..Limits::default()
+    };
+    let mut world = World::with_limits(2, &limits);
+    let mailbox = world.subscribe(1, "a");
+    world.settle();
+    world.cut(0, 1);
+    world.link(0, 1);
+    for payload in ["first", &"x".repeat(2000), "last"] {
+        world.nodes[0]
+            .publish_as(b"a", payload.as_bytes(), Delivery::Resumable)
+            .unwrap();
+    }
+    world.settle();
+    assert_eq!(texts(&mailbox), ["first", "gap 1", "last"]);
+}
+
+#[test]
 fn messages_survive_an_outage_of_30_seconds() {
     let (mut world, mailbox) = subscribed();
     let client = RedisClient::subscribe(&mut world, b"t");
