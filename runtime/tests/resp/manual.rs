@@ -28,6 +28,7 @@ fn commands(header: &str) -> impl Iterator<Item = (usize, &'static str)> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "lua"), ignore = "needs the feature lua")]
 fn the_tables_have_every_command_in_its_column() {
     let node = single_node();
     let described = connect(&node)

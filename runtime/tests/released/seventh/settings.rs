@@ -62,6 +62,7 @@ fn a_file_and_variables_mean_what_they_meant() {
 }
 
 #[cfg(feature = "redis")]
+#[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_valkey_url_and_a_sentinel_lead_to_the_same_presences() {
     use headcount::node::AnyNode;
