@@ -15,6 +15,11 @@
 //! Otherwise the traffic would be cubic in the number of nodes. Such a grant counts as a denial if it
 //! arrives after a lapse.
 //!
+//! A node that does not respond in time is not waited for. On a saturated link, however, grants queue
+//! behind the very operations that the home node lacks. So the timeout applies only once most of the
+//! nodes from which frames still arrive have granted, however late. In a partition those are the nodes
+//! of this side.
+//!
 //! A grant also ends when its holder is found to have crashed.
 //!
 //! Among connected nodes, a view change waits for no timer. A home node releases its leases by
@@ -122,6 +127,9 @@ pub(crate) struct ViewLease {
     denied_by: BTreeSet<Origin>,
     /// The version vector that must be applied before serving starts.
     required_vector: BTreeMap<Origin, u64>,
+    /// The nodes whose vectors are part of it, from grants of requests after `last_lapsed_request`.
+    required_from: BTreeSet<Origin>,
+    last_lapsed_request: u64,
     /// Whether this node is serving. It had applied the required version vector when it started.
     serving: bool,
     /// The requests that may still get a response.
@@ -151,6 +159,12 @@ impl ViewLease {
     /// Ends this node's grant to a peer early.
     pub(crate) fn release_grant(&mut self, peer: Origin) {
         self.granted.remove(&peer);
+    }
+
+    /// Makes serving depend on new vectors, because other home nodes may have written meanwhile.
+    fn forget_vectors(&mut self) {
+        self.required_from.clear();
+        self.last_lapsed_request = self.last_request;
     }
 
     #[cfg(test)]
@@ -191,6 +205,9 @@ impl State {
         if serving {
             self.atomic.lease.required_vector.clear();
         }
+        if served && !serving {
+            self.atomic.lease.forget_vectors();
+        }
         if serving && !served {
             self.reset_history();
             self.report_unresponsive(now);
@@ -224,6 +241,7 @@ impl State {
         lease.held.clear();
         lease.requests.clear();
         lease.waiting_since = None;
+        lease.forget_vectors();
         self.check_lease(now);
         self.wake_atomic();
     }
@@ -231,12 +249,14 @@ impl State {
     /// Reports the unresponsive nodes that this home node is serving without.
     fn report_unresponsive(&mut self, now: WallMs) {
         let (time, lease) = (self.lease_time(now), &self.atomic.lease);
-        // A node that denied the request, or whose grant has just expired, is healthy.
+        // A node that denied the request, or whose grant has just expired, is healthy. One that sends
+        // other frames has a saturated link, and reports that itself.
         let is_responsive = |origin| {
             lease
                 .responded_at
                 .get(origin)
                 .is_some_and(|at| !at.is_older_than(RESPONSE_TIMEOUT, time))
+                || self.peers.get(origin).is_some_and(|it| is_sending(it, now))
         };
         let unresponsive = self
             .view()
@@ -281,9 +301,19 @@ impl State {
             .is_some_and(|since| since.is_older_than(RESPONSE_TIMEOUT, time));
         // A node that denies the request has a different view, and may serve under it or have granted
         // a lease for it.
-        (missing == 0 || timed_out && lease.denied_by.is_empty())
+        (missing == 0 || timed_out && lease.denied_by.is_empty() && self.has_most_vectors(now))
             && !self.requires_majority()
             && !self.has_conflicting_grant(self.origin(), self.view_id(), now)
+    }
+
+    /// Whether most nodes of the view that are not silent, this one included, have sent a vector.
+    fn has_most_vectors(&self, now: WallMs) -> bool {
+        let (mut nodes, mut vectors) = (1, 1);
+        for (origin, _) in self.peers_in_view().filter(|(_, it)| is_sending(it, now)) {
+            nodes += 1;
+            vectors += usize::from(self.atomic.lease.required_from.contains(&origin));
+        }
+        2 * vectors > nodes
     }
 
     /// Whether a node other than `to` may still be serving under a different view for which this
@@ -340,6 +370,7 @@ impl State {
             .retain(|_, request| request.sent_at.is_within(LEASE_PERIOD, time));
         if lease.requests.is_empty() {
             lease.waiting_since = None; // a node that was not asked is not unresponsive
+            lease.forget_vectors();
         }
         if !is_complete {
             lease.waiting_since.get_or_insert(time);
@@ -560,7 +591,15 @@ impl State {
         // Use this only from grants: a node with a different view also counts the timestamps of the
         // coming view as used.
         lease.timestamps.merge(used);
+        let is_first_vector = !lease.serving
+            && number > lease.last_lapsed_request
+            && lease.required_from.insert(from);
         let Some(request) = lease.requests.get(&number).copied() else {
+            // The grant has expired, but the timeout relies on its vector. A lagging node could never
+            // apply the latest one, so the first suffices.
+            if is_first_vector {
+                self.require_vector(vector, from);
+            }
             return;
         };
         let is_latest = number == lease.last_request;
@@ -610,6 +649,7 @@ impl State {
             responded_at: BTreeMap::new(),
             denied_by: BTreeSet::new(),
             required_vector: BTreeMap::new(),
+            required_from: BTreeSet::new(),
             serving: false,
             requests: BTreeMap::new(),
             last_stale_request: old.last_request,
@@ -638,4 +678,9 @@ impl State {
         self.peers
             .broadcast(Peer::is_linked, &Frame::LeaseRequest(terms));
     }
+}
+
+/// Whether a frame has arrived from a peer within the response timeout.
+fn is_sending(peer: &Peer, now: WallMs) -> bool {
+    peer.is_established() && now.since_ms(peer.link.last_frame_at) < RESPONSE_TIMEOUT.ms
 }
