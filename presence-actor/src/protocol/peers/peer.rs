@@ -156,6 +156,8 @@ pub(crate) struct PeerLink {
     pub(crate) initial_interest: u64,
     /// The peer's first set of subscriber counts, until its last frame has arrived.
     pub(crate) partial_interest: Option<Vec<(SubscriptionKind, Blob, u32)>>,
+    /// Whether all of that set has arrived.
+    pub(crate) has_interest: bool,
     pub(crate) last_frame_at: WallMs,
     /// The bytes that have arrived since the response time was last measured.
     pub(crate) received_bytes: usize,

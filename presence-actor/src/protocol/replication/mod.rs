@@ -133,7 +133,7 @@ impl State {
     pub fn is_peer_overflowing(&self, peer: Origin) -> bool {
         self.peers
             .get(&peer)
-            .is_some_and(|peer| peer.outbox().is_over_limit())
+            .is_some_and(|peer| peer.outbox().is_over_limit(self.limits.max_subscriptions))
     }
 
     /// How many outgoing messages were dropped for each peer that is not Gone.

@@ -117,6 +117,7 @@ impl PubSub {
         }
         // Only the last frame of a set has a version, unless the peer has never subscribed.
         let is_complete = version > 0 || count == 0;
+        peer.link.has_interest |= is_complete;
         if let Some(names) = peer.link.partial_interest.take_if(|_| is_complete) {
             self.interest.forget(from);
             for (kind, name, count) in names {

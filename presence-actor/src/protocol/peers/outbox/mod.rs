@@ -47,6 +47,8 @@ pub(crate) struct PeerOutbox {
     large_bytes: usize,
     /// The number of messages in `items`, including drop notices.
     messages: usize,
+    /// The number of subscriber counts in `items`.
+    names: usize,
     dropped: u64,
     /// `None` for a peer that does not acknowledge messages.
     unacked: Option<Unacked>,
@@ -73,6 +75,7 @@ impl Default for PeerOutbox {
             small_bytes: 0,
             large_bytes: 0,
             messages: 0,
+            names: 0,
             dropped: 0,
             unacked: None,
             backlog: None,
@@ -280,6 +283,7 @@ impl PeerOutbox {
         count: u32,
         version: u64,
     ) {
+        self.names += 1;
         self.items.push_back(OutboxItem::Interest {
             kind,
             name: name.into(),
@@ -302,7 +306,9 @@ impl PeerOutbox {
             count,
             version: 0,
         });
+        let before = self.items.len();
         self.items.extend(interest);
+        self.names += self.items.len() - before;
         if let Some(
             OutboxItem::InterestReset { version: last }
             | OutboxItem::Interest { version: last, .. },
@@ -332,8 +338,11 @@ impl PeerOutbox {
     }
 
     /// Whether the peer reads so slowly that control frames have exceeded the queue's limit.
-    pub(crate) fn is_over_limit(&self) -> bool {
-        self.len() - self.messages > Knob::QueuedFrames.cap(MAX_QUEUED_FRAMES)
+    /// Subscriber counts share frames, so they count only beyond what a node with `max_subscriptions`
+    /// queues at once: all its names for a new link, and then the end of each subscription.
+    pub(crate) fn is_over_limit(&self, max_subscriptions: usize) -> bool {
+        let names = self.names.min(max_subscriptions.saturating_mul(2));
+        self.len() - self.messages - names > Knob::QueuedFrames.cap(MAX_QUEUED_FRAMES)
     }
 
     /// The memory of the messages that wait for an acknowledgement or for a link to resume.
@@ -355,6 +364,7 @@ impl PeerOutbox {
             .filter_map(OutboxItem::into_topic_item);
         let unsent = std::mem::take(&mut self.chunks).into_items().chain(queued);
         (self.small_bytes, self.large_bytes, self.messages) = (0, 0, 0);
+        self.names = 0;
         if self.ending == Ending::Notified {
             self.ending = Ending::Draining;
         }
@@ -563,6 +573,7 @@ impl PeerOutbox {
                     codec::append(&named, &mut body);
                     version = version.max(*at);
                     count += 1;
+                    self.names -= 1;
                 }
                 _ => break,
             }
