@@ -307,7 +307,7 @@ impl State {
     }
 
     /// Removes a node that will not return, as `FORGET` does. It no longer counts towards any
-    /// majority, here or on any linked node.
+    /// majority, and nothing is kept for it, here or on any linked node.
     ///
     /// # Errors
     /// [`ForgetError`], in which case nothing has changed.
@@ -323,10 +323,13 @@ impl State {
         let was_voter = self.required_names(false).contains(node)
             && self.consensus.forgotten.insert(node.clone());
         let was_missing = self.peers.forget_timeout(node);
+        // A node that has joined since a timeout knows the name and the origin, but cannot match them.
+        let was_last = was_missing && self.peers.timed_out_count() == 0;
+        let was_held = self.release_gc_holds(|_, name| name.map_or(was_last, |it| it == node));
         let was_persistent = self
             .replica
             .forget_persistent(node, self.replica.uptime.last_round_at());
-        if down.is_empty() && !was_voter && !was_missing && !was_persistent {
+        if down.is_empty() && !was_voter && !was_missing && !was_held && !was_persistent {
             return Err(ForgetError::Unknown);
         }
         let declare_gone = |origin| StateEvent::DeclareGone(origin, GoneReason::Forgotten);

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use crdts::VClock;
 use headcount_cluster::primitives::knobs::Knob;
-use headcount_cluster::{Origin, WallMs};
+use headcount_cluster::{GoneReason, NodeId, Origin, WallMs};
 
 use crate::format::atomic::Dot;
 use crate::format::dot::OriginIx;
@@ -40,6 +40,10 @@ use crate::types::limits::{
 pub(crate) struct OriginGc {
     /// Nodes that timed out, and until when they may return.
     holds: BTreeMap<Origin, Uptime>,
+    /// The names of those that were members here.
+    names: BTreeMap<Origin, NodeId>,
+    /// Holds that `FORGET` has released, and until when a peer that has missed that may report them.
+    released: BTreeMap<Origin, Uptime>,
     batch: Option<GcBatch>,
 }
 
@@ -58,6 +62,11 @@ impl State {
     /// Pauses garbage collection for `time`, at most [`TOMBSTONE_RETENTION`], because a node that
     /// timed out may return with its data under a new origin.
     pub(crate) fn hold_gc(&mut self, origin: Origin, time: Duration) {
+        if self.origin_gc.released.contains_key(&origin) {
+            return;
+        }
+        let name = self.peers.get(&origin).map(|it| it.member.node.clone());
+        self.origin_gc.names.extend(name.map(|name| (origin, name)));
         let until = self
             .uptime
             .uptime()
@@ -65,6 +74,23 @@ impl State {
         let held = self.origin_gc.holds.entry(origin).or_insert(until);
         *held = until.max(*held);
         self.origin_gc.batch = None;
+    }
+
+    /// Ends the holds that are selected by origin and node name, and notifies the peers, which may not
+    /// know the names. Returns whether there were any.
+    pub(crate) fn release_gc_holds(
+        &mut self,
+        is_selected: impl Fn(Origin, Option<&NodeId>) -> bool,
+    ) -> bool {
+        let gc = &mut self.origin_gc;
+        let is_released = |it: &Origin, _: &mut Uptime| is_selected(*it, gc.names.get(it));
+        let released: BTreeMap<Origin, Uptime> = gc.holds.extract_if(.., is_released).collect();
+        let origins: Vec<Origin> = released.keys().copied().collect();
+        gc.released.extend(released);
+        if !origins.is_empty() {
+            self.broadcast_gone(&origins, GoneReason::Forgotten);
+        }
+        !origins.is_empty()
     }
 
     /// Whether this origin timed out and its node may still return.
@@ -116,7 +142,10 @@ impl State {
     /// Removes expired holds.
     pub(crate) fn expire_gc_holds(&mut self) {
         let age = self.uptime.uptime();
-        self.origin_gc.holds.retain(|_, until| *until > age);
+        let gc = &mut self.origin_gc;
+        gc.holds.retain(|_, until| *until > age);
+        gc.released.retain(|_, until| *until > age);
+        gc.names.retain(|origin, _| gc.holds.contains_key(origin));
     }
 
     /// Forgets origins of which no node holds anything.

@@ -161,20 +161,7 @@ impl State {
             Frame::ReceiptRequest { is_last } => {
                 return self.peers.handle_receipt_request(from, is_last);
             }
-            Frame::Gone {
-                gone,
-                reason: GoneReason::GraceOver,
-            } => {
-                let newly_gone = gone
-                    .into_iter()
-                    .filter(|(origin, _)| !self.origins.is_gone(*origin))
-                    .collect();
-                self.handle_gone_list(newly_gone, now);
-            }
-            Frame::Gone { gone, reason } => {
-                let gone: Vec<Origin> = gone.into_iter().map(|(origin, _)| origin).collect();
-                self.handle_gone(&gone, reason, now);
-            }
+            Frame::Gone { gone, reason } => self.handle_gone_frame(gone, reason, now),
             Frame::SnapshotRequest { id } => self.serve_snapshot(from, id),
             Frame::SnapshotRefused { id } => self.handle_snapshot_refused(from, id),
             Frame::AtomicRequest {
@@ -314,6 +301,19 @@ impl State {
         self.send_slowness(from);
         self.send_status(from);
         self.atomic_link_changed(from, now);
+    }
+
+    fn handle_gone_frame(&mut self, mut gone: Vec<(Origin, u64)>, reason: GoneReason, now: WallMs) {
+        if reason == GoneReason::GraceOver {
+            gone.retain(|(origin, _)| !self.origins.is_gone(*origin));
+            return self.handle_gone_list(gone, now);
+        }
+        let gone: Vec<Origin> = gone.into_iter().map(|(origin, _)| origin).collect();
+        if reason == GoneReason::Left {
+            // This is also how a peer announces `FORGET`.
+            self.release_gc_holds(|origin, _| gone.contains(&origin));
+        }
+        self.handle_gone(&gone, reason, now);
     }
 
     /// Handles a peer's list of Gone origins, each with the milliseconds during which it may still
