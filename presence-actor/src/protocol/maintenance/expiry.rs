@@ -10,6 +10,8 @@
 //! vectors of all peers that are Up, provided that they and this node are at least half of the
 //! cluster. One check confirms all deadlines up to its time.
 //!
+//! Fewer than half of the nodes confirm only the keys that [no other node has seen](super::isolation).
+//!
 //! A node that is Down may still accept a renewal. It then restores the key when it receives the
 //! removal (`replica/merging/renewed_keys.rs`).
 
@@ -17,6 +19,7 @@ use std::collections::BTreeMap;
 
 use headcount_cluster::{NodeId, Origin, WallMs};
 
+use super::isolation::Isolation;
 use super::timers::ClockCheck;
 use crate::collections::blob::Blob;
 use crate::format::wire::{ExpiryReport, Frame, LINK_PROTOCOL_WITH_EXPIRY_CHECKS};
@@ -40,17 +43,28 @@ pub(crate) struct ExpiryChecks {
     /// Deadlines up to this time are known not to be stale.
     confirmed_until: WallMs,
     pending: Option<PendingCheck>,
+    /// The number of the last `ExpiryCheck`, for any purpose.
     last_number: u64,
     last_started_at: WallMs,
     /// Since when fewer than half of the nodes are Up.
     minority_since: Option<Uptime>,
-    is_suspension_reported: bool,
+    isolation: Option<Isolation>,
+    /// Whether expired keys are kept, because fewer than half of the nodes are Up.
+    is_suspended: bool,
 }
 
 #[derive(Debug)]
 struct PendingCheck {
+    number: u64,
     started_in: u64,
     reports: BTreeMap<Origin, ExpiryReport>,
+}
+
+impl ExpiryChecks {
+    pub(in crate::protocol) fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
 }
 
 impl State {
@@ -59,6 +73,9 @@ impl State {
         self.replica.notify_expired(now);
         // The clock may have been set back.
         self.expiry.confirmed_until = self.expiry.confirmed_until.min(now);
+        if let Some(isolation) = &mut self.expiry.isolation {
+            isolation.limit_to(now);
+        }
         self.finish_expiry_check(now);
         for _ in 0..self.batch_sizes.slice_entries {
             let Some(key) = self.replica.keyspace.deadlines.pop_due(now) else {
@@ -81,8 +98,15 @@ impl State {
             self.replica.keyspace.deadlines.set(&key, Some(deadline.at));
         } else if !self.is_responsible_for(&key, self.origins.name(deadline.set_by)) {
             self.replica.keyspace.deadlines.mark_overdue(key);
-        } else if deadline.at > self.expiry.confirmed_until && !self.is_only_node() {
-            self.replica.keyspace.deadlines.mark_unconfirmed(key);
+        } else if !self.is_confirmed(&key, deadline) {
+            match &mut self.expiry.isolation {
+                // Further checks of this side would not change that.
+                Some(isolation) if isolation.has_confirmed(deadline.at) => {
+                    isolation.has_kept_keys = true;
+                    self.replica.keyspace.deadlines.mark_overdue(key);
+                }
+                Some(_) | None => self.replica.keyspace.deadlines.mark_unconfirmed(key),
+            }
         } else if self.may_lack_renewal(deadline) {
             self.replica.keyspace.deadlines.mark_overdue(key);
         } else {
@@ -100,12 +124,24 @@ impl State {
         let Some(deadline) = key_state.and_then(|state| state.deadline(&self.origins)) else {
             return;
         };
-        if deadline.at <= now && (deadline.at <= self.expiry.confirmed_until || self.is_only_node())
-        {
+        if deadline.at <= now && self.is_confirmed(key, deadline) {
             self.replica.remove_expired(key, now);
         } else {
             self.replica.keyspace.deadlines.set(key, Some(deadline.at));
         }
+    }
+
+    /// Whether no node can have renewed a key without this one knowing.
+    fn is_confirmed(&self, key: &[u8], deadline: Deadline) -> bool {
+        let isolation = self.expiry.isolation.as_ref();
+        deadline.at <= self.expiry.confirmed_until
+            || self.is_only_node()
+            || isolation.is_some_and(|it| it.has_confirmed(deadline.at) && it.covers(self, key))
+    }
+
+    /// Whether expired keys are kept, because fewer than half of the nodes are Up.
+    pub(in crate::protocol) fn is_expiry_suspended(&self) -> bool {
+        self.expiry.is_suspended
     }
 
     /// Prepares for another node's removal of a key that has expired there.
@@ -162,9 +198,9 @@ impl State {
         if checks.pending.is_some() || is_too_soon {
             return;
         }
-        checks.last_number += 1;
         checks.last_started_at = now;
         checks.pending = Some(PendingCheck {
+            number: checks.next_number(),
             started_in: self.replica.uptime.round(),
             reports: BTreeMap::new(),
         });
@@ -176,7 +212,7 @@ impl State {
         let Some(check) = &self.expiry.pending else {
             return;
         };
-        let number = self.expiry.last_number;
+        let number = check.number;
         let is_awaited = |peer: &Peer| {
             peer.is_established()
                 && peer.link.version >= LINK_PROTOCOL_WITH_EXPIRY_CHECKS
@@ -208,7 +244,7 @@ impl State {
         report: ExpiryReport,
     ) {
         if let Some(check) = &mut self.expiry.pending
-            && number == self.expiry.last_number
+            && number == check.number
         {
             check.reports.entry(from).or_insert(report);
         }
@@ -236,7 +272,9 @@ impl State {
             let reports = check.reports.iter();
             reports.filter_map(move |(origin, report)| is_up(origin).then_some(report))
         };
-        if !self.is_half_of_cluster(|peer| peer.up && has_answered(peer.member.origin(), peer))
+        let is_half =
+            self.is_half_of_cluster(|peer| peer.up && has_answered(peer.member.origin(), peer));
+        if !is_half && self.expiry.isolation.is_none()
             || !reports().all(|report| self.has_applied(&report.vector))
         {
             return;
@@ -248,7 +286,11 @@ impl State {
         if reports().any(|report| report.has_merged_all_files) {
             self.record_all_files_merged();
         }
-        self.expiry.confirmed_until = self.expiry.confirmed_until.max(until);
+        if is_half {
+            self.expiry.confirmed_until = self.expiry.confirmed_until.max(until);
+        } else if let Some(isolation) = &mut self.expiry.isolation {
+            isolation.record_check(until, &self.replica);
+        }
         self.expiry.pending = None;
         self.replica.keyspace.deadlines.recheck_unconfirmed();
     }
@@ -267,13 +309,16 @@ impl State {
     /// Periodic work of a gossip round.
     pub(super) fn expiry_round(&mut self, now: WallMs) {
         let is_minority = !self.is_half_of_cluster(|peer| peer.up);
+        self.update_isolation(is_minority && !self.requires_majority(), now);
         let uptime = self.uptime.uptime();
         let checks = &mut self.expiry;
         checks.minority_since = is_minority.then(|| checks.minority_since.unwrap_or(uptime));
         let round = self.replica.uptime.round();
         let age = checks.pending.as_ref().map(|it| round - it.started_in);
-        let is_suspended = is_minority && age >= Some(SUSPENSION_WARNING_ROUNDS);
-        if std::mem::replace(&mut checks.is_suspension_reported, is_suspended) != is_suspended {
+        let has_kept_keys = checks.isolation.as_ref().is_some_and(|it| it.has_kept_keys);
+        let is_suspended = is_minority
+            && (checks.is_suspended || has_kept_keys || age >= Some(SUSPENSION_WARNING_ROUNDS));
+        if std::mem::replace(&mut checks.is_suspended, is_suspended) != is_suspended {
             self.events.push_back(if is_suspended {
                 StateEvent::ExpirySuspended(self.peers.absent_nodes())
             } else {
@@ -285,6 +330,37 @@ impl State {
             self.request_expiry_reports();
         }
         self.remove_orphans(now);
+    }
+
+    /// Begins an isolation when this node is on a minority side without any link to the others, and
+    /// ends it when the sides change.
+    fn update_isolation(&mut self, is_minority: bool, now: WallMs) {
+        let is_cut_off = is_minority && self.peers.counted().all(|it| it.up || !it.is_linked());
+        let isolation = self.expiry.isolation.as_mut().filter(|_| is_cut_off);
+        if isolation.is_some_and(|it| it.continues_with(&self.peers)) {
+            return;
+        }
+        self.end_isolation();
+        if is_cut_off {
+            self.expiry.isolation = Some(Isolation::new(&self.peers));
+            // The reports must be from after the links have ended.
+            self.expiry.pending = None;
+            self.expiry.last_started_at = WallMs::default();
+            self.start_expiry_check(now);
+        }
+    }
+
+    /// Ends the isolation if a node of the other side has a link again, however briefly.
+    pub(in crate::protocol) fn record_contact(&mut self, node: &NodeId) {
+        if (self.expiry.isolation.as_ref()).is_some_and(|it| it.is_absent(node)) {
+            self.end_isolation();
+        }
+    }
+
+    fn end_isolation(&mut self) {
+        if self.expiry.isolation.take().is_some() {
+            self.replica.keyspace.deadlines.recheck_overdue();
+        }
     }
 
     /// Removes deadlines whose data is gone, where this node is the key's home.

@@ -1,5 +1,6 @@
 //! Periodic work: gossip rounds, expiry and garbage collection.
 
 pub(super) mod expiry;
+mod isolation;
 mod mark_sweep;
 pub(super) mod timers;

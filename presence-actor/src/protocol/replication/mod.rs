@@ -38,6 +38,7 @@ impl State {
             return;
         }
         self.replica.add_peer(member);
+        self.record_contact(&member.node);
         let is_replaced = self
             .peers
             .get(&member.origin())

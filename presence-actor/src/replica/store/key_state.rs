@@ -459,6 +459,15 @@ impl KeyState {
             .chain(self.expiry().iter().map(|entry| entry.tag))
     }
 
+    /// The dots of the operations that created the entries. A contribution's tag is that of its last
+    /// increment, so its first one is added.
+    pub(crate) fn first_writes(&self) -> impl Iterator<Item = (crate::format::dot::OriginIx, u64)> {
+        let fields = self.hash().into_iter().flat_map(|it| it.registers.values());
+        let entries = (fields.chain([self.string()])).flat_map(|register| register.entries.iter());
+        let epochs = entries.filter_map(|it| Some((it.tag.origin, it.contribution()?.epoch)));
+        self.tags().map(|tag| (tag.origin, tag.seq)).chain(epochs)
+    }
+
     /// Removes what was observed of the whole key.
     pub(crate) fn erase_all(
         &mut self,
