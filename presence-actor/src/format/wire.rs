@@ -79,6 +79,9 @@ pub(crate) const LINK_PROTOCOL_WITH_RENEWALS: u16 = 9;
 /// The first link protocol version that detects slow nodes.
 pub(crate) const LINK_PROTOCOL_WITH_PROBES: u16 = 9;
 
+/// The first link protocol version with `OpsUnavailable`.
+pub(crate) const LINK_PROTOCOL_WITH_REFUSALS: u16 = 10;
+
 /// What has delayed the reply to a probe.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProbeReply {
@@ -294,8 +297,7 @@ pub(crate) enum Frame {
         outcome: Result<AtomicReply, Rejection>,
         after: u64,
     },
-    /// Asks for a third node's operations from `first` to `last`, which the receiver has named as a
-    /// dependency.
+    /// Asks for a third node's operations from `first` to `last`.
     Fetch {
         first: u64,
         last: Dot,
@@ -316,8 +318,8 @@ pub(crate) enum Frame {
     /// What the sender offers to Redis clients, unless that is nothing. It goes only to nodes that
     /// speak [`LINK_PROTOCOL_WITH_PRIMARY`].
     RedisRole(RedisRole),
-    /// Asks for an `ExpiryReport`. It goes only to nodes that speak
-    /// [`LINK_PROTOCOL_WITH_EXPIRY_CHECKS`].
+    /// Asks for an `ExpiryReport`, before expired keys are removed or to measure the lag. It goes only
+    /// to nodes that speak [`LINK_PROTOCOL_WITH_EXPIRY_CHECKS`].
     ExpiryCheck {
         number: u64,
     },
@@ -375,6 +377,11 @@ pub(crate) enum Frame {
     ProbeReply(ProbeReply),
     /// Why the sender serves no atomic commands, or `None` when it has recovered.
     Slow(Option<SlowCause>),
+    /// The sender cannot push, or cannot serve a `Fetch` for, the next operations of this origin that
+    /// the receiver lacks. It goes only to nodes that speak [`LINK_PROTOCOL_WITH_REFUSALS`].
+    OpsUnavailable {
+        origin: Origin,
+    },
 }
 
 /// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
@@ -576,6 +583,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::Probe { .. }
         | Frame::ProbeReply(_)
         | Frame::Slow(_)
+        | Frame::OpsUnavailable { .. }
         | Frame::LeaseReply { vector: None, .. }
         | Frame::Vote { .. }
         | Frame::Confirmed

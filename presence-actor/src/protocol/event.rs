@@ -7,6 +7,7 @@ use headcount_cluster::{GoneReason, NodeId, Origin};
 
 use super::consensus::Shortfall;
 use super::monitoring::notices::MemoryPressure;
+use super::replication::lag::Lag;
 use super::replication::readiness::ReadyBy;
 use super::replication::startup_quorum::QuorumShortfall;
 use crate::telemetry::health::SlowCause;
@@ -101,6 +102,10 @@ pub enum StateEvent {
         /// The unresponsive nodes.
         unresponsive: Vec<NodeId>,
     },
+    /// This node has fallen behind a peer, its lag has begun to grow, or with `None` it has caught up.
+    Lagging(Option<Lag>),
+    /// This node became ready although it could not get within a second of its peers.
+    ReadyWhileLagging(Lag),
     /// This node is joining and has not yet contacted all nodes that a ready peer listed.
     StillJoining {
         /// The nodes that it has not contacted.

@@ -49,6 +49,8 @@ use self::peers::Peers;
 pub(crate) use self::peers::Recipients;
 use self::replication::comparison::Comparison;
 use self::replication::incoming_ops::IncomingOps;
+pub use self::replication::lag::Lag;
+use self::replication::lag::LagMonitor;
 use self::replication::origin_gc::OriginGc;
 use self::replication::pulls::Pulls;
 use self::replication::readiness::Readiness;
@@ -87,6 +89,7 @@ pub struct State {
     max_acked: u64,
     origin_gc: OriginGc,
     pulls: Pulls,
+    lag: LagMonitor,
     /// The peers that have yet to get the version vector in this cycle of gossip rounds.
     gossip_cycle: Vec<Origin>,
     incoming: IncomingOps,
@@ -153,6 +156,7 @@ impl State {
             snapshot_loader: SnapshotLoader::default(),
             comparison: Comparison::default(),
             pulls: Pulls::default(),
+            lag: LagMonitor::default(),
             gossip_cycle: Vec::new(),
             readiness: Readiness::default(),
             clock_check: ClockCheck::default(),
@@ -297,6 +301,7 @@ impl State {
             .purge_gone_entries(self.batch_sizes.slice_entries);
         self.end_expired_clients(now);
         self.merge_slice(now);
+        self.measure_lag(now);
         self.replica.notify_watchers(None, now);
         self.handle_time(now);
         self.renew_lease(now);
@@ -346,6 +351,7 @@ impl State {
                 .sum(),
             subscriber_memory_bytes: self.pubsub.queue_budget().used_bytes(),
             unconfirmed_ops: self.unacked_ops(),
+            replication_lag_seconds: self.lag().map_or(0, |lag| lag.time.as_secs()),
             disk_behind_seconds: self.disk_lag().as_secs(),
             disks_absent: self.absent_persistent_nodes().len(),
             counter_tombstones: self.keyspace.tombstones.len(),

@@ -91,6 +91,8 @@ pub struct Replica {
     /// No later operation of this node's own stream changes data. A rollback may leave it too high.
     pub(crate) last_change_seq: u64,
     pub(crate) logged_bytes: usize,
+    /// By how much the logs may exceed `oplog_bytes`, for a peer that is loading a snapshot.
+    pub(crate) log_allowance_bytes: usize,
     pub(crate) changes_missed: u64,
     /// Output for replication: whether this node's log has grown.
     pub(crate) has_logged: bool,
@@ -154,6 +156,7 @@ impl Replica {
             local_ops: 0,
             last_change_seq: 0,
             logged_bytes: 0,
+            log_allowance_bytes: 0,
             changes_missed: 0,
             has_logged: false,
             atomic_write: None,

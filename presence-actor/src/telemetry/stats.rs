@@ -113,6 +113,8 @@ pub struct Stats {
     pub client_memory_bytes: usize,
     /// Counter: clients that were disconnected, and forwarded replies that were dropped, at that limit.
     pub client_evictions: u64,
+    /// Gauge: whole seconds that this node takes to apply the writes that its peers have applied.
+    pub replication_lag_seconds: u64,
 }
 
 /// Serializes only the total, because origin numbers are meaningless outside the process.

@@ -147,8 +147,8 @@ pub const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// closed.
 pub const MAX_QUEUED_FRAMES: usize = 100_000;
 
-/// Maximum bytes of one origin's operations that are buffered until their causal dependencies
-/// arrive. Beyond it they are dropped and fetched again by anti-entropy.
+/// Bytes of one origin's operations that can always be buffered until their causal dependencies
+/// arrive. Beyond it, and beyond `oplog_bytes` for all origins, they are dropped and requested again.
 pub const MAX_OP_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 /// Bytes of one transaction that a node buffers until its end arrives. It receives a larger one

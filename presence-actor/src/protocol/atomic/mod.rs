@@ -22,7 +22,6 @@ mod blocking_pop;
 mod call_order;
 mod calls;
 mod causality;
-mod fetch_dependencies;
 mod home;
 mod lease;
 mod leave;
@@ -43,7 +42,6 @@ use self::blocking_pop::{BlockingPops, Waiters};
 use self::call_order::LatestWrites;
 pub(crate) use self::calls::{CallStart, Executed, PendingCalls};
 use self::causality::Causality;
-use self::fetch_dependencies::Fetches;
 pub(crate) use self::home::CallRequest;
 pub(crate) use self::lease::ViewLease;
 use self::leave::LeaveStage;
@@ -66,7 +64,6 @@ pub(crate) struct AtomicState {
     pub(crate) primary: PrimaryState,
     causality: Causality,
     claimed: ClaimedElements,
-    fetches: Fetches,
     view: OnceLock<View>,
     view_changes: u64,
     leave_stage: LeaveStage,
@@ -193,7 +190,6 @@ impl State {
     /// Periodic work of a gossip round: renews leases while they are needed, and retries what could
     /// not be sent.
     pub(crate) fn atomic_round(&mut self, now: WallMs) {
-        self.atomic.fetches = Fetches::default();
         if self.requires_majority() {
             self.consensus_round();
         } else {

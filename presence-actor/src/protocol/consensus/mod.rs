@@ -149,6 +149,12 @@ impl State {
         leader.map_or(origin, |leader| leader.node)
     }
 
+    /// The origin of the term in which a peer is the leader, if it is.
+    pub(crate) fn leader_term_of(&self, peer: Origin) -> Option<Origin> {
+        let leader = self.consensus.leader.filter(|it| it.node == peer);
+        leader.map(|leader| leader.writes_as)
+    }
+
     /// Does all that the last inputs have made possible. Executes at most `budget` queued commands,
     /// and returns the remaining budget.
     pub(crate) fn drive_consensus(&mut self, mut budget: usize, now: WallMs) -> usize {

@@ -97,7 +97,7 @@ impl State {
         };
         let (from, dependencies) = (*from, append.dependencies.clone());
         if append.snapshot.is_some() {
-            self.pull(from);
+            self.fetch_compacted(&dependencies, from);
         } else {
             self.record_needed(&dependencies, from);
             self.fetch_missing();
@@ -284,7 +284,7 @@ impl State {
             let others = self.consensus.routes.iter();
             let others = others.filter(|(id, _)| !configuration.contains(**id));
             for peer in others.map(|(_, peer)| *peer).collect::<Vec<_>>() {
-                self.handle_fetch(peer, end.first, last);
+                self.queue_repair(peer, end.first, last);
             }
         }
         true

@@ -83,6 +83,7 @@ impl State {
             .tick(&self.replica, &mut self.peers, &mut self.stats);
         self.count_rounds_alone();
         self.anti_entropy_round();
+        self.lag_round(now);
         self.replica.expire_client_graces(now);
         self.expire_gc_holds();
         self.update_persistent_nodes(now);

@@ -6,9 +6,9 @@
 use headcount_cluster::NodeId;
 use tracing::{error, info, warn};
 
-use crate::protocol::StateEvent;
 use crate::protocol::consensus::Shortfall;
 use crate::protocol::monitoring::notices::MemoryPressure;
+use crate::protocol::{Lag, StateEvent};
 use crate::telemetry::health::SlowCause;
 use crate::types::error::TryAgain;
 
@@ -75,6 +75,12 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             "this node is executing atomic commands without the agreement of nodes that are up but did not answer in \
              time: {}",
             join_names(unresponsive)
+        ),
+        StateEvent::Lagging(lag) => log_lag(node, lag.as_ref()),
+        StateEvent::ReadyWhileLagging(lag) => warn!(
+            %node,
+            "this node is ready, although it has not caught up in ten attempts: it is {lag}. Its reads are stale, and \
+             atomic commands on its keys wait. Give it more bandwidth, or write less"
         ),
         StateEvent::StillJoining { waiting_for } => info!(
             %node,
@@ -202,6 +208,20 @@ fn log_absent_persistent_nodes(node: &str, absent: &[NodeId]) {
 fn log_removed_twice(node: &str, key: &[u8]) {
     warn!(%node, "another node popped or removed an element of the list \"{}\" that LREM also removed on this node, so \
         both callers were told that they had it. LREM is atomic only with resp.mode = \"primary\"", logged_key(key));
+}
+
+fn log_lag(node: &str, lag: Option<&Lag>) {
+    match lag {
+        Some(lag) if lag.is_growing => warn!(
+            %node,
+            "writes exceed the capacity of this node's link or processor, so it cannot catch up: it is {lag}. Give it \
+             more bandwidth, or write less"
+        ),
+        Some(lag) => {
+            warn!(%node, "this node's reads are stale until it has caught up: it is {lag}");
+        }
+        None => info!(%node, "this node has caught up with its peers"),
+    }
 }
 
 fn log_slow_node(node: &str, slow: &NodeId, cause: Option<SlowCause>) {

@@ -30,7 +30,7 @@ use smallvec::SmallVec;
 pub(crate) use self::fragments::Fragments;
 pub(crate) use self::peer::{
     CompareRequest, FIRST_LINK_ROUNDS, Handshake, Interruption, LINK_PROTOCOL_WITH_TOOLS,
-    OutgoingSnapshot, Peer, Repair, SendTurn,
+    OutgoingSnapshot, Peer, Repair, SendTurn, ServedSnapshot,
 };
 pub(crate) use self::response_times::MAX_WAIT_MS;
 use crate::format::wire::{self, Frame};

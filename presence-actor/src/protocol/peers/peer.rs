@@ -146,6 +146,7 @@ pub(crate) struct PeerLink {
     pub(crate) turn: SendTurn,
     pub(crate) repairs: VecDeque<Repair>,
     pub(crate) outgoing_snapshot: Option<OutgoingSnapshot>,
+    pub(crate) served_snapshot: Option<ServedSnapshot>,
     /// The number of the last pull sent to the peer.
     pub(crate) last_pull: Option<u64>,
     pub(crate) acks: LinkAcks,
@@ -196,6 +197,14 @@ pub(crate) struct CompareRequest {
 pub(crate) struct OutgoingSnapshot {
     pub(crate) id: u64,
     pub(crate) scan: SnapshotScan,
+}
+
+/// A snapshot that a peer is loading or has just loaded. The operations that follow it are kept.
+#[derive(Debug)]
+pub(crate) struct ServedSnapshot {
+    pub(crate) vector: crdts::VClock<Origin>,
+    /// How much of it has been sent.
+    pub(crate) bytes: usize,
 }
 
 impl PeerLink {
@@ -290,6 +299,17 @@ impl Peer {
             .dots
             .iter()
             .all(|(origin, seq)| self.vector.get(origin).is_some_and(|known| known >= seq))
+    }
+
+    /// Whether the peer needs an operation once it has loaded this node's snapshot.
+    pub(crate) fn lacks_after_snapshot(&self, dot: Dot) -> bool {
+        let served = self.link.served_snapshot.as_ref();
+        served.is_some_and(|it| it.vector.get(&dot.origin) < dot.seq) && !self.has(dot)
+    }
+
+    pub(crate) fn has_loaded_snapshot(&self) -> bool {
+        self.link.outgoing_snapshot.is_none()
+            && (self.link.served_snapshot.as_ref()).is_some_and(|it| self.covers(&it.vector))
     }
 
     /// Whether the peer has retired an origin at the same sequence number. An origin without

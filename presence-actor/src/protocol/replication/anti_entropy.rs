@@ -2,55 +2,93 @@
 //!
 //! In each gossip round, a node sends its version vector to one peer. It cycles through its peers
 //! in random orders, as SWIM does, which bounds the time until the vector acknowledges a write. A
-//! peer that lacks operations waits one round, because they are probably in flight, and then pulls
-//! them. A node serves pulls from its logs of all origins, not only its own, so a third node can
-//! supply what a crashed node sent to only some peers. If a log does not reach back far enough, the
-//! peer needs a snapshot.
+//! peer that lacks operations requests them only if they [are not arriving](super::pulls):
 //!
-//! An operation is pruned from the log a few rounds after all peers have acknowledged it, including
-//! absent peers that may return.
+//! | the author's link | the node |
+//! |---|---|
+//! | delivers them | waits; it fetches a few bytes from a third node if a caller needs them |
+//! | is silent, or does not exist | fetches them from a third node, one window at a time |
+//! | delivers operations beyond a gap | asks the author to push again from the gap |
+//! | reports that the log is truncated | fetches them from a third node, or else pulls |
+//!
+//! A `Pull` covers all origins. It is the only request that leads to a snapshot, and the only one
+//! that an older release always answers.
 
-use std::collections::BTreeMap;
-
-use headcount_cluster::Origin;
-use headcount_cluster::primitives::knobs::Knob;
+use headcount_cluster::{Origin, WallMs};
 use rand::seq::SliceRandom as _;
 
+use super::pulls::{Arrival, Push, Source, Stream};
 use crate::format::atomic::Dot;
-use crate::format::term_origin;
-use crate::format::wire::{self, Frame, WireVector};
+use crate::format::dot::OriginIx;
+use crate::format::wire::{
+    self, ExpiryReport, Frame, LINK_PROTOCOL_WITH_EXPIRY_CHECKS, LINK_PROTOCOL_WITH_REFUSALS,
+};
 use crate::protocol::State;
-use crate::protocol::peers::{Peer, Repair, SendTurn};
-use crate::replica::origin::OriginState;
-use crate::types::limits::STALL_TIMEOUT_ROUNDS;
+use crate::protocol::peers::Peer;
+use crate::types::limits::{MAX_SEQUENCE, STALL_TIMEOUT_ROUNDS};
 
-/// Gossip rounds for which operations stay in the log although every known peer has them. A node
-/// that this one has not contacted yet may be joining with an older snapshot. Five seconds at the
-/// default interval.
-const LOG_RETENTION_ROUNDS: u64 = 25;
+/// While more of an origin's operations are missing, its link has a backlog. Fetching them for a
+/// caller as well would slow down that link.
+const MAX_HEDGED_BYTES: u64 = 16 * 1024;
+
+/// The assumed size of an operation whose origin has not written recently.
+const TYPICAL_OP_BYTES: u64 = 64;
+
+/// How to get an origin's missing operations.
+#[derive(Debug, Clone, Copy)]
+enum Remedy {
+    Fetch(Source),
+    Pull(Origin),
+    /// Asks the author to push again from the first missing operation.
+    Rewind(Origin),
+}
 
 impl State {
-    /// Runs one round of anti-entropy: sends the version vector to a peer and pulls missing
+    /// Runs one round of anti-entropy: sends the version vector to a peer and requests missing
     /// operations.
     pub(crate) fn anti_entropy_round(&mut self) {
         self.time_out_load();
-        self.pull_missing();
+        self.review_streams();
         self.unblock_stalled_stream();
         self.compare_round();
         if let Some(origin) = self.next_gossip_peer() {
             self.send_vector(origin, false);
             self.peers.send_receipt(origin);
+            self.poll_for_unlinked_authors(origin);
         }
-        if !self.readiness.is_ready() {
-            let mut ready = self
-                .peers
-                .iter()
-                .filter(|(_, peer)| peer.is_established() && peer.ready);
-            // Pull from one peer at a time, because the others would send duplicates.
-            if let Some(origin) = ready.next().map(|(origin, _)| *origin) {
-                self.pull(origin);
-            }
+    }
+
+    /// Only third nodes reveal the writes of a live peer without a link, and their vectors can be
+    /// several rounds apart.
+    fn poll_for_unlinked_authors(&mut self, third_node: Origin) {
+        let is_unlinked = |peer: &Peer| peer.up && peer.ready && !peer.is_linked();
+        if self.peers.values().any(is_unlinked) {
+            self.request_report(third_node);
         }
+    }
+
+    /// Asks a peer for its version vector. Returns the number of the request, if the peer supports it.
+    pub(super) fn request_report(&mut self, from: Origin) -> Option<u64> {
+        let version = self.peers.get(&from)?.link.version;
+        let number =
+            (version >= LINK_PROTOCOL_WITH_EXPIRY_CHECKS).then(|| self.expiry.next_number())?;
+        self.peers.send(from, &Frame::ExpiryCheck { number });
+        Some(number)
+    }
+
+    /// Handles a peer's reply to a request for its version vector.
+    pub(super) fn handle_report(
+        &mut self,
+        from: Origin,
+        number: u64,
+        report: ExpiryReport,
+        now: WallMs,
+    ) {
+        for &(origin, last) in &report.vector {
+            self.record_lag(origin, last, from);
+        }
+        self.lag.handle_report(from, number, &report, now);
+        self.handle_expiry_report(from, number, report);
     }
 
     fn next_gossip_peer(&mut self) -> Option<Origin> {
@@ -64,15 +102,291 @@ impl State {
         cycle.pop()
     }
 
-    /// Requests a snapshot from the author of a stream that has long been blocked on operations
-    /// that no peer seems to have.
-    fn unblock_stalled_stream(&mut self) {
-        let waiting = self.incoming.blocked().find(|ix| {
-            let buffer = &self.origins.get(*ix).buffer;
-            buffer
-                .waiting_since
-                .is_some_and(|since| self.uptime.round() >= since + STALL_TIMEOUT_ROUNDS)
+    pub(crate) fn send_vector(&mut self, to: Origin, resync: bool) {
+        let frame = Frame::Vector {
+            known: self.vector_report_for(to),
+            ready: self.is_advertised_ready(),
+            resync,
+        };
+        self.peers.send(to, &frame);
+    }
+
+    /// Records that a peer has an origin's operations up to `last`.
+    pub(super) fn record_lag(&mut self, origin: Origin, last: u64, peer: Origin) {
+        let (received, round) = (self.last_received(origin), self.uptime.round());
+        if origin == self.origin() || last <= received {
+            return;
+        }
+        let is_author = self.node_behind(origin) == peer;
+        let stream = self.pulls.stream(origin);
+        stream.advance(received, round);
+        stream.record_lag(Source { peer, last }, is_author, round);
+        if !self.readiness.is_ready() {
+            self.pulls.review(origin);
+        }
+    }
+
+    /// Records operations that a peer has applied and that a caller waits for here. They are usually
+    /// in flight, but the author's link may be slow or silently broken. Fetching them from that peer
+    /// limits the wait to one round trip.
+    pub(crate) fn record_needed(&mut self, dots: &[(Origin, u64)], source: Origin) {
+        for &(origin, needed) in dots {
+            if origin == source || origin == self.origin() || self.last_received(origin) >= needed {
+                continue;
+            }
+            // Otherwise the leader has sent them, or their commit.
+            if self.node_behind(origin) != source {
+                let stream = self.pulls.stream(origin);
+                stream.awaited = stream.awaited.max(needed);
+                self.pulls.review(origin);
+            }
+            self.record_lag(origin, needed, source);
+        }
+    }
+
+    /// Requests operations that the leader has compacted out of the Raft log.
+    pub(crate) fn fetch_compacted(&mut self, dots: &[(Origin, u64)], leader: Origin) {
+        for &(origin, last) in dots {
+            self.record_lag(origin, last, leader);
+            let is_own_term = origin != leader && self.node_behind(origin) == leader;
+            let (round, stream) = (self.replica.uptime.round(), self.pulls.stream(origin));
+            if is_own_term && stream.push == Push::InSequence && !stream.is_overdue(round) {
+                stream.push = Push::BeyondGap;
+                self.pulls.review(origin);
+            }
+        }
+        self.record_needed(dots, leader);
+        self.fetch_missing();
+    }
+
+    /// Records that a peer has been sent this node's position, and pushes what follows it.
+    pub(super) fn expect_push(&mut self, author: Origin) {
+        let reports_truncation = self.refuses_explicitly(author);
+        let has_loaded = self.pulls.snapshot_source.is_some();
+        let (round, stream) = (self.replica.uptime.round(), self.pulls.stream(author));
+        stream.push = Push::InSequence;
+        if reports_truncation && stream.is_behind() {
+            stream.expect_backlog(round);
+        } else if !reports_truncation && !self.readiness.is_ready() && !has_loaded {
+            // Only a pull shows whether a snapshot is needed, and a joining node usually needs one.
+            stream.push = Push::Stopped;
+        }
+    }
+
+    pub(super) fn record_ops(&mut self, origin: Origin, from: Origin, arrival: Arrival) {
+        let sender = (from, self.node_behind(origin) == from);
+        let round = self.uptime.round();
+        self.pulls.record_ops(origin, sender, arrival, round);
+        if arrival == Arrival::Overflow {
+            self.pulls.stream(origin).overflowed_after = Some(self.origins.applied(origin));
+        }
+    }
+
+    pub(super) fn record_stream_fragment(&mut self, from: Origin) {
+        let term = self.leader_term_of(from);
+        let is_pushed = |origin| origin == from || Some(origin) == term;
+        self.pulls
+            .record_fragment(from, is_pushed, self.replica.uptime.round());
+    }
+
+    /// Handles a peer's report that it cannot send the next operations of an origin.
+    pub(super) fn handle_ops_unavailable(&mut self, from: Origin, origin: Origin) {
+        let has_author = self.linked_author(origin).is_some();
+        let is_author = self.node_behind(origin) == from;
+        self.pulls.snapshot_source.take_if(|it| *it == from);
+        let has_snapshot_source = self.pulls.snapshot_source.is_some();
+        let (round, stream) = (self.replica.uptime.round(), self.pulls.stream(origin));
+        let was_fetched = stream.record_refusal(from);
+        let has_other_source = has_author && stream.push != Push::Stopped
+            || has_snapshot_source && !stream.is_stuck(round);
+        if is_author {
+            stream.push = Push::Stopped;
+        } else if was_fetched && !has_other_source {
+            self.pull(from);
+        }
+        self.pulls.review(origin);
+    }
+
+    fn review_streams(&mut self) {
+        let (replica, is_loading) = (&self.replica, self.snapshot_loader.is_active());
+        let round = replica.uptime.round();
+        let mut behind = Vec::new();
+        for (origin, stream) in self.pulls.streams() {
+            stream.advance(replica.last_received(origin), round);
+            if !is_loading {
+                stream.handle_round(round);
+            }
+            behind.extend(stream.is_behind().then_some(origin));
+        }
+        self.pulls.retain(|origin| {
+            replica.origins.find(origin).is_some() || self.peers.contains_key(&origin)
         });
+        for origin in behind {
+            self.review_stream(origin);
+        }
+    }
+
+    /// Sends the requests that have become due since the last call.
+    #[inline]
+    pub(crate) fn fetch_missing(&mut self) {
+        while let Some(origin) = self.pulls.next_to_review() {
+            self.review_stream(origin);
+        }
+    }
+
+    fn review_stream(&mut self, origin: Origin) {
+        let (received, round) = (self.last_received(origin), self.uptime.round());
+        let ix = self.origins.find(origin);
+        let state = ix.map(|ix| self.replica.origins.get(ix));
+        let stream = self.pulls.stream(origin);
+        stream.advance(received, round);
+        // A transaction that has overflowed the buffer by itself would do so again.
+        stream.overflowed_after.take_if(|applied| {
+            state.is_none_or(|it| {
+                it.buffer.is_empty() || it.buffer.awaits_commit() && it.applied > *applied
+            })
+        });
+        // A snapshot contains the same data.
+        if stream.request.is_some()
+            || stream.overflowed_after.is_some()
+            || self.snapshot_loader.is_active()
+        {
+            return;
+        }
+        let stream = self.pulls.get(origin).filter(|stream| stream.is_behind());
+        match stream.and_then(|stream| self.choose_remedy(origin, stream, received)) {
+            Some(Remedy::Fetch(source)) => {
+                self.send_fetch(origin, source);
+                (self.pulls.stream(origin)).record_request(source, false, received, round);
+            }
+            Some(Remedy::Pull(peer)) => self.pull(peer),
+            Some(Remedy::Rewind(peer)) => {
+                if peer == origin {
+                    self.send_vector(peer, true);
+                } else {
+                    // The leader appends each commit to a repair that is in progress.
+                    let last = MAX_SEQUENCE;
+                    self.send_fetch(origin, Source { peer, last });
+                }
+                let reports_truncation = self.refuses_explicitly(peer);
+                let stream = self.pulls.stream(origin);
+                stream.record_rewind(round);
+                if reports_truncation {
+                    stream.expect_backlog(round);
+                }
+            }
+            None => {}
+        }
+    }
+
+    fn choose_remedy(&self, origin: Origin, stream: &Stream, received: u64) -> Option<Remedy> {
+        let round = self.uptime.round();
+        let is_awaited = stream.awaited > received && self.readiness.is_ready();
+        let third_node = || self.ask_third_node(origin, stream, received);
+        let hedge = || self.hedge(origin, stream, received).filter(|_| is_awaited);
+        let Some(author) = self.linked_author(origin) else {
+            let is_overdue = stream.is_overdue(round) || !self.readiness.is_ready();
+            let is_due = |it: &Remedy| is_overdue || is_awaited && matches!(it, Remedy::Fetch(_));
+            return hedge().or_else(|| third_node().filter(is_due));
+        };
+        let rewind = if author == origin || self.refuses_explicitly(author) {
+            Remedy::Rewind(author)
+        } else {
+            Remedy::Pull(author)
+        };
+        match stream.push {
+            Push::BeyondGap => Some(rewind),
+            Push::Stopped => Some(third_node().unwrap_or(Remedy::Pull(author))),
+            Push::InSequence | Push::Rewinding if stream.is_push_stalled(round) => {
+                third_node().or(if !self.refuses_explicitly(author) {
+                    Some(Remedy::Pull(author))
+                } else if author != origin || stream.silent_rounds(round) > STALL_TIMEOUT_ROUNDS {
+                    Some(rewind)
+                } else {
+                    None // the link loses nothing, and the author would report a truncated log
+                })
+            }
+            Push::InSequence | Push::Rewinding => hedge(),
+        }
+    }
+
+    /// A request for the next missing operations to a node other than their author.
+    fn ask_third_node(&self, origin: Origin, stream: &Stream, received: u64) -> Option<Remedy> {
+        let snapshot_source = self.pulls.snapshot_source.and_then(|peer| {
+            let last = *self.peers.get(&peer)?.vector.get(&origin)?;
+            let is_needed = stream.push == Push::Stopped || self.linked_author(origin).is_none();
+            (is_needed && last > received).then_some(Source { peer, last })
+        });
+        let mut sources = snapshot_source.into_iter().chain(stream.third_node());
+        let source = sources.find(|it| it.peer != self.node_behind(origin))?;
+        if !self.refuses_explicitly(source.peer) {
+            return Some(Remedy::Pull(source.peer));
+        }
+        let may_resume = !self.origins.is_gone(origin) && !self.has_crashed(origin);
+        let window_end = may_resume.then(|| stream.window_end(received));
+        let last = source.last.min(window_end.unwrap_or(u64::MAX));
+        Some(Remedy::Fetch(Source { last, ..source }))
+    }
+
+    /// A fetch of what a caller waits for, although it may be in flight.
+    fn hedge(&self, origin: Origin, stream: &Stream, received: u64) -> Option<Remedy> {
+        let ix = self.origins.find(origin);
+        let op_bytes = ix.and_then(|ix| self.origins.get(ix).log.mean_op_bytes());
+        let missing_bytes =
+            (stream.target() - received).saturating_mul(op_bytes.unwrap_or(TYPICAL_OP_BYTES));
+        let source = stream.third_node()?;
+        let last = source.last.min(stream.awaited);
+        let serves_fetches = self.peers.get(&source.peer)?.link.supports_causality();
+        (serves_fetches && missing_bytes <= MAX_HEDGED_BYTES)
+            .then_some(Remedy::Fetch(Source { last, ..source }))
+    }
+
+    /// The peer that pushes an origin's operations, if it has a link.
+    fn linked_author(&self, origin: Origin) -> Option<Origin> {
+        Some(self.node_behind(origin))
+            .filter(|author| self.peers.get(author).is_some_and(Peer::is_established))
+    }
+
+    /// Whether a peer says so when it cannot send operations.
+    pub(super) fn refuses_explicitly(&self, peer: Origin) -> bool {
+        (self.peers.get(&peer)).is_some_and(|it| it.link.version >= LINK_PROTOCOL_WITH_REFUSALS)
+    }
+
+    fn send_fetch(&mut self, origin: Origin, Source { peer, last }: Source) {
+        let first = self.last_received(origin) + 1;
+        let last = Dot { origin, seq: last };
+        self.peers.send_direct(peer, &Frame::Fetch { first, last });
+    }
+
+    /// Requests all operations that a peer has and this node lacks.
+    fn pull(&mut self, from: Origin) {
+        if self.snapshot_loader.is_active() {
+            return; // a pull would duplicate the snapshot's contents
+        }
+        let number = self.pulls.next_number();
+        let frame = Frame::Pull {
+            number,
+            vector: self.peers.vector_for(&self.replica, from),
+        };
+        let Some(peer) = self.peers.get_mut(from).filter(|peer| peer.is_linked()) else {
+            return;
+        };
+        peer.link.last_pull = Some(number);
+        let round = self.replica.uptime.round();
+        for (origin, stream) in self.pulls.streams().filter(|(_, it)| it.is_behind()) {
+            let source = Source {
+                peer: from,
+                last: stream.target(),
+            };
+            stream.record_request(source, true, self.replica.last_received(origin), round);
+        }
+        self.peers.send(from, &frame);
+    }
+
+    /// Requests a snapshot from the author of a stream that has long been blocked on operations
+    /// that do not arrive.
+    fn unblock_stalled_stream(&mut self) {
+        let waiting = self.incoming.blocked().find(|ix| self.is_stalled(*ix));
         if let Some(ix) = waiting {
             let author = self.node_behind(self.origins.name(ix));
             self.replica.origins.get_mut(ix).buffer.waiting_since = Some(self.uptime.round());
@@ -84,205 +398,22 @@ impl State {
         }
     }
 
-    pub(crate) fn send_vector(&mut self, to: Origin, resync: bool) {
-        let frame = Frame::Vector {
-            known: self.vector_report_for(to),
-            ready: self.is_advertised_ready(),
-            resync,
-        };
-        self.peers.send(to, &frame);
-    }
-
-    fn pull_missing(&mut self) {
-        let origins = &self.replica.origins;
-        for peer in self.pulls.take_due(self.replica.uptime.round(), |origin| {
-            origins.applied(origin)
-        }) {
-            self.pull(peer);
+    fn is_stalled(&self, ix: OriginIx) -> bool {
+        let (state, round) = (self.origins.get(ix), self.uptime.round());
+        let has_waited = |since| round >= since + STALL_TIMEOUT_ROUNDS;
+        if !state.buffer.waiting_since.is_some_and(has_waited) {
+            return false;
         }
-    }
-
-    /// Requests all operations that a peer has and this node lacks.
-    pub(crate) fn pull(&mut self, from: Origin) {
-        if self.snapshot_loader.is_active() {
-            return; // a pull would duplicate the snapshot's contents
+        let is_stuck = |origin| self.pulls.get(origin).is_none_or(|it| it.is_stuck(round));
+        if state.buffer.awaits_commit() {
+            return is_stuck(state.origin);
         }
-        let number = self.pulls.next_number();
-        let frame = Frame::Pull {
-            number,
-            vector: self.peers.vector_for(&self.replica, from),
-        };
-        if let Some(peer) = self.peers.get_mut(from).filter(|peer| peer.is_linked()) {
-            peer.link.last_pull = Some(number);
-            self.peers.send(from, &frame);
-        }
-    }
-
-    /// Serves a peer from the logs, as far as they reach.
-    pub(crate) fn handle_pull(&mut self, from: Origin, number: u64, vector: WireVector) {
-        let known: BTreeMap<Origin, u64> = vector.into_iter().collect();
-        if self.is_missing_gone_history(&known) {
-            self.peers.send(from, &Frame::LogTruncated { number });
-            return;
-        }
-        let mut repairs = Vec::new();
-        let mut beyond = false;
-        let cursor = self.peers.get(&from).and_then(|peer| peer.link.cursor);
-        for (ix, state) in self
-            .origins
-            .iter()
-            .filter(|(_, state)| state.origin != from)
-        {
-            let next = known.get(&state.origin).copied().unwrap_or(0) + 1;
-            if next > state.applied {
-                continue;
-            }
-            if !state.log.covers(next, state.applied) {
-                beyond = true;
-            } else if ix != self.me {
-                repairs.push(Repair {
-                    origin: ix,
-                    next,
-                    until: state.applied,
-                });
-            } else if let Some(pushed) = cursor
-                .map(|cursor| cursor - 1)
-                .filter(|pushed| *pushed >= next)
-            {
-                repairs.push(Repair {
-                    origin: ix,
-                    next,
-                    until: pushed,
-                });
-            }
-        }
-        if beyond && self.has_persistence() {
-            // Two logs could each give the witness that the other has dropped.
-            repairs.clear();
-        }
-        let me = self.origins.get(self.me);
-        let mine = known.get(&me.origin).copied().unwrap_or(0);
-        let reaches = me.log.covers(mine + 1, me.applied);
-        let Some(peer) = self.peers.get_mut(from) else {
-            return;
-        };
-        if peer.link.cursor.is_none() && reaches {
-            peer.link.cursor = Some(mine + 1);
-        }
-        peer.link.repairs = repairs.into();
-        if beyond {
-            self.peers.send(from, &Frame::LogTruncated { number });
-        }
-    }
-
-    /// Serves a peer some operations of a third node. What the log lacks is left to the peer's next
-    /// pull, and so is a peer without a cursor, which may need a snapshot first.
-    pub(crate) fn handle_fetch(&mut self, from: Origin, first: u64, last: Dot) {
-        let Some(origin) = self.origins.find(last.origin).filter(|ix| *ix != self.me) else {
-            return;
-        };
-        let Some(peer) = self
-            .peers
-            .get_mut(from)
-            .filter(|peer| peer.link.cursor.is_some())
-        else {
-            return;
-        };
-        match peer
-            .link
-            .repairs
-            .iter_mut()
-            .find(|repair| repair.origin == origin)
-        {
-            Some(repair) => repair.until = repair.until.max(last.seq),
-            None => peer.link.repairs.push_back(Repair {
-                origin,
-                next: first,
-                until: last.seq,
-            }),
-        }
-    }
-
-    /// The next committed operations for a peer that does not get the Raft log, if it is their turn.
-    /// They alternate with this node's own stream, because each may depend on the other.
-    pub(super) fn committed_ops_frame(&mut self, to: Origin) -> Option<Vec<u8>> {
-        let link = &mut self.peers.get_mut(to)?.link;
-        let origin = self.replica.origins.name(link.repairs.front()?.origin);
-        (term_origin::is_term(origin) && link.turn.take() == SendTurn::Repair)
-            .then(|| self.repair_frame(to))?
-    }
-
-    /// The next operations that a peer asked for.
-    pub(crate) fn repair_frame(&mut self, to: Origin) -> Option<Vec<u8>> {
-        loop {
-            let peer = self.peers.get_mut(to)?;
-            let repair = *peer.link.repairs.front()?;
-            let state = self.replica.origins.get(repair.origin);
-            let Some(run) = state
-                .log
-                .run(repair.next, repair.until, self.batch_sizes.frame_bytes)
-            else {
-                peer.link.repairs.pop_front();
-                continue;
-            };
-            if let Some(front) = peer.link.repairs.front_mut() {
-                front.next += run.count;
-            }
-            let mut bytes = wire::encode(&Frame::Ops {
-                origin: state.origin,
-                first: run.first,
-                count: run.count,
-            });
-            bytes.extend_from_slice(run.bytes);
-            // This is how the leader sends its operations to the nodes that do not vote.
-            if self.node_behind(state.origin) != self.origin() || repair.origin == self.me {
-                self.stats.repaired_ops += run.count;
-                self.stats.repaired_bytes += bytes.len() as u64;
-            }
-            return Some(bytes);
-        }
-    }
-
-    /// Prunes operations that every peer has. Above the size limit it also prunes the oldest, even
-    /// if peers lack them.
-    pub(crate) fn prune_logs(&mut self) {
-        let retention = Knob::LogRetentionRounds.cap_rounds(LOG_RETENTION_ROUNDS);
-        let before_round = self.uptime.round().saturating_sub(retention);
-        for ix in self.origins.indices() {
-            let is_mine = ix == self.me;
-            let OriginState { origin, log, .. } = self.replica.origins.get_mut(ix);
-            // Ask the peers last, and stop at the first that lags. Otherwise each round is quadratic.
-            log.prune_acked(before_round, |seq| {
-                self.peers.values().all(|peer| {
-                    if is_mine {
-                        peer.applied >= seq
-                    } else {
-                        peer.has(Dot {
-                            origin: *origin,
-                            seq,
-                        })
-                    }
-                })
-            });
-        }
-        let mut bytes: usize = self
-            .origins
-            .iter()
-            .map(|(_, state)| state.log.bytes())
-            .sum();
-        while bytes > self.limits.oplog_bytes {
-            let Some((largest, _)) = self
-                .origins
-                .iter()
-                .max_by_key(|(_, state)| state.log.bytes())
-            else {
-                break;
-            };
-            let log = &mut self.replica.origins.get_mut(largest).log;
-            let before = log.bytes();
-            log.prune_oldest();
-            bytes -= before - log.bytes();
-        }
-        self.collect_tombstones();
+        // A dependency that waits in another buffer is judged there.
+        let is_lost = |(origin, seq)| self.last_received(origin) < seq && is_stuck(origin);
+        state.buffer.next_unit().any(|mut raw| {
+            let op = wire::decode_op(&mut raw).ok();
+            let seen = op.as_ref().and_then(|op| op.action.observed());
+            seen.is_some_and(|seen| seen.dependencies().any(is_lost))
+        })
     }
 }

@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use headcount_cluster::primitives::codec::CodecError;
+use headcount_cluster::primitives::knobs::Knob;
 use headcount_cluster::{Hlc, Origin, WallMs};
 
+use super::pulls::Arrival;
 use crate::format::atomic::Dot;
 use crate::format::dot::OriginIx;
 use crate::format::encoding::op::{OpKind, TransactionMarker};
@@ -118,6 +120,7 @@ impl State {
         if applied.is_err() {
             self.stats.garbage_frames += 1;
         }
+        self.measure_lag(now);
         self.update_readiness();
         applied.map(|()| self.has_backlog())
     }
@@ -164,6 +167,7 @@ impl State {
         let mut stamp = Hlc::default();
         let mut tail = &run.ops[..];
         let mut transaction = Vec::new();
+        let mut arrival = Arrival::InSequence;
         while !tail.is_empty() && *budget > 0 {
             if let Some(rest) = self.decode_applicable_transaction(ix, next, tail, &mut transaction)
             {
@@ -188,15 +192,14 @@ impl State {
             if next <= expected {
                 self.stats.duplicate_ops += 1;
             } else if next > expected + 1 {
-                self.pulls
-                    .record_lag(author, next, from, self.uptime.round());
-                tail = &[];
+                self.record_lag(author, next, from);
+                (arrival, tail) = (Arrival::BeyondGap, &[]);
             } else if self.origins.get(ix).buffer.is_empty()
                 && !TransactionMarker::Begin.matches(raw)
                 && self.has_dependencies_applied(&op)
             {
                 self.apply_remote(ix, next, &op, raw, now);
-            } else if run.is_committed || self.origins.get(ix).buffer.has_room_for(raw) {
+            } else if run.is_committed || self.has_buffer_room(ix, raw) {
                 let round = self.uptime.round();
                 let buffer = &mut self.replica.origins.get_mut(ix).buffer;
                 buffer.push(next, raw);
@@ -204,11 +207,13 @@ impl State {
                 self.track_dependencies(&op, from);
                 self.incoming.blocked.insert(ix);
             } else {
-                tail = &[];
+                self.record_lag(author, next, from);
+                (arrival, tail) = (Arrival::Overflow, &[]);
             }
             next += 1;
         }
         drop(transaction);
+        self.record_ops(author, from, arrival);
         self.observe_stamp(stamp, author, now);
         if author == from {
             self.peers.schedule_ack(&self.replica, from);
@@ -218,6 +223,15 @@ impl State {
             self.incoming.unapplied = Some(run);
         }
         Ok(())
+    }
+
+    /// While a node catches up, one author's backlog may arrive long before another's on which it
+    /// depends. All backlogs fit into `oplog_bytes`, so the buffers may together take that much.
+    fn has_buffer_room(&self, ix: OriginIx, op: &[u8]) -> bool {
+        let bytes = |ix| self.origins.get(ix).buffer.bytes();
+        self.origins.get(ix).buffer.has_room_for(op)
+            || self.incoming.blocked().map(bytes).sum::<usize>() + op.len()
+                <= Knob::OpBufferBytes.cap(self.limits.oplog_bytes)
     }
 
     /// Decodes the writes of the transaction at the start of `ops`, if it is short, complete and can
@@ -257,7 +271,7 @@ impl State {
     }
 
     /// An operation's dependencies normally arrive on their authors' links. If there is no such
-    /// link, they are pulled in the next round from the peer that sent the operation, which has
+    /// link, they are fetched in the next round from the peer that sent the operation, which has
     /// them.
     fn track_dependencies(&mut self, op: &Op<'_>, from: Origin) {
         if let Some(seen) = op
@@ -270,9 +284,8 @@ impl State {
         for (author, seq) in op.action.observed().into_iter().flat_map(|seen| &seen.dots) {
             let sender = self.peers.get(&self.node_behind(*author));
             let is_linked = sender.is_some_and(Peer::is_established);
-            if !is_linked && self.origins.applied(*author) < *seq {
-                self.pulls
-                    .record_lag(*author, *seq, from, self.uptime.round());
+            if !is_linked {
+                self.record_lag(*author, *seq, from);
             }
         }
     }

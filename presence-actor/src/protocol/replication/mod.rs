@@ -9,11 +9,14 @@
 pub(crate) mod anti_entropy;
 pub(crate) mod comparison;
 pub(crate) mod incoming_ops;
+pub(crate) mod lag;
+mod log_pruning;
 pub(crate) mod origin_gc;
 mod progress;
 pub(crate) mod pulls;
 pub(crate) mod readiness;
 pub(crate) mod receive;
+mod repairs;
 pub(crate) mod snapshot_load;
 pub(crate) mod snapshot_send;
 pub(crate) mod startup_quorum;
@@ -107,6 +110,7 @@ impl State {
             self.handle_gone(&[peer], GoneReason::Left, now);
         }
         self.atomic_link_changed(peer, now);
+        self.fetch_missing();
         self.update_readiness();
     }
 
@@ -115,6 +119,8 @@ impl State {
         self.pubsub
             .reset_link(&self.replica, &mut self.peers, &mut self.stats, peer, now);
         self.abandon_load(peer);
+        self.pulls.reset_link(peer);
+        self.lag.reset_link(peer);
     }
 
     /// Forgets a peer that is Gone.
@@ -126,7 +132,8 @@ impl State {
         self.replica.others.remove(&peer);
         self.readiness.set_peer_ready(peer, false);
         self.abandon_load(peer);
-        self.pulls.forget_peer(peer);
+        self.pulls.reset_link(peer);
+        self.lag.reset_link(peer);
     }
 
     /// Whether a peer reads so slowly that frames that cannot be dropped have overflowed its queue.

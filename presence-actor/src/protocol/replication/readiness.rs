@@ -1,8 +1,8 @@
 //! Readiness: deciding when a joining node has loaded the cluster's data.
 //!
-//! A node is ready once it has caught up with the version vector that a ready peer had at their
-//! first contact. It must also have contacted all nodes that this peer knew, so that they know of
-//! its subscriptions. A node that finds no ready peer may start a new cluster. In both cases it may
+//! A node is ready once it is [within a second](super::lag) of at least half of the ready peers, so
+//! that neither a stale peer nor a slow one decides. It must also have contacted all nodes that they
+//! knew and have their subscriptions, so that messages reach everyone. A node that finds no ready peer may start a new cluster. In both cases it may
 //! first need a startup quorum ([`startup_quorum`](super::startup_quorum)).
 //!
 //! When several nodes start together and none is ready, the one with the smallest name starts the
@@ -78,8 +78,6 @@ pub(crate) struct Readiness {
     rounds_alone: u64,
     /// The gossip round in which this node becomes ready even if it cannot vote yet.
     vote_deadline: Option<u64>,
-    /// The gossip round in which a pull was last sent.
-    pub(crate) last_pull_round: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -221,6 +219,7 @@ impl State {
         {
             self.readiness.ready = Some(by.clone());
             self.events.push_back(StateEvent::Ready(by));
+            self.warn_if_still_lagging();
             self.start_persistence();
             self.announce_readiness();
         }
@@ -258,17 +257,19 @@ impl State {
             .iter()
             .filter_map(|origin| self.peers.get(origin))
             .filter(|peer| !peer.is_tool());
-        let mut ready = ready.filter(|peer| peer.is_established()).peekable();
-        if ready.peek().is_some() {
-            let has_caught_up = |peer: &&Peer| {
-                peer.link
-                    .sync_target
-                    .as_ref()
-                    .is_some_and(|target| self.has_applied(target))
-            };
-            let source = ready
-                .find(has_caught_up)
-                .filter(|_| self.has_contacted_all())?;
+        let ready = ready.filter(|peer| peer.is_established());
+        let peers = ready.clone().count();
+        if peers > 0 {
+            let has_caught_up = |peer: &&Peer| self.lag.has_caught_up_with(peer.member.origin());
+            let mut sources = ready.filter(has_caught_up);
+            let source = sources.next()?;
+            let lacks_interest = |peer: &Peer| !peer.link.has_interest;
+            if 2 * (1 + sources.count()) < peers
+                || !self.has_contacted_all()
+                || self.peers.connected_nodes().any(lacks_interest)
+            {
+                return None;
+            }
             return Some(ReadyBy::Synchronised {
                 peer: source.member.node.clone(),
             });

@@ -43,6 +43,8 @@ impl State {
         if handled.is_err() {
             self.stats.garbage_frames += 1;
         }
+        self.fetch_missing();
+        self.measure_lag(now);
         self.update_readiness();
         handled
     }
@@ -55,7 +57,11 @@ impl State {
     ) -> Result<(), CodecError> {
         let mut tail = &payload[..];
         let start = |tail: &[u8]| payload.len() - tail.len();
-        match wire::decode(&mut tail)? {
+        let frame = wire::decode(&mut tail)?;
+        if !tail.is_empty() {
+            self.record_snapshot_progress(from);
+        }
+        match frame {
             Frame::Ops { origin, first, .. } => {
                 self.handle_ops(from, origin, first, payload.slice(start(tail)..), now)?;
             }
@@ -94,8 +100,8 @@ impl State {
                 self.handle_snapshot(from, id, last, payload.slice(start(tail)..));
             }
             Frame::Fragment { is_bulk, is_last } => {
-                if is_bulk {
-                    self.record_snapshot_progress(from);
+                if !is_bulk {
+                    self.record_stream_fragment(from);
                 }
                 if let Some(frame) = self.peers.reassemble(from, is_bulk, is_last, tail)? {
                     self.decode_and_dispatch(from, &frame, now)?;
@@ -149,10 +155,11 @@ impl State {
             } => return self.handle_compared(from, id, vector, missing),
             Frame::ExpiryCheck { number } => return self.handle_expiry_check(from, number, now),
             Frame::ExpiryReport { number, report } => {
-                return self.handle_expiry_report(from, number, report);
+                return self.handle_report(from, number, report, now);
             }
             Frame::Pull { number, vector } => self.handle_pull(from, number, vector),
             Frame::LogTruncated { number } => self.handle_beyond_log(from, number),
+            Frame::OpsUnavailable { origin } => self.handle_ops_unavailable(from, origin),
             Frame::Missed { topic, count } => {
                 self.peers.count_received(from, 1);
                 self.pubsub.handle_missed(from, topic.as_deref(), count);
@@ -287,6 +294,7 @@ impl State {
             self.expect_nodes(up);
         }
         self.handle_vector(from, known, ready, true);
+        self.expect_push(from);
         self.peers.repeat_ack_request(&self.replica);
         if self
             .peers
@@ -410,12 +418,15 @@ impl State {
         if resets_cursor {
             peer.link.cursor = reaches.then_some(reported + 1);
         }
+        let is_refused = resync && !reaches;
         if resync {
             // Earlier acknowledgements belong to another link. The new report is authoritative.
             peer.applied = reported.min(mine.applied);
         }
         if ready && peer.link.sync_target.is_none() {
             peer.link.sync_target = Some(known.iter().collect());
+            self.lag
+                .handle_first_vector(from, known.iter().collect(), peer.link.last_frame_at);
         }
         let was_ready = std::mem::replace(&mut peer.ready, ready);
         peer.update_vector(known, |origin| origins.find(origin).is_some());
@@ -428,23 +439,11 @@ impl State {
             self.readiness.set_peer_ready(from, ready);
             self.invalidate_view();
         }
-        let behind: Vec<(Origin, u64)> = known
-            .iter()
-            .filter(|(origin, seq)| *origin != me && *seq > self.last_received(*origin))
-            .collect();
-        if behind.is_empty() {
-            return;
+        if is_refused {
+            self.report_unavailable(from, me);
         }
-        if self.readiness.is_ready() {
-            for (origin, target) in behind {
-                // Do not pull yet: the operations are probably in flight.
-                self.pulls
-                    .record_lag(origin, target, from, self.uptime.round());
-            }
-        } else if self.readiness.last_pull_round != Some(self.uptime.round()) {
-            // Pull from one peer per round, because the others would send duplicates.
-            self.readiness.last_pull_round = Some(self.uptime.round());
-            self.pull(from);
+        for (origin, last) in known.iter() {
+            self.record_lag(origin, last, from);
         }
     }
 

@@ -5,7 +5,7 @@
 //! The replica is not modified until the last chunk has arrived, so a sender that crashes midway
 //! does no harm.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use headcount_cluster::primitives::codec::CodecError;
@@ -137,7 +137,9 @@ impl State {
         }
     }
 
-    /// Notes that a part of a large chunk has arrived, so that a slow link does not look stalled.
+    /// Notes that data has arrived from a peer. Its next chunk may be queued behind that, or be sent
+    /// in fragments, so a slow link has not stalled.
+    #[inline]
     pub(super) fn record_snapshot_progress(&mut self, from: Origin) {
         let current = self.snapshot_loader.current.as_mut();
         if let Some(load) = current.filter(|load| load.from == from) {
@@ -155,6 +157,7 @@ impl State {
             .is_some_and(|load| load.id == id)
         {
             self.abandon_load(from);
+            self.pulls.record_snapshot_refusal();
         }
     }
 
@@ -167,7 +170,6 @@ impl State {
             .is_some_and(|load| load.from == from && load.merge.is_none())
         {
             self.snapshot_loader.end();
-            self.readiness.last_pull_round = None;
         }
     }
 
@@ -231,7 +233,7 @@ impl State {
             .replica
             .sweep_slice(merge, self.batch_sizes.slice_entries)
         {
-            self.join_vectors(merge.covered(), now);
+            self.join_vectors(load.from, merge.covered(), now);
             self.snapshot_loader.deferred_drop = Some(load);
             return;
         }
@@ -330,7 +332,10 @@ impl State {
     }
 
     /// Marks everything that the snapshot covers as applied.
-    fn join_vectors(&mut self, covered: &KnownVersions, now: WallMs) {
+    fn join_vectors(&mut self, from: Origin, covered: &KnownVersions, now: WallMs) {
+        // Any other peer is already sending what follows the snapshot, or starts with any vector.
+        let is_misplaced = |(peer, seq): &(Origin, u64)| *seq > self.last_received(*peer);
+        let to_resync: BTreeMap<Origin, u64> = covered.iter().filter(is_misplaced).collect();
         for (origin, seq) in covered.vector.iter().chain(&covered.retired) {
             if *seq > self.origins.applied(*origin) {
                 let ix = self.replica.intern(*origin);
@@ -357,10 +362,14 @@ impl State {
         self.replica.keyspace.tombstones.reset_barriers();
         self.comparison.record_snapshot(self.replica.uptime.round());
         self.stats.snapshots_loaded += 1;
-        self.pulls.supersede_all();
+        self.pulls.record_snapshot(from);
         self.incoming.schedule_drain();
         for peer in self.linked_peers() {
-            self.send_vector(peer, true);
+            let resync = to_resync.contains_key(&peer) || !self.pulls.is_pushed_in_sequence(peer);
+            self.send_vector(peer, resync);
+            if resync {
+                self.expect_push(peer);
+            }
         }
         self.pubsub
             .deliver_buffered(&self.replica, &self.peers, &mut self.stats);

@@ -11,7 +11,7 @@ use headcount_cluster::{Class, Origin};
 
 use crate::format::wire::{self, Frame};
 use crate::protocol::State;
-use crate::protocol::peers::OutgoingSnapshot;
+use crate::protocol::peers::{OutgoingSnapshot, ServedSnapshot};
 use crate::protocol::snapshot_scan::{LARGE_CHUNK_BYTES, ScanStage, SnapshotChunk, SnapshotScan};
 use crate::replica::store::scan::ScanCursor;
 use crate::types::batch_sizes::BatchSizes;
@@ -28,7 +28,13 @@ impl State {
             return;
         };
         match scan {
-            Some(scan) => peer.link.outgoing_snapshot = Some(OutgoingSnapshot { id, scan }),
+            Some(scan) => {
+                peer.link.served_snapshot = Some(ServedSnapshot {
+                    vector: self.replica.origins.vector(),
+                    bytes: 0,
+                });
+                peer.link.outgoing_snapshot = Some(OutgoingSnapshot { id, scan });
+            }
             None => self.peers.send(to, &Frame::SnapshotRefused { id }),
         }
     }
@@ -68,6 +74,7 @@ impl State {
             if let Some(peer) = self.peers.get_mut(to)
                 && let Some(outgoing) = peer.link.outgoing_snapshot.take()
             {
+                peer.link.served_snapshot = None;
                 self.peers
                     .send(to, &Frame::SnapshotRefused { id: outgoing.id });
             }
@@ -98,10 +105,11 @@ impl State {
         });
         bytes.extend_from_slice(&chunk.bytes);
         self.stats.snapshot_bytes_served += bytes.len() as u64;
-        if done {
-            self.stats.snapshots_served += 1;
-        } else if let Some(peer) = self.peers.get_mut(to) {
-            peer.link.outgoing_snapshot = Some(outgoing);
+        self.stats.snapshots_served += u64::from(done);
+        let link = &mut self.peers.get_mut(to)?.link;
+        link.outgoing_snapshot = (!done).then_some(outgoing);
+        if let Some(served) = &mut link.served_snapshot {
+            served.bytes += bytes.len();
         }
         Some(bytes.into())
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use headcount_cluster::primitives::knobs::Knob;
 use headcount_cluster::{Class, Origin};
 
-use crate::format::wire::{self, Frame, LINK_PROTOCOL_WITH_FRAGMENTS};
+use crate::format::wire::{self, Frame, LINK_PROTOCOL_WITH_FRAGMENTS, LINK_PROTOCOL_WITH_REFUSALS};
 use crate::protocol::State;
 use crate::protocol::event::StateEvent;
 use crate::protocol::peers::outbox::Due;
@@ -75,13 +75,13 @@ impl State {
                 }
             }
         };
-        // A large message was at the head of the queue and is now sent in parts, so the next item
-        // is due.
-        let is_shorter = self
+        // A large message was at the head of the queue and is now sent in parts, or a repair was
+        // refused. Either makes another item due.
+        let has_changed = self
             .peers
             .get(&to)
-            .is_some_and(|peer| peer.outbox().len() < waiting);
-        if frame.is_none() && is_shorter {
+            .is_some_and(|peer| peer.outbox().len() != waiting);
+        if frame.is_none() && has_changed {
             self.next_stream_frame(to)
         } else {
             frame.map(Bytes::from)
@@ -104,10 +104,11 @@ impl State {
             return None;
         }
         let Some(run) = me.log.run(cursor, until, self.batch_sizes.frame_bytes) else {
-            // The log was pruned past the peer's cursor. The peer will detect the lag from a vector
-            // and pull.
+            // The log was pruned past the peer's cursor. An older release detects that from a vector.
             peer.link.cursor = None;
-            return None;
+            let origin = me.origin;
+            return (peer.link.version >= LINK_PROTOCOL_WITH_REFUSALS)
+                .then(|| wire::encode(&Frame::OpsUnavailable { origin }));
         };
         let mut bytes = wire::encode(&Frame::Ops {
             origin: me.origin,

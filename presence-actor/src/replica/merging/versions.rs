@@ -27,7 +27,7 @@ impl Replica {
     /// The sequence number of an origin's last received operation, whether applied or pending.
     pub(crate) fn last_received(&self, origin: Origin) -> u64 {
         let Some(ix) = self.origins.find(origin) else {
-            return 0;
+            return self.origins.applied(origin); // it may be forgotten
         };
         let state = self.origins.get(ix);
         state.buffer.last().unwrap_or(0).max(state.applied)

@@ -34,6 +34,10 @@ impl OpBuffer {
         self.waiting.is_empty()
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Sequence number of the last waiting operation; `None` when nothing waits.
     pub(crate) fn last(&self) -> Option<u64> {
         (!self.is_empty()).then(|| self.first + self.waiting.len() as u64 - 1)

@@ -114,6 +114,17 @@ impl Oplog {
         self.bytes
     }
 
+    /// Sequence number of the last operation that [`prune_oldest`](Self::prune_oldest) would drop.
+    pub(crate) fn last_of_oldest_segment(&self) -> Option<u64> {
+        self.segments.front().map(LogSegment::last)
+    }
+
+    /// The mean size of the latest operations.
+    pub(crate) fn mean_op_bytes(&self) -> Option<u64> {
+        let segment = self.segments.back()?;
+        Some((segment.bytes.len() / segment.ends.len()) as u64)
+    }
+
     /// Whether all operations from `seq` to `applied` are held.
     pub(crate) fn covers(&self, seq: u64, applied: u64) -> bool {
         seq > applied || self.first().is_some_and(|first| first <= seq)

@@ -289,7 +289,9 @@ impl Replica {
         if me.log.bytes() / 2 > self.limits.oplog_bytes
             && self.transaction == TransactionStage::None
         {
-            me.log.prune_to(self.limits.oplog_bytes);
+            let limit = self.limits.oplog_bytes;
+            me.log
+                .prune_to(limit.saturating_add(self.log_allowance_bytes));
         }
         seq
     }

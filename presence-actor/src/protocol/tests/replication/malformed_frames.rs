@@ -166,6 +166,7 @@ fn rare_frames() -> Vec<Frame> {
         Frame::LeaseRequest(LEASE_TERMS),
         Frame::LeaseRenewal(LEASE_TERMS),
         Frame::Probe { verdict: None },
+        Frame::OpsUnavailable { origin: Origin(1) },
         Frame::ProbeReply(wire::ProbeReply::default()),
         Frame::Slow(Some(crate::telemetry::health::SlowCause::Network)),
         Frame::LeaseReply {
@@ -269,6 +270,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::Probe { .. } => 48,
         Frame::ProbeReply(_) => 49,
         Frame::Slow(_) => 50,
+        Frame::OpsUnavailable { .. } => 51,
     }
 }
 
@@ -280,7 +282,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=50).collect());
+    assert_eq!(kinds, (0..=51).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.

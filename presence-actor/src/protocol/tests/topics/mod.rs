@@ -3,4 +3,5 @@
 mod chunking;
 mod direct;
 mod link_loss;
+mod many_subscriptions;
 mod resumption;
