@@ -90,6 +90,27 @@ groups:
         annotations:
           summary: "{{ $labels.member }} is alive, but nothing is replicated between the two nodes."
           description: "Open TCP in both directions."
+      - alert: HeadcountReplicationLag
+        expr: headcount_replication_lag_seconds >= 5
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The node is {{ $value }} s behind its peers, so its reads are stale."
+          description: "After an outage it catches up by itself. Otherwise check its bandwidth, its processor and its log."
+      - alert: HeadcountLinkSaturated
+        expr: headcount_condition{condition="link_saturated"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Writes exceed the capacity of the node's link or processor, so it cannot catch up."
+          description: "Give it more bandwidth or processor time, or write less."
+      - alert: HeadcountExpirySuspended
+        expr: headcount_condition{condition="expiry_suspended"} == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Most nodes are absent, so keys that they may have renewed are not removed when they expire."
+          description: "Start the nodes that headcount doctor names, or remove them with FORGET."
       - alert: HeadcountMemoryHigh
         expr: headcount_memory_bytes / headcount_memory_limit_bytes > 0.8
         for: 5m

@@ -190,6 +190,11 @@ impl State {
             .handle_reincarnated(&self.replica, &mut self.peers, &mut self.stats);
     }
 
+    /// The nodes that are Down, or have timed out within the last day.
+    pub fn absent_nodes(&self) -> Vec<NodeId> {
+        self.peers.absent_nodes()
+    }
+
     /// Makes a joining node count absent nodes that it has never contacted, as its peers do.
     pub(crate) fn add_absent_nodes(&mut self, mut absent: Vec<NodeId>) {
         if !self.readiness.is_ready() && !absent.is_empty() {

@@ -32,7 +32,10 @@ pub enum Condition {
     DiskFull,
     DiskFailing,
     MixedModes,
+    LinkSaturated,
+    Lagging,
     NodesMissing,
+    ExpirySuspended,
     NodeSlow,
     RefusingClients,
     CertificateInvalid,
@@ -89,7 +92,10 @@ impl Health {
             | Condition::DiskFull
             | Condition::DiskFailing
             | Condition::MixedModes
+            | Condition::LinkSaturated
+            | Condition::Lagging
             | Condition::NodesMissing
+            | Condition::ExpirySuspended
             | Condition::NodeSlow
             | Condition::RefusingClients
             | Condition::CertificateInvalid
@@ -115,7 +121,7 @@ impl Health {
 
 impl Condition {
     /// Worst first.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 20] = [
         Self::Leaving,
         Self::Joining,
         Self::NoMajority,
@@ -126,7 +132,10 @@ impl Condition {
         Self::DiskFull,
         Self::DiskFailing,
         Self::MixedModes,
+        Self::LinkSaturated,
+        Self::Lagging,
         Self::NodesMissing,
+        Self::ExpirySuspended,
         Self::NodeSlow,
         Self::RefusingClients,
         Self::CertificateInvalid,
@@ -156,7 +165,10 @@ impl Condition {
             Self::DiskFull => "disk_full",
             Self::DiskFailing => "disk_failing",
             Self::MixedModes => "mixed_modes",
+            Self::LinkSaturated => "link_saturated",
+            Self::Lagging => "lagging",
             Self::NodesMissing => "nodes_missing",
+            Self::ExpirySuspended => "expiry_suspended",
             Self::NodeSlow => "node_slow",
             Self::RefusingClients => "refusing_clients",
             Self::CertificateInvalid => "certificate_invalid",
@@ -187,7 +199,14 @@ impl Condition {
             Self::MixedModes => {
                 "some Redis ports are in local mode and bypass the primary, so two clients can take the same job or lock"
             }
+            Self::LinkSaturated => {
+                "writes exceed the capacity of the node's link or processor, so it cannot catch up"
+            }
+            Self::Lagging => "the node lags behind its peers, so its reads are stale",
             Self::NodesMissing => "nodes are missing",
+            Self::ExpirySuspended => {
+                "expired keys are hidden but keep their memory, because most nodes are absent and may have renewed them"
+            }
             Self::NodeSlow => "a node responds much more slowly than the others",
             Self::RefusingClients => "the node turns new clients away",
             Self::CertificateInvalid => "clients reject the TLS certificate of the Redis port",
@@ -232,8 +251,17 @@ impl Condition {
             Self::MixedModes => {
                 "Restart every node that has a Redis port with resp.mode = \"primary\"."
             }
+            Self::LinkSaturated => {
+                "Give the node more bandwidth or processor time, or write less: every node receives every write."
+            }
+            Self::Lagging => {
+                "After an outage or a burst of writes, wait until `replication_lag_seconds` has fallen. Otherwise check the node's bandwidth, its processor and its log."
+            }
             Self::NodesMissing => {
                 "Start or reconnect them. Replace a lost voter with a new node of the same name. Remove another lost node with FORGET, and lower `cluster_size`."
+            }
+            Self::ExpirySuspended => {
+                "Start or reconnect the absent nodes, or remove those that are lost with FORGET."
             }
             Self::NodeSlow => {
                 "The others execute its atomic commands meanwhile, but its own clients may wait."
@@ -271,7 +299,7 @@ impl SlowCause {
         match self {
             Self::Processor => "its process is starved or keeps pausing",
             Self::Disk => "its disk stalls or is slow",
-            Self::Network => "its network loses or delays packets",
+            Self::Network => "its network is saturated, or loses or delays packets",
         }
     }
 

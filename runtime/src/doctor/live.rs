@@ -126,6 +126,10 @@ fn describe(node: &Node, condition: Condition) -> Vec<Finding> {
             state.limits().cluster_size()
         )),
         Condition::NodesMissing => Some(list(state.missing_nodes().iter().collect())),
+        Condition::LinkSaturated | Condition::Lagging => {
+            state.reported_lag().map(|lag| format!("it is {lag}"))
+        }
+        Condition::ExpirySuspended => Some(list(state.absent_nodes().iter().collect())),
         Condition::Leaving
         | Condition::NoPrimary
         | Condition::LogStalled

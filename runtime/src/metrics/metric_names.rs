@@ -125,5 +125,7 @@ pub(crate) fn entries(NodeStats { presence, cluster }: &NodeStats) -> Vec<StatEn
             "Size of the messages that are kept until peers acknowledge them, or have a link again.",
         subscriber_memory_bytes = presence.subscriber_memory_bytes => headcount_subscriber_memory_bytes
             "Size of the queues of all subscriptions and sockets, which max_subscriber_memory_bytes limits.",
+        replication_lag_seconds = presence.replication_lag_seconds => headcount_replication_lag_seconds
+            "Time that this node takes to apply the writes that its peers have applied.",
     }
 }

@@ -41,6 +41,9 @@ impl State {
                 let up = self.peers.up_count();
                 up < self.limits.cluster_size() || !self.missing_nodes().is_empty()
             }
+            Condition::LinkSaturated => self.reported_lag().is_some_and(|it| it.is_growing),
+            Condition::Lagging => self.reported_lag().is_some(),
+            Condition::ExpirySuspended => self.is_expiry_suspended(),
             Condition::NodeSlow => !self.slow_nodes().is_empty(),
             // The shell adds these.
             Condition::RefusingClients

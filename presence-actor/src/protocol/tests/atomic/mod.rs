@@ -14,6 +14,7 @@ mod raft;
 mod renewals;
 mod reordering;
 mod restarts;
+mod saturated_links;
 mod slow_nodes;
 mod streams;
 mod views;

@@ -1,13 +1,16 @@
 //! Replication between nodes, from startup to garbage collection.
 
+pub(super) mod catching_up;
 mod cluster_size;
 mod comparison;
 mod confirmations;
 mod conflicting_claims;
 pub(super) mod convergence;
 mod forgetting;
+mod lost_nodes;
 mod malformed_frames;
 mod slices;
 pub(super) mod slow_network;
 pub(super) mod small_batches;
+pub(super) mod thin_network;
 mod tools;

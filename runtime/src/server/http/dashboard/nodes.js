@@ -29,6 +29,13 @@ function memberRow(member, response, isUp) {
   );
 }
 
+/** How far a node is behind its peers. Older releases do not report it. */
+function lagCell({ conditions, stats }) {
+  const lag = stats.presence.replication_lag_seconds;
+  const text = lag === undefined ? "" : lag ? time(lag) : "< 1 s";
+  return element("td", text, conditions?.includes("lagging") ? "bad number" : "number");
+}
+
 /** The size of a node's file, or how far it is behind. Older releases report neither. */
 function diskCell(answer) {
   const { disk_bytes: size, disk_behind_seconds: behind } = answer.stats.presence;
@@ -46,7 +53,7 @@ function loadRows(answers) {
     const known = lastSample.counts[name] ?? presence;
     // A restarted node's counters start from zero.
     const rate = (count) => number(Math.max(0, ((presence[count] - known[count]) * 1000) / (at - lastSample.at)));
-    return row(element("td", name), ...[
+    return row(element("td", name), lagCell(answer), ...[
       number(presence.rows),
       `${bytes(presence.memory_bytes)} (${number((100 * presence.memory_bytes) / presence.memory_limit)} %)`,
       rate("local_ops"),
