@@ -27,6 +27,7 @@ use crate::net::client_admission::Client;
 use crate::net::event_queue::EventSender;
 use crate::net::hub::Hub;
 use crate::net::{Datagrams, Listener, World, listener};
+use crate::primitives::addr::canonical;
 use crate::primitives::clock::WallClock;
 use crate::primitives::id::Origin;
 use crate::primitives::limits::{MAX_INCARNATIONS, WARN_INCARNATIONS};
@@ -306,7 +307,7 @@ async fn forward_tcp_fallback(hub: Rc<Hub>, mut fallback: mpsc::Receiver<Fallbac
                 .udp_blocked
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .insert(peer_addr);
+                .insert(canonical(peer_addr));
         }
     }
 }

@@ -36,6 +36,7 @@ use crate::config::ClusterConfig;
 use crate::core::membership::LiveNode;
 use crate::core::tcp_fallback::{GossipRoute, TcpFallback};
 use crate::network::Datagrams;
+use crate::primitives::addr::canonical;
 use crate::primitives::id::{Incarnation, NodeId, Origin};
 use crate::primitives::knobs::Knob;
 use crate::primitives::limits::{HARD_MAX_INCARNATIONS, MAX_BROKEN_LINKS, MAX_DATAGRAM_BYTES};
@@ -518,7 +519,7 @@ impl GossipSocket {
                 Some(DeliveredMessage { from, message, is_from_link }) = self.delivered.recv() => {
                     self.reply_over_link = is_from_link;
                     if is_from_link {
-                        self.fallback.record_link_message(from, self.opened_at.elapsed());
+                        self.fallback.record_link_message(canonical(from), self.opened_at.elapsed());
                     }
                     return Ok((from, self.transport.parse(&message)));
                 }
@@ -570,7 +571,8 @@ impl Socket for GossipSocket {
             return Ok(());
         }
         if matches!(message, ChitchatMessage::Syn { .. }) {
-            let route = self.fallback.route_request(to);
+            // A peer may advertise an IPv4-mapped address, but its datagrams never come from one.
+            let route = self.fallback.route_request(canonical(to));
             if route != GossipRoute::Datagram {
                 self.send_over_link(to, route == GossipRoute::UdpBlocked);
             }

@@ -69,6 +69,7 @@ use crate::error::StartError;
 use crate::event::ClusterEvent;
 use crate::link::Link;
 use crate::link::handshake::Hello;
+use crate::primitives::addr::canonical;
 use crate::primitives::clock::WallMs;
 use crate::primitives::id::{Incarnation, NodeId, Origin};
 use crate::primitives::member::{GoneReason, Member, MemberDetails, MemberState};
@@ -263,7 +264,7 @@ impl Core {
                 round_trip: clock.map(|clock| clock.round_trip),
                 clock_ahead_ms: clock.map(|clock| clock.ahead_ms),
                 is_left_out: self.reachability.is_excluded(member),
-                has_datagrams: !udp_blocked.contains(&member.addr),
+                has_datagrams: !udp_blocked.contains(&canonical(member.addr)),
                 version: self.membership.version(&member.node).map(str::to_owned),
                 zone: self.membership.zone(&member.node).map(str::to_owned),
             }

@@ -3,6 +3,7 @@
 //! The cores make the decisions; the tasks only perform IO through a [`Network`] and supply the
 //! time.
 
+pub(crate) mod bind;
 pub(crate) mod client_admission;
 pub(crate) mod client_dialer;
 pub(crate) mod dialer;

@@ -1,7 +1,7 @@
 //! The production network, built on tokio's sockets.
 //!
 //! TCP streams use `TCP_NODELAY`. Links batch queued frames themselves, so the kernel must not add
-//! a delay.
+//! a delay. An IPv4 peer is always reported by its IPv4 address, also by a dual-stack socket.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,7 +15,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket, lookup_host};
 use tokio::runtime::Handle;
 
-use super::{Datagrams, Listener, Network, Stream};
+use super::{Datagrams, Listener, Network, Stream, bind};
+use crate::primitives::addr::canonical;
 
 /// Room for the largest UDP datagram.
 const MIN_SEND_BUFFER_BYTES: usize = 1 << 16;
@@ -26,12 +27,12 @@ pub struct TokioNetwork;
 
 impl Network for TokioNetwork {
     fn bind_tcp(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
-        async move { Ok(Box::new(TcpListener::bind(addr).await?) as Box<dyn Listener>) }.boxed()
+        async move { Ok(Box::new(bind::tcp(addr)?) as Box<dyn Listener>) }.boxed()
     }
 
     fn bind_udp(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Datagrams>>> {
         async move {
-            let socket = UdpSocket::bind(addr).await?;
+            let socket = bind::udp(addr)?;
             allow_large_datagrams(&SockRef::from(&socket))?;
             Ok(Arc::new(socket) as Arc<dyn Datagrams>)
         }
@@ -40,6 +41,7 @@ impl Network for TokioNetwork {
 
     fn connect(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
         async move {
+            let addr = canonical(addr);
             let stream = outgoing_socket(addr)?.connect(addr).await?;
             stream.set_nodelay(true)?;
             Ok(Box::new(Connection(stream)) as Box<dyn Stream>)
@@ -89,7 +91,10 @@ impl Listener for TcpListener {
         async move {
             let (stream, from) = Self::accept(self).await?;
             stream.set_nodelay(true)?;
-            Ok((Box::new(Connection(stream)) as Box<dyn Stream>, from))
+            Ok((
+                Box::new(Connection(stream)) as Box<dyn Stream>,
+                canonical(from),
+            ))
         }
         .boxed()
     }
@@ -142,14 +147,28 @@ impl Datagrams for UdpSocket {
     }
 
     fn send_to<'a>(&'a self, bytes: &'a [u8], to: SocketAddr) -> BoxFuture<'a, io::Result<()>> {
-        async move { Self::send_to(self, bytes, to).await.map(drop) }.boxed()
+        async move {
+            let to = match canonical(to) {
+                // Only Linux accepts an IPv4 address on an IPv6 socket.
+                SocketAddr::V4(to) if Self::local_addr(self)?.is_ipv6() => {
+                    (to.ip().to_ipv6_mapped(), to.port()).into()
+                }
+                to => to,
+            };
+            Self::send_to(self, bytes, to).await.map(drop)
+        }
+        .boxed()
     }
 
     fn recv_from<'a>(
         &'a self,
         buffer: &'a mut [u8],
     ) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
-        Self::recv_from(self, buffer).boxed()
+        async move {
+            let (length, from) = Self::recv_from(self, buffer).await?;
+            Ok((length, canonical(from)))
+        }
+        .boxed()
     }
 }
 
@@ -179,6 +198,38 @@ mod tests {
             .sum();
         far.read_exact(&mut vec![0; sent]).unwrap();
         assert_eq!(near.write(b"x").now_or_never().unwrap().unwrap(), 1);
+    }
+
+    /// Returns `None` on a machine without IPv6.
+    fn ipv6_wildcard() -> Option<SocketAddr> {
+        let addr = "[::]:0".parse().unwrap();
+        std::net::UdpSocket::bind(addr).ok().map(|_| addr)
+    }
+
+    fn ipv4_loopback(port: u16) -> SocketAddr {
+        ([127, 0, 0, 1], port).into()
+    }
+
+    #[tokio::test]
+    async fn a_dual_stack_socket_exchanges_datagrams_with_an_ipv4_address() {
+        let Some(any) = ipv6_wildcard() else { return };
+        let dual = TokioNetwork.bind_udp(any).await.unwrap();
+        let ipv4 = TokioNetwork.bind_udp(ipv4_loopback(0)).await.unwrap();
+        let addr = |socket: &dyn Datagrams| ipv4_loopback(socket.local_addr().unwrap().port());
+        for (sender, receiver) in [(&*dual, &*ipv4), (&*ipv4, &*dual)] {
+            sender.send_to(b"x", addr(receiver)).await.unwrap();
+            let received = receiver.recv_from(&mut [0; 8]).await.unwrap();
+            assert_eq!(received, (1, addr(sender)));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_dual_stack_listener_reports_the_ipv4_address_of_a_peer() {
+        let Some(any) = ipv6_wildcard() else { return };
+        let listener = TokioNetwork.bind_tcp(any).await.unwrap();
+        let addr = ipv4_loopback(listener.local_addr().unwrap().port());
+        let _stream = TokioNetwork.connect(addr).await.unwrap();
+        assert_eq!(listener.accept().await.unwrap().1.ip(), addr.ip());
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Primitives: identities, clocks, limits and other plain values that all other modules use.
 
+pub mod addr;
 pub mod backoff;
 pub mod clock;
 pub mod codec;

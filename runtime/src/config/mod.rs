@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use headcount_cluster::NodeId;
 use headcount_cluster::keyring::MAX_KEYS;
+use headcount_cluster::primitives::addr::canonical;
 use headcount_cluster::primitives::limits::{DEFAULT_GRACE, MAX_PORTS};
 use headcount_cluster::primitives::ports;
 use headcount_presence::types::limits::MAX_VOTERS;
@@ -725,13 +726,15 @@ fn parse_address(text: &str) -> Option<SocketAddr> {
         .unwrap_or(text);
     text.parse()
         .or_else(|_| ip.parse().map(|ip| SocketAddr::new(ip, 0)))
+        .map(canonical)
         .ok()
 }
 
 /// Parses an address with a port or port range. Returns the first address and the number of
 /// additional ports.
 fn parse_range(key: &'static str, text: &str) -> Result<(SocketAddr, u16), ConfigError> {
-    let range = ports::split(text).and_then(|(first, spare)| Some((first.parse().ok()?, spare)));
+    let range =
+        ports::split(text).and_then(|(first, spare)| Some((canonical(first.parse().ok()?), spare)));
     range.ok_or_else(|| {
         let allowed = format!(
             "an IP address with a port, such as 10.0.0.1:7946 or [fd00::1]:7946, or with a range \
@@ -886,6 +889,23 @@ mod tests {
             ];
             assert_eq!(bound.map(|addr| addr.ip().to_string()), [all, all]);
         }
+    }
+
+    #[test]
+    #[cfg(all(feature = "http", feature = "resp"))]
+    fn an_ipv4_mapped_loopback_address_needs_no_credentials() {
+        let mapped = |port: u16| format!("[::ffff:127.0.0.1]:{port}");
+        let mut config = Config {
+            listen: mapped(1),
+            advertise: Some(mapped(1)),
+            http: Some(mapped(2)),
+            require_key: true,
+            ..Config::default()
+        };
+        config.resp.listen = Some(mapped(3));
+        let cluster = config.cluster_config().unwrap();
+        assert_eq!(cluster.advertise.to_string(), "127.0.0.1:1");
+        assert_eq!(cluster.listen, cluster.advertise);
     }
 
     #[test]

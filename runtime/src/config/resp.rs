@@ -181,7 +181,7 @@ impl RespConfig {
                 .bytes()
                 .all(|it| it.is_ascii_alphanumeric() || b".-_".contains(&it));
         host.parse()
-            .map_or(is_name, |ip: IpAddr| !ip.is_unspecified())
+            .map_or(is_name, |ip: IpAddr| !ip.to_canonical().is_unspecified())
             .then(|| (host.to_owned(), port))
     }
 

@@ -1,7 +1,9 @@
 //! Checks of a configuration: invalid values, and choices that are unsafe in production.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+
+use headcount_cluster::primitives::addr::canonical;
 
 use super::{Diagnosis, Finding};
 use crate::{Config, ConfigError, HomeRequires, KeyMode, NodeError, RespMode};
@@ -59,14 +61,13 @@ fn port_conflicts(config: &Config) -> Vec<Finding> {
         ("resp.listen", config.resp.listen.as_ref()),
     ]
     .into_iter()
-    .filter_map(|(setting, text)| Some((setting, text?.parse::<SocketAddr>().ok()?)))
+    .filter_map(|(setting, text)| Some((setting, canonical(text?.parse().ok()?))))
     .filter(|(_, addr)| addr.port() != 0)
     .collect();
     let mut findings = Vec::new();
     for (index, (first, a)) in listeners.iter().enumerate() {
         for (second, b) in &listeners[index + 1..] {
-            let has_wildcard = a.ip().is_unspecified() || b.ip().is_unspecified();
-            let shares_ip = a.ip() == b.ip() || has_wildcard && a.is_ipv4() == b.is_ipv4();
+            let shares_ip = covers(a.ip(), b.ip()) || covers(b.ip(), a.ip());
             if shares_ip && a.port() == b.port() {
                 findings.push(Finding::problem(
                     format!("`{first}` and `{second}` both use port {}", a.port()),
@@ -76,6 +77,11 @@ fn port_conflicts(config: &Config) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Whether a listener on `bound` also has `other`. One on `[::]` has the IPv4 addresses too.
+fn covers(bound: IpAddr, other: IpAddr) -> bool {
+    bound == other || bound.is_unspecified() && (bound.is_ipv6() || other.is_ipv4())
 }
 
 /// `is_exposed` says whether other machines can reach the node. On loopback it is taken for a test.

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "http")]
 mod cluster_size;
+mod containers;
 pub(crate) mod faults;
 #[cfg(target_os = "linux")]
 mod firewall;

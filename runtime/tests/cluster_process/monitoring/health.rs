@@ -151,6 +151,10 @@ fn doctor_reports_two_settings_with_the_same_port() {
             "resp = { listen = '0.0.0.0:7946', password = 'secret' }",
             "`listen` and `resp.listen` both use",
         ),
+        (
+            "resp = { listen = '[::]:7946', password = 'secret' }",
+            "`listen` and `resp.listen` both use",
+        ),
     ] {
         configure(line);
         a.tool_fails("doctor", expected);

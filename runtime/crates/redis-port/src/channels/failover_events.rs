@@ -73,8 +73,10 @@ impl Topology {
 
     /// A client on another machine cannot reach a port on loopback.
     fn is_reachable(&self, address: &Address, local: SocketAddr) -> bool {
-        let is_loopback =
-            |(host, _): &Address| host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        let is_loopback = |(host, _): &Address| {
+            host.parse()
+                .is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
+        };
         !is_loopback(address)
             || local.ip().to_canonical().is_loopback()
             || is_loopback(&self.own(local))

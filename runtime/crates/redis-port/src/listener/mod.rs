@@ -26,6 +26,7 @@ use crate::monitoring::port_health::{AT_LIMIT, PortHealth};
 use crate::protocol::stream::Stream;
 use headcount_cluster::platform::open_files::{self, NODE_FILES};
 use headcount_cluster::platform::spawner::Spawner;
+use headcount_cluster::primitives::addr::canonical;
 
 pub(super) mod tls;
 mod unix;
@@ -157,7 +158,10 @@ impl RespListener {
 
     fn spawn_connection(&mut self, mut accepted: Accepted) -> io::Result<()> {
         let (peer_addr, local_addr) = match &accepted {
-            Accepted::Tcp(stream) => (stream.peer_addr().ok(), stream.local_addr().ok()),
+            Accepted::Tcp(stream) => (
+                stream.peer_addr().ok().map(canonical),
+                stream.local_addr().ok().map(canonical),
+            ),
             Accepted::Unix(_) => (None, None),
         };
         let client = Client::new(
