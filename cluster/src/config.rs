@@ -135,8 +135,7 @@ impl ClusterConfig {
         }
     }
 
-    /// The expected number of nodes. While fewer are Up, all seeds are probed again. Default 0:
-    /// unknown.
+    /// The expected number of nodes. Default 0: unknown.
     #[doc(alias = "fleet_size")]
     pub fn cluster_size(&self) -> usize {
         self.fleet_size

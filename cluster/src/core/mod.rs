@@ -13,7 +13,8 @@
 //!
 //! # Layout
 //! - [`membership`]: Up, Down and Gone
-//! - `seeds`: joining through seeds; `introductions`: which nodes belong to this cluster
+//! - `seeds`: joining and merging through seeds; `seed_addrs`: which of their addresses are probed
+//! - `introductions`: which nodes belong to this cluster
 //! - `dialing`: outbound connections, and which node of a pair dials; `accepting`: inbound
 //!   handshakes
 //! - `links`: link registration, heartbeats and closing
@@ -38,6 +39,7 @@ mod log;
 pub mod membership;
 mod reachability;
 mod reincarnation;
+mod seed_addrs;
 mod seeds;
 pub mod tcp_fallback;
 
@@ -294,7 +296,7 @@ impl Core {
             && let Some((_, timer)) = self.timers.pop_first()
         {
             match timer {
-                Timer::Probe => self.probe_missing(),
+                Timer::Probe => self.probe_seeds(),
                 Timer::Redial(node) => self.dial_if_due(&node),
                 Timer::Notice(origin) => {
                     self.notices.remove(&origin);

@@ -1,27 +1,32 @@
-//! Joining a cluster. Seeds are probed at startup, and for as long as any of them is not a member.
+//! Joining a cluster. Seeds are probed at startup, and every few seconds after that.
 //!
 //! A probe is a handshake without a link. It distinguishes a wrong seed from a dead one before any
 //! gossip is exchanged, and checks that this node's name and incarnation are available. Host names
-//! are resolved again for each probe, and only addresses that answered as nodes of this cluster are
-//! passed to gossip. Probing never stops while a seed is missing, so two groups that started
-//! separately merge as soon as one reaches a seed of the other. Each problem is logged once, and
-//! again when it is resolved. An unresponsive seed causes no warning before `join_timeout`, because
-//! nodes that start together do not answer at first. The first of the seeds to start logs only
-//! that it is waiting for the others, and gives them longer.
+//! are resolved again for each round, and only addresses that answered as nodes of this cluster are
+//! passed to gossip. Probing never stops, because a name or a load balancer that has led to this
+//! node's group may also lead to another. Two groups that started separately therefore merge as
+//! soon as one reaches a seed of the other.
+//!
+//! Each problem is logged once, and again when it is resolved. An unresponsive seed causes no
+//! warning before `join_timeout`, because nodes that start together do not answer at first. The
+//! first of the seeds to start logs only that it is waiting for the others, and gives them longer.
 //!
 //! A seed may expand to several addresses, through DNS or a port range. Processes bind and release
 //! the ports of a range over time, so unused ports are normal and are probed indefinitely.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use tracing::{info, warn};
 
 use super::dialing::{DialPurpose, DialResult};
+use super::seed_addrs::{SeedAddrs, Selection};
 use super::{Core, Output, Phase, Timer};
 use crate::error::StartError;
 use crate::event::ClusterEvent;
 use crate::link::handshake::Refusal;
+use crate::primitives::addr::canonical;
 use crate::primitives::backoff::Backoff;
 use crate::primitives::id::{Incarnation, NodeId, Origin};
 use crate::primitives::limits::MAX_ADDRS_PER_SEED;
@@ -45,9 +50,7 @@ const SEED_START_WARNING_DELAY: Duration = Duration::from_mins(1);
 #[derive(Debug)]
 pub(super) struct Seeds {
     all: Vec<Seed>,
-    /// The seeds that are probed in this round.
-    probing: Vec<usize>,
-    /// How many of them have no outcome yet.
+    /// How many seeds have no outcome yet in this round.
     pending: usize,
     backoff: Backoff,
     /// Whether any seed has ever accepted this node. If so, unreachable seeds are not the reason
@@ -69,6 +72,7 @@ struct Seed {
     host_port: String,
     /// How many more ports the range has.
     spare_ports: u16,
+    addrs: SeedAddrs,
     outcome: Option<ProbeOutcome>,
     /// The outcomes of its addresses in this round. `pending_addrs` counts those still pending.
     addr_outcomes: Vec<(SocketAddr, ProbeOutcome)>,
@@ -108,7 +112,6 @@ impl Seeds {
     pub(super) fn new(names: &[String]) -> Self {
         Self {
             all: names.iter().map(|name| Seed::new(name)).collect(),
-            probing: Vec::new(),
             pending: 0,
             backoff: Backoff::new(MIN_PROBE_DELAY, START_PROBE_MAX),
             was_reached: false,
@@ -147,7 +150,8 @@ impl Seeds {
             && self.others().all(|seed| seed.is_unstarted)
     }
 
-    /// Logs the seeds that have become unreachable in this round.
+    /// Logs the seeds that have become unreachable in this round. One that has responded before
+    /// gets only the later warning, because single lookups and probes fail in healthy clusters too.
     fn log_unreachable(&mut self, node: &NodeId, now: Duration) {
         let is_first = self.is_first_to_start();
         let mut awaited = Vec::new();
@@ -159,10 +163,10 @@ impl Seeds {
             };
             seed.unreachable_since = Some(now);
             seed.is_awaited = is_first;
-            let seed = seed.name.as_str();
+            let (is_new, seed) = (!seed.has_responded(), seed.name.as_str());
             if is_first {
                 awaited.push(seed);
-            } else {
+            } else if is_new {
                 info!(%node, addr = %seed, "seed {seed} is not responding: {why}; this node keeps retrying");
             }
         }
@@ -207,7 +211,7 @@ impl Core {
     /// Starts joining: probes the seeds to find out whether this node may start, and under which
     /// incarnation. [`Output::Started`] follows.
     pub fn start(&mut self) {
-        self.probe_missing();
+        self.probe_seeds();
     }
 
     /// The addresses at which seeds last accepted this node. A seed with the name of another live
@@ -249,43 +253,16 @@ impl Core {
         }
         self.seeds.next_early_probe = self.now + self.config.gossip_interval * EARLY_PROBE_ROUNDS;
         self.timers.retain(|(_, timer)| *timer != Timer::Probe);
-        self.probe_seeds(Self::has_link_with);
+        self.probe_seeds();
     }
 
-    /// Probes the seeds that are not members. A seed whose node was replaced counts as missing, so
-    /// that gossip stops contacting its former address.
-    pub(super) fn probe_missing(&mut self) {
-        self.probe_seeds(|core, member| core.membership.state(member) == Some(MemberState::Up));
-    }
-
-    fn probe_seeds(&mut self, is_present: fn(&Self, &Member) -> bool) {
-        let is_missing = |seed: &Seed| match &seed.outcome {
-            Some(ProbeOutcome::Accepted(members)) => {
-                seed.is_range()
-                    || self.is_below_expected_size()
-                    || !members.iter().all(|member| is_present(self, member))
-            }
-            Some(
-                ProbeOutcome::Refused(_)
-                | ProbeOutcome::Unreachable(_)
-                | ProbeOutcome::OwnAddress
-                | ProbeOutcome::DuplicateName,
-            )
-            | None => true,
-        };
-        let missing = self
-            .seeds
-            .all
-            .iter()
-            .enumerate()
-            .filter(|(_, seed)| is_missing(seed));
-        let missing: Vec<usize> = missing.map(|(index, _)| index).collect();
-        self.seeds.pending = missing.len();
-        self.seeds.probing.clone_from(&missing);
-        if missing.is_empty() {
+    /// Starts a round of probes. Every name is resolved again, because it may have new addresses.
+    pub(super) fn probe_seeds(&mut self) {
+        self.seeds.pending = self.seeds.all.len();
+        if self.seeds.all.is_empty() {
             self.finish_probe_round();
         }
-        for seed in missing {
+        for seed in 0..self.seeds.all.len() {
             let host_port = &self.seeds.all[seed].host_port;
             match host_port.parse() {
                 Ok(addr) => self.handle_resolved(self.now, seed, Ok(vec![addr])),
@@ -297,8 +274,7 @@ impl Core {
         }
     }
 
-    /// Whether fewer than `cluster_size` nodes are Up. A seed's name may resolve to more nodes by
-    /// now.
+    /// Whether fewer than `cluster_size` nodes are Up.
     fn is_below_expected_size(&self) -> bool {
         1 + self
             .members()
@@ -341,36 +317,36 @@ impl Core {
                 return;
             }
         };
-        let spare = self.seeds.all[seed].spare_ports;
-        let addrs: Vec<SocketAddr> = addrs
+        let entry = &mut self.seeds.all[seed];
+        let spare = entry.spare_ports;
+        let (own, others): (Vec<_>, Vec<_>) = addrs
             .into_iter()
             .flat_map(|addr| ports::addrs(addr, spare))
-            .collect();
-        self.seeds.all[seed].addr_outcomes.clear();
-        self.seeds.all[seed].pending_addrs = addrs.len();
-        for addr in addrs {
-            let linked = self
-                .links
-                .values()
-                .map(|active| active.link.peer())
-                .find(|peer| peer.addr == addr)
-                .cloned();
-            if addr == self.me.addr {
-                self.record_addr_outcome(seed, addr, ProbeOutcome::OwnAddress);
-            } else if let Some(peer) = linked.filter(|_| spare > 0 || self.is_below_expected_size())
-            {
-                // Skip the linked address: this seed is probed repeatedly only for its other
-                // addresses.
-                self.record_addr_outcome(seed, addr, ProbeOutcome::Accepted(vec![peer]));
-            } else {
-                self.start_dial(addr, DialPurpose::Probe(seed), None, None);
-            }
+            .partition(|addr| *addr == self.me.addr);
+        let peers = self.links.values().map(|active| active.link.peer());
+        let peers: BTreeMap<_, _> = peers.map(|peer| (peer.addr, peer)).collect();
+        let limit = MAX_ADDRS_PER_SEED * (1 + usize::from(spare));
+        let Selection { to_probe, linked } =
+            entry.addrs.select(others, &peers, limit, &mut self.rng);
+        entry.addr_outcomes.clear();
+        entry.pending_addrs = own.len() + linked.len() + to_probe.len();
+        for addr in own {
+            self.record_addr_outcome(seed, addr, ProbeOutcome::OwnAddress);
+        }
+        for (addr, member) in linked {
+            self.record_addr_outcome(seed, addr, ProbeOutcome::Accepted(vec![member]));
+        }
+        for addr in to_probe {
+            self.start_dial(addr, DialPurpose::Probe(seed), None, None);
         }
     }
 
     /// Filters a seed's addresses to those that this node can reach.
     fn filter_reachable(&self, mut addrs: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, String> {
         let listen = self.config.listen;
+        for addr in &mut addrs {
+            *addr = canonical(*addr);
+        }
         if listen.is_ipv4() && !addrs.is_empty() && !addrs.iter().any(SocketAddr::is_ipv4) {
             return Err(format!(
                 "it has only IPv6 addresses, and this node listens on IPv4 ({listen})"
@@ -379,7 +355,6 @@ impl Core {
         // An IPv4 socket cannot send datagrams to IPv6 addresses. If the name is this node's own,
         // those addresses also belong to this node.
         addrs.retain(|addr| addr.is_ipv4() || !listen.is_ipv4());
-        addrs.truncate(MAX_ADDRS_PER_SEED);
         if addrs.is_empty() {
             Err("the name resolves to no address".to_owned())
         } else {
@@ -399,7 +374,15 @@ impl Core {
             DialResult::PortClosed(_) | DialResult::Refused(Refusal::Yourself)
         );
         let outcome = match result {
-            DialResult::Accepted(member, _) => ProbeOutcome::Accepted(vec![member]),
+            DialResult::Accepted(member, _) => {
+                let addrs = &mut self.seeds.all[seed].addrs;
+                addrs.record_answer(addr, member.clone());
+                // The member may crash or leave before this round ends.
+                if self.phase == Phase::Running {
+                    self.admit_seed(member.clone());
+                }
+                ProbeOutcome::Accepted(vec![member])
+            }
             DialResult::Refused(Refusal::Yourself) => ProbeOutcome::OwnAddress,
             DialResult::Refused(refusal) => ProbeOutcome::Refused(refusal),
             DialResult::PortClosed(why) | DialResult::Unreachable(why) => {
@@ -494,7 +477,7 @@ impl Core {
             // A refusal under an old incarnation says nothing about the new one.
             seed.outcome = None;
         }
-        self.probe_missing();
+        self.probe_seeds();
     }
 
     fn start_decision(&self) -> StartDecision {
@@ -556,8 +539,13 @@ impl Core {
         self.phase = Phase::Running;
         self.seeds.backoff = Backoff::new(MIN_PROBE_DELAY, MAX_PROBE_DELAY);
         for seed in 0..self.seeds.all.len() {
-            self.apply_seed_outcome(seed);
+            if let Some(ProbeOutcome::Accepted(members)) = self.seeds.all[seed].outcome.clone() {
+                for member in members {
+                    self.admit_seed(member);
+                }
+            }
         }
+        self.resolve_name_conflicts();
         let accepted = self.seeds.accepted_count();
         self.emit(ClusterEvent::SeedsTried { accepted });
         self.seeds.may_be_alone = accepted == 0;
@@ -574,12 +562,9 @@ impl Core {
 
     // ---- after startup
 
-    /// Keeps probing the seeds that are not members, indefinitely.
+    /// Ends a round of probes, and schedules the next.
     fn continue_probing(&mut self) {
-        // Use only this round's results. A seed that answered earlier may have gone Down since.
-        for seed in std::mem::take(&mut self.seeds.probing) {
-            self.apply_seed_outcome(seed);
-        }
+        self.resolve_name_conflicts();
         if self.seeds.may_be_alone
             && self.since_start() >= self.alone_timeout()
             && self.seeds.accepted_count() == 0
@@ -608,53 +593,45 @@ impl Core {
         self.set_timer(wait, Timer::Probe);
     }
 
-    /// Treats a seed's acceptance as a sign of life, unless the seed is already Up. A seed that is
-    /// Gone here is notified.
-    fn apply_seed_outcome(&mut self, seed: usize) {
-        match self.seeds.all[seed].outcome.clone() {
-            Some(ProbeOutcome::Accepted(members)) => {
-                for member in members {
-                    // A linked seed may have been counted without a probe, so only its link shows
-                    // whether it is alive.
-                    if self.is_up(&member.node) || self.has_link_with(&member) {
-                        continue;
-                    }
-                    let is_member = self.membership.handle_contact(self.now, &member);
-                    self.process_membership_events();
-                    self.outputs.push_back(Output::GossipWith(member.addr));
-                    if !is_member {
-                        self.send_gone_notice(member);
-                    }
-                }
+    /// Treats a seed's acceptance as a sign of life, unless the seed is already Up or its link shows
+    /// whether it is alive. A seed that is Gone here is notified.
+    fn admit_seed(&mut self, member: Member) {
+        if self.is_up(&member.node) || self.has_link_with(&member) {
+            return;
+        }
+        let is_member = self.membership.handle_contact(self.now, &member);
+        self.process_membership_events();
+        self.outputs.push_back(Output::GossipWith(member.addr));
+        if !is_member {
+            self.send_gone_notice(member);
+        }
+    }
+
+    /// Handles the seeds that know another process with this name. A node without peers yields,
+    /// however young that process is. If both have peers, they must learn of each other so that the
+    /// older one yields.
+    fn resolve_name_conflicts(&mut self) {
+        let refusals = self.seeds.refusals().map(|(_, refusal)| refusal.clone());
+        for refusal in refusals.collect::<Vec<_>>() {
+            let Refusal::NameInUse { addr, incarnation } = refusal else {
+                continue;
+            };
+            if self.membership.members().next().is_none() {
+                self.handle_superseded(Member {
+                    node: self.me.node.clone(),
+                    incarnation,
+                    addr,
+                });
+            } else {
+                // Naming its incarnation introduces this node there.
+                let probe = Probe {
+                    from: self.me.origin(),
+                    to: Origin::of(&self.me.node, incarnation),
+                    is_reply: false,
+                };
+                self.outputs.push_back(Output::SendProbe(addr, probe));
+                self.outputs.push_back(Output::GossipWith(addr));
             }
-            // The seed knows another process with this name. A node without peers yields, however
-            // young that process is. If both have peers, they must learn of each other so that the
-            // older one yields.
-            Some(ProbeOutcome::Refused(Refusal::NameInUse { addr, incarnation })) => {
-                if self.membership.members().next().is_none() {
-                    self.handle_superseded(Member {
-                        node: self.me.node.clone(),
-                        incarnation,
-                        addr,
-                    });
-                } else {
-                    // Naming its incarnation introduces this node there.
-                    let probe = Probe {
-                        from: self.me.origin(),
-                        to: Origin::of(&self.me.node, incarnation),
-                        is_reply: false,
-                    };
-                    self.outputs.push_back(Output::SendProbe(addr, probe));
-                    self.outputs.push_back(Output::GossipWith(addr));
-                }
-            }
-            Some(
-                ProbeOutcome::Refused(_)
-                | ProbeOutcome::Unreachable(_)
-                | ProbeOutcome::OwnAddress
-                | ProbeOutcome::DuplicateName,
-            )
-            | None => {}
         }
     }
 
@@ -737,6 +714,7 @@ impl Seed {
             name: name.to_owned(),
             host_port: host_port.to_owned(),
             spare_ports,
+            addrs: SeedAddrs::default(),
             outcome: None,
             addr_outcomes: Vec::new(),
             pending_addrs: 0,
@@ -752,16 +730,21 @@ impl Seed {
         self.spare_ports > 0
     }
 
+    fn has_responded(&self) -> bool {
+        !self.last_members.is_empty()
+    }
+
     fn record_outcome(&mut self, node: &NodeId, outcome: ProbeOutcome) {
         let seed = &self.name;
         match &outcome {
             ProbeOutcome::Accepted(members) => {
+                let was_logged = self.is_reported_missing || !self.has_responded();
+                if self.unreachable_since.take().is_some() && was_logged {
+                    info!(%node, addr = %seed, "seed {seed} is now responding");
+                }
                 self.last_members.clone_from(members);
                 self.is_unstarted = false;
                 self.is_reported_missing = false;
-                if self.unreachable_since.take().is_some() {
-                    info!(%node, addr = %seed, "seed {seed} is now responding");
-                }
             }
             ProbeOutcome::Unreachable(_) => {}
             ProbeOutcome::Refused(_) | ProbeOutcome::OwnAddress | ProbeOutcome::DuplicateName => {
@@ -847,8 +830,24 @@ mod tests {
 
     use super::*;
     use crate::config::ClusterConfig;
+    use crate::core::fixtures::{accepted_by, no_answer, peer, probe_for, seeded_core};
     use crate::link::handshake::PROTOCOL_MAX;
     use crate::primitives::clock::WallMs;
+
+    #[test]
+    fn a_linked_seed_that_crashes_during_a_round_stays_down() {
+        let (seed, now) = (peer(0), Duration::ZERO);
+        let mut core = seeded_core(&["127.0.0.1:2", "10.0.0.1:7946"]);
+        probe_for(&mut core, now, &[], |_| accepted_by(peer(0)));
+        core.handle_accepted(now, &core.me.clone(), &seed, PROTOCOL_MAX);
+        core.probe_seeds();
+        let slow_probe = core.last_dial;
+        core.drop_link(&seed.node, "it has crashed");
+        core.membership.handle_crash(now, &seed);
+        core.handle_dial_result(now, slow_probe, no_answer());
+        assert_eq!(core.seeds.pending, 0);
+        assert!(!core.is_up(&seed.node));
+    }
 
     #[test]
     fn a_paused_seed_stays_down_while_its_link_has_not_timed_out() {
@@ -877,7 +876,7 @@ mod tests {
             core.handle_round(Duration::from_millis(ms), WallMs(ms));
         }
         assert!(!core.is_up(&seed.node));
-        core.probe_missing();
+        core.probe_seeds();
         assert!(!core.is_up(&seed.node));
     }
 }

@@ -16,7 +16,8 @@ pub const MAX_SEEDS: usize = 64;
 /// The most ports in a range, chosen so that a whole range fits in the seed list.
 pub const MAX_PORTS: usize = MAX_SEEDS;
 
-/// The most addresses of one seed name that are tried, in the resolver's order.
+/// The most addresses of one name that are tried in one attempt. A node probes a random sample of
+/// this size, and a client takes them in the resolver's order.
 pub const MAX_ADDRS_PER_SEED: usize = 16;
 
 /// The most settings that must be equal on all nodes.
