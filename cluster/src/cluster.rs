@@ -150,6 +150,12 @@ impl Cluster {
             .read(|core| core.details(self.hub.now(), &udp_blocked))
     }
 
+    /// Returns each seed and why it failed, if no node can join through any of them. The list is
+    /// empty if a seed responds, if this node is one, or if there are none.
+    pub fn dead_seeds(&self) -> Vec<(String, String)> {
+        self.hub.read(Core::dead_seeds)
+    }
+
     /// Returns the remembered Gone origins, oldest first. There are at most
     /// [`MAX_FENCED`](crate::primitives::limits::MAX_FENCED).
     pub fn gone(&self) -> Vec<Origin> {

@@ -63,6 +63,8 @@ pub(super) struct Seeds {
     may_be_alone: bool,
     /// No early round of probes starts before this time.
     next_early_probe: Duration,
+    /// Since when every round has found all seeds dead.
+    all_dead_since: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -77,6 +79,8 @@ struct Seed {
     /// The outcomes of its addresses in this round. `pending_addrs` counts those still pending.
     addr_outcomes: Vec<(SocketAddr, ProbeOutcome)>,
     pending_addrs: usize,
+    /// The address that led to this node in the last round, if one did.
+    own_addr: Option<SocketAddr>,
     /// The nodes that last accepted this node there.
     last_members: Vec<Member>,
     /// Since when the seed has been unreachable.
@@ -118,6 +122,7 @@ impl Seeds {
             mismatches: 0,
             may_be_alone: false,
             next_early_probe: Duration::ZERO,
+            all_dead_since: None,
         }
     }
 
@@ -234,6 +239,17 @@ impl Core {
         self.members().next().is_none() && (seeds.all.is_empty() || are_seeds_dead)
     }
 
+    /// Each seed and why it failed, if no node could have joined through any of them for half of
+    /// `join_timeout`. Otherwise the list is empty.
+    pub fn dead_seeds(&self) -> Vec<(String, String)> {
+        match self.seeds.all_dead_since {
+            Some(since) if self.now >= since + self.config.join_timeout / 2 => {
+                self.seeds.failures()
+            }
+            Some(_) | None => Vec::new(),
+        }
+    }
+
     /// Handles a node's refusal of this node's gossip, because it knows none of the incarnations.
     pub fn handle_gossip_refused(&mut self, now: Duration) {
         self.now = self.now.max(now);
@@ -312,7 +328,8 @@ impl Core {
         let addrs = match addrs.and_then(|addrs| self.filter_reachable(addrs)) {
             Ok(addrs) => addrs,
             Err(why) => {
-                self.seeds.all[seed].is_unstarted = false;
+                let entry = &mut self.seeds.all[seed];
+                (entry.is_unstarted, entry.own_addr) = (false, None);
                 self.record_seed_outcome(seed, ProbeOutcome::Unreachable(why));
                 return;
             }
@@ -411,6 +428,9 @@ impl Core {
         seed.addr_outcomes.push((addr, outcome));
         seed.pending_addrs -= 1;
         if seed.pending_addrs == 0 {
+            let mut outcomes = seed.addr_outcomes.iter();
+            let own = outcomes.find(|(_, it)| *it == ProbeOutcome::OwnAddress);
+            seed.own_addr = own.map(|(addr, _)| *addr);
             let outcome =
                 combine_outcomes(std::mem::take(&mut seed.addr_outcomes), seed.is_range());
             self.record_seed_outcome(index, outcome);
@@ -424,6 +444,8 @@ impl Core {
         if self.seeds.pending == 0 {
             let now = self.since_start();
             self.seeds.log_unreachable(&self.me.node, now);
+            let since = self.seeds.all_dead_since.unwrap_or(self.now);
+            self.seeds.all_dead_since = self.seeds.all.iter().all(Seed::is_dead).then_some(since);
             self.finish_probe_round();
         }
     }
@@ -718,6 +740,7 @@ impl Seed {
             outcome: None,
             addr_outcomes: Vec::new(),
             pending_addrs: 0,
+            own_addr: None,
             last_members: Vec::new(),
             unreachable_since: None,
             is_unstarted: true,
@@ -728,6 +751,20 @@ impl Seed {
 
     fn is_range(&self) -> bool {
         self.spare_ports > 0
+    }
+
+    /// Whether a node with this node's settings could not join through this seed.
+    fn is_dead(&self) -> bool {
+        match &self.outcome {
+            Some(ProbeOutcome::Unreachable(_)) => self.own_addr.is_none(),
+            Some(ProbeOutcome::Refused(refusal)) => {
+                self.own_addr.is_none() && is_permanent(refusal)
+            }
+            Some(
+                ProbeOutcome::Accepted(_) | ProbeOutcome::OwnAddress | ProbeOutcome::DuplicateName,
+            )
+            | None => false,
+        }
     }
 
     fn has_responded(&self) -> bool {
@@ -833,6 +870,41 @@ mod tests {
     use crate::core::fixtures::{accepted_by, no_answer, peer, probe_for, seeded_core};
     use crate::link::handshake::PROTOCOL_MAX;
     use crate::primitives::clock::WallMs;
+
+    const MINUTE: Duration = Duration::from_mins(1);
+
+    #[test]
+    fn dead_seeds_are_reported_after_a_delay_and_until_one_responds() {
+        let mut core = seeded_core(&["127.0.0.1:2", "127.0.0.1:3"]);
+        for dead in [no_answer(), DialResult::Refused(Refusal::OtherKey)] {
+            probe_for(&mut core, Duration::from_secs(4), &[], |_| dead.clone());
+            assert_eq!(core.dead_seeds(), []);
+            probe_for(&mut core, MINUTE, &[], |_| dead.clone());
+            assert_eq!(core.dead_seeds().len(), 2);
+            probe_for(&mut core, MINUTE, &[], |to| match to.port() {
+                2 => accepted_by(peer(0)),
+                _ => dead.clone(),
+            });
+            assert_eq!(core.dead_seeds(), []);
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_a_seed_or_has_none_reports_no_dead_seeds() {
+        let lists: [&[&str]; 5] = [
+            &[],
+            &["127.0.0.1:1"],
+            &["127.0.0.1:1", "10.0.0.2:1"],
+            &["127.0.0.1:1-4"],
+            &["headcount:1"],
+        ];
+        for seeds in lists {
+            let mut core = seeded_core(seeds);
+            let resolved = [core.me.addr, ([10, 0, 0, 2], 1).into()];
+            probe_for(&mut core, MINUTE, &resolved, |_| no_answer());
+            assert_eq!(core.dead_seeds(), [], "{seeds:?}");
+        }
+    }
 
     #[test]
     fn a_linked_seed_that_crashes_during_a_round_stays_down() {

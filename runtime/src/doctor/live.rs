@@ -1,4 +1,4 @@
-//! Checks of a running node: its health, links, clocks, memory and disk.
+//! Checks of a running node: its health, seeds, links, clocks, memory and disk.
 
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ pub(super) fn check(node: &Node) -> Vec<Finding> {
     let mut findings: Vec<Finding> = conditions.flat_map(|it| describe(node, it)).collect();
     #[cfg(feature = "resp")]
     findings.extend(client_notes(&node.resp));
+    findings.extend(check_seeds(node));
     for peer in node.member_details() {
         findings.extend(check_link(&peer));
         if let Some(ms) = peer
@@ -160,6 +161,21 @@ fn slow_nodes(node: &Node) -> Vec<Finding> {
         )
     };
     (node.shared).read(|state, _| state.slow_nodes().into_iter().map(describe).collect())
+}
+
+fn check_seeds(node: &Node) -> Option<Finding> {
+    let dead = node.member_cache.dead_seeds.lock().clone();
+    let reasons = dead.iter().map(|(seed, why)| format!("{seed}: {why}"));
+    let reasons = reasons.reduce(|all, next| format!("{all}; {next}"))?;
+    let consequence = if node.member_details().is_empty() {
+        "this node is alone, and lacks the data of any nodes that are running"
+    } else {
+        "a new or restarted node cannot join"
+    };
+    Some(Finding::problem(
+        format!("no seed is available, so {consequence} ({reasons})"),
+        "Start a seed or open its port, or set `seeds` to running nodes and restart the nodes one at a time.",
+    ))
 }
 
 fn check_link(peer: &MemberDetails) -> Option<Finding> {

@@ -85,6 +85,8 @@ pub(crate) struct MembershipCache {
     pub(super) cluster: Mutex<ClusterStats>,
     /// When this node last rejected a connection because of a problem that an operator must fix.
     pub(crate) refused_at: Mutex<Option<Instant>>,
+    /// See [`Cluster::dead_seeds`].
+    pub(crate) dead_seeds: Mutex<Vec<(String, String)>>,
     pub(super) details: Mutex<Vec<MemberDetails>>,
     pub(super) events: broadcast::Sender<MemberEvent>,
 }
@@ -95,6 +97,7 @@ impl MembershipCache {
             members: Mutex::new(vec![(cluster.me(), MemberState::Up)]),
             cluster: Mutex::new(cluster.stats()),
             refused_at: Mutex::default(),
+            dead_seeds: Mutex::default(),
             details: Mutex::default(),
             events: broadcast::Sender::new(MAX_QUEUED_EVENTS),
         }
@@ -106,6 +109,7 @@ impl MembershipCache {
             *self.refused_at.lock() = Some(Instant::now());
         }
         *self.cluster.lock() = stats;
+        *self.dead_seeds.lock() = cluster.dead_seeds();
         *self.details.lock() = cluster.details();
     }
 

@@ -7,7 +7,8 @@ use std::net::TcpListener;
 
 use headcount::NodeId;
 
-use crate::process::{Node, Plan, cluster, plans, state_of};
+use crate::process::{Node, Plan, cluster, plans, program, state_of};
+use crate::wait::blocking_until;
 
 fn wait_all_up(nodes: &mut [Node]) {
     let names: Vec<String> = nodes.iter().map(|node| node.plan.name.clone()).collect();
@@ -216,6 +217,30 @@ fn a_seed_that_left_is_logged_as_missing_rather_than_never_reached() {
         second.plan.address
     ));
     assert_eq!(first.log_lines("no seed was reached"), Vec::<String>::new());
+}
+
+#[test]
+fn doctor_reports_dead_seeds_on_a_member_and_on_a_new_node() {
+    let doctor = |node: &Node| {
+        let mut command = program();
+        command.args(["doctor", "--cluster", "test", node.address()]);
+        String::from_utf8(command.output().unwrap().stdout).unwrap()
+    };
+    let seed = Plan::new("a");
+    let [mut a, b, _c] = [seed.clone(), Plan::new("b"), Plan::new("c")]
+        .map(|plan| plan.seeds([&seed]).flags(&["--join-timeout", "1s"]).start());
+    assert!(!doctor(&a).contains("no seed"));
+    a.send("QUIT\n");
+    assert!(a.exit().success());
+    let new = Plan::new("d").seeds([&seed]);
+    let new = new.flags(&["--join-timeout", "1s"]).start();
+    for (node, expected) in [
+        (&b, "on b, c: no seed is available, so a new or restarted"),
+        (&new, "on d: no seed is available, so this node is alone"),
+    ] {
+        let expected = format!("PROBLEM  {expected}");
+        blocking_until(&expected, || doctor(node).contains(&expected));
+    }
 }
 
 #[test]
