@@ -26,8 +26,7 @@ spec:
     - { name: gossip, port: 7946, protocol: UDP }
     - { name: links, port: 7946, protocol: TCP }
 ---
-# Redis clients connect here, and reach only pods that are ready. A service whose name begins with headcount would set
-# HEADCOUNT_* variables in other pods, which an embedded node would refuse as misspelt settings.
+# Redis clients connect here, and reach only pods that are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -58,7 +57,7 @@ spec:
     spec:
       # On SIGTERM a node finishes its open calls and leaves gracefully.
       terminationGracePeriodSeconds: 30
-      # Otherwise a service named headcount would set variables that a node takes for misspelt settings.
+      # A node finds services by DNS, and needs no variables for them.
       enableServiceLinks: false
       # A zone or a host that fails takes one pod with it.
       topologySpreadConstraints:

@@ -11,6 +11,7 @@ use std::path::Path;
 use toml::de::{DeTable, DeValue};
 
 use super::error::{Advice, ConfigError, Source};
+use super::service_variables::is_service_variable;
 use super::setting::{SETTINGS, Setting, VARIABLE_PREFIX, Value, variable_for};
 use super::{Config, encoding, paste_artifacts};
 
@@ -105,7 +106,8 @@ impl Layers {
         Ok(self)
     }
 
-    /// Applies the `HEADCOUNT_*` environment variables and ignores all others.
+    /// Applies the `HEADCOUNT_*` environment variables. It ignores all others, and those that
+    /// Kubernetes sets for a Service whose name begins with `headcount`.
     ///
     /// # Errors
     /// [`ConfigError::UnknownVariable`], [`ConfigError::BadValue`].
@@ -121,7 +123,8 @@ impl Layers {
             else {
                 continue;
             };
-            if CLI_VARIABLES.contains(&name) {
+            if CLI_VARIABLES.contains(&name) || is_service_variable(name, &value.to_string_lossy())
+            {
                 continue;
             }
             let Some(setting) = Setting::find(|key| variable_for(key) == name) else {
@@ -545,6 +548,50 @@ mod tests {
             message,
             "environment: there is no variable `HEADCOUNT_SEED`; did you mean `HEADCOUNT_SEEDS`?"
         );
+    }
+
+    #[test]
+    fn the_variables_of_a_kubernetes_service_change_nothing() {
+        for service in ["", "_METRICS", "_REDIS", "_HTTP", "_SERVICE", "_EU_1"] {
+            for (protocol, ip, host) in [
+                ("tcp", "10.0.0.1", "10.0.0.1"),
+                ("udp", "fd00::1", "[fd00::1]"),
+                ("sctp", "10.0.0.1", "10.0.0.1"),
+            ] {
+                let url = format!("{protocol}://{host}:6379");
+                let port = format!("PORT_6379_{}", protocol.to_uppercase());
+                for (suffix, value) in [
+                    ("SERVICE_HOST", ip),
+                    ("SERVICE_PORT", "6379"),
+                    ("SERVICE_PORT_REDIS_TLS", "6379"),
+                    ("PORT", &url),
+                    (&port, &url),
+                    (&format!("{port}_PROTO"), protocol),
+                    (&format!("{port}_PORT"), "6379"),
+                    (&format!("{port}_ADDR"), ip),
+                ] {
+                    let name = format!("HEADCOUNT{service}_{suffix}");
+                    let config = from_environment(&[(&name, value)]);
+                    assert_eq!(config, Ok(Config::default()), "{name}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_setting_or_a_mistake_is_not_taken_for_the_variable_of_a_service() {
+        let config = from_environment(&[("HEADCOUNT_REDIS_PORT", "6380")]);
+        assert_eq!(config.unwrap().redis.port, Some(6380));
+        for variable in [
+            ("HEADCOUNT_PORT", "7946"),
+            ("HEADCOUNT_RESP_PORT", "6379"),
+            ("HEADCOUNT_REDIS_PORT", "redis://10.0.0.1:6379"),
+            ("HEADCOUNT_SERVICE_HOST", "game-1"),
+            ("HEADCOUNT_SERVICE_NAME", "game"),
+            ("HEADCOUNT_LISEN", "tcp://10.0.0.1:7946"),
+        ] {
+            assert!(from_environment(&[variable]).is_err(), "{variable:?}");
+        }
     }
 
     #[test]

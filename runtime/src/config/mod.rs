@@ -16,6 +16,7 @@ mod layers;
 mod paste_artifacts;
 mod redis;
 mod resp;
+mod service_variables;
 mod setting;
 
 use std::collections::{BTreeMap, BTreeSet};

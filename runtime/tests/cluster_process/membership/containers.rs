@@ -1,6 +1,15 @@
 //! What container platforms need: shared settings, dual-stack listeners and Kubernetes' variables.
 
-use crate::process::Plan;
+use crate::process::{Node, Plan};
+
+#[test]
+fn a_node_starts_among_the_variables_of_a_kubernetes_service() {
+    let plan = Plan::new("a");
+    let mut command = plan.command();
+    command.env("HEADCOUNT_REDIS_SERVICE_HOST", "127.0.0.1");
+    command.env("HEADCOUNT_REDIS_PORT", "tcp://127.0.0.1:6379");
+    Node::spawn(plan, command).ready();
+}
 
 #[test]
 #[cfg(feature = "resp")]
@@ -12,7 +21,7 @@ fn a_dual_stack_redis_port_lists_a_client_under_its_ipv4_address() {
     let mut command = plan.command();
     command.env("HEADCOUNT_RESP_LISTEN", redis.replace("127.0.0.1", "[::]"));
     command.env("HEADCOUNT_RESP_PASSWORD", "secret");
-    let mut node = crate::process::Node::spawn(plan, command);
+    let mut node = Node::spawn(plan, command);
     node.ready();
     let mut client = crate::wire::Client::connect(redis.parse().unwrap());
     assert_eq!(client.call("AUTH secret"), "+OK");
