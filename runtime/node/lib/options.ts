@@ -20,7 +20,10 @@ export interface NodeOptions {
    * Default `"127.0.0.1:7946"`.
    */
   listen?: string;
-  /** The address at which peers reach this node, if it differs from `listen`. The port defaults to that of `listen`. */
+  /**
+   * The address at which peers reach this node, if it differs from `listen`: an IP address, `"auto"`, an interface such
+   * as `"eth0"`, a subnet such as `"10.0.0.0/24"`, or a host name. A `:port` may follow; it defaults to that of `listen`.
+   */
   advertise?: string;
   /** The nodes to contact in order to join the cluster, each as `host:port` or with a port range. */
   seeds?: string[];

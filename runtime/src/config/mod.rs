@@ -9,6 +9,7 @@
 //! The settings are listed once, in `setting`. File keys, variable names and spelling suggestions
 //! are derived from that table.
 
+mod advertise;
 pub(crate) mod cluster_key_file;
 mod encoding;
 mod error;
@@ -107,8 +108,10 @@ pub struct Config {
     /// The token that all routes with a node's data require as `Authorization: Bearer`, at least
     /// 16 bytes. It must be set if [`http`](Self::http) is not a loopback address.
     pub http_token: Option<String>,
-    /// The address at which other nodes reach this one: an `ip:port`, or only an IP address to use
-    /// the listen port. Default: `listen`, which then must not be `0.0.0.0` or `[::]`.
+    /// The address at which other nodes reach this one: an IP address, `auto` for this machine's
+    /// only address, an interface such as `eth0`, a subnet such as `10.0.0.0/24`, or a host name.
+    /// It must match one address when the node starts. A `:port` may follow, if it is not the
+    /// listen port. Default: `listen`, which then must not be `0.0.0.0` or `[::]`.
     pub advertise: Option<String>,
     /// The nodes to contact in order to join the cluster, each as `host:port` or with a port range.
     /// List a few nodes, and use the same list everywhere so that each node finds the others after
@@ -206,11 +209,28 @@ impl Config {
         self.fleet_size = nodes;
     }
 
-    /// Validates every setting and returns the configuration of the cluster layer.
+    /// Validates every setting and returns the configuration of the cluster layer. If
+    /// [`advertise`](Self::advertise) is a host name, this blocks while the name is resolved.
     ///
     /// # Errors
     /// [`ConfigError::BadValue`] for the first invalid setting.
     pub fn cluster_config(&self) -> Result<ClusterConfig, ConfigError> {
+        self.clone().with_advertised_ip()?.resolved_cluster_config()
+    }
+
+    /// Replaces a description in `advertise` with the address that it selects, so that all
+    /// listeners of a node depend on the same choice.
+    pub(crate) fn with_advertised_ip(mut self) -> Result<Self, ConfigError> {
+        if let Some(text) = &mut self.advertise
+            && parse_address(text).is_none()
+        {
+            let (listen, _) = parse_range("listen", &self.listen)?;
+            *text = advertise::resolve(text, listen.ip())?.to_string();
+        }
+        Ok(self)
+    }
+
+    fn resolved_cluster_config(&self) -> Result<ClusterConfig, ConfigError> {
         setting::check_ranges(self)?;
         let voters = self.voter_ids()?;
         let (listen, spare_ports) = self.listen_range("listen", &self.listen)?;
@@ -655,19 +675,12 @@ impl Config {
         listen: SocketAddr,
         spare_ports: u16,
     ) -> Result<SocketAddr, ConfigError> {
-        match &self.advertise {
-            Some(text) => parse_address(text).ok_or_else(|| {
-                ConfigError::bad_value(
-                    "advertise",
-                    format!("{text:?}"),
-                    "an IP address with a port, such as 10.0.0.1:7946 or [fd00::1]:7946, or \
-                     without one when that is the port of `listen`",
-                )
-            }),
+        match self.advertise.as_deref().and_then(parse_address) {
+            Some(addr) => Ok(addr),
             None if listen.ip().is_unspecified() => Err(ConfigError::bad_value(
                 "advertise",
                 format!("not set, while `listen` is {}", self.listen),
-                "the IP address at which other nodes reach this one",
+                "the address at which other nodes reach this one, or `auto` if this machine has only one",
             )),
             None if spare_ports > 0 => Ok(SocketAddr::new(listen.ip(), 0)),
             None => Ok(listen),
@@ -852,6 +865,8 @@ mod tests {
             ("[::]:7946", Some("fd00::1"), "[fd00::1]:0"),
             ("[::]:7946", Some("[fd00::1]"), "[fd00::1]:0"),
             ("0.0.0.0:7946", Some("10.0.0.5:1"), "10.0.0.5:1"),
+            ("127.0.0.1:7946-7955", Some("auto"), "127.0.0.1:0"),
+            ("0.0.0.0:7946", Some("127.0.0.1/32:1"), "127.0.0.1:1"),
         ];
         for (listen, advertise, expected) in table {
             let config = Config {
@@ -946,7 +961,7 @@ mod tests {
             ("listen", |c| c.listen = "127.0.0.1:7946-8010".into()),
             ("http", |c| c.http = Some("127.0.0.1:7955-7946".into())),
             ("advertise", |c| {
-                c.advertise = Some("game-1.internal".into());
+                c.advertise = Some("10.0.0.256".into());
             }),
             ("advertise", |c| {
                 (c.listen, c.advertise) = ("127.0.0.1:1-2".into(), Some("127.0.0.1:1".into()));

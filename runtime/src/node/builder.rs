@@ -53,7 +53,8 @@ impl NodeBuilder {
     }
 
     /// Sets the address at which peers reach this node, if it differs from the listen address: an
-    /// `ip:port`, or only an IP address if the port is the same.
+    /// IP address, `auto`, an interface, a subnet or a host name, with an optional `:port`. See
+    /// [`Config::advertise`].
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.config.advertise = Some(address.into());
         self

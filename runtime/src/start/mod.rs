@@ -55,7 +55,8 @@ impl NodeBuilder {
 
     /// This is not `async`, because every crate that awaited it would compile the main loop again.
     fn spawn_thread(self) -> Result<oneshot::Receiver<Result<Node, NodeError>>, NodeError> {
-        let joining = JoinConfig::new(&self.config)?;
+        let config = self.config.with_advertised_ip()?;
+        let joining = JoinConfig::new(&config)?;
         let files = open_files::raise_limit(NODE_FILES);
         if files < NODE_FILES {
             tracing::warn!(
@@ -65,12 +66,12 @@ impl NodeBuilder {
             );
         }
         let mut world = World::real();
-        if self.config.resp.is_enabled() {
+        if config.resp.is_enabled() {
             // The whole node uses this clock. Mixed with a coarser one, time would appear to go
             // backwards, which ends a home node's lease.
             world.clock = Arc::new(ExactClock);
         }
-        let external = ExternalServices::new(self.config, &joining.cluster);
+        let external = ExternalServices::new(config, &joining.cluster);
         let (started, start) = oneshot::channel();
         let name = format!("headcount-{}", joining.cluster.node);
         let thread = std::thread::Builder::new().name(name).spawn(move || {

@@ -140,9 +140,9 @@ pub(crate) struct NodeArgs {
 /// Options for joining a cluster.
 #[derive(Debug, Default, Args)]
 pub(crate) struct ClusterFlags {
-    /// The address at which other nodes reach this one; the port defaults to the listen port
-    /// [default: the listen address]
-    #[arg(long, value_name = "IP[:PORT]")]
+    /// The address at which other nodes reach this one: an IP address, `auto`, an interface, a
+    /// subnet or a host name. The port defaults to the listen port [default: the listen address]
+    #[arg(long, value_name = "ADDRESS[:PORT]")]
     pub(crate) advertise: Option<String>,
     /// Comma-separated nodes through which to join the cluster; port ranges are allowed. A few are
     /// enough, and all nodes should use the same list

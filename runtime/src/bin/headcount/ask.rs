@@ -13,7 +13,7 @@ use headcount::console::{reply, tokenizer};
 use crate::args::{AskArgs, ClusterFlags};
 use crate::console::{Input, Line, Output};
 use crate::emit::cluster_key;
-use crate::node::{CliError, EXIT_INTERRUPTED, failure, layers};
+use crate::node::{CliError, EXIT_INTERRUPTED, client_layers, failure};
 use crate::signals::Signals;
 
 /// The timeout for flushing the last reply.
@@ -30,7 +30,9 @@ pub(crate) async fn run(args: AskArgs) -> Result<ExitCode, CliError> {
             config: args.config,
             ..ClusterFlags::default()
         };
-        let config = layers(&flags).and_then(Layers::finish).map_err(failure)?;
+        let config = client_layers(&flags)
+            .and_then(Layers::finish)
+            .map_err(failure)?;
         let keys = config.keys_in_use().map_err(failure)?;
         (config.cluster, keys.into_iter().next())
     } else {

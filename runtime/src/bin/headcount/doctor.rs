@@ -8,7 +8,7 @@ use headcount::config::Layers;
 use headcount::doctor::check_config;
 
 use crate::args::{ClusterFlags, DoctorArgs};
-use crate::node::{CliError, failure, layers};
+use crate::node::{CliError, client_layers, failure, layers};
 
 pub(crate) async fn run(args: DoctorArgs) -> Result<ExitCode, CliError> {
     let flags = ClusterFlags {
@@ -16,7 +16,11 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<ExitCode, CliError> {
         cluster: args.cluster,
         ..ClusterFlags::default()
     };
-    let config = layers(&flags).and_then(Layers::finish);
+    let layers = match args.nodes {
+        Some(_) => client_layers(&flags),
+        None => layers(&flags),
+    };
+    let config = layers.and_then(Layers::finish);
     let diagnosis = match (args.nodes, &flags.config) {
         (None, Some(file)) => check_config(
             format!("checked {}, not the running cluster", file.display()),

@@ -218,6 +218,13 @@ pub(crate) fn layers(flags: &ClusterFlags) -> Result<Layers, ConfigError> {
         .flag("--voters", flags.voters.as_deref())
 }
 
+/// Like [`layers`], for a command that uses a node's settings but not its address. The interface or
+/// host name in `advertise` need not exist on this machine.
+pub(crate) fn client_layers(flags: &ClusterFlags) -> Result<Layers, ConfigError> {
+    let advertise = flags.advertise.as_deref().unwrap_or("127.0.0.1");
+    layers(flags)?.flag("--advertise", Some(advertise))
+}
+
 /// Prints the `ready` line and runs the console until it ends. Data commands wait until the node is
 /// ready, because they could otherwise read incomplete data. `MEMBERS`, `STATS` and `QUIT` do not
 /// wait, so that an operator can investigate a slow start.

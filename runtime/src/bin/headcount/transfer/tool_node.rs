@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::args::ToolFlags;
-use crate::node::{CliError, EXIT_INTERRUPTED, failure, layers};
+use crate::node::{CliError, EXIT_INTERRUPTED, client_layers, failure, layers};
 use crate::signals::Signals;
 
 /// The gossip rounds to wait before comparing keys with the cluster's data. By then, writes that a
@@ -34,7 +34,11 @@ pub(crate) fn load_config(access: Access, flags: &ToolFlags) -> Result<Config, C
         Access::Write => writer_name(),
     };
     let load = || {
-        layers(&flags.cluster)?
+        let layers = match flags.listen {
+            Some(_) => layers(&flags.cluster),
+            None => client_layers(&flags.cluster),
+        };
+        layers?
             .flag("--name", Some(&name))?
             .flag("--listen", flags.listen.as_deref())?
             .finish()
