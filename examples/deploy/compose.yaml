@@ -1,8 +1,10 @@
-# Three persistent nodes on one machine, for development. Their ports are published on loopback only.
+# Three persistent voters and any number of replicas on one machine, for development. Their ports are published on
+# loopback only.
 #
 #   docker compose --file examples/deploy/compose.yaml up --build --wait
 #   redis-cli -p 6379 -a local-password SADD lobby alice
 #   redis-cli -p 6380 --user game -a local-game-password SMEMBERS lobby
+#   docker compose --file examples/deploy/compose.yaml up --wait --scale replica=5
 #
 # The dashboard is at http://127.0.0.1:7948/, with the token local-dashboard-token.
 name: headcount
@@ -10,6 +12,8 @@ name: headcount
 x-node: &node
   build: ../..
   restart: unless-stopped
+  # This name resolves to all running containers.
+  networks: { default: { aliases: [headcount] } }
   configs: [{ source: users, target: /etc/headcount/users.acl }]
   # On SIGTERM a node finishes its open calls and leaves gracefully.
   stop_grace_period: 30s
@@ -21,9 +25,9 @@ x-node: &node
 
 x-settings: &settings
   HEADCOUNT_LISTEN: 0.0.0.0:7946
-  HEADCOUNT_SEEDS: 172.29.46.11:7946,172.29.46.12:7946,172.29.46.13:7946
+  HEADCOUNT_ADVERTISE: auto
+  HEADCOUNT_SEEDS: headcount:7946
   HEADCOUNT_CLUSTER_SIZE: "3"
-  HEADCOUNT_DATA_DIR: /var/lib/headcount
   HEADCOUNT_HTTP: 0.0.0.0:7948
   HEADCOUNT_HTTP_TOKEN: ${HTTP_TOKEN:-local-dashboard-token}
   HEADCOUNT_RESP_LISTEN: 0.0.0.0:6379
@@ -36,13 +40,13 @@ x-settings: &settings
   HEADCOUNT_VOTERS: a,b,c
 
 services:
+  # A voter needs a name and a volume that outlast its container.
   a:
     <<: *node
     environment:
       <<: *settings
       HEADCOUNT_NAME: a
-      HEADCOUNT_ADVERTISE: 172.29.46.11
-    networks: { cluster: { ipv4_address: 172.29.46.11 } }
+      HEADCOUNT_DATA_DIR: /var/lib/headcount
     ports: ["127.0.0.1:6379:6379", "127.0.0.1:7948:7948"]
     volumes: ["data-a:/var/lib/headcount"]
   b:
@@ -50,8 +54,7 @@ services:
     environment:
       <<: *settings
       HEADCOUNT_NAME: b
-      HEADCOUNT_ADVERTISE: 172.29.46.12
-    networks: { cluster: { ipv4_address: 172.29.46.12 } }
+      HEADCOUNT_DATA_DIR: /var/lib/headcount
     ports: ["127.0.0.1:6380:6379", "127.0.0.1:7949:7948"]
     volumes: ["data-b:/var/lib/headcount"]
   c:
@@ -59,17 +62,16 @@ services:
     environment:
       <<: *settings
       HEADCOUNT_NAME: c
-      HEADCOUNT_ADVERTISE: 172.29.46.13
-    networks: { cluster: { ipv4_address: 172.29.46.13 } }
+      HEADCOUNT_DATA_DIR: /var/lib/headcount
     ports: ["127.0.0.1:6381:6379", "127.0.0.1:7950:7948"]
     volumes: ["data-c:/var/lib/headcount"]
-
-# A node advertises an IP address, so each has a fixed one.
-networks:
-  cluster:
-    ipam:
-      config:
-        - subnet: 172.29.46.0/24
+  # A replica is named after its host name, which is its container's ID, and loads the data from its peers.
+  replica:
+    <<: *node
+    environment: *settings
+    deploy: { replicas: 0 }
+    # Docker chooses the host's port: `docker compose port --index 2 replica 6379` prints it.
+    ports: ["127.0.0.1::6379"]
 
 configs:
   users: { file: ./users.acl }

@@ -137,18 +137,11 @@ fn the_services_of_the_compose_file_are_healthy_only_with_a_majority() {
     let directory = tempfile::tempdir().unwrap();
     let plans = ["a", "b", "c"].map(Plan::new);
     let service = |plan: &Plan| &compose["services"][&plan.name];
-    let ip = |plan: &Plan| {
-        service(plan)["networks"]["cluster"]["ipv4_address"]
-            .as_str()
-            .unwrap()
-    };
     let start = |plan: &Plan| {
-        let mut substitutions: Vec<_> = plans
-            .iter()
-            .map(|peer| (format!("{}:7946", ip(peer)), peer.address.clone()))
-            .collect();
+        let alias = service(plan)["networks"]["default"]["aliases"][0].as_str();
+        let voters = plans.each_ref().map(|it| it.address.as_str());
+        let mut substitutions = vec![(format!("{}:7946", alias.unwrap()), voters.join(","))];
         substitutions.extend([
-            (ip(plan).to_owned(), "127.0.0.1".to_owned()),
             ("0.0.0.0:7946".to_owned(), plan.address.clone()),
             ("0.0.0.0:7948".to_owned(), free_address()),
             ("/etc/headcount/users.acl".to_owned(), USERS.to_owned()),
@@ -198,11 +191,19 @@ fn the_services_of_the_compose_file_are_healthy_only_with_a_majority() {
         assert!(node.ready().contains(" resp="));
         blocking_until("it is healthy", || is_healthy(&node.plan));
     }
+    let mut replicas = ["replica"; 2].map(|it| start(&Plan::new(it)));
+    for replica in &mut replicas {
+        replica.ready();
+        blocking_until("it is healthy", || is_healthy(&replica.plan));
+    }
     assert_leaves(&mut nodes[2]);
     blocking_until("two nodes are healthy", || is_healthy(&plans[0]));
     nodes[1].signal(Signal::KILL);
     nodes[1].exit();
-    assert!(!is_healthy(&plans[0]), "one voter of three is no majority");
+    assert!(
+        !is_healthy(&plans[0]),
+        "one voter of three is no majority, whatever the replicas"
+    );
 }
 
 #[test]
