@@ -27,6 +27,7 @@ use crate::net::client_admission::Client;
 use crate::net::event_queue::EventSender;
 use crate::net::hub::Hub;
 use crate::net::{Datagrams, Listener, World, listener};
+use crate::primitives::addr::canonical;
 use crate::primitives::clock::WallClock;
 use crate::primitives::id::Origin;
 use crate::primitives::limits::{MAX_INCARNATIONS, WARN_INCARNATIONS};
@@ -147,6 +148,12 @@ impl Cluster {
             .clone();
         self.hub
             .read(|core| core.details(self.hub.now(), &udp_blocked))
+    }
+
+    /// Returns each seed and why it failed, if no node can join through any of them. The list is
+    /// empty if a seed responds, if this node is one, or if there are none.
+    pub fn dead_seeds(&self) -> Vec<(String, String)> {
+        self.hub.read(Core::dead_seeds)
     }
 
     /// Returns the remembered Gone origins, oldest first. There are at most
@@ -306,7 +313,7 @@ async fn forward_tcp_fallback(hub: Rc<Hub>, mut fallback: mpsc::Receiver<Fallbac
                 .udp_blocked
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .insert(peer_addr);
+                .insert(canonical(peer_addr));
         }
     }
 }

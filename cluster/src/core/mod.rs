@@ -13,7 +13,8 @@
 //!
 //! # Layout
 //! - [`membership`]: Up, Down and Gone
-//! - `seeds`: joining through seeds; `introductions`: which nodes belong to this cluster
+//! - `seeds`: joining and merging through seeds; `seed_addrs`: which of their addresses are probed
+//! - `introductions`: which nodes belong to this cluster
 //! - `dialing`: outbound connections, and which node of a pair dials; `accepting`: inbound
 //!   handshakes
 //! - `links`: link registration, heartbeats and closing
@@ -38,6 +39,7 @@ mod log;
 pub mod membership;
 mod reachability;
 mod reincarnation;
+mod seed_addrs;
 mod seeds;
 pub mod tcp_fallback;
 
@@ -69,6 +71,7 @@ use crate::error::StartError;
 use crate::event::ClusterEvent;
 use crate::link::Link;
 use crate::link::handshake::Hello;
+use crate::primitives::addr::canonical;
 use crate::primitives::clock::WallMs;
 use crate::primitives::id::{Incarnation, NodeId, Origin};
 use crate::primitives::member::{GoneReason, Member, MemberDetails, MemberState};
@@ -263,7 +266,7 @@ impl Core {
                 round_trip: clock.map(|clock| clock.round_trip),
                 clock_ahead_ms: clock.map(|clock| clock.ahead_ms),
                 is_left_out: self.reachability.is_excluded(member),
-                has_datagrams: !udp_blocked.contains(&member.addr),
+                has_datagrams: !udp_blocked.contains(&canonical(member.addr)),
                 version: self.membership.version(&member.node).map(str::to_owned),
                 zone: self.membership.zone(&member.node).map(str::to_owned),
             }
@@ -293,7 +296,7 @@ impl Core {
             && let Some((_, timer)) = self.timers.pop_first()
         {
             match timer {
-                Timer::Probe => self.probe_missing(),
+                Timer::Probe => self.probe_seeds(),
                 Timer::Redial(node) => self.dial_if_due(&node),
                 Timer::Notice(origin) => {
                     self.notices.remove(&origin);
