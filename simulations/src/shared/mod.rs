@@ -1,5 +1,7 @@
-//! What both simulators use: fault plans, their generation and shrinking, and seeded randomness.
+//! What both simulators use: fault plans, their generation and shrinking, seeded randomness, and the
+//! bandwidth of machines.
 
+pub(crate) mod bandwidth;
 pub mod entropy;
 pub mod generator;
 pub(crate) mod html;

@@ -53,6 +53,11 @@ pub trait Stage {
     /// The total traffic between nodes so far.
     fn carried(&self) -> Traffic;
 
+    /// What one machine has received so far. By default nothing is counted.
+    fn received(&self, _node: usize) -> Received {
+        Received::default()
+    }
+
     /// A hash of everything that was delivered, in order, with its time.
     fn trace_hash(&self) -> u64;
 }
@@ -68,6 +73,18 @@ pub struct Traffic {
     pub frames: u64,
     /// Bytes of frames.
     pub frame_bytes: u64,
+}
+
+/// The bytes that the network has delivered to one machine.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Received {
+    /// In datagrams.
+    pub datagrams: u64,
+    /// On connections.
+    pub streams: u64,
+    /// The part of `streams` that belongs to snapshots. Encrypted ones are not recognized.
+    pub snapshots: u64,
 }
 
 /// A node's state at one moment, with a handle to it.

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use super::diagnostics::timeline::{EntryKind, Timeline};
 use super::machine::watchdog::Watchdog;
 use super::network::fabric::Fabric;
+use super::network::seed_name::SeedName;
 
 thread_local! {
     static CONTEXT: OnceCell<Rc<Context>> = const { OnceCell::new() };
@@ -32,6 +33,7 @@ pub(crate) struct Context {
     pub(crate) timeline: RefCell<Timeline>,
     /// The machines of the current deployment, as service discovery would list them.
     pub(crate) servers: RefCell<Vec<usize>>,
+    pub(crate) seed_name: Cell<Option<SeedName>>,
     pub(crate) services: RefCell<Range<usize>>,
     pub(crate) are_clients_stopping: Cell<bool>,
     /// The panics since the last step.
@@ -82,6 +84,7 @@ impl Context {
             machine: Cell::default(),
             timeline: RefCell::default(),
             servers: RefCell::default(),
+            seed_name: Cell::default(),
             services: RefCell::default(),
             are_clients_stopping: Cell::default(),
             panics: RefCell::default(),

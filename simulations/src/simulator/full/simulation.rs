@@ -22,12 +22,13 @@ use super::diagnostics::timeline::EntryKind;
 use super::diagnostics::{determinism, log_capture};
 use super::machine::node_address;
 use super::machine::watchdog::Watchdog;
+use super::network::seed_name::SeedName;
 use super::seeds::SEEDS_VARIABLE;
 use super::server::{Program, Server, ServerResult};
 use super::service::Service;
 use super::world::World;
 use crate::shared::plan::Plan;
-use crate::shared::{entropy, knobs};
+use crate::shared::{bandwidth, entropy, knobs};
 use crate::simulator::isolation;
 
 /// How many of the machines act as seed nodes.
@@ -74,6 +75,10 @@ pub struct Simulation {
     pub(crate) names: Vec<String>,
     pub(crate) config: Config,
     pub(crate) zones: BTreeMap<String, String>,
+    /// In bytes per second, by the name of the machine.
+    pub(crate) bandwidths: BTreeMap<String, u64>,
+    /// If set, it replaces the seeds of the configuration.
+    pub(crate) seed_name: Option<SeedName>,
     pub(crate) tick: Duration,
     pub(crate) latency: (Duration, Duration),
     pub(crate) server_fn: Option<Program<Server>>,
@@ -116,6 +121,8 @@ impl Simulation {
             names: Vec::new(),
             config: Config::default(),
             zones: BTreeMap::new(),
+            bandwidths: BTreeMap::new(),
+            seed_name: None,
             tick: ms(5),
             latency: (ms(1), ms(20)),
             server_fn: None,
@@ -151,6 +158,9 @@ impl Simulation {
         simulation.auto_start = true;
         simulation.knobs = knobs::for_plan(plan);
         simulation.firewalls_reject = knobs::firewalls_reject(plan);
+        if let Some((node, bytes_per_second)) = bandwidth::of_plan(plan) {
+            simulation = simulation.bandwidth(&format!("n{node}"), bytes_per_second);
+        }
         let (min, max) = plan.settings.latency_ms;
         let ms = |ms: u32| Duration::from_millis(u64::from(ms));
         simulation.latency(ms(min)..ms(max))
@@ -213,6 +223,20 @@ impl Simulation {
         self
     }
 
+    /// Replaces the nodes' seed list with one host name that resolves to all servers, like a
+    /// headless Service in Kubernetes. It includes those that are stopped or unreachable.
+    pub fn dns_seed(mut self) -> Self {
+        self.seed_name = Some(SeedName::AllServers);
+        self
+    }
+
+    /// Like [`dns_seed`](Self::dns_seed), but each lookup returns one random server, as if the seed
+    /// were a load balancer.
+    pub fn balanced_seed(mut self) -> Self {
+        self.seed_name = Some(SeedName::Balanced);
+        self
+    }
+
     /// Sets the `zone` of one machine's node. By default, each machine is a zone of its own.
     ///
     /// # Panics
@@ -248,6 +272,44 @@ impl Simulation {
     #[track_caller]
     pub fn latency(mut self, bounds: Range<Duration>) -> Self {
         self.latency = latency_bounds(&bounds);
+        self
+    }
+
+    /// Limits a server, client or service to this many bytes per second in each direction, like a
+    /// network card. By default, bandwidth is unlimited.
+    ///
+    /// The limit lasts the whole run and is not a fault, so [`World::heal`] does not remove it.
+    /// Connections share it fairly, and a write blocks while 256 KiB are in flight on its
+    /// connection. Datagrams go first, and are dropped if they would wait for more than 500 ms.
+    /// Packet headers are not counted. A server that an exploration adds has a new name, and no
+    /// limit.
+    ///
+    /// # Panics
+    /// If `bytes_per_second` is 0. Running the simulation panics if there is no such machine.
+    ///
+    /// # Examples
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use headcount::Presence;
+    /// use headcount_simulations::Simulation;
+    ///
+    /// Simulation::new(1).bandwidth("n2", 125_000).run(|world| { // 1 Mbit/s
+    ///     world.start_all();
+    ///     world.on("n0", async |presence| presence.set("map", vec![0; 50_000]).await).unwrap();
+    ///     let took = world.until("n2 has the map", Duration::from_secs(10), |world| {
+    ///         world.read("n2", async |presence| presence.get("map").await).unwrap().is_some()
+    ///     });
+    ///     assert!(took > Duration::from_millis(350));
+    /// });
+    /// ```
+    #[track_caller]
+    pub fn bandwidth(mut self, name: &str, bytes_per_second: u64) -> Self {
+        assert!(
+            bytes_per_second > 0,
+            "a bandwidth must be at least 1 byte per second; use a partition to cut {name} off"
+        );
+        self.bandwidths.insert(name.to_owned(), bytes_per_second);
         self
     }
 
@@ -406,6 +468,11 @@ impl Simulation {
         if let Some((name, _)) = self.services.iter().find(|it| !taken.insert(it.0.clone())) {
             return Err(format!(
                 "two machines are named {name:?}; rename that service"
+            ));
+        }
+        if let Some(name) = self.bandwidths.keys().find(|it| !taken.contains(*it)) {
+            return Err(format!(
+                "`bandwidth` names {name:?}, but the machines are {taken:?}"
             ));
         }
         match clients.into_iter().find(|name| self.names.contains(name)) {

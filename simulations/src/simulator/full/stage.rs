@@ -22,7 +22,7 @@ use headcount_cluster::Origin;
 use super::network::route::Route;
 use super::world::World;
 use crate::shared::plan::{Fault, FaultKind};
-use crate::shared::stage::{NodeProbe, Stage, Traffic};
+use crate::shared::stage::{NodeProbe, Received, Stage, Traffic};
 
 impl Stage for World {
     fn now_ms(&self) -> u64 {
@@ -120,6 +120,10 @@ impl Stage for World {
 
     fn carried(&self) -> Traffic {
         self.fabric.traffic()
+    }
+
+    fn received(&self, node: usize) -> Received {
+        self.fabric.received(node)
     }
 
     fn trace_hash(&self) -> u64 {

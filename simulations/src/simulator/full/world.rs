@@ -91,6 +91,7 @@ impl World {
             survived_panics: 0,
             failure: None,
         };
+        world.context.seed_name.set(world.simulation.seed_name);
         for name in world.simulation.names.clone() {
             let zone = world.simulation.zones.get(&name).cloned();
             world.add_server(name, zone);

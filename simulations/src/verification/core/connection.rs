@@ -65,6 +65,11 @@ pub(crate) struct Flow {
     pub(crate) throttled: VecDeque<(u64, Segment)>,
     /// The period in which bytes arrive continuously through a bandwidth limit.
     pub(crate) arrival_period: (u64, u64),
+    /// Segments waiting for the bandwidth of a machine.
+    pub(crate) paced: VecDeque<Segment>,
+    /// How many bytes of the first of them have arrived, and when the last did.
+    pub(crate) credit: usize,
+    pub(crate) credited_at: u64,
 }
 
 #[derive(Debug)]

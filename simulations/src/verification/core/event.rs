@@ -14,6 +14,8 @@ pub(crate) enum Event {
     Segment { to: Endpoint, segment: Segment },
     /// A segment from this end has passed a bandwidth limit.
     Throttled(Endpoint),
+    /// The machines' bandwidth is due to be divided among the segments that wait for it.
+    Pace,
     /// An end retransmits the data that a partition blocked.
     Retransmit(Endpoint),
     /// A datagram arrives.

@@ -9,6 +9,7 @@
 //! # Layout
 //! - `queue`, `event`: scheduled events; `net`: the network between machines
 //! - `wire`: one direction and its faults; `connection`: ordering and data in flight
+//! - `pacing`: the bandwidth of machines
 //! - `gossip`: the model of chitchat
 //! - `machine`, `process`: hosts and the nodes on them; `shell`: drives a process's presence state
 //! - `jobs`: client futures; `clock`: wall time; `trace`: the record of deliveries
@@ -21,6 +22,7 @@ mod gossip;
 mod jobs;
 mod machine;
 mod net;
+mod pacing;
 mod process;
 mod queue;
 mod shell;
@@ -45,7 +47,7 @@ use self::machine::{Input, Machine};
 use self::net::{Net, wire_size};
 use self::process::{Process, ProcessParams, addr_of};
 use crate::shared::plan::{Plan, Settings};
-use crate::shared::{entropy, knobs};
+use crate::shared::{bandwidth, entropy, knobs};
 
 /// How many of the machines act as seed nodes.
 const SEED_NODES: usize = 3;
@@ -76,6 +78,9 @@ impl CoreWorld {
             ..Self::new(plan.seed, plan.nodes, &plan.settings)
         };
         world.net.firewalls_reject = knobs::firewalls_reject(plan);
+        if let Some((node, bytes_per_second)) = bandwidth::of_plan(plan) {
+            world.net.bandwidths.set(node, bytes_per_second);
+        }
         world
     }
 
@@ -150,10 +155,15 @@ impl CoreWorld {
 
     fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Segment { to, segment } => self.deliver_segment(to, segment),
+            Event::Segment { to, segment } => self.receive_segment(to, segment),
             Event::Throttled(end) => {
                 while let Some(segment) = self.net.take_throttled(end) {
-                    self.deliver_segment(end.peer(), segment);
+                    self.receive_segment(end.peer(), segment);
+                }
+            }
+            Event::Pace => {
+                for (to, segment) in self.net.pace() {
+                    self.deliver_segment(to, segment);
                 }
             }
             Event::Retransmit(end) => self.net.retransmit(end),
@@ -188,6 +198,12 @@ impl CoreWorld {
                     self.run_turn(node, |process, net| process.handle_timer(net, timer));
                 }
             }
+        }
+    }
+
+    fn receive_segment(&mut self, to: Endpoint, segment: Segment) {
+        if let Some(segment) = self.net.queue_for_bandwidth(to, segment) {
+            self.deliver_segment(to, segment);
         }
     }
 

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use headcount_cluster::Class;
 use headcount_cluster::link::frame::HEADER_BYTES;
@@ -21,8 +22,9 @@ use super::gossip::{Incarnation, Message};
 use super::queue::EventQueue;
 use super::trace::Trace;
 use super::wire::{Transit, Wire, random_between};
+use crate::shared::bandwidth::Bandwidths;
 use crate::shared::plan::FaultKind;
-use crate::shared::stage::Traffic;
+use crate::shared::stage::{Received, Traffic};
 
 /// The bytes that may be in flight in one direction of a connection, modelling both kernels'
 /// buffers.
@@ -49,11 +51,15 @@ pub(crate) struct Net {
     wires: BTreeMap<(u32, u32), Wire>,
     /// Whether a blocked direction rejects streams instead of dropping their packets.
     pub(crate) firewalls_reject: bool,
+    pub(crate) bandwidths: Bandwidths,
+    /// Whether an [`Event::Pace`] is scheduled.
+    pub(super) is_pacing: bool,
     pub(crate) connections: Connections,
     /// Every incarnation so far. Gossip refers to them by index.
     pub(crate) incarnations: Vec<Incarnation>,
     pub(crate) fault_counts: BTreeMap<FaultKind, u64>,
     pub(crate) traffic: Traffic,
+    pub(crate) received: BTreeMap<u32, Received>,
     pub(crate) trace: Trace,
 }
 
@@ -67,10 +73,13 @@ impl Net {
             latency: micros(latency_ms),
             wires: BTreeMap::new(),
             firewalls_reject: false,
+            bandwidths: Bandwidths::default(),
+            is_pacing: false,
             connections: Connections::default(),
             incarnations: Vec::new(),
             fault_counts: BTreeMap::new(),
             traffic: Traffic::default(),
+            received: BTreeMap::new(),
             trace: Trace::default(),
         }
     }
@@ -108,7 +117,7 @@ impl Net {
     }
 
     /// Whether streams are blocked in a direction.
-    fn blocks_streams(&self, from: u32, to: u32) -> bool {
+    pub(super) fn blocks_streams(&self, from: u32, to: u32) -> bool {
         self.wires
             .get(&(from, to))
             .is_some_and(Wire::blocks_streams)
@@ -244,6 +253,14 @@ impl Net {
                 }
             }
         }
+        let now = Duration::from_micros(self.now);
+        let arrivals = arrivals.map(|at| {
+            let at = at?;
+            let delay = self
+                .bandwidths
+                .send_datagram(now, from as usize, to as usize, bytes)?;
+            Some(at + delay.as_micros() as u64)
+        });
         if let [_, Some(at)] = arrivals {
             self.queue.schedule(
                 at,
@@ -264,6 +281,7 @@ impl Net {
     pub(crate) fn record_datagram(&mut self, from: u32, to: u32, message: &Message) {
         self.traffic.datagrams += 1;
         self.traffic.datagram_bytes += message.bytes() as u64;
+        self.received.entry(to).or_default().datagrams += message.bytes() as u64;
         self.trace.record(
             self.now,
             from,
@@ -282,6 +300,11 @@ impl Net {
             return;
         };
         let (from, at) = (from.node, at.node);
+        let received = self.received.entry(at).or_default();
+        received.streams += wire_size(segment) as u64;
+        if matches!(segment, Segment::Frame(Class::Bulk, _)) {
+            received.snapshots += wire_size(segment) as u64;
+        }
         match segment {
             Segment::Frame(Class::Control, payload) => {
                 self.trace.record(self.now, from, at, "control", payload);
@@ -413,6 +436,7 @@ impl Net {
         } else if let Some(half) = self.connections.half_mut(end) {
             half.is_open = false;
             half.out.stalled.clear();
+            half.out.paced.clear();
         }
     }
 
@@ -432,9 +456,9 @@ impl Net {
         })
     }
 
-    /// Whether any wire has a bandwidth limit.
+    /// Whether any machine or wire has a bandwidth limit.
     pub(crate) fn has_bandwidth_limit(&self) -> bool {
-        self.wires.values().any(|wire| wire.bandwidth.is_some())
+        !self.bandwidths.is_empty() || self.wires.values().any(|wire| wire.bandwidth.is_some())
     }
 
     /// When an end last received a byte, given when it last read a complete segment. A segment
@@ -443,6 +467,7 @@ impl Net {
         let Some(half) = self.connections.half(end.peer()) else {
             return last_read;
         };
+        let last_read = last_read.max(half.out.credited_at);
         let (from, until) = half.out.arrival_period;
         let is_blocked = self.blocks_streams(
             half.node,
@@ -561,6 +586,9 @@ impl Net {
     /// Resets a connection at both ends immediately. Data in flight is lost.
     fn reset_connection(&mut self, end: Endpoint) {
         for to in [end, end.peer()] {
+            if let Some(half) = self.connections.half_mut(to) {
+                half.out.paced.clear();
+            }
             self.queue.schedule(
                 self.now,
                 Event::Segment {

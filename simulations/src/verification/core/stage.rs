@@ -12,7 +12,7 @@ use super::CoreWorld;
 use super::net::micros;
 use super::wire::{Bandwidth, Wire};
 use crate::shared::plan::{Fault, FaultKind};
-use crate::shared::stage::{NodeProbe, Stage, Traffic};
+use crate::shared::stage::{NodeProbe, Received, Stage, Traffic};
 
 impl Stage for CoreWorld {
     fn now_ms(&self) -> u64 {
@@ -155,6 +155,11 @@ impl Stage for CoreWorld {
 
     fn carried(&self) -> Traffic {
         self.net.traffic
+    }
+
+    fn received(&self, node: usize) -> Received {
+        let received = self.net.received.get(&(node as u32));
+        received.copied().unwrap_or_default()
     }
 
     fn trace_hash(&self) -> u64 {

@@ -9,4 +9,5 @@ mod joining;
 mod leaving;
 pub(crate) mod log;
 mod partition;
+mod seed_names;
 mod steady_state;

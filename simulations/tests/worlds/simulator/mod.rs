@@ -1,5 +1,6 @@
 //! The simulator itself.
 
+mod bandwidth;
 mod determinism;
 mod getrandom;
 mod mistakes;

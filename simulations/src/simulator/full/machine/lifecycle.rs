@@ -19,6 +19,9 @@ impl World {
         let is_client = matches!(role, Role::Client { .. });
         self.fabric
             .add_machine(machine::ip(index), self.simulation.latency, is_client);
+        if let Some(bytes_per_second) = self.simulation.bandwidths.get(&name) {
+            self.fabric.set_bandwidth(index, *bytes_per_second);
+        }
         self.context.watchdog.add_machine(&name);
         let lane = Lane {
             name: name.clone(),
@@ -42,6 +45,7 @@ impl World {
         let (from, tick) = (self.now(), self.simulation.tick);
         // The scenario has caught these itself.
         self.context.panics.take();
+        self.fabric.share_bandwidth(from + tick);
         for index in self.order.shuffled(self.processes.len()) {
             if let Some(process) = &self.processes[index]
                 && !self.fabric.is_paused(index)

@@ -28,8 +28,10 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use super::client::Client;
+use super::context;
 use super::network::SimulatedNetwork;
 use super::network::fabric::Fabric;
+use super::network::seed_name::SEED_NAME;
 use super::server::{Program, ProgramError, Server, Signal};
 use super::service::Service;
 use crate::shared::entropy;
@@ -361,6 +363,9 @@ impl Machine {
         config.name = Some(name.clone());
         config.listen = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)).to_string();
         config.advertise = Some(node_address(*index));
+        if context::current().is_some_and(|it| it.seed_name.get().is_some()) {
+            config.seeds = vec![SEED_NAME.to_owned()];
+        }
         let environment = Outside {
             network: Arc::new(SimulatedNetwork::new(*index, self.ip(), fabric)),
             clock: Arc::clone(clock) as _,

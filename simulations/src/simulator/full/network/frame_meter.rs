@@ -18,8 +18,8 @@ pub(crate) struct FrameCounts {
     pub(crate) frames: u64,
     /// Bytes of those frames, with their headers.
     pub(crate) frame_bytes: u64,
-    /// Whether one of them belongs to a snapshot.
-    pub(crate) snapshot: bool,
+    /// The part of those bytes that belongs to snapshots.
+    pub(crate) snapshot_bytes: u64,
 }
 
 /// The parser state for one direction of a connection.
@@ -89,7 +89,9 @@ impl FrameMeter {
         if !is_class(Class::Control) {
             counts.frames += 1;
             counts.frame_bytes += (HEADER_BYTES + self.skip) as u64;
-            counts.snapshot |= is_class(Class::Bulk);
+        }
+        if is_class(Class::Bulk) {
+            counts.snapshot_bytes += (HEADER_BYTES + self.skip) as u64;
         }
     }
 }
@@ -114,14 +116,14 @@ mod tests {
                 let counts = meter.read(chunk);
                 sum.frames += counts.frames;
                 sum.frame_bytes += counts.frame_bytes;
-                sum.snapshot |= counts.snapshot;
+                sum.snapshot_bytes += counts.snapshot_bytes;
             }
             assert_eq!(
                 sum,
                 FrameCounts {
                     frames: 2,
                     frame_bytes: 330,
-                    snapshot: true
+                    snapshot_bytes: 25
                 },
                 "in chunks of {size}"
             );
@@ -140,7 +142,7 @@ mod tests {
             FrameCounts {
                 frames: 2,
                 frame_bytes: 324,
-                snapshot: false
+                snapshot_bytes: 0
             }
         );
     }

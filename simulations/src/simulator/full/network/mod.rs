@@ -1,13 +1,15 @@
 //! Simulated sockets: the cluster's network interface for one machine, implemented on the fabric.
 //!
 //! A socket polls the fabric (the shared state of the simulated network), which decides what is
-//! delivered and when, and then waits for a timer or a waker. Nodes resolve no names, so seeds
-//! must be given as `ip:port`. [`net`](crate::simulator::net) offers the same sockets to the user's code.
+//! delivered and when, and then waits for a timer or a waker. Nodes resolve no names except the
+//! one in `seed_name`.
+//! [`net`](crate::simulator::net) offers the same sockets to the user's code.
 
 pub(crate) mod fabric;
 mod frame_meter;
 mod network_faults;
 pub(crate) mod route;
+pub(crate) mod seed_name;
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -118,7 +120,11 @@ impl Network for SimulatedNetwork {
                 "the simulated network does not resolve names; use ip:port",
             )
         };
-        async move { host_port.parse().map(|addr| vec![addr]).map_err(no_name) }.boxed()
+        let addrs = seed_name::resolve(host_port, &self.fabric).map_or_else(
+            || host_port.parse().map(|addr| vec![addr]).map_err(no_name),
+            Ok,
+        );
+        std::future::ready(addrs).boxed()
     }
 }
 

@@ -96,6 +96,13 @@ impl State {
         let (at, is_realistic) = (self.route_index(sender, target), self.is_realistic(to));
         let arrivals =
             self.routes[at].send_datagram(now, bytes.len(), &mut self.rng, &mut self.fault_counts);
+        let arrivals = arrivals.map(|at| {
+            Some(
+                at? + self
+                    .bandwidths
+                    .send_datagram(now, sender, target, bytes.len())?,
+            )
+        });
         let Some(socket) = self.sockets.get_mut(&to) else {
             return;
         };
@@ -168,6 +175,7 @@ impl State {
             self.trace.record(now, from, at, Kind::Datagram, &bytes);
             self.traffic.datagrams += 1;
             self.traffic.datagram_bytes += bytes.len() as u64;
+            self.machines[here].received.datagrams += bytes.len() as u64;
             if is_realistic {
                 let newest = socket.newest.entry(sender).or_default();
                 if is_duplicate || number < *newest {

@@ -22,9 +22,10 @@ pub(crate) use self::waiters::Waiter;
 use self::waiters::Waiters;
 use super::frame_meter::{FrameCounts, FrameMeter};
 use super::route::{FaultCounts, NetworkRng, Route, count_fault};
+use crate::shared::bandwidth::Bandwidths;
 use crate::shared::entropy;
 use crate::shared::plan::FaultKind;
-use crate::shared::stage::Traffic;
+use crate::shared::stage::{Received, Traffic};
 use crate::simulator::full::context;
 use crate::simulator::full::diagnostics::timeline::EntryKind;
 use crate::simulator::full::diagnostics::trace::{Kind, Trace};
@@ -56,6 +57,7 @@ struct State {
     machines: Vec<MachineState>,
     /// The route for each ordered pair of machines, indexed by `from * machines + to`.
     routes: Vec<Route>,
+    bandwidths: Bandwidths,
     connections: BTreeMap<u64, Connection>,
     next_connection: u64,
     listeners: BTreeMap<SocketAddr, Backlog>,
@@ -89,6 +91,7 @@ struct MachineState {
     powered_off: bool,
     link_down: bool,
     ports_used: u16,
+    received: Received,
 }
 
 /// A connection. Side 0 is the client and side 1 is the server.
@@ -108,6 +111,9 @@ struct Side {
     machine: usize,
     inbox: VecDeque<Segment>,
     last_arrival: Duration,
+    /// How many bytes of the inbox the machines' bandwidth has let through, or `None` if it is
+    /// unlimited.
+    credit: Option<usize>,
     /// Bytes sent to this end that have not been acknowledged.
     window_used: usize,
     /// The part of the window that has been read, but whose acknowledgement is blocked by a
@@ -195,6 +201,7 @@ impl Fabric {
             rng: NetworkRng::new(entropy::derive(seed, RNG_STREAM)),
             machines: Vec::new(),
             routes: Vec::new(),
+            bandwidths: Bandwidths::default(),
             connections: BTreeMap::new(),
             next_connection: 0,
             listeners: BTreeMap::new(),
@@ -244,6 +251,11 @@ impl Fabric {
             }
             state.update_links(count, self.now());
         });
+    }
+
+    /// Limits the bandwidth of a machine that has no connections yet.
+    pub(crate) fn set_bandwidth(&self, machine: usize, bytes_per_second: u64) {
+        self.with(|state| state.bandwidths.set(machine, bytes_per_second));
     }
 
     /// Modifies the route in one direction.
@@ -406,12 +418,21 @@ impl Fabric {
         self.with(|state| state.traffic)
     }
 
+    pub(crate) fn received(&self, machine: usize) -> Received {
+        self.with(|state| state.machines[machine].received)
+    }
+
     /// Reads the trace.
     pub(crate) fn trace<T>(&self, read: impl FnOnce(&mut Trace) -> T) -> T {
         self.with(|state| read(&mut state.trace))
     }
 
     // Operations for sockets.
+
+    /// A random index into this many items.
+    pub(crate) fn random(&self, count: usize) -> usize {
+        self.with(|state| state.rng.below(count.max(1) as u64) as usize)
+    }
 
     /// A port that no listener or datagram socket of the machine uses.
     pub(crate) fn free_port(&self, ip: IpAddr) -> io::Result<SocketAddr> {

@@ -17,8 +17,9 @@ use super::{
     Anomaly, Connection, DialOutcome, Endpoint, Fabric, ReadMode, Segment, SegmentPayload, Side,
     State, Wait, Waiter, Waiters, insert_unused,
 };
+use crate::shared::bandwidth::Demand;
 use crate::shared::plan::FaultKind;
-use crate::shared::stage::Traffic;
+use crate::shared::stage::{Received, Traffic};
 use crate::simulator::full::diagnostics::trace::Kind;
 use crate::simulator::full::network::frame_meter::{FrameCounts, FrameMeter};
 use crate::simulator::full::network::route::{NetworkRng, RETRANSMISSION_TIMEOUT, count_fault};
@@ -44,6 +45,12 @@ struct Framing {
 }
 
 impl Fabric {
+    /// Divides the machines' bandwidth among the streams, for the tick that ends at `until`.
+    pub(crate) fn share_bandwidth(&self, until: Duration) {
+        let now = self.now();
+        self.with(|state| state.share_bandwidth(now, until));
+    }
+
     /// The addresses of this end and the other.
     pub(crate) fn addrs(&self, end: Endpoint) -> io::Result<[SocketAddr; 2]> {
         self.with(|state| {
@@ -195,6 +202,29 @@ impl Fabric {
 }
 
 impl State {
+    fn share_bandwidth(&mut self, now: Duration, until: Duration) {
+        if self.bandwidths.is_empty() {
+            return;
+        }
+        let mut receivers = Vec::new();
+        let mut demands = Vec::new();
+        for connection in self.connections.values_mut() {
+            let [client, server] = connection.sides.each_ref().map(|side| side.machine);
+            for (side, from) in connection.sides.iter_mut().zip([server, client]) {
+                let (to, bytes) = (side.machine, side.uncredited_bytes(until));
+                if bytes > 0 && !self.routes[from * self.machines.len() + to].blocks_streams() {
+                    demands.push(Demand { from, to, bytes });
+                    receivers.push(side);
+                }
+            }
+        }
+        let granted = self.bandwidths.share(now, until, &demands);
+        for (side, bytes) in receivers.into_iter().zip(granted) {
+            side.credit = side.credit.map(|credit| credit + bytes);
+            self.woken.extend(side.reader.take());
+        }
+    }
+
     /// Retransmits the data and acknowledgements that were blocked in this direction.
     pub(super) fn retransmit(&mut self, from: usize, to: usize, now: Duration) {
         for connection in self.connections.values_mut() {
@@ -261,7 +291,11 @@ impl State {
         self.next_connection += 1;
         backlog.waiting.push_back(connection);
         self.woken.extend(backlog.acceptors.take());
-        let sides = [Side::new(local, from), Side::new(to, target)];
+        let credit = self.bandwidths.limits(from, target).then_some(0);
+        let sides = [
+            Side::new(local, from, credit),
+            Side::new(to, target, credit),
+        ];
         self.connections.insert(
             connection,
             Connection {
@@ -321,6 +355,9 @@ impl State {
             }
             return Ok(if is_reset { Err(reset()) } else { Ok(()) });
         }
+        if side.credit == Some(0) {
+            return Err(Wait::Wake);
+        }
         let start = buffer.filled().len();
         // A peek that saw only the first segment would never see a header that spans two.
         let max_segments = if is_realistic || mode == ReadMode::Peek {
@@ -335,7 +372,8 @@ impl State {
         let taken = &buffer.filled()[start..];
         self.trace
             .record(now, other.addr, side.addr, Kind::Segment, taken);
-        let framing = side.consume(taken.len(), &mut self.traffic);
+        let received = &mut self.machines[side.machine].received;
+        let framing = side.consume(taken.len(), &mut self.traffic, received);
         if let Some(text) = framing.describe(taken.len(), buffer.remaining() > 0) {
             let (from, to) = (other.machine, side.machine);
             self.anomalies.push(Anomaly { from, to, text });
@@ -397,7 +435,7 @@ impl State {
         let taken = &bytes[..room];
         let counts = side.meter.read(taken);
         let route = &mut self.routes[forward];
-        if counts.snapshot && route.take_snapshot_break(&mut self.fault_counts) {
+        if counts.snapshot_bytes > 0 && route.take_snapshot_break(&mut self.fault_counts) {
             connection.reset(now, &mut self.woken);
             return Poll::Ready(Ok(room));
         }
@@ -462,7 +500,8 @@ impl State {
             |it: &Segment| matches!(it.payload, SegmentPayload::Bytes(..)) && it.arrives <= now;
         let (from, to) = (side.machine, other.machine);
         let route = &self.routes[from * self.machines.len() + to];
-        if other.open && side.inbox.front().is_some_and(is_unread) && !route.blocks_streams() {
+        let has_unread = side.inbox.front().is_some_and(is_unread) && side.credit != Some(0);
+        if other.open && has_unread && !route.blocks_streams() {
             side.finished = true;
             let arrives = route.arrival(now, &mut self.rng);
             other.push(arrives, SegmentPayload::Reset, FrameCounts::default());
@@ -504,12 +543,13 @@ impl Connection {
 }
 
 impl Side {
-    fn new(addr: SocketAddr, machine: usize) -> Self {
+    fn new(addr: SocketAddr, machine: usize, credit: Option<usize>) -> Self {
         Self {
             addr,
             machine,
             inbox: VecDeque::new(),
             last_arrival: Duration::ZERO,
+            credit,
             window_used: 0,
             unacknowledged: 0,
             reader: Waiters::default(),
@@ -528,15 +568,28 @@ impl Side {
         self.finished || self.inbox.iter().any(is_reset)
     }
 
+    /// The bytes that arrive before `until`, and still need bandwidth.
+    fn uncredited_bytes(&self, until: Duration) -> usize {
+        let unread = |segment: &Segment| match &segment.payload {
+            SegmentPayload::Bytes(bytes, read) => bytes.len() - read,
+            SegmentPayload::Close | SegmentPayload::Reset => 0,
+        };
+        self.credit.map_or(0, |credit| {
+            let arrived = self.inbox.iter().take_while(|it| it.arrives < until);
+            arrived.map(unread).sum::<usize>().saturating_sub(credit)
+        })
+    }
+
     /// Fills the buffer from the segments that have arrived.
     fn copy_arrived(&self, now: Duration, max_segments: usize, buffer: &mut ReadBuf<'_>) {
+        let mut room = buffer.remaining().min(self.credit.unwrap_or(usize::MAX));
         for segment in self.inbox.iter().take(max_segments) {
             match &segment.payload {
-                SegmentPayload::Bytes(bytes, read)
-                    if segment.arrives <= now && buffer.remaining() > 0 =>
-                {
+                SegmentPayload::Bytes(bytes, read) if segment.arrives <= now && room > 0 => {
                     let unread = &bytes[*read..];
-                    buffer.put_slice(&unread[..unread.len().min(buffer.remaining())]);
+                    let part = &unread[..unread.len().min(room)];
+                    buffer.put_slice(part);
+                    room -= part.len();
                 }
                 SegmentPayload::Bytes(..) | SegmentPayload::Close | SegmentPayload::Reset => return,
             }
@@ -544,7 +597,14 @@ impl Side {
     }
 
     /// Removes bytes that have been read.
-    fn consume(&mut self, mut count: usize, traffic: &mut Traffic) -> Framing {
+    fn consume(
+        &mut self,
+        mut count: usize,
+        traffic: &mut Traffic,
+        received: &mut Received,
+    ) -> Framing {
+        self.credit = self.credit.map(|credit| credit - count);
+        received.streams += count as u64;
         let mut framing = Framing::default();
         while count > 0
             && let Some(segment) = self.inbox.front_mut()
@@ -558,6 +618,7 @@ impl Side {
             if *read == bytes.len() {
                 traffic.frames += segment.counts.frames;
                 traffic.frame_bytes += segment.counts.frame_bytes;
+                received.snapshots += segment.counts.snapshot_bytes;
                 self.inbox.pop_front();
             }
         }
