@@ -212,3 +212,25 @@ fn after_a_heal_the_nodes_agree_on_one_connection() {
         });
     }
 }
+
+#[test]
+fn writes_travel_through_a_third_node_within_a_second_while_one_link_is_broken() {
+    for seed in seeds(&[]) {
+        Simulation::of(NAMES).seed(seed).run(|world| {
+            world.start_all();
+            world.settle();
+            world.partition(&["a"], &["c"]);
+            // From before the link is found broken, until long after it was closed.
+            for tenth in 0..150_u32 {
+                world.read("a", async |presence| {
+                    presence.set("tenth", tenth.to_string()).await.unwrap();
+                });
+                world.run_for(secs(1) / 10);
+                let arrived =
+                    value(world, "c", "tenth").map_or(0, |it| 1 + it.parse::<u32>().unwrap());
+                let missing = tenth + 1 - arrived;
+                assert!(missing < 10, "c lacks the last {missing} writes\n{world:?}");
+            }
+        });
+    }
+}
