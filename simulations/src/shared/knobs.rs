@@ -7,6 +7,7 @@
 use headcount_cluster::primitives::knobs::Knob;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::shared::bandwidth;
 use crate::shared::generator::SeededRng;
 use crate::shared::plan::Plan;
 
@@ -77,10 +78,11 @@ pub(crate) fn firewalls_reject(plan: &Plan) -> bool {
         || name == WIDE_STORM && SeededRng::new(plan.seed).fork(REJECT_STREAM).percent(50)
 }
 
-/// The knobs of a plan. There are none unless its scenario is a `+knobs` variant.
+/// The knobs of a plan. There are none unless its scenario is a `+knobs` variant. A plan with a
+/// bandwidth has none either, because tiny frames and buffers waste the bytes that it counts.
 pub(crate) fn for_plan(plan: &Plan) -> Vec<(Knob, usize)> {
     let scenario = base_name(&plan.scenario);
-    if scenario == plan.scenario {
+    if scenario == plan.scenario || bandwidth::of_plan(plan).is_some() {
         return Vec::new();
     }
     let stream = |name: &str| SeededRng::new(plan.seed).fork(xxh3_64(name.as_bytes()));

@@ -1,5 +1,5 @@
-//! The history of a run: its requests, replies, received messages and node samples. It is the
-//! checkers' only input.
+//! The history of a run: its requests, replies, received messages and node samples. With
+//! its `Deliveries`, it is the checkers' only input.
 //!
 //! A history is plain data, so a test can give a checker a faulty one. Times are milliseconds of
 //! virtual time since the start. Clients and nodes are identified by their numbers in the plan, and
@@ -14,7 +14,7 @@ use headcount::{Error, Event, MemberState, Reply, Stats};
 use headcount_cluster::Origin;
 
 use crate::shared::plan::{ClientRequest, FaultKind, Plan};
-use crate::shared::stage::Traffic;
+use crate::shared::stage::{Received, Traffic};
 
 // Names used by releases up to 0.1.2.
 #[doc(hidden)]
@@ -26,6 +26,10 @@ pub use self::{
 
 /// A version vector: the highest sequence number that a node has applied from each origin.
 pub type Vector = BTreeMap<Origin, u64>;
+
+/// What each machine had received at each of a history's samples, indexed by sample and node. It is
+/// separate because the released [`History`] cannot gain a field.
+pub(crate) type Deliveries = Vec<Vec<Received>>;
 
 /// The prefix of the keys that store the presences of each topic.
 pub const PRESENCE_PREFIX: &str = "headcount:presence:";

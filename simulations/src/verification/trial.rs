@@ -10,14 +10,14 @@ use std::fmt;
 use headcount::ClusterKey;
 use serde::{Deserialize, Serialize};
 
-use crate::shared::knobs;
 use crate::shared::knobs::base_name;
 use crate::shared::plan::{Fault, Plan};
+use crate::shared::{bandwidth, knobs};
 use crate::simulator::full::Simulation;
 use crate::simulator::isolation::run_isolated;
 use crate::verification::checkers::{self, Verdict, Violation};
 use crate::verification::core::CoreWorld;
-use crate::verification::history::History;
+use crate::verification::history::{Deliveries, History};
 use crate::verification::{play, scenarios};
 
 // Names used by releases up to 0.1.2.
@@ -101,20 +101,21 @@ impl Trial {
 fn run_and_check(plan: &Plan, world: WorldKind) -> Result<(History, Vec<Verdict>), String> {
     let plan = plan.clone();
     run_isolated(plan.seed, move || {
-        let history = play(&plan, world);
-        let verdicts = checkers::check(&history);
+        let (history, deliveries) = play(&plan, world);
+        let mut verdicts = checkers::check(&history);
+        verdicts.push(checkers::check_catching_up(&history, &deliveries));
         (history, verdicts)
     })
 }
 
-fn play(plan: &Plan, world: WorldKind) -> History {
+fn play(plan: &Plan, world: WorldKind) -> (History, Deliveries) {
     match world {
-        WorldKind::Core => play::play(plan, &mut CoreWorld::of(plan)),
+        WorldKind::Core => play::play_metered(plan, &mut CoreWorld::of(plan)),
         WorldKind::Full => Simulation::of_plan(plan)
             .configure(|config| config.keys.extend(cluster_key(plan)))
             // Guarantees must also hold with persistence enabled.
             .configure(|config| config.data_dir = has_disks(plan).then(|| "data".into()))
-            .run(|world| play::play(plan, world)),
+            .run(|world| play::play_metered(plan, world)),
     }
 }
 
@@ -125,13 +126,15 @@ fn has_disks(plan: &Plan) -> bool {
 }
 
 /// The cluster key for every fourth seed, because guarantees must also hold with encryption. The
-/// simulated network cannot recognize an encrypted snapshot, so plans that interrupt a snapshot run
-/// without a key.
+/// simulated network cannot recognize an encrypted snapshot, so plans that interrupt or count
+/// snapshots run without a key.
 fn cluster_key(plan: &Plan) -> Option<ClusterKey> {
     let breaks_snapshot = plan
         .faults()
         .any(|(_, fault)| matches!(fault, Fault::BreakSnapshot { .. }));
-    (plan.seed % 4 == 1 && !breaks_snapshot).then(|| CLUSTER_KEY.parse().ok())?
+    let counts_snapshots = bandwidth::of_plan(plan).is_some();
+    (plan.seed % 4 == 1 && !breaks_snapshot && !counts_snapshots)
+        .then(|| CLUSTER_KEY.parse().ok())?
 }
 
 const CLUSTER_KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";

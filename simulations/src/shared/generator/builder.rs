@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use super::SeededRng;
+use crate::shared::bandwidth;
 use crate::shared::plan::{ClientRequest, Event, Fault, HandleKind, Plan, Settings, Step};
 
 /// A plan under construction.
@@ -47,6 +48,11 @@ impl PlanBuilder {
             seed,
             steps: Vec::new(),
         }
+    }
+
+    /// The bytes per second of the last machine, in the scenarios that limit it.
+    pub(crate) fn bandwidth(&self) -> u64 {
+        bandwidth::of_seed(self.seed, self.nodes)
     }
 
     /// Adds a fault, or the end of one.

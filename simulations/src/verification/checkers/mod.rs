@@ -21,14 +21,17 @@ mod verdict;
 
 use crate::verification::history::History;
 
+pub(crate) use self::replication::catching_up::{catch_up_limit_ms, check as check_catching_up};
 pub(crate) use self::replication::convergence::time_to_judge_ms;
+pub(crate) use self::replication::staleness::MARKER_PREFIX;
 pub use verdict::{Verdict, Violation};
 
 // Names used by releases up to 0.1.2.
 #[doc(hidden)]
 pub use self::Violation as Breach;
 
-/// Runs all checkers on a history, in the order of the guarantees.
+/// Runs the checkers that need only a history, in the order of the guarantees. A
+/// [trial](crate::verification::trial::Trial) also checks the bytes that each machine received.
 pub fn check(history: &History) -> Vec<Verdict> {
     vec![
         replication::convergence::check(history),
@@ -52,5 +55,6 @@ pub fn check(history: &History) -> Vec<Verdict> {
         limits::check(history),
         atomic::check_visibility(history),
         membership::crash_detection::check(history),
+        replication::thin_join::check(history),
     ]
 }

@@ -30,8 +30,8 @@ use self::sampling::PlanKeys;
 use crate::shared::plan::{ClientRequest, Event, Fault, FaultKind, Plan};
 use crate::shared::stage::{NodeProbe, Stage};
 use crate::verification::history::{
-    FINAL_SAMPLE_LEAD_MS, History, NodeSample, Process, ProcessEnd, ReadyRecord, RequestRecord,
-    Sample,
+    Deliveries, FINAL_SAMPLE_LEAD_MS, History, NodeSample, Process, ProcessEnd, ReadyRecord,
+    RequestRecord, Sample,
 };
 
 /// The sampling interval during the fault phase.
@@ -39,6 +39,11 @@ const SAMPLE_INTERVAL_MS: u64 = 1_000;
 
 /// Runs a plan to the end of its quiescent phase, and returns the history.
 pub fn play(plan: &Plan, stage: &mut dyn Stage) -> History {
+    play_metered(plan, stage).0
+}
+
+/// Like [`play`], and also returns what the network delivered to each machine.
+pub(crate) fn play_metered(plan: &Plan, stage: &mut dyn Stage) -> (History, Deliveries) {
     let mut runner = Runner::new(plan, stage);
     for step in &plan.steps {
         runner.advance_to(step.at_ms);
@@ -53,7 +58,8 @@ pub fn play(plan: &Plan, stage: &mut dyn Stage) -> History {
     }
     runner.advance_to(plan.storm_ms);
     runner.quiesce();
-    runner.finish()
+    let deliveries = std::mem::take(&mut runner.deliveries);
+    (runner.finish(), deliveries)
 }
 
 struct Runner<'a> {
@@ -65,6 +71,7 @@ struct Runner<'a> {
     running: Vec<Option<Running>>,
     processes: Vec<Process>,
     samples: Vec<Sample>,
+    deliveries: Deliveries,
     next_sample_at: u64,
     sample_interval: u64,
 }
@@ -86,6 +93,7 @@ impl<'a> Runner<'a> {
             running: (0..plan.nodes).map(|_| None).collect(),
             processes: Vec::new(),
             samples: Vec::new(),
+            deliveries: Vec::new(),
             next_sample_at: 0,
             sample_interval: SAMPLE_INTERVAL_MS,
         }
@@ -233,6 +241,8 @@ impl<'a> Runner<'a> {
             .copied()
             .unwrap_or_default();
         let (at, carried) = (self.stage.now_ms(), self.stage.carried());
+        let received = (0..self.plan.nodes).map(|node| self.stage.received(node));
+        self.deliveries.push(received.collect());
         self.samples.push(Sample {
             at,
             nodes,

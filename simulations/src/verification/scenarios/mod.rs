@@ -8,6 +8,7 @@
 //! nodes run with some internal limits shrunk, as chosen by the seed.
 
 mod atomic;
+mod bandwidth;
 mod network;
 mod restarts;
 mod storm;
@@ -37,7 +38,7 @@ pub struct Scenario {
 
 impl Scenario {
     /// Generates the plan for a seed, with `nodes` nodes (at least 2) and a fault phase of length
-    /// `storm`.
+    /// `storm`. The scenarios with a bandwidth choose that length themselves.
     pub fn plan(&self, seed: u64, nodes: usize, storm: Duration) -> Plan {
         let mut builder = PlanBuilder::new(self.name, seed, nodes.max(2), storm);
         (self.generate)(&mut builder);
@@ -91,6 +92,8 @@ const ADDED: &[Scenario] = &[
     workloads::game_servers::SCENARIO,
     time::sliding_expiry::SCENARIO,
     atomic::pipelined_calls::SCENARIO,
+    bandwidth::OUTAGE,
+    bandwidth::JOIN,
 ];
 
 pub(crate) const FULL_SHUTDOWN: &str = restarts::full_shutdown::SCENARIO.name;

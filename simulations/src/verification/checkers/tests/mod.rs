@@ -2,6 +2,7 @@
 
 mod acknowledged_writes;
 mod atomic_commands;
+mod bandwidth;
 mod loads;
 mod messages;
 mod outcomes;
@@ -153,7 +154,7 @@ fn set_final_value(history: &mut History, key: &str, change: impl Fn(&mut KeyCon
 #[test]
 fn the_real_history_satisfies_and_exercises_every_guarantee() {
     for verdict in check(&real_history()) {
-        let has_own_scenario = ["leaves", "reach"].contains(&verdict.promise);
+        let has_own_scenario = ["leaves", "reach", "join"].contains(&verdict.promise);
         assert!(
             verdict.is_kept() && (verdict.judged > 0 || has_own_scenario),
             "{verdict:#?}"
