@@ -51,6 +51,17 @@ fn a_storm_is_deterministic_in_the_full_world() {
 }
 
 #[test]
+fn the_catch_up_benchmark_prints_a_row_for_each_case() {
+    let output = run_cli("catch-up --mbit 2 --share 5");
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    let rows: Vec<&str> = stdout.lines().skip(1).collect();
+    assert!(
+        matches!(rows[..], [row] if row.trim_start().starts_with("2 ") && !row.contains('>')),
+        "{stdout}"
+    );
+}
+
+#[test]
 fn invalid_usage_is_reported_with_the_remedy() {
     let no_plan = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     for (line, expected) in [

@@ -33,6 +33,8 @@ pub(super) enum CliCommand {
     Meta(MetaArgs),
     /// Measure traffic and latency at several cluster sizes, and how they grow
     Scale(ScaleArgs),
+    /// Measure how fast a node catches up after an outage, against the limit of its bandwidth
+    CatchUp(CatchUpArgs),
     /// List the scenarios
     List,
     /// Print the hash of everything that is delivered while a seed runs
@@ -185,6 +187,19 @@ pub(super) struct ScaleArgs {
     /// The file for the plots
     #[arg(long, value_name = "FILE.html", default_value = "scale.html")]
     pub(super) report: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CatchUpArgs {
+    /// The node's bandwidths in Mbit/s, separated by commas
+    #[arg(long, value_delimiter = ',', default_values_t = [8, 100], value_parser = integer_in::<u64>(1..=200))]
+    pub(super) mbit: Vec<u64>,
+    /// The percentages of the bandwidth that the writes need, separated by commas
+    #[arg(long, value_delimiter = ',', default_values_t = [50, 70], value_parser = integer_in::<u64>(1..=85))]
+    pub(super) share: Vec<u64>,
+    /// The seed, which determines every random choice
+    #[arg(long, default_value_t = 0, value_parser = integer_in::<u64>(0..=u64::MAX))]
+    pub(super) seed: u64,
 }
 
 /// A parser for an integer in this range. Its error message states the range.

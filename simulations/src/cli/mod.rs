@@ -2,10 +2,11 @@
 //!
 //! - `args`: the arguments; `plans`: selecting, loading and saving plans, and the commands that
 //!   replay them
-//! - `run_and_replay`: `run` and `replay`; `swarm`; `shrink`; `meta`; `list`; `scale`
+//! - `run_and_replay`: `run` and `replay`; `swarm`; `shrink`; `meta`; `list`; `scale`; `catch_up`
 //! - `stdout`: output
 
 mod args;
+mod catch_up;
 mod list;
 mod meta;
 mod plans;
@@ -51,6 +52,10 @@ pub(crate) fn run() -> ExitCode {
         CliCommand::Meta(args) => meta::run(&args).map(ExitStatus::from),
         CliCommand::Scale(args) => scale::run(&args).map(ExitStatus::from),
         CliCommand::Trace(plan_args) => meta::print_trace(&plan_args).map(ExitStatus::from),
+        CliCommand::CatchUp(args) => {
+            catch_up::run(&args);
+            Ok(ExitStatus::Passed)
+        }
         CliCommand::List => {
             list::print();
             Ok(ExitStatus::Passed)
