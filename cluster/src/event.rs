@@ -25,6 +25,11 @@ pub enum ClusterEvent {
     MemberDown(Member),
     /// A member will not come back under this incarnation.
     MemberGone(Member, GoneReason),
+    /// A member has timed out while this node was outnumbered. It is Gone for this incarnation of this
+    /// node, but its data must be kept, because the next one may see it Up.
+    MemberSuspended(Member),
+    /// A suspended member will not come back under this incarnation.
+    MemberFenced(Origin, GoneReason),
     /// A link to a member is established. It replaces an earlier one to the same member without a
     /// `LinkDown`.
     LinkUp {

@@ -284,14 +284,9 @@ impl PresenceActor {
                     reason: None,
                 });
             }
-            ClusterEvent::MemberGone(member, reason) => {
-                self.remove_link(member.origin());
-                self.start_work(context);
-                self.notify(PresenceEvent::Member {
-                    member,
-                    state: MemberState::Gone,
-                    reason: Some(reason),
-                });
+            ClusterEvent::MemberGone(member, reason) => self.remove_member(member, reason, context),
+            ClusterEvent::MemberSuspended(member) => {
+                self.remove_member(member, GoneReason::GraceOver, context);
             }
             ClusterEvent::LinkUp { peer, link } => {
                 debug!(node = %self.node, peer = %peer.node, "link up");
@@ -320,12 +315,23 @@ impl PresenceActor {
             | ClusterEvent::Excluded(_)
             | ClusterEvent::SeedsTried { .. }
             | ClusterEvent::MemberCrashed(_)
+            | ClusterEvent::MemberFenced(..)
             | ClusterEvent::ClockCompared
             | ClusterEvent::ClockJumped
             | ClusterEvent::StrangerIgnored
             | ClusterEvent::Refused
             | ClusterEvent::Alone { .. } => {}
         }
+    }
+
+    fn remove_member(&mut self, member: Member, reason: GoneReason, context: &mut Context<Self>) {
+        self.remove_link(member.origin());
+        self.start_work(context);
+        self.notify(PresenceEvent::Member {
+            member,
+            state: MemberState::Gone,
+            reason: Some(reason),
+        });
     }
 
     fn remove_link(&mut self, peer: Origin) {

@@ -12,6 +12,9 @@
 //! 4. suspicion only leads to Down; Gone requires a graceful leave, a newer incarnation, or that
 //!    the grace period passes *while this node runs*.
 //!
+//! On the minority side of a partition, a member that times out is only
+//! [suspended](super::keep_majority), and may return.
+//!
 //! In invariant 4, a pause of this process does not count towards the grace period, because the
 //! process received nothing during it. After a pause, it suspects no other node until it has been
 //! running again for a while.
@@ -22,6 +25,7 @@ use std::time::Duration;
 
 use rand::{Rng, RngExt};
 
+use super::keep_majority::{KeepMajority, Suspended};
 use crate::config::ClusterConfig;
 use crate::primitives::id::{Incarnation, NodeId, Origin};
 use crate::primitives::knobs::Knob;
@@ -50,6 +54,7 @@ pub struct Membership {
     /// No member is suspected before this time.
     no_suspicion_until: Duration,
     members: BTreeMap<NodeId, MemberEntry>,
+    keep_majority: KeepMajority,
     fence: Fence,
     /// Refused incarnations that gossip reports as alive. They have not yet learned that they are
     /// refused.
@@ -93,6 +98,12 @@ pub enum MembershipEvent {
     Crashed(Member),
     /// Will not come back under this incarnation.
     Gone(Member, GoneReason),
+    /// The member has timed out while this node was outnumbered.
+    Suspended(Member),
+    /// A suspended member will not come back under this incarnation.
+    Fenced(Member, GoneReason),
+    /// A suspended member is alive. It is readmitted once this node has reincarnated.
+    Returning(Member),
     /// A newer live process has this node's own name. Emitted once.
     Superseded(Member),
 }
@@ -123,6 +134,7 @@ impl Membership {
             pause_threshold: (config.gossip_interval * 5).max(Duration::from_secs(1)),
             no_suspicion_until: Duration::ZERO,
             members: BTreeMap::new(),
+            keep_majority: KeepMajority::default(),
             fence: Fence::default(),
             unnotified: BTreeSet::new(),
             superseded: false,
@@ -234,19 +246,40 @@ impl Membership {
     pub fn handle_tick(&mut self, now: Duration) {
         self.advance(now);
         self.mark_silent_down(now);
-        let expired: Vec<Member> = self
-            .members
-            .values()
-            .filter(|entry| {
-                entry
-                    .down_since
-                    .is_some_and(|since| now >= since + self.grace)
-            })
-            .map(|entry| entry.member.clone())
-            .collect();
-        for member in expired {
-            self.mark_gone(&member, GoneReason::GraceOver);
+        let entries = || self.members.values();
+        let up = 1 + entries().filter(|it| it.down_since.is_none()).count();
+        let silent = entries().filter(|it| it.crash.is_none());
+        (self.keep_majority).count(now, up, silent.filter_map(|it| it.down_since));
+        let is_expired = |_: &NodeId, entry: &mut MemberEntry| {
+            (entry.down_since).is_some_and(|since| now >= since + self.grace)
+        };
+        let expired: Vec<_> = self.members.extract_if(.., is_expired).collect();
+        for (_, entry) in expired {
+            self.time_out(now, entry);
         }
+        let is_gone = |member: &Member| self.fence.contains(member.origin());
+        for member in self.keep_majority.take_ended(now, is_gone) {
+            self.fence_suspended(member, GoneReason::GraceOver);
+        }
+    }
+
+    fn time_out(&mut self, now: Duration, entry: MemberEntry) {
+        if entry.crash.is_some() || self.keep_majority.may_decide(now) {
+            return self.mark_gone(&entry.member, GoneReason::GraceOver);
+        }
+        self.events
+            .push_back(MembershipEvent::Suspended(entry.member.clone()));
+        self.keep_majority.suspend(Suspended {
+            member: entry.member,
+            by: self.me.incarnation,
+            down_since: entry.down_since.unwrap_or(now),
+        });
+    }
+
+    fn fence_suspended(&mut self, member: Member, reason: GoneReason) {
+        self.fence.insert(&member);
+        self.events
+            .push_back(MembershipEvent::Fenced(member, reason));
     }
 
     /// Handles a restart of gossip under a new identity of this node. Members keep their state
@@ -335,23 +368,32 @@ impl Membership {
     pub fn state(&self, member: &Member) -> Option<MemberState> {
         match self.members.get(&member.node) {
             Some(entry) if entry.member.incarnation == member.incarnation => Some(entry.state()),
-            Some(_) | None => self
-                .fence
-                .contains(member.origin())
+            Some(_) | None => (self.fence.contains(member.origin()) || self.is_suspended(member))
                 .then_some(MemberState::Gone),
         }
+    }
+
+    /// Whether an incarnation has timed out here, and may return.
+    pub fn is_suspended(&self, member: &Member) -> bool {
+        self.suspended(&member.node) == Some(member) && !self.fence.contains(member.origin())
+    }
+
+    fn suspended(&self, node: &NodeId) -> Option<&Member> {
+        self.keep_majority.get(node).map(|it| &it.member)
     }
 
     /// The highest incarnation of a name that was seen and is remembered.
     pub fn highest(&self, node: &NodeId) -> Option<Incarnation> {
         let present = self.members.get(node).map(|entry| entry.member.incarnation);
-        present.max(self.fence.highest(node))
+        let suspended = self.suspended(node).map(|member| member.incarnation);
+        present.max(suspended).max(self.fence.highest(node))
     }
 
     /// Whether a member, or an incarnation that is remembered as Gone, has this name and address.
     pub fn has_seen_at(&self, node: &NodeId, addr: SocketAddr) -> bool {
         let present = self.members.get(node).map(|entry| &entry.member);
-        let mut seen = present.into_iter().chain(self.fence.of_node(node));
+        let latest = present.or(self.suspended(node));
+        let mut seen = latest.into_iter().chain(self.fence.of_node(node));
         seen.any(|member| member.addr == addr)
     }
 
@@ -389,6 +431,7 @@ impl Membership {
                 entry.down_since = entry.down_since.map(|since| (since + pause).min(now));
                 entry.contact_until = (entry.contact_until + pause).min(latest_contact_until);
             }
+            self.keep_majority.handle_pause(pause, now);
             self.no_suspicion_until = now + self.pause_threshold * PAUSE_RECOVERY_FACTOR;
         }
         self.last_now = self.last_now.max(now);
@@ -417,7 +460,9 @@ impl Membership {
                 entry.contact_until = entry.contact_until.min(now);
             }
             None => {
-                self.unnotified.insert(member.clone());
+                if !self.is_suspended(member) {
+                    self.unnotified.insert(member.clone());
+                }
             }
         }
     }
@@ -457,6 +502,16 @@ impl Membership {
         {
             self.fence.insert(member);
             return None;
+        }
+        if let Some(suspended) = self.keep_majority.get(&member.node) {
+            if suspended.member.incarnation != member.incarnation {
+                self.fence_suspended(suspended.member.clone(), GoneReason::Superseded);
+            } else if suspended.by == self.me.incarnation {
+                self.events
+                    .push_back(MembershipEvent::Returning(member.clone()));
+                return None;
+            }
+            self.keep_majority.remove(&member.node);
         }
         let older = self
             .members
@@ -705,6 +760,60 @@ mod tests {
         let next = member("b", 2);
         assert_eq!(harness.see(&[b, next.clone()]), [Up(next)]);
         assert_eq!(harness.core.unnotified().count(), 0);
+    }
+
+    /// This node has lost both other members of its cluster, and has timed them out.
+    fn outnumbered() -> (Harness, [Member; 2]) {
+        let (mut harness, others) = (Harness::new(), [member("b", 1), member("c", 1)]);
+        harness.see(&others);
+        harness.see(&others[1..]);
+        harness.run(seconds(3));
+        harness.see(&[]);
+        let suspended = others.clone().map(MembershipEvent::Suspended);
+        assert_eq!(harness.run(2 * GRACE), suspended);
+        assert_eq!(harness.core.members().count(), 0);
+        (harness, others)
+    }
+
+    #[test]
+    fn an_outnumbered_node_reincarnates_instead_of_the_members_that_it_has_timed_out() {
+        let (mut harness, [b, c]) = outnumbered();
+        assert!(!harness.core.is_gone(b.origin()));
+        let returning = MembershipEvent::Returning(b.clone());
+        assert_eq!(harness.see(std::slice::from_ref(&b)), [returning]);
+        assert_eq!(harness.core.unnotified().count(), 0);
+        harness.core.handle_restart(harness.now, member("me", 6));
+        assert_eq!(harness.see(std::slice::from_ref(&b)), [Up(b.clone())]);
+        assert_eq!(harness.run(seconds(20)), [], "the last link may be late");
+        assert_eq!(harness.see(&[b, c.clone()]), [Up(c)]);
+        assert_eq!(harness.run(GRACE), []);
+    }
+
+    #[test]
+    fn a_suspension_ends_with_a_successor_a_majority_or_after_a_day() {
+        use MembershipEvent::Fenced;
+        let (mut harness, [b, c]) = outnumbered();
+        let next = member("b", 2);
+        let superseded = [Fenced(b, GoneReason::Superseded), Up(next.clone())];
+        assert_eq!(harness.see(&[next]), superseded);
+        let timed_out = |member: Member| Fenced(member, GoneReason::GraceOver);
+        assert_eq!(harness.run(seconds(31)), [timed_out(c.clone())]);
+        assert!(!harness.core.handle_contact(harness.now, &c));
+
+        let (mut harness, others) = outnumbered();
+        assert_eq!(harness.run(Duration::from_hours(23)), []);
+        assert_eq!(harness.run(Duration::from_hours(1)), others.map(timed_out));
+    }
+
+    #[test]
+    fn members_that_are_lost_one_by_one_outnumber_nobody() {
+        let (mut harness, others) = (Harness::new(), [member("b", 1), member("c", 1)]);
+        harness.see(&others);
+        harness.see(&others[1..]);
+        harness.run(seconds(60));
+        harness.see(&[]);
+        let gone = others.map(|member| Gone(member, GoneReason::GraceOver));
+        assert_eq!(harness.run(GRACE), gone);
     }
 
     /// A seed that restarts after a long time must be found before it continues alone.
@@ -1020,6 +1129,9 @@ mod tests {
                             prop_assert!(announced.remove(&member).is_some(), "invariant 3");
                             prop_assert!(gone.insert(member), "invariant 3");
                         }
+                        MembershipEvent::Suspended(member) => prop_assert_eq!(announced.remove(&member), Some(false)),
+                        MembershipEvent::Returning(member) => prop_assert!(!announced.contains_key(&member) && !gone.contains(&member)),
+                        MembershipEvent::Fenced(member, _) => prop_assert!(!announced.contains_key(&member) && gone.insert(member)),
                         Superseded(_) => prop_assert!(false, "no other node has this name"),
                     }
                 }

@@ -33,6 +33,7 @@ mod dialing;
 #[cfg(test)]
 mod fixtures;
 mod introductions;
+mod keep_majority;
 mod leave;
 mod links;
 mod log;
@@ -415,6 +416,16 @@ impl Core {
                     self.handle_member_down(member, advice);
                 }
                 MembershipEvent::Gone(member, reason) => self.handle_member_gone(member, reason),
+                MembershipEvent::Suspended(member) => {
+                    self.remove_member(&member, GoneReason::GraceOver);
+                    self.emit(ClusterEvent::MemberSuspended(member));
+                }
+                MembershipEvent::Fenced(member, reason) => {
+                    self.emit(ClusterEvent::MemberFenced(member.origin(), reason));
+                }
+                MembershipEvent::Returning(_) => {
+                    self.request_reincarnation(self.me.incarnation, self.me.incarnation);
+                }
                 MembershipEvent::Superseded(by) => self.handle_superseded(by),
             }
         }
@@ -439,7 +450,12 @@ impl Core {
     }
 
     fn handle_member_gone(&mut self, member: Member, reason: GoneReason) {
-        let description = self.log.member_gone(&member, reason);
+        self.remove_member(&member, reason);
+        self.emit(ClusterEvent::MemberGone(member, reason));
+    }
+
+    fn remove_member(&mut self, member: &Member, reason: GoneReason) {
+        let description = self.log.member_gone(member, reason);
         self.log.forget(&member.node);
         self.lost_links.remove(&member.origin());
         if self
@@ -449,12 +465,11 @@ impl Core {
         {
             self.drop_link(&member.node, description);
         }
-        self.remove_dialer(&member);
+        self.remove_dialer(member);
         // An older version keeps using its lease when it reincarnates without a restart.
         if self.crash_detection.forget(member.origin()) && reason == GoneReason::Superseded {
             self.emit(ClusterEvent::MemberCrashed(member.origin()));
         }
-        self.emit(ClusterEvent::MemberGone(member, reason));
     }
 }
 

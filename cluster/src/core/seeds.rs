@@ -624,7 +624,7 @@ impl Core {
         let is_member = self.membership.handle_contact(self.now, &member);
         self.process_membership_events();
         self.outputs.push_back(Output::GossipWith(member.addr));
-        if !is_member {
+        if !is_member && !self.membership.is_suspended(&member) {
             self.send_gone_notice(member);
         }
     }

@@ -31,6 +31,8 @@ impl State {
             ClusterEvent::MemberGone(member, reason) => {
                 self.handle_member_gone(member, *reason, now);
             }
+            ClusterEvent::MemberSuspended(member) => self.handle_member_suspended(member, now),
+            ClusterEvent::MemberFenced(origin, reason) => self.declare_gone(*origin, *reason, now),
             ClusterEvent::LinkUp { peer, link } => self.handle_link_up(peer, link.version()),
             ClusterEvent::LinkDown {
                 peer, is_graceful, ..
@@ -73,6 +75,7 @@ impl State {
         self.replica.origins.get_mut(ix).is_member = true;
         self.replica.change_status(ix, OriginStatus::Up, now);
         self.peers.record_up(member, self.uptime.round());
+        self.end_gc_hold(member.origin());
         self.atomic_member_changed();
         self.update_readiness();
     }
@@ -134,6 +137,16 @@ impl State {
         self.declare_gone(member.origin(), reason, now);
     }
 
+    /// Forgets a member that has timed out, but keeps its ephemeral entries hidden. If it returns, it
+    /// will not send them again, and this node's snapshots would delete them everywhere.
+    pub fn handle_member_suspended(&mut self, member: &Member, now: WallMs) {
+        if self.peers.contains_key(&member.origin()) {
+            self.record_timeout(member.origin());
+            self.remove_member(member.origin(), now);
+            self.update_readiness();
+        }
+    }
+
     /// Permanently drops an origin's ephemeral entries and notifies peers.
     pub(crate) fn declare_gone(&mut self, origin: Origin, reason: GoneReason, now: WallMs) {
         if self.mark_gone(origin, reason, now) {
@@ -150,10 +163,7 @@ impl State {
         }
         let ix = self.replica.intern(origin);
         if reason == GoneReason::GraceOver {
-            self.peers.record_timeout(origin, self.uptime.uptime());
-            if !self.is_gc_held_for(origin) {
-                self.hold_gc(origin, TOMBSTONE_RETENTION);
-            }
+            self.record_timeout(origin);
         }
         if reason == GoneReason::Left {
             self.take_over_persistence(origin, now);
@@ -161,6 +171,18 @@ impl State {
             self.peers.record_removal(origin, self.uptime.uptime());
         }
         self.replica.schedule_purge(ix, now);
+        self.remove_member(origin, now);
+        true
+    }
+
+    fn record_timeout(&mut self, origin: Origin) {
+        self.peers.record_timeout(origin, self.uptime.uptime());
+        if !self.is_gc_held_for(origin) {
+            self.hold_gc(origin, TOMBSTONE_RETENTION);
+        }
+    }
+
+    fn remove_member(&mut self, origin: Origin, now: WallMs) {
         let was_peer = self.peers.contains_key(&origin);
         self.forget_peer(origin, now);
         if was_peer {
@@ -170,7 +192,6 @@ impl State {
         self.invalidate_view();
         self.atomic_link_changed(origin, now);
         self.notices.forget(origin);
-        true
     }
 
     /// Switches this node to a new origin, because peers have declared the old one Gone.

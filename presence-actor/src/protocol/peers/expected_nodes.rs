@@ -12,6 +12,7 @@
 //! | [`may_be_cut_off`](Peers::may_be_cut_off) | whether a save is confirmed | Down, unless crashed or presumed dead |
 //! | [`is_outnumbered`](Peers::is_outnumbered) | the same for a durable room, and who loses a tied vote | the same |
 //! | [`overlaps_every_majority`](Peers::overlaps_every_majority) | whether expired keys are removed | Down with data, or timed out while this node was in a minority |
+//! | [`are_most_absent`](Peers::are_most_absent) | whether unknown authors time out | silent or timed out |
 //! | [`is_majority_of_known`](Peers::is_majority_of_known) | whether Raft may start | Down or timed out |
 //! | [`running_nodes`](Peers::running_nodes) | who votes on conflicting claims | only those that are rejoining |
 
@@ -234,6 +235,11 @@ impl Peers {
         let timed_out = self.timed_out.values();
         let timed_out = timed_out.filter(|at| minority_since.is_some_and(|since| since <= **at));
         1 + selected.count() >= others.count() + timed_out.count()
+    }
+
+    /// Whether more nodes are silent or have timed out than are Up.
+    pub(crate) fn are_most_absent(&self) -> bool {
+        self.silent_count() + self.timed_out.len() > self.up_count()
     }
 
     /// Whether so many nodes are more than half of all that this one knows of.

@@ -44,6 +44,8 @@ pub(crate) struct OriginGc {
     names: BTreeMap<Origin, NodeId>,
     /// Holds that `FORGET` has released, and until when a peer that has missed that may report them.
     released: BTreeMap<Origin, Uptime>,
+    /// When most nodes were last absent.
+    pub(super) outnumbered_at: Uptime,
     batch: Option<GcBatch>,
 }
 
@@ -89,8 +91,15 @@ impl State {
         gc.released.extend(released);
         if !origins.is_empty() {
             self.broadcast_gone(&origins, GoneReason::Forgotten);
+            // Those that were only suspended.
+            self.handle_gone(&origins, GoneReason::Forgotten, self.uptime.last_round_at());
         }
         !origins.is_empty()
+    }
+
+    /// A suspended member has returned, and takes part in garbage collection again.
+    pub(crate) fn end_gc_hold(&mut self, origin: Origin) {
+        self.origin_gc.holds.remove(&origin);
     }
 
     /// Whether this origin timed out and its node may still return.

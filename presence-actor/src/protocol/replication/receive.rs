@@ -448,9 +448,13 @@ impl State {
     }
 
     /// Declares an origin Gone if it has not been a known member for the grace period. The nodes
-    /// that would have declared it are Gone themselves.
+    /// that would have declared it are Gone themselves. While most nodes are absent, it may be one of
+    /// those, and the period does not run.
     pub(crate) fn expire_unknown_origins(&mut self, now: WallMs) {
         let age = self.uptime.uptime();
+        if self.peers.are_most_absent() {
+            self.origin_gc.outnumbered_at = age;
+        }
         for ix in self.origins.indices() {
             let state = self.origins.get(ix);
             let origin = state.origin;
@@ -471,7 +475,9 @@ impl State {
                     .any(|peer| peer.retired.contains_key(&origin))
             {
                 self.handle_gone(&[origin], GoneReason::Reported, now);
-            } else if !state.is_member && age.since(since) > self.limits.grace {
+            } else if !state.is_member
+                && age.since(since.max(self.origin_gc.outnumbered_at)) > self.limits.grace
+            {
                 self.handle_gone(&[origin], GoneReason::GraceOver, now);
             }
         }

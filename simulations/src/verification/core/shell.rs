@@ -79,7 +79,9 @@ impl Shell {
             ClusterEvent::LinkUp { peer, link } => {
                 self.links.insert(peer.origin(), link);
             }
-            ClusterEvent::LinkDown { peer, .. } | ClusterEvent::MemberGone(peer, _) => {
+            ClusterEvent::LinkDown { peer, .. }
+            | ClusterEvent::MemberGone(peer, _)
+            | ClusterEvent::MemberSuspended(peer) => {
                 self.links.remove(&peer.origin());
             }
             ClusterEvent::Reincarnated { .. } => self.links.clear(),

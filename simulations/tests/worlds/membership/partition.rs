@@ -185,6 +185,61 @@ fn a_timed_out_node_rejoins_with_a_new_incarnation_and_its_owned_entries() {
     }
 }
 
+#[test]
+fn a_minority_that_returns_after_the_grace_period_does_not_disturb_the_majority() {
+    let all = ["a", "b", "c", "d", "e"];
+    // The last case has a node that has never met the majority, and knows it only by its data.
+    for (minority, restarted) in [(1, None), (2, None), (2, Some("b"))] {
+        let (minority, majority) = all[..minority + 3].split_at(minority);
+        let names = [minority, majority].concat();
+        for seed in seeds(&[]) {
+            let simulation = Simulation::of(names.clone()).seed(seed);
+            let simulation = simulation.configure(|config| config.grace = secs(3));
+            simulation.run(|world| {
+                world.start_all();
+                for &name in majority {
+                    world.on(name, async move |presence| {
+                        presence.owned().sadd("online", name).await.unwrap()
+                    });
+                }
+                world.settle();
+                let identities = |world: &World| -> Vec<_> {
+                    majority.iter().map(|name| world.node(name).me()).collect()
+                };
+                let before = identities(world);
+                let mut events = world.node("a").members();
+                world.partition(minority, majority);
+                world.run_for(secs(10));
+                if let Some(name) = restarted {
+                    world.leave(name);
+                    world.start(name);
+                }
+                world.run_for(secs(10));
+                let events = std::iter::from_fn(|| events.try_recv().ok());
+                let gone = events.filter(|event| event.state == MemberState::Gone);
+                let gone = gone.filter(|event| before.contains(&event.member));
+                assert_eq!(gone.count(), 3, "the minority reports them as Gone");
+                assert_eq!(members(world, "a", "online"), set(&[]));
+
+                world.heal();
+                world.until("all nodes show the majority's entries", TIMEOUT, |world| {
+                    for name in majority {
+                        assert_eq!(members(world, name, "online"), set(majority));
+                    }
+                    let is_back = |name: &&str| members(world, name, "online") == set(majority);
+                    minority.iter().all(is_back)
+                });
+                world.settle();
+                world.run_for(secs(35));
+                assert_eq!(identities(world), before, "seed {seed}");
+                for name in &names {
+                    assert_eq!(members(world, name, "online"), set(majority));
+                }
+            });
+        }
+    }
+}
+
 /// Both nodes dial each other during the partition. Links that replaced each other would lose the
 /// frames sent on them. That can happen only to the node with the smaller name, when the dials
 /// cross within one round trip.
