@@ -34,7 +34,8 @@ pub enum MemberState {
     /// are hidden, but not deleted.
     Down,
     /// The member left gracefully, was Down for the whole grace period, or restarted. Its ephemeral
-    /// entries are deleted.
+    /// entries are deleted. It can be Up again only if this node was cut off from most of the cluster,
+    /// and has since taken a new incarnation itself.
     Gone,
 }
 
