@@ -178,7 +178,8 @@ impl State {
         let round = self.uptime.round();
         self.pulls.record_ops(origin, sender, arrival, round);
         if arrival == Arrival::Overflow {
-            self.pulls.stream(origin).overflowed_after = Some(self.origins.applied(origin));
+            let applied = self.origins.applied(origin);
+            self.pulls.stream(origin).record_overflow(applied);
         }
     }
 
@@ -270,7 +271,7 @@ impl State {
                 }
                 let reports_truncation = self.refuses_explicitly(peer);
                 let stream = self.pulls.stream(origin);
-                stream.record_rewind(round);
+                stream.record_rewind(peer, round);
                 if reports_truncation {
                     stream.expect_backlog(round);
                 }
@@ -300,7 +301,7 @@ impl State {
             Push::InSequence | Push::Rewinding if stream.is_push_stalled(round) => {
                 third_node().or(if !self.refuses_explicitly(author) {
                     Some(Remedy::Pull(author))
-                } else if author != origin || stream.silent_rounds(round) > STALL_TIMEOUT_ROUNDS {
+                } else if author != origin || stream.is_push_lost(round) {
                     Some(rewind)
                 } else {
                     None // the link loses nothing, and the author would report a truncated log

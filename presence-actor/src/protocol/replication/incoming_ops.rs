@@ -332,6 +332,7 @@ impl State {
                     }
                     self.replica.origins.get_mut(ix).buffer.waiting_since =
                         Some(self.replica.uptime.round());
+                    self.pulls.record_drain(self.origins.name(ix));
                     progressed = true;
                 }
                 let state = self.replica.origins.get_mut(ix);

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headcount_cluster::Origin;
 
+use crate::format::term_origin;
 use crate::types::limits::STALL_TIMEOUT_ROUNDS;
 
 /// For how many whole rounds a link without a backlog may deliver none of the missing operations.
@@ -58,6 +59,8 @@ pub(super) struct Stream {
     pub(super) overflowed_after: Option<u64>,
     pub(super) request: Option<Request>,
     behind_since: u64,
+    /// The peer whose link `push` and the patience describe. For a Raft term, it is the leader.
+    pusher: Option<Origin>,
     pushed_in: u64,
     /// Rounds of silence that the author's link is allowed, beyond the minimum.
     extra_patience: u64,
@@ -170,6 +173,13 @@ impl Pulls {
         self.to_review.insert(origin);
     }
 
+    /// Records that buffered operations were applied, which makes room for discarded ones.
+    pub(super) fn record_drain(&mut self, origin: Origin) {
+        if (self.get(origin)).is_some_and(|it| it.overflowed_after.is_some()) {
+            self.review(origin);
+        }
+    }
+
     #[inline]
     pub(super) fn next_to_review(&mut self) -> Option<Origin> {
         self.to_review.pop_first()
@@ -186,7 +196,8 @@ impl Pulls {
     ) {
         let stream = self.stream(origin);
         let is_reply = stream.request.is_some_and(|request| request.to == from);
-        if is_author && (!is_reply || arrival != Arrival::InSequence) {
+        if is_author {
+            stream.pusher = Some(from);
             stream.record_push(arrival, round);
         }
         if stream.request.is_some() || stream.push == Push::BeyondGap {
@@ -236,8 +247,12 @@ impl Pulls {
     pub(super) fn record_snapshot(&mut self, from: Origin) {
         self.superseded_through = self.last;
         self.snapshot_source = Some(from);
-        for stream in self.streams.values_mut() {
+        for (origin, stream) in &mut self.streams {
             (stream.request, stream.timeouts) = (None, 0);
+            // A leader does not say whether it pushes what follows.
+            if term_origin::is_term(*origin) {
+                (stream.push, stream.extra_patience) = (Push::InSequence, 0);
+            }
         }
     }
 
@@ -252,10 +267,12 @@ impl Pulls {
         for (origin, stream) in &mut self.streams {
             stream.at_third_node.take_if(|source| source.peer == peer);
             let was_asked = stream.request.take_if(|it| it.to == peer).is_some();
-            if *origin == peer {
+            let was_pusher = stream.pusher.take_if(|it| *it == peer).is_some() || *origin == peer;
+            if was_pusher {
                 (stream.at_author, stream.push) = (None, Push::InSequence);
+                stream.extra_patience = 0;
             }
-            if was_asked || *origin == peer {
+            if was_asked || was_pusher {
                 self.to_review.insert(*origin);
             }
         }
@@ -309,7 +326,7 @@ impl Stream {
     /// link's speed is not known yet.
     pub(super) fn expect_backlog(&mut self, round: u64) {
         self.pushed_in = round;
-        self.extra_patience = self.extra_patience.max(STALL_TIMEOUT_ROUNDS);
+        self.extra_patience = STALL_TIMEOUT_ROUNDS;
     }
 
     fn record_push(&mut self, arrival: Arrival, round: u64) {
@@ -325,13 +342,13 @@ impl Stream {
     fn record_activity(&mut self, round: u64) {
         if self.is_behind() {
             let waited = self.silent_rounds(round).saturating_sub(1);
-            self.extra_patience = self.extra_patience.max(2 * waited);
+            self.extra_patience = STALL_TIMEOUT_ROUNDS.min(self.extra_patience.max(2 * waited));
         }
         self.pushed_in = round;
     }
 
     /// For how long missing operations have been known, and the author has pushed none.
-    pub(super) fn silent_rounds(&self, round: u64) -> u64 {
+    fn silent_rounds(&self, round: u64) -> u64 {
         round - self.pushed_in.max(self.behind_since)
     }
 
@@ -345,6 +362,11 @@ impl Stream {
     pub(super) fn is_push_stalled(&self, round: u64) -> bool {
         self.silent_rounds(round) > self.extra_patience
             && round > self.pushed_in + MIN_PATIENCE_ROUNDS
+    }
+
+    /// Whether it has been silent for so long that repeating all that is in flight is worth a try.
+    pub(super) fn is_push_lost(&self, round: u64) -> bool {
+        self.silent_rounds(round) > STALL_TIMEOUT_ROUNDS << self.timeouts
     }
 
     /// Whether no new operation has arrived from any peer for a long time.
@@ -368,6 +390,11 @@ impl Stream {
         });
     }
 
+    /// Records that operations were discarded. A request for them has had its reply.
+    pub(super) fn record_overflow(&mut self, applied: u64) {
+        (self.overflowed_after, self.request) = (Some(applied), None);
+    }
+
     /// Ends the fetch from a peer that cannot serve it. Returns whether there was one.
     pub(super) fn record_refusal(&mut self, peer: Origin) -> bool {
         self.exclude(peer);
@@ -381,9 +408,16 @@ impl Stream {
     }
 
     /// Records that the author was asked to push again from the first missing operation.
-    pub(super) fn record_rewind(&mut self, round: u64) {
+    pub(super) fn record_rewind(&mut self, author: Origin, round: u64) {
+        if self.push != Push::BeyondGap {
+            self.back_off();
+        }
         self.record_activity(round);
-        self.push = Push::Rewinding;
+        (self.pusher, self.push) = (Some(author), Push::Rewinding);
+    }
+
+    fn back_off(&mut self) {
+        self.timeouts = MAX_BACKOFFS.min(self.timeouts + 1);
     }
 
     /// Drops what is satisfied by the operations up to `received`.
@@ -400,6 +434,7 @@ impl Stream {
             let may_grow =
                 rounds == 0 && !is_overtaken || self.silent_rounds(round) >= SLOW_FRAME_ROUNDS;
             self.window.record_reply(ops, rounds, may_grow);
+            self.timeouts = 0;
         }
     }
 
@@ -407,7 +442,7 @@ impl Stream {
     pub(super) fn handle_round(&mut self, round: u64) {
         let timeout = (REQUEST_TIMEOUT_ROUNDS << self.timeouts) + 2 * self.window.last_rounds;
         if let Some(request) = self.request.take_if(|it| round >= it.active_in + timeout) {
-            self.timeouts = MAX_BACKOFFS.min(self.timeouts + 1);
+            self.back_off();
             self.exclude(request.to);
         } else if !self.is_behind() && self.request.is_none() {
             self.extra_patience /= 2;

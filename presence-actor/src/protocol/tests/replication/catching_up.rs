@@ -5,7 +5,7 @@ use super::thin_network::ThinNetwork;
 use crate::protocol::StateEvent;
 use crate::protocol::tests::world::{World, member};
 use crate::telemetry::health::Condition;
-use crate::types::limits::Limits;
+use crate::types::limits::{Limits, MAX_OP_BUFFER_BYTES};
 
 const MBIT: usize = 125_000;
 const OUTAGE_MS: u64 = 8_000;
@@ -135,6 +135,34 @@ fn one_snapshot_suffices_although_its_transfer_outlasts_the_log() {
         let served = &network.world.nodes[first_peer].peers[&network.world.origin(3)];
         assert!(served.link.served_snapshot.is_none(), "the limit is back");
     }
+}
+
+#[test]
+fn operations_that_overflow_the_buffer_are_requested_again_without_a_timeout() {
+    let limits = Limits {
+        oplog_bytes: 1,
+        ..Limits::default()
+    };
+    let mut world = World::with_limits(3, &limits);
+    (0..2).for_each(|node| world.nodes[node].replica.limits.oplog_bytes = usize::MAX);
+    world.isolate(2);
+    world.set(0, "room", "first");
+    world.flush();
+    world.set(1, "room", "second");
+    let value = "x".repeat(MAX_OP_BUFFER_BYTES / 8);
+    (0..12).for_each(|player| world.set(1, &format!("player:{player}"), &value));
+    world.flush();
+    // All of node 1's writes arrive before the one on which they depend.
+    world.link(1, 2);
+    world.transmit(2, usize::MAX);
+    while world.deliver(2, 1, false) {}
+    world.transmit(1, usize::MAX);
+    while world.deliver(1, 2, false) {}
+    assert_eq!(world.get(2, "room"), None);
+    world.link(0, 2);
+    world.flush();
+    assert_eq!(world.get(2, "player:11"), Some(value));
+    assert_eq!(world.nodes[2].stats().snapshots_loaded, 0);
 }
 
 #[test]
