@@ -17,7 +17,7 @@
 use headcount_cluster::{Origin, WallMs};
 use rand::seq::SliceRandom as _;
 
-use super::pulls::{Arrival, Push, Source, Stream};
+use super::pulls::{Arrival, Push, RequestKind, Source, Stream};
 use crate::format::atomic::Dot;
 use crate::format::dot::OriginIx;
 use crate::format::wire::{
@@ -31,13 +31,15 @@ use crate::types::limits::{MAX_SEQUENCE, STALL_TIMEOUT_ROUNDS};
 /// caller as well would slow down that link.
 const MAX_HEDGED_BYTES: u64 = 16 * 1024;
 
-/// The assumed size of an operation whose origin has not written recently.
-const TYPICAL_OP_BYTES: u64 = 64;
+/// The assumed size of an operation whose origin has not written recently. A hedge is for a few recent
+/// ones, and a window may be the start of a backlog of any kind.
+const SMALL_OP_BYTES: u64 = 64;
+const LARGE_OP_BYTES: u64 = 4096;
 
 /// How to get an origin's missing operations.
 #[derive(Debug, Clone, Copy)]
 enum Remedy {
-    Fetch(Source),
+    Fetch(Source, RequestKind),
     Pull(Origin),
     /// Asks the author to push again from the first missing operation.
     Rewind(Origin),
@@ -256,9 +258,9 @@ impl State {
         }
         let stream = self.pulls.get(origin).filter(|stream| stream.is_behind());
         match stream.and_then(|stream| self.choose_remedy(origin, stream, received)) {
-            Some(Remedy::Fetch(source)) => {
+            Some(Remedy::Fetch(source, kind)) => {
                 self.send_fetch(origin, source);
-                (self.pulls.stream(origin)).record_request(source, false, received, round);
+                (self.pulls.stream(origin)).record_request(source, kind, round);
             }
             Some(Remedy::Pull(peer)) => self.pull(peer),
             Some(Remedy::Rewind(peer)) => {
@@ -287,7 +289,7 @@ impl State {
         let hedge = || self.hedge(origin, stream, received).filter(|_| is_awaited);
         let Some(author) = self.linked_author(origin) else {
             let is_overdue = stream.is_overdue(round) || !self.readiness.is_ready();
-            let is_due = |it: &Remedy| is_overdue || is_awaited && matches!(it, Remedy::Fetch(_));
+            let is_due = |it: &Remedy| is_overdue || is_awaited && matches!(it, Remedy::Fetch(..));
             return hedge().or_else(|| third_node().filter(is_due));
         };
         let rewind = if author == origin || self.refuses_explicitly(author) {
@@ -314,32 +316,51 @@ impl State {
     /// A request for the next missing operations to a node other than their author.
     fn ask_third_node(&self, origin: Origin, stream: &Stream, received: u64) -> Option<Remedy> {
         let snapshot_source = self.pulls.snapshot_source.and_then(|peer| {
-            let last = *self.peers.get(&peer)?.vector.get(&origin)?;
-            let is_needed = stream.push == Push::Stopped || self.linked_author(origin).is_none();
-            (is_needed && last > received).then_some(Source { peer, last })
+            let last = if stream.push == Push::Stopped && !stream.is_stuck(self.uptime.round()) {
+                // No other node is likely to have them, so do not wait for its next vector.
+                stream.target()
+            } else {
+                let is_needed =
+                    stream.push == Push::Stopped || self.linked_author(origin).is_none();
+                *self
+                    .peers
+                    .get(&peer)?
+                    .vector
+                    .get(&origin)
+                    .filter(|_| is_needed)?
+            };
+            (last > received).then_some(Source { peer, last })
         });
         let mut sources = snapshot_source.into_iter().chain(stream.third_node());
         let source = sources.find(|it| it.peer != self.node_behind(origin))?;
         if !self.refuses_explicitly(source.peer) {
             return Some(Remedy::Pull(source.peer));
         }
+        let op_bytes = self.mean_op_bytes(origin).unwrap_or(LARGE_OP_BYTES);
+        let last = received.saturating_add(stream.window_ops(op_bytes));
         let may_resume = !self.origins.is_gone(origin) && !self.has_crashed(origin);
-        let window_end = may_resume.then(|| stream.window_end(received));
-        let last = source.last.min(window_end.unwrap_or(u64::MAX));
-        Some(Remedy::Fetch(Source { last, ..source }))
+        Some(if may_resume && last <= source.last {
+            Remedy::Fetch(Source { last, ..source }, RequestKind::FullWindow)
+        } else {
+            Remedy::Fetch(source, RequestKind::Fetch)
+        })
     }
 
     /// A fetch of what a caller waits for, although it may be in flight.
     fn hedge(&self, origin: Origin, stream: &Stream, received: u64) -> Option<Remedy> {
-        let ix = self.origins.find(origin);
-        let op_bytes = ix.and_then(|ix| self.origins.get(ix).log.mean_op_bytes());
-        let missing_bytes =
-            (stream.target() - received).saturating_mul(op_bytes.unwrap_or(TYPICAL_OP_BYTES));
+        let op_bytes = self.mean_op_bytes(origin).unwrap_or(SMALL_OP_BYTES);
+        let missing_bytes = (stream.target() - received).saturating_mul(op_bytes);
         let source = stream.third_node()?;
         let last = source.last.min(stream.awaited);
         let serves_fetches = self.peers.get(&source.peer)?.link.supports_causality();
         (serves_fetches && missing_bytes <= MAX_HEDGED_BYTES)
-            .then_some(Remedy::Fetch(Source { last, ..source }))
+            .then_some(Remedy::Fetch(Source { last, ..source }, RequestKind::Fetch))
+    }
+
+    /// The mean size of an origin's latest operations, whether they are buffered or applied.
+    fn mean_op_bytes(&self, origin: Origin) -> Option<u64> {
+        let state = self.origins.get(self.origins.find(origin)?);
+        (state.buffer.mean_op_bytes()).or_else(|| state.log.mean_op_bytes())
     }
 
     /// The peer that pushes an origin's operations, if it has a link.
@@ -374,12 +395,12 @@ impl State {
         };
         peer.link.last_pull = Some(number);
         let round = self.replica.uptime.round();
-        for (origin, stream) in self.pulls.streams().filter(|(_, it)| it.is_behind()) {
+        for (_, stream) in self.pulls.streams().filter(|(_, it)| it.is_behind()) {
             let source = Source {
                 peer: from,
                 last: stream.target(),
             };
-            stream.record_request(source, true, self.replica.last_received(origin), round);
+            stream.record_request(source, RequestKind::Pull, round);
         }
         self.peers.send(from, &frame);
     }

@@ -18,13 +18,13 @@ use crate::types::limits::STALL_TIMEOUT_ROUNDS;
 /// For how many whole rounds a link without a backlog may deliver none of the missing operations.
 const MIN_PATIENCE_ROUNDS: u64 = 1;
 
-/// The timeout of a request without any reply, beyond twice the time that the last one took. It
-/// doubles after each timeout, this many times.
+/// The timeout of a request without any reply, which doubles after each timeout, this many times. A
+/// fetch also gets twice the time that the last one took, because its reply may be one large frame.
 const REQUEST_TIMEOUT_ROUNDS: u64 = 2;
 const MAX_BACKOFFS: u32 = 4;
 
-/// How many operations the first fetch asks for.
-const INITIAL_WINDOW_OPS: u64 = 32;
+/// About how much the first fetch asks for.
+const INITIAL_WINDOW_BYTES: u64 = 16 * 1024;
 
 /// A reply can be slow because of distance, or because it shares a slow link with a frame of the
 /// author. Until the author has been silent for this long, the window grows only on fast replies.
@@ -106,20 +106,27 @@ pub(super) enum Arrival {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Request {
     to: Origin,
-    is_pull: bool,
-    first: u64,
+    kind: RequestKind,
     last: u64,
     sent_in: u64,
     /// When the peer last sent requested operations, of any origin: it serves one at a time.
     active_in: u64,
 }
 
-/// How many operations one fetch asks for. The author may resume its push at any time, and all that
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestKind {
+    Fetch,
+    /// A fetch that the window has limited.
+    FullWindow,
+    Pull,
+}
+
+/// How much one fetch asks for. The author may resume its push at any time, and all that
 /// is then in flight arrives twice. So the window grows only while it adds less than a round to the
 /// fastest reply.
 #[derive(Debug)]
 struct Window {
-    ops: u64,
+    bytes: u64,
     fastest_rounds: u64,
     last_rounds: u64,
 }
@@ -127,21 +134,21 @@ struct Window {
 impl Default for Window {
     fn default() -> Self {
         Self {
-            ops: INITIAL_WINDOW_OPS,
+            bytes: INITIAL_WINDOW_BYTES,
             fastest_rounds: u64::MAX,
-            last_rounds: 0,
+            last_rounds: REQUEST_TIMEOUT_ROUNDS,
         }
     }
 }
 
 impl Window {
-    fn record_reply(&mut self, ops: u64, rounds: u64, may_grow: bool) {
+    fn record_reply(&mut self, rounds: u64, may_grow: bool) {
         self.fastest_rounds = self.fastest_rounds.min(rounds);
         self.last_rounds = rounds.min(STALL_TIMEOUT_ROUNDS);
         match rounds - self.fastest_rounds {
-            0 if may_grow && ops >= self.ops => self.ops = self.ops.saturating_mul(2),
+            0 if may_grow => self.bytes = self.bytes.saturating_mul(2),
             0 | 1 => {}
-            _ => self.ops = self.ops.div_ceil(2),
+            _ => self.bytes = INITIAL_WINDOW_BYTES.max(self.bytes / 2),
         }
     }
 }
@@ -374,16 +381,15 @@ impl Stream {
         round >= self.advanced_in + STALL_TIMEOUT_ROUNDS
     }
 
-    /// The last operation of the next fetch, if more than a window is missing.
-    pub(super) fn window_end(&self, received: u64) -> u64 {
-        received.saturating_add(self.window.ops)
+    /// How many operations of this size one fetch may ask for.
+    pub(super) fn window_ops(&self, op_bytes: u64) -> u64 {
+        self.window.bytes.div_ceil(op_bytes.max(1))
     }
 
-    pub(super) fn record_request(&mut self, to: Source, is_pull: bool, received: u64, round: u64) {
+    pub(super) fn record_request(&mut self, to: Source, kind: RequestKind, round: u64) {
         self.request = Some(Request {
             to: to.peer,
-            is_pull,
-            first: received + 1,
+            kind,
             last: to.last,
             sent_in: round,
             active_in: round,
@@ -398,7 +404,8 @@ impl Stream {
     /// Ends the fetch from a peer that cannot serve it. Returns whether there was one.
     pub(super) fn record_refusal(&mut self, peer: Origin) -> bool {
         self.exclude(peer);
-        let is_refused = |request: &mut Request| request.to == peer && !request.is_pull;
+        let is_refused =
+            |request: &mut Request| request.to == peer && request.kind != RequestKind::Pull;
         self.request.take_if(is_refused).is_some()
     }
 
@@ -428,20 +435,26 @@ impl Stream {
         self.at_author.take_if(|last| *last <= received);
         self.at_third_node.take_if(|it| it.last <= received);
         if let Some(request) = self.request.take_if(|it| it.last <= received) {
-            let ops = (request.last + 1).saturating_sub(request.first);
             let rounds = round - request.sent_in;
             let is_overtaken = self.pushed_in >= request.sent_in;
             let may_grow =
                 rounds == 0 && !is_overtaken || self.silent_rounds(round) >= SLOW_FRAME_ROUNDS;
-            self.window.record_reply(ops, rounds, may_grow);
+            let was_full = request.kind == RequestKind::FullWindow;
+            self.window.record_reply(rounds, may_grow && was_full);
             self.timeouts = 0;
         }
     }
 
     /// Begins a round: times out the request, or relaxes what was learned while behind.
     pub(super) fn handle_round(&mut self, round: u64) {
-        let timeout = (REQUEST_TIMEOUT_ROUNDS << self.timeouts) + 2 * self.window.last_rounds;
-        if let Some(request) = self.request.take_if(|it| round >= it.active_in + timeout) {
+        let has_timed_out = |request: &mut Request| {
+            let transfer = match request.kind {
+                RequestKind::Fetch | RequestKind::FullWindow => 2 * self.window.last_rounds,
+                RequestKind::Pull => 0,
+            };
+            round >= request.active_in + (REQUEST_TIMEOUT_ROUNDS << self.timeouts) + transfer
+        };
+        if let Some(request) = self.request.take_if(has_timed_out) {
             self.back_off();
             self.exclude(request.to);
         } else if !self.is_behind() && self.request.is_none() {

@@ -38,6 +38,10 @@ impl OpBuffer {
         self.bytes
     }
 
+    pub(crate) fn mean_op_bytes(&self) -> Option<u64> {
+        (self.bytes as u64).checked_div(self.waiting.len() as u64)
+    }
+
     /// Sequence number of the last waiting operation; `None` when nothing waits.
     pub(crate) fn last(&self) -> Option<u64> {
         (!self.is_empty()).then(|| self.first + self.waiting.len() as u64 - 1)

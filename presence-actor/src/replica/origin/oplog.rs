@@ -121,8 +121,11 @@ impl Oplog {
 
     /// The mean size of the latest operations.
     pub(crate) fn mean_op_bytes(&self) -> Option<u64> {
-        let segment = self.segments.back()?;
-        Some((segment.bytes.len() / segment.ends.len()) as u64)
+        // The last segment may have just been started.
+        let latest = || self.segments.iter().rev().take(2);
+        let bytes: usize = latest().map(|it| it.bytes.len()).sum();
+        let ops: usize = latest().map(|it| it.ends.len()).sum();
+        (bytes as u64).checked_div(ops as u64)
     }
 
     /// Whether all operations from `seq` to `applied` are held.
