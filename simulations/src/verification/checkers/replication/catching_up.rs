@@ -153,10 +153,12 @@ impl<'a> Recovery<'a> {
 
     fn check_snapshots(&self, verdict: &mut Verdict) {
         let received = self.received_snapshots();
-        verdict.check(received <= self.snapshot_bytes, self.last_stale.0, || {
+        // One snapshot can have both values of a key that is overwritten during its scan.
+        let limit = self.snapshot_bytes * (100 + MAX_EXCESS_PERCENT) / 100;
+        verdict.check(received <= limit, self.last_stale.0, || {
             format!(
-                "n{} received {received} bytes of snapshots, but one has at most {}",
-                self.node, self.snapshot_bytes
+                "n{} received {received} bytes of snapshots, but one has at most {limit}",
+                self.node
             )
         });
     }
