@@ -205,6 +205,8 @@ pub(crate) struct ServedSnapshot {
     pub(crate) vector: crdts::VClock<Origin>,
     /// How much of it has been sent.
     pub(crate) bytes: usize,
+    /// The last gossip round in which the peer has fetched operations.
+    pub(crate) fetched_in: u64,
 }
 
 impl PeerLink {
@@ -307,9 +309,11 @@ impl Peer {
         served.is_some_and(|it| it.vector.get(&dot.origin) < dot.seq) && !self.has(dot)
     }
 
-    pub(crate) fn has_loaded_snapshot(&self) -> bool {
+    /// Whether the peer has loaded this node's snapshot, and has fetched nothing since a round.
+    pub(crate) fn has_used_snapshot(&self, round: u64) -> bool {
+        let is_used = |it: &ServedSnapshot| it.fetched_in <= round && self.covers(&it.vector);
         self.link.outgoing_snapshot.is_none()
-            && (self.link.served_snapshot.as_ref()).is_some_and(|it| self.covers(&it.vector))
+            && self.link.served_snapshot.as_ref().is_some_and(is_used)
     }
 
     /// Whether the peer has retired an origin at the same sequence number. An origin without

@@ -56,15 +56,16 @@ impl State {
         if let Some(origin) = self.next_gossip_peer() {
             self.send_vector(origin, false);
             self.peers.send_receipt(origin);
-            self.poll_for_unlinked_authors(origin);
+            self.poll_for_unpushed_writes(origin);
         }
     }
 
-    /// Only third nodes reveal the writes of a live peer without a link, and their vectors can be
-    /// several rounds apart.
-    fn poll_for_unlinked_authors(&mut self, third_node: Origin) {
+    /// Only vectors reveal the writes of a live peer that does not push them, and those can be several
+    /// rounds apart.
+    fn poll_for_unpushed_writes(&mut self, third_node: Origin) {
         let is_unlinked = |peer: &Peer| peer.up && peer.ready && !peer.is_linked();
-        if self.peers.values().any(is_unlinked) {
+        let is_stopped = self.pulls.has_stopped_push() && !self.is_loading();
+        if is_stopped || self.peers.values().any(is_unlinked) {
             self.request_report(third_node);
         }
     }
@@ -164,11 +165,12 @@ impl State {
     /// Records that a peer has been sent this node's position, and pushes what follows it.
     pub(super) fn expect_push(&mut self, author: Origin) {
         let reports_truncation = self.refuses_explicitly(author);
-        let has_loaded = self.pulls.snapshot_source.is_some();
+        let has_loaded = self.pulls.log_source.is_some();
         let (round, stream) = (self.replica.uptime.round(), self.pulls.stream(author));
         stream.push = Push::InSequence;
         if reports_truncation && stream.is_behind() {
             stream.expect_backlog(round);
+            self.pulls.log_source.get_or_insert(author);
         } else if !reports_truncation && !self.readiness.is_ready() && !has_loaded {
             // Only a pull shows whether a snapshot is needed, and a joining node usually needs one.
             stream.push = Push::Stopped;
@@ -196,12 +198,12 @@ impl State {
     pub(super) fn handle_ops_unavailable(&mut self, from: Origin, origin: Origin) {
         let has_author = self.linked_author(origin).is_some();
         let is_author = self.node_behind(origin) == from;
-        self.pulls.snapshot_source.take_if(|it| *it == from);
-        let has_snapshot_source = self.pulls.snapshot_source.is_some();
+        self.pulls.log_source.take_if(|it| *it == from);
+        let has_log_source = self.pulls.log_source.is_some();
         let (round, stream) = (self.replica.uptime.round(), self.pulls.stream(origin));
         let was_fetched = stream.record_refusal(from);
-        let has_other_source = has_author && stream.push != Push::Stopped
-            || has_snapshot_source && !stream.is_stuck(round);
+        let has_other_source =
+            has_author && stream.push != Push::Stopped || has_log_source && !stream.is_stuck(round);
         if is_author {
             stream.push = Push::Stopped;
         } else if was_fetched && !has_other_source {
@@ -242,7 +244,14 @@ impl State {
         let ix = self.origins.find(origin);
         let state = ix.map(|ix| self.replica.origins.get(ix));
         let stream = self.pulls.stream(origin);
-        stream.advance(received, round);
+        if stream.advance(received, round) && stream.push == Push::Stopped && !stream.is_behind() {
+            // The author's log may reach this position.
+            stream.push = Push::InSequence;
+            if self.linked_author(origin) == Some(origin) {
+                self.send_vector(origin, true);
+            }
+            return;
+        }
         // A transaction that has overflowed the buffer by itself would do so again.
         stream.overflowed_after.take_if(|applied| {
             state.is_none_or(|it| {
@@ -260,7 +269,12 @@ impl State {
         match stream.and_then(|stream| self.choose_remedy(origin, stream, received)) {
             Some(Remedy::Fetch(source, kind)) => {
                 self.send_fetch(origin, source);
-                (self.pulls.stream(origin)).record_request(source, kind, round);
+                let is_queued = self.pulls.expects_backlog(source.peer);
+                let stream = self.pulls.stream(origin);
+                stream.record_request(source, kind, round);
+                if is_queued {
+                    stream.allow_for_backlog();
+                }
             }
             Some(Remedy::Pull(peer)) => self.pull(peer),
             Some(Remedy::Rewind(peer)) => {
@@ -315,7 +329,7 @@ impl State {
 
     /// A request for the next missing operations to a node other than their author.
     fn ask_third_node(&self, origin: Origin, stream: &Stream, received: u64) -> Option<Remedy> {
-        let snapshot_source = self.pulls.snapshot_source.and_then(|peer| {
+        let log_source = self.pulls.log_source.and_then(|peer| {
             let last = if stream.push == Push::Stopped && !stream.is_stuck(self.uptime.round()) {
                 // No other node is likely to have them, so do not wait for its next vector.
                 stream.target()
@@ -331,7 +345,7 @@ impl State {
             };
             (last > received).then_some(Source { peer, last })
         });
-        let mut sources = snapshot_source.into_iter().chain(stream.third_node());
+        let mut sources = log_source.into_iter().chain(stream.third_node());
         let source = sources.find(|it| it.peer != self.node_behind(origin))?;
         if !self.refuses_explicitly(source.peer) {
             return Some(Remedy::Pull(source.peer));

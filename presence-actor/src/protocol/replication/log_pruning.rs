@@ -20,6 +20,10 @@ use crate::replica::origin::OriginState;
 /// default interval.
 const LOG_RETENTION_ROUNDS: u64 = 25;
 
+/// The receiver of a snapshot has caught up once it has fetched nothing, and lacks nothing that is
+/// older, for this many gossip rounds.
+const CAUGHT_UP_ROUNDS: u64 = 10;
+
 impl State {
     /// Prunes operations that every peer has. Above the size limit it also prunes the oldest, even
     /// if peers lack them.
@@ -78,9 +82,13 @@ impl State {
             bytes -= before - log.bytes();
         }
         self.replica.log_allowance_bytes = allowance;
-        let has_loaded = |peer: &&Peer| bytes <= limit && peer.has_loaded_snapshot();
-        let loaded = loading.into_iter().filter(has_loaded);
-        for origin in loaded.map(|it| it.member.origin()).collect::<Vec<_>>() {
+        let recently = self.uptime.round().saturating_sub(CAUGHT_UP_ROUNDS);
+        let is_far_behind = self.origins.iter().any(|(_, state)| {
+            bytes > limit && state.log.has_segment_before(recently) && follows_snapshot(state)
+        });
+        let has_caught_up = |peer: &&Peer| !is_far_behind && peer.has_used_snapshot(recently);
+        let caught_up = loading.iter().copied().filter(has_caught_up);
+        for origin in caught_up.map(|it| it.member.origin()).collect::<Vec<_>>() {
             if let Some(peer) = self.peers.get_mut(origin) {
                 peer.link.served_snapshot = None;
             }

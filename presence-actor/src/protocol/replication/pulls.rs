@@ -36,8 +36,9 @@ pub(crate) struct Pulls {
     streams: BTreeMap<Origin, Stream>,
     /// The streams that may need a request before the next round.
     to_review: BTreeSet<Origin>,
-    /// The sender of the last snapshot, which keeps the operations that follow it.
-    pub(super) snapshot_source: Option<Origin>,
+    /// A peer whose logs probably reach back further than others': the sender of the last snapshot, or
+    /// else one that has kept its own operations for this node.
+    pub(super) log_source: Option<Origin>,
     last: u64,
     /// The pulls up to this one were sent before the last snapshot was loaded.
     superseded_through: u64,
@@ -171,6 +172,17 @@ impl Pulls {
         self.streams.values().any(Stream::is_behind)
     }
 
+    pub(super) fn has_stopped_push(&self) -> bool {
+        self.streams.values().any(|it| it.push == Push::Stopped)
+    }
+
+    /// Whether a peer is pushing a backlog whose first frames may take long.
+    pub(super) fn expects_backlog(&self, peer: Origin) -> bool {
+        let is_pending = |it: &Stream| it.push == Push::InSequence && it.is_behind();
+        (self.get(peer))
+            .is_some_and(|it| is_pending(it) && it.extra_patience == STALL_TIMEOUT_ROUNDS)
+    }
+
     pub(super) fn is_pushed_in_sequence(&self, origin: Origin) -> bool {
         self.get(origin)
             .is_none_or(|it| it.push == Push::InSequence)
@@ -207,10 +219,12 @@ impl Pulls {
             stream.pusher = Some(from);
             stream.record_push(arrival, round);
         }
+        let has_backlog = is_author && stream.extra_patience > 0 && stream.is_behind();
         if stream.request.is_some() || stream.push == Push::BeyondGap {
             self.review(origin);
         }
-        if is_reply && arrival == Arrival::InSequence {
+        // Replies queue behind the backlog of the peer's own operations.
+        if arrival == Arrival::InSequence && (is_reply || has_backlog) {
             self.requests_to(from).for_each(|it| it.active_in = round);
         }
     }
@@ -253,7 +267,7 @@ impl Pulls {
     /// Records that a snapshot was loaded, which satisfies all earlier requests.
     pub(super) fn record_snapshot(&mut self, from: Origin) {
         self.superseded_through = self.last;
-        self.snapshot_source = Some(from);
+        self.log_source = Some(from);
         for (origin, stream) in &mut self.streams {
             (stream.request, stream.timeouts) = (None, 0);
             // A leader does not say whether it pushes what follows.
@@ -270,7 +284,7 @@ impl Pulls {
 
     /// Forgets what a peer has and what it was asked for, because its link has ended.
     pub(crate) fn reset_link(&mut self, peer: Origin) {
-        self.snapshot_source.take_if(|source| *source == peer);
+        self.log_source.take_if(|source| *source == peer);
         for (origin, stream) in &mut self.streams {
             stream.at_third_node.take_if(|source| source.peer == peer);
             let was_asked = stream.request.take_if(|it| it.to == peer).is_some();
@@ -327,6 +341,11 @@ impl Stream {
         };
         self.at_third_node = Some(self.third_node().filter(is_better).unwrap_or(source));
         self.has_third_node_failed = false;
+    }
+
+    /// Makes a fetch wait for a backlog that its peer has just begun to push.
+    pub(super) fn allow_for_backlog(&mut self) {
+        self.window.last_rounds = STALL_TIMEOUT_ROUNDS / 2;
     }
 
     /// Records that the author is about to push a backlog. Its first frame may take long, because the
@@ -427,14 +446,16 @@ impl Stream {
         self.timeouts = MAX_BACKOFFS.min(self.timeouts + 1);
     }
 
-    /// Drops what is satisfied by the operations up to `received`.
-    pub(super) fn advance(&mut self, received: u64, round: u64) {
+    /// Drops what is satisfied by the operations up to `received`. Returns whether that includes a
+    /// request.
+    pub(super) fn advance(&mut self, received: u64, round: u64) -> bool {
         if std::mem::replace(&mut self.received, received) < received {
             self.advanced_in = round;
         }
         self.at_author.take_if(|last| *last <= received);
         self.at_third_node.take_if(|it| it.last <= received);
-        if let Some(request) = self.request.take_if(|it| it.last <= received) {
+        let request = self.request.take_if(|it| it.last <= received);
+        if let Some(request) = request {
             let rounds = round - request.sent_in;
             let is_overtaken = self.pushed_in >= request.sent_in;
             let may_grow =
@@ -443,6 +464,7 @@ impl Stream {
             self.window.record_reply(rounds, may_grow && was_full);
             self.timeouts = 0;
         }
+        request.is_some()
     }
 
     /// Begins a round: times out the request, or relaxes what was learned while behind.

@@ -75,6 +75,10 @@ impl State {
 
     /// Serves a peer some operations of a third node.
     pub(crate) fn handle_fetch(&mut self, from: Origin, first: u64, last: Dot) {
+        let link = self.peers.get_mut(from).map(|peer| &mut peer.link);
+        if let Some(served) = link.and_then(|link| link.served_snapshot.as_mut()) {
+            served.fetched_in = self.replica.uptime.round();
+        }
         // An older release asks again in each round for what is still in flight.
         let has_lost_the_rest = self.refuses_explicitly(from);
         match self.queue_repair(from, first, last) {

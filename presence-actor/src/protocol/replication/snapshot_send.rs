@@ -32,6 +32,7 @@ impl State {
                 peer.link.served_snapshot = Some(ServedSnapshot {
                     vector: self.replica.origins.vector(),
                     bytes: 0,
+                    fetched_in: 0,
                 });
                 peer.link.outgoing_snapshot = Some(OutgoingSnapshot { id, scan });
             }

@@ -119,6 +119,11 @@ impl Oplog {
         self.segments.front().map(LogSegment::last)
     }
 
+    /// Whether all operations of the oldest segment came before a gossip round.
+    pub(crate) fn has_segment_before(&self, round: u64) -> bool {
+        self.segments.front().is_some_and(|it| it.round < round)
+    }
+
     /// The mean size of the latest operations.
     pub(crate) fn mean_op_bytes(&self) -> Option<u64> {
         // The last segment may have just been started.
