@@ -23,6 +23,10 @@ const MIN_PATIENCE_ROUNDS: u64 = 1;
 const REQUEST_TIMEOUT_ROUNDS: u64 = 2;
 const MAX_BACKOFFS: u32 = 4;
 
+/// The least time that a fetch is expected to take. A link loses nothing, so an early timeout would
+/// only cause duplicates.
+const MIN_FETCH_ROUNDS: u64 = 3;
+
 /// About how much the first fetch asks for.
 const INITIAL_WINDOW_BYTES: u64 = 16 * 1024;
 
@@ -137,7 +141,7 @@ impl Default for Window {
         Self {
             bytes: INITIAL_WINDOW_BYTES,
             fastest_rounds: u64::MAX,
-            last_rounds: REQUEST_TIMEOUT_ROUNDS,
+            last_rounds: MIN_FETCH_ROUNDS,
         }
     }
 }
@@ -145,7 +149,7 @@ impl Default for Window {
 impl Window {
     fn record_reply(&mut self, rounds: u64, may_grow: bool) {
         self.fastest_rounds = self.fastest_rounds.min(rounds);
-        self.last_rounds = rounds.min(STALL_TIMEOUT_ROUNDS);
+        self.last_rounds = rounds.clamp(MIN_FETCH_ROUNDS, STALL_TIMEOUT_ROUNDS);
         match rounds - self.fastest_rounds {
             0 if may_grow => self.bytes = self.bytes.saturating_mul(2),
             0 | 1 => {}
@@ -395,9 +399,10 @@ impl Stream {
         self.silent_rounds(round) > STALL_TIMEOUT_ROUNDS << self.timeouts
     }
 
-    /// Whether no new operation has arrived from any peer for a long time.
+    /// Whether for a long time no new operation has arrived, nor anything that a reply is queued behind.
     pub(super) fn is_stuck(&self, round: u64) -> bool {
-        round >= self.advanced_in + STALL_TIMEOUT_ROUNDS
+        let queued = self.request.filter(|it| it.active_in > it.sent_in);
+        round >= queued.map_or(0, |it| it.active_in).max(self.advanced_in) + STALL_TIMEOUT_ROUNDS
     }
 
     /// How many operations of this size one fetch may ask for.
