@@ -215,19 +215,34 @@ impl State {
     fn review_streams(&mut self) {
         let (replica, is_loading) = (&self.replica, self.snapshot_loader.is_active());
         let round = replica.uptime.round();
-        let mut behind = Vec::new();
+        let (mut behind, mut caught_up) = (Vec::new(), Vec::new());
         for (origin, stream) in self.pulls.streams() {
             stream.advance(replica.last_received(origin), round);
             if !is_loading {
                 stream.handle_round(round);
             }
-            behind.extend(stream.is_behind().then_some(origin));
+            if stream.is_behind() {
+                behind.push(origin);
+            } else if stream.push == Push::Stopped && !is_loading {
+                caught_up.push(origin);
+            }
         }
         self.pulls.retain(|origin| {
             replica.origins.find(origin).is_some() || self.peers.contains_key(&origin)
         });
         for origin in behind {
             self.review_stream(origin);
+        }
+        for origin in caught_up {
+            self.resume_push(origin);
+        }
+    }
+
+    /// Asks an author whose push has stopped whether its log reaches this node's new position.
+    fn resume_push(&mut self, origin: Origin) {
+        self.pulls.stream(origin).push = Push::InSequence;
+        if self.linked_author(origin) == Some(origin) {
+            self.send_vector(origin, true);
         }
     }
 
@@ -245,12 +260,7 @@ impl State {
         let state = ix.map(|ix| self.replica.origins.get(ix));
         let stream = self.pulls.stream(origin);
         if stream.advance(received, round) && stream.push == Push::Stopped && !stream.is_behind() {
-            // The author's log may reach this position.
-            stream.push = Push::InSequence;
-            if self.linked_author(origin) == Some(origin) {
-                self.send_vector(origin, true);
-            }
-            return;
+            return self.resume_push(origin);
         }
         // A transaction that has overflowed the buffer by itself would do so again.
         stream.overflowed_after.take_if(|applied| {
@@ -314,14 +324,22 @@ impl State {
         match stream.push {
             Push::BeyondGap => Some(rewind),
             Push::Stopped => Some(third_node().unwrap_or(Remedy::Pull(author))),
+            // A link loses nothing, and an author reports a truncated log, so this is a last resort.
+            Push::InSequence | Push::Rewinding
+                if stream.is_push_lost(round)
+                    && stream.is_stuck(round)
+                    && self.refuses_explicitly(author) =>
+            {
+                Some(rewind)
+            }
             Push::InSequence | Push::Rewinding if stream.is_push_stalled(round) => {
-                third_node().or(if !self.refuses_explicitly(author) {
-                    Some(Remedy::Pull(author))
-                } else if author != origin || stream.is_push_lost(round) {
-                    Some(rewind)
+                let ask_author = if self.refuses_explicitly(author) {
+                    // A leader pushes no backlog.
+                    Some(rewind).filter(|_| author != origin)
                 } else {
-                    None // the link loses nothing, and the author would report a truncated log
-                })
+                    Some(Remedy::Pull(author))
+                };
+                third_node().or(ask_author)
             }
             Push::InSequence | Push::Rewinding => hedge(),
         }
@@ -336,12 +354,8 @@ impl State {
             } else {
                 let is_needed =
                     stream.push == Push::Stopped || self.linked_author(origin).is_none();
-                *self
-                    .peers
-                    .get(&peer)?
-                    .vector
-                    .get(&origin)
-                    .filter(|_| is_needed)?
+                let reported = self.peers.get(&peer)?.vector.get(&origin);
+                *reported.filter(|_| is_needed)?
             };
             (last > received).then_some(Source { peer, last })
         });
