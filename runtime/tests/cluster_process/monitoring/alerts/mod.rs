@@ -201,6 +201,49 @@ fn blocked_links_are_reported() {
 
 #[test]
 #[ignore = "needs promtool and namespaces"]
+fn writes_beyond_the_capacity_of_a_link_are_reported() {
+    in_namespaces(|| {
+        let all = servers([""; 2]);
+        let ports = all
+            .each_ref()
+            .map(|it| it.node.address().rsplit_once(':').unwrap().1)
+            .join(", ");
+        let [writer, reader] = &all;
+        shell("ip link set lo mtu 1500 gso_max_segs 1");
+        // Either node may have opened the link. Small packets, such as the doctor's, are not limited.
+        for end in ["sport", "dport"] {
+            shell(&format!(
+                "nft 'table ip filter {{ chain input {{ type filter hook input priority 0; \
+                 tcp {end} {{ {ports} }} meta length > 1400 limit rate over 100 kbytes/second drop; }}; }}'"
+            ));
+        }
+        let write = format!("SET room {}", "x".repeat(20_000));
+        for alert in ["ReplicationLag", "LinkSaturated"] {
+            until_fires_under_load(reader, alert, || {
+                (0..15).for_each(|_| drop(writer.call(&write)));
+            });
+        }
+        reader.until_diagnosed("writes exceed the capacity");
+        assert_eq!(reader.get("/ready").0, 200);
+        assert_eq!(writer.metric("headcount_replication_lag_seconds"), 0);
+        for server in &all {
+            assert_eq!(server.node.log_lines("not responding").len(), 0);
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn expired_keys_that_a_minority_keeps_are_reported() {
+    let [a, b, c] = servers([""; 3]);
+    a.call("SETEX session 5 alice");
+    b.node.pause();
+    c.node.pause();
+    until_reported(&a, &["ExpirySuspended"], "may have renewed them: b, c");
+}
+
+#[test]
+#[ignore = "needs promtool and namespaces"]
 fn a_full_disk_is_reported() {
     in_namespaces(|| {
         let [mut a] = servers([""]);
