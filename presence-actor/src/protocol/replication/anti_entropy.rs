@@ -198,15 +198,19 @@ impl State {
     pub(super) fn handle_ops_unavailable(&mut self, from: Origin, origin: Origin) {
         let has_author = self.linked_author(origin).is_some();
         let is_author = self.node_behind(origin) == from;
-        self.pulls.log_source.take_if(|it| *it == from);
-        let has_log_source = self.pulls.log_source.is_some();
-        let (round, stream) = (self.replica.uptime.round(), self.pulls.stream(origin));
+        let next = Dot {
+            origin,
+            seq: self.last_received(origin) + 1,
+        };
+        // That one is asked also for operations that it may not have.
+        let was_guess = self.pulls.log_source.take_if(|it| *it == from).is_some()
+            && !self.peers.get(&from).is_some_and(|peer| peer.has(next));
+        let stream = self.pulls.stream(origin);
         let was_fetched = stream.record_refusal(from);
-        let has_other_source =
-            has_author && stream.push != Push::Stopped || has_log_source && !stream.is_stuck(round);
+        let is_pushed = has_author && stream.push != Push::Stopped;
         if is_author {
             stream.push = Push::Stopped;
-        } else if was_fetched && !has_other_source {
+        } else if was_fetched && !was_guess && !is_pushed {
             self.pull(from);
         }
         self.pulls.review(origin);
@@ -348,7 +352,7 @@ impl State {
     /// A request for the next missing operations to a node other than their author.
     fn ask_third_node(&self, origin: Origin, stream: &Stream, received: u64) -> Option<Remedy> {
         let log_source = self.pulls.log_source.and_then(|peer| {
-            let last = if stream.push == Push::Stopped && !stream.is_stuck(self.uptime.round()) {
+            let last = if stream.push == Push::Stopped && self.refuses_explicitly(peer) {
                 // No other node is likely to have them, so do not wait for its next vector.
                 stream.target()
             } else {

@@ -147,10 +147,10 @@ impl Default for Window {
 }
 
 impl Window {
-    fn record_reply(&mut self, rounds: u64, may_grow: bool) {
+    fn record_reply(&mut self, rounds: u64, slack_rounds: u64, may_grow: bool) {
         self.fastest_rounds = self.fastest_rounds.min(rounds);
         self.last_rounds = rounds.clamp(MIN_FETCH_ROUNDS, STALL_TIMEOUT_ROUNDS);
-        match rounds - self.fastest_rounds {
+        match (rounds - self.fastest_rounds).saturating_sub(slack_rounds) {
             0 if may_grow => self.bytes = self.bytes.saturating_mul(2),
             0 | 1 => {}
             _ => self.bytes = INITIAL_WINDOW_BYTES.max(self.bytes / 2),
@@ -466,7 +466,9 @@ impl Stream {
             let may_grow =
                 rounds == 0 && !is_overtaken || self.silent_rounds(round) >= SLOW_FRAME_ROUNDS;
             let was_full = request.kind == RequestKind::FullWindow;
-            self.window.record_reply(rounds, may_grow && was_full);
+            // The link is idle between two windows. Larger ones are safe while no push competes.
+            let slack_rounds = u64::from(self.push == Push::Stopped);
+            (self.window).record_reply(rounds, slack_rounds, may_grow && was_full);
             self.timeouts = 0;
         }
         request.is_some()

@@ -13,6 +13,7 @@ use crate::format::term_origin;
 use crate::format::wire::{self, Frame, WireVector};
 use crate::protocol::State;
 use crate::protocol::peers::{Repair, SendTurn};
+use crate::types::limits::MAX_SEQUENCE;
 
 impl State {
     /// Serves a peer from the logs, if they all reach back far enough.
@@ -140,7 +141,8 @@ impl State {
                 .run(repair.next, repair.until, self.batch_sizes.frame_bytes)
             else {
                 peer.link.repairs.pop_front();
-                if repair.next <= repair.until.min(state.applied) {
+                let is_open_ended = repair.until == MAX_SEQUENCE && repair.next > state.applied;
+                if repair.next <= repair.until && !is_open_ended {
                     self.report_unavailable(to, self.origins.name(repair.origin));
                 }
                 continue;
