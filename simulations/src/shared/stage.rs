@@ -54,6 +54,7 @@ pub trait Stage {
     fn carried(&self) -> Traffic;
 
     /// What one machine has received so far. By default nothing is counted.
+    #[doc(hidden)]
     fn received(&self, _node: usize) -> Received {
         Received::default()
     }
