@@ -161,13 +161,13 @@ pub enum Error {
     /// retried.
     #[error("TRYAGAIN {0}")]
     TryAgain(TryAgain),
-    /// The key's home node stopped responding or was partitioned away, or this node left before the
-    /// reply arrived. The command may have been executed, or may still be.
+    /// The key's home node stopped responding, was partitioned away or lags far behind, or this node
+    /// left before the reply arrived. The command may have been executed, or may still be.
     // The changelog promises that the text contains "may have been carried out".
     #[error(
         "ERR the outcome is unknown: the key's home node stopped responding or was partitioned \
-         from other nodes, or this node left first; the command may have been carried out, or may \
-         still be"
+         from other nodes, or its link is saturated, or this node left first; the command may have been \
+         carried out, or may still be"
     )]
     OutcomeUnknown,
     /// The key's home node rejected a command that this node allows, because the two nodes have

@@ -128,7 +128,8 @@ pub(crate) async fn diagnose(node: &Node) -> Bytes {
                 None,
                 Finding::problem(
                     format!("{name} was not checked: {reason}"),
-                    "Run doctor through that node, and read its log.",
+                    "Run doctor through that node, and read its log. If it is linked, writes may \
+                     have saturated that link, and the request waits behind them.",
                 ),
             ),
         }
