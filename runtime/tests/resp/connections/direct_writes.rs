@@ -25,6 +25,10 @@ fn a_subscriber_that_stops_reading_blocks_no_thread_and_later_gets_every_message
     let [a, b, _c] = &three_nodes();
     let mut stalled = [a, b].map(subscriber);
     let (mut publisher, mut reading) = (connect(a), [a, b].map(subscriber));
+    // A node's second subscriber of a channel does not wait until the others have counted it.
+    until("all subscribers are counted", || {
+        publisher.call("PUBSUB NUMSUB news") == r#"*["news" :4]"#
+    });
     for number in 0..MESSAGES {
         assert_eq!(
             publisher.call(&format!("PUBLISH news {}", message(number))),

@@ -45,10 +45,12 @@ test("shutting down a presence ends its subscriptions but not the application's 
 
 test("RedisPresence conforms", { ...TIMEOUT, skip }, async (t) => {
   const redis = await startRedis();
-  t.after(redis.end);
   const presence = new RedisPresence(redis.port);
-  // Otherwise it would keep reconnecting after a failed test.
-  t.after(() => presence.shutdown());
+  t.after(async () => {
+    // Its `shutdown` does not wait for these, and they fail if Redis stops first.
+    await Promise.allSettled([presence.sub.quit(), presence.pub.quit()]);
+    await redis.end();
+  });
   await checkCommands(presence);
   await checkPubSub(presence);
 });
