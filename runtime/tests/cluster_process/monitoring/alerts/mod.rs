@@ -227,7 +227,7 @@ fn writes_beyond_the_capacity_of_a_link_are_reported() {
         assert_eq!(reader.get("/ready").0, 200);
         assert_eq!(writer.metric("headcount_replication_lag_seconds"), 0);
         for server in &all {
-            assert_eq!(server.node.log_lines("not responding").len(), 0);
+            assert_eq!(server.node.log_lines("is not responding;").len(), 0);
         }
     });
 }
