@@ -327,7 +327,11 @@ fn two_survivors_of_ten_nodes_serve_and_later_win_a_partition() {
     run(persistent(cluster::<true>(1, 11)), 10, |world| {
         wait_for_sleep(world, &NODES[..10]);
         NODES[2..10].iter().for_each(|node| world.power_off(node));
-        world.run_for(secs(GRACE_SECONDS + 5));
+        // With so many dead members, gossip takes a varying time to suspect the last one.
+        world.until("they have timed out", secs(GRACE_SECONDS + 10), |world| {
+            let is_gone = |node| ["n0", "n1"].map(|at| world.state_of(node, at)) == [None; 2];
+            NODES[2..10].iter().copied().all(is_gone)
+        });
         expect_gold(world, "n0", &Order::AddAndWait(1), 2);
         wait_for_sleep(world, &NODES[..2]);
         world.run_for(IDLE_TIMEOUT);
