@@ -4,7 +4,7 @@
 //! A verdict of Gone spreads to all nodes, and forces the member to reincarnate. If a single node that
 //! was cut off could give it, its return would end the incarnations of all the others. So a node that
 //! is outnumbered by silent members only *suspends* them after the grace period: it treats them as
-//! Gone, but tells nobody, keeps their ephemeral entries hidden, and lets them return.
+//! Gone, but notifies no peer, keeps their ephemeral entries hidden, and lets them return.
 //!
 //! Invariant: two incarnations never resume after one has timed out the other, because it has then
 //! discarded the state of their link. A node therefore reincarnates before it readmits a member that

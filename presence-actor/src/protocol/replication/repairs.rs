@@ -1,8 +1,8 @@
 //! Serving repairs: the operations that a peer has [asked for](super::anti_entropy).
 //!
 //! A node serves from its logs of all origins, not only its own, so a third node can supply what a
-//! crashed node sent to only some peers. If a log does not reach back far enough, the peer is told,
-//! and needs another source or a snapshot.
+//! crashed node sent to only some peers. If a log does not reach back far enough, the peer is
+//! notified, and needs another source or a snapshot.
 
 use std::collections::BTreeMap;
 
