@@ -691,6 +691,9 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   #createEmitterCommands(): EmitterCommands {
     return new EmitterCommands(this.#servers, {
+      adapter: this,
+      settings: this.#shared.settings,
+      lost: () => this.#handleLoss(false),
       joining: () => (this.#membership ? undefined : this.#joining),
       broadcast: (packet, opts) => void this.broadcast(packet, opts),
       disconnect: async (opts) => {

@@ -1,5 +1,5 @@
 // Execution of emitters' commands by the one server that acts on their behalf.
-import { type BroadcastOptions, type ClusterMessage, MessageType } from "socket.io-adapter";
+import { type Adapter, type BroadcastOptions, type ClusterMessage, MessageType } from "socket.io-adapter";
 
 import { decode, tryDecode } from "../protocol/codec.js";
 import type { EmitterListener } from "./handlers.js";
@@ -7,6 +7,7 @@ import type { Batch, Command, EmitRequest, RoomOperation, SocketFilter } from ".
 import { checkEvent } from "../protocol/events.js";
 import { EVENT, type Packet, type Unaddressed, isExpired } from "../protocol/messages.js";
 import type { Servers } from "../membership/servers.js";
+import type { Settings } from "../options.js";
 import { hasStalled } from "../delivery/stalls.js";
 import { tryOrWarn } from "../warnings.js";
 
@@ -15,6 +16,10 @@ const FLUSH_TIMEOUT_MS = 1_000;
 
 /** The operations of the adapter that the commands need. */
 export interface CommandHost {
+  adapter: Adapter;
+  settings: Settings;
+  /** Reports that this server's clients may have missed packets. */
+  lost(): void;
   /** Defined until this server has joined. Until then, its messages to the others are only buffered. */
   joining(): Promise<void> | undefined;
   broadcast(packet: Packet, opts: BroadcastOptions): void;
