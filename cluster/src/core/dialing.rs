@@ -269,8 +269,8 @@ impl Core {
         {
             warn!(
                 node = %me, peer = %member.node, addr = %member.addr,
-                "{} is up according to gossip (UDP), but this node cannot connect to {} (TCP): {error}; no data is \
-                 replicated between the two nodes. Check that node's `advertise` setting, and that its TCP port is \
+                "{} is up according to gossip (UDP), but this node cannot connect to {} (TCP): {error}; messages \
+                 and requests cannot pass between the two nodes, and data only through others. Check that node's `advertise` setting, and that its TCP port is \
                  open. This node keeps retrying; this warning is logged once",
                 member.node, member.addr
             );

@@ -82,6 +82,9 @@ pub(crate) const LINK_PROTOCOL_WITH_PROBES: u16 = 9;
 /// The first link protocol version with `OpsUnavailable`.
 pub(crate) const LINK_PROTOCOL_WITH_REFUSALS: u16 = 10;
 
+/// The first link protocol version whose nodes hold the packets of rooms, and reply to `PublishQuery`.
+pub(crate) const LINK_PROTOCOL_WITH_HELD_PACKETS: u16 = 10;
+
 /// What has delayed the reply to a probe.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProbeReply {
@@ -263,7 +266,7 @@ pub(crate) enum Frame {
     Forget {
         node: NodeId,
     },
-    /// `count` messages were dropped at this point because the sender's queue was full. `None`
+    /// `count` messages were dropped at this point, because the sender could not keep them. `None`
     /// means any topic.
     Missed {
         topic: Option<Blob>,
@@ -381,6 +384,18 @@ pub(crate) enum Frame {
     /// the receiver lacks. It goes only to nodes that speak [`LINK_PROTOCOL_WITH_REFUSALS`].
     OpsUnavailable {
         origin: Origin,
+    },
+    /// The sender has published before it first learned of the receiver's subscriptions. This and the
+    /// next two go only to nodes that speak [`LINK_PROTOCOL_WITH_HELD_PACKETS`].
+    EarlierPublishes,
+    /// Asks for a `PublishReport` on these topics and patterns.
+    PublishQuery {
+        names: Vec<(SubscriptionKind, Blob)>,
+    },
+    /// For each name of the query, the least time since the sender last published on it, or `None` if
+    /// it never has.
+    PublishReport {
+        ages_ms: Vec<Option<u64>>,
     },
 }
 
@@ -584,6 +599,9 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::ProbeReply(_)
         | Frame::Slow(_)
         | Frame::OpsUnavailable { .. }
+        | Frame::EarlierPublishes
+        | Frame::PublishQuery { .. }
+        | Frame::PublishReport { .. }
         | Frame::LeaseReply { vector: None, .. }
         | Frame::Vote { .. }
         | Frame::Confirmed

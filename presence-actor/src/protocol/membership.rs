@@ -23,7 +23,6 @@ impl State {
                     &mut self.peers,
                     &mut self.stats,
                     *origin,
-                    now,
                 );
                 self.handle_member_crashed(*origin);
             }
@@ -171,8 +170,17 @@ impl State {
             self.peers.record_removal(origin, self.uptime.uptime());
         }
         self.replica.schedule_purge(ix, now);
+        self.report_if_never_linked(origin);
         self.remove_member(origin, now);
         true
+    }
+
+    /// What a node learns while it joins or restores its data precedes its subscriptions.
+    pub(crate) fn report_if_never_linked(&mut self, gone: Origin) {
+        if self.readiness.is_ready() {
+            self.pubsub
+                .report_if_never_linked(&self.replica, &self.peers, gone);
+        }
     }
 
     fn record_timeout(&mut self, origin: Origin) {
@@ -184,7 +192,7 @@ impl State {
 
     fn remove_member(&mut self, origin: Origin, now: WallMs) {
         let was_peer = self.peers.contains_key(&origin);
-        self.forget_peer(origin, now);
+        self.forget_peer(origin);
         if was_peer {
             self.update_persistent_nodes(now);
         }

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headcount_cluster::{NodeId, Origin};
+use headcount_cluster::{NodeId, Origin, WallMs};
 
 use super::State;
 use super::peers::Peer;
 use super::topics::check_topic;
 use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind;
-use crate::pubsub::direct::{DirectEvent, DirectMessage, SendOutcome};
+use crate::pubsub::direct::{DirectEvent, DirectMessage, Route, SendOutcome};
 use crate::pubsub::listener::{MessageListener, SHARD_PREFIX};
 use crate::pubsub::subscription_registry::{HandleId, SubscriptionId};
 use crate::pubsub::{Delivery, Event, Mailbox, QueueBudget, glob};
@@ -154,6 +154,23 @@ impl State {
         self.pubsub.subscribers(&self.peers, topic)
     }
 
+    /// How many subscribers of exactly this topic are on [held](Self::held_nodes) peers.
+    pub fn held_subscribers(&self, topic: &[u8]) -> usize {
+        self.pubsub.held_subscribers(&self.peers, topic)
+    }
+
+    /// The peers that are Down or have no link, and for which messages are still held.
+    pub fn held_nodes(&self) -> impl Iterator<Item = &NodeId> {
+        let held = self.peers.values().filter(|peer| peer.is_held());
+        held.map(|peer| &peer.member.node)
+    }
+
+    /// The peers that have not acknowledged the messages that are held for them.
+    pub fn nodes_with_backlog(&self) -> impl Iterator<Item = &NodeId> {
+        let waiting = self.peers.values().filter(|peer| peer.has_backlog());
+        waiting.map(|peer| &peer.member.node)
+    }
+
     /// How many messages from each publisher were dropped here because the writes that preceded
     /// them did not arrive in time.
     pub fn messages_dropped_from_peers(&self) -> impl Iterator<Item = (Origin, u64)> {
@@ -168,6 +185,12 @@ impl State {
     pub fn register_receiver(&mut self, topic: &[u8]) -> Result<u64> {
         self.pubsub
             .register_receiver(&self.replica, &mut self.peers, topic)
+    }
+
+    /// Records that the receiver of a direct topic has stopped waiting for the peers. It gets a gap if
+    /// one that confirms the topic later has routed a message to it meanwhile.
+    pub fn end_receiver_wait(&mut self, topic: &[u8], now: WallMs) {
+        self.pubsub.end_receiver_wait(topic, now);
     }
 
     /// Stops receiving a direct topic.
@@ -185,19 +208,30 @@ impl State {
         self.pubsub.receivers(&self.peers, topic)
     }
 
+    /// Lists all peers that receive a direct topic, for a resumable message that is about to be sent.
+    pub fn route_message(&mut self, topic: &[u8], now: WallMs) -> Vec<Route> {
+        self.pubsub.route(&self.replica, &self.peers, topic, now)
+    }
+
     /// The named peer's origin if it receives the direct topic, whether or not it is linked.
     pub fn receiver(&self, topic: &[u8], node: &NodeId) -> Option<Origin> {
         self.pubsub.receiver(topic, node)
     }
 
     /// Publishes a message to one peer, whether or not it receives the topic.
-    pub fn publish_to(&mut self, peer: Origin, message: &DirectMessage) -> SendOutcome {
+    pub fn publish_to(
+        &mut self,
+        peer: Origin,
+        message: &DirectMessage,
+        delivery: Delivery,
+    ) -> SendOutcome {
         self.pubsub.publish_to(
             &mut self.replica,
             &mut self.peers,
             &mut self.stats,
             peer,
             message,
+            delivery,
         )
     }
 

@@ -1,19 +1,21 @@
 //! Direct topics: messages addressed to individual nodes.
 //!
-//! They carry requests between nodes. Their names are reserved: user commands reject them, patterns
+//! They carry requests between nodes, and the packets of rooms. Their names are reserved: user commands reject them, patterns
 //! never match them, and `channels` does not list them. Their messages use the same per-peer queues
 //! as all others, so they arrive in order and after the sender's earlier writes. This module tracks
 //! which peers receive each topic, and buffers incoming messages until the shell collects them.
 //!
-//! Invariant: a message that was queued for a peer is either sent, or the shell is notified that
-//! the peer was lost.
+//! Invariant: a transient message that was queued for a peer is either sent, or the shell is notified
+//! that the peer was lost. A resumable one is sent, or its receiver gets a gap.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use bytes::Bytes;
-use headcount_cluster::{Member, NodeId, Origin};
+use headcount_cluster::{Member, NodeId, Origin, WallMs};
 
-use super::message;
+use super::subscription_registry::Promise;
+use super::{Delivery, SubscriptionKind, message};
 use crate::collections::blob::Blob;
 
 /// The prefix of every direct topic.
@@ -42,9 +44,9 @@ impl DirectMessage {
 /// The result of sending a message to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SendOutcome {
-    /// The message is queued for the link.
+    /// The message is queued for the link, or held for the next one.
     Queued(LossCount),
-    /// There is no link.
+    /// There is no link, and the message is not held.
     NotLinked,
     /// The peer's queue is full (`peer_queue_bytes`).
     Full,
@@ -53,6 +55,30 @@ pub enum SendOutcome {
         /// The longest message that the peer accepts, in bytes.
         limit: usize,
     },
+}
+
+/// A peer that receives a topic, as the sender of a resumable message sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Route {
+    /// The peer's name.
+    pub node: NodeId,
+    /// Whether it can be reached.
+    pub reach: Reach,
+    /// Whether it runs 0.1.6 or an earlier release.
+    pub is_old: bool,
+}
+
+/// Whether a peer can be reached, and whether this node's replica shows its ephemeral entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// It is linked, and the replica has its writes.
+    Current,
+    /// It is linked, but the replica may lack its recent writes.
+    Stale,
+    /// It is Down or has no link. Messages wait for it.
+    Held,
+    /// It has no link, and messages are only counted, so that it gets a gap if it returns.
+    Lost,
 }
 
 /// The number of peer losses so far, used as a logical clock. A loss affects only messages that
@@ -74,46 +100,74 @@ pub enum DirectEvent {
         /// The message.
         payload: Bytes,
     },
-    /// The link to a peer closed, or the peer is Down or Gone. Messages queued for it may or may
-    /// not have arrived, and its replies may never come.
+    /// Messages that were queued for a peer may or may not have arrived, and its replies may never
+    /// come. For transient ones, its link has closed or it is Down. For resumable ones, it has crashed
+    /// or is Gone.
     Lost {
         /// The peer.
         peer: Origin,
+        /// The kind of messages that this concerns.
+        delivery: Delivery,
         /// The loss count, including this one.
         losses: LossCount,
     },
-    /// Messages of a peer may be missing here.
-    Gap,
+    /// Resumable messages of a peer may be missing here.
+    Gap {
+        /// Their topic, unless it may be any.
+        topic: Option<Bytes>,
+    },
 }
 
 /// The receivers of direct topics, and the buffer of incoming events.
 #[derive(Debug, Default)]
 pub(crate) struct DirectTopics {
-    /// The topics that this node receives.
-    local_topics: BTreeSet<Blob>,
+    /// The topics that this node receives, each with the interest version that announced it.
+    local_topics: BTreeMap<Blob, u64>,
+    /// Those whose receivers have finished waiting for the peers, by that version.
+    promised: BTreeMap<u64, (Blob, WallMs)>,
     /// The topics that peers last reported receiving. Kept after a link closes, so that an
     /// unreachable peer is reported as missing.
     peer_topics: BTreeMap<Blob, BTreeMap<NodeId, Origin>>,
-    /// Peers to which something was sent since they were last lost.
-    addressed: BTreeSet<Origin>,
+    /// Peers to which something was sent since they were last lost, indexed by [`Delivery`].
+    addressed: [BTreeSet<Origin>; 2],
     losses: LossCount,
     events: Vec<DirectEvent>,
 }
 
 impl DirectTopics {
-    /// Makes this node a receiver of a topic. Returns whether that is new.
-    pub(crate) fn subscribe(&mut self, topic: &[u8]) -> bool {
-        self.local_topics.insert(topic.into())
+    /// Makes this node a receiver of a topic, which peers learn with the interest version `version`.
+    /// Returns whether that is new.
+    pub(crate) fn subscribe(&mut self, topic: &[u8], version: u64) -> bool {
+        *self.local_topics.entry(topic.into()).or_insert(version) == version
     }
 
     /// Stops receiving a topic. Returns whether this node was receiving it.
     pub(crate) fn unsubscribe(&mut self, topic: &[u8]) -> bool {
-        self.local_topics.remove(topic)
+        let Some(version) = self.local_topics.remove(topic) else {
+            return false;
+        };
+        self.promised.remove(&version);
+        true
+    }
+
+    /// Records that a topic's receiver has stopped waiting for the peers.
+    pub(crate) fn end_wait(&mut self, topic: &[u8], now: WallMs) {
+        if let Some(version) = self.local_topics.get(topic) {
+            self.promised.insert(*version, (topic.into(), now));
+        }
+    }
+
+    /// The promises for the topics whose versions are after `known` and at most `last`.
+    pub(crate) fn promises_between(&self, known: u64, last: u64) -> impl Iterator<Item = Promise> {
+        let later = (self.promised).range((Bound::Excluded(known), Bound::Unbounded));
+        later
+            .take_while(move |(version, _)| **version <= last)
+            .map(|(_, (topic, since))| ((SubscriptionKind::Topic, topic.clone()), *since))
     }
 
     /// The topics that this node receives.
     pub(crate) fn local_topics(&self) -> impl Iterator<Item = &Blob> {
-        self.local_topics.iter()
+        self.local_topics.keys()
     }
 
     /// Records whether a peer receives a topic. Between two incarnations of a node, the most recent
@@ -155,26 +209,28 @@ impl DirectTopics {
     }
 
     /// Records that a message was queued for a peer.
-    pub(crate) fn record_queued(&mut self, peer: Origin) -> SendOutcome {
-        self.addressed.insert(peer);
+    pub(crate) fn record_queued(&mut self, peer: Origin, delivery: Delivery) -> SendOutcome {
+        self.addressed[delivery as usize].insert(peer);
         SendOutcome::Queued(self.losses)
     }
 
-    /// Records that messages in flight to and from a peer may be lost.
-    pub(crate) fn record_loss(&mut self, peer: Origin) {
-        if self.addressed.remove(&peer) {
+    /// Records that one kind of messages in flight to and from a peer may be lost.
+    pub(crate) fn record_loss(&mut self, peer: Origin, delivery: Delivery) {
+        if self.addressed[delivery as usize].remove(&peer) {
             self.losses.0 += 1;
             self.events.push(DirectEvent::Lost {
                 peer,
+                delivery,
                 losses: self.losses,
             });
         }
     }
 
-    /// Messages of a peer may be missing.
-    pub(crate) fn notify_gap(&mut self) {
+    /// Reports that resumable messages on a topic, or on any, may be missing.
+    pub(crate) fn notify_gap(&mut self, topic: Option<&[u8]>) {
         if !self.local_topics.is_empty() {
-            self.events.push(DirectEvent::Gap);
+            let topic = topic.map(Bytes::copy_from_slice);
+            self.events.push(DirectEvent::Gap { topic });
         }
     }
 

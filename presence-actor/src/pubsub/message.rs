@@ -11,7 +11,7 @@ pub(crate) const MIN_SHARED_BYTES: usize = 32 * 1024;
 
 /// What becomes of a message if the link to a subscriber's node is broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Delivery {
+pub enum Delivery {
     /// It is held, and sent on the next link.
     Resumable,
     /// It is dropped, because it would do harm if it arrived late, as a request does.

@@ -14,6 +14,7 @@ mod mailbox;
 pub(crate) mod message;
 pub(crate) mod missed;
 mod patterns;
+pub(crate) mod publish_times;
 mod queue_budget;
 mod subscription;
 pub(crate) mod subscription_registry;
@@ -21,7 +22,7 @@ mod topic_map;
 
 pub use self::backend_subscribers::Subscribers;
 pub use self::mailbox::{Mailbox, MailboxEvent};
-pub(crate) use self::message::Delivery;
+pub use self::message::Delivery;
 pub use self::queue_budget::{QueueBudget, SharedCharge};
 pub use self::subscription::{Event, Subscription};
 pub use crate::format::subscription_kind::SubscriptionKind;

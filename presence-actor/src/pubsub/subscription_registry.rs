@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headcount_cluster::WallMs;
 
 use super::listener::{GAP_CHANNEL, ListenerMessage, MessageListener};
 use super::topic_map::TopicMap;
@@ -42,9 +43,12 @@ struct SubscriberGroup {
     listeners: SmallMap<SubscriptionId, Arc<dyn MessageListener>>,
     /// The interest version with which peers first learn of the name.
     version: u64,
-    /// Whether a subscription has finished waiting for the peers.
-    has_waited: bool,
+    /// When a subscription first finished waiting for the peers.
+    waited_at: Option<WallMs>,
 }
+
+/// A name, and the time since which its receivers count on every message.
+pub(crate) type Promise = ((SubscriptionKind, Blob), WallMs);
 
 impl SubscriberGroup {
     fn new(name: &[u8], version: u64) -> Self {
@@ -53,7 +57,7 @@ impl SubscriberGroup {
             subscribers: Vec::new(),
             listeners: SmallMap::default(),
             version,
-            has_waited: false,
+            waited_at: None,
         }
     }
 
@@ -73,11 +77,17 @@ impl SubscriberGroup {
         }
     }
 
-    /// Reports that a peer did not know of the name for a while. Subscribers of transient messages
-    /// handle that themselves.
-    fn notify_unknown_to_peer(&self) {
+    /// What the listeners were promised, if there are any.
+    fn promise(&self, kind: SubscriptionKind) -> Option<Promise> {
+        let since = self.waited_at.filter(|_| !self.listeners.is_empty())?;
+        Some(((kind, self.name[..].into()), since))
+    }
+
+    /// Reports to the subscribers that a peer did not know of the name for a while, and returns the
+    /// promise to the listeners. Subscribers of transient messages handle that themselves.
+    fn notify_unknown_to_peer(&self, kind: SubscriptionKind) -> Option<Promise> {
         self.notify_gap(Delivery::Resumable);
-        self.notify_listeners_of_loss();
+        self.promise(kind)
     }
 
     fn pass_to_listeners(&self, topic: &[u8], pattern: Option<&[u8]>, payload: &[u8]) -> usize {
@@ -155,13 +165,19 @@ impl Topics {
     /// The version that peers must acknowledge for a name, unless a subscription has waited for it.
     pub(crate) fn pending_version(&self, kind: SubscriptionKind, name: &[u8]) -> Option<u64> {
         let group = self.groups.get(kind, name)?;
-        (!group.has_waited).then_some(group.version)
+        group.waited_at.is_none().then_some(group.version)
     }
 
     /// Records that a subscription has stopped waiting, when all peers had acknowledged `acked`.
-    pub(crate) fn end_wait(&mut self, kind: SubscriptionKind, name: &[u8], acked: u64) {
+    pub(crate) fn end_wait(
+        &mut self,
+        kind: SubscriptionKind,
+        name: &[u8],
+        acked: u64,
+        now: WallMs,
+    ) {
         if let Some(group) = self.groups.get_mut(kind, name) {
-            group.has_waited = true;
+            group.waited_at.get_or_insert(now);
             if group.version > acked {
                 self.unconfirmed.insert(group.version, (kind, name.into()));
             }
@@ -199,7 +215,9 @@ impl Topics {
     /// all subscribers that messages may have been missed.
     pub(crate) fn notify_missed(&self, topic: Option<&[u8]>, count: u64) {
         let Some(topic) = topic else {
-            self.notify_listeners_of_loss();
+            for (.., group) in self.groups.iter() {
+                group.notify_listeners_of_loss();
+            }
             self.notify_gap(Delivery::Resumable);
             return self.notify_gap(Delivery::Transient);
         };
@@ -247,29 +265,39 @@ impl Topics {
         }
     }
 
-    pub(crate) fn notify_listeners_of_loss(&self) {
-        for (.., group) in self.groups.iter() {
+    pub(crate) fn notify_listeners_of_loss(&self, kind: SubscriptionKind, name: &[u8]) {
+        if let Some(group) = self.groups.get(kind, name) {
             group.notify_listeners_of_loss();
         }
     }
 
-    /// Reports a gap for the names whose versions are after `known` and at most `last`, because a
-    /// peer had no link when they were subscribed.
-    pub(crate) fn notify_subscribed_between(&self, known: u64, last: u64) {
-        for (.., group) in self.groups.iter() {
-            if known < group.version && group.version <= last {
-                group.notify_unknown_to_peer();
-            }
-        }
+    /// The promises to all listeners.
+    pub(crate) fn promises(&self) -> Vec<Promise> {
+        let groups = self.groups.iter();
+        groups
+            .filter_map(|(kind, _, group)| group.promise(kind))
+            .collect()
+    }
+
+    /// Reports a gap to the subscribers of the names whose versions are after `known` and at most
+    /// `last`, because a peer had no link when they were subscribed. Returns the promises to their
+    /// listeners.
+    pub(crate) fn notify_subscribed_between(&self, known: u64, last: u64) -> Vec<Promise> {
+        (self.groups.iter())
+            .filter(|(.., group)| known < group.version && group.version <= last)
+            .filter_map(|(kind, _, group)| group.notify_unknown_to_peer(kind))
+            .collect()
     }
 
     /// Like [`notify_subscribed_between`](Self::notify_subscribed_between), for the names whose wait
     /// ended without a linked peer's confirmation.
-    pub(crate) fn notify_confirmed_late(&self, known: u64, last: u64) {
+    pub(crate) fn notify_confirmed_late(&self, known: u64, last: u64) -> Vec<Promise> {
         let late = (self.unconfirmed).range((Bound::Excluded(known), Bound::Unbounded));
         late.take_while(|(version, _)| **version <= last)
-            .filter_map(|(_, (kind, name))| self.groups.get(*kind, name))
-            .for_each(SubscriberGroup::notify_unknown_to_peer);
+            .filter_map(|(_, (kind, name))| {
+                self.groups.get(*kind, name)?.notify_unknown_to_peer(*kind)
+            })
+            .collect()
     }
 
     fn all_subscribers(&self) -> impl Iterator<Item = &Subscriber> {

@@ -66,6 +66,11 @@ impl UptimeClock {
         self.last_round_at
     }
 
+    /// The most that one round adds to the uptime.
+    pub(crate) fn max_round(&self) -> Duration {
+        self.max_round
+    }
+
     /// A gossip round begins.
     pub(crate) fn handle_round(&mut self, now: WallMs) {
         self.round += 1;

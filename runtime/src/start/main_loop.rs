@@ -185,6 +185,12 @@ impl Runner {
         dispatcher.close();
         shared.write(|state, _| state.close());
         wait_until(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
+        shared.read(|state, _| {
+            for peer in state.nodes_with_backlog() {
+                tracing::warn!(target: LOG_TARGET, node = %self.node.me().node, %peer, "this node is leaving with messages that it \
+                    could not deliver to {peer}, whose subscribers will get a gap");
+            }
+        });
         let left_by = flushed_by + LEAVE_DEADLINE / 2;
         let is_needed = || shared.read(|state, _| state.is_needed_as_voter());
         wait_until(left_by - FINISH_DEADLINE, || !is_needed()).await;

@@ -53,7 +53,8 @@ impl Shared {
         let pending = self.read(|state, _| state.pubsub.pending_version(kind, names()));
         if let Some(version) = pending {
             self.wait_for_interest(version, wait).await;
-            self.write_topics(|state| state.pubsub.end_wait(&state.peers, kind, names()));
+            let now = self.now();
+            self.write_topics(|state| state.pubsub.end_wait(&state.peers, kind, names(), now));
         }
     }
 

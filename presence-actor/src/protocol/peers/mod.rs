@@ -29,8 +29,8 @@ use smallvec::SmallVec;
 
 pub(crate) use self::fragments::Fragments;
 pub(crate) use self::peer::{
-    CompareRequest, FIRST_LINK_ROUNDS, Handshake, Interruption, LINK_PROTOCOL_WITH_TOOLS,
-    OutgoingSnapshot, Peer, Repair, SendTurn, ServedSnapshot,
+    CompareRequest, FIRST_LINK_ROUNDS, Handshake, LINK_PROTOCOL_WITH_TOOLS, OutgoingSnapshot, Peer,
+    Repair, SendTurn, ServedSnapshot,
 };
 pub(crate) use self::response_times::MAX_WAIT_MS;
 use crate::format::wire::{self, Frame};
@@ -216,9 +216,10 @@ impl Peers {
         (self.get_mut(origin)).map_or(0, |peer| peer.outbox.discard_backlog())
     }
 
-    pub(crate) fn interruptions_mut(&mut self) -> impl Iterator<Item = &mut Interruption> {
+    /// The peers whose messages do not arrive. Changing them must cause no output.
+    pub(crate) fn interrupted_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
         let peers = self.by_origin.values_mut();
-        peers.filter_map(|peer| peer.interruption.as_mut())
+        peers.filter(|peer| !peer.is_linked() || peer.interrupted_at.is_some())
     }
 
     /// Whether this is a peer without a link.

@@ -14,8 +14,9 @@ use crate::format::atomic::{AtomicCommand, Dot};
 use crate::format::consensus::Status;
 use crate::format::dot::OriginIx;
 use crate::format::wire::{
-    KeyDigests, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_RAFT,
-    LINK_PROTOCOL_WITH_RESUMPTION, LINK_PROTOCOL_WITH_VOTES, RedisRole, WireVector,
+    KeyDigests, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_HELD_PACKETS,
+    LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_RESUMPTION, LINK_PROTOCOL_WITH_VOTES, RedisRole,
+    WireVector,
 };
 use crate::protocol::Replica;
 use crate::protocol::peers::outbox::{EnqueueOutcome, PeerOutbox};
@@ -89,7 +90,10 @@ pub(crate) struct Peer {
     /// Whether one of the two nodes had declared the other Gone, as in a long partition.
     pub(crate) was_separated: bool,
     pub(crate) receipts: Receipts,
-    pub(crate) interruption: Option<Interruption>,
+    /// When its link broke, until another one resumes.
+    pub(crate) interrupted_at: Option<Uptime>,
+    /// When subscribers get a gap, unless a link has resumed by then.
+    pub(crate) gap_due_at: Option<Uptime>,
     /// Whether subscribers were notified that it has crashed.
     pub(crate) has_ended: bool,
     /// What it last reported about Raft.
@@ -111,16 +115,6 @@ pub(crate) struct Peer {
     /// The last local operation that the peer has acknowledged.
     pub(crate) applied: u64,
     pub(super) outbox: PeerOutbox,
-}
-
-/// The time from the break of a link until another one resumes.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Interruption {
-    pub(crate) since: Uptime,
-    /// Unlike the uptime, the wall time includes pauses of this process.
-    pub(crate) began_at: WallMs,
-    /// Whether subscribers have had a gap for it.
-    pub(crate) is_reported: bool,
 }
 
 /// Per-link state of a peer. It is reset when the link closes.
@@ -242,7 +236,8 @@ impl Peer {
             interest_acked: None,
             was_separated: false,
             receipts: Receipts::default(),
-            interruption: None,
+            interrupted_at: None,
+            gap_due_at: None,
             has_ended: false,
             status: None,
             response_times: ResponseTimes::default(),
@@ -269,6 +264,20 @@ impl Peer {
     /// Whether the messages to and from the peer resume after a broken link.
     pub(crate) fn is_resumable(&self) -> bool {
         self.known_version >= Some(LINK_PROTOCOL_WITH_RESUMPTION)
+    }
+
+    /// Whether it holds the packets of rooms, and reports when it has published.
+    pub(crate) fn holds_packets(&self) -> bool {
+        self.known_version >= Some(LINK_PROTOCOL_WITH_HELD_PACKETS)
+    }
+
+    /// Whether it is Down or has no link, and its outbox still accepts resumable messages.
+    pub(crate) fn is_held(&self) -> bool {
+        if self.is_linked() {
+            !self.up
+        } else {
+            self.outbox.is_holding()
+        }
     }
 
     pub(crate) fn has_acked_interest(&self, version: u64) -> bool {
@@ -396,8 +405,11 @@ impl Peer {
         if self.is_resumable() && version < LINK_PROTOCOL_WITH_RESUMPTION {
             // This link would never resume the backlog.
             self.outbox = PeerOutbox::default();
-            self.interruption = None;
+            self.interrupted_at = None;
             self.interest_acked = None;
+        }
+        if self.interrupted_at.is_none() {
+            self.gap_due_at = None;
         }
         self.link.handshake = Handshake::Linked;
         self.link.acks = LinkAcks::new(version);
@@ -446,6 +458,11 @@ impl Peer {
             self.outbox.count_dropped();
         }
         outcome
+    }
+
+    /// Whether messages wait for its next link, or for the acknowledgement that comes with it.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.outbox.is_holding() && self.outbox.backlog_bytes() > 0
     }
 
     /// Notifies the peer that a message on a topic was dropped, if it is linked and supports the

@@ -63,7 +63,8 @@ impl Peers {
 
     pub(crate) fn handle_receipt(&mut self, from: Origin, count: u64) {
         if let Some(peer) = self.get_mut(from) {
-            peer.interruption = None;
+            peer.interrupted_at = None;
+            peer.gap_due_at = None;
             peer.outbox.handle_receipt(count);
         }
     }

@@ -46,7 +46,7 @@ impl State {
             .peers
             .get(&member.origin())
             .is_some_and(Peer::is_linked);
-        self.reset_link(member.origin(), self.uptime.last_round_at());
+        self.reset_link(member.origin());
         let known = self.vector_report_for(member.origin());
         let gone = self.gone_and_held();
         let ready = self.is_advertised_ready();
@@ -59,7 +59,7 @@ impl State {
         };
         let restored_at = self.restored_at();
         let peer = self.peers.get_or_add(member);
-        peer.broken_links += u32::from(is_replaced || peer.interruption.is_some());
+        peer.broken_links += u32::from(is_replaced || peer.interrupted_at.is_some());
         peer.open_link(version);
         peer.link.initial_interest = self.pubsub.interest_version();
         let receipt = peer.receipts.acknowledge();
@@ -105,7 +105,7 @@ impl State {
             .peers
             .get(&peer)
             .is_some_and(|peer| peer.link.left_elsewhere);
-        self.reset_link(peer, now);
+        self.reset_link(peer);
         if left {
             self.handle_gone(&[peer], GoneReason::Left, now);
         }
@@ -115,18 +115,18 @@ impl State {
     }
 
     /// Discards the state of a link.
-    fn reset_link(&mut self, peer: Origin, now: WallMs) {
+    fn reset_link(&mut self, peer: Origin) {
         self.pubsub
-            .reset_link(&self.replica, &mut self.peers, &mut self.stats, peer, now);
+            .reset_link(&self.replica, &mut self.peers, &mut self.stats, peer);
         self.abandon_load(peer);
         self.pulls.reset_link(peer);
         self.lag.reset_link(peer);
     }
 
     /// Forgets a peer that is Gone.
-    pub(crate) fn forget_peer(&mut self, peer: Origin, now: WallMs) {
+    pub(crate) fn forget_peer(&mut self, peer: Origin) {
         self.pubsub
-            .forget_peer(&self.replica, &mut self.peers, &mut self.stats, peer, now);
+            .forget_peer(&self.replica, &mut self.peers, &mut self.stats, peer);
         self.peers.remove(peer);
         self.adapt_to_oldest_peer();
         self.replica.others.remove(&peer);

@@ -35,11 +35,13 @@ impl State {
         self.last_seq() - self.max_acked
     }
 
-    /// Whether every live peer has acknowledged all operations and messages, all queued frames have
-    /// been passed to the links, and the outcomes of this node's atomic commands are known.
+    /// Whether every live peer has acknowledged all operations and messages, no message is held for
+    /// another, all queued frames have been passed to the links, and the outcomes of this node's atomic
+    /// commands are known.
     pub fn is_flushed(&self) -> bool {
         let is_sent = |peer: &Peer| {
-            let awaits_receipt = peer.is_linked() && peer.outbox().awaits_receipt();
+            let awaits_receipt =
+                peer.is_linked() && peer.outbox().awaits_receipt() || peer.has_backlog();
             peer.outbox().is_empty() && !peer.has_unsent_fragments() && !awaits_receipt
                 || self.withholds_frames_from(peer)
         };

@@ -9,10 +9,11 @@ use bytes::Bytes;
 use headcount_cluster::primitives::codec::CodecError;
 use headcount_cluster::{GoneReason, NodeId, Origin, WallMs};
 
+use crate::collections::blob::Blob;
+use crate::format::subscription_kind::SubscriptionKind;
 use crate::format::term_origin;
 use crate::format::wire::{self, Frame, KnownVersions};
 use crate::protocol::atomic::CallRequest;
-use crate::protocol::peers::outbox::PeerOutbox;
 use crate::protocol::peers::{CompareRequest, Handshake};
 use crate::protocol::{State, StateEvent};
 use crate::replica::store::authors::OriginStatus;
@@ -136,14 +137,11 @@ impl State {
             Frame::Probe { verdict } => return self.handle_probe(from, verdict, now),
             Frame::ProbeReply(reply) => return self.handle_probe_reply(from, reply, now),
             Frame::AckRequest { seq } => return self.peers.handle_ack_request(from, seq),
-            Frame::InterestApplied { version } => {
-                return self.pubsub.handle_interest_ack(
-                    &self.replica,
-                    &mut self.peers,
-                    &mut self.events,
-                    from,
-                    version,
-                );
+            Frame::InterestApplied { version } => return self.handle_interest_ack(from, version),
+            Frame::EarlierPublishes => return self.handle_earlier_publishes(from),
+            Frame::PublishQuery { names } => return self.handle_publish_query(from, &names),
+            Frame::PublishReport { ages_ms } => {
+                return (self.pubsub).handle_publish_report(&mut self.peers, from, ages_ms, now);
             }
             Frame::CompareRequest { id, vector, keys } => {
                 return self.handle_compare(from, CompareRequest { id, vector, keys });
@@ -278,8 +276,9 @@ impl State {
         peer.was_separated &= self.readiness.is_ready();
         // Both have served before their first link, as when one started while the other was paused.
         let is_late = peer.interest_acked.is_none() && ready && self.readiness.is_ready();
-        if is_late && peer.is_resumable() && self.stats.messages_published > 0 {
-            self.peers.queue(from, PeerOutbox::enqueue_gap);
+        if is_late {
+            self.pubsub
+                .report_earlier_publishes(&mut self.peers, &self.stats, from);
         }
         if let Some((up, absent)) = members {
             // A node that is Up counts as absent here until this node has contacted it.
@@ -309,6 +308,19 @@ impl State {
         self.send_slowness(from);
         self.send_status(from);
         self.atomic_link_changed(from, now);
+    }
+
+    fn handle_interest_ack(&mut self, from: Origin, version: u64) {
+        let (replica, peers, events) = (&self.replica, &mut self.peers, &mut self.events);
+        (self.pubsub).handle_interest_ack(replica, peers, events, from, version);
+    }
+
+    fn handle_earlier_publishes(&mut self, from: Origin) {
+        (self.pubsub).handle_earlier_publishes(&self.replica, &mut self.peers, from);
+    }
+
+    fn handle_publish_query(&mut self, from: Origin, names: &[(SubscriptionKind, Blob)]) {
+        (self.pubsub).handle_publish_query(&self.replica, &mut self.peers, from, names);
     }
 
     fn handle_gone_frame(&mut self, mut gone: Vec<(Origin, u64)>, reason: GoneReason, now: WallMs) {
@@ -361,6 +373,7 @@ impl State {
                 // over which it would load a snapshot that lacks its own ephemeral entries.
                 if !self.origins.is_gone(*origin) {
                     self.replica.origins.forgotten.record(*origin, 0);
+                    self.report_if_never_linked(*origin);
                     self.events
                         .push_back(StateEvent::DeclareGone(*origin, reason));
                 }

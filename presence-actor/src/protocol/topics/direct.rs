@@ -1,17 +1,26 @@
 //! Direct topics, whose messages are addressed to individual nodes: receiving such messages, and
 //! publishing them to chosen peers.
 
-use headcount_cluster::{NodeId, Origin};
+use std::time::Duration;
+
+use headcount_cluster::{NodeId, Origin, WallMs};
 
 use super::PubSub;
+use super::resumption::limit_backlogs;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::Replica;
-use crate::protocol::peers::Peers;
 use crate::protocol::peers::outbox::EnqueueOutcome;
-use crate::pubsub::Delivery;
-use crate::pubsub::direct::{DirectEvent, DirectMessage, SendOutcome};
+use crate::protocol::peers::{Peer, Peers};
+use crate::pubsub::direct::{DirectEvent, DirectMessage, Reach, Route, SendOutcome};
+use crate::pubsub::{Delivery, message};
 use crate::telemetry::stats::Stats;
 use crate::types::error::Result;
+
+/// A gossip round that is later than this means that the process has stalled.
+const MIN_STALL: Duration = Duration::from_millis(500);
+
+/// How long it may take to read what the peers have written during a stall.
+const STALL_RECOVERY: Duration = Duration::from_secs(2);
 
 impl PubSub {
     pub(crate) fn register_receiver(
@@ -22,10 +31,14 @@ impl PubSub {
     ) -> Result<u64> {
         replica.check_open()?;
         replica.limits.check_topic_bytes(topic)?;
-        if self.direct.subscribe(topic) {
+        if self.direct.subscribe(topic, self.interest_version() + 1) {
             self.broadcast_interest(peers, SubscriptionKind::Topic, topic, 1);
         }
         Ok(self.interest_version())
+    }
+
+    pub(crate) fn end_receiver_wait(&mut self, topic: &[u8], now: WallMs) {
+        self.direct.end_wait(topic, now);
     }
 
     pub(crate) fn unregister_receiver(&mut self, peers: &mut Peers, topic: &[u8]) {
@@ -56,6 +69,28 @@ impl PubSub {
             .filter(move |(_, origin)| is_available(*origin))
     }
 
+    /// Lists all receivers for a resumable message. This counts as publishing it, because a receiver
+    /// that is not known yet misses it.
+    pub(crate) fn route(
+        &mut self,
+        replica: &Replica,
+        peers: &Peers,
+        topic: &[u8],
+        now: WallMs,
+    ) -> Vec<Route> {
+        self.publish_times.record(topic);
+        let has_stalled = self.stalls.is_recent(replica, now);
+        let route = |(node, origin): (&NodeId, Origin)| {
+            let peer = peers.get(&origin)?;
+            Some(Route {
+                node: node.clone(),
+                reach: reach_of(replica, origin, peer, has_stalled),
+                is_old: !peer.holds_packets(),
+            })
+        };
+        self.direct.receivers(topic).filter_map(route).collect()
+    }
+
     pub(crate) fn receiver(&self, topic: &[u8], node: &NodeId) -> Option<Origin> {
         self.direct.receiver(topic, node)
     }
@@ -66,24 +101,74 @@ impl PubSub {
         peers: &mut Peers,
         stats: &mut Stats,
         peer: Origin,
-        message: &DirectMessage,
+        DirectMessage(message): &DirectMessage,
+        delivery: Delivery,
     ) -> SendOutcome {
         replica.fence();
         let (after, queue_bytes) = (replica.last_seq(), replica.limits.peer_queue_bytes);
-        let sent =
-            match peers.send_message(peer, after, &message.0, Delivery::Transient, queue_bytes) {
-                EnqueueOutcome::Queued => return self.direct.record_queued(peer),
-                EnqueueOutcome::Unreachable => return SendOutcome::NotLinked,
-                EnqueueOutcome::Full => SendOutcome::Full,
-                EnqueueOutcome::TooLong => SendOutcome::TooLong {
-                    limit: peers[&peer].outbox().max_message_bytes(),
-                },
-            };
+        let outcome = peers.send_message(peer, after, message, delivery, queue_bytes);
+        if peers.take_grown_backlog() {
+            limit_backlogs(replica, peers, stats);
+        }
+        let sent = match outcome {
+            EnqueueOutcome::Queued => return self.direct.record_queued(peer, delivery),
+            EnqueueOutcome::Unreachable => return SendOutcome::NotLinked,
+            EnqueueOutcome::Full => SendOutcome::Full,
+            EnqueueOutcome::TooLong => SendOutcome::TooLong {
+                limit: peers[&peer].outbox().max_message_bytes(),
+            },
+        };
+        if delivery == Delivery::Resumable
+            && let Some(peer) = peers.get_mut(peer)
+        {
+            peer.report_missed(message::topic_of(message));
+        }
         stats.messages_dropped += 1;
         sent
     }
 
     pub(crate) fn take_arrivals(&mut self) -> Vec<DirectEvent> {
         self.direct.take_events()
+    }
+}
+
+fn reach_of(replica: &Replica, origin: Origin, peer: &Peer, has_stalled: bool) -> Reach {
+    let lacks_writes =
+        || (peer.vector.get(&origin)).is_some_and(|seq| replica.origins.applied(origin) < *seq);
+    if peer.is_held() {
+        Reach::Held
+    } else if !peer.is_linked() {
+        Reach::Lost
+    } else if has_stalled || !peer.is_established() || lacks_writes() {
+        Reach::Stale
+    } else {
+        Reach::Current
+    }
+}
+
+/// Notices pauses of this process. After one, its threads run before it has read its links.
+#[derive(Debug, Default)]
+pub(super) struct Stalls {
+    last_round_at: Option<WallMs>,
+    last_ended_at: Option<WallMs>,
+}
+
+impl Stalls {
+    pub(super) fn handle_round(&mut self, replica: &Replica) {
+        let now = replica.uptime.last_round_at();
+        if self.is_round_overdue(replica, now) {
+            self.last_ended_at = Some(now);
+        }
+        self.last_round_at = Some(now);
+    }
+
+    fn is_recent(&self, replica: &Replica, now: WallMs) -> bool {
+        let is_recent = |at| Duration::from_millis(now.since_ms(at)) <= STALL_RECOVERY;
+        self.is_round_overdue(replica, now) || self.last_ended_at.is_some_and(is_recent)
+    }
+
+    fn is_round_overdue(&self, replica: &Replica, now: WallMs) -> bool {
+        let limit = MIN_STALL + replica.limits.gossip_interval;
+        (self.last_round_at).is_some_and(|at| Duration::from_millis(now.since_ms(at)) > limit)
     }
 }

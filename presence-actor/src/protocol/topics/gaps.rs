@@ -1,19 +1,22 @@
 //! Gap notifications, which warn local subscribers that messages from other nodes may be missing.
 //!
-//! Transient messages, and all messages of a node before 0.1.6, can be lost from the moment a link
-//! breaks until the peer has received this node's subscriptions again. For the others, see
-//! [`resumption`](super::resumption). The first gap is reported immediately, so that subscribers
+//! Transient messages, all messages of a node before 0.1.6, and the direct messages of 0.1.6 can be
+//! lost from the moment a link breaks until the peer has received this node's subscriptions again.
+//! For the others, see [`resumption`](super::resumption). The first gap is reported immediately, so that subscribers
 //! see it before any message from the next link. Links often break together, so further gaps are
 //! reported at most once per second.
 
 use headcount_cluster::Origin;
 
 use super::PubSub;
+use crate::format::wire::Frame;
 use crate::protocol::Replica;
 use crate::protocol::event::{Events, StateEvent};
-use crate::protocol::peers::Peers;
+use crate::protocol::peers::outbox::PeerOutbox;
+use crate::protocol::peers::{Peer, Peers};
 use crate::pubsub::direct;
 use crate::pubsub::message::Delivery;
+use crate::telemetry::stats::Stats;
 
 /// Minimum gossip rounds between two gap notifications: one second at the default interval.
 const GAP_ROUNDS: u64 = 5;
@@ -51,7 +54,7 @@ impl PubSub {
     ) {
         if let Some(peer) = peers.get_mut(peer).filter(|peer| peer.is_linked()) {
             peer.broken_links += 1;
-            self.record_gap(replica, Delivery::Transient);
+            self.record_transient_gap(replica, peer);
             if !peer.is_resumable() {
                 self.record_gap(replica, Delivery::Resumable);
             }
@@ -78,18 +81,24 @@ impl PubSub {
         peer.interest_acked = known.max(Some(version));
         let has_relinked = std::mem::take(&mut peer.broken_links) > 0;
         if has_relinked {
-            self.record_gap(replica, Delivery::Transient);
+            self.record_transient_gap(replica, peer);
         }
-        match known {
-            Some(known) if has_relinked => {
-                self.topics.notify_subscribed_between(known, initial);
-                self.topics.notify_confirmed_late(initial, version);
+        let late = match known {
+            Some(known) => {
+                let relinked_at = if has_relinked { initial } else { known };
+                let mut late = self.topics.notify_confirmed_late(relinked_at, version);
+                if has_relinked {
+                    late.extend(self.topics.notify_subscribed_between(known, initial));
+                }
+                late.extend(self.direct.promises_between(known, version));
+                late
             }
-            Some(known) => self.topics.notify_confirmed_late(known, version),
             // A node that has restarted is not ready yet, and has published nothing.
-            None if std::mem::take(&mut peer.was_separated) && peer.ready => {
+            None if std::mem::take(&mut peer.was_separated) && peer.ready
+                || has_relinked && peer.holds_packets() =>
+            {
                 self.record_gap(replica, Delivery::Resumable);
-                self.topics.notify_listeners_of_loss();
+                self.topics.promises()
             }
             None if has_relinked => {
                 self.record_gap(replica, Delivery::Resumable);
@@ -97,39 +106,74 @@ impl PubSub {
                     let peer = peer.member.node.clone();
                     events.push_back(StateEvent::ListenersMissedMessages { peer });
                 }
+                Vec::new()
             }
-            None => {}
+            None => Vec::new(),
+        };
+        self.check_late_names(peers, from, late);
+    }
+
+    /// Notifies a peer if this node has published without knowing of its subscriptions.
+    pub(crate) fn report_earlier_publishes(&self, peers: &mut Peers, stats: &Stats, to: Origin) {
+        let Some(peer) = peers.get(&to) else {
+            return;
+        };
+        if peer.holds_packets() {
+            if self.publish_times.has_published() {
+                peers.send(to, &Frame::EarlierPublishes);
+            }
+        } else if peer.is_resumable() && stats.messages_published > 0 {
+            peers.queue(to, PeerOutbox::enqueue_gap);
         }
+    }
+
+    pub(crate) fn handle_earlier_publishes(
+        &mut self,
+        replica: &Replica,
+        peers: &mut Peers,
+        from: Origin,
+    ) {
+        self.record_gap(replica, Delivery::Resumable);
+        self.check_late_names(peers, from, self.topics.promises());
     }
 
     /// Records a gap for the subscribers of one kind of message.
     pub(super) fn record_gap(&mut self, replica: &Replica, delivery: Delivery) {
         self.gaps[delivery as usize].is_pending = true;
+        self.direct_gaps.is_pending |= delivery == Delivery::Resumable;
         self.notify_gaps(replica);
+    }
+
+    /// Records a gap in the messages that a peer does not hold while it has no link.
+    fn record_transient_gap(&mut self, replica: &Replica, peer: &Peer) {
+        self.direct_gaps.is_pending |= !peer.holds_packets();
+        self.record_gap(replica, Delivery::Transient);
     }
 
     /// Notifies subscribers that messages may be missing, if a notification is due.
     pub(super) fn notify_gaps(&mut self, replica: &Replica) {
+        let round = replica.uptime.round();
         for delivery in [Delivery::Resumable, Delivery::Transient] {
-            if self.gaps[delivery as usize].take_due(replica.uptime.round()) {
+            if self.gaps[delivery as usize].take_due(round) {
                 self.topics.notify_gap(delivery);
-                if delivery == Delivery::Transient {
-                    self.direct.notify_gap();
-                }
             }
+        }
+        if self.direct_gaps.take_due(round) {
+            self.direct.notify_gap(None);
         }
     }
 
     /// Notifies the subscribers of a topic, or all of them, that messages were lost.
     pub(super) fn notify_missed(&mut self, topic: Option<&[u8]>, count: u64) {
-        if topic.is_some_and(direct::is_direct) {
-            self.direct.notify_gap();
-        } else {
+        if topic.is_none_or(direct::is_direct) {
+            self.direct.notify_gap(topic);
+        }
+        if !topic.is_some_and(direct::is_direct) {
             self.topics.notify_missed(topic, count);
         }
     }
 
     pub(crate) fn handle_member_down(&mut self, peer: Origin) {
-        self.direct.record_loss(peer);
+        self.direct.record_loss(peer, Delivery::Transient);
     }
 }

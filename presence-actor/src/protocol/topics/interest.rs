@@ -1,7 +1,7 @@
 //! Interest: the exchange of subscriber counts, so that a message goes only to the peers that need it.
 
-use headcount_cluster::Origin;
 use headcount_cluster::primitives::codec::{self, CodecError};
+use headcount_cluster::{Member, Origin, WallMs};
 
 use super::PubSub;
 use crate::collections::borrowed_bytes::Raw;
@@ -35,10 +35,12 @@ impl PubSub {
         peers: &Peers,
         kind: SubscriptionKind,
         names: impl Iterator<Item = &'a [u8]>,
+        now: WallMs,
     ) {
         let acked = peers.values().filter_map(|peer| peer.interest_acked).min();
         for name in names {
-            self.topics.end_wait(kind, name, acked.unwrap_or(u64::MAX));
+            self.topics
+                .end_wait(kind, name, acked.unwrap_or(u64::MAX), now);
         }
     }
 
@@ -89,12 +91,11 @@ impl PubSub {
             return Ok(());
         };
         if reset {
-            self.direct.forget(from);
             if peer.is_resumable() {
                 // The old set stays until the new one is complete, or messages would be lost.
                 peer.link.partial_interest = Some(Vec::new());
             } else {
-                self.interest.forget(from);
+                self.forget_interest(from);
             }
         }
         for _ in 0..count {
@@ -103,28 +104,34 @@ impl PubSub {
                 name: Raw(name),
                 count,
             } = codec::decode_next(&mut tail)?;
-            match kind {
-                SubscriptionKind::Topic if direct::is_direct(name) => {
-                    self.direct.set_receiver(&peer.member, name, count > 0);
-                }
-                SubscriptionKind::Topic | SubscriptionKind::Pattern => {
-                    match &mut peer.link.partial_interest {
-                        Some(names) => names.push((kind, name.into(), count)),
-                        None => self.interest.set(from, kind, name, count),
-                    }
-                }
+            match &mut peer.link.partial_interest {
+                Some(names) => names.push((kind, name.into(), count)),
+                None => self.set_interest(&peer.member, kind, name, count),
             }
         }
         // Only the last frame of a set has a version, unless the peer has never subscribed.
         let is_complete = version > 0 || count == 0;
         peer.link.has_interest |= is_complete;
         if let Some(names) = peer.link.partial_interest.take_if(|_| is_complete) {
-            self.interest.forget(from);
+            self.forget_interest(from);
             for (kind, name, count) in names {
-                self.interest.set(from, kind, &name, count);
+                self.set_interest(&peer.member, kind, &name, count);
             }
         }
         peers.send(from, &Frame::InterestApplied { version });
         Ok(())
+    }
+
+    fn set_interest(&mut self, peer: &Member, kind: SubscriptionKind, name: &[u8], count: u32) {
+        if kind == SubscriptionKind::Topic && direct::is_direct(name) {
+            self.direct.set_receiver(peer, name, count > 0);
+        } else {
+            self.interest.set(peer.origin(), kind, name, count);
+        }
+    }
+
+    pub(super) fn forget_interest(&mut self, peer: Origin) {
+        self.direct.forget(peer);
+        self.interest.forget(peer);
     }
 }

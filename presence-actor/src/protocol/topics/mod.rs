@@ -2,22 +2,27 @@
 //!
 //! `direct` sends messages to single nodes, `causal_buffer` buffers messages that arrive before
 //! their publisher's writes, and `gaps` notifies subscribers of lost messages. `interest`
-//! exchanges subscriptions with the peers, and `resumption` handles broken links.
+//! exchanges subscriptions with the peers, `late_interest` finds out whether a delay in that has
+//! cost a message, and `resumption` handles broken links.
 
 mod causal_buffer;
 mod direct;
 mod gaps;
 mod interest;
+mod late_interest;
 mod resumption;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headcount_cluster::Origin;
 
 use self::causal_buffer::CausalBuffer;
+use self::direct::Stalls;
 use self::gaps::Gaps;
-use self::resumption::{Stalls, limit_backlogs};
+use self::late_interest::LateNames;
+use self::resumption::limit_backlogs;
 use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::Replica;
@@ -27,6 +32,7 @@ use crate::protocol::peers::{Peer, Peers};
 use crate::pubsub::direct::DirectTopics;
 use crate::pubsub::interest::PeerInterest;
 use crate::pubsub::listener::MessageListener;
+use crate::pubsub::publish_times::PublishTimes;
 use crate::pubsub::subscription_registry::{HandleId, SubscriptionId, Topics};
 use crate::pubsub::{Delivery, Event, Mailbox, QueueBudget, message};
 use crate::telemetry::hot_names::HotNames;
@@ -44,7 +50,10 @@ pub(crate) struct PubSub {
     causal_buffer: CausalBuffer,
     /// Indexed by [`Delivery`].
     gaps: [Gaps; 2],
+    direct_gaps: Gaps,
     stalls: Stalls,
+    publish_times: PublishTimes,
+    late_names: BTreeMap<Origin, LateNames>,
     /// The topics and payloads that wait for the commit of a transaction or round.
     held: Vec<(Bytes, Bytes)>,
     /// Counts only messages published on this node, so that the numbers of several nodes can be
@@ -60,7 +69,10 @@ impl PubSub {
             direct: DirectTopics::default(),
             causal_buffer: CausalBuffer::default(),
             gaps: Default::default(),
+            direct_gaps: Gaps::default(),
             stalls: Stalls::default(),
+            publish_times: PublishTimes::new(seed),
+            late_names: BTreeMap::new(),
             held: Vec::new(),
             hot_topics: HotNames::default(),
         }
@@ -82,6 +94,7 @@ impl PubSub {
     pub(crate) fn tick(&mut self, replica: &Replica, peers: &mut Peers, stats: &mut Stats) {
         self.hot_topics.end_round();
         self.stalls.handle_round(replica);
+        self.publish_times.handle_round(&replica.uptime);
         self.resumption_round(replica, peers, stats);
         self.notify_gaps(replica);
     }
@@ -194,6 +207,7 @@ impl PubSub {
         }
         stats.messages_published += 1;
         self.hot_topics.record(topic);
+        self.publish_times.record(topic);
         let mut recipients = self.deliver(stats, topic, payload, |payload| match encoded {
             Some(message) => message::share_or_copy(message, payload),
             None => Bytes::copy_from_slice(payload),
@@ -276,6 +290,12 @@ impl PubSub {
             + self
                 .interest
                 .subscribers(topic, |peer| !peers.is_unlinked(peer))
+    }
+
+    /// How many subscribers of exactly this topic are on held peers.
+    pub(crate) fn held_subscribers(&self, peers: &Peers, topic: &[u8]) -> usize {
+        let is_held = |peer| peers.get(&peer).is_some_and(Peer::is_held);
+        self.interest.subscribers(topic, is_held)
     }
 
     /// Holds a message until the commit. Returns the number of its subscribers.

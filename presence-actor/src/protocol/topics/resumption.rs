@@ -3,21 +3,17 @@
 //! When a link breaks, both ends keep the other's interest, and hold their messages for it. On the
 //! next link each reports how many it has received, and gets the rest. A publisher that had to
 //! discard messages reports that itself. So a subscriber's node has to infer a loss only if the
-//! publisher does not return, or did not know of the subscription.
+//! publisher does not return, or did not know of the subscription. An inferred loss disconnects no
+//! Redis subscriber: doing that at each crash would lose more messages than it reports.
 
-use std::time::Duration;
-
-use headcount_cluster::{Origin, WallMs};
+use headcount_cluster::Origin;
 
 use super::PubSub;
 use crate::protocol::Replica;
-use crate::protocol::peers::{Interruption, Peer, Peers};
+use crate::protocol::peers::{Peer, Peers};
 use crate::pubsub::message::Delivery;
 use crate::telemetry::stats::Stats;
 use crate::types::limits::MAX_INTERRUPTION;
-
-/// If a peer's end is known within this time of the last contact, it had no backlog.
-const PROMPT_END: Duration = Duration::from_secs(2);
 
 /// Gossip rounds after which messages are acknowledged although no version vector went to their
 /// publisher. Five seconds at the default interval.
@@ -31,22 +27,25 @@ impl PubSub {
         peers: &mut Peers,
         stats: &mut Stats,
         origin: Origin,
-        now: WallMs,
     ) {
         let Some(peer) = peers.get_mut(origin) else {
             return;
         };
-        if peer.is_resumable() {
-            peer.interruption.get_or_insert(Interruption {
-                since: replica.uptime.uptime(),
-                began_at: now,
-                is_reported: false,
-            });
-        } else {
+        if !peer.is_resumable() {
             self.interest.forget(origin);
+        } else if peer.interrupted_at.is_none() {
+            let now = replica.uptime.uptime();
+            peer.interrupted_at = Some(now);
+            peer.gap_due_at = Some(now.plus(MAX_INTERRUPTION));
+        }
+        if let Some(late) = self.late_names.get_mut(&origin) {
+            late.reset_link();
         }
         stats.messages_dropped += peer.reset_link();
-        self.direct.record_loss(origin);
+        self.direct.record_loss(origin, Delivery::Transient);
+        if !peer.is_resumable() {
+            self.direct.record_loss(origin, Delivery::Resumable);
+        }
         limit_backlogs(replica, peers, stats);
     }
 
@@ -59,19 +58,22 @@ impl PubSub {
     ) {
         let now = replica.uptime.uptime();
         let is_overdue = |peer: &Peer| {
-            let is_long = |it: Interruption| now.since(it.since) > MAX_INTERRUPTION;
+            let is_long = |since| now.since(since) > MAX_INTERRUPTION;
             !peer.is_linked()
                 && peer.outbox().is_holding()
-                && peer.interruption.is_some_and(is_long)
+                && peer.interrupted_at.is_some_and(is_long)
         };
         let overdue = peers.values().filter(|peer| is_overdue(peer));
         for origin in overdue.map(|it| it.member.origin()).collect::<Vec<_>>() {
             stats.messages_dropped += peers.discard_backlog(origin);
         }
         let mut has_gap = false;
-        for interruption in peers.interruptions_mut() {
-            has_gap |= now.since(interruption.since) > MAX_INTERRUPTION
-                && !std::mem::replace(&mut interruption.is_reported, true);
+        for peer in peers.interrupted_mut() {
+            has_gap |= peer.gap_due_at.take_if(|at| now > *at).is_some();
+            // A peer that is Up keeps publishing, so one gap does not cover it.
+            if peer.up && !peer.has_ended && !peer.is_tool() {
+                peer.gap_due_at.get_or_insert(now.plus(MAX_INTERRUPTION));
+            }
         }
         if has_gap {
             self.record_gap(replica, Delivery::Resumable);
@@ -88,11 +90,11 @@ impl PubSub {
         peers: &mut Peers,
         stats: &mut Stats,
         origin: Origin,
-        now: WallMs,
     ) {
         // The last frames of a linked peer are still arriving. It is Gone afterwards.
         if let Some(peer) = peers.get_mut(origin).filter(|peer| !peer.is_linked()) {
-            self.report_end(replica, peer, now);
+            self.report_end(replica, peer);
+            self.direct.record_loss(origin, Delivery::Resumable);
             stats.messages_dropped += peers.discard_backlog(origin);
         }
     }
@@ -104,21 +106,21 @@ impl PubSub {
         peers: &mut Peers,
         stats: &mut Stats,
         origin: Origin,
-        now: WallMs,
     ) {
-        self.direct.record_loss(origin);
-        self.direct.forget(origin);
-        self.interest.forget(origin);
+        self.direct.record_loss(origin, Delivery::Transient);
+        self.direct.record_loss(origin, Delivery::Resumable);
+        self.forget_interest(origin);
+        self.late_names.remove(&origin);
         self.drop_buffered(stats, origin);
         if let Some(peer) = peers.get_mut(origin) {
-            self.report_end(replica, peer, now);
+            self.report_end(replica, peer);
             stats.messages_dropped += peers.discard_backlog(origin);
         }
     }
 
     /// Reports that a peer has ended, unless all its messages are known to have arrived.
-    fn report_end(&mut self, replica: &Replica, peer: &mut Peer, now: WallMs) {
-        let is_open = peer.is_linked() || peer.interruption.is_some();
+    fn report_end(&mut self, replica: &Replica, peer: &mut Peer) {
+        let is_open = peer.is_linked() || peer.interrupted_at.is_some();
         if !is_open || peer.receipts.is_complete || std::mem::replace(&mut peer.has_ended, true) {
             return;
         }
@@ -126,17 +128,20 @@ impl PubSub {
         if peer.is_linked() {
             self.record_gap(replica, Delivery::Transient);
         }
-        // Disconnecting every Redis subscriber at each crash would lose more than it reports. So
-        // that happens only if the peer may have been running without a link to this node.
-        let is_old = |time: WallMs| Duration::from_millis(now.since_ms(time)) > PROMPT_END;
-        let had_backlog = !peer.up
-            || peer.interruption.is_some_and(|it| is_old(it.began_at))
-            || self.stalls.has_ended_recently(replica, now);
-        if had_backlog && peer.is_resumable() && !peer.is_tool() {
-            self.topics.notify_listeners_of_loss();
-        }
-        if let Some(interruption) = &mut peer.interruption {
-            interruption.is_reported = true;
+        peer.gap_due_at = None;
+    }
+
+    /// Reports that an origin is Gone, if it has never had a link to this node. It may have been a
+    /// short job that published while this node was paused.
+    pub(crate) fn report_if_never_linked(
+        &mut self,
+        replica: &Replica,
+        peers: &Peers,
+        origin: Origin,
+    ) {
+        let is_harmless = |peer: &Peer| peer.known_version.is_some() || peer.is_tool();
+        if !peers.get(&origin).is_some_and(is_harmless) {
+            self.record_gap(replica, Delivery::Resumable);
         }
     }
 
@@ -166,32 +171,5 @@ pub(super) fn limit_backlogs(replica: &Replica, peers: &mut Peers, stats: &mut S
             }
             Some(_) | None => return,
         }
-    }
-}
-
-/// Notices pauses of this process, during which peers may have built up a backlog for it.
-#[derive(Debug, Default)]
-pub(super) struct Stalls {
-    last_round_at: Option<WallMs>,
-    last_ended_at: Option<WallMs>,
-}
-
-impl Stalls {
-    pub(super) fn handle_round(&mut self, replica: &Replica) {
-        let now = replica.uptime.last_round_at();
-        if self.is_round_overdue(replica, now) {
-            self.last_ended_at = Some(now);
-        }
-        self.last_round_at = Some(now);
-    }
-
-    fn has_ended_recently(&self, replica: &Replica, now: WallMs) -> bool {
-        let is_recent = |at| Duration::from_millis(now.since_ms(at)) <= PROMPT_END;
-        self.is_round_overdue(replica, now) || self.last_ended_at.is_some_and(is_recent)
-    }
-
-    fn is_round_overdue(&self, replica: &Replica, now: WallMs) -> bool {
-        let limit = PROMPT_END + replica.limits.gossip_interval;
-        (self.last_round_at).is_some_and(|at| Duration::from_millis(now.since_ms(at)) > limit)
     }
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use headcount_cluster::{NodeId, Origin};
+use headcount_cluster::{NodeId, Origin, WallMs};
 use headcount_presence::Error;
 use headcount_presence::api::handle::{PeerWait, Shared};
 use headcount_presence::protocol::State;
-use headcount_presence::pubsub::QueueBudget;
-use headcount_presence::pubsub::direct::{DirectMessage, SendOutcome};
+use headcount_presence::pubsub::direct::{DirectMessage, Route, SendOutcome};
+use headcount_presence::pubsub::{Delivery, QueueBudget};
 
 use super::RequestError;
 use super::envelope::{REPLY_TOPIC, topic_of};
@@ -21,10 +21,11 @@ pub struct ClusterTransport(pub Arc<Shared>);
 
 impl ClusterTransport {
     async fn announce(&self, name: &str, wait: PeerWait) -> Result<(), Error> {
-        let version = self
-            .0
-            .write_topics(|state| state.register_receiver(&topic_of(name)))?;
+        let topic = topic_of(name);
+        let version = (self.0).write_topics(|state| state.register_receiver(&topic))?;
         self.0.wait_for_interest(version, wait).await;
+        let now = self.0.now();
+        (self.0).write_topics(|state| state.end_receiver_wait(&topic, now));
         Ok(())
     }
 }
@@ -52,28 +53,48 @@ impl Transport for ClusterTransport {
         })
     }
 
+    fn route(&self, topic: &[u8]) -> Vec<Route> {
+        let now = self.0.now();
+        self.0.write_topics(|state| state.route_message(topic, now))
+    }
+
+    fn is_holding(&self) -> bool {
+        self.0.read(|state, _| state.held_nodes().next().is_some())
+    }
+
+    fn cluster_time(&self) -> Option<WallMs> {
+        Some(self.0.now())
+    }
+
     fn send_request(
         &self,
         to: &Recipients,
         name: &str,
         topic: &[u8],
         payload: &[&[u8]],
+        delivery: Delivery,
     ) -> SendReport<'_> {
         let message = DirectMessage::new(topic, payload);
         let (nodes, send_guard) = self.0.write_topics_and_send(|state| {
-            let nodes: Vec<(NodeId, Option<Origin>)> = match to {
-                Recipients::All => state
-                    .receivers(topic)
-                    .map(|(node, peer)| (node.clone(), Some(peer)))
-                    .collect(),
-                Recipients::Nodes(nodes) => nodes
-                    .iter()
-                    .map(|node| (node.clone(), state.receiver(topic, node)))
-                    .collect(),
+            let nodes = match (to, delivery) {
+                (Recipients::Nodes(nodes), _) => nodes.clone(),
+                (Recipients::All, Delivery::Transient) => {
+                    (state.receivers(topic).map(|(node, _)| node.clone())).collect()
+                }
+                (Recipients::All, Delivery::Resumable) => {
+                    let routes = state.route_message(topic, self.0.now());
+                    routes.into_iter().map(|route| route.node).collect()
+                }
             };
-            let send = |(node, peer): (NodeId, Option<Origin>)| {
-                let sent = match peer.map(|peer| (peer, state.publish_to(peer, &message))) {
-                    Some((peer, SendOutcome::Queued(since))) => Ok(InFlight { peer, since }),
+            let send = |node: NodeId| {
+                let peer = state.receiver(topic, &node);
+                let sent = match peer.map(|peer| (peer, state.publish_to(peer, &message, delivery)))
+                {
+                    Some((peer, SendOutcome::Queued(since))) => Ok(InFlight {
+                        peer,
+                        delivery,
+                        since,
+                    }),
                     Some((_, SendOutcome::NotLinked)) => {
                         Err(RequestError::Unreachable { node: node.clone() })
                     }
@@ -100,11 +121,11 @@ impl Transport for ClusterTransport {
         }
     }
 
-    fn reply(&self, peer: Origin, payload: &[&[u8]]) -> Result<(), TooLong> {
+    fn reply(&self, peer: Origin, payload: &[&[u8]], delivery: Delivery) -> Result<(), TooLong> {
         let message = DirectMessage::new(REPLY_TOPIC, payload);
         match self
             .0
-            .write_topics_and_send(|state| state.publish_to(peer, &message))
+            .write_topics_and_send(|state| state.publish_to(peer, &message, delivery))
             .0
         {
             SendOutcome::Full => {

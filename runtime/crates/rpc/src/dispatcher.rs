@@ -14,10 +14,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::channel::mpsc::UnboundedReceiver;
 use headcount_cluster::primitives::codec::CodecError;
-use headcount_cluster::{NodeId, Origin};
+use headcount_cluster::{NodeId, Origin, WallMs};
 use headcount_presence::api::handle::PeerWait;
-use headcount_presence::pubsub::QueueBudget;
-use headcount_presence::pubsub::direct::DirectEvent;
+use headcount_presence::pubsub::direct::{DirectEvent, Route};
+use headcount_presence::pubsub::{Delivery, QueueBudget};
 use headcount_presence::{Error, Limits};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
@@ -39,7 +39,7 @@ pub type RequestReceiver = Arc<dyn Fn(ReceiverEvent) + Send + Sync>;
 pub enum ReceiverEvent {
     /// A request or a one-way message.
     Request(IncomingRequest),
-    /// An unknown number of requests from other nodes may have been lost at this point.
+    /// An unknown number of resumable messages from other nodes may have been lost at this point.
     Gap,
 }
 
@@ -93,6 +93,7 @@ impl Dispatcher {
         name: &str,
         value: Bytes,
         timeout: Duration,
+        delivery: Delivery,
     ) -> Result<RequestHandle, RequestError> {
         let (topic, timeout) = (topic_of(name), timeout.min(MAX_TIMEOUT));
         let (to, includes_self) = self.without_me(to, &topic);
@@ -110,7 +111,7 @@ impl Dispatcher {
         let mut pending = self.pending.lock();
         let report = self
             .transport
-            .send_request(&to, name, &topic, &[&encoded, &value]);
+            .send_request(&to, name, &topic, &[&encoded, &value], delivery);
         let local = includes_self.then(|| (self.me.clone(), Ok(None)));
         let mut targets: Vec<_> = report
             .nodes
@@ -153,6 +154,18 @@ impl Dispatcher {
         name: &str,
         value: &[&[u8]],
     ) -> Result<(), RequestError> {
+        self.send_message(to, name, value, Delivery::Transient)
+    }
+
+    /// Like [`try_send_one_way`](Self::try_send_one_way). A resumable message is held for a node that
+    /// has no link, and if it is dropped, that node's receiver gets a gap.
+    pub fn send_message(
+        &self,
+        to: &Recipients,
+        name: &str,
+        value: &[&[u8]],
+        delivery: Delivery,
+    ) -> Result<(), RequestError> {
         if matches!(to, Recipients::Nodes(nodes) if nodes.is_empty()) {
             return Ok(());
         }
@@ -164,7 +177,9 @@ impl Dispatcher {
             .chain(value.iter().copied())
             .collect();
         let topic = topic_of(name);
-        let report = self.transport.send_request(to, name, &topic, &parts);
+        let report = self
+            .transport
+            .send_request(to, name, &topic, &parts, delivery);
         let errors = report.nodes.into_iter().filter_map(|(_, sent)| sent.err());
         errors
             .min_by_key(|error| matches!(error, RequestError::Unreachable { .. }))
@@ -188,6 +203,26 @@ impl Dispatcher {
     /// The other nodes that serve `name`, sorted.
     pub fn other_nodes(&self, name: &str) -> Vec<NodeId> {
         self.transport.nodes(&topic_of(name))
+    }
+
+    /// The same for a resumable message that is about to be sent, including nodes that are Down.
+    pub fn route(&self, name: &str) -> Vec<Route> {
+        self.transport.route(&topic_of(name))
+    }
+
+    /// Whether this node serves `name`.
+    pub fn is_served(&self, name: &str) -> bool {
+        self.served.read().contains_key(&topic_of(name))
+    }
+
+    /// Whether messages are held for any node.
+    pub fn is_holding(&self) -> bool {
+        self.transport.is_holding()
+    }
+
+    /// The time on which the nodes agree. The Redis backend has none.
+    pub fn cluster_time(&self) -> Option<WallMs> {
+        self.transport.cluster_time()
     }
 
     /// Removes this node from the targets and returns whether it was one of them.
@@ -286,10 +321,20 @@ impl Dispatcher {
     /// Dispatches a message or event from other nodes.
     pub fn dispatch(self: &Arc<Self>, event: DirectEvent) {
         match event {
-            DirectEvent::Lost { peer, losses } => {
-                self.pending.lock().handle_peer_lost(peer, losses);
+            DirectEvent::Lost {
+                peer,
+                delivery,
+                losses,
+            } => {
+                self.pending.lock().handle_peer_lost(peer, delivery, losses);
             }
-            DirectEvent::Gap => self.notify_gap(),
+            DirectEvent::Gap { topic: None } => self.notify_gap(),
+            DirectEvent::Gap { topic: Some(topic) } => {
+                let receiver = self.served.read().get(&*topic).cloned();
+                if let Some(receiver) = receiver {
+                    receiver(ReceiverEvent::Gap);
+                }
+            }
             DirectEvent::Message {
                 node,
                 from,
@@ -360,12 +405,21 @@ impl Dispatcher {
 
     /// Replies to a request from `peer`, or from this node. Number zero means that no reply is
     /// expected.
-    pub(super) fn reply(&self, peer: Option<Origin>, number: u64, outcome: Outcome, value: Bytes) {
+    pub(super) fn reply(
+        &self,
+        peer: Option<Origin>,
+        number: u64,
+        outcome: Outcome,
+        value: Bytes,
+        delivery: Delivery,
+    ) {
         match peer {
             _ if number == 0 => {}
             Some(peer) => {
                 let encoded = envelope::encode(&ReplyHeader { number, outcome });
-                if let Err(TooLong { limit }) = self.transport.reply(peer, &[&encoded, &value]) {
+                if let Err(TooLong { limit }) =
+                    self.transport.reply(peer, &[&encoded, &value], delivery)
+                {
                     self.reply(
                         Some(peer),
                         number,
@@ -374,6 +428,7 @@ impl Dispatcher {
                             limit,
                         },
                         Bytes::new(),
+                        delivery,
                     );
                 }
             }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin};
+use headcount_presence::pubsub::Delivery;
 use tokio::time::Instant;
 
 use super::dispatcher::Dispatcher;
@@ -36,6 +37,7 @@ pub struct Responder {
     number: u64,
     /// Whether another node is waiting for the reply. A graceful leave waits for such replies.
     is_awaited: bool,
+    delivery: Delivery,
 }
 
 impl Responder {
@@ -49,7 +51,15 @@ impl Responder {
             peer,
             number,
             is_awaited,
+            delivery: Delivery::Transient,
         }
+    }
+
+    /// Makes the reply survive a broken link, as a [resumable](crate::Requests::resumable) request does.
+    #[must_use]
+    pub fn resumable(mut self) -> Self {
+        self.delivery = Delivery::Resumable;
+        self
     }
 
     /// Whether this is a request rather than a one-way message.
@@ -79,14 +89,20 @@ impl Responder {
 
     fn send(mut self, outcome: Outcome, value: Bytes) {
         let number = std::mem::take(&mut self.number);
-        self.dispatcher.reply(self.peer, number, outcome, value);
+        self.dispatcher
+            .reply(self.peer, number, outcome, value, self.delivery);
     }
 }
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        self.dispatcher
-            .reply(self.peer, self.number, Outcome::HandlerFailed, Bytes::new());
+        self.dispatcher.reply(
+            self.peer,
+            self.number,
+            Outcome::HandlerFailed,
+            Bytes::new(),
+            self.delivery,
+        );
         if self.is_awaited {
             self.dispatcher.unanswered.fetch_sub(1, Ordering::Release);
         }

@@ -32,6 +32,7 @@ use bytes::Bytes;
 use headcount_cluster::NodeId;
 use headcount_cluster::primitives::codec::{self, CodecError};
 use headcount_presence::api::handle::PeerWait;
+use headcount_presence::pubsub::Delivery;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -89,6 +90,7 @@ pub struct Requests {
     pub dispatcher: Arc<Dispatcher>,
     within: Duration,
     peer_wait: PeerWait,
+    delivery: Delivery,
 }
 
 /// A request, as passed to its handler.
@@ -111,6 +113,18 @@ impl Requests {
             dispatcher: Arc::clone(dispatcher),
             within: DEFAULT_TIMEOUT,
             peer_wait: PeerWait::All,
+            delivery: Delivery::Transient,
+        }
+    }
+
+    /// Returns a handle whose requests are held for a node that has no link. They wait for it until
+    /// their timeout, unless it crashes, and may be executed after that.
+    #[doc(hidden)] // for rooms
+    #[must_use]
+    pub fn resumable(self) -> Self {
+        Self {
+            delivery: Delivery::Resumable,
+            ..self
         }
     }
 
@@ -336,7 +350,8 @@ impl Requests {
         value: Bytes,
     ) -> Result<Replies<Bytes>, RequestError> {
         Ok(Replies::new(
-            self.dispatcher.send_request(to, name, value, self.within)?,
+            self.dispatcher
+                .send_request(to, name, value, self.within, self.delivery)?,
             decode_raw,
         ))
     }
@@ -377,7 +392,8 @@ impl Requests {
     ) -> Result<Replies<R>, RequestError> {
         self.check_size(&value)?;
         Ok(Replies::new(
-            self.dispatcher.send_request(to, name, value, self.within)?,
+            self.dispatcher
+                .send_request(to, name, value, self.within, self.delivery)?,
             decode,
         ))
     }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::channel::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use headcount_cluster::{NodeId, Origin};
+use headcount_presence::pubsub::Delivery;
 use headcount_presence::pubsub::direct::LossCount;
 
 use super::RequestError;
@@ -116,10 +117,11 @@ impl PendingRequests {
         }
     }
 
-    /// Fails the requests that were sent to a peer before it was lost.
-    pub(super) fn handle_peer_lost(&mut self, peer: Origin, losses: LossCount) {
+    /// Fails the requests of one kind that were sent to a peer before it was lost.
+    pub(super) fn handle_peer_lost(&mut self, peer: Origin, delivery: Delivery, losses: LossCount) {
         self.fail_matching(|in_flight| {
-            in_flight.is_some_and(|in_flight| in_flight.peer == peer && in_flight.since < losses)
+            in_flight
+                .is_some_and(|it| it.peer == peer && it.delivery == delivery && it.since < losses)
         });
     }
 
@@ -202,6 +204,7 @@ mod tests {
     fn in_flight(peer: u64, since: u64) -> InFlight {
         InFlight {
             peer: Origin(peer),
+            delivery: Delivery::Transient,
             since: LossCount(since),
         }
     }
@@ -276,7 +279,8 @@ mod tests {
             queues.push(queue);
         }
         let (number, mut unsent) = pending.register("name", 10).unwrap();
-        pending.handle_peer_lost(Origin(1), LossCount(1));
+        pending.handle_peer_lost(Origin(2), Delivery::Resumable, LossCount(1));
+        pending.handle_peer_lost(Origin(1), Delivery::Transient, LossCount(1));
         let actual: Vec<Vec<String>> = queues.iter_mut().map(results).collect();
         assert_eq!(actual, [vec!["n: lost", "end"], vec![], vec![], vec![]]);
         pending.close();

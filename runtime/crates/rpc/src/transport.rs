@@ -7,18 +7,18 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use headcount_cluster::{NodeId, Origin};
+use headcount_cluster::{NodeId, Origin, WallMs};
 use headcount_presence::Error;
 use headcount_presence::api::handle::{PeerWait, SendGuard};
-use headcount_presence::pubsub::QueueBudget;
-use headcount_presence::pubsub::direct::LossCount;
+use headcount_presence::pubsub::direct::{LossCount, Route};
+use headcount_presence::pubsub::{Delivery, QueueBudget};
 
 use super::RequestError;
 
 /// Which nodes a request goes to.
 #[derive(Debug)]
 pub enum Recipients {
-    /// All nodes that serve the name.
+    /// All nodes that serve the name. Only a resumable message goes to those that are Down.
     All,
     /// These nodes, whether or not they serve the name.
     Nodes(Vec<NodeId>),
@@ -30,6 +30,8 @@ pub enum Recipients {
 pub struct InFlight {
     /// The recipient.
     pub peer: Origin,
+    /// The kind of loss that fails the request.
+    pub delivery: Delivery,
     /// How often it had been lost when the request was sent.
     pub since: LossCount,
 }
@@ -56,6 +58,15 @@ pub trait Transport: Send + Sync {
     /// The other nodes that serve this topic's name.
     fn nodes(&self, topic: &[u8]) -> Vec<NodeId>;
 
+    /// The same for a resumable message that is about to be sent, including nodes that are Down.
+    fn route(&self, topic: &[u8]) -> Vec<Route>;
+
+    /// Whether messages are held for any node.
+    fn is_holding(&self) -> bool;
+
+    /// The time on which the nodes agree, if they do.
+    fn cluster_time(&self) -> Option<WallMs>;
+
     /// Sends a request, given in parts, to other nodes. Returns for each node either the token for
     /// detecting its loss or the reason why the request was not sent.
     fn send_request(
@@ -64,6 +75,7 @@ pub trait Transport: Send + Sync {
         name: &str,
         topic: &[u8],
         payload: &[&[u8]],
+        delivery: Delivery,
     ) -> SendReport<'_>;
 
     /// Sends a reply. An unreachable peer is not an error: it detects the loss itself and stops
@@ -71,7 +83,7 @@ pub trait Transport: Send + Sync {
     ///
     /// # Errors
     /// [`TooLong`]; nothing was sent.
-    fn reply(&self, peer: Origin, payload: &[&[u8]]) -> Result<(), TooLong>;
+    fn reply(&self, peer: Origin, payload: &[&[u8]], delivery: Delivery) -> Result<(), TooLong>;
 }
 
 /// The result of sending a request, for each node.

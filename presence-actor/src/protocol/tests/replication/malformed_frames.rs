@@ -167,6 +167,13 @@ fn rare_frames() -> Vec<Frame> {
         Frame::LeaseRenewal(LEASE_TERMS),
         Frame::Probe { verdict: None },
         Frame::OpsUnavailable { origin: Origin(1) },
+        Frame::EarlierPublishes,
+        Frame::PublishQuery {
+            names: vec![(SubscriptionKind::Topic, b"t"[..].into())],
+        },
+        Frame::PublishReport {
+            ages_ms: vec![None, Some(1)],
+        },
         Frame::ProbeReply(wire::ProbeReply::default()),
         Frame::Slow(Some(crate::telemetry::health::SlowCause::Network)),
         Frame::LeaseReply {
@@ -271,6 +278,9 @@ fn kind(frame: &Frame) -> usize {
         Frame::ProbeReply(_) => 49,
         Frame::Slow(_) => 50,
         Frame::OpsUnavailable { .. } => 51,
+        Frame::EarlierPublishes => 52,
+        Frame::PublishQuery { .. } => 53,
+        Frame::PublishReport { .. } => 54,
     }
 }
 

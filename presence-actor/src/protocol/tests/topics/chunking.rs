@@ -10,6 +10,7 @@ use crate::protocol::StateEvent;
 use crate::protocol::tests::replication::convergence::test_config;
 use crate::protocol::tests::replication::small_batches::SMALL;
 use crate::protocol::tests::world::{World, drain};
+use crate::pubsub::Delivery;
 use crate::pubsub::Event;
 use crate::pubsub::direct::{DirectMessage, REPLY_TOPIC, SendOutcome};
 use crate::types::limits::{Limits, MAX_REASSEMBLED_BYTES, MAX_UNCHUNKED_BYTES};
@@ -88,7 +89,7 @@ fn a_small_reply_does_not_wait_for_a_large_one() {
     for payload in [&vec![7; 1 << 20][..], b"small"] {
         let reply = DirectMessage::new(REPLY_TOPIC, &[payload]);
         assert!(matches!(
-            world.nodes[0].publish_to(to, &reply),
+            world.nodes[0].publish_to(to, &reply, Delivery::Transient),
             SendOutcome::Queued(_)
         ));
     }
@@ -179,7 +180,7 @@ fn an_older_peer_gets_messages_that_fit_a_frame_and_a_gap_for_the_rest() {
         let request = DirectMessage::new(b"\0headcount:ask:map", &[&vec![7; MAX_UNCHUNKED_BYTES]]);
         let to = world.origin(1);
         assert_eq!(
-            world.nodes[0].publish_to(to, &request),
+            world.nodes[0].publish_to(to, &request, Delivery::Transient),
             SendOutcome::TooLong {
                 limit: MAX_UNCHUNKED_BYTES
             }

@@ -13,7 +13,7 @@ const TOPIC: &[u8] = b"\0headcount:test";
 fn send(world: &mut World, from: usize, to: usize, payload: &str) -> SendOutcome {
     let message = DirectMessage::new(TOPIC, &[payload.as_bytes()]);
     let to = world.origin(to);
-    world.nodes[from].publish_to(to, &message)
+    world.nodes[from].publish_to(to, &message, Delivery::Transient)
 }
 
 /// The peer's loss counter at the time when the message was queued.
@@ -25,10 +25,10 @@ fn expect_queued(sent: SendOutcome) -> LossCount {
 }
 
 /// Takes a node's arrivals and formats them.
-fn arrivals(world: &mut World, node: usize) -> Vec<String> {
+pub(super) fn arrivals(world: &mut World, node: usize) -> Vec<String> {
     let describe = |arrival| match arrival {
         DirectEvent::Message { node, payload, .. } => format!("{node}: {}", payload.escape_ascii()),
-        DirectEvent::Gap => "a gap".to_owned(),
+        DirectEvent::Gap { .. } => "a gap".to_owned(),
         DirectEvent::Lost { peer, .. } => {
             let lost = world.members.iter().find(|member| member.origin() == peer);
             format!(
@@ -157,7 +157,7 @@ fn a_lost_peer_is_reported_once_to_senders_and_voids_only_earlier_messages() {
     world.cut(0, 1);
     world.link(0, 1);
     let after = expect_queued(send(&mut world, 0, 1, "after"));
-    let [DirectEvent::Lost { peer, losses }] = world.nodes[0].take_arrivals()[..] else {
+    let [DirectEvent::Lost { peer, losses, .. }] = world.nodes[0].take_arrivals()[..] else {
         panic!("expected one loss")
     };
     assert_eq!(peer, world.origin(1));

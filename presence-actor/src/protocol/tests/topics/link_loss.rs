@@ -110,7 +110,12 @@ fn subscribers_get_a_gap_when_a_link_breaks_and_when_it_is_restored() {
         (drain(&mailbox), world.nodes[1].take_arrivals()),
         (vec![], vec![])
     );
-    let gap = || (vec![Event::Gap { missed: None }], vec![DirectEvent::Gap]);
+    let gap = || {
+        (
+            vec![Event::Gap { missed: None }],
+            vec![DirectEvent::Gap { topic: None }],
+        )
+    };
     let end = |is_leave| {
         let peer = world.members[0].clone();
         ClusterEvent::LinkDown {

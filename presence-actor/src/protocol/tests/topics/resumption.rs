@@ -15,11 +15,12 @@ use crate::pubsub::{Delivery, Event, Mailbox, SubscriptionKind};
 use crate::types::batch_sizes::BatchSizes;
 use crate::types::limits::{Limits, MAX_INTERRUPTION};
 
-const ROUNDS_OF_30_S: usize = (30_000 / ROUND_MS) as usize;
-const ROUNDS_UNTIL_DISCARDED: usize = (MAX_INTERRUPTION.as_millis() as u64 / ROUND_MS) as usize + 2;
+pub(super) const ROUNDS_OF_30_S: usize = (30_000 / ROUND_MS) as usize;
+pub(super) const ROUNDS_UNTIL_DISCARDED: usize =
+    (MAX_INTERRUPTION.as_millis() as u64 / ROUND_MS) as usize + 2;
 
 /// The queued events: a payload, `gap N`, or `gap`.
-fn texts(mailbox: &Mailbox<Event>) -> Vec<String> {
+pub(super) fn texts(mailbox: &Mailbox<Event>) -> Vec<String> {
     let text = |event| match event {
         Event::Message { payload, .. } => String::from_utf8(payload.to_vec()).unwrap(),
         Event::Gap { missed: Some(n) } => format!("gap {n}"),
@@ -29,48 +30,54 @@ fn texts(mailbox: &Mailbox<Event>) -> Vec<String> {
 }
 
 /// Publishes on node 0.
-fn publish(world: &mut World, topic: &str, payload: &str) -> usize {
+pub(super) fn publish(world: &mut World, topic: &str, payload: &str) -> usize {
     let node = &mut world.nodes[0];
     node.publish(topic.as_bytes(), payload.as_bytes()).unwrap()
 }
 
 /// Two nodes, of which node 1 subscribes to `t`.
-fn subscribed() -> (World, Arc<Mailbox<Event>>) {
+pub(super) fn subscribed() -> (World, Arc<Mailbox<Event>>) {
     let mut world = World::new(2);
     let mailbox = world.subscribe(1, "t");
     world.settle();
     (world, mailbox)
 }
 
-fn relink(world: &mut World, a: usize, b: usize) {
+pub(super) fn relink(world: &mut World, a: usize, b: usize) {
     world.link(a, b);
     world.run_rounds(6);
 }
 
-fn report_crash(world: &mut World, at: usize, node: usize) {
+pub(super) fn report_crash(world: &mut World, at: usize, node: usize) {
     let crash = ClusterEvent::MemberCrashed(world.origin(node));
     world.nodes[at].handle_cluster(&crash, world.now);
 }
 
 #[derive(Debug, Default)]
-struct RedisClient {
+pub(super) struct RedisClient {
     messages: AtomicUsize,
     disconnects: AtomicUsize,
 }
 
 impl RedisClient {
-    fn subscribe(world: &mut World, topic: &[u8]) -> Arc<Self> {
+    /// Subscribes on node 1, without waiting for the peers.
+    pub(super) fn listen(world: &mut World, kind: SubscriptionKind, name: &[u8]) -> Arc<Self> {
         let client = Arc::new(Self::default());
         let listener: Arc<dyn MessageListener> = client.clone();
         let node = &mut world.nodes[1];
-        node.listen(SubscriptionKind::Topic, &[topic], &listener)
-            .unwrap();
+        node.listen(kind, &[name], &listener).unwrap();
+        (node.pubsub).end_wait(&node.peers, kind, [name].into_iter(), world.now);
+        client
+    }
+
+    pub(super) fn subscribe(world: &mut World, topic: &[u8]) -> Arc<Self> {
+        let client = Self::listen(world, SubscriptionKind::Topic, topic);
         world.flush();
         client
     }
 
     /// Its number of messages, and whether it was disconnected.
-    fn state(&self) -> (usize, bool) {
+    pub(super) fn state(&self) -> (usize, bool) {
         let disconnects = self.disconnects.load(Ordering::Relaxed);
         (self.messages.load(Ordering::Relaxed), disconnects > 0)
     }
@@ -286,18 +293,18 @@ fn unlinked_peers_share_one_limit_and_the_largest_backlog_is_discarded() {
 #[test]
 fn a_publisher_that_restarts_during_an_outage_leaves_a_gap() {
     let (mut world, mailbox) = subscribed();
-    let client = RedisClient::subscribe(&mut world, b"t");
+    let client = RedisClient::subscribe(&mut world, GAP_CHANNEL);
     world.cut(0, 1);
     publish(&mut world, "t", "lost");
     world.run_rounds(25);
     world.restart(0);
     world.settle();
     assert_eq!(texts(&mailbox), ["gap"]);
-    assert_eq!(client.state(), (0, true));
+    assert_eq!(client.state(), (1, false));
 }
 
 #[test]
-fn a_crash_disconnects_redis_clients_only_if_the_node_may_have_had_a_backlog() {
+fn a_crash_reaches_redis_clients_only_on_the_gap_channel() {
     for was_paused in [false, true] {
         let (mut world, mailbox) = subscribed();
         let clients = [b"t", GAP_CHANNEL].map(|topic| RedisClient::subscribe(&mut world, topic));
@@ -309,8 +316,89 @@ fn a_crash_disconnects_redis_clients_only_if_the_node_may_have_had_a_backlog() {
         world.restart(0);
         world.settle();
         assert_eq!(drain(&mailbox), [], "the crash is reported once");
-        let expected = [(0, was_paused), (1, was_paused)];
-        assert_eq!(clients.map(|it| it.state()), expected);
+        assert_eq!(clients.map(|it| it.state()), [(0, false), (1, false)]);
+    }
+}
+
+#[test]
+fn a_lost_machine_causes_two_gaps_and_disconnects_no_redis_client() {
+    let (mut world, mailbox) = subscribed();
+    let clients = [b"t", GAP_CHANNEL].map(|topic| RedisClient::subscribe(&mut world, topic));
+    world.mark_down(0);
+    world.run_rounds(3 * ROUNDS_UNTIL_DISCARDED);
+    assert_eq!(texts(&mailbox), ["gap"]);
+    world.mark_gone_at(1, 0);
+    assert_eq!(texts(&mailbox), ["gap"]);
+    assert_eq!(clients.map(|it| it.state()), [(0, false), (2, false)]);
+}
+
+#[test]
+fn a_peer_that_is_up_but_has_no_link_causes_a_gap_every_40_seconds() {
+    for was_linked in [true, false] {
+        let (mut world, mailbox) = subscribed();
+        if was_linked {
+            world.cut(0, 1);
+        } else {
+            world.nodes[1].handle_member_up(&member(2, 1), world.now);
+        }
+        for _ in 0..3 {
+            assert_eq!(drain(&mailbox), []);
+            world.run_rounds(ROUNDS_UNTIL_DISCARDED + 1);
+            assert_eq!(texts(&mailbox), ["gap"], "{was_linked}");
+        }
+    }
+}
+
+#[test]
+fn a_short_job_that_the_subscriber_never_met_leaves_a_gap() {
+    for has_written in [true, false] {
+        let (mut world, mailbox) = subscribed();
+        world.mark_down(1);
+        let job = world.add_with_peers(member(2, 1), Limits::default(), &[0]);
+        world.run_rounds(30);
+        if has_written {
+            world.set(job, "k", "v");
+        }
+        assert_eq!(world.nodes[job].publish(b"t", b"lost"), Ok(0));
+        world.flush();
+        let gone = world.members[job].clone();
+        world.cut(0, job);
+        world.nodes[0].handle_member_gone(&gone, GoneReason::Left, world.now);
+        world.introduce(0, 1);
+        world.run_rounds(6);
+        assert_eq!(texts(&mailbox), ["gap"], "{has_written}");
+    }
+}
+
+#[test]
+fn nodes_that_ended_before_a_join_leave_no_gap() {
+    let mut world = World::new(1);
+    let old = world.add(member(2, 1), Limits::default());
+    world.set(old, "k", "v");
+    world.settle();
+    world.cut(0, old);
+    world.mark_gone_at(0, old);
+    let new = world.add_with_peers(member(1, 1), Limits::default(), &[0]);
+    let mailbox = world.subscribe(new, "t");
+    world.run_rounds(30);
+    assert!(world.nodes[new].ready().is_some());
+    assert_eq!(drain(&mailbox), []);
+}
+
+#[test]
+fn a_leaving_node_waits_for_a_peer_only_if_it_holds_messages_for_it() {
+    for has_published in [true, false] {
+        let (mut world, mailbox) = subscribed();
+        world.mark_down(1);
+        if has_published {
+            publish(&mut world, "t", "last");
+        }
+        world.nodes[0].close();
+        assert_eq!(world.nodes[0].is_flushed(), !has_published);
+        world.introduce(0, 1);
+        world.flush();
+        assert!(world.nodes[0].is_flushed());
+        assert_eq!(texts(&mailbox), ["last"][..usize::from(has_published)]);
     }
 }
 
@@ -393,7 +481,7 @@ fn a_subscription_that_stops_waiting_for_a_silent_peer_gets_a_gap() {
     let later = world.now.plus_ms(450);
     node.peers.mark_silent(version, timeout, later);
     assert!(node.peers.have_acked_or_gone_silent(&node.replica, version));
-    node.pubsub.end_wait(&node.peers, kind, names());
+    node.pubsub.end_wait(&node.peers, kind, names(), world.now);
     assert_eq!(node.pubsub.pending_version(kind, names()), None);
     world.settle();
     assert_eq!(texts(&new), ["gap"]);

@@ -17,11 +17,11 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use headcount_cluster::platform::executor::{self, timeout};
-use headcount_cluster::{NodeId, Origin};
+use headcount_cluster::{NodeId, Origin, WallMs};
 use headcount_presence::Error;
 use headcount_presence::api::handle::PeerWait;
-use headcount_presence::pubsub::QueueBudget;
-use headcount_presence::pubsub::direct::{DirectEvent, LossCount};
+use headcount_presence::pubsub::direct::{DirectEvent, LossCount, Reach, Route};
+use headcount_presence::pubsub::{Delivery, QueueBudget};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
@@ -384,6 +384,7 @@ impl RedisTransport {
         if let Some(dispatcher) = self.dispatcher.get().and_then(Weak::upgrade) {
             dispatcher.dispatch(DirectEvent::Lost {
                 peer,
+                delivery: Delivery::Transient,
                 losses: LossCount(1),
             });
         }
@@ -430,12 +431,31 @@ impl Transport for RedisTransport {
             .collect()
     }
 
+    fn route(&self, topic: &[u8]) -> Vec<Route> {
+        let route = |node| Route {
+            node,
+            reach: Reach::Current,
+            is_old: false,
+        };
+        self.nodes(topic).into_iter().map(route).collect()
+    }
+
+    fn is_holding(&self) -> bool {
+        false
+    }
+
+    fn cluster_time(&self) -> Option<WallMs> {
+        None
+    }
+
+    /// Redis holds no messages, so all are transient.
     fn send_request(
         &self,
         to: &Recipients,
         name: &str,
         topic: &[u8],
         payload: &[&[u8]],
+        _: Delivery,
     ) -> SendReport<'_> {
         if self.backend.check_open().is_err() {
             return SendReport {
@@ -450,6 +470,7 @@ impl Transport for RedisTransport {
         let in_flight = |is_sent: bool, node: &NodeId, peer: &Peer| {
             let in_flight = InFlight {
                 peer: peer.origin,
+                delivery: Delivery::Transient,
                 since: LossCount::default(),
             };
             is_sent
@@ -494,7 +515,7 @@ impl Transport for RedisTransport {
         }
     }
 
-    fn reply(&self, peer: Origin, payload: &[&[u8]]) -> Result<(), TooLong> {
+    fn reply(&self, peer: Origin, payload: &[&[u8]], _: Delivery) -> Result<(), TooLong> {
         if self.backend.check_open().is_ok()
             && !self.send(
                 &node_topic(peer),

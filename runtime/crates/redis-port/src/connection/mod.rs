@@ -189,7 +189,7 @@ impl Connection<'_> {
             }
             Some(DisconnectReason::MissedMessages) => {
                 return Err(AbortReason::Logged(
-                    "missed messages that another node dropped because its queue was full",
+                    "missed messages that were published on another node",
                 ));
             }
         }
