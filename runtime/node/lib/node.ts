@@ -204,6 +204,16 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /** @internal */
+  clusterTime(): number {
+    return native.clusterTime(this.#id);
+  }
+
+  /** @internal */
+  heldNodes(): string[] {
+    return native.heldNodes(this.#id);
+  }
+
+  /** @internal */
   roomHost(name: string): RoomHost {
     return new RoomHost(this.#id, this.#dispatcher, name);
   }

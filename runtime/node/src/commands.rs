@@ -165,7 +165,7 @@ fn integer_value(sum: i64) -> ReturnValue {
 
 /// The fast paths. Only the last two support handles that may wait; their last argument is the
 /// result's address.
-static FAST_PATHS: [(&str, FastPath); 12] = [
+static FAST_PATHS: [(&str, FastPath); 13] = [
     ("get", |handle, args| {
         args.with_bytes(|[key]| expect_ready(handle.presence.get(key)))
             .map(text_value)
@@ -215,6 +215,11 @@ static FAST_PATHS: [(&str, FastPath); 12] = [
             published.map_err(|error| command_error(&error))
         })
         .map(count_value)
+    }),
+    ("heldSubscribers", |handle, args| {
+        let shared = handle.presence.shared();
+        args.with_bytes(|[topic]| Ok(shared.read(|state, _| state.held_subscribers(topic))))
+            .map(count_value)
     }),
     ("countKey", |handle, args| {
         let (presence, key, by) = (handle.presence.clone(), args.data(1)?, args.integer(2)?);

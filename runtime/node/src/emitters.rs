@@ -1,6 +1,7 @@
 //! Emitters: clients that send to the sockets of all nodes from a process that is not a node.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use headcount::{ClientError, ClusterKey, Emitter, Selection};
 use napi_derive::napi;
@@ -99,15 +100,19 @@ fn selection(
 }
 
 /// Sends a request to one of the nodes that serve `name`. The result is 1 if there is such a node,
-/// otherwise 0.
+/// otherwise 0. `milliseconds` replaces the default timeout.
 #[napi]
 pub fn ask_server(
     emitter_id: u32,
     name: String,
     request: Data,
     call: CallId,
+    milliseconds: Option<u32>,
 ) -> Result<(), CodedError> {
-    let (emitter, queue) = lookup(emitter_id)?;
+    let (mut emitter, queue) = lookup(emitter_id)?;
+    if let Some(milliseconds) = milliseconds {
+        emitter = emitter.timeout(Duration::from_millis(milliseconds.into()));
+    }
     RUNTIME.spawn(async move {
         let asked = emitter.ask(&name, &request).await;
         queue.complete(

@@ -126,6 +126,23 @@ pub fn take(node_index: u32) -> Vec<ReturnValue> {
     })
 }
 
+/// The time on which the nodes agree, in milliseconds since 1970.
+#[napi]
+pub fn cluster_time(node_index: u32) -> Result<f64, CodedError> {
+    with_node(node_index, |node| node.presence().shared().now().0 as f64)
+}
+
+/// The short names of the nodes that are down or have no link, and for which messages are still held.
+#[napi]
+pub fn held_nodes(node_index: u32) -> Result<Vec<String>, CodedError> {
+    with_node(node_index, |node| {
+        node.presence().shared().read(|state, _| {
+            let held = state.held_nodes();
+            held.map(|node| node.as_str().to_owned()).collect()
+        })
+    })
+}
+
 /// The members that are up or down, as JSON, this node first.
 #[napi]
 pub fn members(node_index: u32) -> Result<String, CodedError> {

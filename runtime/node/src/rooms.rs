@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _};
+use headcount::rooms::Move;
 use headcount::{NodeId, Rooms, RoomsError, Selection, Socket, SocketEvent, SocketInfo};
 use napi_derive::napi;
 use parking_lot::Mutex;
@@ -105,6 +106,7 @@ pub fn close_rooms(rooms: u32) {
 /// Operations from Rust servers and emitters arrive as items of `stream`: a packet, or the rooms
 /// that the socket was added to (1) or removed from (0). If it `wants_gaps`, a number reports lost
 /// packets, where zero means an unknown count. The stream ends when they disconnect the socket.
+/// Operations that were sent well before `connected_at`, a cluster time, do not apply to it.
 #[napi]
 pub fn connect_socket(
     rooms: u32,
@@ -112,9 +114,11 @@ pub fn connect_socket(
     data: Data,
     stream: CallId,
     wants_gaps: Option<bool>,
+    connected_at: Option<f64>,
 ) -> Result<(), CodedError> {
     with_rooms(rooms, |rooms, open| {
-        let socket = rooms.connect_with_moves(&id, data).now_or_never();
+        let socket =
+            (rooms.connect_with_moves(&id, data, connected_at.map(to_time))).now_or_never();
         let socket = socket.unwrap_or_else(|| Err(RoomsError::Disconnected { id: id.clone() }));
         let socket: SharedSocket =
             Arc::new(Mutex::new(socket.map_err(|error| rooms_error(&error))?));
@@ -162,6 +166,36 @@ pub fn connect_socket(
     })
 }
 
+/// Converts a cluster time. What is not a time becomes the earliest or the latest.
+#[allow(clippy::cast_sign_loss)]
+fn to_time(milliseconds: f64) -> u64 {
+    milliseconds as u64
+}
+
+/// Records a `join`, `leave` or `disconnect` of local sockets that was sent at the cluster time
+/// `stamp`. Returns the sockets for which no newer operation supersedes it.
+#[napi]
+pub fn admit_operation(
+    rooms: u32,
+    operation: String,
+    stamp: f64,
+    sockets: Vec<String>,
+    room: Option<String>,
+    empties_room: bool,
+) -> Result<Vec<String>, CodedError> {
+    let kind = match operation.as_str() {
+        "join" => Some(Move::Join),
+        "leave" if empties_room => Some(Move::Clear),
+        "leave" => Some(Move::Leave),
+        _ => None,
+    };
+    with_rooms(rooms, |rooms, _| {
+        let sockets = sockets.into_iter().map(Into::into).collect();
+        let admitted = rooms.admit(sockets, kind.zip(room.as_deref()), to_time(stamp));
+        Ok(admitted.iter().map(ToString::to_string).collect())
+    })
+}
+
 fn lookup_socket(stream: CallId) -> Result<SharedSocket, CodedError> {
     let socket = SOCKETS.with_borrow(|all| all.get(&stream).cloned());
     socket.ok_or_else(|| closed_error("this socket has been disconnected"))
@@ -195,7 +229,8 @@ fn selection(rooms: &Rooms, to: Vec<String>, except: Vec<String>) -> Selection {
     if to.is_empty() { all } else { all.to(to) }
 }
 
-/// The other nodes with a socket in one of the rooms `to`, or with any socket if it is empty.
+/// The other nodes that may have a socket in one of the rooms `to`, or any socket if it is empty.
+/// That includes those that are paused or cut off.
 #[napi]
 pub fn nodes_with(rooms: u32, to: Vec<String>) -> Result<Vec<String>, CodedError> {
     with_rooms(rooms, |rooms, _| {

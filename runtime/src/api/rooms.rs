@@ -7,6 +7,8 @@
 
 #[doc(inline)]
 pub use headcount_presence::{DisconnectReason, Names};
+#[doc(hidden)] // for the npm package
+pub use headcount_rooms::rooms::Move;
 #[cfg(feature = "socketioxide")]
 #[doc(inline)]
 pub use headcount_rooms::{Acknowledgements, HeadcountAdapter, SocketIoError, SocketIoState};

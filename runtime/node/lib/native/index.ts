@@ -36,6 +36,8 @@ export interface FastPaths {
   publish(handle: number, topic: Data, message: Data): number;
   /** Like `publish`, but the message is not held for a node without a link, so it never arrives after an outage. */
   publishTransient(handle: number, topic: Data, message: Data): number;
+  /** The number of a topic's subscribers on nodes that are paused or cut off, and may still return. */
+  heldSubscribers(handle: number, topic: Data): number;
   countKey(handle: number, key: Data, by: number, call: number): number | undefined;
   countField(handle: number, key: Data, field: Data, by: number, call: number): number | undefined;
 }
@@ -46,6 +48,8 @@ export interface Native {
   take(node: number): NativeValue[];
   ready(node: number, call: number): void;
   members(node: number): string;
+  clusterTime(node: number): number;
+  heldNodes(node: number): string[];
   respAddress(node: number): string | null;
   stats(node: number): string;
   save(node: number, nodes: number, milliseconds: number, call: number): void;
@@ -98,7 +102,15 @@ export interface Native {
   followPlayers(node: number, accounts: string[], stream: number): void;
 
   openRooms(node: number, namespace: string, call: number, application: string | undefined): number;
-  connectSocket(rooms: number, id: string, data: Data, stream: number, wantsGaps: boolean): void;
+  connectSocket(rooms: number, id: string, data: Data, stream: number, wantsGaps: boolean, connectedAt?: number): void;
+  admitOperation(
+    rooms: number,
+    operation: "join" | "leave" | "disconnect",
+    stamp: number,
+    sockets: string[],
+    room: string | undefined,
+    emptiesRoom: boolean,
+  ): string[];
   joinRooms(socket: number, rooms: string[]): void;
   leaveRooms(socket: number, rooms: string[]): void;
   disconnectSocket(socket: number): void;
@@ -186,7 +198,7 @@ export interface Native {
     call: number,
     application: string,
   ): void;
-  askServer(emitter: number, name: string, request: Data, call: number): void;
+  askServer(emitter: number, name: string, request: Data, call: number, milliseconds?: number): void;
   emitToServers(emitter: number, topic: string, event: Data, call: number): void;
   reservedEvents(): string[];
   shortName(node: string): string;

@@ -46,6 +46,7 @@ impl AckRounds {
             rounds: Arc::clone(self),
             number,
             pending_nodes: nodes.expected(),
+            failed_nodes: 0,
             nodes,
             incoming,
             buffered: VecDeque::new(),
@@ -84,6 +85,7 @@ pub(crate) struct AckRound {
     pub(super) nodes: Replies<Bytes>,
     /// The number of nodes that may still send replies.
     pending_nodes: usize,
+    failed_nodes: usize,
     incoming: UnboundedReceiver<Bytes>,
     buffered: VecDeque<Bytes>,
 }
@@ -94,6 +96,11 @@ impl AckRound {
         while is_open && let Poll::Ready(Some((_, response))) = self.nodes.poll_next_unpin(context)
         {
             self.pending_nodes -= 1;
+            // A node that has just closed the namespace has no sockets.
+            self.failed_nodes += usize::from(!matches!(
+                response,
+                Ok(_) | Err(RequestError::NotServed { .. })
+            ));
             // A final response without a reply is empty, or contains only the codec's version byte.
             inline_replies.extend(response.ok().filter(|response| response.len() > 1));
         }
@@ -106,6 +113,12 @@ impl AckRound {
         } else {
             Poll::Pending
         }
+    }
+
+    /// The number of nodes that have failed or timed out so far.
+    #[cfg(feature = "socketioxide")]
+    pub(crate) fn failed_nodes(&self) -> usize {
+        self.failed_nodes
     }
 
     pub(crate) fn has_ended(&self) -> bool {

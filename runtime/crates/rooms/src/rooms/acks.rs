@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor;
+use headcount_presence::pubsub::Delivery;
 
 use super::ack_collector::AckRound;
 use super::namespace::Namespace;
@@ -42,10 +43,11 @@ impl AckForwarder {
                 .push_reply(self.number, [&socket[..], payload].concat().into());
         };
         let reply = [&envelope::encode(&self.number)[..], &socket, payload];
-        namespace.dispatcher.send_one_way(
+        let _ = namespace.dispatcher.send_message(
             &Recipients::Nodes(vec![requester]),
             &request_name(&namespace.name),
             &reply,
+            Delivery::Resumable,
         );
     }
 }
@@ -74,7 +76,8 @@ pub struct Acks {
 }
 
 impl Acks {
-    /// Returns the number of selected sockets, as known to this node when it sent the packet.
+    /// Returns the number of selected sockets, as known to this node when it sent the packet. Those
+    /// of a node that is Down are not known, but may still reply.
     pub fn expected(&self) -> usize {
         self.expected
     }

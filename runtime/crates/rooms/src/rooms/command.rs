@@ -2,11 +2,15 @@
 //! results.
 //!
 //! A message is an encoded command, followed for packets by the payload, which is neither copied
-//! nor inspected. Variants are encoded by position: append, never reorder.
+//! nor inspected. A join, leave or disconnect is followed by its [stamp](super::operation_order), if
+//! it has one; releases before 0.1.7 ignore that. Variants are encoded by position: append, never reorder.
 
 use bytes::Bytes;
+use headcount_cluster::WallMs;
+use headcount_presence::pubsub::Delivery;
 use serde::{Deserialize, Serialize};
 
+use super::operation_order::Move;
 use headcount_rpc::{Replies, RequestError, envelope};
 
 /// A filter that selects sockets.
@@ -16,6 +20,14 @@ pub(crate) struct SocketFilter {
     pub(crate) to: Option<Vec<String>>,
     /// Excludes the sockets in any of these rooms.
     pub(crate) except: Vec<String>,
+}
+
+impl SocketFilter {
+    /// What a leave with this filter does to a room.
+    pub(crate) fn leave(&self, room: &str) -> Move {
+        let to = self.to.as_deref().unwrap_or_default();
+        Move::leave(room, to, !self.except.is_empty())
+    }
 }
 
 /// A command that the receiving node executes on its selected sockets.
@@ -45,6 +57,41 @@ pub(crate) enum RoomCommand {
     },
     /// Disconnect the sockets.
     Disconnect { filter: SocketFilter },
+}
+
+impl RoomCommand {
+    pub(crate) fn filter(&self) -> &SocketFilter {
+        let (Self::Packet { filter, .. }
+        | Self::Ask { filter, .. }
+        | Self::Join { filter, .. }
+        | Self::Leave { filter, .. }
+        | Self::Disconnect { filter }) = self;
+        filter
+    }
+
+    /// Whether it removes all members of a room.
+    pub(super) fn clears_room(&self) -> bool {
+        matches!(self, Self::Leave { filter, rooms }
+            if rooms.iter().any(|room| filter.leave(room) == Move::Clear))
+    }
+
+    /// A volatile packet is of no use after an outage.
+    pub(super) fn delivery(&self) -> Delivery {
+        if matches!(self, Self::Packet { volatile: true, .. }) {
+            Delivery::Transient
+        } else {
+            Delivery::Resumable
+        }
+    }
+}
+
+/// Encodes what follows a join, leave or disconnect.
+pub(super) fn encode_stamp(stamp: Option<WallMs>) -> Bytes {
+    stamp.map_or_else(Bytes::new, |stamp| envelope::encode(&stamp).into())
+}
+
+pub(crate) fn decode_stamp(tail: &Bytes) -> Option<WallMs> {
+    envelope::decode(tail).ok().map(|(stamp, _)| stamp)
 }
 
 /// The combined result of a command on one or more nodes.
@@ -82,7 +129,7 @@ impl CommandResult {
         self
     }
 
-    fn record_failure(&mut self, error: &impl ToString, may_have_executed: bool) {
+    pub(super) fn record_failure(&mut self, error: &impl ToString, may_have_executed: bool) {
         self.failures.push(error.to_string());
         self.is_uncertain |= may_have_executed;
     }

@@ -15,7 +15,6 @@ use super::keys::{NamespaceKeys, SocketChange};
 use super::session::{ExpectReady as _, SocketSession, SocketWrite};
 #[cfg(feature = "redis")]
 use headcount_redis::RedisPresence;
-use headcount_rpc::transport::Recipients;
 
 /// How many sockets are queried concurrently, and how many keys or members go into one command.
 const BATCH_SIZE: usize = 256;
@@ -161,49 +160,31 @@ impl Directory {
 
     // ---- queries
 
-    /// Returns the recipients of a command. In a cluster, these are the `servers` that have a
-    /// selected socket. With Redis they are all nodes, because the lookup would take as long as the
-    /// broadcast.
-    pub(super) fn recipients(
-        &self,
-        filter: &SocketFilter,
-        servers: Vec<NodeId>,
-    ) -> Result<Recipients, Error> {
+    /// The replica that lists the rooms of each node, or `None` with Redis.
+    #[cfg_attr(not(feature = "redis"), allow(clippy::unnecessary_wraps))]
+    pub(super) fn replica(&self) -> Result<Option<&ClusterPresence>, Error> {
         match &self.store {
-            DirectoryStore::Cluster(presence) => self
-                .matching_nodes(presence, filter, servers)
-                .map(Recipients::Nodes),
+            DirectoryStore::Cluster(presence) => Ok(Some(presence)),
             #[cfg(feature = "redis")]
-            DirectoryStore::Redis(presence, _) => presence.check_open().map(|()| Recipients::All),
+            DirectoryStore::Redis(presence, _) => presence.check_open().map(|()| None),
         }
     }
 
-    fn matching_nodes(
+    /// Whether a node has a socket that has joined a selected room.
+    pub(super) fn has_member(
         &self,
-        presence: &ClusterPresence,
+        replica: &ClusterPresence,
+        node: &NodeId,
         filter: &SocketFilter,
-        nodes: Vec<NodeId>,
-    ) -> Result<Vec<NodeId>, Error> {
-        let mut named = BTreeSet::new();
-        for room in filter.to.iter().flatten() {
-            named.extend(self.node_of(room).expect_ready()?);
-        }
+    ) -> Result<bool, Error> {
         let anywhere = [String::new()];
-        let rooms = filter.to.as_deref().unwrap_or(&anywhere);
-        let mut selected = Vec::new();
-        for node in nodes {
-            let mut has_match = named.contains(node.as_str());
-            for room in rooms {
-                has_match = has_match
-                    || presence
-                        .sismember(&self.keys.node_rooms, node_room_entry(&node, room))
-                        .expect_ready()?;
-            }
-            if has_match {
-                selected.push(node);
+        for room in filter.to.as_deref().unwrap_or(&anywhere) {
+            let entry = node_room_entry(node, room);
+            if (replica.sismember(&self.keys.node_rooms, entry)).expect_ready()? {
+                return Ok(true);
             }
         }
-        Ok(selected)
+        Ok(false)
     }
 
     /// The node that a socket is connected to.

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
+use headcount_cluster::WallMs;
 use headcount_presence::DisconnectReason;
 use headcount_presence::pubsub::Mailbox;
 
@@ -21,6 +22,8 @@ pub(super) struct LocalSocket {
     pub(super) session: SocketSession,
     /// Whether the socket receives `Moved` events.
     pub(super) wants_moves: bool,
+    /// The cluster time at which the client began to connect, if that is known.
+    pub(super) connected_at: Option<WallMs>,
     /// Set before the mailbox is closed.
     pub(super) disconnect_reason: Arc<OnceLock<DisconnectReason>>,
 }

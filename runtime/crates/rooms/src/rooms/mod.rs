@@ -4,8 +4,8 @@
 //! joins rooms, and receives the packets that any node sends to those rooms. Room membership is
 //! stored in ephemeral entries owned by the socket's session, so every node can answer queries from
 //! its own replica, and a failed node's sockets disappear everywhere. A packet is sent once to each
-//! node that has a selected socket, and to no other node. With the Redis backend, the same entries
-//! are stored in Redis and packets go to all nodes.
+//! node that [may have](routing) a selected socket, and is held through an outage like any message.
+//! With the Redis backend, the same entries are stored in Redis and packets go to all nodes.
 //!
 //! Invariant: the stored entries match the local sockets' room membership, because both change in
 //! the same order.
@@ -20,7 +20,9 @@ mod emitter;
 mod keys;
 mod local_sockets;
 mod namespace;
+pub(crate) mod operation_order;
 mod relay;
+pub(crate) mod routing;
 mod selection;
 mod session;
 mod socket;
@@ -29,6 +31,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headcount_cluster::WallMs;
 use headcount_presence::{Error, Names};
 
 #[cfg(feature = "socketioxide")]
@@ -36,13 +39,15 @@ pub(crate) use self::command::CommandResult;
 pub use self::directory::DirectoryStore;
 use self::namespace::Namespace;
 pub use self::namespace::Namespaces;
+use self::routing::Targets;
 use headcount_rpc::{Asked, Replies, RequestError, ServeError, Serving};
 
 pub use self::acks::Acks;
 pub use self::changes::{RoomChange, RoomChanges};
 #[cfg(feature = "socketioxide")]
-pub(crate) use self::command::{RoomCommand, SocketFilter};
+pub(crate) use self::command::{RoomCommand, SocketFilter, decode_stamp};
 pub use self::emitter::Emitter;
+pub use self::operation_order::Move;
 pub use self::relay::Relay;
 pub use self::selection::Selection;
 pub use self::socket::{Packet, Socket, SocketEvent};
@@ -119,7 +124,7 @@ pub enum RoomsError {
         /// The name, truncated to 64 characters.
         name: String,
     },
-    /// The operation failed for some of the selected sockets.
+    /// The operation failed for some of the selected sockets, or a node has not confirmed it yet.
     #[error("only {changed} of the selected sockets were changed: {reason}")]
     NotAll {
         /// The number of sockets for which it succeeded.
@@ -153,11 +158,12 @@ impl Rooms {
         id: impl AsRef<str>,
         data: impl Into<Bytes>,
     ) -> Result<Socket, RoomsError> {
-        Socket::connect(&self.namespace, id.as_ref(), data.into(), false).await
+        let now = self.namespace.dispatcher.cluster_time();
+        Socket::connect(&self.namespace, id.as_ref(), data.into(), false, now).await
     }
 
     /// Registers a client that also receives `Moved` events, for servers that track room membership
-    /// themselves.
+    /// themselves. Operations from well before `connected_at_ms`, a cluster time, do not apply to it.
     ///
     /// # Errors
     /// The same as for [`connect`](Self::connect).
@@ -166,8 +172,22 @@ impl Rooms {
         &self,
         id: &str,
         data: impl Into<Bytes>,
+        connected_at_ms: Option<u64>,
     ) -> Result<Socket, RoomsError> {
-        Socket::connect(&self.namespace, id, data.into(), true).await
+        let connected_at = connected_at_ms.map(WallMs);
+        Socket::connect(&self.namespace, id, data.into(), true, connected_at).await
+    }
+
+    /// Records an operation on local sockets, and returns those for which no newer one supersedes it.
+    /// Without a move in a room, it is a disconnect.
+    #[doc(hidden)] // for the npm package, whose servers exchange operations themselves
+    pub fn admit(
+        &self,
+        sockets: Vec<Arc<str>>,
+        moved: Option<(Move, &str)>,
+        stamp_ms: u64,
+    ) -> Vec<Arc<str>> {
+        self.namespace.admit(sockets, moved, Some(WallMs(stamp_ms)))
     }
 
     /// Selects all sockets in the namespace.
@@ -239,7 +259,8 @@ impl Rooms {
 
     /// Sends a message to the other servers of this namespace instead of their clients. It is
     /// delivered to the handlers registered with [`on_server_side`](Self::on_server_side). Drop the
-    /// replies if you do not need them.
+    /// replies if you do not need them. It is held for a server that is paused or cut off, which may
+    /// handle it after its reply has timed out.
     ///
     /// # Errors
     /// [`RequestError`] if the message was not sent to any node.
@@ -247,11 +268,11 @@ impl Rooms {
         &self,
         payload: impl Into<Bytes>,
     ) -> Result<Replies<Bytes>, RequestError> {
-        let name = self.namespace.server_side_name();
-        let others = self.namespace.dispatcher.other_nodes(&name);
-        self.namespace
-            .requests()
-            .ask_each_bytes(others, &name, payload)
+        let (namespace, payload) = (&self.namespace, payload.into());
+        let (name, requests) = (namespace.server_side_name(), namespace.requests());
+        requests.check_size(&payload)?;
+        let (servers, _) = Targets::all(namespace.dispatcher.route(&name)).split();
+        requests.resumable().ask_unchecked(servers, &name, payload)
     }
 
     /// Handles messages sent with [`server_side_emit`](Self::server_side_emit) until the returned

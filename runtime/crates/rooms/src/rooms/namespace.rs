@@ -9,25 +9,29 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor;
-use headcount_presence::pubsub::Mailbox;
+use headcount_cluster::{NodeId, WallMs};
+use headcount_presence::pubsub::{Delivery, Mailbox};
 use headcount_presence::{DisconnectReason, Error};
 use parking_lot::Mutex;
 
 use super::ack_collector::AckRounds;
 use super::acks::{self, AckForwarder, Acks};
-use super::command::{CommandResult, RoomCommand, SocketFilter};
+use super::command::{CommandResult, RoomCommand, SocketFilter, decode_stamp, encode_stamp};
 use super::command_queue::CommandQueue;
 use super::directory::{Directory, DirectoryStore};
 use super::keys::SocketChange;
 use super::local_sockets::{LocalSocket, LocalSockets};
+use super::operation_order::{Move, RecentMoves, supersedes};
+use super::routing::Targets;
 use super::session::{SocketSession, SocketWrite};
 use super::socket::{Packet, SocketEvent};
 use super::{Rooms, RoomsError};
 use crate::application::Application;
 use headcount_rpc::transport::Recipients;
-use headcount_rpc::{Dispatcher, IncomingRequest, ReceiverEvent, Requests, Serving, envelope};
+use headcount_rpc::{
+    Dispatcher, IncomingRequest, ReceiverEvent, Replies, RequestError, Requests, Serving, envelope,
+};
 
 /// A node's namespaces, by qualified name.
 #[derive(Debug, Default)]
@@ -56,6 +60,9 @@ impl Namespaces {
     }
 }
 
+/// The sockets to which an operation applies, each with the rooms that it joins or leaves.
+type Selected = BTreeMap<Arc<str>, (LocalSocket, Vec<String>)>;
+
 pub(crate) struct Namespace {
     pub(super) name: Box<str>,
     /// The request name under which commands from other nodes arrive.
@@ -64,6 +71,7 @@ pub(crate) struct Namespace {
     pub(super) directory: Directory,
     pub(super) rounds: Arc<AckRounds>,
     sockets: Mutex<LocalSockets>,
+    moves: Mutex<RecentMoves<Arc<str>>>,
     /// Keeps the request handlers registered while the namespace exists. Set once both are
     /// registered.
     serving: OnceLock<[Serving; 2]>,
@@ -83,6 +91,7 @@ impl Namespace {
             directory: Directory::new(store, me, name),
             rounds: Arc::default(),
             sockets: Mutex::default(),
+            moves: Mutex::default(),
             serving: OnceLock::new(),
         });
         let (queue, enqueue) = CommandQueue::open(name.to_owned());
@@ -230,13 +239,27 @@ impl Namespace {
         self.dispatcher.limits().check_message(packet)
     }
 
-    /// Sends a command to other nodes without waiting for a reply.
-    pub(super) fn send(&self, to: &Recipients, command: &RoomCommand, packet: &Bytes) {
-        self.dispatcher.send_one_way(
-            to,
-            &self.request_name,
-            &[&envelope::encode(command), packet],
-        );
+    /// Sends a command to other nodes without waiting for a reply. If it is dropped for a node, that
+    /// node's sockets get a gap.
+    pub(super) fn send(&self, to: &Recipients, command: &RoomCommand, tail: &Bytes) {
+        let value = [&envelope::encode(command)[..], tail];
+        let name = &self.request_name;
+        let _ = (self.dispatcher).send_message(to, name, &value, command.delivery());
+    }
+
+    /// Sends a command to other nodes, and returns the replies of the `awaited` ones.
+    fn request(
+        &self,
+        requests: Requests,
+        (awaited, others): (Recipients, Recipients),
+        command: &RoomCommand,
+        tail: &Bytes,
+    ) -> Result<Replies<Bytes>, RequestError> {
+        let value: Bytes = [&envelope::encode(command)[..], tail].concat().into();
+        let name = &self.request_name;
+        let replies = (requests.resumable()).ask_unchecked(awaited, name, value.clone())?;
+        let _ = (self.dispatcher).send_message(&others, name, &[&value], Delivery::Resumable);
+        Ok(replies)
     }
 
     /// Sends a packet that expects replies to the selected local and remote sockets.
@@ -244,27 +267,25 @@ impl Namespace {
         self: &Arc<Self>,
         filter: SocketFilter,
         from: Option<String>,
-        mut to: Recipients,
+        targets: Targets,
         packet: &Bytes,
         timeout: Duration,
     ) -> Result<Acks, RoomsError> {
         self.check_packet(packet)?;
+        let (mut to, others) = targets.split();
         let is_local = matches!(&to, Recipients::Nodes(nodes) if nodes.is_empty());
         if let Recipients::Nodes(nodes) = &mut to {
             // Local sockets are reached through a request too.
             nodes.push(self.directory.me.clone());
         }
         let round = self.rounds.start(|round| {
-            let command = envelope::encode(&RoomCommand::Ask {
+            let command = RoomCommand::Ask {
                 filter: filter.clone(),
                 from,
                 round,
-            });
-            self.requests().timeout(timeout).ask_unchecked(
-                to,
-                &self.request_name,
-                [&command[..], packet].concat().into(),
-            )
+            };
+            let requests = self.requests().timeout(timeout);
+            self.request(requests, (to, others), &command, packet)
         })?;
         let mut acks = Acks {
             _namespace: Arc::clone(self),
@@ -282,8 +303,8 @@ impl Namespace {
         Ok(acks)
     }
 
-    /// Executes a command on the local sockets.
-    pub(super) fn execute_local(&self, command: RoomCommand, packet: &Bytes) -> CommandResult {
+    /// Executes a command on the local sockets. `tail` is its packet or its stamp.
+    pub(super) fn execute_local(&self, command: RoomCommand, tail: &Bytes) -> CommandResult {
         match command {
             RoomCommand::Packet {
                 filter,
@@ -293,12 +314,12 @@ impl Namespace {
                 let from: Option<Arc<str>> = from.map(Into::into);
                 let event = || {
                     SocketEvent::Packet(Packet {
-                        payload: packet.clone(),
+                        payload: tail.clone(),
                         from: from.clone(),
                         round: None,
                     })
                 };
-                let charge = self.dispatcher.queue_budget().share(packet.len());
+                let charge = self.dispatcher.queue_budget().share(tail.len());
                 let mut result = CommandResult::default();
                 self.sockets.lock().for_each(&filter, |socket| {
                     result.sockets += 1;
@@ -310,36 +331,89 @@ impl Namespace {
                 });
                 result
             }
-            RoomCommand::Join { filter, rooms } => self.apply_to_each(&filter, |socket| {
-                self.join(&socket.id, rooms.clone())
-                    .map(|_| socket.notify_moved(true, &rooms))
-            }),
-            RoomCommand::Leave { filter, rooms } => self.apply_to_each(&filter, |socket| {
-                self.leave(&socket.id, rooms.clone())
-                    .map(|_| socket.notify_moved(false, &rooms))
-            }),
-            RoomCommand::Disconnect { filter } => self.apply_to_each(&filter, |socket| {
-                let _ = socket.disconnect_reason.set(DisconnectReason::Requested);
-                self.disconnect(&socket.id, &socket.mailbox);
-                Ok(())
-            }),
+            RoomCommand::Join { filter, rooms } => {
+                let moves = rooms.iter().map(|room| (Move::Join, room));
+                let selected = self.select_moves(&filter, moves, decode_stamp(tail));
+                Self::apply_to_each(selected, |socket, rooms| {
+                    self.join(&socket.id, rooms.to_vec())
+                        .map(|_| socket.notify_moved(true, rooms))
+                })
+            }
+            RoomCommand::Leave { filter, rooms } => {
+                let moves = rooms.iter().map(|room| (filter.leave(room), room));
+                let selected = self.select_moves(&filter, moves, decode_stamp(tail));
+                Self::apply_to_each(selected, |socket, rooms| {
+                    self.leave(&socket.id, rooms.to_vec())
+                        .map(|_| socket.notify_moved(false, rooms))
+                })
+            }
+            RoomCommand::Disconnect { filter } => {
+                let selected = self.select(&filter, decode_stamp(tail));
+                Self::apply_to_each(selected, |socket, _| {
+                    let _ = socket.disconnect_reason.set(DisconnectReason::Requested);
+                    self.disconnect(&socket.id, &socket.mailbox);
+                    Ok(())
+                })
+            }
             RoomCommand::Ask { .. } => CommandResult::default(),
         }
     }
 
-    /// Applies `change` to each selected socket.
-    fn apply_to_each(
+    /// The selected sockets, except those that have connected since the operation was sent.
+    fn select(&self, filter: &SocketFilter, stamp: Option<WallMs>) -> Selected {
+        let mut selected = Selected::new();
+        self.sockets.lock().for_each(filter, |socket| {
+            if !stamp.is_some_and(|stamp| supersedes(socket.connected_at, stamp)) {
+                selected.insert(Arc::clone(&socket.id), (socket.clone(), Vec::new()));
+            }
+        });
+        selected
+    }
+
+    /// The same, each with the rooms for which no newer operation supersedes this one.
+    fn select_moves<'a>(
         &self,
         filter: &SocketFilter,
-        change: impl Fn(&LocalSocket) -> Result<(), RoomsError>,
+        moves: impl Iterator<Item = (Move, &'a String)>,
+        stamp: Option<WallMs>,
+    ) -> Selected {
+        let mut selected = self.select(filter, stamp);
+        let ids: Vec<Arc<str>> = selected.keys().cloned().collect();
+        for (kind, room) in moves {
+            for id in self.admit(ids.clone(), Some((kind, room)), stamp) {
+                (selected.entry(id)).and_modify(|(_, rooms)| rooms.push(room.clone()));
+            }
+        }
+        selected
+    }
+
+    /// See [`Rooms::admit`]. An operation without a stamp always applies.
+    pub(super) fn admit(
+        &self,
+        mut ids: Vec<Arc<str>>,
+        moved: Option<(Move, &str)>,
+        stamp: Option<WallMs>,
+    ) -> Vec<Arc<str>> {
+        let Some((stamp, now)) = stamp.zip(self.dispatcher.cluster_time()) else {
+            return ids;
+        };
+        let sockets = self.sockets.lock();
+        ids.retain(|id| !supersedes(sockets.get(id).and_then(|it| it.connected_at), stamp));
+        drop(sockets);
+        match moved {
+            Some((kind, room)) => self.moves.lock().admit(kind, room, &ids, stamp, now),
+            None => ids,
+        }
+    }
+
+    /// Applies `change` to each selected socket and its rooms.
+    fn apply_to_each(
+        selected: Selected,
+        change: impl Fn(&LocalSocket, &[String]) -> Result<(), RoomsError>,
     ) -> CommandResult {
-        let mut selected = Vec::new();
-        self.sockets
-            .lock()
-            .for_each(filter, |socket| selected.push(socket.clone()));
         let mut result = CommandResult::default();
-        for socket in selected {
-            match change(&socket) {
+        for (socket, rooms) in selected.into_values() {
+            match change(&socket, &rooms) {
                 Ok(()) => result.sockets += 1,
                 // The socket disconnected after it was selected.
                 Err(RoomsError::Disconnected { .. }) => {}
@@ -356,22 +430,19 @@ impl Namespace {
     /// Executes a command on the selected sockets of all nodes and waits for completion.
     pub(super) async fn execute(
         &self,
-        to: Recipients,
+        targets: Targets,
         command: RoomCommand,
     ) -> Result<(), RoomsError> {
-        let (value, is_join) = (
-            envelope::encode(&command),
-            matches!(command, RoomCommand::Join { .. }),
-        );
+        let stamp = encode_stamp(self.dispatcher.cluster_time());
         // Local sockets do not wait for the network.
-        let mut local = self.execute_local(command, &Bytes::new());
-        let is_local = matches!(&to, Recipients::Nodes(nodes) if nodes.is_empty());
-        let has_joined = is_join && local.sockets > 0;
-        let result = if is_local {
+        let mut local = self.execute_local(command.clone(), &stamp);
+        let has_joined = matches!(command, RoomCommand::Join { .. }) && local.sockets > 0;
+        let (awaited, others) = targets.split();
+        let result = if matches!(&awaited, Recipients::Nodes(nodes) if nodes.is_empty()) {
+            self.send(&others, &command, &stamp);
             local
         } else {
-            let requests = self.requests();
-            match requests.ask_unchecked(to, &self.request_name, value.into()) {
+            match self.request(self.requests(), (awaited, others), &command, &stamp) {
                 Ok(replies) => local.merge_replies(replies).await,
                 Err(error) if local.sockets == 0 => return Err(error.into()),
                 // Any error but `NotAll` promises that no socket was changed.
@@ -401,6 +472,7 @@ impl Namespace {
             responder,
             ..
         } = incoming;
+        let responder = responder.resumable();
         let (command, packet) = match envelope::decode::<RoomCommand>(&value) {
             Ok(opened) => opened,
             Err(error) => {

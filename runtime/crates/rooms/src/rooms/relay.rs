@@ -3,7 +3,11 @@
 //! A client sends a command in the format that nodes use with each other. The relay validates it,
 //! finds the nodes that have selected sockets, and forwards the command to each of them. The
 //! relay's own node is treated like any other, so it need not have opened the namespace, and a
-//! successful reply means that every selected node has executed the command.
+//! successful reply means that every linked node has executed the command.
+//!
+//! The relay never waits for a node that is paused or cut off, because a client's later calls would
+//! wait too. It holds the command for that node. A packet then succeeds, as a publish does, and any
+//! other command is reported as unconfirmed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +15,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _, ready};
 use headcount_cluster::NodeId;
+use headcount_presence::pubsub::Delivery;
+use headcount_presence::pubsub::direct::{Reach, Route};
 use headcount_presence::{ClusterPresence, Presence as _};
+use parking_lot::Mutex;
 
 use super::SocketInfo;
-use super::command::{CommandResult, RoomCommand, SocketFilter};
+use super::command::{CommandResult, RoomCommand, SocketFilter, encode_stamp};
 use super::directory::{Directory, DirectoryStore};
 use super::namespace::{check_names, normalize_name, request_name};
+use super::routing::Targets;
 use headcount_rpc::client::envelope::{ClientFailure, ClientReply};
 use headcount_rpc::transport::Recipients;
-use headcount_rpc::{Dispatcher, Replies, RequestError, Requests, envelope};
+use headcount_rpc::{Dispatcher, Replies, Requests, envelope};
 
 /// How many sockets are read before yielding, so that the node's links can make progress.
 const SOCKETS_PER_YIELD: usize = 64;
@@ -33,6 +41,18 @@ pub struct Relay {
     me: NodeId,
     presence: ClusterPresence,
     requests: Requests,
+    /// The nodes that have failed to answer a forwarded request, the most recent one last.
+    stalled: Arc<Mutex<Vec<NodeId>>>,
+}
+
+/// How many stalled nodes are remembered.
+const MAX_STALLED: usize = 64;
+
+/// A command that was sent to the servers of rooms and of Socket.IO.
+struct Sent {
+    replies: Vec<Replies<Bytes>>,
+    /// The nodes for which it is held, unless it is a packet.
+    unconfirmed: Vec<NodeId>,
 }
 
 impl Relay {
@@ -63,6 +83,7 @@ impl Relay {
             me,
             presence,
             requests: Requests::new(dispatcher),
+            stalled: Arc::default(),
         }
     }
 
@@ -70,12 +91,12 @@ impl Relay {
     /// confirmations.
     pub fn execute(&self, value: &Bytes, timeout: Duration) -> BoxFuture<'static, ClientReply> {
         match self.send(value, timeout) {
-            Ok(replies) => wait_for_results(replies).boxed(),
+            Ok(sent) => wait_for_results(sent).boxed(),
             Err(failure) => ready(Err(failure)).boxed(),
         }
     }
 
-    fn send(&self, value: &Bytes, timeout: Duration) -> Result<[Replies<Bytes>; 2], ClientFailure> {
+    fn send(&self, value: &Bytes, timeout: Duration) -> Result<Sent, ClientFailure> {
         let (namespace, command_and_packet) =
             envelope::decode::<String>(value).map_err(ClientFailure::refused)?;
         let namespace = normalize_name(&namespace).map_err(ClientFailure::refused)?;
@@ -84,35 +105,68 @@ impl Relay {
         self.requests
             .check_size(&packet)
             .map_err(ClientFailure::refused)?;
-        let filter = match &command {
-            RoomCommand::Packet { filter, .. }
-            | RoomCommand::Leave { filter, .. }
-            | RoomCommand::Disconnect { filter } => filter,
-            RoomCommand::Join { filter, rooms } => {
+        match &command {
+            RoomCommand::Packet { .. }
+            | RoomCommand::Leave { .. }
+            | RoomCommand::Disconnect { .. } => {}
+            RoomCommand::Join { rooms, .. } => {
                 check_names("room", rooms).map_err(ClientFailure::refused)?;
-                filter
             }
             RoomCommand::Ask { .. } => {
                 return Err(ClientFailure::refused("only nodes may send this command"));
             }
-        };
+        }
+        let filter = command.filter();
         let rooms = [filter.to.as_deref().unwrap_or_default(), &filter.except].concat();
         check_names("room", &rooms).map_err(ClientFailure::refused)?;
-        let topic = request_name(&namespace);
-        let directory = self.directory(&namespace);
-        let to = directory
-            .recipients(filter, self.requests.nodes(&topic))
-            .map_err(ClientFailure::refused)?;
-        let requests = self.requests.timeout(timeout);
-        let room_replies = requests
-            .ask_unchecked(to, &topic, command_and_packet.clone())
-            .map_err(ClientFailure::refused)?;
-        let topic = Self::socketio_request_name(&namespace);
-        let to = Recipients::Nodes(self.requests.nodes(&topic));
-        let socketio_replies = requests
-            .ask_unchecked(to, &topic, command_and_packet)
-            .map_err(ClientFailure::refused)?;
-        Ok([room_replies, socketio_replies])
+        let dispatcher = &self.requests.dispatcher;
+        let is_packet = matches!(command, RoomCommand::Packet { .. });
+        let value = if is_packet {
+            command_and_packet
+        } else {
+            let stamp = encode_stamp(dispatcher.cluster_time());
+            [&envelope::encode(&command)[..], &stamp].concat().into()
+        };
+        let names = [
+            request_name(&namespace),
+            Self::socketio_request_name(&namespace),
+        ];
+        let (directory, routes) = (self.directory(&namespace), self.route(&names[0]));
+        let targets = [
+            Targets::select(&directory, filter, routes, command.clears_room())
+                .map_err(ClientFailure::refused)?,
+            Targets::all(self.route(&names[1])),
+        ];
+        let requests = match command.delivery() {
+            Delivery::Resumable => self.requests.timeout(timeout).resumable(),
+            Delivery::Transient => self.requests.timeout(timeout),
+        };
+        let (mut replies, mut unconfirmed) = (Vec::new(), Vec::new());
+        for (name, targets) in names.iter().zip(targets) {
+            let asked = requests.ask_unchecked(targets.linked, name, value.clone());
+            replies.push(asked.map_err(ClientFailure::refused)?);
+            if !is_packet {
+                unconfirmed.extend_from_slice(&targets.held);
+            }
+            let unawaited = Recipients::Nodes([targets.held, targets.others].concat());
+            let _ = dispatcher.send_message(&unawaited, name, &[&value], command.delivery());
+        }
+        Ok(Sent {
+            replies,
+            unconfirmed,
+        })
+    }
+
+    /// The nodes that serve a name, including this one.
+    fn route(&self, name: &str) -> Vec<Route> {
+        let dispatcher = &self.requests.dispatcher;
+        let mut routes = dispatcher.route(name);
+        routes.extend(dispatcher.is_served(name).then(|| Route {
+            node: self.me.clone(),
+            reach: Reach::Current,
+            is_old: false,
+        }));
+        routes
     }
 
     /// Publishes a message.
@@ -129,7 +183,8 @@ impl Relay {
         .boxed()
     }
 
-    /// Sends a request to one of the nodes that serve a name, preferring this node.
+    /// Sends a request to one of the nodes that serve a name, preferring this node. After one has not
+    /// answered, later requests go to the next, and stay there so that they keep their order.
     pub fn forward_request(
         &self,
         value: &Bytes,
@@ -141,7 +196,9 @@ impl Relay {
         };
         let requests = self.requests.timeout(timeout);
         let mut nodes = requests.nodes(&name);
-        nodes.sort_by_key(|node| *node != self.me);
+        let stalled = Arc::clone(&self.stalled);
+        let rank = |node: &NodeId| stalled.lock().iter().position(|it| it == node);
+        nodes.sort_by_cached_key(|node| (rank(node), *node != self.me));
         let mut nodes = nodes.into_iter();
         let ask =
             move |node| requests.ask_unchecked(Recipients::Nodes(vec![node]), &name, value.clone());
@@ -150,20 +207,18 @@ impl Relay {
         async move {
             while let Some(replies) = pending {
                 let replied = match replies {
-                    Ok(mut replies) => replies
-                        .recv()
-                        .await
-                        .map_or(Err(RequestError::Closed), |(_, reply)| reply),
-                    Err(error) => Err(error),
+                    Ok(mut replies) => replies.recv().await,
+                    Err(_) => None,
                 };
                 match replied {
-                    Ok(_) => return Ok(envelope::encode(&true).into()),
-                    Err(error) if error.may_have_been_executed() => {
+                    Some((_, Ok(_))) => return Ok(envelope::encode(&true).into()),
+                    Some((node, Err(error))) if error.may_have_been_executed() => {
+                        record_stall(&mut stalled.lock(), node);
                         return Err(ClientFailure::Unconfirmed {
                             reason: error.to_string(),
                         });
                     }
-                    Err(_) => pending = nodes.next().map(&ask),
+                    Some((_, Err(_))) | None => pending = nodes.next().map(&ask),
                 }
             }
             Ok(envelope::encode(&false).into())
@@ -234,17 +289,30 @@ impl Relay {
     }
 }
 
-/// Waits until every node has executed a command, and replies with the number of affected sockets.
-async fn wait_for_results([room_replies, socketio_replies]: [Replies<Bytes>; 2]) -> ClientReply {
+fn record_stall(stalled: &mut Vec<NodeId>, node: NodeId) {
+    stalled.retain(|it| *it != node);
+    if stalled.len() == MAX_STALLED {
+        stalled.remove(0);
+    }
+    stalled.push(node);
+}
+
+/// Waits until the linked nodes have executed a command, and replies with the number of affected
+/// sockets.
+async fn wait_for_results(sent: Sent) -> ClientReply {
+    let mut result = CommandResult::default();
+    for replies in sent.replies {
+        result = result.merge_replies(replies).await;
+    }
+    for node in sent.unconfirmed {
+        let reason = format!("{node} is unreachable, and executes the command if it returns soon");
+        result.record_failure(&reason, true);
+    }
     let CommandResult {
         sockets,
         failures,
         is_uncertain,
-    } = CommandResult::default()
-        .merge_replies(room_replies)
-        .await
-        .merge_replies(socketio_replies)
-        .await;
+    } = result;
     let reason = failures.join("; ");
     match () {
         () if failures.is_empty() => Ok(envelope::encode(&sockets).into()),

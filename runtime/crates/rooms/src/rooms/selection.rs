@@ -9,6 +9,7 @@ use headcount_cluster::NodeId;
 use headcount_presence::Error;
 
 use super::command::{RoomCommand, SocketFilter};
+use super::routing::Targets;
 use super::{Acks, Names, Rooms, RoomsError, SocketInfo};
 use headcount_rpc::transport::Recipients;
 
@@ -17,6 +18,10 @@ use headcount_rpc::transport::Recipients;
 ///
 /// A selection is resolved from the replica of this node, or of the emitter's node. It may not yet
 /// include a socket that has just joined on another node.
+///
+/// Joins, leaves and disconnects are held for a node that is paused or cut off. They wait for it for
+/// 5 seconds, then fail with [`RoomsError::NotAll`], and still take effect when it returns, unless a
+/// newer operation has superseded them.
 #[derive(Clone)]
 #[must_use = "a selection does nothing until it is used to send or query"]
 pub struct Selection<By = Rooms> {
@@ -77,14 +82,15 @@ impl Selection {
     }
 
     /// Sends a packet to the selected sockets. It is delivered to local sockets immediately and
-    /// sent once to each other node that has any. Packets from one sender arrive in order.
+    /// sent once to each other node that has any. Packets from one sender arrive in order, and are
+    /// held for a node that is paused or cut off.
     ///
     /// # Errors
     /// [`Error::TooLarge`] or [`Error::Closed`]. No socket receives the packet.
     pub async fn broadcast(self, packet: impl Into<Bytes>) -> Result<(), Error> {
         let packet = packet.into();
         self.source.namespace.check_packet(&packet)?;
-        let to = self.recipients()?;
+        let to = self.targets(false)?.into_recipients();
         let Self {
             source: Rooms { namespace },
             filter,
@@ -103,13 +109,13 @@ impl Selection {
         Ok(())
     }
 
-    /// Returns the other nodes that have a socket in a selected room.
+    /// Returns the other nodes that may have a socket in a selected room.
     ///
     /// # Errors
     /// [`Error::Closed`].
     #[doc(hidden)] // for the npm package, whose servers exchange more than the packet
     pub fn nodes(&self) -> Result<Vec<NodeId>, Error> {
-        match self.recipients()? {
+        match self.targets(false)?.into_recipients() {
             Recipients::Nodes(nodes) => Ok(nodes),
             Recipients::All => Ok(self
                 .source
@@ -139,7 +145,8 @@ impl Selection {
     }
 
     /// Sends a packet to the selected sockets and collects the replies that they send with
-    /// [`Packet::reply`](super::Packet::reply), for at most `timeout`.
+    /// [`Packet::reply`](super::Packet::reply), for at most `timeout`. It waits for a node that is
+    /// paused or cut off, whose sockets may also receive the packet after the timeout.
     ///
     /// # Errors
     /// [`RoomsError::Presence`] if the packet is too large, or [`RoomsError::Request`]. No socket
@@ -151,10 +158,10 @@ impl Selection {
     ) -> Result<Acks, RoomsError> {
         let packet = packet.into();
         self.source.namespace.check_packet(&packet)?;
-        let to = self.recipients()?;
+        let targets = self.targets(false)?;
         self.source
             .namespace
-            .ask(self.filter, self.from, to, &packet, timeout)
+            .ask(self.filter, self.from, targets, &packet, timeout)
             .await
     }
 
@@ -198,11 +205,9 @@ impl Selection {
         self,
         command: impl FnOnce(SocketFilter) -> RoomCommand,
     ) -> Result<(), RoomsError> {
-        let to = self.recipients()?;
-        self.source
-            .namespace
-            .execute(to, command(self.filter))
-            .await
+        let command = command(self.filter.clone());
+        let targets = self.targets(command.clears_room())?;
+        self.source.namespace.execute(targets, command).await
     }
 
     /// Returns the ids of the selected sockets, in byte order, from the local replica.
@@ -233,19 +238,13 @@ impl Selection {
     }
 
     /// The other nodes that must receive the command.
-    fn recipients(&self) -> Result<Recipients, Error> {
+    fn targets(&self, clears_room: bool) -> Result<Targets, Error> {
         if self.local {
-            return Ok(Recipients::Nodes(Vec::new()));
+            return Ok(Targets::none());
         }
-        let servers = self
-            .source
-            .namespace
-            .dispatcher
-            .other_nodes(&self.source.namespace.request_name);
-        self.source
-            .namespace
-            .directory
-            .recipients(&self.filter, servers)
+        let namespace = &self.source.namespace;
+        let routes = namespace.dispatcher.route(&namespace.request_name);
+        Targets::select(&namespace.directory, &self.filter, routes, clears_room)
     }
 }
 

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use headcount_cluster::WallMs;
 use headcount_cluster::platform::executor;
 use headcount_presence::DisconnectReason;
 use headcount_presence::pubsub::{Mailbox, MailboxEvent};
@@ -38,10 +39,11 @@ pub struct Socket {
 pub enum SocketEvent {
     /// A packet.
     Packet(Packet),
-    /// Packets were lost at this point in the stream, because the socket was too slow or a
-    /// connection to another node or to Redis was lost.
+    /// Packets or room operations may have been lost at this point in the stream: the socket was too
+    /// slow, another node has crashed or was unreachable for long, or the connection to Redis broke.
+    /// The socket stays connected.
     Gap {
-        /// The number of lost packets, or zero if it is unknown because a connection was lost.
+        /// The number of lost packets, or zero if it is unknown.
         missed: u64,
     },
     /// The socket was added to or removed from rooms through a selection. Sent only to sockets
@@ -109,6 +111,7 @@ impl Socket {
         id: &str,
         data: Bytes,
         wants_moves: bool,
+        connected_at: Option<WallMs>,
     ) -> Result<Self, RoomsError> {
         let (id, mailbox): (Arc<str>, _) = (
             id.into(),
@@ -123,6 +126,7 @@ impl Socket {
             mailbox: Arc::clone(&mailbox),
             session,
             wants_moves,
+            connected_at,
             disconnect_reason: Arc::default(),
         };
         // Create the handle first, so that an error or a cancellation disconnects the socket.

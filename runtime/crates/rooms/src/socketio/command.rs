@@ -3,6 +3,7 @@
 //! Unlike the commands of [`rooms`](crate::rooms), these carry `socketioxide` packets and
 //! options.
 
+use headcount_cluster::WallMs;
 use headcount_cluster::primitives::codec::{self, CodecError};
 use headcount_presence::Limits;
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,32 @@ pub(super) enum AdapterCommand {
     Disconnect(BroadcastOptions),
     Rooms(BroadcastOptions),
     Sockets(BroadcastOptions),
+    /// An operation with its [stamp](crate::rooms::operation_order). It replaces `Join`, `Leave` and
+    /// `Disconnect` for servers from 0.1.7 on.
+    Stamped(BroadcastOptions, Operation, WallMs),
+}
+
+/// A change to the selected sockets.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum Operation {
+    Join(Vec<Room>),
+    Leave(Vec<Room>),
+    Disconnect,
+}
+
+impl AdapterCommand {
+    pub(super) fn operation(
+        options: BroadcastOptions,
+        operation: Operation,
+        stamp: Option<WallMs>,
+    ) -> Self {
+        match (operation, stamp) {
+            (operation, Some(stamp)) => Self::Stamped(options, operation, stamp),
+            (Operation::Join(rooms), None) => Self::Join(options, rooms),
+            (Operation::Leave(rooms), None) => Self::Leave(options, rooms),
+            (Operation::Disconnect, None) => Self::Disconnect(options),
+        }
+    }
 }
 
 /// Encodes a value for another server and enforces `max_message_bytes`.
@@ -68,6 +95,10 @@ mod tests {
             (AdapterCommand::Disconnect(all()), 4),
             (AdapterCommand::Rooms(all()), 5),
             (AdapterCommand::Sockets(all()), 6),
+            (
+                AdapterCommand::Stamped(all(), Operation::Disconnect, WallMs(1)),
+                7,
+            ),
         ];
         for (command, number) in cases {
             let encoded = codec::encode_user(&command).expect("the command encodes");

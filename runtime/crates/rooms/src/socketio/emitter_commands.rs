@@ -4,64 +4,63 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use socketioxide_core::adapter::errors::SocketError;
 use socketioxide_core::adapter::{BroadcastFlags, BroadcastOptions, Room, SocketEmitter};
 use socketioxide_core::packet::Packet;
 use socketioxide_core::parser::Parse as _;
 
 use super::HeadcountAdapter;
+use super::command::Operation;
 use super::event::EmitterEvent;
-use crate::rooms::{CommandResult, RoomCommand, SocketFilter};
+use crate::rooms::{CommandResult, RoomCommand, SocketFilter, decode_stamp};
 use headcount_rpc::{IncomingRequest, envelope};
 
 impl<E: SocketEmitter> HeadcountAdapter<E> {
     /// Executes an emitter's command on the local clients.
-    pub(super) fn handle_emitter_command(self: Arc<Self>, incoming: IncomingRequest) {
-        let result = match self.execute_emitter_command(&incoming.value) {
-            Ok(clients) => CommandResult {
-                sockets: clients as u64,
-                ..CommandResult::default()
-            },
-            Err(reason) => CommandResult {
-                failures: vec![reason],
-                ..CommandResult::default()
-            },
-        };
-        incoming.responder.reply(envelope::encode(&result).into());
+    pub(super) fn handle_emitter_command(
+        self: Arc<Self>,
+        incoming: IncomingRequest,
+    ) -> Vec<SocketError> {
+        let (mut result, mut errors) = (CommandResult::default(), Vec::new());
+        match self.execute_emitter_command(&incoming.value) {
+            // A slow or disconnected client is not an error for the emitter.
+            Ok((clients, unreached)) => (result.sockets, errors) = (clients as u64, unreached),
+            Err(reason) => result.failures.push(reason),
+        }
+        (incoming.responder.resumable()).reply(envelope::encode(&result).into());
+        errors
     }
 
-    fn execute_emitter_command(&self, command: &Bytes) -> Result<usize, String> {
-        let (command, payload) =
+    /// Returns the number of selected clients, and the errors of those that it did not reach.
+    fn execute_emitter_command(
+        &self,
+        command: &Bytes,
+    ) -> Result<(usize, Vec<SocketError>), String> {
+        let (command, tail) =
             envelope::decode::<RoomCommand>(command).map_err(|error| error.to_string())?;
-        let (RoomCommand::Packet { filter, .. }
-        | RoomCommand::Ask { filter, .. }
-        | RoomCommand::Join { filter, .. }
-        | RoomCommand::Leave { filter, .. }
-        | RoomCommand::Disconnect { filter }) = &command;
-        let Some(mut options) = broadcast_options(filter) else {
-            return Ok(0);
+        let Some(mut options) = broadcast_options(command.filter()) else {
+            return Ok((0, Vec::new()));
         };
         let clients = self.local.sockets(options.clone()).len();
-        if clients == 0 {
-            return Ok(0);
-        }
-        match command {
+        let apply = |operation| self.apply(&options, &operation, decode_stamp(&tail));
+        let sent = match command {
+            RoomCommand::Packet { .. } if clients == 0 => Ok(()),
             RoomCommand::Packet { volatile, .. } => {
                 if volatile {
                     options.add_flag(BroadcastFlags::Volatile);
                 }
-                // A slow or disconnected client is not an error for the emitter.
-                let _ = self.local.broadcast(self.event_packet(&payload)?, options);
+                self.local.broadcast(self.event_packet(&tail)?, options)
             }
-            RoomCommand::Join { rooms, .. } => self.join_local(options, to_rooms(rooms)),
-            RoomCommand::Leave { rooms, .. } => self.local.del_sockets(options, to_rooms(rooms)),
-            RoomCommand::Disconnect { .. } => drop(self.local.disconnect_socket(options)),
+            RoomCommand::Join { rooms, .. } => apply(Operation::Join(to_rooms(rooms))),
+            RoomCommand::Leave { rooms, .. } => apply(Operation::Leave(to_rooms(rooms))),
+            RoomCommand::Disconnect { .. } => apply(Operation::Disconnect),
             RoomCommand::Ask { .. } => {
                 return Err(
                     "Socket.IO clients cannot send acknowledgements to an emitter".to_owned(),
                 );
             }
-        }
-        Ok(clients)
+        };
+        Ok((clients, sent.err().unwrap_or_default()))
     }
 
     fn event_packet(&self, payload: &Bytes) -> Result<Packet, String> {

@@ -1,16 +1,20 @@
 //! Execution of other servers' commands on the local Socket.IO clients.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use headcount_cluster::platform::executor;
 use headcount_cluster::primitives::codec;
+use headcount_presence::pubsub::Delivery;
 use serde::Serialize;
-use socketioxide_core::adapter::{BroadcastOptions, Room, SocketEmitter};
+use socketioxide_core::adapter::SocketEmitter;
+use socketioxide_core::adapter::errors::SocketError;
+use tokio::time::Instant;
 
-use super::HeadcountAdapter;
-use super::command::{AdapterCommand, encode};
+use super::command::{AdapterCommand, Operation, encode};
+use super::{GapCallback, HeadcountAdapter};
 use crate::rooms::Relay;
 use crate::rooms::ack_collector::FIRST_INLINE_REPLY_ROUND;
 use crate::rooms::command_queue::CommandQueue;
@@ -23,11 +27,24 @@ use headcount_rpc::{
 /// The retry interval while an earlier namespace with the same path is still closing.
 const REOPEN_INTERVAL: Duration = Duration::from_millis(20);
 
+/// How often connections are polled, and a delayed gap is reported.
+const TICK: Duration = Duration::from_millis(200);
+
+/// The least time between two gaps.
+const GAP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The clients' writers must run during a burst of held packets, because each buffers only 128 by
+/// default.
+const COMMANDS_PER_YIELD: u64 = 16;
+
+/// Executes a command. Returns the errors of the clients that did not get its packet.
+type Execute<E> = fn(Arc<HeadcountAdapter<E>>, IncomingRequest) -> Vec<SocketError>;
+
 impl<E: SocketEmitter> HeadcountAdapter<E> {
     /// Serves this namespace for other servers and for emitters, until it is closed.
     pub(super) fn serve(self: &Arc<Self>) -> impl Future<Output = ()> + use<E> {
-        let (mut queue, enqueue) = CommandQueue::open(self.local.path().to_string());
-        let queued = |execute: fn(Arc<Self>, IncomingRequest)| -> RequestReceiver {
+        let (queue, enqueue) = CommandQueue::open(self.local.path().to_string());
+        let queued = |execute: Execute<E>| -> RequestReceiver {
             let enqueue = enqueue.clone();
             Arc::new(move |event| enqueue((execute, event)))
         };
@@ -47,13 +64,62 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
             for (name, receiver) in receivers {
                 serving.push(serve_with_retry(&dispatcher, &name, receiver).await);
             }
-            while let Some(((execute, event), _)) = queue.next().await {
-                // Socket.IO has no way to report a gap to clients.
-                if let (Some(adapter), ReceiverEvent::Request(incoming)) =
-                    (Weak::upgrade(&adapter), event)
-                {
-                    execute(adapter, incoming);
+            Self::run_commands(adapter, queue).await;
+        }
+    }
+
+    /// Executes the queued commands, and reports gaps.
+    async fn run_commands(
+        adapter: Weak<Self>,
+        mut queue: CommandQueue<(Execute<E>, ReceiverEvent)>,
+    ) {
+        let mut tick = Box::pin(executor::sleep(TICK));
+        let (mut has_gap, mut next_report, mut executed) = (false, Instant::now(), 0_u64);
+        loop {
+            let next = tokio::select! {
+                biased;
+                () = &mut tick => None,
+                next = queue.next() => match next {
+                    Some(next) => Some(next),
+                    None => return,
+                },
+            };
+            let Some(adapter) = adapter.upgrade() else {
+                return;
+            };
+            match next {
+                Some(((execute, ReceiverEvent::Request(incoming)), missed)) => {
+                    has_gap |= missed > 0;
+                    has_gap |= is_any_full(&execute(Arc::clone(&adapter), incoming));
+                    executed += 1;
                 }
+                Some(((_, ReceiverEvent::Gap), _)) => has_gap = true,
+                None => {
+                    adapter.poll_connections(tick.deadline().elapsed() > TICK);
+                    tick = Box::pin(executor::sleep(TICK));
+                }
+            }
+            if has_gap && Instant::now() >= next_report {
+                (has_gap, next_report) = (false, Instant::now() + GAP_INTERVAL);
+                adapter.report_gap();
+            }
+            if executed.is_multiple_of(COMMANDS_PER_YIELD) {
+                drop(adapter);
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    fn report_gap(&self) {
+        let namespace = self.local.path();
+        match &self.on_gap {
+            // A panic must not end this namespace's delivery.
+            Some(GapCallback(callback)) => {
+                drop(catch_unwind(AssertUnwindSafe(|| callback(namespace))));
+            }
+            None => {
+                tracing::warn!(%namespace, "the Socket.IO clients of this server may have missed packets of another \
+                server; handle that with `on_gap`");
             }
         }
     }
@@ -63,7 +129,7 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
     }
 
     /// Executes another server's command on the local clients.
-    fn receive(self: Arc<Self>, incoming: IncomingRequest) {
+    fn receive(self: Arc<Self>, incoming: IncomingRequest) -> Vec<SocketError> {
         let IncomingRequest {
             from,
             value,
@@ -75,19 +141,30 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
             Err(error) => {
                 tracing::warn!(peer = %from, namespace = %self.local.path(), "a command from {from} was ignored: \
                     {error}");
-                return;
+                return Vec::new();
             }
         };
         let sent = match command {
             AdapterCommand::Broadcast(options, packet) => self.local.broadcast(packet, options),
-            AdapterCommand::Disconnect(options) => self.local.disconnect_socket(options),
-            AdapterCommand::Join(options, rooms) => return self.join_local(options, rooms),
-            AdapterCommand::Leave(options, rooms) => return self.local.del_sockets(options, rooms),
+            AdapterCommand::Stamped(options, operation, stamp) => {
+                self.apply(&options, &operation, Some(stamp))
+            }
+            AdapterCommand::Disconnect(options) => {
+                self.apply(&options, &Operation::Disconnect, None)
+            }
+            AdapterCommand::Join(options, rooms) => {
+                self.apply(&options, &Operation::Join(rooms), None)
+            }
+            AdapterCommand::Leave(options, rooms) => {
+                self.apply(&options, &Operation::Leave(rooms), None)
+            }
             AdapterCommand::Rooms(options) => {
-                return send_reply(responder, &self.local.rooms(options));
+                send_reply(responder, &self.local.rooms(options));
+                Ok(())
             }
             AdapterCommand::Sockets(options) => {
-                return send_reply(responder, &self.local.fetch_sockets(options));
+                send_reply(responder, &self.local.fetch_sockets(options));
+                Ok(())
             }
             AdapterCommand::BroadcastWithAck {
                 options,
@@ -100,26 +177,12 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
                     options,
                     timeout_ms.map(Duration::from_millis),
                 );
-                return drop(executor::spawn(self.forward_acks(
-                    acks,
-                    Recipients::Nodes(vec![from]),
-                    round,
-                    responder,
-                )));
+                let to = Recipients::Nodes(vec![from]);
+                executor::spawn(self.forward_acks(acks, to, round, responder.resumable()));
+                Ok(())
             }
         };
-        if let Err(errors) = sent {
-            tracing::debug!(namespace = %self.local.path(), ?errors, "some clients did not receive a packet from \
-                another server");
-        }
-    }
-
-    /// Adds local sockets to rooms. `socketioxide` would add any socket that is selected by id,
-    /// even a remote one, so this first checks that a selected socket is local.
-    pub(super) fn join_local(&self, options: BroadcastOptions, rooms: Vec<Room>) {
-        if !self.local.fetch_sockets(options.clone()).is_empty() {
-            self.local.add_sockets(options, rooms);
-        }
+        sent.err().unwrap_or_default()
     }
 
     /// Forwards the acknowledgements of `clients` clients, then sends the final response.
@@ -138,14 +201,19 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
                     return responder.reply(ack.into());
                 }
                 Ok(ack) => {
-                    self.dispatcher
-                        .send_one_way(&to, &name, &[&envelope::encode(&round), &ack]);
+                    let reply = [&envelope::encode(&round)[..], &ack];
+                    let _ = (self.dispatcher).send_message(&to, &name, &reply, Delivery::Resumable);
                 }
                 Err(error) => tracing::warn!(name, "an acknowledgement was dropped: {error}"),
             }
         }
         send_reply(responder, &());
     }
+}
+
+/// Whether a client that is still connected has missed a packet.
+fn is_any_full(errors: &[SocketError]) -> bool {
+    (errors.iter()).any(|error| matches!(error, SocketError::InternalChannelFull))
 }
 
 /// Serves a name for other servers, retrying while an earlier namespace with the same path still

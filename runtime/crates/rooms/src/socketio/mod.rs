@@ -9,7 +9,7 @@
 //! Only this module depends on `socketioxide-core`, whose traits may change with any release.
 //!
 //! - `command`: commands between servers; `handler`: their execution; `acks`: client
-//!   acknowledgements
+//!   acknowledgements; `operations`: joins, leaves and disconnects
 //! - `emitter_commands`: commands from emitters; `event`: their packet format
 
 mod acks;
@@ -17,6 +17,7 @@ mod command;
 mod emitter_commands;
 mod event;
 mod handler;
+mod operations;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -25,20 +26,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::platform::executor;
+use headcount_presence::pubsub::Delivery;
+use headcount_presence::pubsub::direct::Route;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use socketioxide_core::adapter::errors::{AdapterError, BroadcastError};
+use socketioxide_core::Sid;
+use socketioxide_core::adapter::errors::{AdapterError, BroadcastError, SocketError};
 use socketioxide_core::adapter::{
-    BroadcastOptions, CoreAdapter, CoreLocalAdapter, DefinedAdapter, RemoteSocketData, Room,
-    RoomParam, SocketEmitter,
+    BroadcastFlags, BroadcastOptions, CoreAdapter, CoreLocalAdapter, DefinedAdapter,
+    RemoteSocketData, Room, RoomParam, SocketEmitter,
 };
 use socketioxide_core::packet::Packet;
 use tokio::sync::oneshot;
 
 pub use self::acks::Acknowledgements;
-use self::command::{AdapterCommand, encode};
+use self::command::{AdapterCommand, Operation, encode};
+use self::operations::Connections;
 use crate::application::Application;
 use crate::rooms::ack_collector::{AckRound, AckRounds};
+use crate::rooms::operation_order::RecentMoves;
+use crate::rooms::routing::Targets;
 use headcount_rpc::transport::Recipients;
 use headcount_rpc::{Dispatcher, Replies, RequestError, Requests};
 
@@ -51,6 +58,16 @@ const FINAL_RESPONSE_MARGIN: Duration = Duration::from_secs(1);
 pub struct SocketIoState {
     application: Application,
     dispatcher: Arc<Dispatcher>,
+    on_gap: Option<GapCallback>,
+}
+
+#[derive(Clone)]
+struct GapCallback(Arc<dyn Fn(&str) + Send + Sync>);
+
+impl fmt::Debug for GapCallback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GapCallback").finish_non_exhaustive()
+    }
 }
 
 impl SocketIoState {
@@ -59,6 +76,19 @@ impl SocketIoState {
         Self {
             application: Application::default(),
             dispatcher: Arc::clone(dispatcher),
+            on_gap: None,
+        }
+    }
+
+    /// Sets a callback for when this server's clients in a namespace may have missed packets or room
+    /// operations of other servers: after a crash or a long outage, or because a client's buffer was
+    /// full. It receives the namespace's path, is called at most once a second for each, and must not
+    /// block. Without one, a gap is only logged.
+    #[must_use]
+    pub fn on_gap(self, callback: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        Self {
+            on_gap: Some(GapCallback(Arc::new(callback))),
+            ..self
         }
     }
 
@@ -97,6 +127,9 @@ pub struct HeadcountAdapter<E: SocketEmitter> {
     /// The request name under which commands from other servers arrive.
     name: String,
     rounds: Arc<AckRounds>,
+    moves: Mutex<RecentMoves<Sid>>,
+    connections: Mutex<Connections>,
+    on_gap: Option<GapCallback>,
     /// Dropping this stops serving the namespace to other servers.
     open: Mutex<Option<oneshot::Sender<Infallible>>>,
 }
@@ -115,26 +148,62 @@ impl From<SocketIoError> for AdapterError {
 }
 
 impl<E: SocketEmitter> HeadcountAdapter<E> {
-    /// Sends a command to all other servers of the namespace, unless `options` are local. It does not
-    /// wait for the network. An error concerns only some servers, so the caller still executes the
-    /// command locally.
-    fn send_to_others(
+    /// Sends a command to other servers, or holds it for them. It does not wait for the network. An
+    /// error concerns only some servers, so the caller still executes the command locally.
+    fn send(
         &self,
+        to: &Recipients,
+        command: &AdapterCommand,
+        delivery: Delivery,
+    ) -> Result<(), SocketIoError> {
+        let command = encode(command, self.dispatcher.limits())?;
+        match (self.dispatcher).send_message(to, &self.name, &[&command], delivery) {
+            // That server has usually crashed. If it has not, it gets a gap when it returns.
+            Ok(()) | Err(RequestError::Unreachable { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn broadcast_remote(
+        &self,
+        packet: &Packet,
         options: &BroadcastOptions,
-        command: impl FnOnce(BroadcastOptions) -> AdapterCommand,
     ) -> Result<(), SocketIoError> {
         if options.is_local(self.local.server_id()) {
             return Ok(());
         }
-        let command = encode(&command(options.clone()), self.dispatcher.limits())?;
-        let sent = self
-            .dispatcher
-            .try_send_one_way(&Recipients::All, &self.name, &[&command]);
-        match sent {
-            // A server without a link has usually crashed, so it has no clients to miss the command.
-            Ok(()) | Err(RequestError::Unreachable { .. }) => Ok(()),
-            Err(error) => Err(error.into()),
+        let delivery = if options.has_flag(BroadcastFlags::Volatile) {
+            Delivery::Transient
+        } else {
+            Delivery::Resumable
+        };
+        let command = AdapterCommand::Broadcast(options.clone(), packet.clone());
+        self.send(&Recipients::All, &command, delivery)
+    }
+
+    /// Applies an operation on all servers of the namespace, unless `options` are local.
+    fn operate(
+        &self,
+        options: &BroadcastOptions,
+        operation: &Operation,
+    ) -> (Result<(), Vec<SocketError>>, Result<(), SocketIoError>) {
+        let stamp = self.dispatcher.cluster_time();
+        if options.is_local(self.local.server_id()) {
+            return (self.apply(options, operation, stamp), Ok(()));
         }
+        let (old, new): (Vec<Route>, Vec<Route>) =
+            (self.dispatcher.route(&self.name).into_iter()).partition(|it| it.is_old);
+        let send_to = |to, stamp| {
+            let command = AdapterCommand::operation(options.clone(), operation.clone(), stamp);
+            self.send(&to, &command, Delivery::Resumable)
+        };
+        let sent = if old.is_empty() {
+            send_to(Recipients::All, stamp)
+        } else {
+            let [old, new] = [old, new].map(|it| Targets::all(it).into_recipients());
+            send_to(old, None).and(send_to(new, stamp))
+        };
+        (self.apply(options, operation, stamp), sent)
     }
 
     /// Queries all other servers of the namespace and appends their lists to `results`. Servers
@@ -183,10 +252,9 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
                 },
                 self.dispatcher.limits(),
             )?;
-            let servers = self.dispatcher.other_nodes(&self.name);
-            Requests::new(&self.dispatcher)
-                .timeout(total_timeout)
-                .ask_each_bytes(servers, &self.name, command)
+            let (servers, _) = Targets::all(self.dispatcher.route(&self.name)).split();
+            let requests = Requests::new(&self.dispatcher).timeout(total_timeout);
+            (requests.resumable()).ask_unchecked(servers, &self.name, command.into())
         })
     }
 }
@@ -206,6 +274,9 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
             namespace,
             name,
             rounds: Arc::default(),
+            moves: Mutex::default(),
+            connections: Mutex::default(),
+            on_gap: state.on_gap.clone(),
             open: Mutex::default(),
         }
     }
@@ -241,8 +312,7 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         packet: Packet,
         options: BroadcastOptions,
     ) -> Result<(), BroadcastError> {
-        let sent =
-            self.send_to_others(&options, |it| AdapterCommand::Broadcast(it, packet.clone()));
+        let sent = self.broadcast_remote(&packet, &options);
         self.local.broadcast(packet, options)?;
         Ok(sent.map_err(AdapterError::from)?)
     }
@@ -263,6 +333,7 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
             local: Box::pin(local),
             pending_local,
             remote,
+            reported_servers: 0,
         })
     }
 
@@ -271,9 +342,8 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         options: BroadcastOptions,
         rooms: impl RoomParam,
     ) -> Result<(), SocketIoError> {
-        let rooms: Vec<Room> = rooms.into_room_iter().collect();
-        let sent = self.send_to_others(&options, |it| AdapterCommand::Join(it, rooms.clone()));
-        self.join_local(options, rooms);
+        let operation = Operation::Join(rooms.into_room_iter().collect());
+        let (_, sent) = self.operate(&options, &operation);
         sent
     }
 
@@ -282,15 +352,14 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         options: BroadcastOptions,
         rooms: impl RoomParam,
     ) -> Result<(), SocketIoError> {
-        let rooms: Vec<Room> = rooms.into_room_iter().collect();
-        let sent = self.send_to_others(&options, |it| AdapterCommand::Leave(it, rooms.clone()));
-        self.local.del_sockets(options, rooms);
+        let operation = Operation::Leave(rooms.into_room_iter().collect());
+        let (_, sent) = self.operate(&options, &operation);
         sent
     }
 
     async fn disconnect_socket(&self, options: BroadcastOptions) -> Result<(), BroadcastError> {
-        let sent = self.send_to_others(&options, AdapterCommand::Disconnect);
-        self.local.disconnect_socket(options)?;
+        let (applied, sent) = self.operate(&options, &Operation::Disconnect);
+        applied?;
         Ok(sent.map_err(AdapterError::from)?)
     }
 
