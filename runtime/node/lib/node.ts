@@ -238,11 +238,9 @@ export class Node extends EventEmitter<NodeEvents> {
     return this.#serve(name, false, (value, from) => handler(JSON.parse(value as string), from));
   }
 
-  /** @internal Like `serve`, but requests are bytes, and a reply only confirms that the handler did not throw. */
-  serveBytes(name: string, handler: (value: Buffer) => void | Promise<void>): Promise<Ending> {
-    return this.#serve(name, true, async (value) => {
-      await handler(value as Buffer);
-    });
+  /** @internal Like `serve`, but requests are bytes. */
+  serveBytes(name: string, handler: (value: Buffer) => unknown): Promise<Ending> {
+    return this.#serve(name, true, (value) => handler(value as Buffer));
   }
 
   async #serve(

@@ -100,7 +100,8 @@ fn selection(
 }
 
 /// Sends a request to one of the nodes that serve `name`. The result is 1 if there is such a node,
-/// otherwise 0. `milliseconds` replaces the default timeout.
+/// otherwise 0. A caller that `wants_reply` gets that node's reply instead of 1. `milliseconds`
+/// replaces the default timeout.
 #[napi]
 pub fn ask_server(
     emitter_id: u32,
@@ -108,6 +109,7 @@ pub fn ask_server(
     request: Data,
     call: CallId,
     milliseconds: Option<u32>,
+    wants_reply: Option<bool>,
 ) -> Result<(), CodedError> {
     let (mut emitter, queue) = lookup(emitter_id)?;
     if let Some(milliseconds) = milliseconds {
@@ -118,7 +120,12 @@ pub fn ask_server(
         queue.complete(
             call,
             asked
-                .map(|asked| ReturnValue::Number(f64::from(u8::from(asked))))
+                .map(|reply| match reply {
+                    Some(reply) if wants_reply == Some(true) => {
+                        ReturnValue::from_bytes(&reply, false)
+                    }
+                    reply => ReturnValue::Number(f64::from(u8::from(reply.is_some()))),
+                })
                 .map_err(|error| client_error(&error)),
         );
     });

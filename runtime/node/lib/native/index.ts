@@ -198,7 +198,14 @@ export interface Native {
     call: number,
     application: string,
   ): void;
-  askServer(emitter: number, name: string, request: Data, call: number, milliseconds?: number): void;
+  askServer(
+    emitter: number,
+    name: string,
+    request: Data,
+    call: number,
+    milliseconds?: number,
+    wantsReply?: boolean,
+  ): void;
   emitToServers(emitter: number, topic: string, event: Data, call: number): void;
   reservedEvents(): string[];
   shortName(node: string): string;

@@ -190,19 +190,22 @@ impl Emitter {
         )
     }
 
-    /// Sends a request to one of the nodes that serve `name`. Returns whether such a node exists.
+    /// Sends a request to one of the nodes that serve `name`. Returns its reply, or `None` if there is
+    /// no such node. Through a node before 0.1.7, the reply is empty.
     #[doc(hidden)] // for the npm package, whose servers store emitted packets for clients that reconnect
-    pub async fn ask(&self, name: &str, value: &[u8]) -> Result<bool, ClientError> {
+    pub async fn ask(&self, name: &str, value: &[u8]) -> Result<Option<Bytes>, ClientError> {
         let value = [&envelope::encode(&name)[..], value].concat();
-        match self
+        let reply = match self
             .client
             .call(Relay::ASK, value.into(), self.within)
             .await
         {
             // A node older than 0.1.2 does not know this request.
-            Err(ClientError::Refused { .. }) => Ok(false),
-            reply => decode_reply(&reply?),
-        }
+            Err(ClientError::Refused { .. }) => return Ok(None),
+            reply => reply?,
+        };
+        let (is_served, reply): (bool, Bytes) = split_reply(&reply)?;
+        Ok(is_served.then_some(reply))
     }
 
     fn encoded_namespace(&self) -> Vec<u8> {
@@ -314,10 +317,12 @@ impl Selection<Emitter> {
 }
 
 fn decode_reply<T: DeserializeOwned>(reply: &Bytes) -> Result<T, ClientError> {
-    match envelope::decode(reply) {
-        Ok((value, _)) => Ok(value),
-        Err(error) => Err(ClientError::NotUnderstood {
-            reason: error.to_string(),
-        }),
-    }
+    split_reply(reply).map(|(value, _)| value)
+}
+
+/// Decodes the start of a reply, and also returns the rest.
+fn split_reply<T: DeserializeOwned>(reply: &Bytes) -> Result<(T, Bytes), ClientError> {
+    envelope::decode(reply).map_err(|error| ClientError::NotUnderstood {
+        reason: error.to_string(),
+    })
 }

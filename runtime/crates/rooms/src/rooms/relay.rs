@@ -66,7 +66,7 @@ impl Relay {
     pub const PUBLISH: &str = "publish";
 
     /// Forwards a request to any one node that serves a name. The value is the name, followed by
-    /// the request. The reply is whether such a node exists.
+    /// the request. The reply is whether such a node exists, followed by that node's reply.
     pub const ASK: &str = "ask";
 
     /// Counts sockets. The value is the namespace, followed by a `SocketFilter`.
@@ -211,7 +211,9 @@ impl Relay {
                     Err(_) => None,
                 };
                 match replied {
-                    Some((_, Ok(_))) => return Ok(envelope::encode(&true).into()),
+                    Some((_, Ok(reply))) => {
+                        return Ok([&envelope::encode(&true)[..], &reply].concat().into());
+                    }
                     Some((node, Err(error))) if error.may_have_been_executed() => {
                         record_stall(&mut stalled.lock(), node);
                         return Err(ClientFailure::Unconfirmed {
