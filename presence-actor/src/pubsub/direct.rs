@@ -101,8 +101,8 @@ pub enum DirectEvent {
         payload: Bytes,
     },
     /// Messages that were queued for a peer may or may not have arrived, and its replies may never
-    /// come. For transient ones, its link has closed or it is Down. For resumable ones, it has crashed
-    /// or is Gone.
+    /// come. For transient ones, its link has closed or it is Down. For resumable ones, they are no
+    /// longer held.
     Lost {
         /// The peer.
         peer: Origin,

@@ -6,7 +6,6 @@ use std::time::Duration;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 use super::PubSub;
-use super::resumption::limit_backlogs;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::Replica;
 use crate::protocol::peers::outbox::EnqueueOutcome;
@@ -107,11 +106,14 @@ impl PubSub {
         replica.fence();
         let (after, queue_bytes) = (replica.last_seq(), replica.limits.peer_queue_bytes);
         let outcome = peers.send_message(peer, after, message, delivery, queue_bytes);
-        if peers.take_grown_backlog() {
-            limit_backlogs(replica, peers, stats);
-        }
         let sent = match outcome {
-            EnqueueOutcome::Queued => return self.direct.record_queued(peer, delivery),
+            EnqueueOutcome::Queued => {
+                let queued = self.direct.record_queued(peer, delivery);
+                if peers.take_grown_backlog() {
+                    self.limit_backlogs(replica, peers, stats);
+                }
+                return queued;
+            }
             EnqueueOutcome::Unreachable => return SendOutcome::NotLinked,
             EnqueueOutcome::Full => SendOutcome::Full,
             EnqueueOutcome::TooLong => SendOutcome::TooLong {

@@ -146,7 +146,8 @@ impl PubSub {
 
     /// Records a gap in the messages that a peer does not hold while it has no link.
     fn record_transient_gap(&mut self, replica: &Replica, peer: &Peer) {
-        self.direct_gaps.is_pending |= !peer.holds_packets();
+        // For an even older peer, the gap of resumable messages covers them.
+        self.direct_gaps.is_pending |= peer.is_resumable() && !peer.holds_packets();
         self.record_gap(replica, Delivery::Transient);
     }
 

@@ -22,7 +22,6 @@ use self::causal_buffer::CausalBuffer;
 use self::direct::Stalls;
 use self::gaps::Gaps;
 use self::late_interest::LateNames;
-use self::resumption::limit_backlogs;
 use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::Replica;
@@ -247,7 +246,7 @@ impl PubSub {
             }
         }
         if peers.take_grown_backlog() {
-            limit_backlogs(replica, peers, stats);
+            self.limit_backlogs(replica, peers, stats);
         }
         recipients
     }

@@ -46,7 +46,7 @@ impl PubSub {
         if !peer.is_resumable() {
             self.direct.record_loss(origin, Delivery::Resumable);
         }
-        limit_backlogs(replica, peers, stats);
+        self.limit_backlogs(replica, peers, stats);
     }
 
     /// Ends the interruptions that have lasted too long, and sends overdue acknowledgements.
@@ -65,7 +65,7 @@ impl PubSub {
         };
         let overdue = peers.values().filter(|peer| is_overdue(peer));
         for origin in overdue.map(|it| it.member.origin()).collect::<Vec<_>>() {
-            stats.messages_dropped += peers.discard_backlog(origin);
+            self.discard_backlog(peers, stats, origin);
         }
         let mut has_gap = false;
         for peer in peers.interrupted_mut() {
@@ -94,8 +94,7 @@ impl PubSub {
         // The last frames of a linked peer are still arriving. It is Gone afterwards.
         if let Some(peer) = peers.get_mut(origin).filter(|peer| !peer.is_linked()) {
             self.report_end(replica, peer);
-            self.direct.record_loss(origin, Delivery::Resumable);
-            stats.messages_dropped += peers.discard_backlog(origin);
+            self.discard_backlog(peers, stats, origin);
         }
     }
 
@@ -108,13 +107,12 @@ impl PubSub {
         origin: Origin,
     ) {
         self.direct.record_loss(origin, Delivery::Transient);
-        self.direct.record_loss(origin, Delivery::Resumable);
         self.forget_interest(origin);
         self.late_names.remove(&origin);
         self.drop_buffered(stats, origin);
         if let Some(peer) = peers.get_mut(origin) {
             self.report_end(replica, peer);
-            stats.messages_dropped += peers.discard_backlog(origin);
+            self.discard_backlog(peers, stats, origin);
         }
     }
 
@@ -157,19 +155,30 @@ impl PubSub {
         }
         self.record_gap(replica, Delivery::Resumable);
     }
-}
 
-/// Discards the largest backlogs until those of all unlinked peers fit into `peer_queue_bytes`.
-pub(super) fn limit_backlogs(replica: &Replica, peers: &mut Peers, stats: &mut Stats) {
-    loop {
-        let unlinked = peers.iter().filter(|(_, peer)| !peer.is_linked());
-        let backlogs = unlinked.map(|(origin, peer)| (peer.outbox().backlog_bytes(), *origin));
-        let total_bytes: usize = backlogs.clone().map(|(bytes, _)| bytes).sum();
-        match backlogs.max() {
-            Some((_, largest)) if total_bytes > replica.limits.peer_queue_bytes => {
-                stats.messages_dropped += peers.discard_backlog(largest);
+    /// Discards the largest backlogs until those of all unlinked peers fit into `peer_queue_bytes`.
+    pub(super) fn limit_backlogs(
+        &mut self,
+        replica: &Replica,
+        peers: &mut Peers,
+        stats: &mut Stats,
+    ) {
+        loop {
+            let unlinked = peers.iter().filter(|(_, peer)| !peer.is_linked());
+            let backlogs = unlinked.map(|(origin, peer)| (peer.outbox().backlog_bytes(), *origin));
+            let total_bytes: usize = backlogs.clone().map(|(bytes, _)| bytes).sum();
+            match backlogs.max() {
+                Some((_, largest)) if total_bytes > replica.limits.peer_queue_bytes => {
+                    self.discard_backlog(peers, stats, largest);
+                }
+                Some(_) | None => return,
             }
-            Some(_) | None => return,
         }
+    }
+
+    /// Stops holding messages for a peer, and fails the requests among them.
+    fn discard_backlog(&mut self, peers: &mut Peers, stats: &mut Stats, origin: Origin) {
+        stats.messages_dropped += peers.discard_backlog(origin);
+        self.direct.record_loss(origin, Delivery::Resumable);
     }
 }

@@ -28,7 +28,8 @@ const LEASE_TERMS: wire::LeaseTerms = wire::LeaseTerms {
 /// Valid frames of every kind: from joiners, snapshot servers and atomic commands.
 fn valid_frames() -> Vec<Bytes> {
     let mut frames = recorded_frames();
-    frames.extend(rare_frames().iter().map(|frame| wire::encode(frame).into()));
+    let handwritten = rare_frames().into_iter().chain(late_interest_frames());
+    frames.extend(handwritten.map(|frame| wire::encode(&frame).into()));
     run_raft(|frame| {
         frames.push(frame.clone());
         frame
@@ -61,6 +62,16 @@ fn run_raft(mut edit: impl FnMut(Bytes) -> Bytes) -> World {
         world.gossip(step % 3);
     }
     world
+}
+
+fn late_interest_frames() -> [Frame; 3] {
+    let names = vec![(SubscriptionKind::Topic, b"t"[..].into())];
+    let ages_ms = vec![None, Some(1)];
+    [
+        Frame::EarlierPublishes,
+        Frame::PublishQuery { names },
+        Frame::PublishReport { ages_ms },
+    ]
 }
 
 /// Handwritten examples of the frames that are rarely sent.
@@ -167,13 +178,6 @@ fn rare_frames() -> Vec<Frame> {
         Frame::LeaseRenewal(LEASE_TERMS),
         Frame::Probe { verdict: None },
         Frame::OpsUnavailable { origin: Origin(1) },
-        Frame::EarlierPublishes,
-        Frame::PublishQuery {
-            names: vec![(SubscriptionKind::Topic, b"t"[..].into())],
-        },
-        Frame::PublishReport {
-            ages_ms: vec![None, Some(1)],
-        },
         Frame::ProbeReply(wire::ProbeReply::default()),
         Frame::Slow(Some(crate::telemetry::health::SlowCause::Network)),
         Frame::LeaseReply {
@@ -292,7 +296,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=51).collect());
+    assert_eq!(kinds, (0..=54).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.

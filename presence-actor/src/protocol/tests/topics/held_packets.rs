@@ -71,7 +71,9 @@ fn packets_survive_an_outage_of_30_seconds_without_a_gap() {
 fn packets_beyond_the_longest_outage_leave_a_gap_before_the_next() {
     let mut world = receiving(World::new(2));
     world.mark_down(1);
+    send(&mut world, "discarded");
     world.run_rounds(ROUNDS_UNTIL_DISCARDED);
+    assert_eq!(arrivals(&mut world, 0), ["lost n1"]);
     assert_eq!(arrivals(&mut world, 1), ["a gap"]);
     assert_eq!(reach(&mut world), [Reach::Lost]);
     assert_eq!(world.nodes[0].held_nodes().count(), 0);

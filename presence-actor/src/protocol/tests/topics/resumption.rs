@@ -388,12 +388,15 @@ fn nodes_that_ended_before_a_join_leave_no_gap() {
 #[test]
 fn a_leaving_node_waits_for_a_peer_only_if_it_holds_messages_for_it() {
     for has_published in [true, false] {
-        let (mut world, mailbox) = subscribed();
+        let mut world = World::new(3);
+        let mailbox = world.subscribe(1, "t");
+        world.settle();
         world.mark_down(1);
         if has_published {
             publish(&mut world, "t", "last");
         }
         world.nodes[0].close();
+        world.run_rounds(10);
         assert_eq!(world.nodes[0].is_flushed(), !has_published);
         world.introduce(0, 1);
         world.flush();
