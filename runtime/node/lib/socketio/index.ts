@@ -1,5 +1,5 @@
 import "../bundle-check.js";
 
 export { createAdapter, type HeadcountAdapter } from "./adapter.js";
-export { Emitter, type EmitterOptions } from "./emitter/index.js";
+export { Emitter, type EmitterOptions, type FetchedSocket } from "./emitter/index.js";
 export type { AdapterOptions } from "./options.js";

@@ -85,6 +85,23 @@ test("numeric room names work across servers in every method", TIMEOUT, async ()
   assert.deepEqual([...rooms].sort(), [ann.id, bob.id, "44"].sort());
 });
 
+test("fetchSockets returns the current socket.data from every server", TIMEOUT, async (context) => {
+  const plain = await (await all[1].node.rooms("/")).connect("plain", { packet() {} }, "its own");
+  context.after(() => plain.disconnect());
+  const setData = (data) => all.forEach(({ io }, at) => (io.of("/").sockets.get(sockets[at].id).data = data(at)));
+  const fetchData = async (selection = emitter) =>
+    Object.fromEntries((await selection.fetchSockets()).map(({ id, data }) => [id, data]));
+  const [ann, bob] = sockets.map(({ id }) => id);
+  const data = (at) => ({ at, bytes: Buffer.from([at]) });
+  await until(async () => (await emitter.fetchSockets()).length, 3);
+  setData(data);
+  assert.deepEqual(await fetchData(), { [ann]: data(0), [bob]: data(1), plain: "its own" });
+  assert.deepEqual(await fetchData(emitter.except([ann, "plain"])), { [bob]: data(1) });
+  setData(() => ({ unserializable: 1n }));
+  assert.deepEqual(await fetchData(emitter.except("plain")), { [ann]: {}, [bob]: {} });
+  setData(() => ({}));
+});
+
 test("a reserved event name is rejected", TIMEOUT, async () => {
   await assert.rejects(emitter.emit("disconnect", "bye"), /"disconnect" is reserved/);
   await assert.rejects(emitter.serverSideEmit("connection", {}), /"connection" is reserved/);

@@ -1,9 +1,12 @@
 // Execution of emitters' commands by the one server that acts on their behalf.
 import { type Adapter, type BroadcastOptions, type ClusterMessage, MessageType } from "socket.io-adapter";
 
+import type { Ending } from "../../data/presence.js";
+import type { Node } from "../../node.js";
 import { decode, tryDecode } from "../protocol/codec.js";
 import type { EmitterListener } from "./handlers.js";
 import type { Batch, Command, EmitRequest, RoomOperation, SocketFilter } from "./requests.js";
+import { collectData } from "./socket-data.js";
 import { checkEvent } from "../protocol/events.js";
 import { EVENT, type Packet, type Unaddressed, isExpired } from "../protocol/messages.js";
 import type { Servers } from "../membership/servers.js";
@@ -43,6 +46,7 @@ const toOptions = ({ rooms, except }: SocketFilter, flags = {}): BroadcastOption
 export class EmitterCommands implements EmitterListener {
   readonly #servers: Servers;
   readonly #host: CommandHost;
+  #node: Node | undefined;
 
   constructor(servers: Servers, host: CommandHost) {
     this.#servers = servers;
@@ -54,7 +58,7 @@ export class EmitterCommands implements EmitterListener {
     this.#host.flush();
   }
 
-  async batchRequested(batch: Batch): Promise<void> {
+  async batchRequested(batch: Batch): Promise<string | undefined> {
     if (isExpired(batch) && hasStalled())
       throw new Error("discarded the calls of an emitter, which timed out while this server was stalled");
     const joining = this.#host.joining();
@@ -63,7 +67,8 @@ export class EmitterCommands implements EmitterListener {
     if (batch.held) this.#hold(batch.held);
     // The emitter takes the reply to mean that the events have been sent.
     this.#host.flush();
-    if (!batch.flush) return;
+    if (batch.fetch) return collectData(batch.fetch, this.#servers, this.#host);
+    if (!batch.flush) return undefined;
     // Servers of every version reply to this, after they have executed the earlier messages. It selects no socket.
     const send = (requestId: string): void =>
       this.#host.publish({
@@ -71,6 +76,7 @@ export class EmitterCommands implements EmitterListener {
         data: { opts: { rooms: [requestId], except: [], flags: {} }, requestId },
       });
     await this.#servers.request(send, FLUSH_TIMEOUT_MS);
+    return undefined;
   }
 
   serverEvent(bytes: Buffer): void {
@@ -82,6 +88,11 @@ export class EmitterCommands implements EmitterListener {
         );
       this.#host.emitLocally(event);
     });
+  }
+
+  open(node: Node): Promise<Ending> {
+    this.#node = node;
+    return Promise.resolve({ end: () => undefined });
   }
 
   /** Executes a command. It takes effect on Node.js servers before the next command does. */
@@ -102,7 +113,7 @@ export class EmitterCommands implements EmitterListener {
     }
   }
 
-  /** Sends an operation to the servers that may only be paused or cut off. */
+  /** Sends an operation to the servers that may only be paused or cut off, in order with the events. */
   #hold({ operation, rooms, except, args }: RoomOperation): void {
     const opts = { rooms, except, flags: {} };
     const absent = [...this.#servers.recipients().keys()].filter((name) => !this.#servers.others.has(name));
@@ -112,7 +123,7 @@ export class EmitterCommands implements EmitterListener {
       disconnect: MessageType.DISCONNECT_SOCKETS,
       fetch: undefined,
     }[operation];
-    const data = { type, data: { opts, rooms: args, close: true } };
+    const data = { type, data: { opts, rooms: args, close: true, stamp: this.#node?.clusterTime() } };
     if (type !== undefined)
       this.#host.sendTo(absent, { type: "held", data: data as Omit<ClusterMessage, "uid" | "nsp"> });
   }

@@ -3,16 +3,20 @@
 // Calls take one of two routes. Events go in batches to one server, which keeps them for recovery and forwards them to
 // the other servers. Room operations go from the node to every node with a selected socket, and are complete when the
 // node replies. A room operation could overtake events that are still being forwarded, so those are flushed first.
-// The node does not see the sockets of a server that is down, so another server holds the operation for it.
+//
+// For a server that is down, nothing orders the two routes, so a removed player could get a later event. The operation
+// therefore takes the route of the events too. Nodes up to version 0.1.6 do not hold it at all.
 //
 // Old servers ignore `key`, and have the sockets of every application in the default one. New servers mirror theirs
 // there meanwhile, so room operations use the default application until the last old server has left.
-import { Dispatcher, nextCallId } from "../../native/dispatcher.js";
 import { type HeadcountError, createError } from "../../errors.js";
+import type { SocketInfo } from "../../game/rooms.js";
 import { type NativeValue, native } from "../../native/index.js";
 import { type CallBatch, CallQueue, type QueuedCall, REQUEST_TIMEOUT_MS, isUnreachable } from "./call-queue.js";
 import { decode, encode } from "../protocol/codec.js";
-import type { Batch, Command, EmitRequest, RoomOperation, SocketFilter } from "./requests.js";
+import { type ClientOptions, NodeClient } from "./node-client.js";
+import { Prober } from "./prober.js";
+import type { Batch, Command, DataReply, EmitRequest, RoomOperation, SocketFilter } from "./requests.js";
 import {
   DEFAULT_APPLICATION,
   applicationOf,
@@ -44,8 +48,8 @@ function sizeOf(operation: Operation): number {
 }
 
 export class EmitterConnection {
-  readonly #handle: number;
-  readonly #dispatcher: Dispatcher;
+  readonly #client: NodeClient;
+  readonly #prober: Prober;
   readonly #queue = new CallQueue<Call>({
     canBatch: (first, next) => isEvent(first) && isEvent(next) && first.namespace === next.namespace,
     execute: (batch) => this.#execute(batch),
@@ -59,36 +63,16 @@ export class EmitterConnection {
   #upgraded = { namespace: "", until: 0 };
   #isClosed = false;
 
-  private constructor(handle: number, dispatcher: Dispatcher, application: string | undefined) {
+  private constructor(client: NodeClient, application: string | undefined) {
     this.#application = applicationOf(application);
     this.#isImplicit = application === undefined;
-    this.#handle = handle;
-    this.#dispatcher = dispatcher;
+    this.#client = client;
+    this.#prober = new Prober(client);
   }
 
-  /** Connects to the first of these nodes that responds. */
-  static async open(
-    cluster: string,
-    key: string | undefined,
-    addresses: string[],
-    application: string | undefined,
-  ): Promise<EmitterConnection> {
-    const dispatcher = new Dispatcher();
-    const call = nextCallId();
-    const handle: number = native.openEmitter(
-      cluster,
-      key,
-      addresses,
-      () => dispatcher.dispatch(native.takeForEmitter(handle)),
-      call,
-    );
-    try {
-      await dispatcher.waitFor(call);
-      return new EmitterConnection(handle, dispatcher, application);
-    } catch (error) {
-      native.closeEmitter(handle);
-      throw error;
-    }
+  /** Connects to the first node that responds. */
+  static async open(options: ClientOptions, application: string | undefined): Promise<EmitterConnection> {
+    return new EmitterConnection(await NodeClient.open(options), application);
   }
 
   /** Executes an operation after all earlier ones, and resolves with its result. */
@@ -100,17 +84,18 @@ export class EmitterConnection {
   /** Refuses further calls, and disconnects once the queued ones have finished. */
   close(): void {
     this.#isClosed = true;
-    void this.#queue.drained().then(() => native.closeEmitter(this.#handle));
+    void this.#queue.drained().then(() => this.#client.close());
   }
 
   async #execute(batch: CallBatch<Call>): Promise<void> {
     const [first] = batch;
     const { namespace, operation } = first.call;
-    if (operation.type === "rooms") {
-      if (operation.operation !== "fetch") {
-        await this.#flush();
-        await this.#sendBatch(namespace, { commands: [], flush: false, held: operation });
-      }
+    await this.#prober.prepare(batchRequestName(this.#application, namespace));
+    if (operation.type === "rooms" && operation.operation === "fetch") {
+      first.resolve(await this.#fetchSockets(namespace, operation));
+    } else if (operation.type === "rooms") {
+      await this.#flush();
+      await this.#sendBatch(namespace, { commands: [], flush: false, held: operation });
       first.resolve(await this.#operate(namespace, operation, operation.operation, operation.args));
     } else if (operation.type === "disconnect") {
       // Version 0.1.2 servers and Rust servers can only close connections.
@@ -126,8 +111,30 @@ export class EmitterConnection {
     }
   }
 
+  /** Reads the selected sockets from the node's replica, and adds the data that only their servers have. */
+  async #fetchSockets(namespace: string, { rooms, except }: SocketFilter): Promise<unknown[]> {
+    const sockets = JSON.parse((await this.#operate(namespace, { rooms, except }, "fetch")) as string) as SocketInfo[];
+    if (sockets.length === 0) return sockets;
+    const nodes = [...new Set(sockets.map(({ server }) => server))].map((node) => native.shortName(node));
+    const name = batchRequestName(this.#application, namespace);
+    const request = encode({ commands: [], flush: false, fetch: { rooms, except, nodes } } satisfies Batch);
+    const reply = await this.#client.request((handle, call) =>
+      native.askServer(handle, name, request, call, REQUEST_TIMEOUT_MS, true),
+    );
+    this.#prober.replied(name);
+    // There is no data if the namespace has only Rust servers, or the node or the server has version 0.1.6 or earlier.
+    const encoded = typeof reply === "string" && reply !== "" ? (JSON.parse(reply) as string | null) : null;
+    if (encoded === null) return sockets;
+    const { data, missing } = decode(Buffer.from(encoded, "base64")) as DataReply;
+    if (missing > 0)
+      throw createError("UNKNOWN", `fetchSockets timed out: ${String(missing)} servers did not reply; try again`);
+    const dataById = new Map(data);
+    return sockets.map((socket) => (dataById.has(socket.id) ? { ...socket, data: dataById.get(socket.id) } : socket));
+  }
+
   async #flush(): Promise<void> {
     for (const namespace of this.#unflushed) {
+      await this.#prober.prepare(batchRequestName(this.#application, namespace));
       try {
         await this.#sendBatch(namespace, { commands: [], flush: true });
       } catch (error) {
@@ -217,15 +224,17 @@ export class EmitterConnection {
     const isDefault = this.#application === DEFAULT_APPLICATION;
     if (command.type === "serverSideEmit")
       return isDefault
-        ? this.#request((call) => native.emitToServers(this.#handle, emitterTopic(namespace), command.event, call))
+        ? this.#client.request((handle, call) =>
+            native.emitToServers(handle, emitterTopic(namespace), command.event, call),
+          )
         : null;
     const { rooms, except, isVolatile, event } = command;
     if (isDefault && (await this.#askServer(emitRequestName(namespace), { rooms, except, isVolatile, event })))
       return this.#count(namespace, command);
     // The sockets of Rust servers expect plain JSON.
     const packet = encode(decode(event as Buffer));
-    return this.#request((call) =>
-      native.emitPacket(this.#handle, namespace, rooms, except, isVolatile, packet, call, this.#application),
+    return this.#client.request((handle, call) =>
+      native.emitPacket(handle, namespace, rooms, except, isVolatile, packet, call, this.#application),
     );
   }
 
@@ -242,7 +251,9 @@ export class EmitterConnection {
   }
 
   async #askServer(name: string, request: Batch | EmitRequest): Promise<boolean> {
-    return (await this.#request((call) => native.askServer(this.#handle, name, encode(request), call))) === 1;
+    const result = await this.#client.request((handle, call) => native.askServer(handle, name, encode(request), call));
+    this.#prober.replied(name);
+    return result === 1;
   }
 
   async #operate(
@@ -252,14 +263,8 @@ export class EmitterConnection {
     args: string[] = [],
   ): Promise<NativeValue> {
     const application = await this.#applicationOfSockets(namespace);
-    return this.#request((call) =>
-      native.order(this.#handle, namespace, rooms, except, operation, args, call, application),
+    return this.#client.request((handle, call) =>
+      native.order(handle, namespace, rooms, except, operation, args, call, application),
     );
-  }
-
-  #request(start: (call: number) => void): Promise<NativeValue> {
-    const call = nextCallId();
-    start(call);
-    return this.#dispatcher.waitFor(call);
   }
 }

@@ -17,10 +17,12 @@ import {
 import { warn } from "../warnings.js";
 
 export interface EmitterListener {
+  /** The server is joining on this node. It receives the packets of Redis emitters until the result is ended. */
+  open(node: Node, namespace: string): Promise<Ending>;
   /** An emitter asks this server to broadcast an event to clients. */
   emitRequested(bytes: Buffer): void;
-  /** An emitter asks this server to execute a batch of commands. */
-  batchRequested(batch: Batch): Promise<void>;
+  /** An emitter asks this server to execute a batch of commands. The result is the reply. */
+  batchRequested(batch: Batch): Promise<unknown>;
   /** An emitter has sent an event to all servers. */
   serverEvent(bytes: Buffer): void;
 }
@@ -48,6 +50,7 @@ export class EmitterHandlers {
   async open(isOnlyApplication: boolean): Promise<void> {
     const [node, namespace, listener] = [this.#node, this.#namespace, this.#listener];
     const handlers = [
+      listener.open(node, namespace),
       node.serveBytes(batchRequestName(this.#application, namespace), (bytes) =>
         listener.batchRequested(decodeBatch(bytes)),
       ),
@@ -94,10 +97,10 @@ export class EmitterHandlers {
     ]);
   }
 
-  #executeOld(batch: Batch): Promise<void> {
+  #executeOld(batch: Batch): Promise<unknown> {
     const { application = this.#application, commands } = batch;
     // A new emitter has taken this server for an old one, at the moment when it joined.
-    if (application !== this.#application && (commands.length > 0 || batch.held))
+    if (application !== this.#application && (commands.length > 0 || batch.held || batch.fetch))
       throw new Error(`refused the request of an emitter of the application ${JSON.stringify(application)}`);
     if (batch.application === undefined && this.#application !== DEFAULT_APPLICATION && !this.#hasWarned) {
       this.#hasWarned = true;

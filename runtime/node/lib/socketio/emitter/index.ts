@@ -29,6 +29,12 @@ export interface EmitterOptions {
   application?: string;
 }
 
+/** A socket as an emitter sees it. */
+export interface FetchedSocket<Data = unknown> extends Omit<SocketInfo, "data"> {
+  /** Its `socket.data`. For a socket of `Rooms`, it is the string with which the socket connected. */
+  data: Data;
+}
+
 /** The default for an emitter's event types: any name, with any arguments. */
 type AnyEvents = Record<string, (...args: unknown[]) => void>;
 
@@ -92,7 +98,7 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
     const startedAt = Date.now();
     for (;;) {
       try {
-        return new Emitter(await EmitterConnection.open(cluster, key, addresses, application), {
+        return new Emitter(await EmitterConnection.open({ cluster, key, addresses }, application), {
           namespace: "/",
           rooms: [],
           except: [],
@@ -195,8 +201,10 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
     });
   }
 
-  async fetchSockets(): Promise<SocketInfo[]> {
-    return JSON.parse((await this.#operate("fetch")) as string) as SocketInfo[];
+  /** Resolves with the selected sockets. It rejects if a Node.js server with one of them does not reply within 3 s. */
+  // eslint-disable-next-line @typescript-eslint/no-explicit-any -- Socket.IO has the same default
+  async fetchSockets<Data = any>(): Promise<FetchedSocket<Data>[]> {
+    return (await this.#operate("fetch")) as FetchedSocket<Data>[];
   }
 
   /**

@@ -27,6 +27,17 @@ export interface RoomOperation extends SocketFilter {
   args: string[];
 }
 
+/** Asks for the `socket.data` of the selected sockets on these nodes, which have their short names. */
+export interface DataRequest extends SocketFilter {
+  nodes: string[];
+}
+
+/** The data by socket id, and the number of servers that did not reply. */
+export interface DataReply {
+  data: [id: string, data: unknown][];
+  missing: number;
+}
+
 /** Commands that the server executes in order. */
 export interface Batch extends Expiring {
   commands: Command[];
@@ -34,8 +45,10 @@ export interface Batch extends Expiring {
   flush: boolean;
   /** The emitter's application. Emitters up to version 0.1.5 omit it. */
   application?: string;
-  /** For the servers that are down, whose sockets the emitter's node does not see. Old servers ignore it. */
+  /** For the servers that are down, which must execute it before the later events. Old servers ignore it. */
   held?: RoomOperation;
+  /** Servers up to version 0.1.6 ignore it. */
+  fetch?: DataRequest;
 }
 
 function isCommand(value: unknown): boolean {
@@ -49,15 +62,19 @@ function isCommand(value: unknown): boolean {
   );
 }
 
-function isRoomOperation({ rooms, except, args }: Partial<RoomOperation>): boolean {
-  return [rooms, except, args].every(Array.isArray);
+function isBatch({ commands, held, fetch }: Partial<Batch>): boolean {
+  return (
+    Array.isArray(commands) &&
+    commands.every(isCommand) &&
+    (!held || [held.rooms, held.except, held.args].every(Array.isArray)) &&
+    (!fetch || [fetch.rooms, fetch.except, fetch.nodes].every(Array.isArray))
+  );
 }
 
 /** Decodes and validates a batch. Any application can send a request with the same name. */
 export function decodeBatch(bytes: Buffer): Batch {
   const batch = tryDecode(bytes) as Partial<Batch> | null | undefined;
-  if (Array.isArray(batch?.commands) && batch.commands.every(isCommand) && (!batch.held || isRoomOperation(batch.held)))
-    return batch as Batch;
+  if (batch && isBatch(batch)) return batch as Batch;
   throw new Error(
     "ignored a malformed emitter request; check that no other application sends requests named headcount:socket.io",
   );
