@@ -23,14 +23,20 @@ export interface AdapterOptions {
    * handlers can still broadcast. In milliseconds. Default: 1000.
    */
   closeDelay?: number;
+  /**
+   * Delivers the packets that `socket.io-emitter`, `@socket.io/redis-emitter` and their ports publish at any node's Redis
+   * port. Set it on every server. If it is unset, the first such packet logs a warning; `false` silences that.
+   */
+  redisEmitters?: boolean;
 }
 
 /** The options, with their defaults applied. */
-export interface Settings extends Required<Omit<AdapterOptions, "key">> {
+export interface Settings extends Required<Omit<AdapterOptions, "key" | "redisEmitters">> {
   application: string;
+  redisEmitters: boolean | undefined;
 }
 
-const OWN_OPTIONS = new Set(["key", "toMembersOnly", "requestsTimeout", "closeDelay"]);
+const OWN_OPTIONS = new Set(["key", "toMembersOnly", "requestsTimeout", "closeDelay", "redisEmitters"]);
 
 const USE_SEEDS = "headcount needs no Redis; connect the servers with the node's options `listen` and `seeds`";
 
@@ -38,6 +44,7 @@ const USE_SEEDS = "headcount needs no Redis; connect the servers with the node's
 const REPLACEMENTS = new Map(
   Object.entries({
     "host port path url uri socket pubClient subClient": USE_SEEDS,
+    dataClient: "every node knows the rooms' members; read them with `fetchSockets` or `allSockets`",
     "password auth_pass user username tls": "authenticate and encrypt with the node's option `keys`",
     "db database channelPrefix": "separate applications with the option `key`",
     subscriptionMode: "use the option `toMembersOnly`",
@@ -84,12 +91,21 @@ export function parseArguments(
     toMembersOnly = false,
     requestsTimeout = 0,
     closeDelay = 1_000,
+    redisEmitters,
   } = Object.fromEntries(entries) as AdapterOptions;
   if (!(Number.isFinite(closeDelay) && closeDelay >= 0 && closeDelay <= MAX_DELAY_MS))
     throw createError("BADOPTION", `closeDelay must be a number of milliseconds, not ${String(closeDelay)}`);
+  if (typeof (redisEmitters ?? false) !== "boolean")
+    throw createError("BADOPTION", `redisEmitters must be true or false, not a ${typeof redisEmitters}`);
   return {
     source: isNodeOptions ? Object.fromEntries(first.filter((entry) => !isForAdapter(entry))) : source,
     // The Redis adapter also takes a timeout of zero to mean the default.
-    settings: { application: applicationOf(key), toMembersOnly, requestsTimeout: requestsTimeout || 5_000, closeDelay },
+    settings: {
+      application: applicationOf(key),
+      toMembersOnly,
+      requestsTimeout: requestsTimeout || 5_000,
+      closeDelay,
+      redisEmitters,
+    },
   };
 }

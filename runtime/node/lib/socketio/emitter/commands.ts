@@ -5,6 +5,7 @@ import type { Ending } from "../../data/presence.js";
 import type { Node } from "../../node.js";
 import { decode, tryDecode } from "../protocol/codec.js";
 import type { EmitterListener } from "./handlers.js";
+import { RedisReceiver } from "./redis/receiver.js";
 import type { Batch, Command, EmitRequest, RoomOperation, SocketFilter } from "./requests.js";
 import { collectData } from "./socket-data.js";
 import { checkEvent } from "../protocol/events.js";
@@ -46,11 +47,13 @@ const toOptions = ({ rooms, except }: SocketFilter, flags = {}): BroadcastOption
 export class EmitterCommands implements EmitterListener {
   readonly #servers: Servers;
   readonly #host: CommandHost;
+  readonly #redis: RedisReceiver;
   #node: Node | undefined;
 
   constructor(servers: Servers, host: CommandHost) {
     this.#servers = servers;
     this.#host = host;
+    this.#redis = new RedisReceiver(host);
   }
 
   emitRequested(bytes: Buffer): void {
@@ -90,9 +93,9 @@ export class EmitterCommands implements EmitterListener {
     });
   }
 
-  open(node: Node): Promise<Ending> {
+  open(node: Node, namespace: string): Promise<Ending> {
     this.#node = node;
-    return Promise.resolve({ end: () => undefined });
+    return this.#redis.open(node, namespace);
   }
 
   /** Executes a command. It takes effect on Node.js servers before the next command does. */
