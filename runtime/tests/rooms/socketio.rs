@@ -2,34 +2,78 @@
 //! ones.
 
 use std::sync::mpsc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use engineioxide::Packet;
 use futures::StreamExt as _;
 use futures::stream::FusedStream as _;
-use headcount::{HeadcountAdapter, Limits, Node};
-use socketioxide::SocketIo;
+use headcount::{HeadcountAdapter, Limits, Node, Serving, SocketIoState};
 use socketioxide::adapter::Emitter;
+use socketioxide::{AckError, SocketIo};
 
 use crate::nodes::nodes;
 use crate::wait::until;
 
-/// Starts a server on each node, and waits until they know each other.
-async fn servers(nodes: &[Node; 2]) -> [SocketIo<HeadcountAdapter<Emitter>>; 2] {
-    let servers = nodes.each_ref().map(|node| {
-        let (_, io) = SocketIo::builder()
-            .with_adapter::<HeadcountAdapter<_>>(node.socketio())
-            .build_layer();
-        io.ns("/", async || ());
-        io
-    });
+type Server = SocketIo<HeadcountAdapter<Emitter>>;
+
+fn server(state: SocketIoState) -> Server {
+    let (_, io) = SocketIo::builder()
+        .with_adapter::<HeadcountAdapter<_>>(state)
+        .build_layer();
+    io.ns("/", async || ());
+    io
+}
+
+async fn meet(nodes: &[Node; 2]) {
     until("the servers meet", async || {
         nodes
             .iter()
             .all(|node| node.requests().nodes("socketio:/").len() == 2)
     })
     .await;
+}
+
+/// Starts a server on each node, and waits until they know each other.
+async fn servers(nodes: &[Node; 2]) -> [Server; 2] {
+    let servers = nodes.each_ref().map(|node| server(node.socketio()));
+    meet(nodes).await;
     servers
+}
+
+/// Starts a server on the first node. On the second, something that never answers takes its place.
+async fn server_with_silent_peer(nodes: &[Node; 2], state: SocketIoState) -> (Server, Serving) {
+    let (io, requests) = (server(state), nodes[1].requests());
+    let silent = requests.serve_bytes("socketio:/", |_| std::future::pending::<Bytes>());
+    let silent = silent.await.unwrap();
+    meet(nodes).await;
+    (io, silent)
+}
+
+#[tokio::test]
+async fn a_server_that_does_not_answer_is_a_timeout_among_the_acks() {
+    let nodes = nodes::<2>(Limits::default()).await;
+    let (io, _silent) = server_with_silent_peer(&nodes, nodes[0].socketio()).await;
+    let acks = (io.timeout(Duration::from_millis(1))).emit_with_ack::<_, usize>("asked", &());
+    let acks: Vec<_> = acks.await.unwrap().collect().await;
+    assert!(
+        matches!(acks[..], [(_, Err(AckError::Timeout))]),
+        "{acks:?}"
+    );
+}
+
+#[tokio::test]
+async fn the_crash_of_another_server_is_reported_as_a_gap() {
+    let nodes = nodes::<2>(Limits::default()).await;
+    let (report, mut gaps) = tokio::sync::mpsc::unbounded_channel();
+    let state = (nodes[0].socketio()).on_gap(move |path| drop(report.send(path.to_owned())));
+    let _servers = server_with_silent_peer(&nodes, state).await;
+    let [_survivor, crashing] = nodes;
+    crashing.kill();
+    until("a gap is reported", async || {
+        gaps.try_recv() == Ok("/".into())
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -37,7 +81,7 @@ async fn a_broadcast_that_misses_a_congested_server_fails_and_still_reaches_loca
     let mut limits = Limits::default();
     limits.peer_queue_bytes = 1 << 20;
     let nodes = nodes::<2>(limits).await;
-    let [io, _stalled] = servers(&nodes).await;
+    let (io, _silent) = server_with_silent_peer(&nodes, nodes[0].socketio()).await;
     let (_sender, mut receiver) = io.new_dummy_sock("/", ()).await;
     receiver.recv().await.expect("the server greets");
     // A node stops reading from its links while its state is locked.

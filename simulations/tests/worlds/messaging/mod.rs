@@ -3,5 +3,6 @@
 mod history;
 mod presence;
 mod requests;
+mod room_outages;
 mod rooms;
 mod topics;
