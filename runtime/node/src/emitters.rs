@@ -193,7 +193,7 @@ pub fn reserved_events() -> Vec<String> {
 }
 
 /// Runs `join`, `leave`, `disconnect`, `count` or `fetch` on the sockets in the rooms `to`, or on
-/// all sockets if it is empty.
+/// all sockets if it is empty. The first three omit the `skipped` nodes.
 #[napi]
 #[allow(clippy::too_many_arguments)]
 pub fn order(
@@ -205,8 +205,10 @@ pub fn order(
     arguments: Vec<String>,
     call: CallId,
     application: Option<String>,
+    skipped: Option<Vec<String>>,
 ) -> Result<(), CodedError> {
     let (emitter, queue) = lookup(emitter_id)?;
+    let emitter = emitter.skipping(skipped.unwrap_or_default());
     let selected = selection(&emitter, application, namespace, to, except);
     RUNTIME.spawn(async move {
         let result = match operation.as_str() {

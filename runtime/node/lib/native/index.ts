@@ -187,6 +187,7 @@ export interface Native {
     args: string[],
     call: number,
     application: string,
+    skippedNodes?: string[],
   ): void;
   emitPacket(
     emitter: number,

@@ -55,6 +55,8 @@ pub struct Emitter {
     application: Application,
     namespace: Arc<str>,
     within: Duration,
+    /// The nodes that get this emitter's commands by another route.
+    skipped: Vec<String>,
 }
 
 impl Emitter {
@@ -111,6 +113,7 @@ impl Emitter {
             application: Application::default(),
             namespace: "/".into(),
             within: DEFAULT_TIMEOUT,
+            skipped: Vec::new(),
         })
     }
 
@@ -149,6 +152,13 @@ impl Emitter {
     #[must_use]
     pub fn within(&self, deadline: Duration) -> Self {
         self.timeout(deadline)
+    }
+
+    /// Returns an emitter whose commands omit the nodes with these short names.
+    #[doc(hidden)] // for the npm package, whose servers hold operations in order with the events
+    #[must_use]
+    pub fn skipping(self, skipped: Vec<String>) -> Self {
+        Self { skipped, ..self }
     }
 
     /// Selects all sockets in the namespace.
@@ -226,6 +236,18 @@ impl Emitter {
             packet,
         ]
         .concat();
+        if !self.skipped.is_empty() {
+            let value = [envelope::encode(&self.skipped), value.clone()].concat();
+            match (self
+                .client
+                .call(Relay::COMMAND_EXCEPT, value.into(), self.within))
+            .await
+            {
+                // A node before 0.1.7 does not know this request, and holds no command anyway.
+                Err(ClientError::Refused { .. }) => {}
+                reply => return decode_reply(&reply?),
+            }
+        }
         decode_reply(
             &self
                 .client

@@ -9,6 +9,7 @@
 //! wait too. It holds the command for that node. A packet then succeeds, as a publish does, and any
 //! other command is reported as unconfirmed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,6 +60,10 @@ impl Relay {
     /// Executes a command. The value is the namespace, followed by an `RoomCommand`.
     pub const COMMAND: &str = "rooms.order";
 
+    /// Executes a command, except on nodes that get it by another route. The value is the list of
+    /// their names, followed by that of [`COMMAND`](Self::COMMAND).
+    pub const COMMAND_EXCEPT: &str = "rooms.order.except";
+
     /// Fetches the details of sockets. The value is the namespace, followed by a `SocketFilter`.
     pub const SOCKETS: &str = "rooms.sockets";
 
@@ -90,13 +95,25 @@ impl Relay {
     /// Sends a command to the affected nodes and returns a future that waits for their
     /// confirmations.
     pub fn execute(&self, value: &Bytes, timeout: Duration) -> BoxFuture<'static, ClientReply> {
-        match self.send(value, timeout) {
-            Ok(sent) => wait_for_results(sent).boxed(),
-            Err(failure) => ready(Err(failure)).boxed(),
-        }
+        reply_to(self.send(value, &BTreeSet::new(), timeout))
     }
 
-    fn send(&self, value: &Bytes, timeout: Duration) -> Result<Sent, ClientFailure> {
+    /// Like [`execute`](Self::execute), for [`COMMAND_EXCEPT`](Self::COMMAND_EXCEPT).
+    pub fn execute_except(
+        &self,
+        value: &Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'static, ClientReply> {
+        let opened = envelope::decode::<BTreeSet<String>>(value).map_err(ClientFailure::refused);
+        reply_to(opened.and_then(|(skipped, value)| self.send(&value, &skipped, timeout)))
+    }
+
+    fn send(
+        &self,
+        value: &Bytes,
+        skipped: &BTreeSet<String>,
+        timeout: Duration,
+    ) -> Result<Sent, ClientFailure> {
         let (namespace, command_and_packet) =
             envelope::decode::<String>(value).map_err(ClientFailure::refused)?;
         let namespace = normalize_name(&namespace).map_err(ClientFailure::refused)?;
@@ -131,7 +148,8 @@ impl Relay {
             request_name(&namespace),
             Self::socketio_request_name(&namespace),
         ];
-        let (directory, routes) = (self.directory(&namespace), self.route(&names[0]));
+        let (directory, mut routes) = (self.directory(&namespace), self.route(&names[0]));
+        routes.retain(|route| !skipped.contains(route.node.as_str()));
         let targets = [
             Targets::select(&directory, filter, routes, command.clears_room())
                 .map_err(ClientFailure::refused)?,
@@ -288,6 +306,13 @@ impl Relay {
             self.me.clone(),
             namespace,
         )
+    }
+}
+
+fn reply_to(sent: Result<Sent, ClientFailure>) -> BoxFuture<'static, ClientReply> {
+    match sent {
+        Ok(sent) => wait_for_results(sent).boxed(),
+        Err(failure) => ready(Err(failure)).boxed(),
     }
 }
 

@@ -61,17 +61,17 @@ export class EmitterCommands implements EmitterListener {
     this.#host.flush();
   }
 
-  async batchRequested(batch: Batch): Promise<string | undefined> {
+  async batchRequested(batch: Batch): Promise<string | string[] | undefined> {
     if (isExpired(batch) && hasStalled())
       throw new Error("discarded the calls of an emitter, which timed out while this server was stalled");
     const joining = this.#host.joining();
     if (joining) await joining;
     await Promise.all(batch.commands.map((command) => this.#execute(command)));
-    if (batch.held) this.#hold(batch.held);
+    const heldFor = batch.held && this.#hold(batch.held);
     // The emitter takes the reply to mean that the events have been sent.
     this.#host.flush();
     if (batch.fetch) return collectData(batch.fetch, this.#servers, this.#host);
-    if (!batch.flush) return undefined;
+    if (!batch.flush) return heldFor;
     // Servers of every version reply to this, after they have executed the earlier messages. It selects no socket.
     const send = (requestId: string): void =>
       this.#host.publish({
@@ -116,10 +116,10 @@ export class EmitterCommands implements EmitterListener {
     }
   }
 
-  /** Sends an operation to the servers that may only be paused or cut off, in order with the events. */
-  #hold({ operation, rooms, except, args }: RoomOperation): void {
+  /** Sends an operation to the servers that may only be paused or cut off, in order with the events. Returns their nodes. */
+  #hold({ operation, rooms, except, args }: RoomOperation): string[] {
     const opts = { rooms, except, flags: {} };
-    const absent = [...this.#servers.recipients().keys()].filter((name) => !this.#servers.others.has(name));
+    const absent = [...this.#servers.recipients()].filter(([name]) => !this.#servers.others.has(name));
     const type = {
       join: MessageType.SOCKETS_JOIN,
       leave: MessageType.SOCKETS_LEAVE,
@@ -127,8 +127,10 @@ export class EmitterCommands implements EmitterListener {
       fetch: undefined,
     }[operation];
     const data = { type, data: { opts, rooms: args, close: true, stamp: this.#node?.clusterTime() } };
-    if (type !== undefined)
-      this.#host.sendTo(absent, { type: "held", data: data as Omit<ClusterMessage, "uid" | "nsp"> });
+    if (type === undefined) return [];
+    const names = absent.map(([name]) => name);
+    this.#host.sendTo(names, { type: "held", data: data as Omit<ClusterMessage, "uid" | "nsp"> });
+    return absent.map(([, { node }]) => node);
   }
 
   /** Broadcasts an event as the server's own, so that it is also kept for recovery. */

@@ -5,7 +5,7 @@
 // node replies. A room operation could overtake events that are still being forwarded, so those are flushed first.
 //
 // For a server that is down, nothing orders the two routes, so a removed player could get a later event. The operation
-// therefore takes the route of the events too. Nodes up to version 0.1.6 do not hold it at all.
+// therefore takes the route of the events instead, and the node omits the servers for which it is held there.
 //
 // Old servers ignore `key`, and have the sockets of every application in the default one. New servers mirror theirs
 // there meanwhile, so room operations use the default application until the last old server has left.
@@ -36,6 +36,11 @@ export type Operation = Command | RoomOperation;
 interface Call {
   namespace: string;
   operation: Operation;
+}
+
+/** A request that a server has accepted. An old server, or an old node on the way, replies `null`. */
+interface Accepted {
+  reply: unknown;
 }
 
 const isEvent = ({ operation }: Call): boolean => operation.type === "emit" || operation.type === "serverSideEmit";
@@ -95,8 +100,9 @@ export class EmitterConnection {
       first.resolve(await this.#fetchSockets(namespace, operation));
     } else if (operation.type === "rooms") {
       await this.#flush();
-      await this.#sendBatch(namespace, { commands: [], flush: false, held: operation });
-      first.resolve(await this.#operate(namespace, operation, operation.operation, operation.args));
+      const sent = await this.#sendBatch(namespace, { commands: [], flush: false, held: operation });
+      const heldFor = Array.isArray(sent?.reply) ? sent.reply.map(String) : [];
+      first.resolve(await this.#operate(namespace, operation, operation.operation, operation.args, heldFor));
     } else if (operation.type === "disconnect") {
       // Version 0.1.2 servers and Rust servers can only close connections.
       if (!(await this.#sendBatch(namespace, { commands: [operation], flush: true })))
@@ -116,15 +122,10 @@ export class EmitterConnection {
     const sockets = JSON.parse((await this.#operate(namespace, { rooms, except }, "fetch")) as string) as SocketInfo[];
     if (sockets.length === 0) return sockets;
     const nodes = [...new Set(sockets.map(({ server }) => server))].map((node) => native.shortName(node));
-    const name = batchRequestName(this.#application, namespace);
-    const request = encode({ commands: [], flush: false, fetch: { rooms, except, nodes } } satisfies Batch);
-    const reply = await this.#client.request((handle, call) =>
-      native.askServer(handle, name, request, call, REQUEST_TIMEOUT_MS, true),
-    );
-    this.#prober.replied(name);
+    const request: Batch = { commands: [], flush: false, fetch: { rooms, except, nodes } };
+    const encoded = (await this.#askServer(batchRequestName(this.#application, namespace), request))?.reply;
     // There is no data if the namespace has only Rust servers, or the node or the server has version 0.1.6 or earlier.
-    const encoded = typeof reply === "string" && reply !== "" ? (JSON.parse(reply) as string | null) : null;
-    if (encoded === null) return sockets;
+    if (typeof encoded !== "string") return sockets;
     const { data, missing } = decode(Buffer.from(encoded, "base64")) as DataReply;
     if (missing > 0)
       throw createError("UNKNOWN", `fetchSockets timed out: ${String(missing)} servers did not reply; try again`);
@@ -145,15 +146,17 @@ export class EmitterConnection {
     }
   }
 
-  /** Resolves with whether a server has accepted the batch. */
-  async #sendBatch(namespace: string, batch: Batch): Promise<boolean> {
-    const ask = (name: string): Promise<boolean> =>
+  /** Resolves with `undefined` unless a server has accepted the batch. */
+  async #sendBatch(namespace: string, batch: Batch): Promise<Accepted | undefined> {
+    const ask = (name: string): Promise<Accepted | undefined> =>
       this.#askServer(name, { ...batch, application: this.#application, expiresAt: Date.now() + REQUEST_TIMEOUT_MS });
-    const askOwn = (): Promise<boolean> => ask(batchRequestName(this.#application, namespace));
-    if (await askOwn()) return true;
+    const askOwn = (): Promise<Accepted | undefined> => ask(batchRequestName(this.#application, namespace));
+    const first = await askOwn();
+    if (first) return first;
     if (!(await this.#isServed(upgradedRequestName(namespace)))) return ask(oldBatchRequestName(namespace));
     // The new server is of another application, unless it has joined just now.
-    if (await askOwn()) return true;
+    const second = await askOwn();
+    if (second) return second;
     if (this.#isImplicit)
       warn(
         new Error(
@@ -161,13 +164,14 @@ export class EmitterConnection {
         ),
       );
     this.#isImplicit = false;
-    return false;
+    return undefined;
   }
 
   /** Whether any server accepts this request. */
   async #isServed(name: string): Promise<boolean> {
     try {
-      return await this.#askServer(name, { commands: [], flush: false, application: this.#application });
+      const request = { commands: [], flush: false, application: this.#application };
+      return (await this.#askServer(name, request)) !== undefined;
     } catch (error) {
       if ((error as HeadcountError).code === "UNKNOWN") return true;
       throw error;
@@ -250,10 +254,12 @@ export class EmitterConnection {
     }
   }
 
-  async #askServer(name: string, request: Batch | EmitRequest): Promise<boolean> {
-    const result = await this.#client.request((handle, call) => native.askServer(handle, name, encode(request), call));
+  async #askServer(name: string, request: Batch | EmitRequest): Promise<Accepted | undefined> {
+    const result = await this.#client.request((handle, call) =>
+      native.askServer(handle, name, encode(request), call, REQUEST_TIMEOUT_MS, true),
+    );
     this.#prober.replied(name);
-    return result === 1;
+    return typeof result === "string" ? { reply: result === "" ? null : JSON.parse(result) } : undefined;
   }
 
   async #operate(
@@ -261,10 +267,11 @@ export class EmitterConnection {
     { rooms, except }: SocketFilter,
     operation: string,
     args: string[] = [],
+    skippedNodes: string[] = [],
   ): Promise<NativeValue> {
     const application = await this.#applicationOfSockets(namespace);
     return this.#client.request((handle, call) =>
-      native.order(handle, namespace, rooms, except, operation, args, call, application),
+      native.order(handle, namespace, rooms, except, operation, args, call, application, skippedNodes),
     );
   }
 }
