@@ -48,6 +48,7 @@ import { type AdapterOptions, parseArguments } from "./options.js";
 import { Outbox } from "./delivery/outbox.js";
 import { Reconciliation } from "./delivery/reconciliation.js";
 import { RoomMap, RoomSet, storedForm } from "./protocol/room-names.js";
+import { type Client, forEachSelected } from "./membership/selection.js";
 import { SendBuffer } from "./delivery/send-buffer.js";
 import { type Server, Servers } from "./membership/servers.js";
 import { type StoredSession, Sessions } from "./recovery/sessions.js";
@@ -64,16 +65,6 @@ const VOLATILE_LIFETIME_MS = 1_000;
 
 /** The timeout for greetings and recovery requests, in milliseconds. It is short because a client is waiting. */
 const RECOVERY_TIMEOUT_MS = 1_000;
-
-/** A Socket.IO socket. */
-interface Client {
-  conn: { close(): void };
-  emit(...event: unknown[]): boolean;
-  join(rooms: Room[]): unknown;
-  leave(room: Room): unknown;
-  disconnect(close?: boolean): unknown;
-  packet(packet: Packet): void;
-}
 
 /** The namespace that Socket.IO passes to an adapter. Socket.IO provides no type for it. */
 interface Namespace {
@@ -509,9 +500,10 @@ export class HeadcountAdapter extends ClusterAdapter {
     message: Buffer | undefined,
   ): Packet {
     if (!this.#sessions || packet.type !== EVENT || packet.id !== undefined) return packet;
-    const { packets } = this.#sessions;
-    const offset =
-      message && this.#isRecoverable(packet, opts) ? packets.append(runId, sequence, opts, message) : packets.offset;
+    const { packets, sent } = this.#sessions;
+    const isLogged = message !== undefined && this.#isRecoverable(packet, opts);
+    const offset = isLogged ? packets.append(runId, sequence, opts, message) : packets.offset;
+    forEachSelected(this, opts, ({ id }) => sent.record(id, offset, isLogged));
     return { ...packet, data: [...packet.data, offset] };
   }
 

@@ -82,6 +82,7 @@ export class PacketLog {
   #oldest = 0;
   #bytes = 0;
   #offset = "";
+  #omissions = 0;
 
   constructor(duration: number, ownRun?: string) {
     this.duration = duration;
@@ -93,6 +94,11 @@ export class PacketLog {
   /** The offset after all packets so far. */
   get offset(): string {
     return this.#offset;
+  }
+
+  /** How often the offset has passed over packets that this server did not receive. */
+  get omissions(): number {
+    return this.#omissions;
   }
 
   /** Whether this server knows of every server whose packets a client may have missed. */
@@ -154,7 +160,10 @@ export class PacketLog {
    */
   observe(from: string, sequence: number, counted: 0 | 1): void {
     const run = this.#runs.get(from) ?? this.#add(from, 0);
-    if (sequence - counted > run.last) this.#markMissing(run, sequence - counted);
+    if (sequence - counted > run.last) {
+      this.#markMissing(run, sequence - counted);
+      this.#omissions++;
+    }
     run.leftAt = Infinity;
     if (sequence > run.last) {
       run.last = sequence;
@@ -173,6 +182,7 @@ export class PacketLog {
       // Treat the server as departed until it sends a message.
       const leftAt = performance.now() - age;
       Object.assign(this.#add(from, last), { missingUpTo: last, missingSince: leftAt, leftAt });
+      if (last > 0) this.#omissions++;
     }
     if (knowsAll) this.#incompleteUntil = 0;
   }
@@ -183,6 +193,7 @@ export class PacketLog {
       const run = this.#runs.get(from);
       if (!run || from === this.#ownRun || running.has(from) || last <= run.last) continue;
       this.#markMissing(run, last);
+      this.#omissions++;
       run.last = last;
       this.#updateOffset();
     }
@@ -199,6 +210,19 @@ export class PacketLog {
   /** Whether an offset includes packets that have yet to arrive here. */
   isBehind(offset: string): boolean {
     return [...parseOffset(offset)].some(([name, last]) => last > (this.#runs.get(name)?.last ?? Infinity));
+  }
+
+  /**
+   * Advances a client's offset to a later one, up to which it has missed nothing. The result includes no packets that
+   * have yet to arrive here, and no runs that only the client remembers.
+   */
+  advance(offset: string, later: string): string {
+    const known = [...parseOffset(offset)].filter(([name]) => this.#runs.has(name));
+    const advanced = [...parseOffset(later)].map(([name, last]): [string, number] => [
+      name,
+      Math.min(last, this.#runs.get(name)?.last ?? last),
+    ]);
+    return [...new Map([...known, ...advanced])].map((entry) => entry.join(" ")).join();
   }
 
   /** Records that a server has left. It is forgotten once its packets have expired. */

@@ -8,6 +8,7 @@ import { decode, encode } from "../protocol/codec.js";
 import type { RoomInterval } from "../protocol/messages.js";
 import { PacketLog } from "./packet-log.js";
 import { RoomHistory } from "./room-history.js";
+import { SentOffsets } from "./sent-offsets.js";
 import { warn, firstLine } from "../warnings.js";
 
 /** How often, and at which interval in milliseconds, a server checks whether it has caught up with a client. */
@@ -16,12 +17,14 @@ const CATCH_UP_INTERVAL_MS = 10;
 
 /**
  * A stored session. `received` is its server's offset at the time, which servers up to version 0.1.4 do not write.
- * Those up to 0.1.5 do not write `application`, and version 0.1.1 servers do not write `stays`.
+ * `sent` has the offsets of a client that had missed nothing by then. Servers up to 0.1.6 omit and ignore it, those up
+ * to 0.1.5 do not write `application`, and version 0.1.1 servers do not write `stays`.
  */
 export type StoredSession = Pick<Session, "sid" | "pid" | "rooms" | "data"> & {
   application?: string;
   stays?: RoomInterval[];
   received?: string;
+  sent?: string[];
 };
 
 /** Asks other servers for the packets that a client missed between two offsets. */
@@ -32,8 +35,12 @@ type RequestMissed = (
   received?: string,
 ) => Promise<unknown[][] | undefined>;
 
+/** The last argument of each event is its offset. */
+const lastOffsetOf = (events: unknown[][]): string | undefined => events.at(-1)?.at(-1) as string | undefined;
+
 export class Sessions {
   readonly packets: PacketLog;
+  readonly sent: SentOffsets;
   readonly #application: string;
   readonly #namespace: string;
   readonly #history: RoomHistory;
@@ -49,6 +56,7 @@ export class Sessions {
     this.#namespace = namespace;
     this.#ttlSeconds = Math.max(1, Math.ceil(maxDisconnection / 1000));
     this.packets = new PacketLog(maxDisconnection + detectionTime, runId);
+    this.sent = new SentOffsets(this.packets);
     this.#history = new RoomHistory(maxDisconnection + detectionTime);
   }
 
@@ -67,6 +75,7 @@ export class Sessions {
   /** Forgets a client whose connection has closed. */
   end(id: SocketId): void {
     this.#history.remove(id);
+    this.sent.remove(id);
     this.#reconnecting.delete(id);
     this.#discarded.delete(id);
   }
@@ -87,6 +96,7 @@ export class Sessions {
         application: this.#application,
         stays: this.#history.of(sid),
         received: this.packets.offset,
+        sent: this.sent.of(sid),
       } satisfies StoredSession);
       presence.setex(this.#key(pid), session, this.#ttlSeconds).catch(warn);
     } catch (error) {
@@ -115,6 +125,7 @@ export class Sessions {
       application = this.#application,
       stays: intervals,
       received,
+      sent,
     } = decode(stored) as StoredSession;
     // If two connections resume the same session, only the one that deletes the key gets it.
     if (application !== this.#application || (await presence.del(this.#key(pid))) === 0) return null;
@@ -126,14 +137,17 @@ export class Sessions {
       await setTimeout(CATCH_UP_INTERVAL_MS);
     }
     const latest = this.packets.offset;
+    const after = received !== undefined && sent?.includes(offset) ? this.packets.advance(offset, received) : offset;
     // A recently started server lacks older packets, so it asks the others.
     const missed =
-      this.packets.between(offset, latest, intervals ?? current, received) ??
-      (await requestMissed(offset, latest, intervals ?? current, received));
+      this.packets.between(after, latest, intervals ?? current, received) ??
+      (await requestMissed(after, latest, intervals ?? current, received));
     const since = this.packets.between(latest, undefined, current);
     if (!missed || !since) return null;
     this.#reconnecting.set(sid, { offset: this.packets.offset, intervals: current });
-    return { sid, pid, rooms, data, missedPackets: missed.concat(since) };
+    const missedPackets = missed.concat(since);
+    this.sent.record(sid, lastOffsetOf(missedPackets) ?? offset, true);
+    return { sid, pid, rooms, data, missedPackets };
   }
 
   /**
@@ -143,6 +157,9 @@ export class Sessions {
   takeSinceRestore(id: SocketId): unknown[][] | undefined {
     const reconnecting = this.#reconnecting.get(id);
     this.#reconnecting.delete(id);
-    return reconnecting ? this.packets.between(reconnecting.offset, undefined, reconnecting.intervals) : [];
+    const missed = reconnecting ? this.packets.between(reconnecting.offset, undefined, reconnecting.intervals) : [];
+    const offset = missed && lastOffsetOf(missed);
+    if (offset !== undefined) this.sent.record(id, offset, true);
+    return missed;
   }
 }

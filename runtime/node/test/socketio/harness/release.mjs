@@ -20,11 +20,11 @@ export const skipWithout = (commit) =>
 export function buildRelease(commit) {
   const { transpile } = require("typescript");
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), `headcount-${commit}-`));
-  fs.mkdirSync(path.join(directory, "dist/socketio"), { recursive: true });
   for (const name of ["native", "node_modules"])
     fs.symlinkSync(path.join(root, name), path.join(directory, name), "junction");
   for (const file of git("ls-tree", "-r", "--full-tree", "--name-only", sourcesOf(commit)).trim().split("\n")) {
     if (file.startsWith("colyseus/")) continue;
+    fs.mkdirSync(path.join(directory, "dist", path.dirname(file)), { recursive: true });
     fs.writeFileSync(
       path.join(directory, "dist", file.replace(/ts$/, "js")),
       transpile(git("show", `${sourcesOf(commit)}/${file}`), { module: "commonjs", target: "es2022" }),
