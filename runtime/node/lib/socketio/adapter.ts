@@ -17,7 +17,9 @@ import { invokeCallback } from "../native/dispatcher.js";
 import type { HeadcountError } from "../errors.js";
 import type { Node, NodeSource } from "../node.js";
 import type { NodeOptions } from "../options.js";
+import { Acknowledgements } from "./delivery/acknowledgements.js";
 import { type BatchReader, isBatch, readBatch } from "./protocol/batch.js";
+import { clusterTime, heldNodes, toClusterTime } from "./membership/cluster-view.js";
 import { decode, encode } from "./protocol/codec.js";
 import { Departures } from "./delivery/departures.js";
 import { EmitterCommands } from "./emitter/commands.js";
@@ -31,26 +33,31 @@ import {
   type Envelope,
   GREETING,
   type Message,
-  type Options,
   type Packet,
   type Reply,
   type ResendRequest,
   type RoomInterval,
+  type RoomOperation,
   type Unaddressed,
   isExpired,
   isPlainBroadcast,
+  isRequest,
+  isRoomOperation,
   isTransient,
   decodeEnvelope,
   encodeEnvelope,
+  fromJson,
+  toJson,
 } from "./protocol/messages.js";
-import { RUN_ID_BYTES } from "./membership/node-inbox.js";
+import { RUN_ID_BYTES, gapCausesOf } from "./membership/node-inbox.js";
 import { type AdapterOptions, parseArguments } from "./options.js";
 import { Outbox } from "./delivery/outbox.js";
 import { Reconciliation } from "./delivery/reconciliation.js";
 import { RoomMap, RoomSet, storedForm } from "./protocol/room-names.js";
+import { applyOperation } from "./membership/room-operations.js";
 import { type Client, forEachSelected } from "./membership/selection.js";
 import { SendBuffer } from "./delivery/send-buffer.js";
-import { type Server, Servers } from "./membership/servers.js";
+import { type Replies, type Server, Servers } from "./membership/servers.js";
 import { type StoredSession, Sessions } from "./recovery/sessions.js";
 import { SharedNode } from "./shared.js";
 import type { SocketListener } from "./membership/sockets.js";
@@ -70,6 +77,8 @@ const RECOVERY_TIMEOUT_MS = 1_000;
 interface Namespace {
   name: string;
   sockets: Map<SocketId, Client>;
+  /** The sockets whose middleware is running, since Socket.IO 4.8. */
+  _preConnectSockets?: Map<SocketId, Client>;
   server: {
     opts: {
       connectionStateRecovery?: { maxDisconnectionDuration?: number };
@@ -81,17 +90,6 @@ interface Namespace {
   listenerCount(event: unknown): number;
   _onServerSideEmit(event: unknown[]): void;
 }
-
-const toJson = ({ rooms, except, flags }: BroadcastOptions): Options => ({
-  rooms: [...rooms],
-  except: [...(except ?? [])],
-  flags: flags ?? {},
-});
-const fromJson = ({ rooms, except, flags }: Options): BroadcastOptions => ({
-  rooms: new Set(rooms),
-  except: new Set(except),
-  flags,
-});
 
 /** The socket details that a server reports. */
 interface SocketDetails {
@@ -150,7 +148,11 @@ export function createAdapter(
 export class HeadcountAdapter extends ClusterAdapter {
   readonly #namespace: Namespace;
   readonly #shared: SharedNode;
-  readonly #servers = new Servers();
+  readonly #servers = new Servers({
+    heldNodes: () => (this.#membership ? heldNodes(this.#membership.node) : []),
+    stateOf: (node) => this.#membership?.stateOf(node) ?? "held",
+    refresh: (name) => tryOrWarn(() => this.#membership?.list.refresh([name])),
+  });
   /** Present if connection state recovery is enabled. */
   readonly #sessions?: Sessions;
   readonly #reconciliation: Reconciliation;
@@ -195,12 +197,14 @@ export class HeadcountAdapter extends ClusterAdapter {
     this.#inbox = new Inbox(this.#log, this.#servers, {
       execute: (envelope, bytes) => tryOrWarn(() => this.#execute(envelope, bytes)),
       requestResend: (server, runId, after) => this.#sendTo([server], { type: "resend", data: { runId, after } }),
+      missing: () => shared.ready && gapCausesOf(shared.ready)?.addHole(),
+      clusterTime: () => (shared.ready ? clusterTime(shared.ready) : Date.now()),
       lost: () => this.#handleLoss(true),
     });
     this.#departures = new Departures(
       this.#servers,
       {
-        isDown: (node) => this.#membership?.isDown(node) ?? false,
+        stateOf: (node) => this.#membership?.stateOf(node) ?? "gone",
         isReconciling: () => this.#reconciliation.isRunning,
         lost: (isLikely) => this.#handleLoss(isLikely),
       },
@@ -246,6 +250,7 @@ export class HeadcountAdapter extends ClusterAdapter {
             isBatch(bytes) ? tryOrWarn(() => readBatch(bytes, this.#batchReader)) : this.#receive(bytes),
           emitters: this.#createEmitterCommands(),
           interrupted: () => this.#handleInterruption(),
+          unknownSender: () => this.#handleLoss(false),
           leaving: () => this.#sendFarewell(),
           joined: (name, server) => this.#handleArrival(name, server),
           left: (server) => this.#handleDeparture(server),
@@ -263,27 +268,32 @@ export class HeadcountAdapter extends ClusterAdapter {
       this.#membership = membership;
       this.#outbox = new Outbox(membership, this.#servers, this.#log, this.#shared.settings.toMembersOnly);
       membership.sockets.registerAll();
-      for (const message of this.#sendBuffer?.take() ?? []) tryOrWarn(() => this.#sendBuffered(message));
+      for (const message of this.#sendBuffer?.take() ?? []) tryOrWarn(() => this.#sendBuffered(node, message));
       if (this.#isClosed) {
         await this.#leave();
         return;
       }
       // Once they have replied, everything that they send reaches this server.
-      await this.#servers.request(() => this.#greet([...this.#servers.others.keys()]), RECOVERY_TIMEOUT_MS, GREETING);
+      const greeted = this.#servers.request(() => undefined, RECOVERY_TIMEOUT_MS, GREETING, this.#servers.reachable());
+      this.#greet([...this.#servers.others.keys()]);
+      await greeted;
     } catch (error) {
       // Continue alone in this namespace. A client may have chosen a namespace name that is not a valid key.
       warn(error as Error);
     } finally {
+      this.#sendBuffer?.take();
       this.#sendBuffer = undefined;
       this.#inbox.open();
     }
   }
 
   /** Sends a message that was buffered before this server had its id. */
-  #sendBuffered(buffered: Buffer): void {
+  #sendBuffered(node: Node, buffered: Buffer): void {
     const [, sequence, message] = decode(buffered) as Envelope;
     if (isExpired(message)) return;
     message.uid = this.uid;
+    if (isRoomOperation(message)) message.data.stamp &&= toClusterTime(node, message.data.stamp);
+    if (message.type === MessageType.SOCKETS_JOIN) this.#outbox?.expectMembers(message.data.rooms);
     this.#outbox?.publish(message, sequence);
   }
 
@@ -307,6 +317,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   #handleInterruption(): void {
+    this.#servers.interrupt();
     this.#inbox.interrupt();
     this.#departures.interrupt();
     // The lost messages may include a request for this server's offset.
@@ -363,6 +374,12 @@ export class HeadcountAdapter extends ClusterAdapter {
   #listener(id: SocketId): SocketListener {
     const socket = (): Client | undefined => this.#namespace.sockets.get(id);
     return {
+      connectedAt: () => {
+        // A recovered socket joins its rooms before Socket.IO lists it.
+        const client = socket() ?? this.#namespace._preConnectSockets?.get(id);
+        const node = this.#membership?.node;
+        return node && client && !client.recovered ? toClusterTime(node, client.handshake.issued) : undefined;
+      },
       event: (event) =>
         tryOrWarn(() => {
           checkEvent(event);
@@ -394,10 +411,9 @@ export class HeadcountAdapter extends ClusterAdapter {
     await this.#membership?.leave();
   }
 
-  /** Resolves with the number of servers in this namespace, including this one. */
+  /** Resolves with the number of servers in this namespace, including this one, but not those that are down. */
   override async serverCount(): Promise<number> {
     await this.#joining;
-    // Socket.IO expects acknowledgements from that many servers, and a closed adapter receives none.
     return this.#isClosed ? 1 : 1 + this.#servers.others.size;
   }
 
@@ -464,26 +480,67 @@ export class HeadcountAdapter extends ClusterAdapter {
     return Promise.resolve();
   }
 
+  override broadcastWithAck(
+    packet: Packet,
+    opts: BroadcastOptions,
+    reportClients: (count: number) => void,
+    acknowledge: (response: unknown) => void,
+  ): void {
+    // Socket.IO makes the same call next, and gets the same result.
+    const serverCount = this.serverCount();
+    const acknowledgements = new Acknowledgements((response) => invokeCallback(() => acknowledge(response)));
+    const replies = opts.flags?.local ? undefined : this.#publishWithAck(packet, opts, acknowledgements);
+    Adapter.prototype.broadcastWithAck.call(this, packet, opts, acknowledgements.addClients, acknowledge);
+    void Promise.all([serverCount, replies]).then(([count, others]) => {
+      // Without the reports, Socket.IO times out.
+      if (!others?.missing) invokeCallback(() => acknowledgements.report(count, reportClients));
+    });
+  }
+
+  /** Unlike other requests, this never waits before it sends, so that the packet stays in order with the next ones. */
+  #publishWithAck(packet: Packet, opts: BroadcastOptions, { consume }: Acknowledgements): Promise<Replies> {
+    const requestId = randomUUID();
+    const awaitReplies = (): Promise<Replies> =>
+      this.#servers.requestAll(() => undefined, opts.flags?.timeout ?? 0, requestId, consume);
+    this.#membership?.refreshIfLeft();
+    // A joining server buffers the packet, and does not know its recipients yet.
+    const replies =
+      (this.#joining && !this.#membership && this.#sendBuffer?.taken.then(awaitReplies)) || awaitReplies();
+    this.#membership?.whileListening(() => replies).catch(warn);
+    this.publish({ type: MessageType.BROADCAST, data: { packet, requestId, opts: toJson(opts) } });
+    return replies;
+  }
+
   override addSockets(opts: BroadcastOptions, rooms: Room[]): Promise<void> {
-    this.#publishUnlessLocal(opts, { type: MessageType.SOCKETS_JOIN, data: { opts: toJson(opts), rooms } });
-    Adapter.prototype.addSockets.call(this, opts, rooms);
-    return Promise.resolve();
+    return this.#operate({ type: MessageType.SOCKETS_JOIN, ...this.#address, data: { opts: toJson(opts), rooms } });
   }
 
   override delSockets(opts: BroadcastOptions, rooms: Room[]): Promise<void> {
-    this.#publishUnlessLocal(opts, { type: MessageType.SOCKETS_LEAVE, data: { opts: toJson(opts), rooms } });
-    Adapter.prototype.delSockets.call(this, opts, rooms);
-    return Promise.resolve();
+    return this.#operate({ type: MessageType.SOCKETS_LEAVE, ...this.#address, data: { opts: toJson(opts), rooms } });
   }
 
   override disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
-    this.#publishUnlessLocal(opts, { type: MessageType.DISCONNECT_SOCKETS, data: { opts: toJson(opts), close } });
-    Adapter.prototype.disconnectSockets.call(this, opts, close);
+    const data = { opts: toJson(opts), close };
+    return this.#operate({ type: MessageType.DISCONNECT_SOCKETS, ...this.#address, data });
+  }
+
+  get #address(): { uid: string; nsp: string } {
+    return { uid: this.uid, nsp: this.#namespace.name };
+  }
+
+  #operate(operation: RoomOperation): Promise<void> {
+    if (!operation.data.opts.flags.local) {
+      operation.data.stamp = this.#membership ? clusterTime(this.#membership.node) : Date.now();
+      this.publish(operation);
+    }
+    this.#applyOperation(operation);
     return Promise.resolve();
   }
 
-  #publishUnlessLocal({ flags }: BroadcastOptions, message: Parameters<ClusterAdapter["publish"]>[0]): void {
-    if (!flags?.local) this.publish(message);
+  #applyOperation(operation: RoomOperation): void {
+    if (operation.type === MessageType.SOCKETS_JOIN && !operation.data.opts.flags.local)
+      this.#outbox?.expectMembers(operation.data.rooms);
+    applyOperation(this, this.#membership?.sockets, operation);
   }
 
   /** Whether this packet is kept for connection state recovery. */
@@ -517,7 +574,8 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   /** Sends a message to the relevant servers. Returns its encoded form, unless it could not be encoded. */
   #publish(message: ClusterMessage & Message): Buffer | undefined {
-    if (isTransient(message)) message.expiresAt = Date.now() + Math.max(VOLATILE_LIFETIME_MS, this.#timeoutOf(message));
+    if (isTransient(message) || isRequest(message))
+      message.expiresAt = Date.now() + Math.max(VOLATILE_LIFETIME_MS, this.#timeoutOf(message));
     if (this.#outbox) return this.#outbox.publish(message, this.#sequence);
     let encoded: Buffer | undefined;
     tryOrWarn(() => {
@@ -539,8 +597,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   /** Sends a message to these servers. Returns `false` if it cannot be sent. */
   #sendTo(servers: string[], message: Unaddressed): boolean {
     try {
-      if (servers.length > 0)
-        this.#outbox?.sendTo(servers, { ...message, uid: this.uid, nsp: this.#namespace.name }, this.#sequence);
+      if (servers.length > 0) this.#outbox?.sendTo(servers, { ...message, ...this.#address }, this.#sequence);
       return true;
     } catch (error) {
       warn(error as Error);
@@ -583,6 +640,8 @@ export class HeadcountAdapter extends ClusterAdapter {
       else {
         if (message.type === "greeting") {
           if (message.data.ended?.includes(envelope[0])) this.#servers.markClosed(envelope[0]);
+          const server = this.#servers.others.get(message.uid);
+          if (server && this.#shared.ready) gapCausesOf(this.#shared.ready)?.addGreeting(server.node);
           this.#inbox.compare(message, (runId) => this.#departures.isAwaited(runId));
         }
         this.#inbox.receive(envelope, bytes);
@@ -659,6 +718,11 @@ export class HeadcountAdapter extends ClusterAdapter {
       case "missed-answer":
         this.#servers.receive(message);
         return;
+      case MessageType.SOCKETS_JOIN:
+      case MessageType.SOCKETS_LEAVE:
+      case MessageType.DISCONNECT_SOCKETS:
+        invokeCallback(() => this.#applyOperation(message as RoomOperation));
+        return;
       case MessageType.BROADCAST:
         checkEvent((message.data as { packet: Packet }).packet.data);
         this.onMessage(message);
@@ -703,18 +767,17 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   protected override onResponse(response: ClusterResponse): void {
-    if (!this.#servers.receive(response)) super.onResponse(response);
+    this.#servers.receive(response);
   }
 
   // ---- requests to all servers
 
-  async #request(
-    send: (requestId: string) => void,
-    timeout = this.#shared.settings.requestsTimeout,
-  ): ReturnType<Servers["request"]> {
+  async #request(send: (requestId: string) => void, timeout = this.#shared.settings.requestsTimeout): Promise<Replies> {
     // Once this server has joined, the request is sent at once, and so stays in order with the application's next calls.
     if (this.#sendBuffer) await this.#joining;
-    return this.#membership?.whileListening(() => this.#servers.request(send, timeout)) ?? { replies: [], missing: 0 };
+    return (
+      this.#membership?.whileListening(() => this.#servers.requestAll(send, timeout)) ?? { replies: [], missing: 0 }
+    );
   }
 
   override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
@@ -787,7 +850,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   ): Promise<unknown[][] | undefined> {
     // Make two passes, because a packet may still be in flight to the first servers.
     for (const [name, server] of [...this.#servers.others, ...this.#servers.others]) {
-      if (server.supportsRecovery === false) continue;
+      if (server.supportsRecovery === false || !this.#servers.reachable().includes(name)) continue;
       const send = (requestId: string): void =>
         void this.#sendTo([name], { type: "missed", data: { requestId, after, until, stays: intervals, received } });
       const {

@@ -68,13 +68,17 @@ test("a quiet client keeps its session if its last event was local, or volatile 
   assert.equal(socket.recovered, true);
 });
 
-test("a client that did not receive its last event gets a new session if no server has it", TIMEOUT, async (context) => {
-  const { server, socket } = await startWithClient();
-  context.mock.method(server.io.of("/").sockets.get(socket.id).client, "writeToEngine", () => {});
-  server.io.emit("news", 1);
-  await deploy(socket, "second");
-  assert.deepEqual([socket.recovered, news(socket)], [false, [0]]);
-});
+test(
+  "a client that did not receive its last event gets a new session if no server has it",
+  TIMEOUT,
+  async (context) => {
+    const { server, socket } = await startWithClient();
+    context.mock.method(server.io.of("/").sockets.get(socket.id).client, "writeToEngine", () => {});
+    server.io.emit("news", 1);
+    await deploy(socket, "second");
+    assert.deepEqual([socket.recovered, news(socket)], [false, [0]]);
+  },
+);
 
 test("a client that did not receive a replay gets it again", TIMEOUT, async (context) => {
   const { server, socket } = await startWithClient();

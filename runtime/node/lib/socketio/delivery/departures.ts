@@ -5,6 +5,7 @@
 // server that was running at the time. It also needs a server that was in contact until the end, which is the case if
 // pub/sub reports a gap as soon as the sender disappears. Otherwise nobody can tell what was sent, and the loss is
 // reported as possible.
+import { CRASH_GAP_MS, type NodeState } from "../membership/absence.js";
 import type { Server, Servers } from "../membership/servers.js";
 import { hasStalled } from "./stalls.js";
 
@@ -15,9 +16,6 @@ const CONFIRMATION_CHECKS = 2;
 
 /** How long a server that is down is awaited at least, in milliseconds. Pub/sub has reported a gap by then. */
 const MIN_WAIT_MS = 40_000;
-
-/** The longest time between a crashed server's disappearance and the gap, in milliseconds. */
-const CRASH_GAP_MS = 1_500;
 
 /** After a stall of this many milliseconds, this server may have been out of contact. */
 const PAUSE_MS = 2_500;
@@ -40,7 +38,7 @@ interface Departure {
 }
 
 export interface DeparturesHost {
-  isDown(node: string): boolean;
+  stateOf(node: string): NodeState;
   /** Whether a server has yet to report its positions. */
   isReconciling(): boolean;
   /** Packets may be lost. It `isLikely` if this server was paused, and no other could have received them. */
@@ -143,11 +141,17 @@ export class Departures {
   }
 
   #isDue(departure: Departure): boolean {
-    const hasEnded = departure.hasGap && (departure.isCrash || !this.#host.isDown(departure.server.node));
+    const hasEnded = departure.hasGap && (departure.isCrash || !this.#mayReturn(departure));
     departure.checksSinceEnd = hasEnded ? departure.checksSinceEnd + 1 : 0;
     return (
       ++departure.checks >= this.#maxChecks ||
       (departure.checksSinceEnd >= CONFIRMATION_CHECKS && !this.#host.isReconciling())
     );
+  }
+
+  #mayReturn({ server, wasPaused }: Departure): boolean {
+    const state = this.#host.stateOf(server.node);
+    // A sender that ends during this server's pause stays down, unless its successor has the same name.
+    return state === "held" || (state === "down" && !wasPaused);
   }
 }

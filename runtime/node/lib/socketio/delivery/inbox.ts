@@ -2,7 +2,7 @@
 //
 // Pub/sub loses messages in a long outage, under overload, and when their sender ends. Invariant: each numbered message
 // that was sent after `open` is executed once and in its sender's order, or a loss is reported before any later one is
-// executed. Requests are the exception: their sender has a timeout, and they are never executed late.
+// executed. Requests are the exception: their sender has a timeout, and they are discarded after it.
 //
 // A gap shows in the position of a sender's next message or, if the sender has left, in another server's greeting.
 // With connection state recovery, later messages are held while the servers are asked in turn for the missing ones.
@@ -10,13 +10,14 @@ import type { MessageLog, Run } from "./message-log.js";
 import {
   type Envelope,
   type Greeting,
+  type Message,
   type Positions,
   type Progress,
   type ResendReply,
   decodeEnvelope,
   encodeOmitted,
   isExpired,
-  isTransient,
+  isRequest,
   positionsOf,
 } from "../protocol/messages.js";
 import { parseOffset } from "../recovery/packet-log.js";
@@ -55,6 +56,10 @@ export interface InboxListener {
   execute(envelope: Envelope, bytes: Buffer): void;
   /** Asks a server for a run's messages after a position. */
   requestResend(server: string, runId: string, after: number): void;
+  /** Messages are missing. They will be fetched or reported. */
+  missing(): void;
+  /** The cluster's time, in milliseconds since 1970. */
+  clusterTime(): number;
   /** Messages are lost for good. */
   lost(): void;
 }
@@ -197,12 +202,16 @@ export class Inbox {
     if (after > before) {
       // Another server has resent it while it was in flight, or it takes the position of a request that has arrived.
       if (after <= run.position) return;
-      this.#log.append(run, isTransient(message) ? encodeOmitted(envelope) : bytes);
+      this.#log.append(run, isRequest(message) ? encodeOmitted(envelope) : bytes);
     }
     run.unrecoverable = after - envelope[1];
-    // The clocks of two servers can differ, so the deadline counts only where this server has caused a delay.
-    const isLate = message.expiresAt !== undefined && isExpired(message) && (this.#gaps.has(run) || hasStalled());
-    if (!isLate) this.#listener.execute(envelope, bytes);
+    if (!this.#isLate(run, message)) this.#listener.execute(envelope, bytes);
+  }
+
+  #isLate(run: Run, message: Message): boolean {
+    if (typeof message.deadline === "number") return this.#listener.clusterTime() > message.deadline;
+    // The clocks of two machines can differ, so the sender's counts only where this server has caused a delay.
+    return message.expiresAt !== undefined && isExpired(message) && (this.#gaps.has(run) || hasStalled());
   }
 
   /** Records that a run's messages up to `end` are missing. */
@@ -224,6 +233,7 @@ export class Inbox {
       timer: setInterval(retry, RETRY_INTERVAL_MS),
     };
     this.#gaps.set(run, gap);
+    this.#listener.missing();
     this.#requestResend(run, gap);
     return gap;
   }

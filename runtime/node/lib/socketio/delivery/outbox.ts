@@ -3,12 +3,13 @@
 // The broadcasts of one event-loop turn share a batch, because publishing costs more than a small packet does. Any
 // other message sends the batch first, so each server receives this server's messages in order.
 //
-// The node holds batches for a server that is paused or cut off, so they are also sent to servers that have just been
-// removed. Transient messages have batches of their own, which it does not hold. A request has a position, as old
-// servers expect, so a message without content follows it and takes that position wherever the request does not arrive.
+// The node holds batches for a server that is paused or cut off, so they are also sent to absent servers. Transient
+// messages have batches of their own, which it does not hold. A request has a position, but is never resent, so the log
+// keeps a message without content in its place.
 import type { Room } from "socket.io-adapter";
 
 import { type BatchEntry, encodeBatches } from "../protocol/batch.js";
+import { toClusterTime } from "../membership/cluster-view.js";
 import type { Content, Membership } from "../membership/index.js";
 import type { MessageLog } from "./message-log.js";
 import {
@@ -20,14 +21,19 @@ import {
   encodeOmitted,
   isNumbered,
   isPlainBroadcast,
+  isRequest,
   isTransient,
   toFullEnvelope,
 } from "../protocol/messages.js";
+import { RecentJoins } from "./recent-joins.js";
 import type { Server, Servers } from "../membership/servers.js";
 import { tryOrWarn, warn } from "../warnings.js";
 
 /** A batch is sent as soon as its messages have this many bytes. */
 const BATCH_BYTES = 64 * 1024;
+
+/** How long it may take until the rooms of a server that has returned are replicated, in milliseconds. */
+const CATCH_UP_MS = 5_000;
 
 interface QueuedMessage extends BatchEntry {
   bytes: Buffer;
@@ -65,6 +71,7 @@ export class Outbox {
   #expectsBurst = false;
   /** The messages that each server was not sent since its last one. It must not mistake them for a loss. */
   readonly #unsent = new WeakMap<Server, BatchEntry>();
+  readonly #recentJoins = new RecentJoins();
 
   constructor(membership: Membership, servers: Servers, log: MessageLog, toMembersOnly = false) {
     this.#membership = membership;
@@ -78,6 +85,8 @@ export class Outbox {
     const { own } = this.#log;
     const before = own.position;
     const after = isNumbered(message) ? before + 1 : before;
+    if (message.expiresAt !== undefined && isRequest(message))
+      message.deadline = toClusterTime(this.#membership.node, message.expiresAt);
     const envelope: Envelope = [own.id, sequence, message, 1, after];
     let bytes: Buffer | undefined;
     try {
@@ -91,10 +100,8 @@ export class Outbox {
       return bytes;
     }
     const content = isTransient(message) ? "transient" : "packets";
-    const omitted = content === "transient" && after > before ? encodeOmitted(envelope) : undefined;
-    if (after > before) this.#log.append(own, omitted ?? bytes);
+    if (after > before) this.#log.append(own, isRequest(message) ? encodeOmitted(envelope) : bytes);
     const queued = this.#enqueue({ before, after, bytes, rooms: [], nodes: undefined }, content);
-    if (omitted) this.#enqueue({ before, after, bytes: omitted, rooms: [], nodes: undefined }, "packets");
     if (isPlainBroadcast(message)) this.#broadcast(queued, message);
     else this.flush();
     return bytes;
@@ -123,6 +130,11 @@ export class Outbox {
         this.#sendSelected(name, server, [{ before: position, after: position, bytes, rooms: [] }], content);
       else this.#send(name, server, [bytes], content);
     }
+  }
+
+  /** Records that any server's sockets may be about to join these rooms. */
+  expectMembers(rooms: Room[]): void {
+    if (this.isSelective) this.#recentJoins.add(rooms);
   }
 
   /** Sends the queued messages. */
@@ -155,7 +167,8 @@ export class Outbox {
     const { rooms, except } = data.opts;
     const { sockets } = this.#membership;
     if (rooms.every(isPlainRoom)) queued.rooms = rooms;
-    if (this.isSelective) tryOrWarn(() => (queued.nodes = sockets.nodesWith(rooms)));
+    if (this.isSelective && !this.#recentJoins.hasAny(rooms))
+      tryOrWarn(() => (queued.nodes = sockets.nodesWith(rooms)));
     if (!this.#isBatching || this.#queuedBytes >= BATCH_BYTES || !(this.#turn ?? this.#expectsBurst)) this.flush();
     const turn = (this.#turn ??= this.#startTurn());
     turn.broadcasts++;
@@ -177,14 +190,13 @@ export class Outbox {
   }
 
   /** Returns a predicate for the messages that a server needs. */
-  #neededBy(name: string, { node }: Server): (queued: QueuedMessage) => boolean {
-    let isListed: boolean | undefined;
-    return ({ nodes }) => {
-      if (!nodes || node === this.#membership.nodeName || nodes.includes(node)) return true;
-      // The sockets of a server that is down are hidden, so it may need any packet.
-      if (isListed === undefined) tryOrWarn(() => (isListed = this.#membership.list.has(name)));
-      return !isListed;
-    };
+  #neededBy(name: string, { node, returnedAt = -Infinity }: Server): (queued: QueuedMessage) => boolean {
+    // `nodes` includes the held nodes. The rooms of one that is just returning are not known yet either.
+    const needsAll =
+      node === this.#membership.nodeName ||
+      !this.#servers.others.has(name) ||
+      performance.now() < returnedAt + CATCH_UP_MS;
+    return ({ nodes }) => needsAll || !nodes || nodes.includes(node);
   }
 
   /** Sends the messages that a server needs, each preceded by the positions of those that it did not. */

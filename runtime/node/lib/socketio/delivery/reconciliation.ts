@@ -57,10 +57,10 @@ export class Reconciliation {
     this.#settle();
   }
 
-  /** Resolves once no offset is awaited, or `timeout` milliseconds after the start. */
+  /** Resolves once no offset of a reachable server is awaited, or `timeout` milliseconds after the start. */
   async finished(timeout: number): Promise<void> {
     const remaining = this.#startedAt + timeout - performance.now();
-    if (this.#awaited.size === 0 || remaining <= 0) return;
+    if (remaining <= 0 || !this.#awaitsReachable()) return;
     await new Promise<void>((resolve) => {
       const done = (): void => {
         clearTimeout(timer);
@@ -72,16 +72,20 @@ export class Reconciliation {
     });
   }
 
+  #awaitsReachable(): boolean {
+    return this.#awaited.size > 0 && this.#servers.reachable().some((name) => this.#awaited.has(name));
+  }
+
   /** Finishes, unless a server can still reply. */
   #settle(): void {
     for (const name of this.#awaited) {
       const server = this.#servers.others.get(name);
       if (!server || (server.supportsRecovery === false && !server.hasPositions)) this.#awaited.delete(name);
     }
+    if (this.#waiters.size > 0 && !this.#awaitsReachable()) for (const done of this.#waiters) done();
     if (this.#awaited.size > 0) return;
     clearInterval(this.#timer);
     this.#timer = undefined;
     this.#packets?.settleDeparted(this.#servers.runIds());
-    for (const done of this.#waiters) done();
   }
 }

@@ -3,9 +3,11 @@
 // A server that has left can still send, because `disconnect` handlers run after Socket.IO has closed the adapter. It
 // then holds nothing in the node, and reads the list of servers for each message.
 import type { HeadcountError } from "../../errors.js";
-import { native } from "../../native/index.js";
+import { fastPaths, native } from "../../native/index.js";
 import type { Node } from "../../node.js";
 import type { Ending } from "../../data/presence.js";
+import type { NodeState } from "./absence.js";
+import { heldNodes, stateOf } from "./cluster-view.js";
 import { EmitterHandlers, type EmitterListener } from "../emitter/handlers.js";
 import { inboxTopic, nodeTopic } from "../protocol/names.js";
 import { RUN_ID_BYTES, addressTo, listenOnNode } from "./node-inbox.js";
@@ -29,6 +31,8 @@ export interface MembershipListener extends RegistryHost, Omit<ServerListListene
   message(bytes: Buffer): void;
   /** Messages to this server may have been lost. */
   interrupted(): void;
+  /** Messages of a server that this one has never met may have been lost. */
+  unknownSender(): void;
   /** The node is about to leave the cluster. */
   leaving(): void;
 }
@@ -54,6 +58,8 @@ export class Membership {
   readonly #listener: MembershipListener;
   readonly #emitters: EmitterHandlers;
   #listening: Ending | undefined;
+  /** The subscriptions by the id that they are for. Requests share one, so that no reply arrives twice. */
+  readonly #subscriptions = new Map<string, { users: number; ending: Promise<Ending> }>();
   #hasLeft = false;
   #hasWarned = false;
 
@@ -103,7 +109,7 @@ export class Membership {
       return membership;
     } catch (error) {
       await membership.leave();
-      for (const name of servers.others.keys()) servers.remove(name);
+      servers.clear();
       throw error;
     }
   }
@@ -128,20 +134,45 @@ export class Membership {
     for (const step of steps) if (step.status === "rejected") throw step.reason;
     await Promise.all([this.#emitters.open(this.#isOnlyApplication), this.sockets.update(this.list.hasOldServers)]);
     await this.list.add();
+    const served = this.sockets.nodesWith([]);
+    for (const node of heldNodes(this.node))
+      if (served?.includes(node) !== false && this.#hasHeldServer(node)) this.#servers.addHidden(node);
   }
 
   /** Receives messages and follows the list of servers, until the result is ended. */
   async #listen(): Promise<Ending> {
+    const { id } = this;
+    const shared = this.#subscriptions.get(id) ?? { users: 0, ending: this.#subscribe() };
+    this.#subscriptions.set(id, shared);
+    shared.users++;
+    const release = (): boolean => --shared.users === 0 && this.#subscriptions.delete(id);
+    const subscription = await shared.ending.catch((error: unknown) => {
+      release();
+      throw error;
+    });
+    let isEnded = false;
+    const end = (): void => {
+      if (!isEnded && release()) subscription.end();
+      isEnded = true;
+    };
+    return { end };
+  }
+
+  async #subscribe(): Promise<Ending> {
     const message = (bytes: Buffer): void => this.#listener.message(bytes);
     const gap = (): void => {
       if (!this.#hasLeft) this.#listener.interrupted();
+    };
+    const unknownSender = (): void => {
+      // Every broken link to an old server is a gap, and its packets show whether any are missing.
+      if (!this.#hasLeft && !this.list.hasOldServers) this.#listener.unknownSender();
     };
     const inbox = this.node.presence
       .raw()
       .subscribe(inboxTopic(this.#namespace, this.id), message, { isInternal: true, gap });
     const shared = this.#hasLeft
       ? []
-      : [listenOnNode(this.node, this.nodeName, this.#runId, { message, overflow: gap })];
+      : [listenOnNode(this.node, this.nodeName, this.#runId, { message, overflow: gap, unknownSender })];
     const steps = await Promise.allSettled([inbox, ...shared, ...this.list.watch()]);
     const end = (): void => steps.forEach((step) => step.status === "fulfilled" && step.value.end());
     try {
@@ -174,19 +205,26 @@ export class Membership {
 
   #forgetServers(error: unknown): undefined {
     if ((error as Partial<HeadcountError>).code !== "CLOSED") throw error;
-    for (const name of this.#servers.others.keys()) this.#servers.remove(name);
+    this.#servers.clear();
     return undefined;
   }
 
   #hasServer(node: string): boolean {
-    const { others } = this.#servers;
-    // A returning server would get a packet both ways, if only the reported changes counted.
-    return others.has(node) || [...others.values()].some((server) => server.node === node) || this.list.has(node);
+    // A returning server would get a packet both ways, if only the reported changes counted. The replica is read last,
+    // so that it lists a server whose node has just ceased to be held.
+    return this.#servers.hasServerOn(node) || this.#hasHeldServer(node) || this.list.has(node);
   }
 
-  /** Whether a node has stopped responding, but has neither left nor been replaced. */
-  isDown(node: string): boolean {
-    return this.node.members().some(({ name, state }) => state === "down" && native.shortName(name) === node);
+  /** Whether a node is held, and has a server in this namespace. The list does not show that while the node is down. */
+  #hasHeldServer(node: string): boolean {
+    return fastPaths.heldSubscribers(this.node.presence.handle, inboxTopic(this.#namespace, node)) > 0;
+  }
+
+  stateOf(node: string): NodeState {
+    if (heldNodes(this.node).includes(node)) return "held";
+    const state = stateOf(this.node, node);
+    // A server that has left receives no gaps, so it cannot tell a crash from a discarded backlog.
+    return state === "down" && this.#hasLeft ? "gone" : state;
   }
 
   send(name: string, server: Server | undefined, payload: Buffer, content: Content): void {

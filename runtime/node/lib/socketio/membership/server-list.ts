@@ -146,7 +146,9 @@ export class ServerList {
 
   /** Removes all other servers, because the node has left the cluster. */
   #removeAll(): void {
-    for (const [id, server] of this.#servers.others) this.#removeServer(id, server);
+    const servers = [...this.#servers.others.values()];
+    this.#servers.clear();
+    for (const server of servers) this.#listener.left(server);
     this.#listener.stopped();
   }
 }

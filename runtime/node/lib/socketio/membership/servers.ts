@@ -1,15 +1,29 @@
 // The other Socket.IO servers of a namespace, and the requests that await their replies.
+//
+// A server is *listed* while its node is up, and *absent* while it is not listed but may return. Absent servers are sent
+// everything, and the application's requests wait for them. No request waits for a server that has ended.
 import { randomUUID } from "node:crypto";
 
+import { Absence, type NodeState } from "./absence.js";
 import type { Reply } from "../protocol/messages.js";
+import { tryOrWarn } from "../warnings.js";
 
-/** How long a server that is no longer listed is still sent to, in milliseconds. Nodes hold messages for 30 seconds. */
-const ABSENCE_MS = 35_000;
+/** How often absent servers are checked, in milliseconds. A request waits this long for one that has crashed. */
+const CHECK_INTERVAL_MS = 50;
 
 interface PendingRequest {
   missing: Set<string>;
+  waitsForAbsent: boolean;
   replies: Reply[];
-  done: () => void;
+  /** Takes a reply instead of `replies`, and returns whether it is its server's last. */
+  consume?: ((reply: Reply) => boolean) | undefined;
+  done?: () => void;
+}
+
+/** `missing` counts the servers that may still be running, and have not replied. */
+export interface Replies {
+  replies: Reply[];
+  missing: number;
 }
 
 /** What is known of another server. */
@@ -26,30 +40,78 @@ export interface Server {
   supportsRecovery?: boolean | undefined;
   /** Whether it sends positions, and so also reads batches and resends messages. Servers up to version 0.1.4 do not. */
   hasPositions?: boolean | undefined;
+  /** When it last returned from an absence. */
+  returnedAt?: number;
 }
 
-/** Membership determines who must reply, so no request waits for a server that has left. */
+interface AbsentServer {
+  node: string;
+  /** Undefined if it was never listed here. */
+  server?: Server;
+  absence: Absence;
+}
+
+export interface ServersHost {
+  heldNodes(): string[];
+  stateOf(node: string): NodeState;
+  /** Adds a server if the replica lists it again. */
+  refresh(name: string): void;
+}
+
 export class Servers {
+  readonly #host: ServersHost;
   readonly #others = new Map<string, Server>();
-  /** The servers that were recently removed, oldest first. They may only be paused or cut off. */
-  readonly #absent = new Map<string, { server: Server; until: number }>();
+  readonly #absent = new Map<string, AbsentServer>();
   readonly #requests = new Map<string, PendingRequest>();
+  /** The nodes of the servers that are no longer awaited, and when each was last seen to be down. */
+  readonly #downNodes = new Map<string, number>();
+  #lastGapAt = -Infinity;
+  #timer: NodeJS.Timeout | undefined;
   #onIdle: (() => void) | undefined;
 
+  constructor(host: ServersHost) {
+    this.#host = host;
+  }
+
+  /** The listed servers. */
   get others(): ReadonlyMap<string, Server> {
     return this.#others;
   }
 
-  /** The run ids of the other servers. */
+  /** The run ids of the listed servers. */
   runIds(): Set<string | undefined> {
     return new Set([...this.#others.values()].map(({ runId }) => runId));
   }
 
   /** The servers that must not miss a packet: the listed ones, and those that may return. */
   recipients(): ReadonlyMap<string, Server> {
-    this.#expire();
     if (this.#absent.size === 0) return this.#others;
-    return new Map([...this.#others, ...[...this.#absent].map(([name, { server }]) => [name, server] as const)]);
+    const recipients = new Map(this.#others);
+    for (const [name, { server }] of this.#absent) if (server) recipients.set(name, server);
+    return recipients;
+  }
+
+  /** The listed servers that can reply now. A node can be up without a link to this one. */
+  reachable(): string[] {
+    const held = this.#host.heldNodes();
+    return [...this.#others].filter(([, { node }]) => !held.includes(node)).map(([name]) => name);
+  }
+
+  /** Whether this node has a listed or absent server, or had one when it went down. */
+  hasServerOn(node: string): boolean {
+    const isOnNode = (server: { node: string }): boolean => server.node === node;
+    if (this.#others.has(node) || [...this.#others.values(), ...this.#absent.values()].some(isOnNode)) return true;
+    this.#pruneDownNodes();
+    return this.#downNodes.has(node);
+  }
+
+  #pruneDownNodes(): void {
+    const now = performance.now();
+    for (const [node, seenAt] of this.#downNodes) {
+      if (now - seenAt < CHECK_INTERVAL_MS) continue;
+      if (this.#host.stateOf(node) === "down") this.#downNodes.set(node, now);
+      else this.#downNodes.delete(node);
+    }
   }
 
   /** Adds a server. Only an old one has no run id. */
@@ -58,19 +120,33 @@ export class Servers {
     const absent = this.#absent.get(name)?.server;
     const isKnown = isOld ? undefined : true;
     const details = { node, isOld, runId, supportsRecovery: isKnown, hasPositions: isKnown };
+    const hasReturned = absent && (isOld ? absent.isOld : absent.runId === runId);
+    if (absent && !hasReturned) this.forget(name);
     // The outbox keeps state for the object of a server that returns.
-    const server = absent && (isOld ? absent.isOld : absent.runId === runId) ? Object.assign(absent, details) : details;
+    const server = hasReturned ? Object.assign(absent, details, { returnedAt: performance.now() }) : details;
     this.#absent.delete(name);
     this.#others.set(name, server);
     return server;
   }
 
+  /** Adds the first server of a held node, whose record is hidden. It cannot be sent to, but requests must not omit it. */
+  addHidden(node: string): void {
+    if (!this.hasServerOn(node)) this.#addAbsent(node, { node, absence: new Absence() });
+  }
+
   remove(name: string): void {
     const server = this.#others.get(name);
     this.#others.delete(name);
-    this.#expire();
-    if (server && !server.isClosed) this.#absent.set(name, { server, until: performance.now() + ABSENCE_MS });
-    for (const request of this.#requests.values()) this.#settle(request, name);
+    if (server && !server.isClosed) this.#addAbsent(name, { node: server.node, server, absence: new Absence() });
+    for (const request of this.#requests.values())
+      if (!(request.waitsForAbsent && this.#absent.has(name))) this.#settle(request, name);
+  }
+
+  /** Removes all servers, because this node has stopped. The pending requests end unanswered. */
+  clear(): void {
+    this.#others.clear();
+    this.#absent.clear();
+    for (const request of this.#requests.values()) request.done?.();
   }
 
   /** Records that a run will not return once it is removed. */
@@ -82,40 +158,78 @@ export class Servers {
     }
   }
 
-  /** Stops sending to a server that has been removed. */
+  /** Stops sending to an absent server, and waiting for it. */
   forget(name: string): void {
-    this.#absent.delete(name);
+    if (this.#absent.delete(name)) for (const request of this.#requests.values()) this.#settle(request, name);
   }
 
-  #expire(): void {
-    for (const [name, { until }] of this.#absent) {
-      if (until > performance.now()) return;
-      this.#absent.delete(name);
+  /** Records that pub/sub has reported a gap. */
+  interrupt(): void {
+    this.#lastGapAt = performance.now();
+  }
+
+  #addAbsent(name: string, absent: AbsentServer): void {
+    this.#absent.set(name, absent);
+    this.#timer ??= setInterval(() => tryOrWarn(() => this.#checkAbsent()), CHECK_INTERVAL_MS).unref();
+  }
+
+  #checkAbsent(): void {
+    for (const [name, { node, absence }] of this.#absent) {
+      const state = this.#host.stateOf(node);
+      const outcome = absence.check(state, this.#lastGapAt);
+      if (outcome === "absent") continue;
+      this.#pruneDownNodes();
+      if (state === "down") this.#downNodes.set(node, performance.now());
+      // The reported changes of the list lag behind the node's state.
+      this.#host.refresh(name);
+      if (outcome === "ended") this.forget(name);
+      else this.#absent.delete(name);
     }
+    if (this.#absent.size > 0) return;
+    clearInterval(this.#timer);
+    this.#timer = undefined;
   }
 
-  /** Sends a request. Resolves once each server has replied or left, or after `timeout` milliseconds. */
-  async request(
+  /** Sends a request to listed servers. Resolves once each has replied or is removed, or after `timeout` milliseconds. */
+  request(
     send: (requestId: string) => void,
     timeout: number,
     requestId: string = randomUUID(),
     recipients: Iterable<string> = this.#others.keys(),
-  ): Promise<{ replies: Reply[]; missing: number }> {
-    const missing = new Set(recipients);
-    if (missing.size === 0) return { replies: [], missing: 0 };
-    const replies: Reply[] = [];
+  ): Promise<Replies> {
+    return this.#await({ missing: new Set(recipients), waitsForAbsent: false, replies: [] }, send, timeout, requestId);
+  }
+
+  /** Sends a request to all servers. Resolves once each has replied or ended, or after `timeout` milliseconds. */
+  requestAll(
+    send: (requestId: string) => void,
+    timeout: number,
+    requestId: string = randomUUID(),
+    consume?: PendingRequest["consume"],
+  ): Promise<Replies> {
+    const missing = new Set([...this.#others.keys(), ...this.#absent.keys()]);
+    return this.#await({ missing, waitsForAbsent: true, replies: [], consume }, send, timeout, requestId);
+  }
+
+  async #await(
+    request: PendingRequest,
+    send: (requestId: string) => void,
+    timeout: number,
+    requestId: string,
+  ): Promise<Replies> {
+    if (request.missing.size === 0) return { replies: [], missing: 0 };
     await new Promise<void>((resolve) => {
       const timer = setTimeout(resolve, timeout);
-      const done = (): void => {
+      request.done = (): void => {
         clearTimeout(timer);
         resolve();
       };
-      this.#requests.set(requestId, { missing, replies, done });
+      this.#requests.set(requestId, request);
       send(requestId);
     });
     this.#requests.delete(requestId);
     if (this.#requests.size === 0) this.#onIdle?.();
-    return { replies, missing: missing.size };
+    return { replies: request.replies, missing: request.missing.size };
   }
 
   /** Calls back now if no request is pending, and whenever the last one ends. */
@@ -124,17 +238,16 @@ export class Servers {
     if (this.#requests.size === 0) callback();
   }
 
-  /** Records a reply. Returns `false` if it matches no pending request. */
-  receive(reply: Reply): boolean {
+  /** Records a reply, if a pending request awaits it. */
+  receive(reply: Reply): void {
     const request = this.#requests.get(reply.data.requestId);
-    if (!request) return false;
-    // A server that has closed can receive a reply twice.
-    if (request.missing.has(reply.uid)) request.replies.push(reply);
+    if (!request?.missing.has(reply.uid)) return;
+    if (!request.consume) request.replies.push(reply);
+    else if (!request.consume(reply)) return;
     this.#settle(request, reply.uid);
-    return true;
   }
 
   #settle(request: PendingRequest, name: string): void {
-    if (request.missing.delete(name) && request.missing.size === 0) request.done();
+    if (request.missing.delete(name) && request.missing.size === 0) request.done?.();
   }
 }

@@ -108,6 +108,13 @@ export class SocketRegistry {
     for (const sockets of this.#open.values()) sockets.disconnect(id);
   }
 
+  /** Returns the sockets to which a stamped operation still applies, or `undefined` if that is not known. */
+  admit(...operation: Parameters<Sockets["admit"]>): string[] | undefined {
+    let admitted: string[] | undefined;
+    tryOrWarn(() => (admitted = this.#open.get(this.#application)?.admit(...operation)));
+    return admitted;
+  }
+
   /** Waits until no node has registered this socket id. Resolves with `false` if one still has after `timeout` milliseconds. */
   async waitUntilUnregistered(id: string, timeout: number): Promise<boolean> {
     const results = await Promise.all(
@@ -121,7 +128,7 @@ export class SocketRegistry {
     return [...this.#open.values()].flatMap((sockets) => sockets.all());
   }
 
-  /** Returns the other nodes with a socket in one of these rooms, or `undefined` if they are not known. */
+  /** Returns the other nodes that are held or have a socket in one of these rooms, or `undefined` if they are not known. */
   nodesWith(rooms: unknown[]): string[] | undefined {
     return this.#mirrored || !rooms.every(isRegistrable)
       ? undefined

@@ -11,13 +11,17 @@ import { warn } from "../warnings.js";
 /** How often to check whether another node has unregistered a socket, in milliseconds. */
 const POLL_INTERVAL_MS = 5;
 
+export type Operation = "join" | "leave" | "disconnect";
+
 /** Callbacks for the operations of Rust servers and emitters on a local socket. */
 export interface SocketListener {
+  /** Returns the cluster's time at which the socket's handshake began, unless it has recovered a session. */
+  connectedAt(): number | undefined;
   /** An event was sent to the socket: its name and arguments. */
   event(event: unknown[]): void;
   /** The socket was added to rooms or removed from them. */
   moved(joined: boolean, rooms: string[]): void;
-  /** Events may have been lost. A count of zero means that a link broke. */
+  /** Events may have been lost. A count of zero means that their number is not known. */
   gap(missed: number): void;
   /** The socket was disconnected. */
   disconnected(): void;
@@ -52,7 +56,7 @@ export class Sockets {
     let socket = this.#sockets.get(id);
     if (socket === undefined) {
       socket = nextCallId();
-      native.connectSocket(this.#handle, id, "", socket, true);
+      native.connectSocket(this.#handle, id, "", socket, true, listener.connectedAt());
       this.#sockets.set(id, socket);
       this.#dispatcher.listen(socket, {
         item: (packet) =>
@@ -92,6 +96,11 @@ export class Sockets {
     this.#sockets.delete(id);
     this.#dispatcher.remove(socket);
     native.disconnectSocket(socket);
+  }
+
+  /** Records a stamped operation on the selected sockets, and returns those for which no newer one has superseded it. */
+  admit(operation: Operation, stamp: number, ids: string[], room: string | undefined, emptiesRoom: boolean): string[] {
+    return native.admitOperation(this.#handle, operation, stamp, ids, room, emptiesRoom);
   }
 
   /** Waits until no node has registered this socket id. Resolves with `false` if one still has after `timeout` milliseconds. */

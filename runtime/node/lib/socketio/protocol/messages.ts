@@ -2,6 +2,7 @@
 // others.
 import {
   type BroadcastFlags,
+  type BroadcastOptions,
   type ClusterMessage,
   type ClusterResponse,
   MessageType,
@@ -15,9 +16,12 @@ interface Addressed {
   nsp: string;
 }
 
-/** When a transient message is of no use any more, in milliseconds since 1970 on its sender's clock. */
+/** When a request or a transient message is of no use any more, in milliseconds since 1970. */
 export interface Expiring {
+  /** On its sender's clock. */
   expiresAt?: number | undefined;
+  /** On the cluster's clock. Only requests have it, and servers up to version 0.1.6 omit and ignore it. */
+  deadline?: number | undefined;
 }
 
 /**
@@ -79,6 +83,13 @@ export type ResendReply = Addressed & { type: "resent"; data: ResendRequest["dat
 /** Takes the position of a message that could not be encoded, was too large, or is a request that must not arrive late. */
 type Omitted = Addressed & { type: "omitted"; data: object };
 
+/** A join, leave or disconnect. `stamp` is the cluster's time of the call; servers up to version 0.1.6 omit and ignore it. */
+export type RoomOperation = Addressed &
+  (
+    | { type: MessageType.SOCKETS_JOIN | MessageType.SOCKETS_LEAVE; data: { rooms: Room[] } }
+    | { type: MessageType.DISCONNECT_SOCKETS; data: { close: boolean } }
+  ) & { data: { opts: Options; stamp?: number | undefined } };
+
 /** A room operation for one server that is cut off. Unlike the operation itself, it has no position. */
 type Held = Addressed & { type: "held"; data: Omit<ClusterMessage, keyof Addressed> };
 
@@ -108,6 +119,18 @@ export interface Options {
   flags: BroadcastFlags;
 }
 
+export const toJson = ({ rooms, except, flags }: BroadcastOptions): Options => ({
+  rooms: [...rooms],
+  except: [...(except ?? [])],
+  flags: flags ?? {},
+});
+
+export const fromJson = ({ rooms, except, flags }: Options): BroadcastOptions => ({
+  rooms: new Set(rooms),
+  except: new Set(except),
+  flags,
+});
+
 /**
  * The wire format: the sender's run id, the sequence number of its last recoverable packet, the message, and the
  * sender's position, which counts its numbered messages. Servers up to version 0.1.4 omit and ignore the position.
@@ -135,30 +158,30 @@ export interface Positions {
   after: number;
 }
 
-const NUMBERED_TYPES = new Set<Message["type"]>([
+const OPERATION_TYPES = new Set<unknown>([
   MessageType.SOCKETS_JOIN,
   MessageType.SOCKETS_LEAVE,
   MessageType.DISCONNECT_SOCKETS,
-  MessageType.SERVER_SIDE_EMIT,
-  "omitted",
 ]);
+const NUMBERED_TYPES = new Set<unknown>([...OPERATION_TYPES, MessageType.SERVER_SIDE_EMIT, "omitted"]);
+
+export const isRoomOperation = (message: Message): message is RoomOperation => OPERATION_TYPES.has(message.type);
 
 /** Whether the message has an effect that no server may miss. */
 export const isNumbered = (message: Message): boolean =>
   message.type === MessageType.BROADCAST ? !message.data.opts.flags.volatile : NUMBERED_TYPES.has(message.type);
 
-/** Whether the message is a volatile packet or a request. It is neither held for a server that is cut off, nor resent. */
-export function isTransient(message: Message): boolean {
-  if (message.type === MessageType.BROADCAST)
-    return message.data.requestId !== undefined || Boolean(message.data.opts.flags.volatile);
-  if (message.type === MessageType.SERVER_SIDE_EMIT) return message.data.requestId !== undefined;
-  return (
-    message.type === MessageType.FETCH_SOCKETS ||
-    message.type === "missed" ||
-    message.type === "resend" ||
-    message.type === "lost"
-  );
-}
+/** Whether the application awaits replies to the message. It is held for a server that is cut off, but not resent. */
+export const isRequest = (message: Message): boolean =>
+  message.type === MessageType.BROADCAST || message.type === MessageType.SERVER_SIDE_EMIT
+    ? message.data.requestId !== undefined
+    : message.type === MessageType.FETCH_SOCKETS;
+
+/** Whether the message is a volatile packet or one of the adapter's own requests. It is neither held nor resent. */
+export const isTransient = (message: Message): boolean =>
+  message.type === MessageType.BROADCAST
+    ? Boolean(message.data.opts.flags.volatile)
+    : message.type === "missed" || message.type === "resend" || message.type === "lost";
 
 export const isExpired = ({ expiresAt = Infinity }: Expiring): boolean => Date.now() > expiresAt;
 
@@ -189,6 +212,8 @@ const isOptions = (value: unknown): boolean =>
 const isListOf = (value: unknown, isItem: (item: unknown[]) => boolean): boolean =>
   Array.isArray(value) && value.every((item) => Array.isArray(item) && isItem(item));
 const isTextList = (value: unknown): boolean => Array.isArray(value) && value.every((item) => typeof item === "string");
+const isOperation = ({ opts, stamp }: Record<string, unknown>): boolean =>
+  isOptions(opts) && (stamp === undefined || Number.isFinite(stamp));
 const isProgress = ([runId, position, age]: unknown[]): boolean =>
   typeof runId === "string" && Number.isSafeInteger(position) && Number.isFinite(age);
 const isPage = (value: unknown): boolean =>
@@ -208,8 +233,13 @@ function isMessage(value: unknown): value is Message {
       return isOptions(data["opts"]) && isObject(data["packet"]) && Array.isArray(data["packet"]["data"]);
     case MessageType.SOCKETS_JOIN:
     case MessageType.SOCKETS_LEAVE:
-      return isOptions(data["opts"]) && Array.isArray(data["rooms"]);
+      return isOperation(data) && Array.isArray(data["rooms"]);
     case MessageType.DISCONNECT_SOCKETS:
+      return isOperation(data);
+    case "held":
+      return OPERATION_TYPES.has(data["type"]) && isMessage({ ...value, type: data["type"], data: data["data"] });
+    case MessageType.BROADCAST_CLIENT_COUNT:
+      return Number.isSafeInteger(data["clientCount"]);
     case MessageType.FETCH_SOCKETS:
       return isOptions(data["opts"]);
     case MessageType.SERVER_SIDE_EMIT:

@@ -26,14 +26,14 @@ const CASES = {
 
 for (const [name, [steps, expected]] of Object.entries(CASES)) {
   test(`${name} is ${expected.length > 0 ? "" : "not "}reported`, (context) => {
-    let [now, isDown] = [0, true];
+    let [now, state] = [0, "down"];
     const timers = new Set();
     context.mock.method(performance, "now", () => now);
     context.mock.method(globalThis, "setInterval", (callback) => (timers.add(callback), { unref: () => callback }));
     context.mock.method(globalThis, "clearInterval", (callback) => timers.delete(callback));
     const [servers, losses] = [new Servers(), []];
     const departures = new Departures(servers, {
-      isDown: () => isDown,
+      stateOf: () => state,
       isReconciling: () => false,
       lost: (isLikely) => losses.push(isLikely),
     });
@@ -41,7 +41,7 @@ for (const [name, [steps, expected]] of Object.entries(CASES)) {
       witness: () => servers.add("other", "other", "other run"),
       disappear: () => departures.begin("run", { node: "sender", isOld: false }),
       return: () => departures.cancel("run"),
-      restart: () => (isDown = false),
+      restart: () => (state = "up"),
       gap: () => departures.interrupt(),
       confirm: () => departures.confirm(["run"]),
     };
@@ -59,8 +59,8 @@ for (const [name, [steps, expected]] of Object.entries(CASES)) {
 test("packets that another server has are lost only once pub/sub has reported a gap", (context) => {
   context.mock.timers.enable({ apis: ["setInterval"] });
   const [servers, log, lost] = [new Servers(), new MessageLog("receiver"), context.mock.fn()];
-  const inbox = new Inbox(log, servers, { lost });
-  const departures = new Departures(servers, { isDown: () => true });
+  const inbox = new Inbox(log, servers, { lost, missing() {} });
+  const departures = new Departures(servers, { stateOf: () => "down" });
   const lossesAfterGreeting = () => {
     inbox.compare({ uid: "witness", data: { progress: [["run", 5, 0]] } }, (runId) => departures.isAwaited(runId));
     context.mock.timers.tick(1_000);
@@ -73,14 +73,4 @@ test("packets that another server has are lost only once pub/sub has reported a 
   departures.interrupt();
   assert.equal(lossesAfterGreeting(), 1);
   departures.close();
-});
-
-test("a removed server is sent to for longer than nodes hold messages, but not for ever", (context) => {
-  let now = 0;
-  context.mock.method(performance, "now", () => now);
-  const servers = new Servers();
-  servers.add("other", "other", "run");
-  servers.remove("other");
-  const recipientsAt = (time) => ((now = time), [...servers.recipients().keys()]);
-  assert.deepEqual([servers.others.size, recipientsAt(30_000), recipientsAt(60_000)], [0, ["other"], []]);
 });

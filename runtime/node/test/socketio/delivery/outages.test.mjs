@@ -7,10 +7,10 @@ import { Emitter } from "headcount/socket.io";
 
 import { nodeTopic } from "../../../dist/socketio/protocol/names.js";
 import { hasStalled } from "../../../dist/socketio/delivery/stalls.js";
-import { startNode } from "../../harness/nodes.mjs";
+import { startNode, waitUntilAlone } from "../../harness/nodes.mjs";
 import { TIMEOUT, pause, stopAll as stopProcesses, until } from "../../harness/processes.mjs";
 import { client, closeAll, join, news, range, server } from "../harness/cluster.mjs";
-import { dropMessages, startServer, stopAll, synchronize, waitForPeers } from "../harness/servers.mjs";
+import { dropMessages, startServer, startServerOn, stopAll, synchronize, waitForPeers } from "../harness/servers.mjs";
 
 const recovery = { connectionStateRecovery: {} };
 const node = { detectionTime: "3s" };
@@ -42,37 +42,41 @@ describe("a paused server", { concurrency: true }, () => {
     "with recovery": [recovery],
     "with toMembersOnly": [{}, { toMembersOnly: true }],
   })) {
-    test(`gets every packet once and in order, but no volatile packet and no request, ${name}`, TIMEOUT, async () => {
-      const { sender, paused, socket } = await startPaused(options[0], { ...options[1], requestsTimeout: 100 });
-      const { io } = sender;
-      let sent = 0;
-      const send = () => {
-        io.to("red").emit("news", sent++);
-        io.to("red").volatile.emit("news", "volatile");
-        io.to("empty").emit("news", "unwanted");
-        io.timeout(100).emit("news", "acknowledged", () => {});
-        io.serverSideEmit("note", "request", () => {});
-        io.serverSideEmit("note", sent);
-      };
-      // The first are written to the open link, and the last follow its failure.
-      await until(async () => {
+    test(
+      `gets every packet once and in order, but no volatile packet and no expired request, ${name}`,
+      TIMEOUT,
+      async () => {
+        const { sender, paused, socket } = await startPaused(options[0], { ...options[1], requestsTimeout: 100 });
+        const { io } = sender;
+        let sent = 0;
+        const send = () => {
+          io.to("red").emit("news", sent++);
+          io.to("red").volatile.emit("news", "volatile");
+          io.to("empty").emit("news", "unwanted");
+          io.timeout(100).emit("news", "acknowledged", () => {});
+          io.serverSideEmit("note", "request", () => {});
+          io.serverSideEmit("note", sent);
+        };
+        // The first are written to the open link, and the last follow its failure.
+        await until(async () => {
+          send();
+          await setTimeout(100);
+          return (await sender.adapter.serverCount()) === 1;
+        });
         send();
-        await setTimeout(100);
-        return (await sender.adapter.serverCount()) === 1;
-      });
-      send();
-      await setTimeout(process.env.HEADCOUNT_LONG ? 22_000 : 1_100);
-      paused.child.kill("SIGCONT");
-      await until(() => sender.adapter.serverCount(), 2);
-      io.emit("news", sent);
-      await until(() => news(socket).includes(sent));
-      assert.deepEqual(news(socket), range(sent + 1));
-      assert.deepEqual(
-        await paused.ask("notes"),
-        range(sent).map((number) => number + 1),
-      );
-      assert.deepEqual([socket.connected, await paused.ask("losses"), sender.losses()], [true, 0, 0]);
-    });
+        await setTimeout(process.env.HEADCOUNT_LONG ? 22_000 : 1_100);
+        paused.child.kill("SIGCONT");
+        await until(() => sender.adapter.serverCount(), 2);
+        io.emit("news", sent);
+        await until(() => news(socket).includes(sent));
+        assert.deepEqual(news(socket), range(sent + 1));
+        assert.deepEqual(
+          await paused.ask("notes"),
+          range(sent).map((number) => number + 1),
+        );
+        assert.deepEqual([socket.connected, await paused.ask("losses"), sender.losses()], [true, 0, 0]);
+      },
+    );
   }
 
   test("gets the room operations of an emitter, in order with its events", TIMEOUT, async (context) => {
@@ -86,7 +90,9 @@ describe("a paused server", { concurrency: true }, () => {
       emitter.socketsLeave("red"),
       emitter.to("red").emit("news", "unwanted"),
     ];
-    await Promise.all([...calls, emitter.in(socket.id).disconnectSockets()]);
+    // The paused server cannot confirm an operation.
+    const unconfirmed = (call) => call.catch((error) => assert.equal(error.code, "UNKNOWN"));
+    await Promise.all([...calls, emitter.in(socket.id).disconnectSockets()].map(unconfirmed));
     paused.child.kill("SIGCONT");
     await until(() => socket.connected, false);
     assert.deepEqual(news(socket), [0]);
@@ -111,6 +117,68 @@ describe("a paused server", { concurrency: true }, () => {
     assert.ok(!(await paused.ask("notes")).includes("late"));
   });
 
+  test("gets the packets for a room that it has yet to join, with toMembersOnly", TIMEOUT, async () => {
+    const { sender, paused, socket } = await startPaused({}, { toMembersOnly: true });
+    sender.io.in("red").socketsJoin("blue");
+    sender.io.to("blue").emit("news", 0);
+    await waitForPeers(sender);
+    sender.io.to("blue").emit("news", 1);
+    paused.child.kill("SIGCONT");
+    sender.io.emit("news", 2);
+    await until(() => news(socket).includes(2));
+    assert.deepEqual(news(socket), [0, 1, 2]);
+  });
+
+  test("is not taken for a Rust server, whose sockets get their packets too", TIMEOUT, async () => {
+    const sender = await startServer("sender", [], { ...recovery, node });
+    const paused = await server("paused", [sender.node.me().address], { ...recovery, node });
+    const [socket, other] = [await client(paused), sender.io.of("/other")];
+    await paused.ask("connectPlain", "/other", "plain");
+    await until(async () => (await other.adapter.allRooms()).has("plain"));
+    await until(() => sender.adapter.serverCount(), 2);
+    await pause(paused.child);
+    await waitForPeers(sender);
+    // This server has never seen the paused one in the list.
+    const late = await startServerOn(sender.node, recovery);
+    await until(() => late.adapter.serverCount(), 2);
+    await assert.rejects(late.io.timeout(100).emitWithAck("question"), /timed out/);
+    for (const number of range(3)) for (const namespace of [sender.io, other]) namespace.emit("news", number);
+    late.io.emit("news", 3);
+    paused.child.kill("SIGCONT");
+    await until(() => late.adapter.serverCount(), 3);
+    for (const { io } of [sender, late]) await io.fetchSockets();
+    await until(() => paused.ask("notes"), range(3));
+    late.io.emit("news", 4);
+    await until(() => news(socket).includes(4));
+    assert.deepEqual(news(socket).sort(), range(5));
+  });
+
+  test("reports the packets of its only peer, whose successor has another name", TIMEOUT, async () => {
+    const { sender, paused, socket } = await startPaused(recovery);
+    await until(() => sender.node.presence.channels(nodeTopic("paused")), []);
+    sender.io.emit("news", 0);
+    sender.node.kill();
+    paused.child.kill("SIGCONT");
+    await startServer("successor", [], { ...recovery, node: { ...node, seeds: [paused.address] } });
+    await until(() => paused.ask("losses"), 1);
+    await until(() => socket.connected, false);
+  });
+
+  test("reports a short job that it never met", TIMEOUT, async (context) => {
+    const seed = await startNode({ name: "seed", ...node });
+    context.after(() => seed.kill());
+    const paused = await server("paused", [seed.me().address], { node });
+    await client(paused);
+    await pause(paused.child);
+    await waitUntilAlone(seed);
+    const job = await startServer("job", [{ node: seed }], { node });
+    job.io.emit("news", 0);
+    await job.end();
+    await job.node.leave();
+    paused.child.kill("SIGCONT");
+    await until(async () => (await paused.ask("losses")) > 0);
+  });
+
   for (const [name, options] of Object.entries({ "by default": {}, "with recovery": recovery })) {
     for (const [ending, end] of Object.entries({
       crashes: (sender) => sender.node.kill(),
@@ -126,7 +194,9 @@ describe("a paused server", { concurrency: true }, () => {
           sender.io.emit("news", 0);
           const listen = sender.node.me().address;
           await end(sender);
-          await startServer("sender", [], { ...options, node: { ...node, listen } });
+          // A killed node releases its port in the background.
+          const isPortTaken = (error) => assert.equal(error.code, "NOSTART");
+          await until(() => startServer("sender", [], { ...options, node: { ...node, listen } }).catch(isPortTaken));
           paused.child.kill("SIGCONT");
           await until(() => paused.ask("losses"), 1);
           await until(() => socket.connected, options !== recovery);

@@ -65,6 +65,10 @@ const commands = {
   servers: () => io.of("/").adapter.serverCount(),
   ask: (text) => io.serverSideEmitWithAck("ask", text),
   waitForDisconnect: (id) => waitForDisconnect(io, node, id),
+  /** Connects a socket of `Rooms`, as a Rust server does, and notes the first argument of its events. */
+  async connectPlain(namespace, id) {
+    (await node.rooms(namespace)).connect(id, { packet: (text) => notes.push(JSON.parse(text)[1]) });
+  },
   leave: () => node.leave(),
   async end() {
     await new Promise((resolve) => io.close(resolve));

@@ -93,6 +93,20 @@ export async function dropMessages(from, to, send) {
   for (const method of dropping) method.mock.restore();
 }
 
+/** Delays what a server sends to another, as a broken link does. Returns a function that delivers it. */
+export function delayMessages(from, to) {
+  const { presence } = from.node;
+  const publish = presence.publish.bind(presence);
+  const delayed = [];
+  const delaying = mock.method(presence, "publish", async (topic, message) =>
+    topic.endsWith(`:${to.adapter.uid}`) ? delayed.push([topic, message]) : publish(topic, message),
+  );
+  return () => {
+    delaying.mock.restore();
+    return Promise.all(delayed.map((call) => publish(...call)));
+  };
+}
+
 /** Closes all servers, and kills their nodes, because leaving would wait for any node that a test has killed. */
 export async function stopAll() {
   for (const end of ends.splice(0)) await end();
