@@ -131,30 +131,34 @@ export class Presence<Value extends string | Buffer = string> {
     this.#incrementKind = incrementKind;
   }
 
-  /** @internal Whether no earlier call on the key is still to take effect, so that a fast path keeps the order. */
-  isFree(key: Data): boolean {
-    return this.#order.isFree(key);
+  /** @internal Whether no earlier call on the key or its field is still to take effect, so that a fast path keeps the order. */
+  isFree(key: Data, field?: Data): boolean {
+    return this.#order.isFree(key, "local", field);
   }
 
   #isFast(key: Data): boolean {
     return this.#useFastPaths && this.#order.isFree(key);
   }
 
-  /** @internal Calls `start` with the native handle and `args`, after the earlier calls on the keys. */
+  /**
+   * @internal Calls `start` with the native handle and `args`, after the earlier calls on the keys. `field` is for a call
+   * that neither reads nor changes any other field of its hash.
+   */
   inOrder<Args extends unknown[], Result>(
     keys: Data[],
     kind: CallKind,
     args: Args,
     start: (handle: number, args: Args) => Result | Promise<Result>,
+    field?: Data,
   ): Result | Promise<Result> {
     const handle = this.#handle;
-    if (handle === ENDED_HANDLE || keys.every((key) => this.#order.isFree(key, kind)))
-      return this.#holdIfAtomic(keys, kind, start(handle, args));
-    const [keptKeys, keptArgs] = [keys.map(snapshot), args.map(snapshot) as Args];
+    if (handle === ENDED_HANDLE || keys.every((key) => this.#order.isFree(key, kind, field)))
+      return this.#holdIfAtomic(keys, kind, start(handle, args), field);
+    const [keptKeys, keptArgs, keptField] = [keys.map(snapshot), args.map(snapshot) as Args, snapshot(field)];
     const result = this.#order.enqueue(keptKeys, kind, () => {
       try {
         this.#dispatcher.throwIfClosed();
-        return this.#holdIfAtomic(keptKeys, kind, start(handle, keptArgs));
+        return this.#holdIfAtomic(keptKeys, kind, start(handle, keptArgs), keptField);
       } finally {
         if (--this.#waitingCalls === 0 && this.#handle === ENDED_HANDLE) native.endHandle(handle);
       }
@@ -163,8 +167,8 @@ export class Presence<Value extends string | Buffer = string> {
     return result;
   }
 
-  #holdIfAtomic<Result>(keys: Data[], kind: CallKind, result: Result): Result {
-    if (kind === "atomic" && result instanceof Promise) this.#order.hold(keys, kind, result);
+  #holdIfAtomic<Result>(keys: Data[], kind: CallKind, result: Result, field?: Data): Result {
+    if (kind === "atomic" && result instanceof Promise) this.#order.hold(keys, kind, result, field);
     return result;
   }
 
@@ -174,8 +178,17 @@ export class Presence<Value extends string | Buffer = string> {
     return this.#runOn([args[1]], kind, args);
   }
 
-  #runOn(keys: Data[], kind: CallKind, args: Data[]): Promise<NativeValue> | NativeValue {
-    return this.inOrder(keys, kind, args, (handle, args) => this.#execute(handle, args));
+  /** Runs a command that neither reads nor changes any other field of its hash. */
+  #runOnField(
+    kind: CallKind,
+    ...args: [command: string, key: Data, field: Data, ...rest: Data[]]
+  ): Promise<NativeValue> | NativeValue {
+    if (kind === "local" && this.isFree(args[1], args[2])) return this.#execute(this.#handle, args);
+    return this.#runOn([args[1]], kind, args, args[2]);
+  }
+
+  #runOn(keys: Data[], kind: CallKind, args: Data[], field?: Data): Promise<NativeValue> | NativeValue {
+    return this.inOrder(keys, kind, args, (handle, args) => this.#execute(handle, args), field);
   }
 
   #execute(handle: number, args: Data[]): Promise<NativeValue> | NativeValue {
@@ -187,8 +200,12 @@ export class Presence<Value extends string | Buffer = string> {
   async #incrementBigInt(by: bigint, command: string, key: Data, ...field: Data[]): Promise<bigint> {
     if (typeof by !== "bigint")
       throw createError("InvalidArg", `the increment must be a BigInt, such as 5n, but its type is ${typeof by}`);
-    const sum = this.inOrder([key], this.#incrementKind, [command, key, ...field, String(by)], (handle, args) =>
-      this.#dispatcher.call((call) => native.count(handle, args, call)),
+    const sum = this.inOrder(
+      [key],
+      this.#incrementKind,
+      [command, key, ...field, String(by)],
+      (handle, args) => this.#dispatcher.call((call) => native.count(handle, args, call)),
+      field[0],
     );
     return BigInt((await sum) as string);
   }
@@ -367,12 +384,12 @@ export class Presence<Value extends string | Buffer = string> {
   async hset(key: Data, field: Data, value: Data): Promise<boolean> {
     return this.#isFast(key)
       ? fastPaths.hset(this.#handle, key, field, value)
-      : (await this.#run("local", "HSET", key, field, value)) === 1;
+      : (await this.#runOnField("local", "HSET", key, field, value)) === 1;
   }
 
   async hget(key: Data, field: Data): Promise<Value | null> {
     return (
-      this.#isFast(key) ? fastPaths.hget(this.#handle, key, field) : await this.#run("local", "HGET", key, field)
+      this.#isFast(key) ? fastPaths.hget(this.#handle, key, field) : await this.#runOnField("local", "HGET", key, field)
     ) as Value | null;
   }
 
@@ -386,11 +403,12 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async hdel(key: Data, ...fields: Data[]): Promise<number> {
+    // It waits for the increments of all fields: if it emptied the hash before them, the hash would lose its expiry.
     return (await this.#run("local", "HDEL", key, ...fields)) as number;
   }
 
   async hexists(key: Data, field: Data): Promise<boolean> {
-    return (await this.#run("local", "HEXISTS", key, field)) === 1;
+    return (await this.#runOnField("local", "HEXISTS", key, field)) === 1;
   }
 
   async hlen(key: Data): Promise<number> {
@@ -413,13 +431,13 @@ export class Presence<Value extends string | Buffer = string> {
   /** @internal Like `increment`, for `hincrby`. */
   incrementField(key: Data, field: Data, by: number): number | Promise<number> {
     if (!Number.isSafeInteger(by) || !this.#order.isFree(key, this.#incrementKind))
-      return this.#run(this.#incrementKind, "HINCRBY", key, field, by) as number | Promise<number>;
+      return this.#runOnField(this.#incrementKind, "HINCRBY", key, field, by) as number | Promise<number>;
     const call = nextCallId();
-    return fastPaths.countField(this.#handle, key, field, by, call) ?? this.#waitForSum(key, call);
+    return fastPaths.countField(this.#handle, key, field, by, call) ?? this.#waitForSum(key, call, field);
   }
 
-  #waitForSum(key: Data, call: number): Promise<number> {
-    return this.#holdIfAtomic([key], this.#incrementKind, this.#dispatcher.waitFor(call) as Promise<number>);
+  #waitForSum(key: Data, call: number, field?: Data): Promise<number> {
+    return this.#holdIfAtomic([key], this.#incrementKind, this.#dispatcher.waitFor(call) as Promise<number>, field);
   }
 
   /** @internal */
@@ -429,7 +447,9 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Like `hincrby`, and also sets the key to expire after `seconds`. */
   async hincrbyex(key: Data, field: Data, by: number, seconds: number): Promise<number> {
-    return (await this.#run(this.#incrementKind, "HINCRBYEX", key, field, by, seconds)) as number;
+    const args = ["HINCRBYEX", key, field, by, seconds];
+    // An expiry that is not in the future deletes the other fields too.
+    return (await this.#runOn([key], this.#incrementKind, args, seconds > 0 ? field : undefined)) as number;
   }
 
   /** Like [`incrbyBigInt`](Presence.incrbyBigInt), for a hash field. */

@@ -2,6 +2,9 @@
 //
 // Most commands take effect before the native call returns, so they are in order by themselves. An atomic command takes
 // effect later, on the key's home node. It holds its key until then, and later calls on that key wait in a queue.
+//
+// A message waits for nothing, or one paused home node would stop every publish. So that it overtakes few writes, a call
+// on one field of a hash passes the running increments of other fields, which cannot change its result.
 import { isUint8Array } from "node:util/types";
 
 import { createError } from "../errors.js";
@@ -25,6 +28,10 @@ interface Lane {
   /** The number of calls that have started, and have yet to take effect. All are of one kind. */
   running: number;
   kind: CallKind;
+  /** How many of the running calls may affect the whole key. */
+  runningOnKey: number;
+  /** How many of the others affect each field. */
+  runningOnFields: Map<string, number> | undefined;
   waiting: Queue<WaitingCall>;
   /** Whether it is listed in `CallOrder.#throttled`. */
   isThrottled: boolean;
@@ -59,12 +66,13 @@ export class CallOrder {
     this.#maxWaiting = maxWaiting;
   }
 
-  /** Whether a call on this key may start now. Otherwise it must go through `enqueue`. */
-  isFree(key: Data, kind: CallKind = "local"): boolean {
+  /** Whether a call on this key, or only on its `field`, may start now. Otherwise it must go through `enqueue`. */
+  isFree(key: Data, kind: CallKind = "local", field?: Data): boolean {
     if (this.#lanes.size === 0) return true;
     if (this.#isThrottled(kind)) return false;
     const lane = this.#lanes.get(keyName(key));
-    return !lane || (!lane.waiting.first && admits(lane, kind));
+    if (!lane) return true;
+    return !lane.waiting.first && (admits(lane, kind) || (kind === "local" && isFieldFree(lane, field)));
   }
 
   /** Calls `start` after the earlier calls on these keys. One of the keys must not be free. Throws if too many calls wait. */
@@ -80,16 +88,17 @@ export class CallOrder {
     );
   }
 
-  /** Holds the keys of a call that has just started, until `effect` settles. */
-  hold(keys: Data[], kind: CallKind, effect: Promise<unknown>): void {
+  /** Holds the keys of a call that has just started, or only their `field`, until `effect` settles. */
+  hold(keys: Data[], kind: CallKind, effect: Promise<unknown>, field?: Data): void {
     const lanes = this.#lanesOf(keys);
+    const fieldName = field === undefined ? undefined : keyName(field);
     for (const lane of lanes) {
-      lane.running++;
+      countRunning(lane, fieldName, 1);
       lane.kind = kind;
     }
     this.#running++;
     const release = (): void => {
-      for (const lane of lanes) lane.running--;
+      for (const lane of lanes) countRunning(lane, fieldName, -1);
       this.#running--;
       this.#advance(lanes);
     };
@@ -155,12 +164,36 @@ export class CallOrder {
     const names = keys.map(keyName);
     return (names.length > 1 ? [...new Set(names)] : names).map((name) => {
       let lane = this.#lanes.get(name);
-      if (!lane)
-        this.#lanes.set(name, (lane = { name, running: 0, kind: "local", waiting: new Queue(), isThrottled: false }));
+      if (!lane) this.#lanes.set(name, (lane = createLane(name)));
       return lane;
     });
   }
 }
+
+const createLane = (name: string): Lane => ({
+  name,
+  running: 0,
+  kind: "local",
+  runningOnKey: 0,
+  runningOnFields: undefined,
+  waiting: new Queue(),
+  isThrottled: false,
+});
+
+function countRunning(lane: Lane, field: string | undefined, by: 1 | -1): void {
+  lane.running += by;
+  if (field === undefined) {
+    lane.runningOnKey += by;
+    return;
+  }
+  const fields = (lane.runningOnFields ??= new Map<string, number>());
+  const count = (fields.get(field) ?? 0) + by;
+  if (count === 0) fields.delete(field);
+  else fields.set(field, count);
+}
+
+const isFieldFree = (lane: Lane, field: Data | undefined): boolean =>
+  field !== undefined && lane.runningOnKey === 0 && !lane.runningOnFields?.has(keyName(field));
 
 const admits = (lane: Lane, kind: CallKind): boolean =>
   lane.running === 0 || (lane.kind === kind && lane.running < MAX_RUNNING_PER_KEY);

@@ -72,38 +72,52 @@ const CALLS = [
   (key) => ["lrange", key(), 0, -1],
 ];
 
-test("a random program has the same results whether or not its calls are awaited", TIMEOUT, async () => {
-  const handles = [
-    presence,
-    presence.atomic(),
-    presence.atomic(),
-    presence.raw(),
-    presence.atomic().raw(),
-    presence.acknowledged(1, HUNG_MS),
-    presence.atomic().acknowledged(1, HUNG_MS),
-  ];
-  for (const seed of range(process.env.HEADCOUNT_LONG ? 100 : 3)) {
-    const run = async (isAwaited) => {
-      const { below, pick } = randomFor(seed);
-      // A key has three forms.
-      const key = () => pick([Number, String, (name) => Buffer.from(String(name))])(seed * 10 + below(6));
-      const results = [];
-      for (let count = 0; count < 300; count++) {
-        const [method, ...args] = pick(CALLS)(key, () => below(3));
-        const handle = pick(handles);
-        const result = handle[method](...args).then(
-          (value) => (method === "sinter" ? value.sort() : value),
-          ({ code }) => code,
-        );
-        results.push(result.then((value) => [method, ...args, value]));
-        if (isAwaited) await result;
-      }
-      await presence.del(...range(6).map((index) => seed * 10 + index));
-      return Promise.all(results);
-    };
-    assert.deepEqual(await run(false), await run(true), `seed ${seed}`);
-  }
-});
+/** Most of these affect one field, and so may pass each other. */
+const HASH_CALLS = [
+  ...["hget", "hexists", "hdel"].map((method) => (key, value) => [method, key(), value()]),
+  ...["hlen", "del"].map((method) => (key) => [method, key()]),
+  ...range(3).map(() => (key, value) => ["hset", key(), value(), value()]),
+  ...range(3).map(() => (key, value) => ["hincrby", key(), Buffer.from(String(value())), 2]),
+  (key, value) => ["hincrbyBigInt", key(), String(value()), 3n],
+  (key, value) => ["hincrbyex", key(), value(), 1, value() * 1000],
+];
+
+for (const [name, calls] of [
+  ["program", CALLS],
+  ["program on hashes", HASH_CALLS],
+])
+  test(`a random ${name} has the same results whether or not its calls are awaited`, TIMEOUT, async () => {
+    const handles = [
+      presence,
+      presence.atomic(),
+      presence.atomic(),
+      presence.raw(),
+      presence.atomic().raw(),
+      presence.acknowledged(1, HUNG_MS),
+      presence.atomic().acknowledged(1, HUNG_MS),
+    ];
+    for (const seed of range(process.env.HEADCOUNT_LONG ? 100 : 3)) {
+      const run = async (isAwaited) => {
+        const { below, pick } = randomFor(seed);
+        // A key has three forms.
+        const key = () => pick([Number, String, (name) => Buffer.from(String(name))])(seed * 10 + below(6));
+        const results = [];
+        for (let count = 0; count < 300; count++) {
+          const [method, ...args] = pick(calls)(key, () => below(3));
+          const handle = pick(handles);
+          const result = handle[method](...args).then(
+            (value) => (method === "sinter" ? value.sort() : value),
+            ({ code }) => code,
+          );
+          results.push(result.then((value) => [method, ...args, value]));
+          if (isAwaited) await result;
+        }
+        await presence.del(...range(6).map((index) => seed * 10 + index));
+        return Promise.all(results);
+      };
+      assert.deepEqual(await run(false), await run(true), `seed ${seed}`);
+    }
+  });
 
 test("an expiry does not overtake an increment, also in Colyseus", TIMEOUT, async () => {
   for (const caller of [presence.atomic(), new HeadcountPresence(node)]) {
@@ -284,6 +298,43 @@ test("a stalled key delays no other key and no topic, and its atomic calls are p
     range(100).map((index) => index + 1),
   );
   assert.equal(await read, "100");
+});
+
+test("a message does not overtake a write that follows the increment of another field", TIMEOUT, async () => {
+  const colyseus = new HeadcountPresence(node);
+  await colyseus.node;
+  const atomic = presence.atomic();
+  for (const [caller, increment] of [
+    [colyseus, (key) => colyseus.hincrby(key, "rounds", 1)],
+    [colyseus, (key) => colyseus.hincrbyex(key, "rounds", 1, 1000)],
+    [presence, (key) => atomic.hincrby(key, "rounds", 1)],
+    [atomic, (key) => atomic.hincrbyBigInt(key, "rounds", 1n)],
+  ]) {
+    const key = await remoteKey();
+    let read, rounds;
+    // It reads past the order of calls, as a subscriber on another node does.
+    await presence.subscribe(key, () => (read = [fastPaths.hget(presence.handle, key, "winner")]));
+    await whilePaused(async () => {
+      increment(key);
+      caller.hset(key, "winner", "ann");
+      caller.publish(key, "ended");
+      await until(() => read);
+      assert.deepEqual(read, ["ann"]);
+      const reads = Promise.all([caller.hget(key, "winner"), presence.hexists(key, "loser")]);
+      assert.ok(await isSettled(reads));
+      assert.deepEqual(await reads, ["ann", false]);
+      rounds = caller.hget(key, "rounds");
+    });
+    assert.equal(await rounds, "1");
+  }
+});
+
+test("a hash keeps its expiry if its last field is deleted after the increment of another", TIMEOUT, async () => {
+  const key = await remoteKey();
+  await presence.hset(key, "winner", "ann");
+  await presence.expire(key, 1000);
+  await Promise.all([presence.atomic().hincrby(key, "rounds", 1), presence.hdel(key, "winner")]);
+  assert.ok((await presence.ttl(key)) > 0);
 });
 
 test("a write does not hold its key while it waits for acknowledgements", TIMEOUT, async () => {

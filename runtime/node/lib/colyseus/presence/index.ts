@@ -180,10 +180,13 @@ export class HeadcountPresence {
     const fieldName = toData(field);
     const data = toData(value);
     if (isPerProcessKey(key))
-      return this.shared.runFast("hset", name, (presence) =>
-        fastPaths.hsetBeyondMemoryLimit(presence.owned().handle, name, fieldName, data),
+      return this.shared.runFast(
+        "hset",
+        name,
+        (presence) => fastPaths.hsetBeyondMemoryLimit(presence.owned().handle, name, fieldName, data),
+        fieldName,
       );
-    return this.shared.runFast("hset", name, ({ handle }) => fastPaths.hset(handle, name, fieldName, data));
+    return this.shared.runFast("hset", name, ({ handle }) => fastPaths.hset(handle, name, fieldName, data), fieldName);
   }
 
   hincrby(key: string, field: string, by: number): Promise<number> {
@@ -209,7 +212,7 @@ export class HeadcountPresence {
   hget(key: string, field: string): Promise<string | null> {
     const name = toData(key);
     const fieldName = toData(field);
-    return this.shared.runFast("hget", name, ({ handle }) => fastPaths.hget(handle, name, fieldName));
+    return this.shared.runFast("hget", name, ({ handle }) => fastPaths.hget(handle, name, fieldName), fieldName);
   }
 
   hgetall(key: string): Promise<Record<string, string>> {

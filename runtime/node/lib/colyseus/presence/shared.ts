@@ -100,13 +100,20 @@ export class SharedState {
   }
 
   /** Like `run`, for a command that calls a fast path, and so does not wait for earlier calls on its key by itself. */
-  runFast<Result>(method: string, key: Data, command: (presence: Presence) => Result): Promise<Result> {
-    return this.#presence?.isFree(key) ? this.run(method, key, command) : this.#runInOrder(method, key, command);
+  runFast<Result>(method: string, key: Data, command: (presence: Presence) => Result, field?: Data): Promise<Result> {
+    return this.#presence?.isFree(key, field)
+      ? this.run(method, key, command)
+      : this.#runInOrder(method, key, command, field);
   }
 
   // A separate method, because the variables of its closures would be allocated on the fast path too.
-  #runInOrder<Result>(method: string, key: Data, command: (presence: Presence) => Result): Promise<Result> {
-    return this.run(method, key, (presence) => presence.inOrder([key], "local", [], () => command(presence)));
+  #runInOrder<Result>(
+    method: string,
+    key: Data,
+    command: (presence: Presence) => Result,
+    field?: Data,
+  ): Promise<Result> {
+    return this.run(method, key, (presence) => presence.inOrder([key], "local", [], () => command(presence), field));
   }
 
   publish(topic: string, data: unknown): Promise<void> {
