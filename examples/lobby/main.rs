@@ -44,9 +44,7 @@ async fn main() -> ExitCode {
         let server = HttpServer::new(move || {
             let page = async || web::Html::new(include_str!("page.html"));
             App::new()
-                .app_data(web::Data::new(
-                    PresenceService::new(presence.clone()).start(),
-                ))
+                .app_data(web::Data::new(presence.clone()))
                 .app_data(web::Data::new(counts.clone()))
                 .route("/", web::get().to(page))
                 .route("/socket", web::get().to(connect))
@@ -88,7 +86,7 @@ async fn connect(
     request: HttpRequest,
     body: web::Payload,
     join: web::Query<Join>,
-    service: web::Data<Addr<PresenceService>>,
+    presence: web::Data<AnyPresence>,
     counts: web::Data<Counts>,
 ) -> actix_web::Result<HttpResponse> {
     if [&join.room, &join.name]
@@ -100,6 +98,8 @@ async fn connect(
     }
     let (response, socket, frames) = actix_ws::handle(&request, body)?;
     actix::spawn(async move {
+        // A service runs its commands in order, so players who shared one would wait for each other.
+        let service = PresenceService::new(AnyPresence::clone(&presence)).start();
         let (browser, counts) = (Browser(socket.clone()).start(), Counts::clone(&counts));
         let outcome = play(&join, &service, &browser, socket.clone(), frames, counts).await;
         browser.do_send(Close(outcome.err().map(|error| error.to_string())));

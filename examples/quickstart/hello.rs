@@ -31,12 +31,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("game-1 added alice and bob to the lobby");
     let receivers = presence_one.publish("chat", "hello all").await?;
     assert_eq!(receivers, 1);
-    match chat.recv().await {
-        Some(Event::Message { payload, .. }) => {
+    while let Some(event) = chat.recv().await {
+        // A gap means that messages may be missing. The subscription continues after it.
+        if let Event::Message { payload, .. } = event {
             assert_eq!(payload, "hello all");
             println!("game-2 received: {}", String::from_utf8_lossy(&payload));
+            break;
         }
-        other => panic!("the chat ended with {other:?}"),
     }
     // A message arrives after the writes that its publisher made before it.
     let players = presence_two.scard("lobby").await?;
