@@ -48,6 +48,8 @@ export interface DurableRooms {
   mayList(room: Listing): boolean;
   /** Whether this process is handing the room over. */
   isLeaving(roomId: string): boolean;
+  /** Whether this process has lost the lease of its instance of the room, and has yet to unload it. */
+  isSuperseded(roomId: string): boolean;
   /** Whether the room waits for a missing persistent node. */
   isSuspended(roomId: string): boolean;
   /** Whether the room is suspended or its process is stalled, so that matchmaking must not choose it. */
@@ -97,7 +99,14 @@ export class HeadcountDriver {
   #open(): Promise<Handles> {
     return (this.#handles ??= this.#provider.node.then(async ({ presence }) => {
       const index = await ListingIndex.open(presence);
-      if (this.#provider.shared) new LobbyNotifier(index, presence, this.#provider.shared.topics).start();
+      const topics = this.#provider.shared?.topics;
+      if (topics) {
+        new LobbyNotifier(index, presence, topics).start();
+        topics.rooms = {
+          isDurable: (roomId) => index.peek(roomId)?.durable === true,
+          isSuperseded: (roomId) => this.durableRooms?.isSuperseded(roomId) === true,
+        };
+      }
       const acknowledged = (handle: Presence): Presence => handle.acknowledged("all", REPLICATION_TIMEOUT_MS);
       return {
         index,

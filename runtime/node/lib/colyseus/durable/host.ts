@@ -364,6 +364,10 @@ export class Host implements DurableRooms, RoomOwner {
     return this.#rooms.get(roomId)?.isMoving ?? false;
   }
 
+  isSuperseded(roomId: string): boolean {
+    return this.#rooms.get(roomId)?.mayRun() === false;
+  }
+
   isSuspended(roomId: string): boolean {
     return typeof this.#status(roomId) === "object";
   }

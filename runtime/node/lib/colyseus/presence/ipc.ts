@@ -26,11 +26,26 @@ const NEW_ROOM_TIMEOUT_MS = 200; // ms
 /** Colyseus considers a process dead if this request fails, so keep retrying: its link may be about to connect. */
 const HEALTH_CHECK = "healthcheck";
 
-/** How long a request waits for a subscriber to appear, in milliseconds. Requests on other topics are not retried. */
-export function retryTimeoutOf(topic: string, [method]: unknown[]): number | undefined {
-  if (!/^(p:|\$)/.test(topic)) return undefined;
-  return method === HEALTH_CHECK ? Infinity : topic.startsWith("$") ? NEW_ROOM_TIMEOUT_MS : 0;
+/** A player waits for these, and Colyseus chooses another room if they fail. */
+const SEAT_RESERVATIONS: unknown[] = ["_reserveSeat", "_reserveMultipleSeats"];
+
+export interface RequestPolicy {
+  /** How long the request waits for a subscriber to appear, in milliseconds. Colyseus may time out sooner. */
+  timeout: number;
+  /** Whether it also waits for a paused or unlinked process, and for a durable room that is moving. */
+  survivesOutage: boolean;
 }
+
+export function policyOf(topic: string, [method]: unknown[]): RequestPolicy {
+  if (roomIdOf(topic) !== undefined)
+    return { timeout: NEW_ROOM_TIMEOUT_MS, survivesOutage: !SEAT_RESERVATIONS.includes(method) };
+  // The creation of a room. If it fails, Colyseus creates the room in this process.
+  if (topic.startsWith("p:") && method !== HEALTH_CHECK) return { timeout: 0, survivesOutage: false };
+  return { timeout: Infinity, survivesOutage: true };
+}
+
+/** Returns the room that receives its requests on this topic. */
+export const roomIdOf = (topic: string): string | undefined => (topic.startsWith("$") ? topic.slice(1) : undefined);
 
 /** Whether this is a topic on which players wait, for about a second, for the room that another request creates. */
 export const isNewRoomTopic = (topic: string): boolean => /^concurrent:[^:]*:/.test(topic);

@@ -12,9 +12,6 @@ import { warnRarely } from "../warnings.js";
 /** So many replies fit into the queue of a subscription, even with a small `subscriberQueue`. */
 const MAX_EXPECTED = 1_000;
 
-/** Whether this is the reply topic of a request whose id has a prefix. */
-export const isAddressedReply = (topic: string): boolean => /^ipc:[\w-]{12}\/[\w-]{9}$/.test(topic);
-
 export class Replies {
   readonly #prefix = `${randomBytes(9).toString("base64url")}/`;
   readonly #whenReady: WhenReady;
@@ -43,7 +40,7 @@ export class Replies {
       if (missed)
         warnRarely(
           "lost replies",
-          `${String(missed)} replies to remote room calls were dropped, so those calls time out; make fewer at once, or raise limits.subscriberQueue`,
+          `${String(missed)} replies to remote room calls were dropped, so those calls time out; unless this process was unreachable, make fewer at once, or raise limits.subscriberQueue`,
         );
     };
     const subscription = Promise.resolve(

@@ -9,19 +9,15 @@ import {
   isIpcSubscription,
   isNewRoomTopic,
   isReplyTopic,
+  policyOf,
   replyTopicOf,
   requestIdOf,
-  retryTimeoutOf,
+  roomIdOf,
 } from "./ipc.js";
-import { Replies, isAddressedReply } from "./replies.js";
+import { Replies } from "./replies.js";
+import { Requests } from "./requests.js";
 import type { WhenReady } from "./shared.js";
 import { warn, warnRarely } from "../warnings.js";
-
-/** Retry interval for a request that had no subscriber. */
-const RETRY_INTERVAL_MS = 20;
-
-/** How many requests are remembered until their reply. A method may never return. */
-const MAX_UNANSWERED = 10_000;
 
 /** Colyseus' lobby topic. Its messages are `roomId,1` for a removed room and `roomId,0` for a new or changed one. */
 export const LOBBY_TOPIC = "$lobby";
@@ -54,11 +50,12 @@ interface Subscription {
   active: Promise<unknown>;
 }
 
-interface Request {
-  message: string;
-  replyTopic: string;
-  /** Until when it is retried while the topic has no subscriber. Without one, it is not retried. */
-  deadline: number | undefined;
+/** What the driver knows about durable rooms. */
+export interface RoomDirectory {
+  /** Whether the room is listed as durable. */
+  isDurable(roomId: string): boolean;
+  /** Whether this process has an instance of the room that may have been replaced. */
+  isSuperseded(roomId: string): boolean;
 }
 
 /** As with `RedisPresence`, a function becomes an empty message, of which subscribers warn. */
@@ -67,22 +64,29 @@ const encode = (data: unknown): string => JSON.stringify(data === undefined ? fa
 export class Topics {
   /** Lets the driver repair the lobbies after a gap. */
   readonly lobby = new EventEmitter<{ message: [message: unknown]; gap: [] }>();
+  /** Set by the driver. */
+  rooms: RoomDirectory | undefined;
   readonly #callbacks: EventEmitter;
   readonly #whenReady: WhenReady;
   /** Active and pending subscriptions. */
   readonly #subscriptions = new Map<string, Subscription>();
   /** The topics on which Colyseus waits for requests or for a reply. */
   readonly #ipcTopics = new Set<string>();
-  /** The reply topics of received requests, unless their form identifies them. */
-  readonly #unanswered = new Set<string>();
-  /** By topic, the requests that wait for a subscriber, oldest first. */
-  readonly #unsent = new Map<string, Request[]>();
+  readonly #requests: Requests;
   readonly #replies: Replies;
 
   constructor(callbacks: EventEmitter, whenReady: WhenReady) {
     this.#callbacks = callbacks;
     this.#whenReady = whenReady;
     this.#replies = new Replies(whenReady, (topic, message) => this.#deliver(topic, message));
+    this.#requests = new Requests({
+      isWaiting: (replyTopic) => this.has(replyTopic),
+      fail: (replyTopic) => this.#deliver(replyTopic, TIMEOUT_REPLY),
+      isDurableRoom: (topic) => {
+        const roomId = roomIdOf(topic);
+        return roomId !== undefined && this.rooms?.isDurable(roomId) === true;
+      },
+    });
   }
 
   async add(topic: string, callback: Callback): Promise<void> {
@@ -148,15 +152,9 @@ export class Topics {
       setImmediate(() => this.deliverLocally(topic, data));
       return;
     }
-    const id = requestIdOf(data);
-    if (id !== undefined && this.#ipcTopics.has(topic) && !isReplyTopic(topic)) this.#noteRequest(replyTopicOf(id));
-    this.deliverLocally(topic, data);
-  }
-
-  #noteRequest(replyTopic: string): void {
-    if (isAddressedReply(replyTopic)) return;
-    if (this.#unanswered.size >= MAX_UNANSWERED) this.#unanswered.clear();
-    this.#unanswered.add(replyTopic);
+    // After a pause, a call can reach a durable room that has moved. It would succeed here, and its effect would be lost.
+    const roomId = this.#ipcTopics.has(topic) ? roomIdOf(topic) : undefined;
+    if (roomId === undefined || !this.rooms?.isSuperseded(roomId)) this.deliverLocally(topic, data);
   }
 
   #reportGap(topic: string, missed: number | undefined): void {
@@ -178,65 +176,20 @@ export class Topics {
     for (const callback of this.#callbacks.listeners(topic) as Callback[]) invokeCallback(() => callback(data));
   }
 
-  /**
-   * Requests and replies are transient: they are not held for a process whose link is broken, because their caller
-   * would have timed out by the time it is back. The data is encoded at once, because the caller may change it.
-   */
+  /** The data is encoded at once, because the caller may change it. */
   publish(topic: string, data: unknown): void | Promise<void> {
     const id = requestIdOf(data);
     if (id !== undefined && this.#ipcTopics.has(replyTopicOf(id))) {
-      const timeout = retryTimeoutOf(topic, data as unknown[]);
       const request = {
         message: encode(this.#replies.address(data)),
         replyTopic: replyTopicOf(id),
-        deadline: timeout === undefined ? undefined : Date.now() + timeout,
+        madeAt: Date.now(),
+        ...policyOf(topic, data as unknown[]),
       };
-      return this.#whenReady(({ handle }) => this.#request(handle, topic, request));
+      return this.#whenReady(({ handle }) => this.#requests.send(handle, topic, request));
     }
     const message = encode(data);
-    const isReply = isReplyTopic(topic) && (isAddressedReply(topic) || this.#unanswered.delete(topic));
-    return this.#whenReady(({ handle }) => {
-      if (isReply) fastPaths.publishTransient(handle, topic, message);
-      else fastPaths.publish(handle, topic, message);
-    });
-  }
-
-  #request(handle: number, topic: string, request: Request): void {
-    // The caller may have timed out before the node was ready.
-    if (!this.has(request.replyTopic)) return;
-    const earlier = this.#unsent.get(topic);
-    if (earlier) {
-      earlier.push(request);
-    } else if (fastPaths.publishTransient(handle, topic, request.message) === 0 && request.deadline !== undefined) {
-      this.#unsent.set(topic, [request]);
-      // Colyseus sets its own timeout after `publish` has returned, and only then can a reply clear it.
-      queueMicrotask(() => this.#retry(handle, topic));
-    }
-  }
-
-  /** Retries, then fails, the requests with no subscriber, so that no player waits for a dead process or room. */
-  #retry(handle: number, topic: string): void {
-    const [unsent, failed]: [Request[], Request[]] = [[], []];
-    for (const request of this.#unsent.get(topic) ?? []) {
-      try {
-        if (
-          !this.has(request.replyTopic) ||
-          (unsent.length === 0 && fastPaths.publishTransient(handle, topic, request.message) > 0)
-        )
-          continue;
-        (Date.now() >= (request.deadline ?? 0) ? failed : unsent).push(request);
-      } catch (error) {
-        warn(`a request on ${JSON.stringify(topic.slice(0, 100))} failed`, error);
-        failed.push(request);
-      }
-    }
-    if (unsent.length === 0) {
-      this.#unsent.delete(topic);
-    } else {
-      this.#unsent.set(topic, unsent);
-      setTimeout(() => this.#retry(handle, topic), RETRY_INTERVAL_MS);
-    }
-    for (const { replyTopic } of failed) this.#deliver(replyTopic, TIMEOUT_REPLY);
+    return this.#whenReady(({ handle }) => void fastPaths.publish(handle, topic, message));
   }
 
   /** Removes a callback, or all of the topic's callbacks in this process if none is given. */

@@ -6,7 +6,6 @@ import { setImmediate } from "node:timers/promises";
 import { requestFromIPC, subscribeIPC } from "@colyseus/core";
 import { HeadcountPresence } from "headcount/colyseus";
 
-import { fastPaths } from "../../../dist/native/index.js";
 import { NODE_OPTIONS, startNode } from "../../harness/nodes.mjs";
 import { COLYSEUS_CORES, HUNG_MS, TIMEOUT, pause, start, stopAll, until } from "../../harness/processes.mjs";
 
@@ -109,34 +108,3 @@ test(
     child.kill("SIGCONT");
   },
 );
-
-test("an outage delays an application's messages, but never replays a request", TIMEOUT, async (t) => {
-  const options = { ...NODE_OPTIONS, detectionTime: "2s" };
-  const presence = new HeadcountPresence(options);
-  const node = await presence.node;
-  t.after(() => node.kill());
-  const { child, ask } = await start("colyseus/presence/responder.mjs", { ...options, seeds: [node.me().address] });
-  const waitForTopics = (count) => until(async () => (await presence.channels()).length, count);
-  await waitForTopics(3);
-  await pause(child);
-  await waitForTopics(0);
-  await assert.rejects(call("$room", "abandoned", presence), { message: "ipc_timeout" });
-  await assert.rejects(requestFromIPC(presence, "own channel", "echo", ["abandoned"], 10), { message: "ipc_timeout" });
-  await presence.publish("$shop", ["like a request", "held", []]);
-  child.kill("SIGCONT");
-  await waitForTopics(3);
-  await call("$room", "later", presence);
-  await until(() => ask("received"), { requests: ["later"], messages: ["held"] });
-});
-
-test("replies are transient, with or without the shared subscription", TIMEOUT, async (t) => {
-  const published = t.mock.method(fastPaths, "publishTransient");
-  const fresh = new HeadcountPresence(first);
-  const topics = () => published.mock.calls.map(({ arguments: [, topic] }) => topic.replace(/[\w-]{9,}/g, "ID"));
-  await call("$echo", 1, fresh);
-  assert.deepEqual(topics(), ["$echo", "ipc:ID"]);
-  await until(async () => (await call("$echo", 2, fresh)) && topics().at(-1), "ipc:ID/ID");
-  published.mock.resetCalls();
-  await responder.publish("ipc:broadcast", [0, "like a reply"]);
-  assert.deepEqual(topics(), []);
-});

@@ -6,7 +6,7 @@ import { serveCommands } from "../../harness/child.mjs";
 
 const presence = new HeadcountPresence(JSON.parse(process.argv[2]));
 const received = { requests: [], messages: [] };
-for (const topic of ["$room", "own channel"])
-  await subscribeIPC(presence, topic, (_, [value]) => received.requests.push(value));
+for (const topic of ["$room", "own channel", "p:process"])
+  await subscribeIPC(presence, topic, (_, [value]) => (received.requests.push(value), value));
 await presence.subscribe("$shop", ([, id]) => received.messages.push(id));
 serveCommands({ received: () => received }, {});

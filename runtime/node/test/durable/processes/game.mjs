@@ -143,6 +143,12 @@ export function defineGame({ roundType = "number", newFields, note, onPoint }) {
       return score;
     }
 
+    greet(name) {
+      if (name === "stall") process.emit("SIGHUP");
+      else note("greet", name);
+      return name;
+    }
+
     onCacheRoom() {
       return { dice: this.dice, padding: this.padding, kept: this.kept };
     }

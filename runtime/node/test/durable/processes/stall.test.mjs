@@ -1,25 +1,19 @@
 // Durable rooms in a process whose event loop is blocked, while its node stays healthy.
 import assert from "node:assert/strict";
-import fs from "node:fs";
-import os from "node:os";
-import path from "node:path";
 import { after, describe, test } from "node:test";
 
 import { Room, matchMaker } from "@colyseus/core";
 import { durable } from "headcount/colyseus";
 
-import { Cluster, current } from "./cluster.mjs";
+import { Cluster } from "./cluster.mjs";
+import { STALLING, stall } from "./stalling.mjs";
 import { TIMEOUT, stopAll, until } from "../../harness/processes.mjs";
 
-const directory = (process.env.STALL_DIRECTORY = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-")));
-after(() => {
-  stopAll();
-  fs.rmSync(directory, { recursive: true });
-});
+after(stopAll);
 
 /** Starts two servers, and a room on the one that is not behind the balancer. */
 async function setUp(t, settings) {
-  const cluster = new Cluster({ ...current, script: "durable/processes/stalling-server.mjs" });
+  const cluster = new Cluster(STALLING);
   t.after(() => cluster.close());
   cluster.prepare(2);
   const healthy = await cluster.start();
@@ -30,18 +24,10 @@ async function setUp(t, settings) {
   return { cluster, healthy, stalling, roomId };
 }
 
-/** Blocks a server's event loop until the returned function is called. */
-function stall({ child }) {
-  const file = path.join(directory, String(child.pid));
-  fs.writeFileSync(file, "");
-  child.kill("SIGHUP");
-  return () => fs.rmSync(file);
-}
-
 describe("a stalled process", { concurrency: true }, () => {
   test("keeps its rooms, which matchmaking skips until it responds", TIMEOUT, async (t) => {
     const { cluster, healthy, stalling, roomId } = await setUp(t);
-    const resume = stall(stalling);
+    const resume = await stall(stalling);
     await until(async () =>
       (await healthy.ask("notes")).some((note) => note.includes(`matchmaking skips the room ${roomId}`)),
     );
@@ -66,7 +52,7 @@ describe("a stalled process", { concurrency: true }, () => {
   test("gives up its rooms with moveAfterStall, and their forwarded clients follow", TIMEOUT, async (t) => {
     const { cluster, healthy, stalling, roomId } = await setUp(t, { moveAfterStall: 4_000 });
     const bot = await cluster.join(roomId, "ann");
-    const resume = stall(stalling);
+    const resume = await stall(stalling);
     await until(() => bot.reconnections > 0);
     bot.point();
     await cluster.countAll([bot]);
