@@ -103,7 +103,7 @@ export class HeadcountDriver {
       if (topics) {
         new LobbyNotifier(index, presence, topics).start();
         topics.rooms = {
-          isDurable: (roomId) => index.peek(roomId)?.durable === true,
+          listingOf: (roomId) => index.peek(roomId),
           isSuperseded: (roomId) => this.durableRooms?.isSuperseded(roomId) === true,
         };
       }

@@ -44,6 +44,9 @@ export function policyOf(topic: string, [method]: unknown[]): RequestPolicy {
   return { timeout: Infinity, survivesOutage: true };
 }
 
+/** The topic on which a process receives its requests. */
+export const processTopicOf = (processId: string): string => `p:${processId}`;
+
 /** Returns the room that receives its requests on this topic. */
 export const roomIdOf = (topic: string): string | undefined => (topic.startsWith("$") ? topic.slice(1) : undefined);
 

@@ -3,7 +3,8 @@
 // A request for a held node waits here, and not in the node's backlog: it is dropped when its caller gives up, and it
 // can follow a durable room to another process. Once sent, it is an ordinary message, which survives a broken link.
 import { fastPaths } from "../../native/index.js";
-import type { RequestPolicy } from "./ipc.js";
+import type { Listing } from "../driver/listing.js";
+import { type RequestPolicy, processTopicOf, roomIdOf } from "./ipc.js";
 import { warn } from "../warnings.js";
 
 const RETRY_INTERVAL_MS = 20;
@@ -17,12 +18,14 @@ export interface Request extends RequestPolicy {
   madeAt: number;
 }
 
+/** The part of a listing that says where its room runs. */
+export type RoomLocation = Pick<Listing, "processId" | "durable">;
+
 interface RequestOwner {
   /** Whether the caller has not timed out. */
   isWaiting(replyTopic: string): boolean;
   fail(replyTopic: string): void;
-  /** Whether the topic is that of a durable room, which has no subscriber while it moves. */
-  isDurableRoom(topic: string): boolean;
+  listingOf(roomId: string): RoomLocation | undefined;
 }
 
 export class Requests {
@@ -40,7 +43,7 @@ export class Requests {
     const earlier = this.#unsent.get(topic);
     if (earlier) {
       earlier.push(request);
-    } else if (!trySend(handle, topic, request)) {
+    } else if (!this.#trySend(handle, topic, request)) {
       this.#unsent.set(topic, [request]);
       // Colyseus sets its own timeout after `publish` has returned, and only then can a reply clear it.
       queueMicrotask(() => this.#retry(handle, topic));
@@ -57,7 +60,7 @@ export class Requests {
       try {
         // Before the attempt: a link that returns in between would otherwise look like a missing room.
         isOutage ??= this.#isOutage(handle, topic);
-        if (unsent.length === 0 && trySend(handle, topic, request)) continue;
+        if (unsent.length === 0 && this.#trySend(handle, topic, request)) continue;
         const mayWait = now < request.madeAt + request.timeout || (request.survivesOutage && isOutage);
         (mayWait ? unsent : failed).push(request);
       } catch (error) {
@@ -74,15 +77,30 @@ export class Requests {
     for (const { replyTopic } of failed) this.#owner.fail(replyTopic);
   }
 
-  /** Whether the topic's subscriber is expected to return. */
+  /** Returns whether the request had a subscriber. */
+  #trySend(handle: number, topic: string, { message, survivesOutage }: Request): boolean {
+    if (survivesOutage) {
+      if (!isHeld(handle, topic)) return fastPaths.publish(handle, topic, message) > 0;
+      // A node that is down may still have a link, which would take the request with it when it breaks.
+      if (this.#isHeldRoom(handle, topic)) return false;
+    }
+    // This is not held for anyone, so a room that has moved does not get it twice.
+    return fastPaths.publishTransient(handle, topic, message) > 0;
+  }
+
+  /** Whether a topic with a held subscriber is that of a room which runs nowhere else. */
+  #isHeldRoom(handle: number, topic: string): boolean {
+    const roomId = roomIdOf(topic);
+    if (roomId === undefined) return false;
+    const listing = this.#owner.listingOf(roomId);
+    return !listing || isHeld(handle, processTopicOf(listing.processId));
+  }
+
+  /** Whether the topic's subscriber is expected to return. A durable room has none while it moves. */
   #isOutage(handle: number, topic: string): boolean {
-    return fastPaths.heldSubscribers(handle, topic) > 0 || this.#owner.isDurableRoom(topic);
+    const roomId = roomIdOf(topic);
+    return isHeld(handle, topic) || (roomId !== undefined && this.#owner.listingOf(roomId)?.durable === true);
   }
 }
 
-/** Returns whether the request had a subscriber. A transient message skips those on held nodes. */
-function trySend(handle: number, topic: string, { message, survivesOutage }: Request): boolean {
-  return survivesOutage && fastPaths.heldSubscribers(handle, topic) === 0
-    ? fastPaths.publish(handle, topic, message) > 0
-    : fastPaths.publishTransient(handle, topic, message) > 0;
-}
+const isHeld = (handle: number, topic: string): boolean => fastPaths.heldSubscribers(handle, topic) > 0;

@@ -15,7 +15,7 @@ import {
   roomIdOf,
 } from "./ipc.js";
 import { Replies } from "./replies.js";
-import { Requests } from "./requests.js";
+import { Requests, type RoomLocation } from "./requests.js";
 import type { WhenReady } from "./shared.js";
 import { warn, warnRarely } from "../warnings.js";
 
@@ -50,11 +50,10 @@ interface Subscription {
   active: Promise<unknown>;
 }
 
-/** What the driver knows about durable rooms. */
+/** What the driver knows about rooms. */
 export interface RoomDirectory {
-  /** Whether the room is listed as durable. */
-  isDurable(roomId: string): boolean;
-  /** Whether this process has an instance of the room that may have been replaced. */
+  listingOf(roomId: string): RoomLocation | undefined;
+  /** Whether this process has an instance of a durable room that may have been replaced. */
   isSuperseded(roomId: string): boolean;
 }
 
@@ -82,10 +81,7 @@ export class Topics {
     this.#requests = new Requests({
       isWaiting: (replyTopic) => this.has(replyTopic),
       fail: (replyTopic) => this.#deliver(replyTopic, TIMEOUT_REPLY),
-      isDurableRoom: (topic) => {
-        const roomId = roomIdOf(topic);
-        return roomId !== undefined && this.rooms?.isDurable(roomId) === true;
-      },
+      listingOf: (roomId) => this.rooms?.listingOf(roomId),
     });
   }
 
@@ -97,20 +93,34 @@ export class Topics {
       this.#ipcTopics.add(topic);
       this.#replies.open();
     }
-    // While the shared subscription is pending or full, a reply has one of its own.
-    if (isIpc && isReplyTopic(topic) && this.#replies.canExpect) {
-      this.#replies.expect(topic, () => {
-        this.#ipcTopics.delete(topic);
-        this.#listen(topic, false).catch((error: unknown) => warn(`presence.subscribe("${topic}") failed`, error));
-      });
-      return;
-    }
+    if (isIpc && isReplyTopic(topic)) return this.#expectReply(topic);
     try {
       await this.#listen(topic, isIpc || topic === LOBBY_TOPIC || isNewRoomTopic(topic));
     } catch (error) {
       this.remove(topic, callback);
       throw error;
     }
+  }
+
+  /**
+   * Waits only for this node, because requests would overtake each other while they wait for the others. The responder
+   * learns of the subscription before it receives the request.
+   */
+  #expectReply(topic: string): void | Promise<void> {
+    const listen = (isInternal: boolean): void =>
+      void this.#listen(topic, isInternal).catch((error: unknown) => {
+        if (this.has(topic)) warn(`presence.subscribe("${topic}") failed`, error);
+      });
+    // While the shared subscription is pending or full, a reply has one of its own.
+    if (this.#replies.canExpect) {
+      this.#replies.expect(topic, () => {
+        this.#ipcTopics.delete(topic);
+        listen(false);
+      });
+    } else {
+      listen(true);
+    }
+    return this.#whenReady(() => undefined);
   }
 
   /** A player waits for Colyseus' internal subscriptions, so those do not wait for a paused process. */

@@ -34,7 +34,7 @@ async function startResponder(t) {
 }
 
 /** Two nodes that reach each other through TCP proxies, which can lose what they receive. */
-async function startProxiedNodes(t) {
+async function startProxiedNodes(t, detectionTime) {
   const [nodes, sockets] = [[], new Set()];
   let isLosing = false;
   for (const port of await freePorts(2)) {
@@ -51,7 +51,7 @@ async function startProxiedNodes(t) {
     });
     await once(proxy.listen(0, "127.0.0.1"), "listening");
     const advertise = `127.0.0.1:${proxy.address().port}`;
-    const node = await startNode({ listen: `127.0.0.1:${port}`, advertise, detectionTime: "20s" }, nodes);
+    const node = await startNode({ listen: `127.0.0.1:${port}`, advertise, detectionTime }, nodes);
     nodes.push(node);
     t.after(() => {
       node.kill();
@@ -72,9 +72,12 @@ describe("requests", { concurrency: true }, () => {
   test("wait for a paused process in order, unless a player waits or their caller gives up", TIMEOUT, async (t) => {
     const { child, ask, presence, call, waitForTopics } = await startResponder(t);
     await pause(child);
-    const calls = [call("$room", 1, HUNG_MS)];
-    await waitForTopics(0);
-    calls.push(call("$room", 2, HUNG_MS), call("own channel", "own", HUNG_MS));
+    const calls = [];
+    const callRoom = () => calls.push(call("$room", calls.length, HUNG_MS));
+    // The process is first up, then down, and then unlinked.
+    await until(() => (callRoom(), presence.channels("$room")), []);
+    callRoom();
+    const own = call("own channel", "own", HUNG_MS);
     await Promise.all([
       fails(call("$room", "abandoned", SHORT_MS)),
       fails(call("own channel", "abandoned", SHORT_MS)),
@@ -83,14 +86,14 @@ describe("requests", { concurrency: true }, () => {
       fails(call("p:process", "new room", NEVER_MS)),
       fails(call("$missing", "nobody", NEVER_MS)),
     ]);
-    calls.push(call("$room", 3, HUNG_MS));
+    callRoom();
     await presence.publish("$shop", ["like a request", "held", []]);
     child.kill("SIGCONT");
     await waitForTopics(4);
-    calls.push(call("$room", 4, HUNG_MS));
-    assert.deepEqual(await Promise.all(calls), [1, 2, "own", 3, 4]);
+    callRoom();
+    assert.deepEqual(await Promise.all([own, ...calls]), ["own", ...calls.keys()]);
     const { requests, messages } = await ask("received");
-    assert.deepEqual([requests.filter((value) => value !== "own"), messages], [[1, 2, 3, 4], ["held"]]);
+    assert.deepEqual([requests.filter((value) => value !== "own"), messages], [[...calls.keys()], ["held"]]);
   });
 
   test("do not wait for a crashed process", TIMEOUT, async (t) => {
@@ -102,7 +105,7 @@ describe("requests", { concurrency: true }, () => {
   });
 
   test("and their replies arrive once if a link breaks with them on it", TIMEOUT, async (t) => {
-    const { nodes, loseDuring } = await startProxiedNodes(t);
+    const { nodes, loseDuring } = await startProxiedNodes(t, "20s");
     const [caller, responder] = nodes.map((node) => new HeadcountPresence(node));
     const call = (value, timeout = HUNG_MS) => requestFromIPC(caller, "$room", "echo", [value], timeout);
     const served = [];
@@ -120,5 +123,22 @@ describe("requests", { concurrency: true }, () => {
     calls.push(call(4));
     assert.deepEqual(await Promise.all(calls), [1, 2, 3, 4]);
     assert.deepEqual(served, [1, 2, 3, 4]);
+  });
+
+  test("arrive once and in order, at whichever stage of an outage they are made", TIMEOUT, async (t) => {
+    const { nodes, loseDuring } = await startProxiedNodes(t, "2s");
+    const [caller, responder] = nodes.map((node) => new HeadcountPresence(node));
+    const [calls, served] = [[], []];
+    await subscribeIPC(responder, "$room", (_, [value]) => served.push(value));
+    await until(() => caller.channels("$room"), ["$room"]);
+    const callAndList = () => {
+      calls.push(requestFromIPC(caller, "$room", "echo", [calls.length], HUNG_MS));
+      return caller.channels("$room");
+    };
+    await loseDuring(() => until(callAndList, []));
+    await until(callAndList, ["$room"]);
+    await until(() => served.at(-1), calls.length - 1);
+    assert.deepEqual(served, [...calls.keys()]);
+    await Promise.all(calls);
   });
 });

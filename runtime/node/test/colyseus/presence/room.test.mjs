@@ -175,9 +175,9 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
   });
 
   test(`${version}: a health check is retried until the process is reachable`, async (t) => {
-    const retries = t.mock.method(fastPaths, "publishTransient");
+    const published = t.mock.method(fastPaths, "publish");
     const request = requestFromIPC(presence, "p:late", "healthcheck", [], 1_000_000);
-    await until(() => retries.mock.callCount() > 1);
+    await until(() => published.mock.calls.filter(({ arguments: [, topic] }) => topic === "p:late").length > 1);
     await subscribeIPC(presence, "p:late", () => true);
     assert.equal(await request, true);
     await presence.unsubscribe("p:late");
