@@ -193,7 +193,8 @@ pub fn reserved_events() -> Vec<String> {
 }
 
 /// Runs `join`, `leave`, `disconnect`, `count` or `fetch` on the sockets in the rooms `to`, or on
-/// all sockets if it is empty. The first three omit the `skipped` nodes.
+/// all sockets if it is empty. The first three omit the `skipped` nodes, and count as made `age_ms`
+/// ago.
 #[napi]
 #[allow(clippy::too_many_arguments)]
 pub fn order(
@@ -206,9 +207,10 @@ pub fn order(
     call: CallId,
     application: Option<String>,
     skipped: Option<Vec<String>>,
+    age_ms: Option<u32>,
 ) -> Result<(), CodedError> {
     let (emitter, queue) = lookup(emitter_id)?;
-    let emitter = emitter.skipping(skipped.unwrap_or_default());
+    let emitter = emitter.with_detour(skipped.unwrap_or_default(), age_ms.unwrap_or(0));
     let selected = selection(&emitter, application, namespace, to, except);
     RUNTIME.spawn(async move {
         let result = match operation.as_str() {

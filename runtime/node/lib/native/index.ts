@@ -188,6 +188,7 @@ export interface Native {
     call: number,
     application: string,
     skippedNodes?: string[],
+    ageMs?: number,
   ): void;
   emitPacket(
     emitter: number,

@@ -9,7 +9,7 @@ use headcount_cluster::ClusterKey;
 use serde::de::DeserializeOwned;
 
 use super::command::{RoomCommand, SocketFilter};
-use super::relay::{Relay, SocketRecord};
+use super::relay::{Detour, Relay, SocketRecord};
 use super::{Names, Selection, SocketInfo};
 use crate::application::Application;
 use headcount_rpc::client::{ClientError, FailoverPolicy, RpcClient};
@@ -55,8 +55,7 @@ pub struct Emitter {
     application: Application,
     namespace: Arc<str>,
     within: Duration,
-    /// The nodes that get this emitter's commands by another route.
-    skipped: Vec<String>,
+    detour: Detour,
 }
 
 impl Emitter {
@@ -113,7 +112,7 @@ impl Emitter {
             application: Application::default(),
             namespace: "/".into(),
             within: DEFAULT_TIMEOUT,
-            skipped: Vec::new(),
+            detour: Detour::default(),
         })
     }
 
@@ -154,11 +153,14 @@ impl Emitter {
         self.timeout(deadline)
     }
 
-    /// Returns an emitter whose commands omit the nodes with these short names.
-    #[doc(hidden)] // for the npm package, whose servers hold operations in order with the events
+    /// Returns an emitter whose commands omit the nodes with these short names, and count as made
+    /// `age_ms` ago.
+    #[doc(hidden)] // for the npm package, whose operations first take the route of its events
     #[must_use]
-    pub fn skipping(self, skipped: Vec<String>) -> Self {
-        Self { skipped, ..self }
+    pub fn with_detour(self, skipped: Vec<String>, age_ms: u32) -> Self {
+        let skipped = skipped.into_iter().collect();
+        let detour = Detour { skipped, age_ms };
+        Self { detour, ..self }
     }
 
     /// Selects all sockets in the namespace.
@@ -236,14 +238,14 @@ impl Emitter {
             packet,
         ]
         .concat();
-        if !self.skipped.is_empty() {
-            let value = [envelope::encode(&self.skipped), value.clone()].concat();
+        if self.detour != Detour::default() {
+            let value = [envelope::encode(&self.detour), value.clone()].concat();
             match (self
                 .client
-                .call(Relay::COMMAND_EXCEPT, value.into(), self.within))
+                .call(Relay::LATE_COMMAND, value.into(), self.within))
             .await
             {
-                // A node before 0.1.7 does not know this request, and holds no command anyway.
+                // A node before 0.1.7 does not know this request, and neither holds nor stamps a command.
                 Err(ClientError::Refused { .. }) => {}
                 reply => return decode_reply(&reply?),
             }

@@ -15,11 +15,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _, ready};
-use headcount_cluster::NodeId;
+use headcount_cluster::{NodeId, WallMs};
 use headcount_presence::pubsub::Delivery;
 use headcount_presence::pubsub::direct::{Reach, Route};
 use headcount_presence::{ClusterPresence, Presence as _};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use super::SocketInfo;
 use super::command::{CommandResult, RoomCommand, SocketFilter, encode_stamp};
@@ -49,6 +50,15 @@ pub struct Relay {
 /// How many stalled nodes are remembered.
 const MAX_STALLED: usize = 64;
 
+/// What has become of a command before it reaches the relay.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Detour {
+    /// The nodes that get it by another route.
+    pub(super) skipped: BTreeSet<String>,
+    /// The time since it was called.
+    pub(super) age_ms: u32,
+}
+
 /// A command that was sent to the servers of rooms and of Socket.IO.
 struct Sent {
     replies: Vec<Replies<Bytes>>,
@@ -60,9 +70,9 @@ impl Relay {
     /// Executes a command. The value is the namespace, followed by an `RoomCommand`.
     pub const COMMAND: &str = "rooms.order";
 
-    /// Executes a command, except on nodes that get it by another route. The value is the list of
-    /// their names, followed by that of [`COMMAND`](Self::COMMAND).
-    pub const COMMAND_EXCEPT: &str = "rooms.order.except";
+    /// Executes a command that has first taken another route. The value is a `Detour`, followed by that
+    /// of [`COMMAND`](Self::COMMAND).
+    pub const LATE_COMMAND: &str = "rooms.order.late";
 
     /// Fetches the details of sockets. The value is the namespace, followed by a `SocketFilter`.
     pub const SOCKETS: &str = "rooms.sockets";
@@ -95,23 +105,23 @@ impl Relay {
     /// Sends a command to the affected nodes and returns a future that waits for their
     /// confirmations.
     pub fn execute(&self, value: &Bytes, timeout: Duration) -> BoxFuture<'static, ClientReply> {
-        reply_to(self.send(value, &BTreeSet::new(), timeout))
+        reply_to(self.send(value, &Detour::default(), timeout))
     }
 
-    /// Like [`execute`](Self::execute), for [`COMMAND_EXCEPT`](Self::COMMAND_EXCEPT).
-    pub fn execute_except(
+    /// Like [`execute`](Self::execute), for [`LATE_COMMAND`](Self::LATE_COMMAND).
+    pub fn execute_late(
         &self,
         value: &Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, ClientReply> {
-        let opened = envelope::decode::<BTreeSet<String>>(value).map_err(ClientFailure::refused);
-        reply_to(opened.and_then(|(skipped, value)| self.send(&value, &skipped, timeout)))
+        let opened = envelope::decode::<Detour>(value).map_err(ClientFailure::refused);
+        reply_to(opened.and_then(|(detour, value)| self.send(&value, &detour, timeout)))
     }
 
     fn send(
         &self,
         value: &Bytes,
-        skipped: &BTreeSet<String>,
+        detour: &Detour,
         timeout: Duration,
     ) -> Result<Sent, ClientFailure> {
         let (namespace, command_and_packet) =
@@ -141,7 +151,8 @@ impl Relay {
         let value = if is_packet {
             command_and_packet
         } else {
-            let stamp = encode_stamp(dispatcher.cluster_time());
+            let called_at = |now: WallMs| WallMs(now.0.saturating_sub(detour.age_ms.into()));
+            let stamp = encode_stamp(dispatcher.cluster_time().map(called_at));
             [&envelope::encode(&command)[..], &stamp].concat().into()
         };
         let names = [
@@ -149,7 +160,7 @@ impl Relay {
             Self::socketio_request_name(&namespace),
         ];
         let (directory, mut routes) = (self.directory(&namespace), self.route(&names[0]));
-        routes.retain(|route| !skipped.contains(route.node.as_str()));
+        routes.retain(|route| !detour.skipped.contains(route.node.as_str()));
         let targets = [
             Targets::select(&directory, filter, routes, command.clears_room())
                 .map_err(ClientFailure::refused)?,

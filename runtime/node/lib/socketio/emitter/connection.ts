@@ -36,6 +36,7 @@ export type Operation = Command | RoomOperation;
 interface Call {
   namespace: string;
   operation: Operation;
+  calledAt: number;
 }
 
 /** A request that a server has accepted. An old server, or an old node on the way, replies `null`. */
@@ -83,7 +84,7 @@ export class EmitterConnection {
   /** Executes an operation after all earlier ones, and resolves with its result. */
   call(namespace: string, operation: Operation): Promise<unknown> {
     if (this.#isClosed) return Promise.reject(createError("CLOSED", "this emitter is not connected"));
-    return this.#queue.add({ namespace, operation }, sizeOf(operation));
+    return this.#queue.add({ namespace, operation, calledAt: performance.now() }, sizeOf(operation));
   }
 
   /** Refuses further calls, and disconnects once the queued ones have finished. */
@@ -94,15 +95,17 @@ export class EmitterConnection {
 
   async #execute(batch: CallBatch<Call>): Promise<void> {
     const [first] = batch;
-    const { namespace, operation } = first.call;
+    const { namespace, operation, calledAt } = first.call;
     await this.#prober.prepare(batchRequestName(this.#application, namespace));
     if (operation.type === "rooms" && operation.operation === "fetch") {
       first.resolve(await this.#fetchSockets(namespace, operation));
     } else if (operation.type === "rooms") {
       await this.#flush();
-      const sent = await this.#sendBatch(namespace, { commands: [], flush: false, held: operation });
+      const age = (): number => Math.round(performance.now() - calledAt);
+      const held = { ...operation, age: age() };
+      const sent = await this.#sendBatch(namespace, { commands: [], flush: false, held });
       const heldFor = Array.isArray(sent?.reply) ? sent.reply.map(String) : [];
-      first.resolve(await this.#operate(namespace, operation, operation.operation, operation.args, heldFor));
+      first.resolve(await this.#operate(namespace, operation, operation.operation, operation.args, heldFor, age()));
     } else if (operation.type === "disconnect") {
       // Version 0.1.2 servers and Rust servers can only close connections.
       if (!(await this.#sendBatch(namespace, { commands: [operation], flush: true })))
@@ -268,10 +271,11 @@ export class EmitterConnection {
     operation: string,
     args: string[] = [],
     skippedNodes: string[] = [],
+    age = 0,
   ): Promise<NativeValue> {
     const application = await this.#applicationOfSockets(namespace);
     return this.#client.request((handle, call) =>
-      native.order(handle, namespace, rooms, except, operation, args, call, application, skippedNodes),
+      native.order(handle, namespace, rooms, except, operation, args, call, application, skippedNodes, age),
     );
   }
 }

@@ -25,6 +25,8 @@ export interface RoomOperation extends SocketFilter {
   type: "rooms";
   operation: "join" | "leave" | "disconnect" | "fetch";
   args: string[];
+  /** The milliseconds since it was called, which its stamp must not include. Emitters up to version 0.1.6 omit it. */
+  age?: number;
 }
 
 /** Asks for the `socket.data` of the selected sockets on these nodes, which have their short names. */
@@ -67,6 +69,7 @@ function isBatch({ commands, held, fetch }: Partial<Batch>): boolean {
     Array.isArray(commands) &&
     commands.every(isCommand) &&
     (!held || [held.rooms, held.except, held.args].every(Array.isArray)) &&
+    Number.isSafeInteger(held?.age ?? 0) &&
     (!fetch || [fetch.rooms, fetch.except, fetch.nodes].every(Array.isArray))
   );
 }
