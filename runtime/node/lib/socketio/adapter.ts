@@ -23,6 +23,7 @@ import { clusterTime, heldNodes, toClusterTime } from "./membership/cluster-view
 import { decode, encode } from "./protocol/codec.js";
 import { Departures } from "./delivery/departures.js";
 import { EmitterCommands } from "./emitter/commands.js";
+import { RecoveryGuard } from "./emitter/redis/recovery-guard.js";
 import { checkEvent, checkServerEvent } from "./protocol/events.js";
 import { Inbox } from "./delivery/inbox.js";
 import { Membership } from "./membership/index.js";
@@ -49,13 +50,14 @@ import {
   fromJson,
   toJson,
 } from "./protocol/messages.js";
-import { RUN_ID_BYTES, gapCausesOf } from "./membership/node-inbox.js";
+import { RUN_ID_BYTES } from "./membership/node-inbox.js";
 import { type AdapterOptions, parseArguments } from "./options.js";
 import { Outbox } from "./delivery/outbox.js";
 import { Reconciliation } from "./delivery/reconciliation.js";
 import { RoomMap, RoomSet, storedForm } from "./protocol/room-names.js";
 import { applyOperation } from "./membership/room-operations.js";
 import { type Client, forEachSelected } from "./membership/selection.js";
+import { SocketGaps } from "./delivery/socket-gaps.js";
 import { SendBuffer } from "./delivery/send-buffer.js";
 import { type Replies, type Server, Servers } from "./membership/servers.js";
 import { type StoredSession, Sessions } from "./recovery/sessions.js";
@@ -167,8 +169,9 @@ export class HeadcountAdapter extends ClusterAdapter {
   #isClosed = false;
   #closing: Promise<void> | undefined;
   #lastDisconnectAt = -Infinity;
-  /** Whether a gap in the packets of Rust servers has just been reported. Every socket gets the same gap. */
-  #hasReportedGap = false;
+  readonly #gaps = new SocketGaps(() => tryOrWarn(() => this.#handleLoss(false)));
+  /** Present if the events of Redis emitters are delivered to clients that may recover their sessions. */
+  readonly #recoveryGuard: RecoveryGuard | undefined;
   /** Identifies this run of the server. It changes at every restart. */
   readonly #runId = randomUUID().slice(0, RUN_ID_BYTES);
   /** The number of recoverable packets that this server has sent. */
@@ -189,6 +192,7 @@ export class HeadcountAdapter extends ClusterAdapter {
         connectionStateRecovery.maxDisconnectionDuration ?? 120_000,
         pingInterval + pingTimeout,
       );
+      if (shared.settings.redisEmitters) this.#recoveryGuard = new RecoveryGuard(this);
     }
     this.#reconciliation = new Reconciliation(this.#sessions?.packets, this.#servers, (servers) =>
       this.#sendTo(servers, { type: "lost", data: {} }),
@@ -197,7 +201,6 @@ export class HeadcountAdapter extends ClusterAdapter {
     this.#inbox = new Inbox(this.#log, this.#servers, {
       execute: (envelope, bytes) => tryOrWarn(() => this.#execute(envelope, bytes)),
       requestResend: (server, runId, after) => this.#sendTo([server], { type: "resend", data: { runId, after } }),
-      missing: () => shared.ready && gapCausesOf(shared.ready)?.addHole(),
       clusterTime: () => (shared.ready ? clusterTime(shared.ready) : Date.now()),
       lost: () => this.#handleLoss(true),
     });
@@ -250,7 +253,6 @@ export class HeadcountAdapter extends ClusterAdapter {
             isBatch(bytes) ? tryOrWarn(() => readBatch(bytes, this.#batchReader)) : this.#receive(bytes),
           emitters: this.#createEmitterCommands(),
           interrupted: () => this.#handleInterruption(),
-          unknownSender: () => this.#handleLoss(false),
           leaving: () => this.#sendFarewell(),
           joined: (name, server) => this.#handleArrival(name, server),
           left: (server) => this.#handleDeparture(server),
@@ -334,16 +336,9 @@ export class HeadcountAdapter extends ClusterAdapter {
     this.#reconciliation.start();
   }
 
-  /** Handles a gap in the packets that Rust servers send to a socket. They have no positions, and cannot be recovered. */
-  #handleSocketGap(missed: number): void {
-    if (this.#hasReportedGap) return;
-    this.#hasReportedGap = true;
-    setImmediate(() => (this.#hasReportedGap = false));
-    tryOrWarn(() => (missed > 0 || this.#membership?.sockets.mayHaveRustSockets()) && this.#handleLoss(false));
-  }
-
   /** Reports missed packets. With recovery, clients get new sessions unless the loss is merely possible. */
   #handleLoss(isLikely: boolean): void {
+    this.#gaps.clear();
     const restartsSessions = isLikely && this.#sessions !== undefined;
     const outcome = restartsSessions
       ? "they get new sessions"
@@ -389,7 +384,7 @@ export class HeadcountAdapter extends ClusterAdapter {
         if (joined) socket()?.join(rooms);
         else for (const room of rooms) socket()?.leave(room);
       },
-      gap: (missed) => this.#handleSocketGap(missed),
+      gap: (missed) => this.#gaps.add(missed),
       disconnected: () => socket()?.disconnect(true),
     };
   }
@@ -406,6 +401,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   async #leave(): Promise<void> {
     this.#sendFarewell();
     this.#inbox.close();
+    this.#gaps.clear();
     this.#departures.close();
     this.#reconciliation.close();
     await this.#membership?.leave();
@@ -640,8 +636,6 @@ export class HeadcountAdapter extends ClusterAdapter {
       else {
         if (message.type === "greeting") {
           if (message.data.ended?.includes(envelope[0])) this.#servers.markClosed(envelope[0]);
-          const server = this.#servers.others.get(message.uid);
-          if (server && this.#shared.ready) gapCausesOf(this.#shared.ready)?.addGreeting(server.node);
           this.#inbox.compare(message, (runId) => this.#departures.isAwaited(runId));
         }
         this.#inbox.receive(envelope, bytes);
@@ -749,6 +743,7 @@ export class HeadcountAdapter extends ClusterAdapter {
     return new EmitterCommands(this.#servers, {
       adapter: this,
       settings: this.#shared.settings,
+      recoveryGuard: this.#recoveryGuard,
       lost: () => this.#handleLoss(false),
       joining: () => (this.#membership ? undefined : this.#joining),
       broadcast: (packet, opts) => void this.broadcast(packet, opts),
@@ -813,6 +808,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   // ---- connection state recovery
 
   override persistSession(session: StoredSession): void {
+    if (this.#recoveryGuard?.handleDisconnect(session) === false) return;
     if (this.#membership) this.#sessions?.persist(session, this.#membership.node.presence);
   }
 
@@ -836,7 +832,7 @@ export class HeadcountAdapter extends ClusterAdapter {
     if (!session) return null;
     // The previous server stores the session before it unregisters the socket, whose id cannot be registered twice.
     const isFree = await membership.sockets.waitUntilUnregistered(session.sid, RECOVERY_TIMEOUT_MS).catch(() => false);
-    if (isFree) return session;
+    if (isFree && (await this.#recoveryGuard?.isComplete(session)) !== false) return session;
     this.#sessions.end(session.sid);
     return null;
   }

@@ -1,7 +1,7 @@
 // Reports the packets that may have been lost when a server ended without a farewell.
 //
 // A closing server's last greeting has its final position, which reveals any gap. After a crash, the remaining servers
-// compare positions instead, and packets that reached none of them count as never sent. That needs a witness: another
+// compare positions instead, and only packets that reached none of them stay unknown. That needs a witness: another
 // server that was running at the time. It also needs a server that was in contact until the end, which is the case if
 // pub/sub reports a gap as soon as the sender disappears. Otherwise nobody can tell what was sent, and the loss is
 // reported as possible.

@@ -56,8 +56,6 @@ export interface InboxListener {
   execute(envelope: Envelope, bytes: Buffer): void;
   /** Asks a server for a run's messages after a position. */
   requestResend(server: string, runId: string, after: number): void;
-  /** Messages are missing. They will be fetched or reported. */
-  missing(): void;
   /** The cluster's time, in milliseconds since 1970. */
   clusterTime(): number;
   /** Messages are lost for good. */
@@ -233,7 +231,6 @@ export class Inbox {
       timer: setInterval(retry, RETRY_INTERVAL_MS),
     };
     this.#gaps.set(run, gap);
-    this.#listener.missing();
     this.#requestResend(run, gap);
     return gap;
   }

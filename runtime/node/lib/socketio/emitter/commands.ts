@@ -6,10 +6,12 @@ import type { Node } from "../../node.js";
 import { decode, tryDecode } from "../protocol/codec.js";
 import type { EmitterListener } from "./handlers.js";
 import { RedisReceiver } from "./redis/receiver.js";
+import type { RecoveryGuard } from "./redis/recovery-guard.js";
 import type { Batch, Command, EmitRequest, RoomOperation, SocketFilter } from "./requests.js";
 import { collectData } from "./socket-data.js";
 import { checkEvent } from "../protocol/events.js";
 import { EVENT, type Packet, type Unaddressed, isExpired } from "../protocol/messages.js";
+import { clusterTime } from "../membership/cluster-view.js";
 import type { Servers } from "../membership/servers.js";
 import type { Settings } from "../options.js";
 import { hasStalled } from "../delivery/stalls.js";
@@ -22,6 +24,7 @@ const FLUSH_TIMEOUT_MS = 1_000;
 export interface CommandHost {
   adapter: Adapter;
   settings: Settings;
+  recoveryGuard: RecoveryGuard | undefined;
   /** Reports that this server's clients may have missed packets. */
   lost(): void;
   /** Defined until this server has joined. Until then, its messages to the others are only buffered. */
@@ -117,7 +120,7 @@ export class EmitterCommands implements EmitterListener {
   }
 
   /** Sends an operation to the servers that may only be paused or cut off, in order with the events. Returns their nodes. */
-  #hold({ operation, rooms, except, args }: RoomOperation): string[] {
+  #hold({ operation, rooms, except, args, age = 0 }: RoomOperation): string[] {
     const opts = { rooms, except, flags: {} };
     const absent = [...this.#servers.recipients()].filter(([name]) => !this.#servers.others.has(name));
     const type = {
@@ -126,7 +129,8 @@ export class EmitterCommands implements EmitterListener {
       disconnect: MessageType.DISCONNECT_SOCKETS,
       fetch: undefined,
     }[operation];
-    const data = { type, data: { opts, rooms: args, close: true, stamp: this.#node?.clusterTime() } };
+    const stamp = this.#node && clusterTime(this.#node) - age;
+    const data = { type, data: { opts, rooms: args, close: true, stamp } };
     if (type === undefined) return [];
     const names = absent.map(([name]) => name);
     this.#host.sendTo(names, { type: "held", data: data as Omit<ClusterMessage, "uid" | "nsp"> });

@@ -23,7 +23,7 @@ export const toClusterTime = (node: Node, time: number): number => Math.round(ti
 export const heldNodes = (node: Node): string[] => unlessStopped(() => node.heldNodes()) ?? [];
 
 /** The members that are up or down. */
-export const members = (node: Node): Member[] => unlessStopped(() => node.members()) ?? [];
+const members = (node: Node): Member[] => unlessStopped(() => node.members()) ?? [];
 
 /** The state of the member with this short name. */
 export const stateOf = (node: Node, name: string): Member["state"] =>

@@ -31,8 +31,6 @@ export interface MembershipListener extends RegistryHost, Omit<ServerListListene
   message(bytes: Buffer): void;
   /** Messages to this server may have been lost. */
   interrupted(): void;
-  /** Messages of a server that this one has never met may have been lost. */
-  unknownSender(): void;
   /** The node is about to leave the cluster. */
   leaving(): void;
 }
@@ -163,16 +161,12 @@ export class Membership {
     const gap = (): void => {
       if (!this.#hasLeft) this.#listener.interrupted();
     };
-    const unknownSender = (): void => {
-      // Every broken link to an old server is a gap, and its packets show whether any are missing.
-      if (!this.#hasLeft && !this.list.hasOldServers) this.#listener.unknownSender();
-    };
     const inbox = this.node.presence
       .raw()
       .subscribe(inboxTopic(this.#namespace, this.id), message, { isInternal: true, gap });
     const shared = this.#hasLeft
       ? []
-      : [listenOnNode(this.node, this.nodeName, this.#runId, { message, overflow: gap, unknownSender })];
+      : [listenOnNode(this.node, this.nodeName, this.#runId, { message, overflow: gap })];
     const steps = await Promise.allSettled([inbox, ...shared, ...this.list.watch()]);
     const end = (): void => steps.forEach((step) => step.status === "fulfilled" && step.value.end());
     try {

@@ -3,7 +3,6 @@
 // Each payload starts with the run id of its recipient. Old servers know only the topic of each single server.
 import type { Node } from "../../node.js";
 import type { Ending } from "../../data/presence.js";
-import { GapCauses } from "../delivery/gap-causes.js";
 import { nodeTopic } from "../protocol/names.js";
 
 /** The length of a run id, which is ASCII. */
@@ -13,13 +12,10 @@ export interface Recipient {
   message(bytes: Buffer): void;
   /** Messages to some server of this node were dropped. */
   overflow(): void;
-  /** A node that this one has never met may have sent messages to some server of this node. */
-  unknownSender(): void;
 }
 
 interface NodeInbox {
   recipients: Map<string, Recipient>;
-  gapCauses: GapCauses;
   subscription: Promise<Ending>;
 }
 
@@ -33,19 +29,12 @@ export function addressTo(runId: string, payload: Buffer): Buffer {
   return bytes;
 }
 
-/** Returns the causes of a node's gaps, while any of its servers is listening. */
-export const gapCausesOf = (node: Node): GapCauses | undefined => inboxes.get(node)?.gapCauses;
-
 /** Receives the messages for a run, until the result is ended. */
 export async function listenOnNode(node: Node, nodeName: string, runId: string, recipient: Recipient): Promise<Ending> {
   const inbox = inboxes.get(node) ?? open(node, nodeName);
   inboxes.set(node, inbox);
   inbox.recipients.set(runId, recipient);
-  const release = (): boolean => {
-    if (!inbox.recipients.delete(runId) || inbox.recipients.size > 0) return false;
-    inbox.gapCauses.close();
-    return inboxes.delete(node);
-  };
+  const release = (): boolean => inbox.recipients.delete(runId) && inbox.recipients.size === 0 && inboxes.delete(node);
   try {
     const subscription = await inbox.subscription;
     const end = (): void => {
@@ -62,15 +51,12 @@ function open(node: Node, nodeName: string): NodeInbox {
   const recipients = new Map<string, Recipient>();
   const receive = (bytes: Buffer): void =>
     recipients.get(bytes.toString("latin1", 0, RUN_ID_BYTES))?.message(bytes.subarray(RUN_ID_BYTES));
-  const gapCauses = new GapCauses(node, () => recipients.forEach((recipient) => recipient.unknownSender()));
   const gap = (missed: number | undefined): void => {
     // A gap of unknown size is reported on each server's own topic too.
-    if (missed === undefined) gapCauses.addGap();
-    else for (const recipient of recipients.values()) recipient.overflow();
+    if (missed !== undefined) for (const recipient of recipients.values()) recipient.overflow();
   };
   return {
     recipients,
-    gapCauses,
     subscription: node.presence.raw().subscribe(nodeTopic(nodeName), receive, { isInternal: true, gap }),
   };
 }

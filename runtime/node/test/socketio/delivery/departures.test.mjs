@@ -59,7 +59,7 @@ for (const [name, [steps, expected]] of Object.entries(CASES)) {
 test("packets that another server has are lost only once pub/sub has reported a gap", (context) => {
   context.mock.timers.enable({ apis: ["setInterval"] });
   const [servers, log, lost] = [new Servers(), new MessageLog("receiver"), context.mock.fn()];
-  const inbox = new Inbox(log, servers, { lost, missing() {} });
+  const inbox = new Inbox(log, servers, { lost });
   const departures = new Departures(servers, { stateOf: () => "down" });
   const lossesAfterGreeting = () => {
     inbox.compare({ uid: "witness", data: { progress: [["run", 5, 0]] } }, (runId) => departures.isAwaited(runId));

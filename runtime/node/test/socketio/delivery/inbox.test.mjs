@@ -33,7 +33,6 @@ function pair() {
   const inbox = new Inbox(new MessageLog("receiver", DURATION_MS), new Servers(), {
     execute: (envelope) => executed.push(envelope[4]),
     requestResend: (uid, runId, after) => requests.push({ uid, runId, after }),
-    missing() {},
     lost: () => executed.push("lost"),
   });
   const send = (payload) => {

@@ -58,14 +58,11 @@ describe("with recovery", () => {
     },
   );
 
-  test("a crashed server's last packet reaches all clients, and nobody is disconnected", TIMEOUT, async () => {
+  test("a crash is reported, its last packet reaches all clients, and nobody is disconnected", TIMEOUT, async () => {
     const { behind, ahead, sockets } = await crashWhileSending(recovery);
     await until(() => sockets.map(news), [[0], [0]]);
-    await synchronize(behind, ahead);
-    assert.deepEqual(
-      [behind.losses(), ahead.losses(), ...sockets.map(({ connected }) => connected)],
-      [0, 0, true, true],
-    );
+    await until(() => [behind.losses(), ahead.losses()], [1, 1]);
+    assert.ok(sockets.every(({ connected }) => connected));
   });
 
   test("clients reconnect with new sessions if no server can resend a packet", TIMEOUT, async (context) => {
@@ -100,10 +97,9 @@ describe("with recovery", () => {
 });
 
 describe("without recovery", () => {
-  test("after a crash, only the server that lacks a packet emits missed-packets", TIMEOUT, async () => {
+  test("after a crash, each server emits missed-packets, because a packet may have reached none", TIMEOUT, async () => {
     const { behind, ahead } = await crashWhileSending({});
-    await until(behind.losses, 1);
-    assert.equal(ahead.losses(), 0);
+    await until(() => [behind.losses(), ahead.losses()], [1, 1]);
   });
 
   for (const toMembersOnly of [false, true]) {

@@ -90,9 +90,7 @@ describe("a paused server", { concurrency: true }, () => {
       emitter.socketsLeave("red"),
       emitter.to("red").emit("news", "unwanted"),
     ];
-    // The paused server cannot confirm an operation.
-    const unconfirmed = (call) => call.catch((error) => assert.equal(error.code, "UNKNOWN"));
-    await Promise.all([...calls, emitter.in(socket.id).disconnectSockets()].map(unconfirmed));
+    await Promise.all([...calls, emitter.in(socket.id).disconnectSockets()]);
     paused.child.kill("SIGCONT");
     await until(() => socket.connected, false);
     assert.deepEqual(news(socket), [0]);

@@ -5,17 +5,13 @@ import type { Node } from "../../../node.js";
 import { EVENT } from "../../protocol/messages.js";
 import type { CommandHost } from "../commands.js";
 import type { RedisCall } from "./packets.js";
-import { RecoveryGuard } from "./recovery-guard.js";
 import { type MalformedPacket, type Receiver, subscribe } from "./subscription.js";
 
 export class RedisReceiver implements Receiver {
   readonly #host: CommandHost;
-  /** Present if connection state recovery is enabled. It precedes `open`, because a client may already be returning. */
-  readonly #guard: RecoveryGuard | undefined;
 
   constructor(host: CommandHost) {
     this.#host = host;
-    this.#guard = host.settings.redisEmitters ? RecoveryGuard.attach(host.adapter) : undefined;
   }
 
   /** Follows the option `redisEmitters`, until the result is ended. If it is unset, the first packet causes a warning. */
@@ -23,7 +19,7 @@ export class RedisReceiver implements Receiver {
     const { settings } = this.#host;
     if (settings.redisEmitters === false) return { end: () => undefined };
     const subscription = await subscribe(node, settings, namespace, this);
-    this.#guard?.start(node);
+    this.#host.recoveryGuard?.start(node);
     return subscription;
   }
 
@@ -31,7 +27,7 @@ export class RedisReceiver implements Receiver {
     const { adapter } = this.#host;
     switch (call.type) {
       case "emit":
-        if (!call.opts.flags?.volatile) this.#guard?.record(call.opts);
+        if (!call.opts.flags?.volatile) this.#host.recoveryGuard?.record(call.opts);
         this.#host.broadcast({ type: EVENT, data: call.event }, call.opts);
         return;
       case "join":
@@ -50,7 +46,7 @@ export class RedisReceiver implements Receiver {
 
   gap(): void {
     if (!this.#host.settings.redisEmitters) return;
-    this.#guard?.interrupt();
+    this.#host.recoveryGuard?.interrupt();
     this.#host.lost();
   }
 

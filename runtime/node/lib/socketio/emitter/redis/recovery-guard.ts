@@ -5,7 +5,7 @@
 //   have been broken. Otherwise it stores the time of the disconnect beside the session.
 // - The next one restores the session only if it has been subscribed since that time without a gap, and has recently
 //   seen no event for the session's rooms.
-import type { Adapter, BroadcastOptions, Room, SocketId } from "socket.io-adapter";
+import type { Adapter, BroadcastOptions, Room, Session, SocketId } from "socket.io-adapter";
 
 import type { Node } from "../../../node.js";
 import { roomToString } from "../../protocol/room-names.js";
@@ -57,41 +57,31 @@ export class RecoveryGuard {
   /** The cluster time since which this server has received every event. */
   #completeSince = Infinity;
 
-  /** Guards an adapter's sessions, if its server has connection state recovery. */
-  static attach(adapter: Adapter): RecoveryGuard | undefined {
-    return (adapter.nsp as Namespace).server.opts.connectionStateRecovery && new RecoveryGuard(adapter);
-  }
-
-  private constructor(adapter: Adapter) {
+  constructor(adapter: Adapter) {
     this.#adapter = adapter;
     this.#namespace = adapter.nsp as Namespace;
     const { connectionStateRecovery, pingInterval = 25_000, pingTimeout = 20_000 } = this.#namespace.server.opts;
     this.#detectionTime = pingInterval + pingTimeout;
     this.#maxDisconnection = connectionStateRecovery?.maxDisconnectionDuration ?? 120_000;
-    this.#intercept(adapter);
-  }
-
-  #intercept(adapter: Adapter): void {
-    const [persist, restore] = [adapter.persistSession.bind(adapter), adapter.restoreSession.bind(adapter)];
-    adapter.persistSession = (session) => {
-      const socket = this.#namespace.sockets.get(session.sid);
-      if (socket && performance.now() - (this.#sentAt.get(socket) ?? -Infinity) < this.#detectionTime) return;
-      this.#storeDisconnect(session.pid).catch(warn);
-      persist(session);
-    };
-    adapter.restoreSession = async (pid, offset) => {
-      const session = (await restore(pid, offset)) as Awaited<ReturnType<typeof restore>> | null;
-      if (!session) return null as never;
-      if ((await this.#isCompleteSinceDisconnect(pid)) && !this.#hadEvent(session.rooms)) return session;
-      adapter.delAll(session.sid);
-      return null as never;
-    };
     // An event may arrive while middleware decides about a restored client.
     this.#namespace.prependListener("connect", (socket) => {
       if (!socket.recovered || !this.#hadEvent([...socket.rooms])) return;
       this.#sentAt.set(socket, performance.now());
       socket.conn.close();
     });
+  }
+
+  /** Records a disconnect. Returns whether the session may be stored. */
+  handleDisconnect({ sid, pid }: Pick<Session, "sid" | "pid">): boolean {
+    const socket = this.#namespace.sockets.get(sid);
+    if (socket && performance.now() - (this.#sentAt.get(socket) ?? -Infinity) < this.#detectionTime) return false;
+    this.#storeDisconnect(pid).catch(warn);
+    return true;
+  }
+
+  /** Whether a returning client has missed no event. */
+  async isComplete({ pid, rooms }: Session): Promise<boolean> {
+    return (await this.#isCompleteSinceDisconnect(pid)) && !this.#hadEvent(rooms);
   }
 
   /** Records that the subscription has begun. */
@@ -150,7 +140,8 @@ export class RecoveryGuard {
     return Number(disconnectedAt) >= this.#completeSince + MARGIN_MS;
   }
 
+  /** The number is the version of its value. */
   #disconnectKey(pid: string): string {
-    return `headcount:socket.io:disconnected:${this.#namespace.name}:${pid}`;
+    return `headcount:socket.io:disconnected:1:${this.#namespace.name}:${pid}`;
   }
 }
