@@ -66,7 +66,8 @@ const RECIPIENT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An actor that executes messages on a presence handle of any backend.
 ///
-/// It runs on the thread that starts it, so start one in each actix-web worker. It holds no data:
+/// It runs on the thread that starts it. Start one for each player connection, so that one player's
+/// commands do not wait for another's. It holds no data:
 /// replication is the job of the node's own actor, which has another mailbox and another thread.
 ///
 /// Messages take effect in the order of their arrival, also with `do_send`. Each [`Command`] and
