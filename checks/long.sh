@@ -217,10 +217,39 @@ long_platforms() {
     step "macOS: the compiler's checks" $scripts/build macos
 }
 
+# Builds the peers of release 0.1.6 for the delivery table.
+build_delivery_peers() {
+    local old=$target/released/$1 old_target=$target/released/target
+    mkdir -p "$old/examples/examples" && git archive "$1" | tar xm -C "$old"
+    cp examples/tests/delivery/worker.rs "$old/examples/examples/delivery_worker.rs"
+    cargo build --manifest-path "$old/Cargo.toml" --target-dir "$old_target" --locked -p headcount-examples --example delivery_worker &&
+        CARGO_TARGET_DIR=$old_target "$old/runtime/node/build" --debug
+}
+
+find_libfaketime() {
+    find /usr/lib /usr/local/lib -maxdepth 3 -name libfaketimeMT.so.1 2>/dev/null | head -n 1
+}
+
+# It takes longer than `npm test` allows one file.
+run_delivery_table() {
+    local -x HEADCOUNT_LIBFAKETIME HEADCOUNT_PACKAGE_0_1_6 HEADCOUNT_WORKER_0_1_6
+    [ -n "$(find_libfaketime)" ] || install libfaketime
+    HEADCOUNT_LIBFAKETIME=$(find_libfaketime)
+    [ -n "$HEADCOUNT_LIBFAKETIME" ] || add_to_summary "SKIPPED        delivery with skewed clocks: install libfaketime, on Linux"
+    if has_release fbc877f1; then
+        step "build the peers of release 0.1.6" build_delivery_peers fbc877f1
+        HEADCOUNT_PACKAGE_0_1_6=$target/released/target/npm/package
+        HEADCOUNT_WORKER_0_1_6=$target/released/target/debug/examples/delivery_worker
+    fi
+    step "npm package: every fault against every interface" \
+        env HEADCOUNT_ALL_FAULTS=1 node --test "$target/npm/package/test/delivery/delivery.test.mjs"
+}
+
 long_npm() {
     needs "the long tests of the npm package" node npm || return
     step "npm package: 60 bots in durable rooms, Colyseus 0.17, the whole tutorial, and 60,000 emits" \
         env HEADCOUNT_LONG=1 npm --prefix "$target/npm/package" test
+    run_delivery_table
 }
 
 long_worlds() {

@@ -1,0 +1,86 @@
+// The delivery promise: every fault of `table.mjs` against every interface, judged only by what clients saw.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { clearInterval, setInterval } from "node:timers";
+import { setTimeout } from "node:timers/promises";
+
+import { HUNG_MS } from "../harness/until.mjs";
+import { Cell } from "./cell.mjs";
+import { Cluster, missingFor } from "./cluster.mjs";
+import { FAULTS, INTERFACES } from "./table.mjs";
+
+const NOTE_INTERVAL_MS = 100;
+/** Twice the tolerance within which room operations apply in their order of arrival. */
+const LEAVE_DELAY_MS = 1_000;
+/** How long to watch for what must not come, such as a duplicate. A gap can be held back for a second. */
+const QUIET_MS = 1_500;
+/** A gap for an unreachable node takes 40 s. */
+const VERDICT_MS = Number(process.env.HEADCOUNT_VERDICT_MS ?? HUNG_MS / 2);
+
+/** Polls until no cell is pending or the time has passed, and returns the names of those that still are. */
+async function waitFor(cells, isPending, timeout) {
+  const deadline = performance.now() + timeout;
+  for (;;) {
+    const pending = cells.filter(isPending);
+    if (pending.length === 0 || performance.now() > deadline) return pending.map(({ name }) => name);
+    await setTimeout(NOTE_INTERVAL_MS);
+  }
+}
+
+function startTraffic(cells) {
+  for (const cell of cells) cell.begin();
+  const timer = setInterval(() => cells.forEach((cell) => cell.sendNext()), NOTE_INTERVAL_MS);
+  return {
+    isRunning: true,
+    stop() {
+      clearInterval(timer);
+      this.isRunning = false;
+    },
+    async joinThenLeave() {
+      await Promise.all(cells.map((cell) => cell.join()));
+      await setTimeout(LEAVE_DELAY_MS);
+      await Promise.all(cells.map((cell) => cell.leave()));
+      await setTimeout(2 * NOTE_INTERVAL_MS);
+    },
+  };
+}
+
+async function run(t, cluster, fault) {
+  const cells = Object.entries(INTERFACES).map(([name, row]) => new Cell(cluster, name, row, fault));
+  t.after(() => cells.forEach((cell) => cell.close()));
+  await cluster.start(fault);
+  await Promise.all(cells.map((cell) => cell.open()));
+  assert.deepEqual(await waitFor(cells, (cell) => !cell.greet(), HUNG_MS), [], "all work without a fault");
+  await setTimeout(QUIET_MS);
+
+  const traffic = startTraffic(cells);
+  t.after(() => traffic.stop());
+  await setTimeout(5 * NOTE_INTERVAL_MS);
+  await fault.inject(cluster, traffic);
+  if (traffic.isRunning) {
+    await waitFor(cells, (cell) => !cell.hasCaughtUp(), VERDICT_MS);
+    await setTimeout(5 * NOTE_INTERVAL_MS);
+    traffic.stop();
+  }
+  await waitFor(cells, (cell) => cell.violations().length > 0 && (cell.probe(), true), VERDICT_MS);
+  await setTimeout(QUIET_MS);
+
+  const verdicts = cells.map((cell) => [cell.name, cell.violations()]);
+  for (const [name, violations] of verdicts)
+    await t.test(name, () => assert.ok(violations.length === 0, violations.join("; ")));
+  return verdicts.every(([, violations]) => violations.length === 0);
+}
+
+for (const [name, fault] of Object.entries(FAULTS)) {
+  const skip = !fault.isShort && !process.env.HEADCOUNT_ALL_FAULTS ? "needs HEADCOUNT_ALL_FAULTS=1" : missingFor(fault);
+  test(name, { skip }, async (t) => {
+    const cluster = new Cluster();
+    let hasPassed = false;
+    try {
+      hasPassed = await run(t, cluster, fault);
+    } finally {
+      await cluster.stop();
+      if (!hasPassed) t.diagnostic(cluster.log.join("\n"));
+    }
+  });
+}

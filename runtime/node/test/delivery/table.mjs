@@ -1,0 +1,144 @@
+// The table: each fault is injected once, while every interface sends numbered notes to the receiver and a third server.
+import { setTimeout } from "node:timers/promises";
+
+/**
+ * `from` and `to` name the language of a worker and one of its interfaces. All send messages, unless `onlyCalls`.
+ *
+ * - `calls`: it also makes calls that the clients acknowledge.
+ * - `callsWait`: its calls wait for an outage to end.
+ * - `rooms`: it can add clients to rooms and remove them.
+ * - `packets`: it travels as Rust's room packets, which 0.1.6 does not hold.
+ */
+export const INTERFACES = {
+  "topics in Rust": { from: "rust topics" },
+  "topics in Node.js": { from: "node topics" },
+  "topics at the Redis port": { from: "node redis" },
+  Rooms: { from: "rust rooms", calls: true, rooms: true, packets: true },
+  socketioxide: { from: "rust socketioxide", calls: true, rooms: true, packets: true },
+  "Socket.IO": { from: "node socketio", calls: true, rooms: true },
+  "Socket.IO with recovery": { from: "node socketio-recovery", calls: true, rooms: true },
+  "Rooms to Socket.IO": { from: "rust rooms", to: "node socketio", rooms: true, packets: true },
+  "Socket.IO to Rooms": { from: "node socketio", to: "rust rooms", packets: true },
+  "Node.js emitter to Socket.IO": { from: "node emitter", to: "node socketio", rooms: true },
+  "Rust emitter to Rooms": { from: "rust emitter", to: "rust rooms", rooms: true, packets: true },
+  "Rust emitter to socketioxide": { from: "rust emitter", to: "rust socketioxide", rooms: true, packets: true },
+  "Rust emitter to Socket.IO": { from: "rust emitter", to: "node socketio", rooms: true, packets: true },
+  "Colyseus topics": { from: "node colyseus-topics" },
+  "Colyseus room calls": { from: "node colyseus-rooms", calls: true, callsWait: true, onlyCalls: true },
+};
+
+/** Long enough for a silent node to be Down, with the default `detection_time`. */
+const DOWN_MS = 5_000;
+
+async function pause(cluster, traffic) {
+  await cluster.pause("receiver");
+  await setTimeout(DOWN_MS);
+  await traffic.joinThenLeave();
+  await cluster.resume("receiver");
+}
+
+async function blockEventLoop(cluster, traffic) {
+  const blocked = cluster.block("receiver", DOWN_MS + 2_000);
+  await setTimeout(DOWN_MS);
+  await traffic.joinThenLeave();
+  await blocked;
+}
+
+async function breakLink(cluster, traffic) {
+  await cluster.breakLinks();
+  await traffic.joinThenLeave();
+  await cluster.healLinks();
+}
+
+/** What a client can expect, besides receiving notes at most once and in order. */
+const EVERYTHING = { needsFailed: true, permitsGap: false, permitsLoss: false };
+/** A message may be missing if its sender got an error. */
+const ALL_ACCEPTED = { ...EVERYTHING, needsFailed: false };
+const EVERYTHING_WITH_GAPS = { ...EVERYTHING, permitsGap: true };
+const ALL_ACCEPTED_OR_GAP = { needsFailed: false, permitsGap: true, permitsLoss: true };
+
+const OUTAGE = { receiver: EVERYTHING, third: EVERYTHING };
+
+/**
+ * `receiver` and `third` are what the clients of these servers can expect, and `packets` replaces `receiver` for the
+ * interfaces that use them. Only those with `isShort` run without HEADCOUNT_ALL_FAULTS.
+ */
+export const FAULTS = {
+  "a broken link": { inject: breakLink, ...OUTAGE, isShort: true },
+  "a pause": { inject: pause, ...OUTAGE, isShort: true },
+  "a blocked event loop": { inject: blockEventLoop, ...OUTAGE },
+  "a broken link of 25 s": {
+    async inject(cluster, traffic) {
+      await cluster.breakLinks();
+      await traffic.joinThenLeave();
+      await setTimeout(23_500);
+      await cluster.healLinks();
+    },
+    ...OUTAGE,
+  },
+
+  "a broken link, with the sender's clock ahead": { inject: breakLink, ...OUTAGE, skewed: "sender", skewSeconds: 30 },
+  "a pause, with the receiver's clock ahead": { inject: pause, ...OUTAGE, skewed: "receiver", skewSeconds: 600 },
+
+  "a broken link from a sender of 0.1.6": {
+    inject: breakLink,
+    ...OUTAGE,
+    released: "sender",
+    packets: ALL_ACCEPTED_OR_GAP,
+  },
+  // That release reports a gap to its sockets whenever a link breaks.
+  "a broken link to a receiver of 0.1.6": {
+    inject: breakLink,
+    ...OUTAGE,
+    released: "receiver",
+    packets: EVERYTHING_WITH_GAPS,
+  },
+
+  "a crash of the sender, with messages in flight to the receiver": {
+    async inject(cluster, traffic) {
+      await cluster.discard("receiver");
+      traffic.stop();
+      await cluster.crash("sender");
+    },
+    receiver: ALL_ACCEPTED_OR_GAP,
+    third: ALL_ACCEPTED_OR_GAP,
+  },
+  "a crash of the sender, with messages in flight to all": {
+    async inject(cluster, traffic) {
+      await cluster.discard("receiver", "third");
+      traffic.stop();
+      await cluster.crash("sender");
+    },
+    receiver: ALL_ACCEPTED_OR_GAP,
+    third: ALL_ACCEPTED_OR_GAP,
+  },
+
+  "a leave of the sender": {
+    async inject(cluster, traffic) {
+      traffic.stop();
+      await cluster.leave("sender");
+    },
+    receiver: ALL_ACCEPTED,
+    third: ALL_ACCEPTED,
+  },
+  "a leave of the sender, whose broken link returns meanwhile": {
+    async inject(cluster, traffic) {
+      await cluster.breakLinks();
+      await setTimeout(500);
+      traffic.stop();
+      await Promise.all([cluster.leave("sender"), setTimeout(500).then(() => cluster.healLinks())]);
+    },
+    receiver: ALL_ACCEPTED,
+    third: ALL_ACCEPTED,
+  },
+  "a leave of the sender, whose link stays broken": {
+    async inject(cluster, traffic) {
+      await cluster.breakLinks();
+      await setTimeout(500);
+      traffic.stop();
+      await cluster.leave("sender");
+    },
+    receiver: ALL_ACCEPTED_OR_GAP,
+    third: ALL_ACCEPTED,
+  },
+};
