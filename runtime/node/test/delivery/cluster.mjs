@@ -30,7 +30,8 @@ const DISCARDING_MS = 300;
 /** Returns what is missing to start a cluster with these options, if anything. */
 export function missingFor({ released, skewed }) {
   if (process.platform === "win32") return "needs Unix signals";
-  if (!fs.existsSync(CURRENT.worker)) return "needs `cargo build --example delivery_worker`";
+  if (!fs.existsSync(CURRENT.worker) && !env.HEADCOUNT_ALL_FAULTS)
+    return "needs `cargo build --example delivery_worker`";
   if (released && !(RELEASED.package && RELEASED.worker))
     return "needs HEADCOUNT_PACKAGE_0_1_6 and HEADCOUNT_WORKER_0_1_6";
   if (skewed && !env.HEADCOUNT_LIBFAKETIME) return "needs HEADCOUNT_LIBFAKETIME";

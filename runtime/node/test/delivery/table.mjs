@@ -8,6 +8,7 @@ import { setTimeout } from "node:timers/promises";
  * - `callsWait`: its calls wait for an outage to end.
  * - `rooms`: it can add clients to rooms and remove them.
  * - `packets`: it travels as Rust's room packets, which 0.1.6 does not hold.
+ * - `isNew`: 0.1.6 does not have it.
  */
 export const INTERFACES = {
   "topics in Rust": { from: "rust topics" },
@@ -20,6 +21,12 @@ export const INTERFACES = {
   "Rooms to Socket.IO": { from: "rust rooms", to: "node socketio", rooms: true, packets: true },
   "Socket.IO to Rooms": { from: "node socketio", to: "rust rooms", packets: true },
   "Node.js emitter to Socket.IO": { from: "node emitter", to: "node socketio", rooms: true },
+  "Redis emitter to Socket.IO": {
+    from: "node redis-emitter",
+    to: "node socketio-redis-emitters",
+    rooms: true,
+    isNew: true,
+  },
   "Rust emitter to Rooms": { from: "rust emitter", to: "rust rooms", rooms: true, packets: true },
   "Rust emitter to socketioxide": { from: "rust emitter", to: "rust socketioxide", rooms: true, packets: true },
   "Rust emitter to Socket.IO": { from: "rust emitter", to: "node socketio", rooms: true, packets: true },

@@ -65,10 +65,19 @@ const APIS = {
 
   socketio: (request) => openSocketIo(request),
   "socketio-recovery": (request) => openSocketIo(request, { connectionStateRecovery: {} }),
+  "socketio-redis-emitters": (request) => openSocketIo(request, {}, { redisEmitters: true }),
 
   async emitter({ channel }) {
     const emitter = await Emitter.connect({ nodes: [options.listen], application: channel });
     return { ...roomOperations(emitter), close: () => emitter.close() };
+  },
+
+  "redis-emitter"({ channel }) {
+    const { Emitter } = require("@socket.io/redis-emitter");
+    const publisher = connectPublisher();
+    // This emitter ignores the results of its client.
+    const client = { publish: (...args) => publisher.publish(...args).catch(() => {}) };
+    return { ...roomOperations(new Emitter(client, { key: channel })), close: () => publisher.quit() };
   },
 
   async "colyseus-topics"({ channel, hasClient, report }) {
