@@ -125,9 +125,11 @@ export class Cell {
     return this.#cluster.workers[server][this.#row.from.split(" ")[0]].expect("clock");
   }
 
-  /** Sends a note that reaches a client only if the join has been executed and the leave has prevailed. */
+  /** Sends a note that reaches a client only if the join has been executed and, with stamps, the leave has prevailed. */
   probe() {
-    if (this.#row.rooms) this.#use("third", "send", { note: "outside", room: "joined", except: ["red"] });
+    const isStamped = !this.#row.isUnstamped && !this.#fault.released;
+    const except = isStamped ? ["red"] : [];
+    if (this.#row.rooms) this.#use("third", "send", { note: "probe", room: "joined", except });
   }
 
   /** Returns the promises that have been broken, or have not been kept yet. */
@@ -170,7 +172,12 @@ export class Cell {
         "missed calls",
         missing("call", () => true),
       );
-    if (this.#row.rooms && this.#firstHeld !== undefined && !this.#fault.released && !seen.includes("outside"))
+    if (
+      this.#row.rooms &&
+      this.#firstHeld !== undefined &&
+      this.#fault.released !== "sender" &&
+      !seen.includes("probe")
+    )
       found.push(`the ${client}'s client missed the join, or is in the room that it left later`);
     return found;
   }

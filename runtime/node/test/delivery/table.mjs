@@ -8,6 +8,7 @@ import { setTimeout } from "node:timers/promises";
  * - `callsWait`: its calls wait for an outage to end.
  * - `rooms`: it can add clients to rooms and remove them.
  * - `packets`: it travels as Rust's room packets, which 0.1.6 does not hold.
+ * - `isUnstamped`: its protocol has no time stamps, so its room operations apply in their order of arrival.
  * - `isNew`: 0.1.6 does not have it.
  */
 export const INTERFACES = {
@@ -26,6 +27,7 @@ export const INTERFACES = {
     to: "node socketio-redis-emitters",
     rooms: true,
     isNew: true,
+    isUnstamped: true,
   },
   "Rust emitter to Rooms": { from: "rust emitter", to: "rust rooms", rooms: true, packets: true },
   "Rust emitter to socketioxide": { from: "rust emitter", to: "rust socketioxide", rooms: true, packets: true },
