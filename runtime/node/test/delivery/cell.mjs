@@ -80,6 +80,10 @@ export class Cell {
     return Object.entries({ message: !onlyCalls && "send", call: calls && "call" }).filter(([, it]) => it);
   }
 
+  get #hadOutage() {
+    return this.#firstHeld !== undefined;
+  }
+
   /** Sends greetings, and returns whether both clients have received those of the sender and of the third server. */
   greet() {
     const greetings = ["sender", "third"].flatMap((server) =>
@@ -147,7 +151,7 @@ export class Cell {
     const seen = this.#seen[client];
     const report = (problem, numbers) =>
       numbers.length > 0 && found.push(`the ${client}'s client ${problem}:${format(numbers)}`);
-    const missing = (kind, isNeeded) => {
+    const missing = (kind, isNeeded = () => true) => {
       const arrived = new Set(numbersOf(seen, kind));
       return [...this.#outcomes[kind].keys()].filter((it) => !arrived.has(it) && isNeeded(this.#outcomes[kind][it]));
     };
@@ -155,10 +159,8 @@ export class Cell {
 
     for (const [kind] of this.#kinds) {
       const numbers = numbersOf(seen, kind);
-      report(
-        `got a ${kind} twice or out of order`,
-        numbers.filter((number, index) => number <= numbers[index - 1]),
-      );
+      const misplaced = numbers.filter((number, index) => number <= numbers[index - 1]);
+      report(`got a ${kind} twice or out of order`, misplaced);
     }
     const hasGap = seen.includes("gap");
     if (hasGap && !permitsGap) found.push(`the ${client}'s client got a gap`);
@@ -166,25 +168,17 @@ export class Cell {
       const lost = missing("message", (outcome) => needsFailed || !outcome?.error);
       report(hasGap ? "missed messages" : "missed messages, without a gap", lost);
     }
-    if (this.#fault.released !== "sender") report("missed calls that succeeded", missing("call", hasSucceeded));
-    if (client === "third" && needsFailed)
-      report(
-        "missed calls",
-        missing("call", () => true),
-      );
-    if (
-      this.#row.rooms &&
-      this.#firstHeld !== undefined &&
-      this.#fault.released !== "sender" &&
-      !seen.includes("probe")
-    )
+    const isSenderOld = this.#fault.released === "sender";
+    if (!isSenderOld) report("missed calls that succeeded", missing("call", hasSucceeded));
+    if (client === "third" && needsFailed) report("missed calls", missing("call"));
+    if (this.#row.rooms && this.#hadOutage && !isSenderOld && !seen.includes("probe"))
       found.push(`the ${client}'s client missed the join, or is in the room that it left later`);
     return found;
   }
 
   /** After an outage, the interface works again. */
   #judgeSender() {
-    if (this.#firstHeld === undefined) return [];
+    if (!this.#hadOutage) return [];
     const found = [];
     for (const [kind] of this.#kinds) {
       const last = this.#outcomes[kind].at(-1);
