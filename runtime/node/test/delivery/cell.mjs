@@ -138,9 +138,9 @@ export class Cell {
 
   /** Returns the promises that have been broken, or have not been kept yet. */
   violations() {
-    const { packets, receiver, third } = this.#fault;
+    const { receiver, third } = this.#fault;
     return [
-      ...this.#judgeClient("receiver", (this.#row.packets && packets) || receiver),
+      ...this.#judgeClient("receiver", typeof receiver === "function" ? receiver(this.#row) : receiver),
       ...this.#judgeClient("third", third),
       ...this.#judgeSender(),
     ];

@@ -69,8 +69,8 @@ const ALL_ACCEPTED_OR_GAP = { needsFailed: false, permitsGap: true, permitsLoss:
 const OUTAGE = { receiver: EVERYTHING, third: EVERYTHING };
 
 /**
- * `receiver` and `third` are what the clients of these servers can expect, and `packets` replaces `receiver` for the
- * interfaces that use them. Only those with `isShort` run without HEADCOUNT_ALL_FAULTS.
+ * `receiver` and `third` are what the clients of these servers can expect; `receiver` may depend on the interface.
+ * Only those with `isShort` run without HEADCOUNT_ALL_FAULTS.
  */
 export const FAULTS = {
   "a broken link": { inject: breakLink, ...OUTAGE, isShort: true },
@@ -91,16 +91,18 @@ export const FAULTS = {
 
   "a broken link from a sender of 0.1.6": {
     inject: breakLink,
-    ...OUTAGE,
     released: "sender",
-    packets: ALL_ACCEPTED_OR_GAP,
+    // A Socket.IO server cannot know whether that release has also sent it room packets.
+    receiver: ({ packets, to }) =>
+      packets ? ALL_ACCEPTED_OR_GAP : to.includes("socketio") ? EVERYTHING_WITH_GAPS : EVERYTHING,
+    third: EVERYTHING,
   },
-  // That release reports a gap to its sockets whenever a link breaks.
   "a broken link to a receiver of 0.1.6": {
     inject: breakLink,
-    ...OUTAGE,
     released: "receiver",
-    packets: EVERYTHING_WITH_GAPS,
+    // That release reports a gap to its sockets whenever a link breaks.
+    receiver: ({ packets }) => (packets ? EVERYTHING_WITH_GAPS : EVERYTHING),
+    third: EVERYTHING,
   },
 
   "a crash of the sender, with messages in flight to the receiver": {
