@@ -74,7 +74,7 @@ const OUTAGE = { receiver: EVERYTHING, third: EVERYTHING };
  */
 export const FAULTS = {
   "a broken link": { inject: breakLink, ...OUTAGE, isShort: true },
-  "a pause": { inject: pause, ...OUTAGE, isShort: true },
+  "a pause": { inject: pause, ...OUTAGE },
   "a blocked event loop": { inject: blockEventLoop, ...OUTAGE },
   "a broken link of 25 s": {
     async inject(cluster, traffic) {
