@@ -159,11 +159,19 @@ impl Relay {
             request_name(&namespace),
             Self::socketio_request_name(&namespace),
         ];
-        let (directory, mut routes) = (self.directory(&namespace), self.route(&names[0]));
-        routes.retain(|route| !detour.skipped.contains(route.node.as_str()));
+        let route = || {
+            let mut routes = self.route(&names[0]);
+            routes.retain(|route| !detour.skipped.contains(route.node.as_str()));
+            routes
+        };
         let targets = [
-            Targets::select(&directory, filter, routes, command.clears_room())
-                .map_err(ClientFailure::refused)?,
+            Targets::select(
+                &self.directory(&namespace),
+                filter,
+                command.clears_room(),
+                route,
+            )
+            .map_err(ClientFailure::refused)?,
             Targets::all(self.route(&names[1])),
         ];
         let requests = match command.delivery() {

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use headcount_cluster::NodeId;
-use headcount_presence::Error;
 use headcount_presence::pubsub::direct::{Reach, Route};
+use headcount_presence::{ClusterPresence, Error};
 use headcount_rpc::transport::Recipients;
 
 use super::command::SocketFilter;
@@ -57,8 +57,8 @@ impl Targets {
     pub(super) fn select(
         directory: &Directory,
         filter: &SocketFilter,
-        routes: Vec<Route>,
         clears_room: bool,
+        route: impl Fn() -> Vec<Route>,
     ) -> Result<Self, Error> {
         let Some(presence) = directory.replica()? else {
             return Ok(Self {
@@ -66,6 +66,24 @@ impl Targets {
                 ..Self::none()
             });
         };
+        // The lookups take their own locks. A node that goes Down meanwhile seems to have no sockets.
+        let suspicions = || presence.shared().read(|state, _| state.suspicions());
+        loop {
+            let before = suspicions();
+            let targets = Self::look_up(directory, presence, filter, clears_room, route())?;
+            if suspicions() == before {
+                return Ok(targets);
+            }
+        }
+    }
+
+    fn look_up(
+        directory: &Directory,
+        presence: &ClusterPresence,
+        filter: &SocketFilter,
+        clears_room: bool,
+        routes: Vec<Route>,
+    ) -> Result<Self, Error> {
         let (mut named, mut has_only_sockets) = (BTreeSet::new(), filter.to.is_some());
         for room in filter.to.iter().flatten() {
             let node = directory.node_of(room).expect_ready()?;
@@ -104,5 +122,42 @@ impl Targets {
     pub(crate) fn into_recipients(mut self) -> Recipients {
         self.held.append(&mut self.others);
         self.split().0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use headcount_cluster::{Incarnation, Member};
+
+    use super::*;
+    use crate::rooms::DirectoryStore;
+
+    #[tokio::test]
+    async fn a_node_that_goes_down_during_the_lookups_is_not_skipped() {
+        let builder = headcount::Node::builder("a").listen("127.0.0.1:0");
+        let node = builder.start().await.unwrap();
+        let peer = Member {
+            node: NodeId::new("b").unwrap(),
+            incarnation: Incarnation(1),
+            addr: "127.0.0.1:1".parse().unwrap(),
+        };
+        let (presence, reach) = (node.presence(), Cell::new(Reach::Current));
+        let shared = presence.shared();
+        shared.write(|state, now| state.handle_member_up(&peer, now));
+        let route = || {
+            let route = Route {
+                node: peer.node.clone(),
+                reach: reach.replace(Reach::Held),
+                is_old: false,
+            };
+            shared.write(|state, now| state.handle_member_down(&peer, now));
+            vec![route]
+        };
+        let store = DirectoryStore::Cluster(presence.clone());
+        let directory = Directory::new(store, node.me().node, "/");
+        let targets = Targets::select(&directory, &SocketFilter::default(), false, route).unwrap();
+        assert_eq!(targets.held, std::slice::from_ref(&peer.node));
     }
 }

@@ -243,8 +243,8 @@ impl Selection {
             return Ok(Targets::none());
         }
         let namespace = &self.source.namespace;
-        let routes = namespace.dispatcher.route(&namespace.request_name);
-        Targets::select(&namespace.directory, &self.filter, routes, clears_room)
+        let route = || namespace.dispatcher.route(&namespace.request_name);
+        Targets::select(&namespace.directory, &self.filter, clears_room, route)
     }
 }
 
