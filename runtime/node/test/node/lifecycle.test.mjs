@@ -136,8 +136,9 @@ test("copies of the package in one process do not interfere", async () => {
   for (const [index, { presence }] of nodes.entries())
     subscriptions.push(await presence.subscribe("news", (news) => received[index].push(news)));
   subscriptions[0].end();
-  await until(async () => (await node.presence.publish("news", "who hears this?")) === 2);
-  await until(() => received[1].length > 0 && received[2].length > 0);
+  // A stalled publisher may count the first two subscribers before it learns of the third.
+  const publish = () => node.presence.publish("news", "who receives this?");
+  await until(async () => (await publish()) === 2 && received[1].length > 0 && received[2].length > 0);
   // A node from one copy works with an adapter from another.
   const { HeadcountPresence } = (reload(), require("headcount/colyseus"));
   const presence = new HeadcountPresence(nodes[1]);
