@@ -17,6 +17,7 @@ mod proxy;
 mod requests;
 mod sweeping;
 mod tls;
+mod topic_bursts;
 mod topics;
 mod tracking;
 

@@ -6,15 +6,20 @@
 //! Subscribers also get a gap when the [`pubsub_queue`](super::pubsub_queue) overflows. A
 //! subscription is confirmed only after Redis has confirmed it.
 //!
+//! Commands are pipelined, and messages are delivered while they are in flight. Each command names
+//! one channel, because an ACL refuses a command as a whole.
+//!
 //! A demoted primary keeps serving subscribers, so this connection cannot notice a failover. It
 //! follows those of the publishing connection, and whenever either is new for another reason, the
 //! task checks that both lead to the same server.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::{BoxFuture, Fuse, FusedFuture as _, try_join_all};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::platform::executor::{self, timeout};
 use headcount_presence::pubsub::SubscriptionKind;
 use headcount_presence::pubsub::direct::DIRECT_PREFIX;
@@ -23,9 +28,11 @@ use parking_lot::Mutex;
 use redis::aio::{PubSubSink, PubSubStream};
 use redis::{Msg, RedisError};
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::unconstrained;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::pubsub_queue::{IncomingItem, IncomingQueue};
+use super::subscription_table::{ConfirmSender, Reply, Request, SubscriptionTable, TopicKey};
 use crate::backend::Backend;
 use crate::connections::command_connection::{ReconnectBackoff, RedisLink, Timeouts};
 use crate::connections::connect::Dialer;
@@ -43,8 +50,14 @@ const PRESENCE_PREFIX: &[u8] = b"\0headcount:presence:";
 /// because the two may be meant to differ, as with a subscriber on a replica.
 const MAX_FOLLOW_ATTEMPTS: u32 = 5;
 
-type TopicKey = (SubscriptionKind, Bytes);
-type ConfirmSender = oneshot::Sender<Result<(), RedisFault>>;
+/// The most commands that are in flight at once. Messages queue behind their replies.
+const MAX_COMMANDS_IN_FLIGHT: usize = 1_000;
+
+/// A connection counts as dead if a reply takes this many command timeouts.
+const REPLY_TIMEOUT_FACTOR: u32 = 3;
+
+/// A command in flight. An error is a failure of the connection.
+type PendingReply = BoxFuture<'static, Result<(TopicKey, Reply), RedisError>>;
 
 /// Internal node-to-node topics, which users do not subscribe to.
 struct DirectListener {
@@ -96,8 +109,7 @@ impl RedisPubSub {
             prefix: prefix.to_vec(),
             escaped_prefix: escape_glob(prefix),
             subscribers: Arc::downgrade(&subscribers),
-            confirmed: BTreeSet::new(),
-            pending: Vec::new(),
+            table: SubscriptionTable::default(),
             direct: None,
         };
         Self {
@@ -166,9 +178,7 @@ struct PubSubTask {
     /// The prefix, escaped for use in a pattern.
     escaped_prefix: Vec<u8>,
     subscribers: Weak<Subscribers>,
-    /// The subscriptions that Redis has confirmed, on this or the previous connection.
-    confirmed: BTreeSet<TopicKey>,
-    pending: Vec<(TopicKey, ConfirmSender)>,
+    table: SubscriptionTable,
     direct: Option<DirectListener>,
 }
 
@@ -179,32 +189,38 @@ enum ConnectionEnd {
     WrongServer,
 }
 
+/// The work of an open connection.
+enum Input {
+    Command(Option<PubSubCommand>),
+    Reply(Result<(TopicKey, Reply), RedisError>),
+    Incoming(IncomingItem),
+}
+
 impl PubSubTask {
     async fn run(mut self, mut commands: mpsc::UnboundedReceiver<PubSubCommand>) {
         let mut backoff = ReconnectBackoff::new();
         loop {
             match self.connect().await {
-                Ok((sink, stream)) => {
-                    match self.run_connection(sink, stream, &mut commands).await {
-                        Ok(ConnectionEnd::Closed) => return,
-                        Ok(ConnectionEnd::WrongServer) => {
-                            if self.follow_attempts_left == MAX_FOLLOW_ATTEMPTS {
-                                backoff = ReconnectBackoff::new();
-                            }
-                            self.follow_attempts_left -= 1;
-                        }
-                        Err(error) => {
+                Ok(connection) => match self.run_connection(&connection, &mut commands).await {
+                    Ok(ConnectionEnd::Closed) => return,
+                    Ok(ConnectionEnd::WrongServer) => {
+                        if self.follow_attempts_left == MAX_FOLLOW_ATTEMPTS {
                             backoff = ReconnectBackoff::new();
-                            self.follow_attempts_left = MAX_FOLLOW_ATTEMPTS;
-                            tracing::warn!(%error, "the pub/sub connection was lost; this node is reconnecting and \
-                                notifies its subscribers of a gap");
                         }
+                        self.follow_attempts_left -= 1;
                     }
-                }
+                    Err(error) => {
+                        backoff = ReconnectBackoff::new();
+                        self.follow_attempts_left = MAX_FOLLOW_ATTEMPTS;
+                        tracing::warn!(%error, "the pub/sub connection was lost; this node is reconnecting and \
+                                notifies its subscribers of a gap");
+                    }
+                },
                 Err(error) => {
                     tracing::debug!(%error, "the pub/sub connection is not established yet");
                 }
             }
+            self.table.handle_disconnect();
             let delay = executor::sleep(backoff.next_delay());
             tokio::pin!(delay);
             loop {
@@ -213,198 +229,196 @@ impl PubSubTask {
                     () = &mut delay => break,
                     command = commands.recv() => match command {
                         None => return,
-                        Some(PubSubCommand::Listen(direct)) => self.direct = Some(direct),
-                        Some(PubSubCommand::Subscribe(name, confirm)) => self.pending.push((name, confirm)),
-                        Some(PubSubCommand::Unsubscribe(name)) => drop(self.confirmed.remove(&name)),
+                        Some(command) => self.handle_command(command),
                     }
                 }
             }
         }
     }
 
-    /// Connects and resubscribes to everything, then notifies the existing subscribers of a gap.
-    async fn connect(&mut self) -> Result<(PubSubSink, PubSubStream), RedisError> {
-        let (mut sink, stream) = self.dialer.open_pubsub().await?.split();
-        let Some(subscribers) = self.subscribers.upgrade() else {
-            return Ok((sink, stream));
-        };
-        let mut names: BTreeSet<TopicKey> = subscribers.names().into_iter().collect();
+    /// Connects, and subscribes to the channels of the nodes. These come first and together, because
+    /// a node reacts to a gap with a request whose replies arrive on another of them.
+    async fn connect(&mut self) -> Result<PubSubConnection, RedisError> {
+        let (sink, stream) = self.dialer.open_pubsub().await?.split();
+        let connection = PubSubConnection::new(sink, stream, self.queue_bytes);
         let direct = self.direct.iter().flat_map(|direct| &direct.topics);
-        names.extend(direct.map(|topic| (SubscriptionKind::Topic, Bytes::copy_from_slice(topic))));
-        // An ACL that refuses this channel only costs the notices.
-        let failovers = (SubscriptionKind::Topic, Bytes::from_static(FAILOVER_TOPIC));
-        drop(self.subscribe(&mut sink, &failovers).await?);
-        let mut rejected = BTreeMap::new();
-        for name in &names {
-            if let Err(fault) = self.subscribe(&mut sink, name).await? {
-                tracing::warn!(topic = ?name.1, ?fault, "subscribers receive no messages on this topic, because the \
-                    Redis ACL does not allow it");
-                rejected.insert(name.clone(), fault);
-            }
-        }
-        names.retain(|name| !rejected.contains_key(name));
-        let before = std::mem::replace(&mut self.confirmed, names);
-        self.notify_gap(&before);
-        for (name, confirm) in self.pending.drain(..) {
-            // The caller may have stopped waiting.
-            let _ = confirm.send(rejected.get(&name).cloned().map_or(Ok(()), Err));
-        }
-        Ok((sink, stream))
+        // An ACL that refuses the failover channel only costs the notices.
+        let requests = (direct.map(Vec::as_slice).chain([FAILOVER_TOPIC])).map(|topic| {
+            let name = (SubscriptionKind::Topic, Bytes::copy_from_slice(topic));
+            self.send(&connection.sink, name, Request::Subscribe)
+        });
+        let replies = try_join_all(requests.collect::<Vec<_>>()).await?;
+        self.handle_replies(replies);
+        Ok(connection)
     }
 
     /// Processes commands and messages until the connection fails or the command channel closes.
     async fn run_connection(
         &mut self,
-        mut sink: PubSubSink,
-        stream: PubSubStream,
+        PubSubConnection { sink, incoming, .. }: &PubSubConnection,
         commands: &mut mpsc::UnboundedReceiver<PubSubCommand>,
     ) -> Result<ConnectionEnd, RedisError> {
-        let incoming = Arc::new(IncomingQueue::new(self.queue_bytes));
-        let queue = Arc::clone(&incoming);
-        let _filling =
-            AbortOnDropHandle::new(executor::spawn(async move { queue.fill(stream).await }));
-        let mut ping_interval = tokio::time::interval(self.timeouts.command * 2);
-        if self.follow_attempts_left > 0 && self.is_on_same_server(&mut sink).await? == Some(false)
-        {
-            return Ok(ConnectionEnd::WrongServer);
-        }
+        let mut in_flight = FuturesUnordered::new();
+        let mut pinging = std::pin::pin!(ping_until_failure(sink.clone(), self.timeouts.command));
         let mut failover = std::pin::pin!(self.publishing.wait_for_failover());
         let mut reconnected = Box::pin(self.publishing.wait_for_reconnect(self.checked_generation));
+        let mut must_move = Fuse::terminated();
+        if self.follow_attempts_left > 0 {
+            must_move = self.is_on_other_server(sink, false).fuse();
+        }
         loop {
-            tokio::select! {
-                // Poll messages last, so that a flood of them cannot starve subscribe commands.
+            while in_flight.len() < MAX_COMMANDS_IN_FLIGHT
+                && let Some((name, request)) = self.table.poll_request()
+            {
+                in_flight.push(self.send(sink, name, request));
+            }
+            // New subscribers wait while this connection may lead to the wrong server.
+            let is_settled = must_move.is_terminated();
+            // Not biased, so that no flood of one kind can starve the others.
+            let next_input = async {
+                tokio::select! {
+                    command = commands.recv(), if is_settled => Input::Command(command),
+                    Some(reply) = in_flight.next() => Input::Reply(reply),
+                    item = incoming.recv() => Input::Incoming(item),
+                }
+            };
+            let input = tokio::select! {
                 biased;
-                () = &mut failover => break,
-                // Ping, because the server may have disappeared without closing the connection.
-                _ = ping_interval.tick() => tokio::select! {
-                    pong = with_timeout(self.timeouts.command * 3, sink.ping::<redis::Value>()) => drop(pong?),
-                    () = &mut failover => break,
-                },
-                () = &mut reconnected => {
+                () = &mut failover => {
+                    self.follow_attempts_left = MAX_FOLLOW_ATTEMPTS;
+                    return Ok(ConnectionEnd::WrongServer);
+                }
+                error = &mut pinging => return Err(error),
+                () = &mut reconnected, if is_settled => {
                     self.checked_generation = self.publishing.generation();
                     self.follow_attempts_left = MAX_FOLLOW_ATTEMPTS;
                     reconnected.set(self.publishing.wait_for_reconnect(self.checked_generation));
-                    if self.is_on_same_server(&mut sink).await? != Some(true) {
+                    must_move = self.is_on_other_server(sink, true).fuse();
+                    continue;
+                }
+                is_elsewhere = &mut must_move => {
+                    if is_elsewhere? {
                         return Ok(ConnectionEnd::WrongServer);
                     }
+                    continue;
                 }
-                command = commands.recv() => match command {
-                    None => return Ok(ConnectionEnd::Closed),
-                    Some(command) => self.handle_command(&mut sink, command).await?,
-                },
-                next = incoming.recv() => match next {
-                    IncomingItem::Message(message) => self.deliver(&message),
-                    IncomingItem::Gap => self.notify_gap(&self.confirmed),
-                    IncomingItem::End => return Err(std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()),
-                },
+                input = next_input => input,
+            };
+            match input {
+                Input::Command(None) => return Ok(ConnectionEnd::Closed),
+                Input::Command(Some(command)) => self.handle_command(command),
+                Input::Reply(reply) => self.handle_replies([reply?]),
+                Input::Incoming(IncomingItem::Message(message)) => {
+                    self.deliver(&message, !in_flight.is_empty());
+                }
+                Input::Incoming(IncomingItem::Gap) => self.notify_gap(self.table.receiving()),
+                Input::Incoming(IncomingItem::End) => {
+                    return Err(std::io::Error::from(std::io::ErrorKind::ConnectionReset).into());
+                }
             }
         }
-        self.follow_attempts_left = MAX_FOLLOW_ATTEMPTS;
-        Ok(ConnectionEnd::WrongServer)
     }
 
-    /// Subscribes to a random channel, and looks for it on the publishing connection. `None` if that
-    /// fails.
-    async fn is_on_same_server(&self, sink: &mut PubSubSink) -> Result<Option<bool>, RedisError> {
+    /// Subscribes to a random channel, and looks for it on the publishing connection. If that fails,
+    /// the answer is `if_unknown`.
+    fn is_on_other_server(
+        &self,
+        sink: &PubSubSink,
+        if_unknown: bool,
+    ) -> BoxFuture<'static, Result<bool, RedisError>> {
         let probe = format!("\0headcount:probe:{:016x}", crate::random::<u64>());
         let probe = (SubscriptionKind::Topic, Bytes::from(probe));
-        if self.subscribe(sink, &probe).await?.is_err() {
-            return Ok(None);
-        }
         let mut lookup = redis::cmd("PUBSUB");
         lookup
             .arg("CHANNELS")
             .arg(escape_glob(&self.prefixed(&probe)));
-        let found = self.publishing.query(&lookup).await.and_then(reply::bulks);
-        with_timeout(
-            self.timeouts.command * 3,
-            sink.unsubscribe(self.prefixed(&probe)),
-        )
-        .await?;
-        Ok(found.ok().map(|channels| !channels.is_empty()))
+        let subscribe = self.send(sink, probe.clone(), Request::Subscribe);
+        let unsubscribe = self.send(sink, probe, Request::Unsubscribe);
+        let publishing = Arc::clone(&self.publishing);
+        async move {
+            if let (_, Reply::Refused(_)) = subscribe.await? {
+                return Ok(if_unknown);
+            }
+            let found = publishing.query(&lookup).await.and_then(reply::bulks);
+            unsubscribe.await?;
+            Ok(found.map_or(if_unknown, |channels| channels.is_empty()))
+        }
+        .boxed()
     }
 
     /// Notifies the subscribers of these names that messages may have been lost.
-    fn notify_gap(&self, names: &BTreeSet<TopicKey>) {
-        if let Some(direct) = &self.direct
-            && names
-                .iter()
-                .any(|(_, name)| name.starts_with(DIRECT_PREFIX))
-        {
-            (direct.on_message)(None);
-        }
+    fn notify_gap<'a>(&self, names: impl IntoIterator<Item = &'a TopicKey>) {
         let Some(subscribers) = self.subscribers.upgrade() else {
             return;
         };
+        let mut direct = self.direct.as_ref();
         for (kind, name) in names {
+            if let Some(direct) = direct.take_if(|it| it.topics.iter().any(|it| it == name)) {
+                (direct.on_message)(None);
+            }
             subscribers.deliver(*kind, name, &Event::Gap { missed: None });
         }
     }
 
-    async fn handle_command(
-        &mut self,
-        sink: &mut PubSubSink,
-        command: PubSubCommand,
-    ) -> Result<(), RedisError> {
+    fn handle_command(&mut self, command: PubSubCommand) {
         match command {
             PubSubCommand::Listen(direct) => self.direct = Some(direct),
-            PubSubCommand::Subscribe(name, confirm) => {
-                if !self.confirmed.contains(&name) {
-                    match self.subscribe(sink, &name).await {
-                        Err(error) => {
-                            self.pending.push((name, confirm));
-                            return Err(error);
-                        }
-                        Ok(Err(fault)) => {
-                            let _ = confirm.send(Err(fault));
-                            return Ok(());
-                        }
-                        Ok(Ok(())) => self.confirmed.insert(name),
-                    };
-                }
-                // The caller may have stopped waiting.
-                let _ = confirm.send(Ok(()));
-            }
-            PubSubCommand::Unsubscribe(name) => {
-                if !self.confirmed.remove(&name) {
-                    return Ok(());
-                }
-                let prefixed = self.prefixed(&name);
-                let done = match name.0 {
-                    SubscriptionKind::Topic => {
-                        with_timeout(self.timeouts.command * 3, sink.unsubscribe(prefixed)).await
-                    }
-                    SubscriptionKind::Pattern => {
-                        with_timeout(self.timeouts.command * 3, sink.punsubscribe(prefixed)).await
-                    }
-                };
-                done?;
-            }
+            PubSubCommand::Subscribe(name, confirm) => self.table.subscribe(name, confirm),
+            PubSubCommand::Unsubscribe(name) => self.table.unsubscribe(name),
         }
-        Ok(())
     }
 
-    /// Subscribes to a name. The inner error is an ACL rejection, and the outer one a connection
-    /// failure.
-    async fn subscribe(
-        &self,
-        sink: &mut PubSubSink,
-        name: &TopicKey,
-    ) -> Result<Result<(), RedisFault>, RedisError> {
-        let prefixed = self.prefixed(name);
-        let result = match name.0 {
-            SubscriptionKind::Topic => {
-                with_timeout(self.timeouts.command * 3, sink.subscribe(prefixed)).await
+    /// Gaps come before confirmations, so that a confirmed caller knows of all earlier losses.
+    fn handle_replies(&mut self, replies: impl IntoIterator<Item = (TopicKey, Reply)>) {
+        let (mut gaps, mut answers) = (Vec::new(), Vec::new());
+        for (name, reply) in replies {
+            let outcome = self.table.handle_reply(&name, &reply);
+            let result = match reply {
+                Reply::Subscribed | Reply::Unsubscribed => Ok(()),
+                Reply::Refused(fault) => Err(fault),
+            };
+            if outcome.has_gap {
+                if let Err(fault) = &result {
+                    tracing::warn!(topic = ?name.1, ?fault, "subscribers receive no messages on this topic, because the \
+                        Redis ACL does not allow it");
+                }
+                gaps.push(name);
             }
-            SubscriptionKind::Pattern => {
-                with_timeout(self.timeouts.command * 3, sink.psubscribe(prefixed)).await
+            answers.extend(outcome.callers.into_iter().map(|it| (it, result.clone())));
+        }
+        self.notify_gap(&gaps);
+        for (caller, result) in answers {
+            // The caller may have stopped waiting.
+            let _ = caller.send(result);
+        }
+    }
+
+    /// The command is sent when the future is first polled.
+    fn send(&self, sink: &PubSubSink, name: TopicKey, request: Request) -> PendingReply {
+        use SubscriptionKind::{Pattern, Topic};
+        let (mut sink, channel, kind) = (sink.clone(), self.prefixed(&name), name.0);
+        let command = async move {
+            match (request, kind) {
+                (Request::Subscribe, Topic) => sink.subscribe(channel).await,
+                (Request::Subscribe, Pattern) => sink.psubscribe(channel).await,
+                (Request::Unsubscribe, Topic) => sink.unsubscribe(channel).await,
+                (Request::Unsubscribe, Pattern) => sink.punsubscribe(channel).await,
             }
         };
-        match result {
-            Ok(()) => Ok(Ok(())),
-            Err(error) if error.code() == Some("NOPERM") => Ok(Err(RedisFault::classify(&error))),
-            Err(error) => Err(error),
-        }
+        let limit = self.timeouts.command * REPLY_TIMEOUT_FACTOR;
+        // Without a cooperative budget, which would have each turn poll all commands in vain.
+        unconstrained(async move {
+            let reply = match (with_timeout(limit, command).await, request) {
+                (Ok(()), Request::Subscribe) => Reply::Subscribed,
+                (Ok(()), Request::Unsubscribe) => Reply::Unsubscribed,
+                (Err(error), Request::Subscribe) if is_refusal(&error) => {
+                    Reply::Refused(RedisFault::classify(&error))
+                }
+                (Err(error), Request::Subscribe | Request::Unsubscribe) => return Err(error),
+            };
+            Ok((name, reply))
+        })
+        .boxed()
     }
 
     /// The name with the prefix, as used in Redis.
@@ -415,7 +429,8 @@ impl PubSubTask {
         }
     }
 
-    fn deliver(&self, message: &Msg) {
+    /// `may_be_early` is whether any confirmation is outstanding.
+    fn deliver(&mut self, message: &Msg, may_be_early: bool) {
         let Some(subscribers) = self.subscribers.upgrade() else {
             return;
         };
@@ -424,34 +439,72 @@ impl PubSubTask {
             bytes.slice(skip.min(bytes.len())..)
         };
         let topic = bytes(message.get_channel(), self.prefix.len());
+        let pattern = (message.from_pattern())
+            .then(|| bytes(message.get_pattern(), self.escaped_prefix.len()));
+        let name = match &pattern {
+            Some(pattern) => (SubscriptionKind::Pattern, pattern.clone()),
+            None => (SubscriptionKind::Topic, topic.clone()),
+        };
+        if may_be_early && self.table.handle_message(&name) {
+            self.notify_gap([&name]);
+        }
         let payload = Bytes::copy_from_slice(message.get_payload_bytes());
-        if message.from_pattern() {
-            let pattern = bytes(message.get_pattern(), self.escaped_prefix.len());
-            if is_spurious_match(&pattern, &topic) || topic.starts_with(DIRECT_PREFIX) {
+        if let Some(pattern) = &pattern {
+            if is_spurious_match(pattern, &topic) || topic.starts_with(DIRECT_PREFIX) {
                 return;
             }
-            let event = Event::Message {
-                topic,
-                pattern: Some(pattern.clone()),
-                payload,
-            };
-            subscribers.deliver(SubscriptionKind::Pattern, &pattern, &event);
         } else if topic == FAILOVER_TOPIC {
-            self.notify_gap(&self.confirmed);
+            return self.notify_gap(self.table.receiving());
         } else if let Some(direct) = &self.direct
             && topic.starts_with(DIRECT_PREFIX)
             && !topic.starts_with(PRESENCE_PREFIX)
         {
-            (direct.on_message)(Some(payload));
-        } else {
-            let event = Event::Message {
-                topic: topic.clone(),
-                pattern: None,
-                payload,
-            };
-            subscribers.deliver(SubscriptionKind::Topic, &topic, &event);
+            return (direct.on_message)(Some(payload));
+        }
+        let event = Event::Message {
+            topic,
+            pattern,
+            payload,
+        };
+        subscribers.deliver(name.0, &name.1, &event);
+    }
+}
+
+/// An open connection. Dropping it closes it.
+struct PubSubConnection {
+    sink: PubSubSink,
+    incoming: Arc<IncomingQueue>,
+    _filling: AbortOnDropHandle<()>,
+}
+
+impl PubSubConnection {
+    fn new(sink: PubSubSink, stream: PubSubStream, queue_bytes: usize) -> Self {
+        let incoming = Arc::new(IncomingQueue::new(queue_bytes));
+        let queue = Arc::clone(&incoming);
+        let filling = executor::spawn(async move { queue.fill(stream).await });
+        Self {
+            sink,
+            incoming,
+            _filling: AbortOnDropHandle::new(filling),
         }
     }
+}
+
+/// The server may disappear without closing the connection.
+async fn ping_until_failure(mut sink: PubSubSink, command_timeout: Duration) -> RedisError {
+    loop {
+        let pong = sink.ping::<redis::Value>();
+        if let Err(error) = with_timeout(command_timeout * REPLY_TIMEOUT_FACTOR, pong).await {
+            return error;
+        }
+        executor::sleep(command_timeout * 2).await;
+    }
+}
+
+/// Whether Redis has refused a subscription, and would do so on a new connection too.
+fn is_refusal(error: &RedisError) -> bool {
+    error.code() == Some("NOPERM")
+        || (error.detail()).is_some_and(|detail| detail.starts_with("unknown command"))
 }
 
 async fn with_timeout<T>(

@@ -28,18 +28,20 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::hash_reads::{self, DeniedCommands};
 use crate::backend::Backend;
 use crate::connections::command_connection::ReconnectBackoff;
 use crate::connections::reply;
 
-/// Above this many changed fields, the whole topic is read instead.
-const MAX_CHANGED_FIELDS: usize = 1_000;
+/// If the changed fields outnumber the copied ones by this many, the whole topic is read instead.
+const MAX_EXCESS_CHANGES: usize = 1_000;
 
 /// A backend's watched topics.
 #[derive(Debug, Default)]
 pub(crate) struct Mirrors {
     copies: OnceLock<LocalPresence>,
     by_hash_key: Mutex<BTreeMap<Bytes, Weak<TopicMirror>>>,
+    pub(super) denied: DeniedCommands,
 }
 
 impl Mirrors {
@@ -107,6 +109,7 @@ impl TopicMirror {
             hash_key: hash_key.clone(),
             copies: copies.clone(),
             copy_key: topic_key(id.to_string().as_bytes()),
+            copied_fields: 0,
             stale: Stale::All,
             next_check: Instant::now() + backend.lease,
         };
@@ -155,6 +158,7 @@ struct MirrorTask {
     notifications: Subscription,
     copies: LocalPresence,
     copy_key: Bytes,
+    copied_fields: usize,
     stale: Stale,
     next_check: Instant,
 }
@@ -171,7 +175,7 @@ impl MirrorTask {
         loop {
             waiting.extend(std::iter::from_fn(|| barriers.try_recv().ok()));
             while let Ok(event) = self.notifications.try_recv() {
-                self.stale.add(event);
+                self.stale.add(event, self.copied_fields);
             }
             let result = self.refresh().await;
             for barrier in waiting.drain(..) {
@@ -190,7 +194,7 @@ impl MirrorTask {
                 biased;
                 Some(barrier) = barriers.recv() => waiting.push(barrier),
                 event = self.notifications.recv(), if result.is_ok() => match event {
-                    Some(event) => self.stale.add(event),
+                    Some(event) => self.stale.add(event, self.copied_fields),
                     None => return,
                 },
                 () = executor::sleep_until(wake_at) => {}
@@ -206,10 +210,11 @@ impl MirrorTask {
             Stale::All => self.load(&backend).await?,
             Stale::Fields(fields) => self.read_fields(&backend, fields).await?,
         }
+        self.copied_fields = self.copies.hlen(&self.copy_key).await?;
         if Instant::now() >= self.next_check {
             self.next_check = Instant::now() + backend.lease;
             let length = reply::count(self.query(&backend, "HLEN").await?);
-            if length.ok() != Some(self.copies.hlen(&self.copy_key).await?) {
+            if length.ok() != Some(self.copied_fields) {
                 self.load(&backend).await?;
             }
         }
@@ -231,16 +236,8 @@ impl MirrorTask {
     }
 
     async fn read_fields(&self, backend: &Backend, fields: BTreeSet<Bytes>) -> Result<()> {
-        if fields.is_empty() {
-            return Ok(());
-        }
-        let (mut reads, key) = (redis::pipe(), backend.prefixed(&self.hash_key));
-        for field in &fields {
-            reads.cmd("HGET").arg(&key).arg(&field[..]);
-        }
-        let replies = backend.link.query_pipeline(&reads).await;
-        let metas: std::result::Result<Vec<_>, _> =
-            replies.and_then(|replies| replies.into_iter().map(reply::bulk).collect());
+        let entries: Vec<_> = fields.iter().map(|field| (&self.hash_key, field)).collect();
+        let metas = hash_reads::values(backend, &entries).await;
         let metas = metas.map_err(|fault| backend.error(fault))?;
         self.apply(&fields.into_iter().zip(metas).collect()).await
     }
@@ -274,10 +271,10 @@ impl Drop for MirrorTask {
 
 impl Stale {
     /// A notification names a field, or is empty if the whole topic has changed.
-    fn add(&mut self, event: Event) {
+    fn add(&mut self, event: Event, copied_fields: usize) {
         match (&mut *self, event) {
             (Self::Fields(fields), Event::Message { payload, .. })
-                if !payload.is_empty() && fields.len() < MAX_CHANGED_FIELDS =>
+                if !payload.is_empty() && fields.len() < copied_fields + MAX_EXCESS_CHANGES =>
             {
                 fields.insert(payload);
             }
