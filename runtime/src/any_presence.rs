@@ -83,21 +83,15 @@ impl AnyPresence {
         pub fn presences_of(topic: impl Arg, key: impl Arg) -> Vec<Present>;
         /// Like [`Tracking::presence_page`]. On Redis, it reads the whole topic.
         pub fn presence_page(topic: impl Arg, after: Option<&[u8]>, size: usize) -> PresencePage;
+        /// Like [`Tracking::presence_counts`]. On Redis, the first call for a prefix scans the database.
+        pub fn presence_counts(prefix: impl Arg) -> Vec<PresenceCount>;
+        /// Like [`Tracking::watch_presence_counts`].
+        pub fn watch_presence_counts(prefix: impl Arg) -> CountUpdates;
     }
 
     /// Like [`Tracking::topics_of`]. It always fails on Redis.
     pub async fn topics_of(&self, key: impl Arg) -> Result<Vec<Bytes>> {
         self.indexed()?.topics_of(key).await
-    }
-
-    /// Like [`Tracking::presence_counts`]. It always fails on Redis.
-    pub async fn presence_counts(&self, prefix: impl Arg) -> Result<Vec<PresenceCount>> {
-        self.indexed()?.presence_counts(prefix).await
-    }
-
-    /// Like [`Tracking::watch_presence_counts`]. It always fails on Redis.
-    pub async fn watch_presence_counts(&self, prefix: impl Arg) -> Result<CountUpdates> {
-        self.indexed()?.watch_presence_counts(prefix).await
     }
 
     /// The handle to the local replica, for the features that need one. `None` on Redis.

@@ -118,18 +118,16 @@ const TABLE: [Row; 14] = [
 ];
 
 /// The rows for methods outside the `Presence` trait.
-const OTHER_ROWS: [Row; 4] = [
+const OTHER_ROWS: [Row; 5] = [
     row("track presences watch_presences", |_| "yes"),
     row("presence_count presences_of presence_page", |behaviour| {
         behaviour.presence_queries.doc()
     }),
-    row(
-        "topics_of presence_counts watch_presence_counts",
-        |behaviour| match behaviour.presence_queries {
-            PresenceQueries::Indexed => "yes",
-            PresenceQueries::WholeTopic => "an error",
-        },
-    ),
+    row("presence_counts watch_presence_counts", |_| "yes"),
+    row("topics_of", |behaviour| match behaviour.presence_queries {
+        PresenceQueries::Indexed => "yes",
+        PresenceQueries::WholeTopic => "an error",
+    }),
     row("watch", |behaviour| behaviour.watches.doc()),
 ];
 

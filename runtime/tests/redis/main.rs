@@ -13,6 +13,7 @@ mod interop;
 mod node;
 mod ownership;
 mod pops;
+mod presence_counts;
 mod proxy;
 mod requests;
 mod sweeping;

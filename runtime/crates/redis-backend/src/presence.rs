@@ -37,8 +37,8 @@ use headcount_presence::Presence;
 ///
 /// It differs from a cluster node in four ways: [`acknowledged`](Presence::acknowledged) accepts
 /// only [`Ack::Local`], because there are no peers; list elements cannot be ephemeral;
-/// [`atomic`](Presence::atomic) has no effect; and it can neither watch keys nor query presences
-/// across topics. It has the other methods of [`Tracking`](headcount_presence::Tracking) as its own.
+/// [`atomic`](Presence::atomic) has no effect; and it can neither watch keys nor list a player's
+/// topics. It has the other methods of [`Tracking`](headcount_presence::Tracking) as its own.
 ///
 /// Dropping the last clone looks like a crash to other nodes: this node's ephemeral entries remain
 /// until its lease expires. Call [`leave`](Self::leave) to remove them immediately.
@@ -211,12 +211,12 @@ impl RedisPresence {
         ))
     }
 
-    /// The error for a presence query that concerns more than one topic.
+    /// The error for a query of a player's topics.
     #[doc(hidden)]
     pub fn index_unsupported(&self) -> Error {
         backend_error(format!(
-            "{} has no index of presences across topics; query or watch each topic, or use the \
-             cluster backend",
+            "{} has no index of each player's topics; store the room in the player's metadata, \
+             query or watch each topic, or use the cluster backend",
             self.backend().description
         ))
     }

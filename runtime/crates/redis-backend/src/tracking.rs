@@ -1,8 +1,10 @@
 //! Presence tracking on Redis, in the layout that a cluster uses: a hash for each topic.
 //!
 //! A tracked session is an ephemeral field, owned by a session of its own. It is therefore removed,
-//! swept and restored like any other. Redis keeps no index, so a query reads the whole topic.
+//! swept and restored like any other. Redis keeps no index, so a query of one topic reads all
+//! of it, and the counts of a prefix come from a local copy.
 
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -12,10 +14,10 @@ use headcount_cluster::Origin;
 use headcount_cluster::platform::executor;
 use headcount_presence::api::presence::Result;
 use headcount_presence::api::track::TrackedEntry;
-use headcount_presence::internal::{presences_from_fields, session_field, topic_key};
+use headcount_presence::internal::{session_field, topic_key};
 use headcount_presence::{
-    Arg, Error, Presence as _, PresenceCount, PresenceDiffs, PresencePage, PresenceRef, Presences,
-    Present, Tracked,
+    Arg, CountUpdates, Error, Presence as _, PresenceCount, PresenceDiffs, PresencePage,
+    PresenceRef, Presences, Present, Tracked,
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -23,12 +25,15 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::presence::RedisPresence;
 use crate::connections::command_connection::ReconnectBackoff;
+use crate::topics::prefix_mirror::PrefixMirror;
+use crate::topics::shared_reads::TopicRead;
 use crate::topics::topic_mirror::TopicMirror;
 #[cfg(doc)]
 use headcount_presence::Tracking;
 
-/// The methods of [`Tracking`] that concern one topic. They can also fail with [`Error::Backend`].
-/// Each query reads all of the topic's sessions from Redis.
+/// The methods of [`Tracking`], except `topics_of` and `shared_presences`. They can also fail with
+/// [`Error::Backend`]. A query of one topic reads all of its sessions from Redis, and concurrent
+/// queries share that read.
 #[allow(clippy::missing_errors_doc)] // those of `Tracking`
 impl RedisPresence {
     /// Like [`Tracking::track`]. Dropping the guard removes the session in the background. After a
@@ -57,8 +62,7 @@ impl RedisPresence {
 
     /// Like [`Tracking::presences`].
     pub async fn presences(&self, topic: impl Arg) -> Result<Presences> {
-        let hash_key = topic_key(&topic.arg_bytes());
-        Ok(presences_from_fields(&self.hgetall(hash_key).await?))
+        self.read_topic(topic).await.map(Arc::unwrap_or_clone)
     }
 
     /// Like [`Tracking::watch_presences`]. While Redis is unreachable the stream is silent, and then
@@ -71,14 +75,18 @@ impl RedisPresence {
     /// Like [`Tracking::presence_count`].
     pub async fn presence_count(&self, topic: impl Arg) -> Result<PresenceCount> {
         let topic = Bytes::copy_from_slice(&topic.arg_bytes());
-        let list = self.presences(&topic).await?;
+        let read = TopicRead {
+            hash_key: topic_key(&topic),
+            needs_meta: false,
+        };
+        let list = read.run(self.backend()).await?;
         Ok(PresenceCount::of_list(topic, &list))
     }
 
     /// Like [`Tracking::presences_of`].
     pub async fn presences_of(&self, topic: impl Arg, key: impl Arg) -> Result<Vec<Present>> {
-        let mut list = self.presences(topic).await?;
-        Ok(list.remove(&*key.arg_bytes()).unwrap_or_default())
+        let list = self.read_topic(topic).await?;
+        Ok(list.get(&*key.arg_bytes()).cloned().unwrap_or_default())
     }
 
     /// Like [`Tracking::presence_page`].
@@ -89,10 +97,34 @@ impl RedisPresence {
         size: usize,
     ) -> Result<PresencePage> {
         PresencePage::check_size(size)?;
-        let players = self.presences(topic).await?.into_iter();
+        let list = self.read_topic(topic).await?;
+        let players = list.range::<[u8], _>((after.map_or(Unbounded, Excluded), Unbounded));
         let sessions =
-            players.flat_map(|(key, all)| all.into_iter().map(move |it| (key.clone(), it)));
+            players.flat_map(|(key, all)| all.iter().map(move |it| (key.clone(), it.clone())));
         Ok(PresencePage::collect(sessions, after, size))
+    }
+
+    /// Like [`Tracking::presence_counts`]. The first call for a prefix scans the database, and this
+    /// process then follows those topics until they have not been queried for 30 s. The counts
+    /// include this node's completed calls of `track`, and other changes shortly afterwards.
+    pub async fn presence_counts(&self, prefix: impl Arg) -> Result<Vec<PresenceCount>> {
+        let prefix = Bytes::copy_from_slice(&prefix.arg_bytes());
+        PrefixMirror::counts(self.backend(), &prefix).await
+    }
+
+    /// Like [`Tracking::watch_presence_counts`]. While Redis is unreachable the stream is silent, and
+    /// then reports what has changed.
+    pub async fn watch_presence_counts(&self, prefix: impl Arg) -> Result<CountUpdates> {
+        let prefix = Bytes::copy_from_slice(&prefix.arg_bytes());
+        PrefixMirror::watch(self.backend(), &prefix).await
+    }
+
+    async fn read_topic(&self, topic: impl Arg) -> Result<Arc<Presences>> {
+        let read = TopicRead {
+            hash_key: topic_key(&topic.arg_bytes()),
+            needs_meta: true,
+        };
+        read.run(self.backend()).await
     }
 }
 
@@ -149,6 +181,7 @@ impl MetaWriter {
         self.session.hset(&self.hash_key, &self.field, meta).await?;
         // Redis' own notification may arrive only after the caller has started to watch.
         TopicMirror::invalidate(self.session.backend(), &self.hash_key, &self.field);
+        PrefixMirror::invalidate(self.session.backend(), &self.hash_key, &self.field);
         Ok(())
     }
 

@@ -10,7 +10,8 @@ use crate::fixture::{Fixture, TIMEOUT};
 cases!(
     queries_of_one_topic_agree_with_its_list,
     a_watcher_gets_a_snapshot_and_then_each_change,
-    queries_across_topics_need_an_index,
+    the_topics_of_a_player_need_an_index,
+    the_counts_of_a_prefix_are_listed_and_streamed,
     the_sessions_of_a_node_end_with_it,
     oversized_input_is_refused_and_changes_nothing,
 );
@@ -107,32 +108,48 @@ async fn a_watcher_gets_a_snapshot_and_then_each_change<B: Backend>() {
     );
 }
 
-async fn queries_across_topics_need_an_index<B: Backend>() {
+async fn the_topics_of_a_player_need_an_index<B: Backend>() {
     let fixture = Fixture::<B>::start().await;
     let _seat = any(&fixture).track("room:1", "alice", "").await.unwrap();
-    let presence = any(&fixture);
-    let topics = presence.topics_of("alice").await;
-    let counts = presence.presence_counts("room:").await;
-    let updates = presence.watch_presence_counts("room:").await;
+    let topics = any(&fixture).topics_of("alice").await;
     if B::BEHAVIOUR.presence_queries == PresenceQueries::Indexed {
         assert_eq!(topics.unwrap(), ["room:1"]);
-        assert_eq!(
-            counts,
-            Ok(vec![presence.presence_count("room:1").await.unwrap()])
-        );
-        assert_eq!(updates.unwrap().try_recv().unwrap().counts, counts.unwrap());
     } else {
-        for error in [
-            topics.unwrap_err(),
-            counts.unwrap_err(),
-            updates.unwrap_err(),
-        ] {
-            assert!(
-                error.to_string().contains("query or watch each topic"),
-                "{error}"
-            );
-        }
+        let error = topics.unwrap_err().to_string();
+        assert!(error.contains("query or watch each topic"), "{error}");
     }
+}
+
+async fn the_counts_of_a_prefix_are_listed_and_streamed<B: Backend>() {
+    let fixture = Fixture::<B>::start().await;
+    let presence = any(&fixture);
+    let mut seats = Vec::new();
+    for topic in ["room:2", "room:10", "room:10", "room", "hall"] {
+        seats.push(presence.track(topic, "alice", "").await.unwrap());
+    }
+    let count = async |topic| presence.presence_count(topic).await.unwrap();
+    let counts = presence.presence_counts("room:").await.unwrap();
+    assert_eq!(counts, [count("room:10").await, count("room:2").await]);
+    assert_eq!(presence.presence_counts("room:*").await, Ok(Vec::new()));
+    assert_eq!(presence.presence_counts("").await.unwrap().len(), 4);
+
+    let mut rooms = presence.watch_presence_counts("room:").await.unwrap();
+    let first = rooms.try_recv().unwrap();
+    assert!(first.is_snapshot && first.counts == counts);
+    let mut next = async || {
+        let update = executor::timeout(TIMEOUT, rooms.recv()).await;
+        let update = update.expect("an update arrives").expect("the node runs");
+        assert!(!update.is_snapshot);
+        update.counts
+    };
+    let _elsewhere = presence.track("hall", "bob", "").await.unwrap();
+    let bob = presence.track("room:3", "bob", "").await.unwrap();
+    assert_eq!(presence.presence_counts("room:").await.unwrap().len(), 3);
+    assert_eq!(next().await, [count("room:3").await]);
+    bob.update("away").await.unwrap();
+    drop(bob);
+    let emptied = next().await;
+    assert!(emptied == [count("room:3").await] && emptied[0].sessions == 0);
 }
 
 async fn the_sessions_of_a_node_end_with_it<B: Backend>() {
@@ -149,11 +166,15 @@ async fn the_sessions_of_a_node_end_with_it<B: Backend>() {
     let seat = nodes[2].track("room", "carol", "").await.unwrap();
     let mut room = nodes[0].watch_presences("room").await.unwrap();
     let mut own = nodes[2].watch_presences("room").await.unwrap();
+    let mut own_counts = nodes[2].watch_presence_counts("").await.unwrap();
     assert_eq!(next(&mut room).await.arrived, ["carol"]);
     fixture.backend.leave().await;
     assert_eq!(next(&mut room).await.gone, ["carol"]);
     assert_eq!(seat.set_meta("late"), Err(Error::Closed));
     assert_eq!(nodes[2].presence_count("room").await, Err(Error::Closed));
+    assert_eq!(nodes[2].presence_counts("").await, Err(Error::Closed));
+    let ending = async { while own_counts.recv().await.is_some() {} };
+    executor::timeout(TIMEOUT, ending).await.unwrap();
     assert_eq!(
         nodes[2].watch_presences("room").await.unwrap_err(),
         Error::Closed

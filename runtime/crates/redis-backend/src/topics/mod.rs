@@ -1,8 +1,10 @@
-//! Everything that uses Redis pub/sub: subscriptions, requests and watched presence topics.
+//! Subscriptions and requests over Redis pub/sub, and the reading and watching of presence topics.
 
 mod hash_reads;
+pub(crate) mod prefix_mirror;
 pub(crate) mod pubsub;
 mod pubsub_queue;
+pub(crate) mod shared_reads;
 mod subscription_table;
 pub(crate) mod topic_mirror;
 pub(crate) mod transport;

@@ -46,6 +46,9 @@ pub(crate) const FAILOVER_TOPIC: &[u8] = b"\0headcount:failover:1";
 /// The prefix of the channels that notify watchers of presence topics.
 const PRESENCE_PREFIX: &[u8] = b"\0headcount:presence:";
 
+/// How a [`presence_pattern`] begins. Only such a pattern receives those notifications.
+const PRESENCE_PATTERN_PREFIX: &[u8] = b"?headcount:presence:";
+
 /// How often in a row the task reconnects to reach the publishing connection's server. It then stays,
 /// because the two may be meant to differ, as with a subscriber on a replica.
 const MAX_FOLLOW_ATTEMPTS: u32 = 5;
@@ -450,7 +453,9 @@ impl PubSubTask {
         }
         let payload = Bytes::copy_from_slice(message.get_payload_bytes());
         if let Some(pattern) = &pattern {
-            if is_spurious_match(pattern, &topic) || topic.starts_with(DIRECT_PREFIX) {
+            let is_hidden =
+                topic.starts_with(DIRECT_PREFIX) && !pattern.starts_with(PRESENCE_PATTERN_PREFIX);
+            if is_hidden || is_spurious_match(pattern, &topic) {
                 return;
             }
         } else if topic == FAILOVER_TOPIC {
@@ -520,6 +525,14 @@ async fn with_timeout<T>(
 /// matches only the empty pattern.
 pub(crate) fn is_spurious_match(pattern: &[u8], topic: &[u8]) -> bool {
     topic.is_empty() && !pattern.is_empty()
+}
+
+/// A pattern for the notifications of the presence topics whose keys have this prefix. An ACL rule
+/// must repeat a pattern literally, and cannot contain zero bytes or spaces, so `?` replaces them.
+pub(super) fn presence_pattern(key_prefix: &[u8]) -> Bytes {
+    let pattern = [b"\0", &escape_glob(key_prefix)[..], b"*"].concat();
+    let printable = |byte: u8| if byte.is_ascii_graphic() { byte } else { b'?' };
+    pattern.into_iter().map(printable).collect()
 }
 
 /// Escapes text so that it matches only itself in a glob pattern.

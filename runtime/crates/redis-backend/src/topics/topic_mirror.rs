@@ -29,6 +29,8 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::hash_reads::{self, DeniedCommands};
+use super::prefix_mirror::PrefixMirrors;
+use super::shared_reads::SharedReads;
 use crate::backend::Backend;
 use crate::connections::command_connection::ReconnectBackoff;
 use crate::connections::reply;
@@ -36,11 +38,13 @@ use crate::connections::reply;
 /// If the changed fields outnumber the copied ones by this many, the whole topic is read instead.
 const MAX_EXCESS_CHANGES: usize = 1_000;
 
-/// A backend's watched topics.
+/// A backend's copies of presence topics, and the state of its reads.
 #[derive(Debug, Default)]
 pub(crate) struct Mirrors {
     copies: OnceLock<LocalPresence>,
     by_hash_key: Mutex<BTreeMap<Bytes, Weak<TopicMirror>>>,
+    pub(super) prefixes: PrefixMirrors,
+    pub(super) reads: SharedReads,
     pub(super) denied: DeniedCommands,
 }
 
@@ -50,6 +54,7 @@ impl Mirrors {
         if let Some(copies) = self.copies.get() {
             copies.handle().shared().write_topics(State::close);
         }
+        self.prefixes.close();
     }
 }
 
@@ -65,7 +70,7 @@ pub(crate) struct TopicMirror {
     _task: AbortOnDropHandle<()>,
 }
 
-type Barrier = oneshot::Sender<Result<()>>;
+pub(super) type Barrier = oneshot::Sender<Result<()>>;
 
 impl TopicMirror {
     pub(crate) async fn watch(backend: &Arc<Backend>, topic: Bytes) -> Result<PresenceDiffs> {
@@ -139,14 +144,15 @@ impl Drop for TopicMirror {
 }
 
 /// The channel of a topic's notifications, as in `ownership.lua`: its key after a zero byte.
-fn channel(hash_key: &[u8]) -> Vec<u8> {
+pub(super) fn channel(hash_key: &[u8]) -> Vec<u8> {
     [b"\0", hash_key].concat()
 }
 
 /// The copies must take whatever a node with other limits has written.
-fn new_copies(backend_limits: &Limits) -> LocalPresence {
+pub(super) fn new_copies(backend_limits: &Limits) -> LocalPresence {
     let mut limits = Limits::default();
     limits.max_watches = backend_limits.max_watches;
+    limits.max_key_bytes = usize::MAX;
     limits.max_value_bytes = MAX_CONFIGURABLE_VALUE_BYTES;
     limits.max_memory_bytes = usize::MAX;
     LocalPresence::with_limits(limits, Arc::new(SystemClock))

@@ -1,0 +1,402 @@
+//! Local copies of all presence topics with a prefix, which answer `presence_counts` and its streams.
+//!
+//! Redis stores no counts and no list of topics, because older nodes would not maintain them. A task
+//! for each prefix instead subscribes to the topics' notifications by pattern, finds the topics with
+//! `SCAN`, and copies their fields, without the metadata, into a `LocalPresence`, whose index has the
+//! counts. It scans again after a gap. Like a [`topic_mirror`](super::topic_mirror), it compares the
+//! lengths once a lease period.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use headcount_cluster::platform::executor::{self, timeout};
+use headcount_presence::api::handle::HasHandle as _;
+use headcount_presence::api::presence::Result;
+use headcount_presence::internal::topic_key;
+use headcount_presence::protocol::State;
+use headcount_presence::pubsub::SubscriptionKind;
+use headcount_presence::{
+    CountUpdates, Error, Event, LocalPresence, Presence as _, PresenceCount, Subscription,
+    Tracking as _,
+};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::hash_reads;
+use super::pubsub::{escape_glob, presence_pattern};
+use super::topic_mirror::{Barrier, channel, new_copies};
+use crate::backend::Backend;
+use crate::connections::command_connection::ReconnectBackoff;
+use crate::error::{RedisFault, backend_error};
+
+/// How long a mirror without streams is kept after a query, so that the next one needs no scan.
+const IDLE_LIFETIME: Duration = Duration::from_secs(30);
+
+/// Redis matches each published message against every pattern. Beyond this many mirrors, a new one
+/// therefore has a shorter prefix, which later queries can share.
+const MAX_EXACT_MIRRORS: usize = 32;
+
+/// The mirror for a longer prefix covers all topics that share this many bytes with it.
+const MAX_PREFIX_BYTES: usize = 256;
+
+/// Above this many unread changes, the mirror scans again instead.
+const MAX_CHANGES: usize = 100_000;
+
+/// A backend's mirrors, by the prefix of their topics' keys.
+#[derive(Debug, Default)]
+pub(super) struct PrefixMirrors(Mutex<BTreeMap<Bytes, PrefixMirror>>);
+
+impl PrefixMirrors {
+    /// Ends all streams and tasks.
+    pub(super) fn close(&self) {
+        self.0.lock().clear();
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct PrefixMirror {
+    /// Each call in progress holds a reference.
+    copy: Arc<LocalPresence>,
+    pattern: Bytes,
+    /// Asks the task to report when it has handled all earlier notifications.
+    barriers: mpsc::UnboundedSender<Barrier>,
+}
+
+impl PrefixMirror {
+    pub(crate) async fn counts(
+        backend: &Arc<Backend>,
+        prefix: &[u8],
+    ) -> Result<Vec<PresenceCount>> {
+        let copy = Self::current_copy(backend, prefix).await?;
+        copy.presence_counts(prefix).await
+    }
+
+    pub(crate) async fn watch(backend: &Arc<Backend>, prefix: &[u8]) -> Result<CountUpdates> {
+        backend.limits.check_key(prefix)?;
+        let copy = Self::current_copy(backend, prefix).await?;
+        copy.watch_presence_counts(prefix).await
+    }
+
+    /// Makes the mirrors that cover a topic read a field again.
+    pub(crate) fn invalidate(backend: &Backend, hash_key: &[u8], field: &Bytes) {
+        for (key_prefix, mirror) in backend.mirrors.prefixes.0.lock().iter() {
+            if hash_key.starts_with(key_prefix) {
+                let event = Event::Message {
+                    topic: channel(hash_key).into(),
+                    pattern: Some(mirror.pattern.clone()),
+                    payload: field.clone(),
+                };
+                let subscribers = &backend.topics.subscribers;
+                subscribers.deliver(SubscriptionKind::Pattern, &mirror.pattern, &event);
+            }
+        }
+    }
+
+    /// A copy of at least the topics with this prefix, with all changes notified so far.
+    async fn current_copy(backend: &Arc<Backend>, prefix: &[u8]) -> Result<Arc<LocalPresence>> {
+        let wanted = topic_key(&prefix[..prefix.len().min(MAX_PREFIX_BYTES)]);
+        let (barrier, reached) = oneshot::channel();
+        let copy = {
+            let mut mirrors = backend.mirrors.prefixes.0.lock();
+            backend.check_open()?;
+            // A task ends early if its runtime shuts down.
+            mirrors.retain(|_, mirror| !mirror.barriers.is_closed());
+            let key_prefix = choose_prefix(&mirrors, wanted);
+            if !mirrors.contains_key(&key_prefix) {
+                mirrors.insert(key_prefix.clone(), Self::start(backend, &key_prefix)?);
+            }
+            let mirror = &mirrors[&key_prefix];
+            // If the task has ended, the receiver reports that.
+            let _ = mirror.barriers.send(barrier);
+            Arc::clone(&mirror.copy)
+        };
+        reached.await.unwrap_or(Err(Error::Closed))?;
+        Ok(copy)
+    }
+
+    fn start(backend: &Arc<Backend>, key_prefix: &Bytes) -> Result<Self> {
+        let (copy, pattern) = (new_copies(&backend.limits), presence_pattern(key_prefix));
+        let id = backend.next_handle_id.fetch_add(1, Ordering::Relaxed);
+        let subscribers = &backend.topics.subscribers;
+        let (notifications, ()) =
+            subscribers.subscribe_reserved(SubscriptionKind::Pattern, &pattern, id, 0, |_| ())?;
+        let task = PrefixTask {
+            backend: Arc::downgrade(backend),
+            key_prefix: key_prefix.clone(),
+            pattern: pattern.clone(),
+            notifications,
+            copy: copy.clone(),
+            copied_keys: BTreeSet::new(),
+            changes: None,
+            next_check: Instant::now() + backend.lease,
+        };
+        let (barriers, requests) = mpsc::unbounded_channel();
+        executor::spawn(task.run(requests));
+        Ok(Self {
+            copy: Arc::new(copy),
+            pattern,
+            barriers,
+        })
+    }
+
+    fn is_in_use(&self) -> bool {
+        let shared = self.copy.handle().shared();
+        // In this order, because a call opens its stream before it drops its reference.
+        Arc::strong_count(&self.copy) > 1 || shared.read(|state, _| state.stats().watches) > 0
+    }
+}
+
+impl Drop for PrefixMirror {
+    fn drop(&mut self) {
+        self.copy.handle().shared().write_topics(State::close);
+    }
+}
+
+/// The prefix of the mirror that serves `wanted`, which may not exist yet.
+fn choose_prefix(mirrors: &BTreeMap<Bytes, PrefixMirror>, wanted: Bytes) -> Bytes {
+    if let Some(covering) = mirrors.keys().find(|it| wanted.starts_with(it)) {
+        return covering.clone();
+    }
+    let common_bytes = |other: &Bytes| {
+        other
+            .iter()
+            .zip(&wanted)
+            .take_while(|(a, b)| a == b)
+            .count()
+    };
+    match mirrors.keys().map(common_bytes).max() {
+        Some(bytes) if mirrors.len() >= MAX_EXACT_MIRRORS => wanted.slice(..bytes),
+        Some(_) | None => wanted,
+    }
+}
+
+struct PrefixTask {
+    backend: Weak<Backend>,
+    key_prefix: Bytes,
+    pattern: Bytes,
+    notifications: Subscription,
+    copy: LocalPresence,
+    copied_keys: BTreeSet<Bytes>,
+    /// `None` if anything may have changed.
+    changes: Option<Changes>,
+    next_check: Instant,
+}
+
+/// What must be read from Redis.
+#[derive(Default)]
+struct Changes {
+    keys: BTreeSet<Bytes>,
+    /// Each after its key.
+    fields: BTreeSet<(Bytes, Bytes)>,
+}
+
+impl PrefixTask {
+    async fn run(mut self, mut barriers: mpsc::UnboundedReceiver<Barrier>) {
+        let (mut waiting, mut backoff) = (Vec::new(), ReconnectBackoff::new());
+        let (mut idle_at, mut was_current) = (Instant::now() + IDLE_LIFETIME, false);
+        loop {
+            waiting.extend(std::iter::from_fn(|| barriers.try_recv().ok()));
+            let result = self.refresh().await;
+            for barrier in waiting.drain(..) {
+                idle_at = Instant::now() + IDLE_LIFETIME;
+                // The caller may have stopped waiting.
+                let _ = barrier.send(result.clone());
+            }
+            let wake_at = match &result {
+                Ok(()) => {
+                    backoff = ReconnectBackoff::new();
+                    self.next_check.min(idle_at)
+                }
+                Err(Error::Closed) => return,
+                Err(error) => {
+                    if was_current {
+                        tracing::warn!(%error, "presence counts are not being updated; their streams \
+                            are silent until this node can read them again");
+                    }
+                    Instant::now() + backoff.next_delay()
+                }
+            };
+            was_current = result.is_ok();
+            tokio::select! {
+                biased;
+                barrier = barriers.recv() => match barrier {
+                    Some(barrier) => waiting.push(barrier),
+                    None => return,
+                },
+                event = self.notifications.recv(), if was_current => match event {
+                    Some(event) => self.record(event),
+                    None => return,
+                },
+                () = executor::sleep_until(wake_at) => {}
+            }
+            if waiting.is_empty() && (!was_current || Instant::now() >= idle_at) {
+                if self.end_if_unused() {
+                    return;
+                }
+                idle_at = Instant::now() + IDLE_LIFETIME;
+            }
+        }
+    }
+
+    fn end_if_unused(&self) -> bool {
+        let Some(backend) = self.backend.upgrade() else {
+            return true;
+        };
+        let mut mirrors = backend.mirrors.prefixes.0.lock();
+        let is_in_use = (mirrors.get(&self.key_prefix)).is_some_and(PrefixMirror::is_in_use);
+        if !is_in_use {
+            mirrors.remove(&self.key_prefix);
+        }
+        !is_in_use
+    }
+
+    /// A notification names a field, or is empty if the whole topic has changed.
+    fn record(&mut self, event: Event) {
+        match (&mut self.changes, event) {
+            (Some(Changes { keys, fields }), Event::Message { topic, payload, .. })
+                if keys.len() + fields.len() < MAX_CHANGES =>
+            {
+                // The pattern can match other channels too.
+                let key = topic.strip_prefix(b"\0");
+                let Some(key) = key.filter(|key| key.starts_with(&self.key_prefix)) else {
+                    return;
+                };
+                if payload.is_empty() {
+                    keys.insert(topic.slice_ref(key));
+                } else {
+                    fields.insert((topic.slice_ref(key), payload));
+                }
+            }
+            _ => self.changes = None,
+        }
+    }
+
+    /// Brings the copy up to date. After an error, anything may have changed.
+    async fn refresh(&mut self) -> Result<()> {
+        let backend = &self.backend.upgrade().ok_or(Error::Closed)?;
+        backend.check_open()?;
+        let subscribed = self.await_subscribed(backend).await;
+        while let Ok(event) = self.notifications.try_recv() {
+            self.record(event);
+        }
+        let changes = self.changes.take();
+        subscribed?;
+        let mut keys = if let Some(Changes { keys, fields }) = changes {
+            self.read_fields(backend, &fields).await?;
+            keys
+        } else {
+            &self.scan(backend).await? | &self.copied_keys
+        };
+        if Instant::now() >= self.next_check {
+            self.next_check = Instant::now() + backend.lease;
+            keys.extend(self.keys_with_other_lengths(backend).await?);
+        }
+        self.load(backend, &keys).await?;
+        self.changes = Some(Changes::default());
+        Ok(())
+    }
+
+    /// Returns at once while the subscription is in place. Otherwise it waits for a new one, whose
+    /// gap is then among the notifications. A query thus fails rather than return stale counts.
+    async fn await_subscribed(&self, backend: &Backend) -> Result<()> {
+        let confirmed = (backend.topics).subscribe(SubscriptionKind::Pattern, &self.pattern);
+        let waited = backend.timeouts.command;
+        let Ok(confirmed) = timeout(waited, confirmed).await else {
+            let reason = "counts of presences need the pub/sub connection".into();
+            return Err(backend.error(RedisFault::Unreachable { reason, waited }));
+        };
+        confirmed.or(Err(Error::Closed))?.map_err(|fault| {
+            let pattern = [&escape_glob(&backend.prefix)[..], &self.pattern].concat();
+            let pattern = String::from_utf8_lossy(&pattern);
+            let rules = format!("`+psubscribe` and exactly `&{pattern}`, or else `&*`");
+            missing_permission(backend, fault, &rules)
+        })
+    }
+
+    async fn scan(&self, backend: &Backend) -> Result<BTreeSet<Bytes>> {
+        let keys = hash_reads::scan(backend, &self.key_prefix).await;
+        keys.map_err(|fault| missing_permission(backend, fault, "`+scan`"))
+    }
+
+    async fn keys_with_other_lengths(&self, backend: &Backend) -> Result<Vec<Bytes>> {
+        let lengths = hash_reads::lengths(backend, &self.copied_keys).await;
+        let mut keys = Vec::new();
+        for (key, length) in lengths.map_err(|fault| backend.error(fault))? {
+            if self.copy.hlen(key).await? != length {
+                keys.push(key.clone());
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Reads whole topics.
+    async fn load(&mut self, backend: &Backend, keys: &BTreeSet<Bytes>) -> Result<()> {
+        let error = |fault| backend.error(fault);
+        let lengths = hash_reads::lengths(backend, keys).await.map_err(error)?;
+        for batch in hash_reads::batches(&lengths) {
+            let stored = hash_reads::field_names(backend, &batch).await;
+            for (key, stored) in batch.into_iter().zip(stored.map_err(error)?) {
+                let mut added: BTreeSet<_> = stored.into_iter().flatten().collect();
+                let mut removed = self.copy.hgetall(key).await?;
+                removed.retain(|(field, _)| !added.remove(field));
+                for field in &added {
+                    self.add(key, field).await?;
+                }
+                for (field, _) in &removed {
+                    self.remove(key, field).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_fields(
+        &mut self,
+        backend: &Backend,
+        fields: &BTreeSet<(Bytes, Bytes)>,
+    ) -> Result<()> {
+        let entries: Vec<_> = fields.iter().map(|(key, field)| (key, field)).collect();
+        let metas = hash_reads::values(backend, &entries).await;
+        let metas = metas.map_err(|fault| backend.error(fault))?;
+        let (added, removed): (Vec<_>, Vec<_>) =
+            (fields.iter().zip(metas)).partition(|(_, meta)| meta.is_some());
+        // Joins come first, so that a player who moves between two sessions stays counted.
+        for ((key, field), _) in added {
+            self.add(key, field).await?;
+        }
+        for ((key, field), _) in removed {
+            self.remove(key, field).await?;
+        }
+        Ok(())
+    }
+
+    async fn add(&mut self, key: &Bytes, field: &Bytes) -> Result<()> {
+        self.copy.hset(key, field, "").await?;
+        self.copied_keys.insert(key.clone());
+        Ok(())
+    }
+
+    async fn remove(&mut self, key: &Bytes, field: &Bytes) -> Result<()> {
+        self.copy.hdel(key, field).await?;
+        if self.copy.hlen(key).await? == 0 {
+            self.copied_keys.remove(key);
+        }
+        Ok(())
+    }
+}
+
+/// Converts a fault, and names the ACL rules that prevent it if it is a refusal.
+fn missing_permission(backend: &Backend, fault: RedisFault, rules: &str) -> Error {
+    match fault {
+        RedisFault::Rejected { code, detail } if code == "NOPERM" => backend_error(format!(
+            "{} does not let this user count presences by prefix ({code} {detail}); the user's ACL \
+             needs {rules}",
+            backend.description
+        )),
+        fault => backend.error(fault),
+    }
+}
