@@ -13,10 +13,12 @@ mod interop;
 mod node;
 mod ownership;
 mod pops;
+mod presence_counts;
 mod proxy;
 mod requests;
 mod sweeping;
 mod tls;
+mod topic_bursts;
 mod topics;
 mod tracking;
 
