@@ -56,8 +56,8 @@ async fn main() -> ExitCode {
     .await
 }
 
-/// Follows each room's number of players. In a cluster, `watch_presence_counts` does this for any
-/// number of rooms.
+/// Follows each room's number of players. `watch_presence_counts` does this for any number of
+/// rooms, but does not delay leaves.
 async fn count_players(presence: &AnyPresence) -> Result<Counts, BoxError> {
     let (sender, counts) = watch::channel(BTreeMap::new());
     for room in ROOMS {

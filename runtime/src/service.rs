@@ -330,7 +330,7 @@ impl Handler<WatchPresences> for PresenceService {
     }
 }
 
-/// Sends the counts of all topics with a prefix to a recipient. It fails on Redis.
+/// Sends the counts of all topics with a prefix to a recipient.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<Forwarding>")]
 pub struct WatchPresenceCounts {
