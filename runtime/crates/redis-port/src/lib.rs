@@ -35,6 +35,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use self::acl::AccessList;
 pub use self::acl::{DEFAULT_USER, UserSettings, Users};
 use self::channels::presence_channels::ChannelRegistry;
+use self::channels::reserved::PublishFilter;
+pub use self::channels::reserved::is_reserved_channel;
 pub use self::channels::status_channels::STATUS_CHANNEL_PREFIX;
 use self::connection::clients::{ClientRegistry, DisconnectReason};
 use self::execution::blocking::Waiters;
@@ -77,6 +79,7 @@ struct ServerState {
     indexes: SortedIndexes,
     waiters: Waiters,
     presence_channels: ChannelRegistry,
+    publish_filter: Arc<PublishFilter>,
     watched: WatchedKeys,
     /// Whether the primary has executed commands that this node's stream is not ordered after yet.
     has_forwarded: AtomicBool,
@@ -113,6 +116,7 @@ impl ServerState {
             indexes: SortedIndexes::default(),
             waiters: Waiters::default(),
             presence_channels: ChannelRegistry::default(),
+            publish_filter: Arc::new(PublishFilter::new(node.me().node)),
             watched: WatchedKeys::default(),
             has_forwarded: AtomicBool::new(false),
             has_large_rewrite: AtomicBool::new(false),

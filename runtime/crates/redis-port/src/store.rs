@@ -33,8 +33,8 @@ pub(crate) use headcount_presence::replica::checks::deadline_at;
 pub(crate) use headcount_presence::types::integer::parse_integer;
 pub(crate) use headcount_presence::types::limits::SLICE_ENTRIES;
 pub(crate) use headcount_presence::{
-    ClusterPresence, CountUpdates, Error, Limits, Owner, Presence, PresenceDiffs, Presences, Stats,
-    Tracking, TryAgain, Type, Watch,
+    ClusterPresence, CountUpdates, Error, Event, Limits, Owner, Presence, PresenceDiffs, Presences,
+    Stats, Tracking, TryAgain, Type, Watch,
 };
 
 type Key<'a> = &'a [u8];

@@ -17,14 +17,14 @@ pub(crate) fn acl_file(text: &str) -> NamedTempFile {
     file
 }
 
-fn start_with_users(file: &NamedTempFile) -> Node {
+pub(super) fn start_with_users(file: &NamedTempFile) -> Node {
     start_with("a", |config| {
         config.resp.acl_file = Some(file.path().into());
     })
 }
 
 /// The primary, and a node that forwards to it.
-fn primary_and_other(file: &NamedTempFile) -> [Node; 2] {
+pub(super) fn primary_and_other(file: &NamedTempFile) -> [Node; 2] {
     let mut seeds = Vec::new();
     ["a", "b"].map(|name| {
         let node = start_with(name, |config| {
@@ -38,7 +38,7 @@ fn primary_and_other(file: &NamedTempFile) -> [Node; 2] {
     })
 }
 
-fn log_in(node: &Node, user: &str) -> Client {
+pub(super) fn log_in(node: &Node, user: &str) -> Client {
     let mut client = connect(node);
     assert_eq!(client.call(&format!("AUTH {user} secret")), "+OK");
     client

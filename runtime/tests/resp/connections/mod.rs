@@ -8,5 +8,6 @@ mod large;
 mod lifecycle;
 mod misuse;
 mod refusals;
+mod reserved_channels;
 
 use super::*;

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use headcount_cluster::NodeId;
 
 use crate::ServerState;
-use crate::store::{Condition, ListenerMessage, MessageListener as _};
+use crate::store::{Condition, ListenerMessage};
 
 pub(super) const CHANNEL: &[u8] = b"+switch-master";
 
@@ -119,7 +119,7 @@ fn notify_subscribers(server: &ServerState, before: &Topology, after: &Topology)
                 && let Some(masters) = after.switch_from(before, local)
             {
                 let [old, new] = masters.map(|(host, port)| format!("{host} {port}"));
-                client.on_message(&mut ListenerMessage {
+                client.deliver(&mut ListenerMessage {
                     topic: CHANNEL,
                     pattern: None,
                     payload: format!("{} {old} {new}", server.settings.cluster).as_bytes(),

@@ -24,7 +24,7 @@ use crate::connection::clients::Client;
 use crate::protocol::error::RespResult;
 use crate::store::{
     COUNTS_CHANNEL_PREFIX, CountUpdates, DIFFS_CHANNEL_PREFIX, Error, ListenerMessage,
-    MessageListener as _, PresenceDiffs, Tracking as _,
+    PresenceDiffs, Tracking as _,
 };
 
 /// The presence channels that one client subscribes to, by name.
@@ -69,6 +69,13 @@ enum Source {
     },
 }
 
+#[inline]
+pub(super) fn is_presence_channel(name: &[u8]) -> bool {
+    name.starts_with(DIFFS_CHANNEL_PREFIX)
+        || name.starts_with(COUNTS_CHANNEL_PREFIX)
+        || name.starts_with(STATUS_CHANNEL_PREFIX)
+}
+
 impl PresenceChannels {
     /// Opens each presence channel among `new`, and returns them for [`join`](Self::join).
     pub(crate) fn open(
@@ -76,13 +83,7 @@ impl PresenceChannels {
         server: &Arc<ServerState>,
         new: &BTreeSet<&[u8]>,
     ) -> RespResult<Self> {
-        let prefixes = [
-            DIFFS_CHANNEL_PREFIX,
-            COUNTS_CHANNEL_PREFIX,
-            STATUS_CHANNEL_PREFIX,
-        ];
-        let channels =
-            (new.iter().copied()).filter(|name| prefixes.iter().any(|it| name.starts_with(it)));
+        let channels = (new.iter().copied()).filter(|name| is_presence_channel(name));
         let count = self.0.len() + channels.clone().count();
         let limit = server.settings.max_presence_subscriptions;
         if count > limit {
@@ -219,7 +220,7 @@ fn send(clients: &BTreeMap<u64, Arc<Client>>, channel: &[u8], payload: &[u8]) {
         encoded: Default::default(),
     };
     for client in clients.values() {
-        client.on_message(&mut message);
+        client.deliver(&mut message);
     }
 }
 

@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::failover_events;
+use tokio_util::task::AbortOnDropHandle;
+
 use super::presence_channels::PresenceChannels;
+use super::{failover_events, gap_events};
 use crate::ServerState;
 use crate::connection::clients::Client;
 use crate::execution::context::Args;
@@ -29,10 +31,17 @@ pub(crate) struct Subscriptions {
     server: Arc<ServerState>,
     client: Arc<Client>,
     /// Indexed by [`ChannelKind`], then by the name that the client uses.
-    by_kind: [BTreeMap<Box<[u8]>, SubscriptionId>; 3],
+    by_kind: [BTreeMap<Box<[u8]>, Registration>; 3],
     /// The total length of those names.
     name_bytes: usize,
     presence: PresenceChannels,
+}
+
+/// How a subscription is registered with the node.
+#[derive(Debug)]
+enum Registration {
+    Listener(SubscriptionId),
+    Gaps(AbortOnDropHandle<()>),
 }
 
 impl ChannelKind {
@@ -106,12 +115,18 @@ impl Subscriptions {
     ) -> RespResult {
         names.iter().try_for_each(|name| kind.check(name))?;
         let is_new = |name: &&[u8]| !self.by_kind[kind as usize].contains_key(*name);
-        let new: BTreeSet<&[u8]> = names.iter().copied().filter(is_new).collect();
+        let mut new: BTreeSet<&[u8]> = names.iter().copied().filter(is_new).collect();
         let presence = if kind == ChannelKind::Channel {
             self.presence.open(&self.server, &new)?
         } else {
             PresenceChannels::default()
         };
+        let name_bytes: usize = new.iter().map(|name| name.len()).sum();
+        let mut added = BTreeMap::new();
+        if kind == ChannelKind::Channel && new.remove(gap_events::CHANNEL) {
+            let task = gap_events::forward(&self.server, &self.client)?;
+            added.insert(gap_events::CHANNEL, Registration::Gaps(task));
+        }
         let topics: Vec<Cow<'_, [u8]>> = new.iter().map(|name| kind.topic(name)).collect();
         let topics: Vec<&[u8]> = topics.iter().map(|topic| &**topic).collect();
         let listener: Arc<dyn MessageListener> = self.client.clone();
@@ -119,14 +134,15 @@ impl Subscriptions {
             .server
             .store
             .write_topics(|store| store.listen(kind.subscription_kind(), &topics, &listener))?;
-        self.name_bytes += new.iter().map(|name| name.len()).sum::<usize>();
+        self.name_bytes += name_bytes;
         self.presence.join(&self.client, presence);
         if kind == ChannelKind::Channel && new.contains(failover_events::CHANNEL) {
             self.client.follows_failovers.store(true, Ordering::Relaxed);
         }
-        let mut ids: BTreeMap<&[u8], SubscriptionId> = new.into_iter().zip(ids).collect();
+        let listeners = ids.into_iter().map(Registration::Listener);
+        added.extend(new.into_iter().zip(listeners));
         for name in names {
-            self.by_kind[kind as usize].extend(ids.remove(name).map(|id| ((*name).into(), id)));
+            self.by_kind[kind as usize].extend(added.remove(name).map(|it| ((*name).into(), it)));
             confirm(out, kind.reply_names().0, Some(name), self.count(kind));
         }
         self.update_client_info();
@@ -137,7 +153,7 @@ impl Subscriptions {
     /// follows that subscription's last message.
     pub(crate) fn remove(&mut self, kind: ChannelKind, names: Args<'_>, out: &mut ReplyWriter) {
         let (mut count, of_kind) = (self.count(kind), &mut self.by_kind[kind as usize]);
-        let removed: Vec<(Box<[u8]>, Option<SubscriptionId>)> = if names.is_empty() {
+        let removed: Vec<(Box<[u8]>, Option<Registration>)> = if names.is_empty() {
             std::mem::take(of_kind)
                 .into_iter()
                 .map(|(name, id)| (name, Some(id)))
@@ -152,7 +168,7 @@ impl Subscriptions {
             kind,
             &removed
                 .iter()
-                .filter_map(|(name, id)| Some((&**name, (*id)?)))
+                .filter_map(|(name, id)| Some((&**name, id.as_ref()?)))
                 .collect::<Vec<_>>(),
         );
         self.client.drain_messages(out);
@@ -175,14 +191,14 @@ impl Subscriptions {
             self.unregister(
                 kind,
                 &all.iter()
-                    .map(|(name, id)| (&**name, *id))
+                    .map(|(name, id)| (&**name, id))
                     .collect::<Vec<_>>(),
             );
         }
         self.update_client_info();
     }
 
-    fn unregister(&mut self, kind: ChannelKind, removed: &[(&[u8], SubscriptionId)]) {
+    fn unregister(&mut self, kind: ChannelKind, removed: &[(&[u8], &Registration)]) {
         self.name_bytes -= removed.iter().map(|(name, _)| name.len()).sum::<usize>();
         if kind == ChannelKind::Channel {
             for (name, _) in removed {
@@ -196,8 +212,13 @@ impl Subscriptions {
         }
         for batch in removed.chunks(SLICE_ENTRIES) {
             self.server.store.write_fair(|store| {
-                for (name, id) in batch {
-                    store.unsubscribe(kind.subscription_kind(), &kind.topic(name), *id);
+                for (name, registration) in batch {
+                    match registration {
+                        Registration::Listener(id) => {
+                            store.unsubscribe(kind.subscription_kind(), &kind.topic(name), *id);
+                        }
+                        Registration::Gaps(task) => task.abort(),
+                    }
                 }
             });
         }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::arguments::{Lowercase, check_arg_count};
 use super::data::scan::glob_matches;
 use super::prelude::*;
-use crate::channels::status_channels;
 use crate::channels::subscriptions::ChannelKind::{self, Channel, Pattern, Shard};
+use crate::channels::{reserved, status_channels};
 use crate::connection::session::Session;
 use crate::store::{SHARD_PREFIX, SubscriptionKind};
 
@@ -33,6 +33,7 @@ const SUBSCRIBING: &[Flags] = &[WHILE_LOADING, WHILE_SUBSCRIBED, UNMUTED, NEEDS_
 
 fn publish(mut call: WriteContext<'_>, args: Args<'_>, kind: ChannelKind) -> RespResult {
     kind.check(args[0])?;
+    reserved::check_publish(args[0])?;
     call.out
         .put(call.store.publish(&kind.topic(args[0]), args[1])?)
 }

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::ServerState;
 use crate::acl::DEFAULT_USER;
+use crate::channels::reserved::PublishFilter;
 use crate::connection::direct_writes;
 use crate::protocol::output::{Chunk, OutputBuffer};
 use crate::protocol::replies::{Protocol, ReplyWriter};
@@ -56,6 +57,7 @@ pub(crate) struct Client {
     pub(crate) bytes_in: AtomicU64,
     pub(crate) bytes_out: AtomicU64,
     pub(crate) usage: Arc<Usage>,
+    pub(crate) filter: Arc<PublishFilter>,
     inbox: Mutex<Inbox>,
     max_unread_bytes: usize,
 }
@@ -178,6 +180,7 @@ impl Client {
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
             usage: Usage::new(&server.budget),
+            filter: Arc::clone(&server.publish_filter),
             inbox: Mutex::new(inbox),
             max_unread_bytes: server.settings.max_unread_bytes,
         }
@@ -278,10 +281,9 @@ impl Client {
         inbox.loan = None;
         inbox.wake();
     }
-}
 
-impl MessageListener for Client {
-    fn on_message(&self, message: &mut ListenerMessage<'_>) {
+    /// Adds a message, or an event of the node, to the inbox.
+    pub(crate) fn deliver(&self, message: &mut ListenerMessage<'_>) {
         let mut inbox = self.inbox.lock();
         if inbox.output.len() > self.max_unread_bytes {
             inbox.close_reason = inbox.close_reason.max(Some(DisconnectReason::SlowReader));
@@ -310,6 +312,14 @@ impl MessageListener for Client {
             }
         }
         inbox.wake();
+    }
+}
+
+impl MessageListener for Client {
+    fn on_message(&self, message: &mut ListenerMessage<'_>) {
+        if self.filter.admits(message.topic) {
+            self.deliver(message);
+        }
     }
 
     fn on_gap(&self) {
