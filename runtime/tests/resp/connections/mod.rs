@@ -9,5 +9,6 @@ mod lifecycle;
 mod misuse;
 mod refusals;
 mod reserved_channels;
+mod revoked_subscriptions;
 
 use super::*;

@@ -61,13 +61,13 @@ impl ServerState {
         self.access.version.fetch_add(1, Ordering::Release);
         self.handle.health.reloaded.notify_one();
         for client in self.clients.all() {
-            let info = client.info.lock().clone();
-            let is_revoked = match [&old, &new].map(|it| it.permissions(&info.user)) {
+            let user = client.info.lock().user.clone();
+            let is_revoked = match [&old, &new].map(|it| it.permissions(&user)) {
                 // The client has not logged in yet.
                 [None, _] => false,
                 [Some(_), None] => true,
                 [Some(old), Some(new)] => {
-                    info.subscriptions != [0; 3] && !new.has_channels_of(old)
+                    !new.is_unrestricted() && !client.subscribed.lock().are_allowed(new)
                         || client.is_blocked() && new.rules() != old.rules()
                 }
             };
@@ -115,6 +115,21 @@ impl Session {
                 transaction.abort();
             }
             self.transaction = Some(transaction);
+        }
+    }
+
+    /// Closes the connection if a reload has forbidden a subscription while it was being added.
+    /// Either that reload has seen the subscription, or this sees its version.
+    pub(crate) fn recheck_subscriptions(&mut self) {
+        let current = self.server.access.version.load(Ordering::Acquire);
+        if self.access_version.is_none_or(|it| it == current) {
+            return;
+        }
+        self.refresh_permissions();
+        let is_allowed = |it: &Arc<Permissions>| self.client.subscribed.lock().are_allowed(it);
+        if !self.is_authenticated() || !self.permissions.as_ref().is_none_or(is_allowed) {
+            self.client.close(DisconnectReason::Killed);
+            self.is_closed = true;
         }
     }
 

@@ -201,13 +201,6 @@ impl Permissions {
             && self.commands.iter().all(|it| *it == u32::MAX)
     }
 
-    pub(super) fn has_channels_of(&self, other: &Self) -> bool {
-        let (own, other) = (&self.channels, &other.channels);
-        own.matches_all
-            || other.prefixes.iter().all(|it| own.prefixes.contains(it))
-                && other.globs.iter().all(|it| own.globs.contains(it))
-    }
-
     pub(crate) fn may_read(&self, key: &[u8]) -> bool {
         self.key_denial(key, true).is_none()
     }
@@ -222,7 +215,7 @@ impl Permissions {
         self.denial(command, args).is_none()
     }
 
-    pub(super) fn check(&self, command: &CommandSpec, args: Args<'_>) -> Result<(), String> {
+    pub(crate) fn check(&self, command: &CommandSpec, args: Args<'_>) -> Result<(), String> {
         let action = match self.denial(command, args) {
             None => return Ok(()),
             Some(Denial::Command(name)) => format!("run the '{name}' command"),

@@ -5,8 +5,8 @@
 use futures::stream::BoxStream;
 
 use crate::ServerState;
+use crate::acl::Permissions;
 use crate::commands;
-use crate::connection::session::Session;
 use crate::execution::context::Args;
 use crate::protocol::error::RespResult;
 
@@ -20,13 +20,13 @@ pub(crate) fn open(server: &ServerState, channel: &[u8]) -> RespResult<BoxStream
 }
 
 /// A status has the player's join token, so a channel also needs the permission to read it.
-pub(crate) fn check_permissions(session: &Session, channels: Args<'_>) -> RespResult {
+pub(crate) fn check_permissions(permissions: &Permissions, channels: Args<'_>) -> RespResult {
     for channel in channels {
         if channel.starts_with(STATUS_CHANNEL_PREFIX) {
             let (kind, player) = parse(channel)?;
             let command = commands::find(b"match").expect("it is in the table");
-            session
-                .check_permissions(command, &[b"status", kind.as_bytes(), player.as_bytes()])
+            permissions
+                .check(command, &[b"status", kind.as_bytes(), player.as_bytes()])
                 .map_err(|reason| format!("NOPERM {reason}"))?;
         }
     }

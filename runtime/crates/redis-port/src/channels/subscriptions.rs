@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::presence_channels::PresenceChannels;
-use super::{failover_events, gap_events};
-use crate::ServerState;
+use super::{failover_events, gap_events, status_channels};
+use crate::acl::Permissions;
 use crate::connection::clients::Client;
 use crate::execution::context::Args;
 use crate::protocol::error::RespResult;
@@ -19,6 +19,7 @@ use crate::protocol::replies::ReplyWriter;
 use crate::store::{
     MessageListener, SHARD_PREFIX, SLICE_ENTRIES, SubscriptionId, SubscriptionKind,
 };
+use crate::{ServerState, commands};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ChannelKind {
@@ -30,12 +31,17 @@ pub(crate) enum ChannelKind {
 pub(crate) struct Subscriptions {
     server: Arc<ServerState>,
     client: Arc<Client>,
-    /// Indexed by [`ChannelKind`], then by the name that the client uses.
-    by_kind: [BTreeMap<Box<[u8]>, Registration>; 3],
+    /// How many names of each [`ChannelKind`] the client has.
+    counts: [usize; 3],
     /// The total length of those names.
     name_bytes: usize,
     presence: PresenceChannels,
 }
+
+/// A client's subscriptions, indexed by [`ChannelKind`], then by the name that the client uses.
+/// Another thread reads them when the users are reloaded.
+#[derive(Debug, Default)]
+pub(crate) struct SubscribedNames([BTreeMap<Box<[u8]>, Registration>; 3]);
 
 /// How a subscription is registered with the node.
 #[derive(Debug)]
@@ -86,19 +92,34 @@ impl ChannelKind {
     }
 }
 
+impl SubscribedNames {
+    /// Whether a user with these permissions could subscribe to all of them.
+    pub(crate) fn are_allowed(&self, permissions: &Permissions) -> bool {
+        ChannelKind::ALL.into_iter().all(|kind| {
+            let command = commands::find(kind.reply_names().0.as_bytes());
+            let command = command.expect("a confirmation is named after its command");
+            self.0[kind as usize].keys().all(|name| {
+                permissions.check(command, &[name]).is_ok()
+                    && (kind != ChannelKind::Channel
+                        || status_channels::check_permissions(permissions, &[name]).is_ok())
+            })
+        })
+    }
+}
+
 impl Subscriptions {
     pub(crate) fn new(server: &Arc<ServerState>, client: &Arc<Client>) -> Self {
         Self {
             server: Arc::clone(server),
             client: Arc::clone(client),
-            by_kind: Default::default(),
+            counts: [0; 3],
             name_bytes: 0,
             presence: PresenceChannels::default(),
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_kind.iter().all(BTreeMap::is_empty)
+        self.counts == [0; 3]
     }
 
     /// The names are stored here and in the node's table. `max_subscriptions` bounds the rest.
@@ -114,8 +135,10 @@ impl Subscriptions {
         out: &mut ReplyWriter,
     ) -> RespResult {
         names.iter().try_for_each(|name| kind.check(name))?;
-        let is_new = |name: &&[u8]| !self.by_kind[kind as usize].contains_key(*name);
+        let subscribed = self.client.subscribed.lock();
+        let is_new = |name: &&[u8]| !subscribed.0[kind as usize].contains_key(*name);
         let mut new: BTreeSet<&[u8]> = names.iter().copied().filter(is_new).collect();
+        drop(subscribed);
         let presence = if kind == ChannelKind::Channel {
             self.presence.open(&self.server, &new)?
         } else {
@@ -141,8 +164,10 @@ impl Subscriptions {
         }
         let listeners = ids.into_iter().map(Registration::Listener);
         added.extend(new.into_iter().zip(listeners));
+        let of_kind = &mut self.client.subscribed.lock().0[kind as usize];
         for name in names {
-            self.by_kind[kind as usize].extend(added.remove(name).map(|it| ((*name).into(), it)));
+            of_kind.extend(added.remove(name).map(|it| ((*name).into(), it)));
+            self.counts[kind as usize] = of_kind.len();
             confirm(out, kind.reply_names().0, Some(name), self.count(kind));
         }
         self.update_client_info();
@@ -152,7 +177,9 @@ impl Subscriptions {
     /// Unsubscribes from `names`, or from everything of this sort if it is empty. Each confirmation
     /// follows that subscription's last message.
     pub(crate) fn remove(&mut self, kind: ChannelKind, names: Args<'_>, out: &mut ReplyWriter) {
-        let (mut count, of_kind) = (self.count(kind), &mut self.by_kind[kind as usize]);
+        let mut count = self.count(kind);
+        let mut subscribed = self.client.subscribed.lock();
+        let of_kind = &mut subscribed.0[kind as usize];
         let removed: Vec<(Box<[u8]>, Option<Registration>)> = if names.is_empty() {
             std::mem::take(of_kind)
                 .into_iter()
@@ -164,6 +191,8 @@ impl Subscriptions {
                 .map(|name| ((*name).into(), of_kind.remove(*name)))
                 .collect()
         };
+        self.counts[kind as usize] = of_kind.len();
+        drop(subscribed);
         self.unregister(
             kind,
             &removed
@@ -184,10 +213,9 @@ impl Subscriptions {
 
     /// Ends all subscriptions without confirmations.
     pub(crate) fn clear(&mut self) {
-        for (kind, all) in ChannelKind::ALL
-            .into_iter()
-            .zip(std::mem::take(&mut self.by_kind))
-        {
+        let subscribed = std::mem::take(&mut *self.client.subscribed.lock());
+        self.counts = [0; 3];
+        for (kind, all) in ChannelKind::ALL.into_iter().zip(subscribed.0) {
             self.unregister(
                 kind,
                 &all.iter()
@@ -226,16 +254,16 @@ impl Subscriptions {
 
     /// As in Redis, shard channels are counted separately.
     fn count(&self, kind: ChannelKind) -> usize {
-        let [channels, patterns, shards] = &self.by_kind;
+        let [channels, patterns, shards] = self.counts;
         if kind == ChannelKind::Shard {
-            shards.len()
+            shards
         } else {
-            channels.len() + patterns.len()
+            channels + patterns
         }
     }
 
     fn update_client_info(&self) {
-        self.client.info.lock().subscriptions = self.by_kind.each_ref().map(BTreeMap::len);
+        self.client.info.lock().subscriptions = self.counts;
     }
 }
 

@@ -50,10 +50,11 @@ fn subscribe(session: &mut Session, names: Args<'_>, kind: ChannelKind) -> RespR
             .max_arguments
             .max(session.server.settings.limits.max_subscriptions),
     )?;
-    if kind == Channel {
-        status_channels::check_permissions(session, names)?;
+    if let Some(permissions) = session.permissions.as_ref().filter(|_| kind == Channel) {
+        status_channels::check_permissions(permissions, names)?;
     }
     session.subscriptions.add(kind, names, &mut session.out)?;
+    session.recheck_subscriptions();
     let topics: Vec<Vec<u8>> = names.iter().map(|name| kind.topic(name).into()).collect();
     let server = Arc::clone(&session.server);
     session.pending_subscribe = Some(Box::pin(async move {

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use crate::ServerState;
 use crate::acl::DEFAULT_USER;
 use crate::channels::reserved::PublishFilter;
+use crate::channels::subscriptions::SubscribedNames;
 use crate::connection::direct_writes;
 use crate::protocol::output::{Chunk, OutputBuffer};
 use crate::protocol::replies::{Protocol, ReplyWriter};
@@ -50,6 +51,8 @@ pub(crate) struct Client {
     /// The number of its selected database.
     pub(crate) database: AtomicU8,
     pub(crate) info: Mutex<ClientInfo>,
+    /// The state lock must not be taken while this is held.
+    pub(crate) subscribed: Mutex<SubscribedNames>,
     pub(crate) activity: Mutex<Activity>,
     /// The owner of its ephemeral entries.
     pub(crate) owner: Mutex<Option<Owner>>,
@@ -174,6 +177,7 @@ impl Client {
             follows_failovers: AtomicBool::new(false),
             database: AtomicU8::new(0),
             info,
+            subscribed: Mutex::default(),
             activity: Mutex::default(),
             owner: Mutex::default(),
             commands: AtomicU64::new(0),
@@ -285,6 +289,10 @@ impl Client {
     /// Adds a message, or an event of the node, to the inbox.
     pub(crate) fn deliver(&self, message: &mut ListenerMessage<'_>) {
         let mut inbox = self.inbox.lock();
+        // A direct write could still send it before the connection ends.
+        if inbox.close_reason >= Some(DisconnectReason::Killed) {
+            return;
+        }
         if inbox.output.len() > self.max_unread_bytes {
             inbox.close_reason = inbox.close_reason.max(Some(DisconnectReason::SlowReader));
         } else if !self.usage.is_evicted() {
