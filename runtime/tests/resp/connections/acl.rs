@@ -201,6 +201,30 @@ fn only_a_user_with_dangerous_writes_the_keys_that_the_cluster_depends_on() {
 }
 
 #[test]
+fn the_users_of_the_manual_have_only_the_channels_that_it_describes() {
+    let manual = include_str!("../../../../docs/guides/deploy/access-control.md");
+    let (_, example) = manual.split_once("```text\n").unwrap();
+    let file = acl_file(example.split_once("```").unwrap().0);
+    assert_replies(
+        &mut connect(&start_with_users(&file)),
+        r#"AUTH site site-secret -> +OK
+        HLEN scores:1 -> :0
+        SUBSCRIBE headcount:presence:players -> -NOPERM..
+        AUTH game game-secret -> +OK
+        FLUSHALL -> -NOPERM..
+        HSET scores:1 ann 1 -> :1
+        PUBLISH chat:1 hello -> :0
+        SUBSCRIBE headcount:presence:players -> -NOPERM..
+        HLEN headcount:presence:players -> -NOPERM..
+        AUTH lobby lobby-secret -> +OK
+        TRACK players ann here -> :1
+        MATCH QUEUE arena 1 {"name":"duel","seats":2} {"players":["ann"]} -> "{..
+        SUBSCRIBE headcount:presence:staff -> -NOPERM..
+        SUBSCRIBE headcount:presence:players headcount:match-status:arena:ann -> *["subscribe".."#,
+    );
+}
+
+#[test]
 fn a_reload_applies_to_open_connections() {
     let file = acl_file(&format!("{USERS}\nuser bot on >secret +@all"));
     let node = start_with_users(&file);
