@@ -3,6 +3,7 @@
 mod awards;
 mod ephemeral;
 mod matchmaking;
+mod oversized_arguments;
 mod presence_watchers;
 
 use super::*;

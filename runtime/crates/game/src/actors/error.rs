@@ -3,7 +3,7 @@
 use headcount_presence::Error;
 
 /// The maximum length of an actor id, a player name or a pool name, in bytes.
-const MAX_NAME_BYTES: usize = 256;
+pub(crate) const MAX_NAME_BYTES: usize = 256;
 
 /// The reason why a call to a hosted actor failed. A handler may have run only in the case of
 /// [`Unknown`](Self::Unknown).
@@ -135,11 +135,19 @@ impl ActorError {
 }
 
 pub(crate) fn check_name(what: &str, name: &str) -> Result<(), ActorError> {
-    if (1..=MAX_NAME_BYTES).contains(&name.len()) {
+    check_name_bytes(what, name.len())
+}
+
+pub(crate) fn check_name_bytes(what: &str, bytes: usize) -> Result<(), ActorError> {
+    if (1..=MAX_NAME_BYTES).contains(&bytes) {
         return Ok(());
     }
     Err(ActorError::invalid(format!(
-        "{what} has {} bytes, but must have 1 to {MAX_NAME_BYTES}",
-        name.len()
+        "{what} has {bytes} bytes, but must have 1 to {MAX_NAME_BYTES}"
     )))
+}
+
+/// The start of a name that may be too long, for an error message.
+pub(crate) fn excerpt(name: &str) -> &str {
+    &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
 }

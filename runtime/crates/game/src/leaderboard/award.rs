@@ -100,11 +100,15 @@ pub(super) async fn commit(
             return Err(Error::EmptyName { what });
         }
     }
+    // The record's key contains both names.
+    let limits = services.dispatcher.limits();
+    limits.check_key(leaderboard.as_bytes())?;
+    limits.check_key(player.as_bytes())?;
     let (reply, total) = oneshot::channel();
     let award = Award {
         for_match: match_hash(for_match),
         operator,
-        deadline: Instant::now() + services.dispatcher.limits().home_wait,
+        deadline: Instant::now() + limits.home_wait,
         status: Status::Pending,
         reply,
     };

@@ -11,7 +11,9 @@ use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::callers::{detached, status};
-use super::client_json::{parse, parse_fields, parse_reservations, rounded};
+use super::client_json::{
+    JsonLimits, check_syntax, parse, parse_fields, parse_reservations, rounded,
+};
 use super::servers::{MatchRecord, Proposal};
 use super::{Matchmaking, Pool, QueueStats, ServerInbox, Ticket};
 use crate::actors::error::check_name;
@@ -55,7 +57,7 @@ impl Matchmaking {
     pub async fn execute(&self, command: &str, args: &[String]) -> Result<Value, ActorError> {
         let kind = self.kind();
         if self.server_pools.is_some() {
-            check_name("the kind", &kind.display_name())?;
+            kind.check_name()?;
         }
         let has_changed = match (command, args) {
             ("submit", [pool, ticket]) => {
@@ -76,15 +78,8 @@ impl Matchmaking {
             ("offer", [server, seconds]) => return Ok(self.offer(server, seconds).await?.into()),
             ("extend", [assignment]) => return Ok(Proposal::extend(kind, assignment)?.into()),
             ("start", [assignment, reservations @ ..]) => {
-                let reservations = reservations
-                    .first()
-                    .map(|it| parse_reservations(it))
-                    .transpose()?;
-                return Ok(
-                    Proposal::accept(kind, assignment, reservations.unwrap_or_default())
-                        .await?
-                        .into(),
-                );
+                let reservations = reservations.first().map_or("null", String::as_str);
+                return Ok(self.start(assignment, reservations).await?.into());
             }
             ("reject", [assignment, reason @ ..]) => {
                 return Ok(Proposal::reject(kind, assignment, reason.first().cloned())
@@ -93,7 +88,10 @@ impl Matchmaking {
             }
             ("remove", [id, player]) => MatchRecord::remove_player(kind, id, player)?,
             ("end", [id]) => check_name("the match id", id).map(|()| MatchRecord::end(kind, id))?,
-            ("end", [id, result]) => MatchRecord::finish(kind, id, &parse("the result", result)?)?,
+            ("end", [id, result]) => {
+                let limits = JsonLimits::for_bytes(status::MAX_RESULT_BYTES);
+                MatchRecord::finish(kind, id, &parse("the result", result, limits)?)?
+            }
             _ => {
                 return Err(ActorError::invalid(format!(
                     "there is no matchmaking command {command:?} with {} arguments",
@@ -108,7 +106,7 @@ impl Matchmaking {
     /// Like [`follow`](Self::follow), with the replies of the command `status`.
     #[doc(hidden)]
     pub fn follow_as_json(&self, player: &str) -> Result<BoxStream<'static, String>, ActorError> {
-        check_name("the kind", &self.kind().display_name())?;
+        self.kind().check_name()?;
         let statuses = self.follow(player)?;
         let texts = stream::unfold(statuses, async |mut it| Some((it.recv_json().await?, it)));
         Ok(Box::pin(texts))
@@ -122,8 +120,8 @@ impl Matchmaking {
     ) -> Result<String, ActorError> {
         check_name("the ticket id", id)?;
         let pool = self.parse_pool(pool)?;
-        let matchmaker = pool.matchmaker();
         let mut request = pool.request(String::new(), parse_ticket(ticket)?)?;
+        let matchmaker = pool.matchmaker();
         // Clients need not coordinate their ids, and a changed ticket replaces the earlier one.
         let Ticket {
             players,
@@ -159,8 +157,19 @@ impl Matchmaking {
         timeout(limit, inbox.next_json()).await.ok().transpose()
     }
 
+    /// Accepts an assignment. Its number of players decides how large the reservations may be.
+    async fn start(&self, assignment: &str, reservations: &str) -> Result<bool, ActorError> {
+        check_syntax("the reservations", reservations)?;
+        let Some(proposal) = Proposal::find(self.kind(), assignment).await? else {
+            return Ok(false);
+        };
+        let limits = JsonLimits::for_bytes(proposal.max_reservations_bytes());
+        let reservations = parse_reservations(reservations, limits)?;
+        Proposal::accept(self.kind(), assignment, reservations).await
+    }
+
     fn parse_pool(&self, json: &str) -> Result<Pool, ActorError> {
-        let options: PoolOptions = parse_fields("the pool", json)?;
+        let options: PoolOptions = parse_fields("the pool", json, JsonLimits::TICKET_OR_POOL)?;
         // A serializer without null, such as Unity's, writes zero for an unset number.
         let mut pool = self
             .pool(options.name, options.seats)
@@ -191,7 +200,7 @@ impl Matchmaking {
 }
 
 fn parse_ticket(json: &str) -> Result<Ticket, ActorError> {
-    let fields: TicketFields = parse_fields("the ticket", json)?;
+    let fields: TicketFields = parse_fields("the ticket", json, JsonLimits::TICKET_OR_POOL)?;
     let ticket =
         Ticket::new(fields.players, fields.rating).waited(Duration::from_millis(fields.waited));
     Ok(fields

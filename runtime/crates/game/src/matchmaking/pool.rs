@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use super::callers::client::MatchmakerRef;
 use super::callers::exclusive;
 use super::callers::submission::Submission;
-use super::protocol::{Enqueue, Reservation, Reserve, check_party};
+use super::protocol::{Enqueue, MAX_COMPARED_ATTRIBUTES, Reservation, Reserve, check_party};
 use super::{Criteria, Found, Matchmaking, QueueStats, Ticket};
 use crate::actors::error::check_name;
 use crate::actors::{ActorError, Actors, Hosted, Seat};
@@ -271,8 +271,11 @@ impl<A: Hosted> Pool<A> {
     }
 }
 
+/// Stops at one name beyond the limit, which is enough for the pool to be refused.
 fn insert_sorted(names: &mut Vec<String>, name: &str) {
-    if let Err(at) = names.binary_search_by(|other| other.as_str().cmp(name)) {
+    if names.len() <= MAX_COMPARED_ATTRIBUTES
+        && let Err(at) = names.binary_search_by(|other| other.as_str().cmp(name))
+    {
         names.insert(at, name.to_owned());
     }
 }

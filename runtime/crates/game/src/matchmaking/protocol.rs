@@ -3,6 +3,7 @@
 //! Older releases ignore fields that they do not know. A ticket that depends on such fields is
 //! therefore sent under a name that they reject: see [`Enqueue::message_name`].
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Found;
-use crate::actors::error::check_name;
+use crate::actors::error::{check_name, excerpt};
 use crate::actors::seats::seat_assignment::MAX_SEATS;
 use crate::actors::{ActorError, json};
 
@@ -28,7 +29,7 @@ const MAX_MATCH_ATTRIBUTE_BYTES: usize = 256 << 10;
 const MAX_ATTRIBUTE_DEPTH: usize = 16;
 
 /// The maximum number of `equal` and `overlapping` attributes of a pool.
-const MAX_COMPARED_ATTRIBUTES: usize = 16;
+pub(super) const MAX_COMPARED_ATTRIBUTES: usize = 16;
 
 /// The maximum product of the lengths of a ticket's `overlapping` lists. The ticket is indexed once
 /// for each combination.
@@ -194,12 +195,11 @@ pub(super) fn check_party(party: &[String], seats: usize) -> Result<(), ActorErr
              seats, and a party at least 1 player and no more players than seats"
         )));
     }
-    if (1..size).any(|at| party[..at].contains(&party[at])) {
+    (party.iter()).try_for_each(|player| check_name("the player name", player))?;
+    if BTreeSet::from_iter(party).len() < size {
         return Err(ActorError::invalid("a player is listed twice in the party"));
     }
-    party
-        .iter()
-        .try_for_each(|player| check_name("the player name", player))
+    Ok(())
 }
 
 fn check_criteria(criteria: &Criteria) -> Result<(), ActorError> {
@@ -228,7 +228,8 @@ fn check_criteria(criteria: &Criteria) -> Result<(), ActorError> {
     let compared = criteria.compared().count();
     if compared > MAX_COMPARED_ATTRIBUTES {
         return Err(ActorError::invalid(format!(
-            "the pool compares {compared} attributes, but the limit is {MAX_COMPARED_ATTRIBUTES}"
+            "the pool compares at least {compared} attributes, but the limit is \
+             {MAX_COMPARED_ATTRIBUTES}"
         )));
     }
     (criteria.rule.iter()).try_for_each(|rule| check_name("the rule name", rule))
@@ -247,7 +248,8 @@ fn check_attributes(ticket: &Ticket, criteria: &Criteria) -> Result<(), String> 
         .or_else(|| overlapping.find(|name| elements(&attributes[name]).is_empty()))
     {
         return Err(format!(
-            "the pool compares the attribute {name:?}, but the ticket has no value for it"
+            "the pool compares the attribute {:?}, but the ticket has no value for it",
+            excerpt(name)
         ));
     }
     let lengths = (criteria.overlapping.iter()).map(|name| elements(&attributes[name]).len());

@@ -50,6 +50,8 @@ fn subscribe(session: &mut Session, names: Args<'_>, kind: ChannelKind) -> RespR
             .max_arguments
             .max(session.server.settings.limits.max_subscriptions),
     )?;
+    let limits = &session.server.settings.limits;
+    (names.iter()).try_for_each(|name| limits.check_topic_bytes(name))?;
     if let Some(permissions) = session.permissions.as_ref().filter(|_| kind == Channel) {
         status_channels::check_permissions(permissions, names)?;
     }

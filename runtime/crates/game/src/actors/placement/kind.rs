@@ -18,8 +18,9 @@ use super::placement_record::{PlacementClaim, parse_epoch};
 use crate::actors::backups::pointer::{FULL_FIELD_PREFIX, Pointer, full_field};
 use crate::actors::backups::sender::Outbox;
 use crate::actors::calls::wire::{CallStatus, EventHeader, with_header};
-use crate::actors::json;
+use crate::actors::error::check_name_bytes;
 use crate::actors::seats::seat_assignment::Seating;
+use crate::actors::{ActorError, json};
 use crate::lease::NodeServices;
 use crate::lease::counters::KindCounters;
 use crate::matchmaking::callers::status;
@@ -66,6 +67,8 @@ pub(crate) struct ActorKind {
     pub(crate) services: Arc<NodeServices>,
     /// Escaped so that it contains no colon.
     pub(crate) name: String,
+    /// The length of the name that the program gave, which may be more than `name` keeps of it.
+    given_bytes: usize,
     /// The request name that its hosts serve.
     pub(in crate::actors) request_name: String,
     /// Used only while this value belongs to a host.
@@ -84,7 +87,11 @@ enum Previous {
 
 impl ActorKind {
     pub(crate) fn new(services: &Arc<NodeServices>, name: &str) -> Arc<Self> {
-        Self::with_escaped_name(services, name.replace('%', "%25").replace(':', "%3A"))
+        // No key could hold even this much of the name, so the rest changes no outcome.
+        let limit = services.dispatcher.limits().max_key_bytes;
+        let kept = &name[..name.floor_char_boundary(limit)];
+        let escaped = kept.replace('%', "%25").replace(':', "%3A");
+        Self::from_parts(services, escaped, name.len())
     }
 
     /// The kind of this kind's matchmakers.
@@ -109,7 +116,13 @@ impl ActorKind {
     }
 
     pub(crate) fn with_escaped_name(services: &Arc<NodeServices>, name: String) -> Arc<Self> {
+        let given_bytes = unescape(&name).len();
+        Self::from_parts(services, name, given_bytes)
+    }
+
+    fn from_parts(services: &Arc<NodeServices>, name: String, given_bytes: usize) -> Arc<Self> {
         Arc::new(Self {
+            given_bytes,
             services: Arc::clone(services),
             request_name: format!("headcount:actors:{name}"),
             name,
@@ -123,6 +136,11 @@ impl ActorKind {
     /// The name that the program gave the kind.
     pub(crate) fn display_name(&self) -> String {
         unescape(&self.name)
+    }
+
+    /// Checks the name of a kind of game server.
+    pub(crate) fn check_name(&self) -> Result<(), ActorError> {
+        check_name_bytes("the kind", self.given_bytes)
     }
 
     pub(in crate::actors) fn is_matchmaker(&self) -> bool {

@@ -10,7 +10,6 @@ use headcount_presence::Error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::actors::error::check_name;
 use crate::actors::host::{HostOptions, HostSignals, Runner, start_host};
 use crate::actors::placement::kind::{ActorKind, SERVER_POOLS};
 use crate::actors::{ActorError, ActorRef, Actors};
@@ -98,7 +97,7 @@ impl MatchmakerRef {
         if kind.hosts().contains(&services.me) {
             return Ok(());
         }
-        check_name("the kind", &self.kind.display_name())?;
+        self.kind.check_name()?;
         if !services.wait_until_ready().await {
             return Err(Error::Closed.into());
         }

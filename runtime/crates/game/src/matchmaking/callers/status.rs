@@ -36,7 +36,7 @@ use crate::store::Store;
 const KEY_PREFIX: &str = "headcount:status:1:";
 
 const RESULT_TTL: Duration = Duration::from_hours(1);
-const MAX_RESULT_BYTES: usize = 64 << 10;
+pub(in crate::matchmaking) const MAX_RESULT_BYTES: usize = 64 << 10;
 
 /// How long a follower waits for a match that its replica lacks, and how often it looks meanwhile.
 const REPLICATION_WAIT: Duration = Duration::from_secs(1);

@@ -20,7 +20,7 @@ use crate::actors::error::check_name;
 use crate::actors::placement::kind::ActorKind;
 use crate::actors::{ActorError, Matchmaking, Ticket, json};
 use crate::key_listener::Listener;
-use crate::matchmaking::client_json::parse_fields;
+use crate::matchmaking::client_json::{JsonLimits, parse_fields};
 use crate::matchmaking::protocol::check_object;
 use crate::store::Store;
 
@@ -95,15 +95,13 @@ impl ServerInbox {
         kind: &Arc<ActorKind>,
         mut state: ServerState,
     ) -> Result<Arc<Self>, ActorError> {
-        check_name("the kind", &kind.display_name())?;
+        kind.check_name()?;
         check_name("the server's address", &state.address)?;
         check_object("a server's attributes", &state.attributes, 1).map_err(ActorError::invalid)?;
         normalize_numbers(&mut state.attributes);
+        let mut ids = state.matches.iter().chain(&state.backfill);
+        ids.try_for_each(|id| check_name("the match id", id))?;
         state.matches.extend(state.backfill.clone());
-        state
-            .matches
-            .iter()
-            .try_for_each(|id| check_name("the match id", id))?;
         if let Some(host) = kind.hosts().first() {
             return Err(ActorError::invalid(format!(
                 "the node {host} hosts the actors of {:?}, which get all its matches; use another \
@@ -132,7 +130,8 @@ impl ServerInbox {
 
     /// Like `open`, for the JSON that `MATCH OFFER` takes.
     pub fn from_json(matchmaking: &Matchmaking, server: &str) -> Result<Arc<Self>, ActorError> {
-        Self::open(matchmaking.kind(), parse_fields("the server", server)?)
+        let state = parse_fields("the server", server, JsonLimits::SERVER)?;
+        Self::open(matchmaking.kind(), state)
     }
 
     async fn keep_alive(inbox: Weak<Self>) {

@@ -17,8 +17,9 @@ use tokio::time::Instant;
 
 use super::MatchRecord;
 use super::inbox::Delivery;
-use crate::actors::error::check_name;
+use crate::actors::error::{MAX_NAME_BYTES, check_name, excerpt};
 use crate::actors::placement::kind::{ActorKind, MAX_REASON_BYTES};
+use crate::actors::seats::seat_assignment::MAX_SEATS;
 use crate::actors::{ActorError, json};
 use crate::lease::RETRY_BACKOFF;
 use crate::matchmaking::Ticket;
@@ -158,19 +159,37 @@ impl Proposal {
         Offer::Match(found)
     }
 
+    /// Reads an assignment, from its home node if this replica lacks it.
+    pub(in crate::matchmaking) async fn find(
+        kind: &ActorKind,
+        id: &str,
+    ) -> Result<Option<Self>, ActorError> {
+        check_name("the assignment id", id)?;
+        Ok(match Self::read(kind, id) {
+            None => Self::decide(kind, id, Decision::Pending).await?,
+            stored => stored,
+        })
+    }
+
+    /// The most JSON that the reservations of all its players can have, with their names.
+    pub(in crate::matchmaking) fn max_reservations_bytes(&self) -> usize {
+        let players: usize = self
+            .plan
+            .new_tickets()
+            .iter()
+            .map(|it| it.players.len())
+            .sum();
+        // A server may also list the other seats of a match, with null.
+        players * (MAX_NAME_BYTES + MAX_RESERVATION_BYTES) + MAX_SEATS * r#""":null,"#.len()
+    }
+
     /// Returns whether the assignment is accepted, by this call or an earlier one.
     pub(in crate::matchmaking) async fn accept(
         kind: &ActorKind,
         id: &str,
         reservations: BTreeMap<String, Value>,
     ) -> Result<bool, ActorError> {
-        check_name("the assignment id", id)?;
-        let proposal = match Self::read(kind, id) {
-            // This replica may only be behind.
-            None => Self::decide(kind, id, Decision::Pending).await?,
-            stored => stored,
-        };
-        let Some(proposal) = proposal else {
+        let Some(proposal) = Self::find(kind, id).await? else {
             return Ok(false);
         };
         for (player, reservation) in &reservations {
@@ -182,7 +201,7 @@ impl Proposal {
             {
                 return Err(ActorError::invalid(format!(
                     "there is a reservation for \"{:.256}\", who is not among the assignment's players",
-                    player.escape_debug().to_string()
+                    excerpt(player).escape_debug().to_string()
                 )));
             }
             check_size("a reservation", reservation, MAX_RESERVATION_BYTES)

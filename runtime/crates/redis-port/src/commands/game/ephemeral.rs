@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::commands::arguments::Lowercase;
+use crate::commands::arguments::{Lowercase, check_arg_count};
 use crate::commands::prelude::*;
 use crate::connection::session::Session;
 use crate::protocol::error::excerpt;
@@ -130,6 +130,7 @@ fn write_key(
         return Err(ErrorReply::wrong_arity(name));
     };
     let key = &*session.database.stored_key(key);
+    session.server.settings.limits.check_key(key)?;
     let is_zadd_option = |arg: &[u8]| {
         let option = Lowercase::new(arg);
         matches!(option.as_str(), "nx" | "xx" | "gt" | "lt" | "ch" | "incr")
@@ -153,6 +154,9 @@ fn write_key(
             write_entries(session, key, Entries::Fields(rest), on_conflict)
         }
         ("zadd", _, (pairs @ [_, ..], [])) => {
+            check_arg_count(rest, session.server.settings.limits.max_arguments)?;
+            let members = pairs.iter().map(|[_, member]| ClientSlot::Field(member));
+            distinct_slots(members, session.server.settings.max_owned_entries)?;
             let scores = pairs
                 .iter()
                 .map(|[score, _]| Score::parse(score).map(|score| score.to_string()))
@@ -195,29 +199,50 @@ fn write_entries(
             .check_values("owned", values)?;
     }
     let limit = session.server.settings.max_owned_entries;
-    let slots = entries.slots();
+    let slots = entries.slots(limit)?;
     session.ownership.write(|store, owner| {
         *session.client.owner.lock() = Some(owner);
         let new = slots.iter().filter(|slot| !store.owns(owner, key, **slot));
         let count = store.count_owned(owner) + new.count();
         if count > limit {
-            return Err(Error::TooMany {
-                what: "ephemeral entries of one connection",
-                count,
-                limit,
-                name: "resp.max_owned_entries",
-            }
-            .into());
+            return Err(too_many_entries(count, limit));
         }
         Ok(match on_conflict {
             OnConflict::Overwrite => entries.overwrite(store, owner, key),
-            OnConflict::Keep => entries.reclaim(store, owner, key),
+            OnConflict::Keep => entries.reclaim(store, owner, key, slots.len()),
         }?)
     })
 }
 
+/// Fails as soon as there are more than a connection may own.
+fn distinct_slots<'a>(
+    given: impl ExactSizeIterator<Item = ClientSlot<'a>>,
+    limit: usize,
+) -> RespResult<BTreeSet<ClientSlot<'a>>> {
+    let count = given.len();
+    let mut slots = BTreeSet::new();
+    for slot in given {
+        if slots.insert(slot) && slots.len() > limit {
+            return Err(too_many_entries(count, limit));
+        }
+    }
+    Ok(slots)
+}
+
+fn too_many_entries(count: usize, limit: usize) -> ErrorReply {
+    Error::TooMany {
+        what: "ephemeral entries of one connection",
+        count,
+        limit,
+        name: "resp.max_owned_entries",
+    }
+    .into()
+}
+
 /// Executes `SREM`, `HDEL`, `ZREM` or `DEL`.
 fn remove_from_key(session: &mut Session, name: &str, args: Args<'_>) -> RespResult {
+    let limit = session.server.settings.limits.max_arguments;
+    check_arg_count(args.get(1..).unwrap_or_default(), limit)?;
     let slots: Vec<ClientSlot<'_>> = match (name, args) {
         ("del", [_]) => vec![ClientSlot::String],
         ("srem", [_, names @ ..]) => names.iter().copied().map(ClientSlot::Member).collect(),
@@ -229,10 +254,6 @@ fn remove_from_key(session: &mut Session, name: &str, args: Args<'_>) -> RespRes
     if slots.is_empty() {
         return Err(ErrorReply::wrong_arity(name));
     }
-    crate::commands::arguments::check_arg_count(
-        &args[1..],
-        session.server.settings.limits.max_arguments,
-    )?;
     let key = session.database.stored_key(args[0]);
     remove(session, &key, &slots)
 }
@@ -250,13 +271,15 @@ fn remove(session: &mut Session, key: &[u8], slots: &[ClientSlot<'_>]) -> RespRe
 }
 
 impl<'a> Entries<'a> {
-    fn slots(self) -> BTreeSet<ClientSlot<'a>> {
+    fn slots(self, limit: usize) -> RespResult<BTreeSet<ClientSlot<'a>>> {
         match self {
-            Self::String(_) => [ClientSlot::String].into(),
-            Self::Members(members) => members.iter().copied().map(ClientSlot::Member).collect(),
+            Self::String(_) => Ok([ClientSlot::String].into()),
+            Self::Members(members) => {
+                distinct_slots(members.iter().copied().map(ClientSlot::Member), limit)
+            }
             Self::Fields(pairs) => {
                 let names = pairs.iter().copied().step_by(2);
-                names.map(ClientSlot::Field).collect()
+                distinct_slots(names.map(ClientSlot::Field), limit)
             }
         }
     }
@@ -269,13 +292,19 @@ impl<'a> Entries<'a> {
         }
     }
 
-    fn reclaim(self, store: &mut Writer<'_>, owner: Owner, key: &[u8]) -> Result<usize, Error> {
+    fn reclaim(
+        self,
+        store: &mut Writer<'_>,
+        owner: Owner,
+        key: &[u8],
+        distinct: usize,
+    ) -> Result<usize, Error> {
         match self {
             Self::String(value) => store.reclaim(owner, key, None, value).map(usize::from),
             // A member has no value that could differ.
             Self::Members(members) => {
                 store.reclaim_members(owner, key, members)?;
-                Ok(self.slots().len())
+                Ok(distinct)
             }
             Self::Fields(pairs) => {
                 let mut seen = BTreeSet::new();
