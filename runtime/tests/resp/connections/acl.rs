@@ -17,14 +17,14 @@ pub(crate) fn acl_file(text: &str) -> NamedTempFile {
     file
 }
 
-fn start_with_users(file: &NamedTempFile) -> Node {
+pub(super) fn start_with_users(file: &NamedTempFile) -> Node {
     start_with("a", |config| {
         config.resp.acl_file = Some(file.path().into());
     })
 }
 
 /// The primary, and a node that forwards to it.
-fn primary_and_other(file: &NamedTempFile) -> [Node; 2] {
+pub(super) fn primary_and_other(file: &NamedTempFile) -> [Node; 2] {
     let mut seeds = Vec::new();
     ["a", "b"].map(|name| {
         let node = start_with(name, |config| {
@@ -38,7 +38,7 @@ fn primary_and_other(file: &NamedTempFile) -> [Node; 2] {
     })
 }
 
-fn log_in(node: &Node, user: &str) -> Client {
+pub(super) fn log_in(node: &Node, user: &str) -> Client {
     let mut client = connect(node);
     assert_eq!(client.call(&format!("AUTH {user} secret")), "+OK");
     client
@@ -198,6 +198,30 @@ fn only_a_user_with_dangerous_writes_the_keys_that_the_cluster_depends_on() {
         );
         assert_replies(&mut log_in(node, "admin"), "DEL headcount:disks -> :0");
     }
+}
+
+#[test]
+fn the_users_of_the_manual_have_only_the_channels_that_it_describes() {
+    let manual = include_str!("../../../../docs/guides/deploy/access-control.md");
+    let (_, example) = manual.split_once("```text\n").unwrap();
+    let file = acl_file(example.split_once("```").unwrap().0);
+    assert_replies(
+        &mut connect(&start_with_users(&file)),
+        r#"AUTH site site-secret -> +OK
+        HLEN scores:1 -> :0
+        SUBSCRIBE headcount:presence:players -> -NOPERM..
+        AUTH game game-secret -> +OK
+        FLUSHALL -> -NOPERM..
+        HSET scores:1 ann 1 -> :1
+        PUBLISH chat:1 hello -> :0
+        SUBSCRIBE headcount:presence:players -> -NOPERM..
+        HLEN headcount:presence:players -> -NOPERM..
+        AUTH lobby lobby-secret -> +OK
+        TRACK players ann here -> :1
+        MATCH QUEUE arena 1 {"name":"duel","seats":2} {"players":["ann"]} -> "{..
+        SUBSCRIBE headcount:presence:staff -> -NOPERM..
+        SUBSCRIBE headcount:presence:players headcount:match-status:arena:ann -> *["subscribe".."#,
+    );
 }
 
 #[test]

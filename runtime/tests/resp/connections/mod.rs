@@ -8,5 +8,7 @@ mod large;
 mod lifecycle;
 mod misuse;
 mod refusals;
+mod reserved_channels;
+mod revoked_subscriptions;
 
 use super::*;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::arguments::{Lowercase, check_arg_count};
 use super::data::scan::glob_matches;
 use super::prelude::*;
-use crate::channels::status_channels;
 use crate::channels::subscriptions::ChannelKind::{self, Channel, Pattern, Shard};
+use crate::channels::{reserved, status_channels};
 use crate::connection::session::Session;
 use crate::store::{SHARD_PREFIX, SubscriptionKind};
 
@@ -33,6 +33,7 @@ const SUBSCRIBING: &[Flags] = &[WHILE_LOADING, WHILE_SUBSCRIBED, UNMUTED, NEEDS_
 
 fn publish(mut call: WriteContext<'_>, args: Args<'_>, kind: ChannelKind) -> RespResult {
     kind.check(args[0])?;
+    reserved::check_publish(args[0])?;
     call.out
         .put(call.store.publish(&kind.topic(args[0]), args[1])?)
 }
@@ -49,10 +50,13 @@ fn subscribe(session: &mut Session, names: Args<'_>, kind: ChannelKind) -> RespR
             .max_arguments
             .max(session.server.settings.limits.max_subscriptions),
     )?;
-    if kind == Channel {
-        status_channels::check_permissions(session, names)?;
+    let limits = &session.server.settings.limits;
+    (names.iter()).try_for_each(|name| limits.check_topic_bytes(name))?;
+    if let Some(permissions) = session.permissions.as_ref().filter(|_| kind == Channel) {
+        status_channels::check_permissions(permissions, names)?;
     }
     session.subscriptions.add(kind, names, &mut session.out)?;
+    session.recheck_subscriptions();
     let topics: Vec<Vec<u8>> = names.iter().map(|name| kind.topic(name).into()).collect();
     let server = Arc::clone(&session.server);
     session.pending_subscribe = Some(Box::pin(async move {

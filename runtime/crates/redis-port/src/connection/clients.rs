@@ -20,6 +20,8 @@ use tokio::time::Instant;
 
 use crate::ServerState;
 use crate::acl::DEFAULT_USER;
+use crate::channels::reserved::PublishFilter;
+use crate::channels::subscriptions::SubscribedNames;
 use crate::connection::direct_writes;
 use crate::protocol::output::{Chunk, OutputBuffer};
 use crate::protocol::replies::{Protocol, ReplyWriter};
@@ -49,6 +51,8 @@ pub(crate) struct Client {
     /// The number of its selected database.
     pub(crate) database: AtomicU8,
     pub(crate) info: Mutex<ClientInfo>,
+    /// The state lock must not be taken while this is held.
+    pub(crate) subscribed: Mutex<SubscribedNames>,
     pub(crate) activity: Mutex<Activity>,
     /// The owner of its ephemeral entries.
     pub(crate) owner: Mutex<Option<Owner>>,
@@ -56,6 +60,7 @@ pub(crate) struct Client {
     pub(crate) bytes_in: AtomicU64,
     pub(crate) bytes_out: AtomicU64,
     pub(crate) usage: Arc<Usage>,
+    pub(crate) filter: Arc<PublishFilter>,
     inbox: Mutex<Inbox>,
     max_unread_bytes: usize,
 }
@@ -172,12 +177,14 @@ impl Client {
             follows_failovers: AtomicBool::new(false),
             database: AtomicU8::new(0),
             info,
+            subscribed: Mutex::default(),
             activity: Mutex::default(),
             owner: Mutex::default(),
             commands: AtomicU64::new(0),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
             usage: Usage::new(&server.budget),
+            filter: Arc::clone(&server.publish_filter),
             inbox: Mutex::new(inbox),
             max_unread_bytes: server.settings.max_unread_bytes,
         }
@@ -278,11 +285,14 @@ impl Client {
         inbox.loan = None;
         inbox.wake();
     }
-}
 
-impl MessageListener for Client {
-    fn on_message(&self, message: &mut ListenerMessage<'_>) {
+    /// Adds a message, or an event of the node, to the inbox.
+    pub(crate) fn deliver(&self, message: &mut ListenerMessage<'_>) {
         let mut inbox = self.inbox.lock();
+        // A direct write could still send it before the connection ends.
+        if inbox.close_reason >= Some(DisconnectReason::Killed) {
+            return;
+        }
         if inbox.output.len() > self.max_unread_bytes {
             inbox.close_reason = inbox.close_reason.max(Some(DisconnectReason::SlowReader));
         } else if !self.usage.is_evicted() {
@@ -310,6 +320,14 @@ impl MessageListener for Client {
             }
         }
         inbox.wake();
+    }
+}
+
+impl MessageListener for Client {
+    fn on_message(&self, message: &mut ListenerMessage<'_>) {
+        if self.filter.admits(message.topic) {
+            self.deliver(message);
+        }
     }
 
     fn on_gap(&self) {
