@@ -188,8 +188,6 @@ static class LobbyTests
         Equal(test.Wait(client.CountPlayers("players")), 2);
         other.Track("players", "stays", "away");
         Expect("stays:away");
-        other.Publish("headcount:presence:players", "nonsense");
-        test.UntilError("is invalid");
 
         watch.Dispose();
         seen = 0;

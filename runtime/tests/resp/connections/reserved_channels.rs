@@ -47,6 +47,21 @@ fn a_client_cannot_publish_on_a_reserved_channel() {
     }
 }
 
+#[tokio::test]
+async fn the_console_cannot_publish_on_a_reserved_channel() {
+    let node = single_node();
+    let address = node.me().addr.to_string();
+    let console = headcount::RemoteConsole::connect("headcount", None, address);
+    let console = console.await.unwrap();
+    for command in ["PUBLISH", "OWNED PUBLISH", "SPUBLISH"] {
+        for channel in CHANNELS {
+            let line = format!("{command} {channel} x");
+            let reply = console.ask(&line).await.unwrap();
+            assert!(reply.contains(REFUSAL), "{line}: {reply}");
+        }
+    }
+}
+
 /// A Redis client of a node that does not refuse the message publishes like that node's handle.
 #[tokio::test]
 async fn a_message_that_is_published_elsewhere_reaches_no_redis_client() {

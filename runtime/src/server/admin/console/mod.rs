@@ -174,6 +174,16 @@ pub async fn execute<N: ConsoleNode>(
     presence: &N::Presence,
     request: ConsoleRequest,
 ) -> Result<String, Error> {
+    // The Redis port's table has the refusal. On the Redis backend, no channel is reserved.
+    #[cfg(feature = "resp")]
+    if let ConsoleRequest::Run(command) | ConsoleRequest::RunOwned(command) = &request
+        && let crate::Command::Publish { topic, message } = command
+        && headcount_resp::is_reserved_channel(topic)
+        && let argv = vec!["publish".into(), topic.clone(), message.clone()]
+        && let Some(refusal) = node.execute_from_table(argv).await
+    {
+        return refusal;
+    }
     Ok(match request {
         ConsoleRequest::Run(command) => reply::render(&command.execute(presence).await?),
         ConsoleRequest::RunAtomic(command) => {
