@@ -9,6 +9,8 @@ use std::path::PathBuf;
 
 use headcount_cluster::primitives::id::MAX_NODE_ID_BYTES;
 
+use super::passwords::hide_passwords;
+
 /// Why a configuration cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -70,7 +72,7 @@ impl ConfigError {
         Self::BadValue {
             at: None,
             key: key.to_owned(),
-            given: given.into(),
+            given: hide_passwords(&given.into()),
             allowed: allowed.into(),
         }
     }

@@ -14,6 +14,7 @@ pub(crate) mod cluster_key_file;
 mod encoding;
 mod error;
 mod layers;
+mod passwords;
 mod paste_artifacts;
 mod redis;
 mod resp;
@@ -35,6 +36,8 @@ use headcount_presence::types::limits::MAX_VOTERS;
 
 pub use error::{Advice, ConfigError, Source};
 pub use layers::Layers;
+#[doc(hidden)]
+pub use passwords::hide_passwords;
 pub use redis::{DESCRIBED, RedisConfig};
 pub use resp::{RespConfig, RespMode};
 pub(crate) use setting::discarded_settings;
@@ -449,7 +452,7 @@ impl Config {
             None => Ok(()),
             Some(url) => Err(ConfigError::bad_value(
                 "backend",
-                redis::redact_url(url),
+                passwords::redact_url(url),
                 "unset for a cluster node; use `NodeBuilder::redis` to start a node on the Redis \
                  backend",
             )),
@@ -504,7 +507,7 @@ impl Config {
     }
 
     /// Returns the connection options of the Redis backend, or `None` if no Redis backend is
-    /// configured.
+    /// configured. It logs a warning if the backend's URL overrides other settings.
     ///
     /// # Errors
     /// [`ConfigError::BadValue`] for an invalid setting.
@@ -514,6 +517,14 @@ impl Config {
         let Some(url) = &self.redis.url else {
             return Ok(None);
         };
+        let unused = self.idle_of_redis();
+        if !unused.is_empty() {
+            tracing::warn!(
+                "these settings have no effect, because they apply only with `backend = \"redis\"`: \
+                 {}",
+                unused.join(", ")
+            );
+        }
         let RedisConfig {
             host,
             port,
@@ -603,6 +614,7 @@ impl Config {
         let read = |setting: &'static str, file: Option<&String>, contents: &str| {
             let outcome = file.map(|file| std::fs::read(file).map_err(|reason| (file, reason)));
             outcome.transpose().map_err(|(file, reason)| {
+                let file = passwords::redact_pem_path(file);
                 let given = format!("{file:?}, which cannot be read: {reason}");
                 ConfigError::bad_value(
                     setting,

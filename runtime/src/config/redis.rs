@@ -7,6 +7,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::passwords::{hide_passwords, redact_pem_path, redact_url};
+
 /// Connection settings of the Redis backend.
 #[derive(Clone, PartialEq)]
 #[non_exhaustive]
@@ -48,7 +50,8 @@ pub struct RedisConfig {
     pub client_certificate: Option<String>,
     /// A PEM file with the private key of that certificate.
     pub client_key: Option<String>,
-    /// The Sentinels that name the primary's host and port, each as `host:port` or as a URL.
+    /// The Sentinels that name the primary's host and port, each as `host:port` or as a URL. They
+    /// use TLS if the primary does, except for one whose URL ends with `?tls=false`.
     pub sentinels: Vec<String>,
     /// The name under which they monitor the primary. Default `mymaster`.
     pub primary_name: String,
@@ -81,11 +84,22 @@ impl Default for RedisConfig {
 
 impl fmt::Debug for RedisConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let url = |it: &str| {
+            if it == DESCRIBED {
+                it.to_owned()
+            } else {
+                redact_url(it)
+            }
+        };
+        let file = |it: &Option<String>| it.as_deref().map(redact_pem_path);
         f.debug_struct("RedisConfig")
-            .field("url", &self.url.as_deref().map(redact_url))
-            .field("host", &self.host)
+            .field("url", &self.url.as_deref().map(url))
+            .field("host", &self.host.as_deref().map(hide_passwords))
             .field("port", &self.port)
-            .field("unix_socket", &self.unix_socket)
+            .field(
+                "unix_socket",
+                &self.unix_socket.as_deref().map(hide_passwords),
+            )
             .field("database", &self.database)
             .field("user", &self.user)
             .field("password", &self.password.as_ref().map(|_| ".."))
@@ -95,9 +109,9 @@ impl fmt::Debug for RedisConfig {
             .field("wait_for_redis", &self.wait_for_redis)
             .field("connect_timeout", &self.connect_timeout)
             .field("command_timeout", &self.command_timeout)
-            .field("root_certificates", &self.root_certificates)
-            .field("client_certificate", &self.client_certificate)
-            .field("client_key", &self.client_key)
+            .field("root_certificates", &file(&self.root_certificates))
+            .field("client_certificate", &file(&self.client_certificate))
+            .field("client_key", &file(&self.client_key))
             .field(
                 "sentinels",
                 &self
@@ -127,18 +141,6 @@ pub(super) fn is_redis_url(text: &str) -> bool {
     ]
     .iter()
     .any(|scheme| text.starts_with(scheme))
-}
-
-/// Returns the URL with its user name and password redacted.
-pub(super) fn redact_url(url: &str) -> String {
-    let Some((before, host)) = url.rsplit_once('@') else {
-        return url.to_owned();
-    };
-    let scheme = before
-        .split_once("://")
-        .map(|(scheme, _)| format!("{scheme}://"))
-        .unwrap_or_default();
-    format!("{scheme}..@{host}")
 }
 
 #[cfg(test)]

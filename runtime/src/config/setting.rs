@@ -16,8 +16,9 @@ use headcount_presence::types::limits::{
 };
 
 use super::error::ConfigError;
+use super::passwords::{hide_passwords, redact_url};
 use super::paste_artifacts::BACKSLASH_ADVICE;
-use super::redis::{DESCRIBED, is_redis_url, redact_url};
+use super::redis::{DESCRIBED, is_redis_url};
 use super::{Config, RespMode};
 
 /// The prefix of every environment variable.
@@ -425,7 +426,7 @@ impl Value {
                 "a key, which is not shown".to_owned()
             }
             Self::Untyped(text) | Self::Text(text) => {
-                let short: String = text.chars().take(128).collect();
+                let short: String = hide_passwords(text).chars().take(128).collect();
                 format!("{short:?}")
             }
             Self::Integer(number) => number.to_string(),

@@ -4,6 +4,9 @@
 #![allow(clippy::unwrap_used)] // All of this is a test, what helps there too.
 
 mod acl;
+mod addresses;
+#[cfg(feature = "cli")]
+mod cli;
 mod commands;
 mod data_loss;
 mod failover;
@@ -13,8 +16,10 @@ mod interop;
 mod node;
 mod ownership;
 mod pops;
+mod pops_without_client;
 mod proxy;
 mod requests;
+mod sentinel;
 mod sweeping;
 mod tls;
 mod topics;

@@ -6,6 +6,10 @@ use tempfile::TempDir;
 
 use crate::ports::free_port;
 use crate::redis_server::{Server, next};
+use crate::sentinel::MockSentinel;
+
+/// A certificate without extensions, as `openssl x509 -req` writes it, and its key.
+const VERSION_1: &str = include_str!("version-1.pem");
 
 /// A server with a self-signed certificate, which listens on a TLS port and a plain port.
 struct TlsServer {
@@ -35,15 +39,20 @@ async fn start_tls_server() -> TlsServer {
 
 /// Starts a server that requires this client certificate, if there is one.
 async fn start_trusting(client: Option<&str>) -> TlsServer {
+    let generated = certificate();
+    let key = generated.signing_key.serialize_pem();
+    start_presenting(&generated.cert.pem(), &key, client).await
+}
+
+async fn start_presenting(pem: &str, key_pem: &str, client: Option<&str>) -> TlsServer {
     install_broken_provider();
     let files = tempfile::tempdir().unwrap();
-    let generated = certificate();
     let (certificate, key) = (
         files.path().join("certificate.pem"),
         files.path().join("key.pem"),
     );
-    std::fs::write(&certificate, generated.cert.pem()).unwrap();
-    std::fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
+    std::fs::write(&certificate, pem).unwrap();
+    std::fs::write(&key, key_pem).unwrap();
     let port = free_port();
     let trusted = files.path().join("client.pem");
     std::fs::write(&trusted, client.unwrap_or_default()).unwrap();
@@ -66,7 +75,7 @@ async fn start_trusting(client: Option<&str>) -> TlsServer {
     TlsServer {
         server: Server::start_with(&extra).await,
         port,
-        certificate: generated.cert.pem(),
+        certificate: pem.to_owned(),
         files,
     }
 }
@@ -235,4 +244,64 @@ async fn a_client_certificate_is_presented_and_a_missing_one_is_named() {
         let error = options.connect().await.unwrap_err();
         assert!(message(&error).contains(advice), "{error}");
     }
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_client_certificate_without_extensions_works() {
+    let tls = start_trusting(Some(VERSION_1)).await;
+    let options = RedisPresence::builder()
+        .host("127.0.0.1", tls.port)
+        .root_certificates(tls.certificate.as_str());
+    let with_key = |key: &str| options.clone().client_certificate(VERSION_1, key);
+    let presence = with_key(VERSION_1).connect().await.unwrap();
+    assert_eq!(presence.incr("n").await, Ok(1));
+    let other_key = certificate().signing_key.serialize_pem();
+    let error = with_key(&other_key).connect().await.unwrap_err();
+    assert!(message(&error).contains("does not fit"), "{error}");
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_refused_server_certificate_is_reported_with_its_cause() {
+    let generate = |change: fn(&mut rcgen::CertificateParams)| {
+        let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        change(&mut params);
+        let key = rcgen::KeyPair::generate().unwrap();
+        params.self_signed(&key).unwrap().pem() + &key.serialize_pem()
+    };
+    for (pem, cause) in [
+        (
+            generate(|it| it.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained)),
+            "CA:FALSE",
+        ),
+        (
+            generate(|it| it.subject_alt_names.clear()),
+            "subjectAltName",
+        ),
+        (
+            generate(|it| it.not_after = rcgen::date_time_ymd(2001, 1, 1)),
+            "clock",
+        ),
+        (VERSION_1.to_owned(), "version 1"),
+    ] {
+        let tls = start_presenting(&pem, &pem, None).await;
+        let options = RedisPresence::builder().host("127.0.0.1", tls.port);
+        let error = options.root_certificates(pem).connect().await.unwrap_err();
+        assert!(
+            message(&error).contains(cause) && !message(&error).contains("start it"),
+            "{error}"
+        );
+    }
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_plain_sentinel_can_name_a_primary_with_tls() {
+    let tls = start_tls_server().await;
+    let sentinel = MockSentinel::start(0, tls.port).await;
+    let presence = RedisPresence::builder()
+        .root_certificates(tls.certificate.as_str())
+        .sentinel("game", [format!("redis://{}?tls=false", sentinel.address)]);
+    assert_eq!(presence.connect().await.unwrap().incr("n").await, Ok(1));
 }

@@ -6,9 +6,12 @@
 //! onto its list, at the end from which it was popped. An element is lost only if the connection
 //! fails or the process exits after Redis has popped it and before the caller has received it, as
 //! with Redis's own commands.
+//!
+//! Unblocking needs `CLIENT ID` and `CLIENT UNBLOCK`, which managed services and ACLs often remove.
+//! Without them, a pop blocks in short calls, and a cancelled one waits for its current call to end.
 
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -30,6 +33,9 @@ use crate::connections::reply;
 /// The longest single blocking call, as a multiple of the command timeout. The call is then
 /// repeated, so that a missing reply reveals a dead connection.
 const MAX_BLOCK_FACTOR: u32 = 10;
+
+/// The longest single blocking call that cannot be unblocked.
+const MAX_BLOCK_WITHOUT_UNBLOCK: Duration = Duration::from_secs(1);
 
 /// How late Redis may notice that a pop has timed out.
 const TIMEOUT_SLACK: Duration = Duration::from_millis(200);
@@ -90,8 +96,8 @@ type PopResult = Result<PopDelivery, RedisFault>;
 #[derive(Debug)]
 struct PopConnection {
     connection: Connection,
-    /// The connection's `CLIENT ID`.
-    client_id: i64,
+    /// The connection's `CLIENT ID`, unless it is known that Redis will not unblock it.
+    client_id: Option<i64>,
     /// The number of the command connection when this one was opened. If that has changed, this one
     /// may lead to the previous server.
     link_generation: u64,
@@ -120,6 +126,8 @@ pub(super) struct PopPool {
     dialer: Dialer,
     idle: Mutex<Vec<PopConnection>>,
     pub(super) active: Arc<AtomicUsize>,
+    /// Whether Redis has refused `CLIENT ID` or `CLIENT UNBLOCK` for good.
+    lacks_unblock: AtomicBool,
 }
 
 /// A guard that counts one pop in progress.
@@ -138,6 +146,24 @@ impl PopPool {
             dialer,
             idle: Mutex::new(Vec::new()),
             active: Arc::new(AtomicUsize::new(0)),
+            lacks_unblock: AtomicBool::new(false),
+        }
+    }
+
+    /// Counts a pop. Also returns how many were in progress before.
+    fn count_active(&self) -> (ActivePopGuard, usize) {
+        let before = self.active.fetch_add(1, Ordering::AcqRel);
+        (ActivePopGuard(Arc::clone(&self.active)), before)
+    }
+
+    /// Takes note of Redis' refusal of a `CLIENT` command.
+    fn note_refusal(&self, fault: &RedisFault) {
+        if !fault.is_retryable() && !self.lacks_unblock.swap(true, Ordering::Relaxed) {
+            tracing::info!(
+                ?fault,
+                "Redis does not allow CLIENT ID or CLIENT UNBLOCK, so blocking pops are reissued \
+                 every second"
+            );
         }
     }
 }
@@ -149,11 +175,12 @@ pub(super) async fn pop(
     keys: Vec<Bytes>,
     timeout: Duration,
 ) -> Result<Popped, Error> {
-    let active = &backend.pops.active;
-    let _guard = ActivePopGuard(Arc::clone(active));
-    let before = active.fetch_add(1, Ordering::AcqRel);
+    let (_guard, before) = backend.pops.count_active();
     backend.limits.check_blocked_pops(before)?;
-    let pooled = checkout(backend).await?;
+    let mut pooled = checkout(backend).await?;
+    if backend.pops.lacks_unblock.load(Ordering::Relaxed) {
+        pooled.client_id = None;
+    }
     let (sender, receiver) = oneshot::channel();
     let prefixed = keys.iter().map(|key| backend.prefixed(key)).collect();
     let grace = backend.timeouts.command;
@@ -187,7 +214,8 @@ async fn checkout(backend: &Backend) -> Result<PopConnection, Error> {
     let generation = backend.link.generation();
     let idle_connection = {
         let mut idle = backend.pops.idle.lock();
-        idle.retain(|pooled| pooled.link_generation == generation);
+        // While the link is down, the Sentinels may already have replaced their server.
+        idle.retain(|pooled| pooled.link_generation == generation && backend.link.is_up());
         idle.pop()
     };
     if let Some(mut pooled) = idle_connection {
@@ -202,11 +230,20 @@ async fn checkout(backend: &Backend) -> Result<PopConnection, Error> {
 
 async fn open_connection(backend: &Backend, generation: u64) -> Result<PopConnection, Error> {
     let opened = async {
-        let mut connection = backend.pops.dialer.open().await?;
-        let client_id = redis::cmd("CLIENT")
-            .arg("ID")
-            .query_async(&mut connection)
-            .await?;
+        let pops = &backend.pops;
+        let mut connection = pops.dialer.open().await?;
+        let mut client_id = None;
+        if !pops.lacks_unblock.load(Ordering::Relaxed) {
+            let mut command = redis::cmd("CLIENT");
+            let reply = command.arg("ID").query_async(&mut connection);
+            match pops.dialer.with_timeout(reply).await {
+                Ok(id) => client_id = Some(id),
+                Err(error) => match RedisFault::classify(&error) {
+                    fault @ RedisFault::Rejected { .. } => pops.note_refusal(&fault),
+                    _ => return Err(error),
+                },
+            }
+        }
         Ok(PopConnection {
             connection,
             client_id,
@@ -237,15 +274,17 @@ impl PopTask {
     async fn run(self, keys: Vec<Vec<u8>>, mut sender: oneshot::Sender<PopResult>) {
         let started_at = Instant::now();
         let mut failover = std::pin::pin!(self.link.wait_for_failover());
+        let max_wait = match self.pooled.client_id {
+            Some(_) => self.grace * MAX_BLOCK_FACTOR,
+            None => MAX_BLOCK_WITHOUT_UNBLOCK,
+        };
         loop {
             let remaining = if self.timeout.is_zero() {
                 Duration::MAX
             } else {
                 self.timeout.saturating_sub(started_at.elapsed())
             };
-            let wait = remaining
-                .min(self.grace * MAX_BLOCK_FACTOR)
-                .max(MIN_BLOCK_TIMEOUT);
+            let wait = remaining.min(max_wait).max(MIN_BLOCK_TIMEOUT);
             let mut command = redis::cmd(self.list_end.pop_command());
             command.arg(&keys).arg(wait.as_secs_f64());
             let mut connection = self.pooled.connection.clone();
@@ -264,7 +303,7 @@ impl PopTask {
             let Some(result) = result else {
                 // Either Redis timed out, or the caller has cancelled and this error goes nowhere.
                 let _ = sender.send(Err(RedisFault::TimedOut { waited: self.grace }));
-                if let Some(response) = self.cancel(popping).await {
+                if let Some(response) = self.cancel(popping, wait).await {
                     self.finish(reply::popped(response).ok().flatten(), true)
                         .await;
                 }
@@ -286,14 +325,18 @@ impl PopTask {
         }
     }
 
-    /// Unblocks the pop and returns its reply. Returns `None` if Redis is unreachable or does not
-    /// reply within [`CANCEL_TIMEOUT`].
+    /// Ends a call that blocks for at most `wait`, and returns its reply. Returns `None` if Redis is
+    /// unreachable or does not reply within [`CANCEL_TIMEOUT`].
     async fn cancel(
         &self,
         mut popping: Pin<&mut impl Future<Output = RedisResult<Value>>>,
+        wait: Duration,
     ) -> Option<Value> {
+        let Some(client_id) = self.pooled.client_id else {
+            return self.await_reply(popping, wait).await;
+        };
         let mut unblock = redis::cmd("CLIENT");
-        unblock.arg("UNBLOCK").arg(self.pooled.client_id);
+        unblock.arg("UNBLOCK").arg(client_id);
         let (mut backoff, started_at) = (ReconnectBackoff::new(), Instant::now());
         while started_at.elapsed() < CANCEL_TIMEOUT {
             let unblocked = tokio::select! {
@@ -305,9 +348,14 @@ impl PopTask {
                 // Only the pop's reply shows whether it worked: the pop or its reply may still be
                 // in flight.
                 Ok(_) | Err(RedisFault::TimedOut { .. } | RedisFault::Disconnected(_)) => {}
+                Err(fault @ RedisFault::Rejected { .. }) => {
+                    if let Some(backend) = self.backend.upgrade() {
+                        backend.pops.note_refusal(&fault);
+                    }
+                    return self.await_reply(popping, wait).await;
+                }
                 Err(
                     RedisFault::Unreachable { .. }
-                    | RedisFault::Rejected { .. }
                     | RedisFault::UnexpectedReply(_)
                     | RedisFault::NameInUse(_),
                 ) => {
@@ -318,11 +366,20 @@ impl PopTask {
                 return response.ok();
             }
         }
-        tracing::warn!(
-            "the connection of a blocking pop is not responding and is being closed; any element \
-             that Redis has sent on it is lost"
-        );
+        warn_of_silence();
         None
+    }
+
+    /// Waits for the reply to a call that cannot be unblocked. It counts as a pop in progress, which
+    /// limits the connections of callers who cancel often.
+    async fn await_reply(
+        &self,
+        popping: impl Future<Output = RedisResult<Value>>,
+        wait: Duration,
+    ) -> Option<Value> {
+        let _guard = self.backend.upgrade().map(|it| it.pops.count_active());
+        let response = executor::timeout(wait + CANCEL_TIMEOUT, popping).await;
+        response.inspect_err(|_| warn_of_silence()).ok()?.ok()
     }
 
     /// Pushes back an undelivered element, and pools the connection if it is reusable.
@@ -352,6 +409,13 @@ impl PopTask {
             executor::sleep(backoff.next_delay()).await;
         }
     }
+}
+
+fn warn_of_silence() {
+    tracing::warn!(
+        "the connection of a blocking pop is not responding and is being closed; any element that \
+         Redis has sent on it is lost"
+    );
 }
 
 /// Delivers the result to the caller. Returns the element if the caller did not receive it.

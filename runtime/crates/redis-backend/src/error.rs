@@ -3,6 +3,9 @@
 //! Each error tells the caller what happened, whether the command may have been executed anyway,
 //! and what to do. Where a node has an equivalent of a Redis error, the node's error is returned.
 
+use std::error::Error as StdError;
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -129,6 +132,29 @@ pub(super) fn backend_error(message: impl Into<String>) -> Error {
         backend: BACKEND,
         message: message.into(),
     }
+}
+
+/// A failure to connect whose message already has the remedy.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Explained(String);
+
+/// Creates a connection error to which no general advice is added.
+pub(super) fn explained(message: impl Into<String>) -> RedisError {
+    io::Error::other(Explained(message.into())).into()
+}
+
+pub(super) fn is_explained(error: &RedisError) -> bool {
+    io_cause::<Explained>(error).is_some()
+}
+
+/// The error inside an I/O error, if it has this type.
+pub(super) fn io_cause<T: StdError + 'static>(error: &RedisError) -> Option<&T> {
+    let source: &Arc<dyn StdError + Send + Sync> = error.source()?.downcast_ref()?;
+    source
+        .downcast_ref::<io::Error>()?
+        .get_ref()?
+        .downcast_ref()
 }
 
 const REDIS_CLUSTER_ADVICE: &str = "it is a node of a Redis Cluster, which headcount does not \

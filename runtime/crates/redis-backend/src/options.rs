@@ -5,13 +5,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use headcount_presence::{Error, Limits};
-use redis::{Client, ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
+use redis::{Client, ConnectionAddr, ConnectionInfo};
 
-use super::error::{BACKEND, RedisFault, backend_error};
+use super::error::{BACKEND, RedisFault, backend_error, is_explained};
 use super::presence::RedisPresence;
 use crate::connections::command_connection::Timeouts;
-use crate::connections::connect::{Dialer, TlsFiles};
+use crate::connections::connect::Dialer;
 use crate::connections::sentinel::Sentinels;
+use crate::connections::tls::TlsFiles;
+use crate::connections::url::{RedisUrl, is_host, warn};
 use headcount_cluster::NodeId;
 
 /// The header line of a PEM certificate.
@@ -109,7 +111,8 @@ impl RedisBuilder {
     /// Sets the Redis URL: `redis://user:password@host:port/database`, `rediss://` for TLS, or
     /// `unix:///path?db=0`. `valkey://` and `valkeys://` mean the same.
     /// The default is `redis://127.0.0.1:6379/0`. The other methods override
-    /// the corresponding parts of the URL.
+    /// the corresponding parts of the URL. Other clients' options, such as `?ssl=true`, or `?db=3`
+    /// after a host, are ignored with a warning.
     pub fn url(mut self, url: impl Into<String>) -> Self {
         self.url = url.into();
         self
@@ -180,9 +183,9 @@ impl RedisBuilder {
 
     /// Asks Sentinel for the host and port of the primary with this name, and follows its failovers.
     ///
-    /// A Sentinel is `host:port`, which uses TLS if the primary does, or a URL such as
-    /// `redis://:password@host:26379`. The user, password and database of this builder apply only to
-    /// the primary.
+    /// A Sentinel is `host:port`, or a URL such as `redis://:password@host:26379`. It uses TLS if
+    /// the primary does, unless its URL ends with `?tls=false`. The user, password and database of
+    /// this builder apply only to the primary.
     pub fn sentinel(
         mut self,
         primary_name: impl Into<String>,
@@ -304,13 +307,18 @@ impl RedisBuilder {
                  password, which have their own settings",
             ));
         }
-        let info = self.connection_info().map_err(|error| {
+        let url = RedisUrl::parse(&self.url).map_err(|error| {
             backend_error(format!(
                 "its address cannot be used: {error}; the format is \
                  redis://user:password@host:port/database, and in a password `#` is %23, `/` %2F, \
                  `?` %3F, `@` %40 and `%` %25; or set the password separately (`password`)"
             ))
         })?;
+        let info = self.connection_info(url.info.clone());
+        url.warn_of_ignored_options("the Redis URL", &info);
+        if self.tls && matches!(info.addr(), ConnectionAddr::Unix(_)) {
+            warn("the TLS settings are ignored, because Redis has no TLS on a Unix socket");
+        }
         let sentinels = self.sentinels(info.addr())?;
         let mut data = self.dialer(info)?;
         if let Some(sentinels) = sentinels {
@@ -325,16 +333,16 @@ impl RedisBuilder {
 
     fn dialer(&self, info: ConnectionInfo) -> Result<Dialer, Error> {
         Dialer::from_info(info, &self.tls_files, self.timeouts.connect)
-            .map_err(|error| backend_error(format!("its address cannot be used: {error}")))
+            .map_err(|error| backend_error(format!("its TLS settings cannot be used: {error}")))
     }
 
     fn sentinels(&self, primary: &ConnectionAddr) -> Result<Option<Sentinels>, Error> {
         let Some((name, addresses)) = &self.sentinel else {
             return Ok(None);
         };
-        let scheme = match primary {
-            ConnectionAddr::Tcp(..) if !addresses.is_empty() => "redis",
-            ConnectionAddr::TcpTls { .. } if !addresses.is_empty() => "rediss",
+        let has_tls = match primary {
+            ConnectionAddr::Tcp(..) if !addresses.is_empty() => false,
+            ConnectionAddr::TcpTls { .. } if !addresses.is_empty() => true,
             _ => {
                 return Err(backend_error(
                     "Sentinel needs at least one address, and no Unix socket",
@@ -342,21 +350,27 @@ impl RedisBuilder {
             }
         };
         let dialers = addresses.iter().zip(1..).map(|(address, number)| {
-            let has_port = address
-                .rsplit_once(':')
-                .is_some_and(|it| it.1.parse::<u16>().is_ok());
-            let url = match (address.contains("://"), has_port) {
-                (true, _) => address.clone(),
-                (false, true) => format!("{scheme}://{address}"),
-                (false, false) => format!("{scheme}://{address}:{SENTINEL_PORT}"),
-            };
             // The address is not shown, because it may contain a password.
-            self.dialer(parse_url(&url).map_err(|_| {
+            let url = RedisUrl::parse(&sentinel_url(address)).map_err(|_| {
                 backend_error(format!(
                     "the address of Sentinel number {number} cannot be used; the format is \
                      host:port, or redis://user:password@host:port"
                 ))
-            })?)
+            })?;
+            let mut info = url.info.clone();
+            if let ConnectionAddr::Tcp(host, port) = url.info.addr()
+                && has_tls
+                && !url.declines_tls()
+            {
+                info = info.set_addr(ConnectionAddr::TcpTls {
+                    host: host.clone(),
+                    port: *port,
+                    insecure: false,
+                    tls_params: None,
+                });
+            }
+            url.warn_of_ignored_options(&format!("the URL of Sentinel number {number}"), &info);
+            self.dialer(info)
         });
         let dialers = dialers.collect::<Result<_, _>>()?;
         Ok(Some(Sentinels::new(
@@ -366,8 +380,8 @@ impl RedisBuilder {
         )))
     }
 
-    fn connection_info(&self) -> redis::RedisResult<ConnectionInfo> {
-        let info = parse_url(&self.url)?;
+    /// Applies the explicit settings to those from the URL.
+    fn connection_info(&self, info: ConnectionInfo) -> ConnectionInfo {
         let mut settings = info.redis_settings().clone();
         if let Some(user) = &self.user {
             settings = settings.set_username(user);
@@ -379,7 +393,7 @@ impl RedisBuilder {
             settings = settings.set_db(database);
         }
         let address = self.address(info.addr().clone());
-        Ok(info.set_redis_settings(settings).set_addr(address))
+        info.set_redis_settings(settings).set_addr(address)
     }
 
     /// Applies the explicit settings to the address from the URL.
@@ -413,26 +427,30 @@ impl RedisBuilder {
     }
 }
 
-fn parse_url(url: &str) -> redis::RedisResult<ConnectionInfo> {
-    // Reject an unescaped `?` or `#` in a password: the text before it would be taken for the host
-    // and shown.
-    let is_truncated = (url.split_once(['?', '#'])).is_some_and(|(_, rest)| rest.contains('@'));
-    if is_truncated { "" } else { url }.into_connection_info()
-}
-
-/// Whether `text` is a host name or an IP address. Only an address may contain colons.
-fn is_host(text: &str) -> bool {
-    let is_name = |text: &str| {
-        !text.is_empty()
-            && text
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
-    };
-    is_name(text) || text.parse::<std::net::IpAddr>().is_ok()
+/// Completes a Sentinel's address that has no scheme.
+fn sentinel_url(address: &str) -> String {
+    if address.contains("://") {
+        return address.to_owned();
+    }
+    let (server, options) = address.split_at(address.find('?').unwrap_or(address.len()));
+    let has_port = (server.rsplit_once(':')).is_some_and(|it| it.1.parse::<u16>().is_ok());
+    if has_port {
+        format!("redis://{address}")
+    } else {
+        format!("redis://{server}:{SENTINEL_PORT}{options}")
+    }
 }
 
 /// Converts a connection failure into an error with advice.
 pub(super) fn connect_error(description: &str, error: &redis::RedisError) -> Error {
+    if is_explained(error) {
+        return backend_error(format!("{description} cannot be reached: {error}"));
+    }
+    if error.kind() == redis::ErrorKind::RESP3NotSupported {
+        return backend_error(format!(
+            "{description} does not support RESP3; remove `protocol=3` from its URL"
+        ));
+    }
     if error.is_io_error() {
         return backend_error(format!(
             "{description} cannot be reached: {error}; start it, check the address (`rediss://` \

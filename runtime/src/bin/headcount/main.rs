@@ -35,6 +35,7 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 use headcount::ClusterKey;
+use headcount::config::hide_passwords;
 
 use args::{Cli, CliCommand};
 use console::AbovePrompt;
@@ -44,7 +45,17 @@ use transfer::backup;
 use transfer::{export, import};
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = match Cli::try_parse() {
+        Ok(cli) => cli,
+        Err(error) => {
+            let message = error.to_string();
+            let shown = without_passwords(&message);
+            if shown == message || !error.use_stderr() {
+                error.exit();
+            }
+            return usage_error(&shown.trim_start_matches("error: ").trim_end());
+        }
+    };
     let mut log_writer = match LogWriter::spawn(AbovePrompt::new(std::io::stderr())) {
         Ok(log_writer) => log_writer,
         Err(reason) => return failure(&format!("cannot start the logging thread: {reason}")),
@@ -82,12 +93,28 @@ fn main() -> ExitCode {
         }
     };
     let code = result.unwrap_or_else(|reason| {
+        let reason = without_passwords(&reason.to_string());
         // Use the log's writer, so that the error follows everything already logged.
         let _ = log_writer.write_all(format!("error: {reason}\n").as_bytes());
         ExitCode::FAILURE
     });
     log_writer.finish();
     code
+}
+
+/// Redacts the arguments that an error repeats, such as a Redis URL in place of a node's address.
+fn without_passwords(message: &str) -> String {
+    std::env::args_os().fold(message.to_owned(), |message, argument| {
+        let argument = argument.to_string_lossy();
+        let flag = argument
+            .strip_prefix("--")
+            .and_then(|it| it.split_once('='));
+        let value = flag.map_or(&*argument, |(_, value)| value);
+        // A list of addresses is repeated in parts.
+        (std::iter::once(value).chain(value.split(','))).fold(message, |message, it| {
+            message.replace(it, &hide_passwords(it))
+        })
+    })
 }
 
 /// Prints an error without panicking if stderr is closed, and returns the failure exit code.

@@ -12,7 +12,8 @@
 //! If Redis rejects writes because it has become a replica, the task opens a new connection, which
 //! reaches the primary once the address points to it. The old connection serves reads until it is
 //! replaced. With Sentinel, the task also asks for the primary regularly, because an old primary
-//! accepts writes until Sentinel reaches it.
+//! accepts writes until Sentinel reaches it. Those writes would be lost, so the task gives up that
+//! connection at once, even if it cannot reach the new primary.
 //!
 //! The `redis` crate's connection manager is not used because it gives up permanently on errors
 //! other than network errors, and a restarting Redis replies `LOADING` for a while.
@@ -375,7 +376,7 @@ impl Reconnector {
                 // Redis (with its `timeout` setting) or a proxy may close an idle connection.
                 () = &mut self.closed => self.reconnect().await,
                 () = wait_for_other_primary(&self.dialer, self.primary.as_ref()) => {
-                    self.replace().await;
+                    self.reconnect().await;
                 }
             }
         }
@@ -444,8 +445,8 @@ impl Reconnector {
         }
     }
 
-    /// Replaces a connection that still works. If that fails, the next rejected write or answer of a
-    /// Sentinel triggers another attempt.
+    /// Replaces a connection that still works. If that fails, the next rejected write triggers
+    /// another attempt.
     async fn replace(&mut self) {
         match self.dialer.open().await {
             Ok(connection) => self.install(connection, true).await,
@@ -493,12 +494,12 @@ impl Reconnector {
 
 /// Returns when the Sentinels name another primary, and never without Sentinel.
 async fn wait_for_other_primary(dialer: &Dialer, current: Option<&Address>) {
-    let Some(sentinels) = dialer.sentinels() else {
+    if current.is_none() {
         return std::future::pending().await;
-    };
+    }
     loop {
         executor::sleep(SENTINEL_POLL_INTERVAL).await;
-        if (sentinels.primary().await).is_ok_and(|primary| Some(&primary) != current) {
+        if (dialer.find_primary().await).is_ok_and(|primary| primary.as_ref() != current) {
             return;
         }
     }

@@ -17,9 +17,7 @@ use redis::{
     AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, Pipeline, RedisError,
     RedisFuture, RedisResult, Value,
 };
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -27,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::sentinel::{Address, Sentinels};
+use super::tls::{self, TlsFiles};
 
 /// TCP keepalive: the idle time, the probe interval, and the number of failed probes that close the
 /// connection. This detects, for example, a firewall that has dropped the connection's state.
@@ -49,13 +48,11 @@ pub(crate) struct Dialer {
     sentinels: Option<Arc<Sentinels>>,
 }
 
-/// Certificates and keys for TLS, in PEM format.
-#[derive(Clone, Default)]
-pub(crate) struct TlsFiles {
-    /// Trusted in addition to the system's roots.
-    pub(crate) roots: Option<Vec<u8>>,
-    /// The client's certificate chain and its private key.
-    pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
+/// A server's reply to `ROLE`.
+pub(super) enum Role {
+    Primary,
+    ReplicaOf(Address),
+    Other,
 }
 
 #[derive(Clone)]
@@ -154,15 +151,12 @@ impl Dialer {
         info: ConnectionInfo,
         tls: &TlsFiles,
         timeout: Duration,
-    ) -> io::Result<Self> {
+    ) -> Result<Self, String> {
         let mode = match info.addr() {
             ConnectionAddr::TcpTls { insecure: true, .. } => {
-                return Err(io::Error::new(
-                    ErrorKind::Unsupported,
-                    "certificates are always verified; remove `#insecure`",
-                ));
+                return Err("certificates are always verified; remove `#insecure`".to_owned());
             }
-            ConnectionAddr::TcpTls { .. } => DialMode::Tls(tls_connector(tls)?),
+            ConnectionAddr::TcpTls { .. } => DialMode::Tls(tls.connector()?),
             _ => DialMode::Plain,
         };
         Ok(Self {
@@ -179,8 +173,8 @@ impl Dialer {
         self
     }
 
-    pub(crate) fn sentinels(&self) -> Option<&Sentinels> {
-        self.sentinels.as_deref()
+    pub(super) fn has_tls(&self) -> bool {
+        matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })
     }
 
     /// Host and port, a path, or the name by which Sentinel knows the primary.
@@ -197,29 +191,44 @@ impl Dialer {
 
     /// Opens a connection for commands.
     pub(crate) async fn open(&self) -> RedisResult<Connection> {
-        let Some(primary) = self.find_primary().await? else {
+        let (Some(sentinels), Some(primary)) = (&self.sentinels, self.find_primary().await?) else {
             return self.open_at(None).await;
         };
-        let mut connection = self.open_at(Some(&primary)).await?;
-        let role = redis::cmd("ROLE");
+        let opened = self.open_at(Some(&primary)).await;
+        let mut connection = opened.map_err(|error| sentinels.explain(error))?;
         // If the ACL denies this, a rejected write reveals a replica.
-        if let Ok(Value::Array(role)) = self.with_timeout(role.query_async(&mut connection)).await
-            && role.first() != Some(&Value::BulkString(b"master".into()))
-        {
+        if let Some(Role::ReplicaOf(_) | Role::Other) = self.role(&mut connection).await {
             let (host, port) = primary;
             let reason = format!("Sentinel names {host}:{port}, which is not a primary yet");
-            return Err(io::Error::other(reason).into());
+            return Err(sentinels.explain(io::Error::other(reason).into()));
         }
         connection.primary = Some(primary);
         Ok(connection)
     }
 
-    /// `None` without Sentinel.
-    async fn find_primary(&self) -> RedisResult<Option<Address>> {
+    /// Asks the Sentinels for the primary. `None` without Sentinel.
+    pub(super) async fn find_primary(&self) -> RedisResult<Option<Address>> {
         match &self.sentinels {
-            Some(sentinels) => Box::pin(sentinels.primary()).await.map(Some),
+            Some(sentinels) => Box::pin(sentinels.primary(self)).await.map(Some),
             None => Ok(None),
         }
+    }
+
+    /// `None` if the server does not say.
+    pub(super) async fn role(&self, connection: &mut Connection) -> Option<Role> {
+        let command = redis::cmd("ROLE");
+        let reply = self.with_timeout(command.query_async(connection)).await;
+        let Ok(Value::Array(reply)) = reply else {
+            return None;
+        };
+        Some(match &reply[..] {
+            [Value::BulkString(role), ..] if role == b"master" => Role::Primary,
+            [_, Value::BulkString(host), Value::Int(port), ..] => {
+                let host = String::from_utf8_lossy(host).into_owned();
+                u16::try_from(*port).map_or(Role::Other, |port| Role::ReplicaOf((host, port)))
+            }
+            _ => Role::Other,
+        })
     }
 
     /// Opens a connection for commands to this address, or else to the configured one.
@@ -243,12 +252,13 @@ impl Dialer {
             let opened = MultiplexedConnection::new_with_config(settings, stream, config).await;
             let (commands, driver) = opened.map_err(|error| match self.mode {
                 // With TLS 1.3, a server refuses a client only after the handshake.
-                DialMode::Tls(_) if error.is_io_error() => refused_client(&error).into(),
+                DialMode::Tls(_) if error.is_io_error() => tls::refused_client(&error),
                 DialMode::Tls(_) | DialMode::Plain | DialMode::Client(_) => error,
             })?;
             Ok(Connection::new(commands, driver))
         })
         .await
+        .map_err(explain_setup)
     }
 
     /// Opens a pub/sub connection.
@@ -264,6 +274,7 @@ impl Dialer {
             }
         })
         .await
+        .map_err(explain_setup)
     }
 
     pub(crate) async fn with_timeout<T>(
@@ -298,21 +309,20 @@ impl Dialer {
         };
         let name = ServerName::try_from(host.clone())
             .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
-        match connector.connect(name, stream).await {
-            Ok(stream) => Ok(Box::new(stream)),
-            Err(error) => match error.get_ref().and_then(|it| it.downcast_ref()) {
-                Some(rustls::Error::AlertReceived(_)) => Err(refused_client(&error)),
-                Some(_) | None => Err(error),
-            },
-        }
+        Ok(Box::new(connector.connect(name, stream).await?))
     }
 }
 
-fn refused_client(cause: &impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!(
-        "it has ended the TLS connection ({cause}), perhaps because it requires a client \
-         certificate that it trusts (`tls-auth-clients`): set `client_certificate` and `client_key`"
-    ))
+fn explain_setup(error: RedisError) -> RedisError {
+    // Redis repeats the arguments of an unknown command, and those of `HELLO` include the password.
+    let is_echo = |it: &str| it.contains("unknown command") && it.contains("HELLO");
+    if error.detail().is_some_and(is_echo) {
+        return RedisError::from((
+            redis::ErrorKind::RESP3NotSupported,
+            "it has no HELLO command",
+        ));
+    }
+    tls::explain(error)
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -344,42 +354,4 @@ async fn ping_until_closed(mut commands: MultiplexedConnection) {
             return;
         }
     }
-}
-
-fn tls_connector(files: &TlsFiles) -> io::Result<TlsConnector> {
-    let invalid = |error: rustls::Error| io::Error::new(ErrorKind::InvalidInput, error);
-    let mut store = RootCertStore::empty();
-    // System certificates that cannot be parsed are skipped, and so not trusted.
-    store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    for certificate in files
-        .roots
-        .as_deref()
-        .into_iter()
-        .flat_map(CertificateDer::pem_slice_iter)
-    {
-        let certificate = certificate
-            .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error.to_string()))?;
-        store.add(certificate).map_err(invalid)?;
-    }
-    let config =
-        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let config = config
-        .with_safe_default_protocol_versions()
-        .map_err(invalid)?;
-    let config = config.with_root_certificates(store);
-    let Some((chain, key)) = &files.identity else {
-        return Ok(Arc::new(config.with_no_client_auth()).into());
-    };
-    let unusable = |what: &str| io::Error::new(ErrorKind::InvalidInput, what.to_owned());
-    let chain = CertificateDer::pem_slice_iter(chain).collect::<Result<Vec<_>, _>>();
-    let chain = (chain.ok().filter(|chain| !chain.is_empty()))
-        .ok_or_else(|| unusable("`client_certificate` contains no certificate in PEM format"))?;
-    let key = PrivateKeyDer::from_pem_slice(key)
-        .map_err(|_| unusable("`client_key` contains no unencrypted private key in PEM format"))?;
-    let config = config.with_client_auth_cert(chain, key).map_err(|error| {
-        unusable(&format!(
-            "`client_key` does not fit `client_certificate`: {error}"
-        ))
-    })?;
-    Ok(Arc::new(config).into())
 }

@@ -6,3 +6,5 @@ pub(crate) mod connect;
 pub(crate) mod reply;
 pub(crate) mod sentinel;
 pub(crate) mod server_checks;
+pub(crate) mod tls;
+pub(crate) mod url;

@@ -45,10 +45,10 @@ pub(crate) async fn run(args: &NodeArgs) -> Result<ExitCode, CliError> {
     let mut signals = Signals::new().map_err(no_signals)?;
     let reloads = ReloadSignal::new().map_err(no_signals)?;
     let config = load_config(args).map_err(failure)?;
-    warn_of_unused_redis_settings(&config);
     if config.redis.url.is_some() {
         return Box::pin(over_redis(args, config, &mut signals, reloads)).await;
     }
+    warn_of_unused_redis_settings(&config);
     let (cluster, has_file) = (config.cluster.clone(), config.data_dir.is_some());
     let Some(node) = start(NodeBuilder::from(config).start(), &mut signals).await? else {
         return Ok(ExitCode::from(EXIT_INTERRUPTED));
@@ -74,8 +74,7 @@ fn warn_of_unused_redis_settings(config: &Config) {
     if unused.is_empty() {
         return;
     }
-    let has_port = config.redis.url.is_none()
-        && (config.resp.listen.is_some() || config.resp.unix_socket.is_some());
+    let has_port = config.resp.listen.is_some() || config.resp.unix_socket.is_some();
     let hint = if has_port {
         ". They do not protect or configure this node's own Redis port: for that, set \
          `resp.password` and the other `resp.*` settings"

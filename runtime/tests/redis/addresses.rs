@@ -1,0 +1,156 @@
+//! Addresses as other clients write them: ignored options are reported, and passwords never are.
+
+use headcount::config::{Config, Layers};
+use headcount::{Presence as _, RedisPresence};
+
+#[cfg(feature = "cli")]
+use crate::cli::Cli;
+use crate::redis_server::Server;
+
+/// Addresses with the password `sesame`, or one that contains it. Nothing listens on their port.
+fn with_passwords() -> Vec<String> {
+    let address = format!("127.0.0.1:{}", crate::ports::free_port());
+    vec![
+        format!("redis://:sesame@{address}"),
+        format!("redis://:{}@{address}", "sesame".repeat(40)),
+        format!("redis://:sesame#\"sesame@{address}"),
+        format!("redis://{address}?password=sesame"),
+        format!("redis://{address}?password=a@sesame"),
+        format!("redis://{address}?password=a&sesame=b&sesame"),
+        format!("redis://{address}?protocol=3;password=sesame"),
+        format!("redis://{address},password=sesame"),
+        format!("tcp://{address}?auth=sesame"),
+        format!("{address},password=sesame,ssl=False"),
+        format!("{address},Password=a@sesame"),
+        format!("user:sesame@{address}"),
+        "unix:///nowhere/redis.sock?pass=sesame".to_owned(),
+    ]
+}
+
+#[tokio::test]
+async fn no_connection_error_shows_a_password() {
+    let builder = RedisPresence::builder;
+    for address in with_passwords() {
+        for options in [
+            builder().url(&address),
+            builder().host(&address, 1),
+            builder().sentinel("game", [&address]),
+        ] {
+            let shown = format!("{options:?} {:?}", options.clone().connect().await);
+            assert!(
+                shown.contains("Err") && !shown.contains("sesame"),
+                "{shown}"
+            );
+        }
+    }
+    // The environment splits a list at commas, so a password can take the place of a host.
+    for options in [
+        builder().url("redis://127.0.0.1,password=sesame"),
+        builder().sentinel("game", ["password=sesame"]),
+    ] {
+        let error = options.connect().await.unwrap_err().to_string();
+        assert!(!error.contains("sesame"), "{error}");
+    }
+}
+
+#[test]
+fn no_setting_shows_a_password() {
+    let keys = "backend redis.host redis.port redis.unix_socket redis.database redis.tls \
+                redis.sentinels redis.root_certificates";
+    for address in with_passwords() {
+        for key in keys.split(' ') {
+            for value in [format!("{address:?}"), format!("[{address:?}]")] {
+                let layers = Layers::new().text("h.toml", &format!("{key} = {value}"));
+                let config = layers.and_then(Layers::finish);
+                let options = config.as_ref().map(|it| it.redis_options_at("redis://"));
+                let shown = format!("{config:?} {options:?}");
+                assert!(!shown.contains("sesame"), "{key} = {value}: {shown}");
+            }
+        }
+        let seeds = Layers::new().text("h.toml", &format!("seeds = [{address:?}]"));
+        if let Err(error) = seeds.and_then(Layers::finish) {
+            assert!(!error.to_string().contains("sesame"), "{error}");
+        }
+    }
+    let mut config = Config::default();
+    config.redis.client_key = Some("-----BEGIN PRIVATE KEY-----\nsesame".into());
+    let shown = format!("{config:?} {:?}", config.redis_options_at("redis://"));
+    assert!(!shown.contains("sesame"), "{shown}");
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_server_that_repeats_an_unknown_login_command_does_not_reveal_the_password() {
+    let server = Server::start_with(&["--rename-command", "HELLO", ""]).await;
+    let url = format!("redis://:sesame@127.0.0.1:{}?protocol=3", server.port);
+    let connected = RedisPresence::builder().url(url).connect().await;
+    let error = connected.unwrap_err().to_string();
+    assert!(
+        error.contains("protocol=3") && !error.contains("sesame"),
+        "{error}"
+    );
+}
+
+#[cfg(feature = "cli")]
+#[tokio::test]
+async fn the_cli_does_not_repeat_a_password_from_its_arguments() {
+    let url = "redis://:sesame@127.0.0.1:1";
+    for args in [
+        &["doctor", url][..],
+        &["ask", url, "PING"],
+        &["node", url],
+        &["node", &format!("--seeds={url}")],
+    ] {
+        let log = Cli::start(args, &[]).logs("127.0.0.1:1").await;
+        assert!(!log.contains("sesame"), "{log}");
+    }
+}
+
+#[cfg(feature = "cli")]
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn each_ignored_option_is_logged_with_the_form_that_works() {
+    let server = Server::start().await;
+    let options = "db=3&ssl=true&protocol=2&pool_size=5&password=sesame&sesame=1#last";
+    let url = format!("redis://sesame@127.0.0.1:{}?{options}", server.port);
+    for args in [
+        &["node", "--no-console", "--backend", &url][..],
+        &["import", &url, "--dry-run"],
+    ] {
+        let log = Cli::start(args, &[]).logs("after `#`").await;
+        for advice in [
+            "redis://host:port/3",
+            "rediss://",
+            "`pool_size`",
+            ":password@",
+        ] {
+            assert!(log.contains(advice), "{advice}: {log}");
+        }
+        assert!(
+            !log.contains("sesame") && !log.contains("protocol"),
+            "{log}"
+        );
+    }
+}
+
+#[cfg(feature = "cli")]
+#[tokio::test]
+async fn a_setting_that_the_url_overrides_is_logged() {
+    let url = format!("redis://127.0.0.1:{}", crate::ports::free_port());
+    let node = Cli::start(
+        &["node", "--backend", &url],
+        &[("HEADCOUNT_REDIS_TLS", "true")],
+    );
+    let log = node.logs("cannot be reached").await;
+    assert_eq!(log.matches("redis.tls").count(), 1, "{log}");
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn an_ignored_option_does_not_move_a_program_to_another_database() {
+    let server = Server::start().await;
+    server.other(&["SET", "database", "0"]).await;
+    let url = format!("redis://127.0.0.1:{}?db=3&ssl=true", server.port);
+    let presence = RedisPresence::builder().url(url).connect().await.unwrap();
+    assert_eq!(presence.get("database").await, Ok(Some("0".into())));
+}
