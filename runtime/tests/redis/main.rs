@@ -14,6 +14,7 @@ mod node;
 mod ownership;
 mod pops;
 mod proxy;
+mod released_acl;
 mod requests;
 mod sweeping;
 mod tls;
