@@ -15,6 +15,7 @@ mod ownership;
 mod pops;
 mod proxy;
 mod released_acl;
+mod removal_batches;
 mod requests;
 mod sweeping;
 mod tls;

@@ -1,4 +1,4 @@
--- Ends the origins from ARGV[3] on and removes about ARGV[2] of their entries. Returns whether work remains.
+-- Ends the origins from ARGV[3] on and removes their entries within the budget ARGV[2]. Returns whether work remains.
 -- Idempotent.
 for i = 3, #ARGV do
   local origin = ARGV[i]

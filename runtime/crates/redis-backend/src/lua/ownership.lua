@@ -175,13 +175,14 @@ local function is_overwritten(content, value)
   return string.sub(content, 1, 1) == '=' and digest(value) ~= content
 end
 
--- Removes an owner's contribution to an entry, and the entry itself if nothing else remains.
+-- Removes an owner's contribution to an entry, and the entry itself if nothing else remains. Returns the size of the
+-- value that it has read.
 local function drop_entry(who, slot, content)
   call('HDEL', owned_by(who), slot)
   local key, entry = parse_slot(slot)
   local record = read_record(key, entry)
   local at = record and index_of(record, who)
-  if not at then return end
+  if not at then return 0 end
   table.remove(record.owners, at)
   local last, value = #record.owners == 0, value_of(key, entry)
   if not value then
@@ -196,22 +197,28 @@ local function drop_entry(who, slot, content)
     if last and not record.base then remove_entry(key, entry) end
   end
   write_record(key, entry, record)
+  return value and #value or 0
 end
 
--- Removes about `limit` of an owner's entries, and at least one. Returns how many remain.
-local function drop_entries(who, limit)
-  local cursor, dropped = '0', 0
-  repeat
-    local found = call('HSCAN', owned_by(who), cursor, 'COUNT', limit)
-    cursor = found[1]
-    for i = 1, #found[2], 2 do
-      drop_entry(who, found[2][i], found[2][i + 1])
-      dropped = dropped + 1
-    end
-  until dropped > 0 or cursor == '0'
-  local left = call('HLEN', owned_by(who))
-  if left == 0 then call('SREM', meta .. 'owners:' .. origin_of(who), who) end
-  return left
+-- Removes owners and their entries, in order, until the budget is spent. Each owner costs one unit, and so do each
+-- entry and each KiB of its value, which is read and hashed. Returns how many owners have nothing left.
+local function drop_owners(owners, budget)
+  local left = tonumber(budget)
+  for position, who in ipairs(owners) do
+    local cursor = '0'
+    repeat
+      if left <= 0 then return position - 1 end
+      local found = call('HSCAN', owned_by(who), cursor, 'COUNT', budget)
+      cursor = found[1]
+      for i = 1, #found[2], 2 do
+        if left <= 0 then return position - 1 end
+        left = left - 1 - drop_entry(who, found[2][i], found[2][i + 1]) / 1024
+      end
+    until cursor == '0'
+    call('SREM', meta .. 'owners:' .. origin_of(who), who)
+    left = left - 1
+  end
+  return #owners
 end
 
 -- Ends an origin: further writes for it are rejected, and its entries will be swept.
@@ -220,11 +227,11 @@ local function end_origin(origin)
   call('SADD', DEAD, origin)
 end
 
--- Removes about `limit` entries of an ended origin, and finally its records. Returns whether work remains.
-local function bury(origin, limit)
-  local who = call('SRANDMEMBER', meta .. 'owners:' .. origin)
-  if who then
-    drop_entries(who, limit)
+-- Removes owners of an ended origin within a budget, and finally its records. Returns whether work remains.
+local function bury(origin, budget)
+  local owners = call('SRANDMEMBER', meta .. 'owners:' .. origin, budget)
+  if #owners > 0 then
+    drop_owners(owners, budget)
     return 1
   end
   local name = call('HGET', NODES, origin)

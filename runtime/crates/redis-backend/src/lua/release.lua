@@ -1,2 +1,2 @@
--- Removes about ARGV[3] entries of the owner ARGV[2]. Returns how many remain.
-return drop_entries(ARGV[2], ARGV[3])
+-- Removes the owners from ARGV[3] on, in order, within the budget ARGV[2]. Returns how many have nothing left.
+return drop_owners({ unpack(ARGV, 3) }, ARGV[2])

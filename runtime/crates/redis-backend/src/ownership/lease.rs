@@ -32,8 +32,17 @@ use crate::backend::{Backend, LeaseCheck};
 use crate::connections::reply;
 use crate::error::{RedisFault, backend_error};
 
-/// How many entries one script removes, restores or audits. This takes Redis a few milliseconds.
-const ENTRIES_PER_SCRIPT: usize = 500;
+// A script blocks Redis, so each of these three is sized to take it at most about 10 ms.
+
+/// How many entries one script audits.
+const ENTRIES_PER_AUDIT: usize = 500;
+
+/// How many entries one script restores.
+const ENTRIES_PER_RESTORE: usize = 125;
+
+/// How much one script removes, in the units of `drop_owners` in `ownership.lua`: two for a tracked
+/// player.
+const REMOVAL_BUDGET: usize = 300;
 
 /// The timeout for leaving, as a multiple of the command timeout.
 const LEAVE_TIMEOUT_FACTOR: u32 = 5;
@@ -177,6 +186,8 @@ impl LeaseManager {
                 let Some(backend) = backend.upgrade() else {
                     return;
                 };
+                // If maintenance uses up the whole interval, nothing else reads the channel.
+                self.take_ended(&backend, None, &mut ended);
                 let delay = if self.heartbeat(&backend, started_at).await {
                     self.heartbeat_interval()
                 } else {
@@ -213,21 +224,41 @@ impl LeaseManager {
                 // A new connection may lead to a different Redis server.
                 () = &mut reconnected => return true,
                 () = executor::sleep_until(until) => return true,
-                session = ended.recv() => match session {
-                    None => return false,
-                    Some(0) => return true,
-                    Some(session) => {
-                        self.ended_sessions.insert(session);
-                        let Some(backend) = backend.upgrade() else { return false };
-                        if let Err(fault) = self.release_sessions(&backend, until).await {
-                            tracing::debug!(?fault, "removing the entries of ended sessions is deferred to the next \
-                                heartbeat");
-                        }
+                first = ended.recv() => {
+                    // The backend owns the sender.
+                    let Some(backend) = first.and(backend.upgrade()) else { return false };
+                    if self.take_ended(&backend, first, ended) {
+                        return true;
+                    }
+                    if let Err(fault) = self.release_sessions(&backend, until).await {
+                        tracing::debug!(?fault, "removing the entries of ended sessions is deferred to the next \
+                            heartbeat");
                     }
                 }
             }
         }
         true
+    }
+
+    /// Takes all sessions that have ended so far, so that they share scripts and are never restored.
+    /// Returns whether a heartbeat was requested.
+    fn take_ended(
+        &mut self,
+        backend: &Backend,
+        first: Option<u32>,
+        ended: &mut mpsc::UnboundedReceiver<u32>,
+    ) -> bool {
+        let queued = (0..ended.len()).map_while(|_| ended.try_recv().ok());
+        let mut is_heartbeat_requested = false;
+        for session in first.into_iter().chain(queued) {
+            if session == 0 {
+                is_heartbeat_requested = true;
+            } else {
+                backend.owned_cache.lock().forget_session(session);
+                self.ended_sessions.insert(session);
+            }
+        }
+        is_heartbeat_requested
     }
 
     fn heartbeat_interval(&self) -> Duration {
@@ -408,7 +439,7 @@ impl LeaseManager {
             let (batch, origins) = {
                 let cache = backend.owned_cache.lock();
                 (
-                    cache.stale_batch(after.as_ref(), ENTRIES_PER_SCRIPT),
+                    cache.stale_batch(after.as_ref(), ENTRIES_PER_RESTORE),
                     cache.origins().join(" "),
                 )
             };
@@ -463,7 +494,7 @@ impl LeaseManager {
 
     /// Checks that a batch of cached entries still exists in Redis.
     async fn audit(&self, backend: &Backend) -> Result<(), RedisFault> {
-        let owned_keys = backend.owned_cache.lock().next_audit(ENTRIES_PER_SCRIPT);
+        let owned_keys = backend.owned_cache.lock().next_audit(ENTRIES_PER_AUDIT);
         if owned_keys.is_empty() {
             return Ok(());
         }
@@ -499,14 +530,17 @@ impl LeaseManager {
         backend: &Backend,
         next: Instant,
     ) -> Result<(), RedisFault> {
-        while let Some(session) = self.ended_sessions.first().copied() {
-            backend.owned_cache.lock().forget_session(session);
-            let owner = format!("{}{}", self.origin, session_suffix(session));
-            let call = backend
+        while !self.ended_sessions.is_empty() {
+            let batch = self.ended_sessions.iter().take(REMOVAL_BUDGET);
+            let batch: Vec<u32> = batch.copied().collect();
+            let mut call = backend
                 .meta_script(&backend.scripts.release)
-                .arg(owner)
-                .arg(ENTRIES_PER_SCRIPT.to_string());
-            if !reply::flag(backend.run(&call).await?)? {
+                .arg(REMOVAL_BUDGET.to_string());
+            for session in &batch {
+                call = call.arg(format!("{}{}", self.origin, session_suffix(*session)));
+            }
+            let finished = reply::count(backend.run(&call).await?)?;
+            for session in batch.into_iter().take(finished) {
                 self.ended_sessions.remove(&session);
                 backend.sessions.lock().release(session);
             }
@@ -531,7 +565,7 @@ impl LeaseManager {
         }
         let call = backend
             .meta_script(&backend.scripts.sweep)
-            .arg(ENTRIES_PER_SCRIPT.to_string());
+            .arg(REMOVAL_BUDGET.to_string());
         let call = call.arg(&self.origin).arg(renewed_ms.to_string());
         while reply::flag(backend.run(&call).await?)? && Instant::now() < next {}
         Ok(())
@@ -579,7 +613,7 @@ pub(crate) async fn leave(backend: &Backend) -> Result<(), Error> {
     let deadline = Instant::now() + backend.timeouts.command * LEAVE_TIMEOUT_FACTOR;
     let mut call = backend
         .meta_script(&backend.scripts.leave)
-        .arg(ENTRIES_PER_SCRIPT.to_string());
+        .arg(REMOVAL_BUDGET.to_string());
     for origin in backend.owned_cache.lock().origins() {
         call = call.arg(origin);
     }
