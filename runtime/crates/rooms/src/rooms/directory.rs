@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::{try_join, try_join_all};
 use headcount_cluster::NodeId;
 use headcount_presence::{ClusterPresence, Error, Presence as _};
 
@@ -16,7 +16,8 @@ use super::session::{ExpectReady as _, SocketSession, SocketWrite};
 #[cfg(feature = "redis")]
 use headcount_redis::RedisPresence;
 
-/// How many sockets are queried concurrently, and how many keys or members go into one command.
+/// How many sockets or rooms are queried concurrently, and how many keys or members go into one
+/// command.
 const BATCH_SIZE: usize = 256;
 
 /// Where the entries are stored.
@@ -195,19 +196,25 @@ impl Directory {
 
     /// The ids of the selected sockets.
     pub(super) async fn ids(&self, filter: &SocketFilter) -> Result<BTreeSet<String>, Error> {
-        let mut ids = BTreeSet::new();
-        match &filter.to {
-            None => ids = self.all_ids().await?,
-            Some(rooms) => {
-                for room in rooms {
-                    ids.extend(self.members(room).await?);
-                }
+        let selected = async {
+            match &filter.to {
+                None => self.all_ids().await,
+                Some(rooms) => self.members_of_any(rooms).await,
             }
+        };
+        let (mut ids, excluded) = try_join(selected, self.members_of_any(&filter.except)).await?;
+        for id in &excluded {
+            ids.remove(id);
         }
-        for room in &filter.except {
-            for id in self.members(room).await? {
-                ids.remove(&id);
-            }
+        Ok(ids)
+    }
+
+    /// The sockets that are in at least one of these rooms.
+    async fn members_of_any(&self, rooms: &[String]) -> Result<BTreeSet<String>, Error> {
+        let mut ids = BTreeSet::new();
+        for rooms in rooms.chunks(BATCH_SIZE) {
+            let members = try_join_all(rooms.iter().map(|room| self.members(room))).await?;
+            ids.extend(members.into_iter().flatten());
         }
         Ok(ids)
     }
