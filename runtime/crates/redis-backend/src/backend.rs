@@ -228,21 +228,25 @@ impl Backend {
     }
 
     /// Runs a script on this specific connection.
+    ///
+    /// If Redis does not have the script, all calls in flight are rejected. Only the first then
+    /// sends its text, which is a hundred times the size of a call, and the others follow by hash.
     pub(super) async fn run_on(
         &self,
         connection: LinkConnection,
         call: &ScriptCall,
     ) -> Result<Value, RedisFault> {
-        match self
-            .link
-            .query_on(connection.clone(), &call.evalsha())
-            .await
-        {
-            Err(fault) if fault.has_code("NOSCRIPT") => {
-                self.link.query_on(connection, &call.eval()).await
+        let (uploads, by_hash) = (call.uploads(), call.evalsha());
+        for _ in 0..2 {
+            match self.link.query_on(connection.clone(), &by_hash).await {
+                Err(fault) if fault.has_code("NOSCRIPT") => {}
+                result => return result,
             }
-            result => result,
+            if call.claim_upload(uploads) {
+                break;
+            }
         }
+        self.link.query_on(connection, &call.eval()).await
     }
 
     /// Runs a write script, waiting for a connection on which the lease has been verified.
@@ -310,12 +314,12 @@ impl Backend {
         }
     }
 
-    /// Marks the lease of `origin` as lost and triggers a heartbeat.
+    /// Marks the lease of `origin` as lost and triggers a heartbeat, unless another write has.
     fn mark_lease_lost(&self, origin: &str) {
         let lost = RedisLeaseState::Lost {
             reason: "it expired, and the node is acquiring a new one".into(),
         };
-        self.lease_state.send_if_modified(|lease_state| {
+        let is_first = self.lease_state.send_if_modified(|lease_state| {
             let is_current =
                 matches!(lease_state, RedisLeaseState::Held { origin: held } if held == origin);
             if is_current {
@@ -323,8 +327,10 @@ impl Backend {
             }
             is_current
         });
-        // Zero is not a session. If the lease task is gone, the backend has stopped.
-        let _ = self.ended_sessions.send(0);
+        if is_first {
+            // Zero is not a session. If the lease task is gone, the backend has stopped.
+            let _ = self.ended_sessions.send(0);
+        }
     }
 }
 

@@ -18,6 +18,9 @@
 //!
 //! A key with only shared entries has no records.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use redis::{Cmd, Script};
 
 macro_rules! scripts {
@@ -46,17 +49,18 @@ scripts!(
 );
 
 /// A script and its SHA-1 hash.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct PreparedScript {
     text: &'static str,
-    hash: String,
+    hash: Arc<str>,
+    /// How often a call has claimed to send the text.
+    uploads: Arc<AtomicU64>,
 }
 
 /// A script with its keys and arguments.
 #[derive(Debug, Clone)]
 pub(super) struct ScriptCall {
-    text: &'static str,
-    hash: String,
+    script: PreparedScript,
     keys: Vec<Vec<u8>>,
     args: Vec<Vec<u8>>,
 }
@@ -65,15 +69,15 @@ impl PreparedScript {
     fn new(text: &'static str) -> Self {
         Self {
             text,
-            hash: Script::new(text).get_hash().to_owned(),
+            hash: Script::new(text).get_hash().into(),
+            uploads: Arc::default(),
         }
     }
 
     pub(super) fn call<'a>(&self, keys: impl IntoIterator<Item = &'a [u8]>) -> ScriptCall {
         let keys = keys.into_iter().map(<[u8]>::to_vec).collect();
         ScriptCall {
-            text: self.text,
-            hash: self.hash.clone(),
+            script: self.clone(),
             keys,
             args: Vec::new(),
         }
@@ -91,14 +95,24 @@ impl ScriptCall {
         self
     }
 
+    /// The number to pass to [`claim_upload`](Self::claim_upload), read before the call is sent.
+    pub(super) fn uploads(&self) -> u64 {
+        self.script.uploads.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this call must send the script's text, because no other has since `seen`.
+    pub(super) fn claim_upload(&self, seen: u64) -> bool {
+        self.script.uploads.fetch_max(seen + 1, Ordering::Relaxed) == seen
+    }
+
     /// Builds an `EVALSHA` command, which works once Redis has cached the script.
     pub(super) fn evalsha(&self) -> Cmd {
-        self.command("EVALSHA", self.hash.as_bytes())
+        self.command("EVALSHA", self.script.hash.as_bytes())
     }
 
     /// Builds an `EVAL` command with the full script.
     pub(super) fn eval(&self) -> Cmd {
-        self.command("EVAL", self.text.as_bytes())
+        self.command("EVAL", self.script.text.as_bytes())
     }
 
     fn command(&self, name: &str, script: &[u8]) -> Cmd {
