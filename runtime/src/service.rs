@@ -36,18 +36,21 @@
 //! # }).unwrap();
 //! ```
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::dev::MessageResponse;
 use actix::fut::wrap_future;
 use actix::{
-    Actor, AsyncContext as _, Context, Handler, Message, Recipient, ResponseFuture, WrapFuture as _,
+    Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, Recipient,
+    ResponseFuture, WrapFuture as _,
 };
 use bytes::Bytes;
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use headcount_presence::{
     Arg, Command, CountUpdate, Diff, Error, Event, Presence as _, Reply, Result, Tracked,
 };
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinHandle, yield_now};
 use tokio::time::timeout;
@@ -55,8 +58,11 @@ use tokio::time::timeout;
 use crate::any_presence::AnyPresence;
 
 /// After this many messages, the service lets its thread's other tasks run. actix itself would empty
-/// the mailbox first.
+/// the mailbox first. A batch of publishes ends with the turn.
 const MESSAGES_PER_TURN: u32 = 64;
+
+/// A larger message is published on its own, because a whole batch has one command timeout.
+const MAX_BATCHED_MESSAGE_BYTES: usize = 16 * 1024;
 
 /// How often a blocking pop checks whether it is blocked, after which later messages may run.
 const POP_CHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -72,10 +78,12 @@ const RECIPIENT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 ///
 /// Messages take effect in the order of their arrival, also with `do_send`. Each [`Command`] and
 /// [`Track`] finishes before the next message starts, except for a pop that finds its lists empty and
-/// blocks.
+/// blocks. On Redis, consecutive publishes are pipelined: they keep their order, and share a round
+/// trip.
 #[derive(Debug)]
 pub struct PresenceService {
     presence: AnyPresence,
+    batch: PublishBatch,
     handled: u32,
 }
 
@@ -84,6 +92,7 @@ impl PresenceService {
     pub fn new(presence: impl Into<AnyPresence>) -> Self {
         Self {
             presence: presence.into(),
+            batch: PublishBatch::default(),
             handled: 0,
         }
     }
@@ -95,6 +104,7 @@ impl PresenceService {
         work: impl Future<Output = Result<T>> + 'static,
     ) -> ResponseFuture<Result<T>> {
         let (sender, result) = oneshot::channel();
+        let work = self.batch.flush(&self.presence).then(|()| work);
         // The caller may have used `do_send`.
         context.wait(work.map(|it| drop(sender.send(it))).into_actor(self));
         self.yield_if_due(context);
@@ -105,8 +115,11 @@ impl PresenceService {
     fn in_background<T: 'static>(
         &mut self,
         context: &mut Context<Self>,
-        work: impl Future<Output = T> + 'static,
-    ) -> ResponseFuture<T> {
+        work: impl Future<Output = Result<T>> + 'static,
+    ) -> ResponseFuture<Result<T>> {
+        if !self.batch.is_empty() {
+            return self.in_order(context, work);
+        }
         self.yield_if_due(context);
         let mut work = Box::pin(work);
         match work.as_mut().now_or_never() {
@@ -139,6 +152,7 @@ impl Handler<Command> for PresenceService {
         CommandResponse {
             command,
             presence: self.presence.clone(),
+            batch: self.batch.clone(),
             ends_turn: self.count_message(),
         }
     }
@@ -150,6 +164,7 @@ impl Handler<Command> for PresenceService {
 pub struct CommandResponse {
     command: Command,
     presence: AnyPresence,
+    batch: PublishBatch,
     ends_turn: bool,
 }
 
@@ -159,7 +174,22 @@ impl MessageResponse<PresenceService, Command> for CommandResponse {
         context: &mut Context<PresenceService>,
         caller: Option<oneshot::Sender<Result<Reply>>>,
     ) {
+        if let Command::Publish { topic, message } = &self.command
+            && self.presence.cluster().is_none()
+            && message.len() <= MAX_BATCHED_MESSAGE_BYTES
+        {
+            let is_first = self.batch.push(topic.clone(), message.clone(), caller);
+            if self.ends_turn {
+                let flush = self.batch.flush(&self.presence);
+                context.wait(wrap_future(flush.then(|()| yield_now())));
+            } else if is_first {
+                flush_when_idle(context);
+            }
+            return;
+        }
+        let flush = self.batch.flush(&self.presence);
         context.wait(wrap_future(async move {
+            flush.await;
             if self.ends_turn {
                 yield_now().await;
             }
@@ -171,6 +201,57 @@ impl MessageResponse<PresenceService, Command> for CommandResponse {
             let reply = self.command.execute(&self.presence).await;
             drop(caller.map(|caller| caller.send(reply)));
         }));
+    }
+}
+
+/// Flushes the batch once the mailbox is empty, which is when actix polls an actor's futures.
+fn flush_when_idle(context: &mut Context<PresenceService>) {
+    let idle = wrap_future::<_, PresenceService>(std::future::ready(()));
+    context.spawn(idle.map(|(), service, context| {
+        context.wait(wrap_future(service.batch.flush(&service.presence)));
+    }));
+}
+
+/// Consecutive publishes that have yet to be sent to Redis. Any other message flushes them first.
+///
+/// Other commands are not pipelined, because Redis rejects a script that it has not cached, and later
+/// commands would overtake the retry.
+#[derive(Debug, Clone, Default)]
+struct PublishBatch(Arc<Mutex<Vec<QueuedPublish>>>);
+
+/// A topic and a message, and the caller unless it used `do_send`.
+type QueuedPublish = ((Bytes, Bytes), Option<oneshot::Sender<Result<Reply>>>);
+
+impl PublishBatch {
+    /// Returns whether this publish is the first.
+    fn push(
+        &self,
+        topic: Bytes,
+        message: Bytes,
+        caller: Option<oneshot::Sender<Result<Reply>>>,
+    ) -> bool {
+        let mut queued = self.0.lock();
+        queued.push(((topic, message), caller));
+        queued.len() == 1
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    /// Empties the batch now. The future publishes its messages and replies to their callers.
+    fn flush(&self, presence: &AnyPresence) -> impl Future<Output = ()> + use<> {
+        let queued = std::mem::take(&mut *self.0.lock());
+        let presence = (!queued.is_empty()).then(|| presence.clone());
+        async move {
+            let Some(presence) = presence else { return };
+            let (messages, callers): (Vec<_>, Vec<_>) = queued.into_iter().unzip();
+            let counts = presence.publish_all(&messages).await;
+            for (caller, count) in callers.into_iter().zip(counts) {
+                let reply = count.map(|count| Reply::Integer(count as i64));
+                drop(caller.map(|caller| caller.send(reply)));
+            }
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod acl;
 mod commands;
+mod concurrent_calls;
 mod data_loss;
 mod failover;
 mod faults;

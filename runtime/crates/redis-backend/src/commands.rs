@@ -26,6 +26,7 @@ use super::blocking_pops::{self, ListEnd};
 use super::error::{self, RedisFault};
 use super::presence::RedisPresence;
 use super::scripts::ScriptCall;
+use crate::connections::command_connection::RedisLink;
 use crate::connections::reply;
 use crate::ownership::owned_cache::{EntryKey, KeyExpiry, OwnerShare, RemovalTarget};
 use crate::ownership::removal_guard::RemovalGuard;
@@ -405,6 +406,47 @@ impl RedisPresence {
         self.map_fault(backend.link.query(&command).await.and_then(reply::bulks))
     }
 
+    /// Publishes messages to their topics in order, in one round trip. Returns the result of each.
+    #[doc(hidden)]
+    pub async fn publish_all(&self, messages: &[(Bytes, Bytes)]) -> Vec<Result<usize>> {
+        let (mut pipeline, mut checks) = (redis::pipe(), Vec::new());
+        pipeline.ignore_errors();
+        for (topic, message) in messages {
+            checks.push(self.publish_command(topic, message).map(|publish| {
+                pipeline.add_command(publish);
+            }));
+        }
+        let responses = if pipeline.is_empty() {
+            Ok(Vec::new())
+        } else {
+            self.publish_link().query_pipeline(&pipeline).await
+        };
+        let mut responses = self.map_fault(responses).map(Vec::into_iter);
+        let result = |check: Result<()>| {
+            check?;
+            let responses = responses.as_mut().map_err(|error| error.clone())?;
+            let response = responses.next().unwrap_or(Value::Nil).extract_error();
+            let response = response.map_err(|error| RedisFault::classify(&error));
+            self.map_fault(response.and_then(reply::count))
+        };
+        checks.into_iter().map(result).collect()
+    }
+
+    fn publish_command(&self, topic: &[u8], message: &[u8]) -> Result<Cmd> {
+        let backend = self.backend();
+        backend.check_open()?;
+        backend.limits.check_topic(topic)?;
+        backend.limits.check_message(message)?;
+        let mut publish = self.command("PUBLISH", topic);
+        publish.arg(message);
+        Ok(publish)
+    }
+
+    fn publish_link(&self) -> &RedisLink {
+        let backend = self.backend();
+        backend.publish_link.as_ref().unwrap_or(&backend.link)
+    }
+
     async fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
         let backend = self.backend();
         backend.check_open()?;
@@ -487,21 +529,9 @@ impl Presence for RedisPresence {
     }
 
     async fn publish(&self, topic: impl Arg, message: impl Arg) -> Result<usize> {
-        let backend = self.backend();
-        backend.check_open()?;
-        backend.limits.check_topic(&topic.arg_bytes())?;
-        backend.limits.check_message(&message.arg_bytes())?;
-        let mut publish = self.command("PUBLISH", &topic.arg_bytes());
-        publish.arg(&message.arg_bytes()[..]);
-        self.map_fault(
-            backend
-                .publish_link
-                .as_ref()
-                .unwrap_or(&backend.link)
-                .query(&publish)
-                .await
-                .and_then(reply::count),
-        )
+        let publish = self.publish_command(&topic.arg_bytes(), &message.arg_bytes())?;
+        let response = self.publish_link().query(&publish).await;
+        self.map_fault(response.and_then(reply::count))
     }
 
     async fn channels(&self, pattern: Option<&str>) -> Result<Vec<Bytes>> {
