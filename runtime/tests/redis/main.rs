@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)] // All of this is a test, what helps there too.
 
 mod acl;
+mod benchmark;
 mod commands;
 mod concurrent_calls;
 mod data_loss;
