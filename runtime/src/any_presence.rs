@@ -94,6 +94,22 @@ impl AnyPresence {
         self.indexed()?.topics_of(key).await
     }
 
+    /// Publishes messages to their topics in order, on Redis in one round trip. Returns the result of
+    /// each.
+    pub(crate) async fn publish_all(&self, messages: &[(Bytes, Bytes)]) -> Vec<Result<usize>> {
+        match &self.0 {
+            Backend::Replica(presence) => {
+                let mut counts = Vec::new();
+                for (topic, message) in messages {
+                    counts.push(presence.publish(topic, message).await);
+                }
+                counts
+            }
+            #[cfg(feature = "redis")]
+            Backend::Redis(presence) => Box::pin(presence.publish_all(messages)).await,
+        }
+    }
+
     /// The handle to the local replica, for the features that need one. `None` on Redis.
     pub fn cluster(&self) -> Option<&ClusterPresence> {
         self.indexed().ok()

@@ -5,9 +5,11 @@
 
 mod acl;
 mod addresses;
+mod benchmark;
 #[cfg(feature = "cli")]
 mod cli;
 mod commands;
+mod concurrent_calls;
 mod data_loss;
 mod failover;
 mod faults;
@@ -19,6 +21,8 @@ mod pops;
 mod pops_without_client;
 mod presence_counts;
 mod proxy;
+mod released_acl;
+mod removal_batches;
 mod requests;
 mod sentinel;
 mod sweeping;
