@@ -8,6 +8,7 @@ use headcount_cluster::{ClusterEvent, GoneReason, Member, NodeId, Origin, WallMs
 use super::State;
 use super::event::StateEvent;
 use super::peers::Peer;
+use crate::format::term_origin;
 use crate::format::wire::Frame;
 use crate::replica::store::authors::OriginStatus;
 use crate::types::limits::TOMBSTONE_RETENTION;
@@ -23,6 +24,7 @@ impl State {
                     &mut self.peers,
                     &mut self.stats,
                     *origin,
+                    now,
                 );
                 self.handle_member_crashed(*origin);
             }
@@ -175,9 +177,10 @@ impl State {
         true
     }
 
-    /// What a node learns while it joins or restores its data precedes its subscriptions.
+    /// What a node learns while it joins or restores its data precedes its subscriptions. The origin of
+    /// a Raft term is not a node, and publishes nothing.
     pub(crate) fn report_if_never_linked(&mut self, gone: Origin) {
-        if self.readiness.is_ready() {
+        if self.readiness.is_ready() && !term_origin::is_term(gone) {
             self.pubsub
                 .report_if_never_linked(&self.replica, &self.peers, gone);
         }
@@ -192,7 +195,7 @@ impl State {
 
     fn remove_member(&mut self, origin: Origin, now: WallMs) {
         let was_peer = self.peers.contains_key(&origin);
-        self.forget_peer(origin);
+        self.forget_peer(origin, now);
         if was_peer {
             self.update_persistent_nodes(now);
         }

@@ -215,9 +215,7 @@ impl Topics {
     /// all subscribers that messages may have been missed.
     pub(crate) fn notify_missed(&self, topic: Option<&[u8]>, count: u64) {
         let Some(topic) = topic else {
-            for (.., group) in self.groups.iter() {
-                group.notify_listeners_of_loss();
-            }
+            self.notify_all_listeners_of_loss();
             self.notify_gap(Delivery::Resumable);
             return self.notify_gap(Delivery::Transient);
         };
@@ -262,6 +260,12 @@ impl Topics {
             && let Some(group) = self.groups.get(SubscriptionKind::Topic, GAP_CHANNEL)
         {
             group.pass_to_listeners(GAP_CHANNEL, None, b"");
+        }
+    }
+
+    pub(crate) fn notify_all_listeners_of_loss(&self) {
+        for (.., group) in self.groups.iter() {
+            group.notify_listeners_of_loss();
         }
     }
 

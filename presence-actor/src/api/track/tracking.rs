@@ -1,5 +1,5 @@
 //! The presence tracking API. It is separate from [`Presence`](crate::Presence) because it needs a
-//! local replica. The Redis backend has methods of the same names for one topic.
+//! local replica. The Redis backend has methods of the same names, except `topics_of`.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -124,9 +124,9 @@ impl State {
     }
 
     /// Forgets a peer that is Gone.
-    pub(crate) fn forget_peer(&mut self, peer: Origin) {
+    pub(crate) fn forget_peer(&mut self, peer: Origin, now: WallMs) {
         self.pubsub
-            .forget_peer(&self.replica, &mut self.peers, &mut self.stats, peer);
+            .forget_peer(&self.replica, &mut self.peers, &mut self.stats, peer, now);
         self.peers.remove(peer);
         self.adapt_to_oldest_peer();
         self.replica.others.remove(&peer);

@@ -1,8 +1,6 @@
 //! Direct topics, whose messages are addressed to individual nodes: receiving such messages, and
 //! publishing them to chosen peers.
 
-use std::time::Duration;
-
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 use super::PubSub;
@@ -14,12 +12,6 @@ use crate::pubsub::direct::{DirectEvent, DirectMessage, Reach, Route, SendOutcom
 use crate::pubsub::{Delivery, message};
 use crate::telemetry::stats::Stats;
 use crate::types::error::Result;
-
-/// A gossip round that is later than this means that the process has stalled.
-const MIN_STALL: Duration = Duration::from_millis(500);
-
-/// How long it may take to read what the peers have written during a stall.
-const STALL_RECOVERY: Duration = Duration::from_secs(2);
 
 impl PubSub {
     pub(crate) fn register_receiver(
@@ -78,7 +70,7 @@ impl PubSub {
         now: WallMs,
     ) -> Vec<Route> {
         self.publish_times.record(topic);
-        let has_stalled = self.stalls.is_recent(replica, now);
+        let has_stalled = self.short_stalls.is_recent(replica, now);
         let route = |(node, origin): (&NodeId, Origin)| {
             let peer = peers.get(&origin)?;
             Some(Route {
@@ -145,32 +137,5 @@ fn reach_of(replica: &Replica, origin: Origin, peer: &Peer, has_stalled: bool) -
         Reach::Stale
     } else {
         Reach::Current
-    }
-}
-
-/// Notices pauses of this process. After one, its threads run before it has read its links.
-#[derive(Debug, Default)]
-pub(super) struct Stalls {
-    last_round_at: Option<WallMs>,
-    last_ended_at: Option<WallMs>,
-}
-
-impl Stalls {
-    pub(super) fn handle_round(&mut self, replica: &Replica) {
-        let now = replica.uptime.last_round_at();
-        if self.is_round_overdue(replica, now) {
-            self.last_ended_at = Some(now);
-        }
-        self.last_round_at = Some(now);
-    }
-
-    fn is_recent(&self, replica: &Replica, now: WallMs) -> bool {
-        let is_recent = |at| Duration::from_millis(now.since_ms(at)) <= STALL_RECOVERY;
-        self.is_round_overdue(replica, now) || self.last_ended_at.is_some_and(is_recent)
-    }
-
-    fn is_round_overdue(&self, replica: &Replica, now: WallMs) -> bool {
-        let limit = MIN_STALL + replica.limits.gossip_interval;
-        (self.last_round_at).is_some_and(|at| Duration::from_millis(now.since_ms(at)) > limit)
     }
 }

@@ -3,7 +3,7 @@
 //! `direct` sends messages to single nodes, `causal_buffer` buffers messages that arrive before
 //! their publisher's writes, and `gaps` notifies subscribers of lost messages. `interest`
 //! exchanges subscriptions with the peers, `late_interest` finds out whether a delay in that has
-//! cost a message, and `resumption` handles broken links.
+//! cost a message, and `resumption` handles broken links. `stalls` notices pauses of this process.
 
 mod causal_buffer;
 mod direct;
@@ -11,6 +11,7 @@ mod gaps;
 mod interest;
 mod late_interest;
 mod resumption;
+mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,9 +20,9 @@ use bytes::Bytes;
 use headcount_cluster::Origin;
 
 use self::causal_buffer::CausalBuffer;
-use self::direct::Stalls;
 use self::gaps::Gaps;
 use self::late_interest::LateNames;
+use self::stalls::{LONG_STALL, SHORT_STALL, Stalls};
 use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::Replica;
@@ -50,7 +51,8 @@ pub(crate) struct PubSub {
     /// Indexed by [`Delivery`].
     gaps: [Gaps; 2],
     direct_gaps: Gaps,
-    stalls: Stalls,
+    short_stalls: Stalls,
+    long_stalls: Stalls,
     publish_times: PublishTimes,
     late_names: BTreeMap<Origin, LateNames>,
     /// The topics and payloads that wait for the commit of a transaction or round.
@@ -69,7 +71,8 @@ impl PubSub {
             causal_buffer: CausalBuffer::default(),
             gaps: Default::default(),
             direct_gaps: Gaps::default(),
-            stalls: Stalls::default(),
+            short_stalls: Stalls::new(SHORT_STALL),
+            long_stalls: Stalls::new(LONG_STALL),
             publish_times: PublishTimes::new(seed),
             late_names: BTreeMap::new(),
             held: Vec::new(),
@@ -92,7 +95,8 @@ impl PubSub {
     /// Periodic work of a gossip round.
     pub(crate) fn tick(&mut self, replica: &Replica, peers: &mut Peers, stats: &mut Stats) {
         self.hot_topics.end_round();
-        self.stalls.handle_round(replica);
+        self.short_stalls.handle_round(replica);
+        self.long_stalls.handle_round(replica);
         self.publish_times.handle_round(&replica.uptime);
         self.resumption_round(replica, peers, stats);
         self.notify_gaps(replica);

@@ -4,9 +4,10 @@
 //! next link each reports how many it has received, and gets the rest. A publisher that had to
 //! discard messages reports that itself. So a subscriber's node has to infer a loss only if the
 //! publisher does not return, or did not know of the subscription. An inferred loss disconnects no
-//! Redis subscriber: doing that at each crash would lose more messages than it reports.
+//! Redis subscriber of a healthy node: doing that at each crash would lose more messages than it
+//! reports.
 
-use headcount_cluster::Origin;
+use headcount_cluster::{Origin, WallMs};
 
 use super::PubSub;
 use crate::protocol::Replica;
@@ -90,10 +91,11 @@ impl PubSub {
         peers: &mut Peers,
         stats: &mut Stats,
         origin: Origin,
+        now: WallMs,
     ) {
         // The last frames of a linked peer are still arriving. It is Gone afterwards.
         if let Some(peer) = peers.get_mut(origin).filter(|peer| !peer.is_linked()) {
-            self.report_end(replica, peer);
+            self.report_end(replica, peer, now);
             self.discard_backlog(peers, stats, origin);
         }
     }
@@ -105,19 +107,20 @@ impl PubSub {
         peers: &mut Peers,
         stats: &mut Stats,
         origin: Origin,
+        now: WallMs,
     ) {
         self.direct.record_loss(origin, Delivery::Transient);
         self.forget_interest(origin);
         self.late_names.remove(&origin);
         self.drop_buffered(stats, origin);
         if let Some(peer) = peers.get_mut(origin) {
-            self.report_end(replica, peer);
+            self.report_end(replica, peer, now);
             self.discard_backlog(peers, stats, origin);
         }
     }
 
     /// Reports that a peer has ended, unless all its messages are known to have arrived.
-    fn report_end(&mut self, replica: &Replica, peer: &mut Peer) {
+    fn report_end(&mut self, replica: &Replica, peer: &mut Peer, now: WallMs) {
         let is_open = peer.is_linked() || peer.interrupted_at.is_some();
         if !is_open || peer.receipts.is_complete || std::mem::replace(&mut peer.has_ended, true) {
             return;
@@ -125,6 +128,10 @@ impl PubSub {
         self.record_gap(replica, Delivery::Resumable);
         if peer.is_linked() {
             self.record_gap(replica, Delivery::Transient);
+        }
+        // The peer has ended during a pause of this node, probably with a backlog for it.
+        if self.long_stalls.is_recent(replica, now) && peer.is_resumable() && !peer.is_tool() {
+            self.topics.notify_all_listeners_of_loss();
         }
         peer.gap_due_at = None;
     }

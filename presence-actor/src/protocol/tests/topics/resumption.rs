@@ -304,7 +304,7 @@ fn a_publisher_that_restarts_during_an_outage_leaves_a_gap() {
 }
 
 #[test]
-fn a_crash_reaches_redis_clients_only_on_the_gap_channel() {
+fn a_crash_disconnects_redis_clients_only_if_their_own_node_was_paused() {
     for was_paused in [false, true] {
         let (mut world, mailbox) = subscribed();
         let clients = [b"t", GAP_CHANNEL].map(|topic| RedisClient::subscribe(&mut world, topic));
@@ -316,7 +316,8 @@ fn a_crash_reaches_redis_clients_only_on_the_gap_channel() {
         world.restart(0);
         world.settle();
         assert_eq!(drain(&mailbox), [], "the crash is reported once");
-        assert_eq!(clients.map(|it| it.state()), [(0, false), (1, false)]);
+        let expected = [(0, was_paused), (1, was_paused)];
+        assert_eq!(clients.map(|it| it.state()), expected);
     }
 }
 
