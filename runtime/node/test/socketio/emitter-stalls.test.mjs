@@ -55,3 +55,24 @@ describe("the clients of other servers get all of an emitter's events", { concur
     });
   }
 });
+
+test(
+  "fetchSockets fails if a selected socket's server goes down before it has sent its data",
+  TIMEOUT,
+  async (context) => {
+    const options = { ...NODE_OPTIONS, cluster: "down-while-fetching", detectionTime: "2s" };
+    const server = (name, seeds) => start("socketio/harness/stalling-server.mjs", { ...options, name, seeds });
+    const healthy = await server("a", []);
+    const stalled = await server("b", [healthy.address]);
+    await Promise.all([client(healthy), client(stalled)]);
+    const emitter = await Emitter.connect({ cluster: options.cluster, nodes: healthy.address });
+    context.after(() => emitter.close());
+    for (const { ask } of [healthy, stalled]) await until(() => ask("servers"), 2);
+    const fetchData = async () => (await emitter.fetchSockets()).map(({ data }) => data.server).sort();
+    await until(fetchData, ["a", "b"]);
+    await pause(stalled.child);
+    // The sockets of a server that is already down are not selected.
+    const outcome = await fetchData().catch(({ code }) => code);
+    if (outcome !== "UNKNOWN") assert.deepEqual(outcome, ["a"]);
+  },
+);

@@ -22,15 +22,17 @@ interface SocketDetails {
 export async function collectData(request: DataRequest, servers: Servers, host: CommandHost): Promise<string> {
   const { rooms, except } = request;
   const nodes = new Set(request.nodes);
-  const names = [...servers.others].filter(([, { node }]) => nodes.has(node)).map(([name]) => name);
+  const names = [...servers.recipients()].filter(([, { node }]) => nodes.has(node)).map(([name]) => name);
   const send = (requestId: string): void =>
     host.sendTo(names, { type: MessageType.FETCH_SOCKETS, data: { opts: { rooms, except, flags: {} }, requestId } });
-  const [local, { replies, missing }] = await Promise.all([
+  const [local, { replies }] = await Promise.all([
     Adapter.prototype.fetchSockets.call(host.adapter, { rooms: new Set(rooms), except: new Set(except) }),
     servers.request(send, TIMEOUT_MS, undefined, names),
   ]);
   const remote = replies.flatMap(({ data }) => (data as { sockets: SocketDetails[] }).sockets);
   const sockets = [...(local as SocketDetails[]).map(toSerializable), ...remote];
+  // The emitter has selected the sockets of a server that has gone down since, too.
+  const missing = names.length - replies.length;
   return encode({ data: sockets.map(({ id, data }) => [id, data]), missing } satisfies DataReply).toString("base64");
 }
 
