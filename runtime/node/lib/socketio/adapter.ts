@@ -744,7 +744,7 @@ export class HeadcountAdapter extends ClusterAdapter {
       adapter: this,
       settings: this.#shared.settings,
       recoveryGuard: this.#recoveryGuard,
-      lost: () => this.#handleLoss(false),
+      lost: () => this.#gaps.add(0),
       joining: () => (this.#membership ? undefined : this.#joining),
       broadcast: (packet, opts) => void this.broadcast(packet, opts),
       disconnect: async (opts) => {
