@@ -194,8 +194,8 @@ pub enum Error {
          owner write the new value, or use a shared key"
     )]
     EphemeralValue,
-    /// The backend, for example Redis, failed or cannot execute the command. The message says so if
-    /// the command may have been executed anyway.
+    /// The backend, for example Redis, failed or cannot execute the command. The command
+    /// [may have been executed](Self::may_have_been_executed) anyway.
     #[error("ERR {backend}: {message}")]
     Backend {
         /// The backend's name.
@@ -203,8 +203,11 @@ pub enum Error {
         /// What happened, and what to do.
         message: String,
     },
-    /// The node of this handle has left or stopped.
-    #[error("ERR this node has left the cluster; start a new node to continue")]
+    /// The node of this handle has left or stopped. A node stops when its last clone is dropped.
+    #[error(
+        "ERR this node has left the cluster, or has stopped because its last clone was dropped; \
+         keep the node while you use its handles, or start a new node to continue"
+    )]
     Closed,
     /// `home_requires` is `majority`, and too few voters have room on their volumes. Commands that
     /// add no data still work.
@@ -225,7 +228,17 @@ pub enum Error {
         /// The largest size.
         limit: usize,
     },
+    /// A value for a roster or a channel cannot be serialized as JSON.
+    #[error("ERR the value cannot be serialized as JSON: {reason}; change its type")]
+    NotSerializable {
+        /// The serializer's error, for example that a map's keys are not strings.
+        reason: String,
+    },
 }
+
+/// How a backend's message begins if the outcome is unknown. [`Error::Backend`] is released, so it
+/// cannot get a field for that.
+const UNKNOWN_OUTCOME: &str = "the outcome is unknown: ";
 
 impl Error {
     /// An atomic write was attempted through an owned or session handle. The key's home node
@@ -235,6 +248,20 @@ impl Error {
     #[doc(alias = "HomedOwned")]
     #[allow(non_upper_case_globals)] // used as a variant
     pub const AtomicOwned: Self = Self::HomedOwned;
+
+    /// Whether the command may have taken effect, or may still do so, although it failed. Check the
+    /// data before you retry such a command, unless it is idempotent.
+    pub fn may_have_been_executed(&self) -> bool {
+        matches!(self, Self::OutcomeUnknown | Self::NotConfirmed { .. })
+            || matches!(self, Self::Backend { message, .. } if message.starts_with(UNKNOWN_OUTCOME))
+    }
+
+    /// A backend's error for a command that it may have executed.
+    #[doc(hidden)]
+    pub fn unknown_outcome(backend: &'static str, message: &str) -> Self {
+        let message = format!("{UNKNOWN_OUTCOME}{message}");
+        Self::Backend { backend, message }
+    }
 
     /// The error of a command that needs another type than the stream at `key`.
     pub(crate) fn holds_stream(key: &[u8], needed: Type) -> Self {

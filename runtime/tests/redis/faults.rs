@@ -233,7 +233,9 @@ async fn a_slow_redis_times_calls_out_and_loses_no_owned_entries() {
     a.owned().sadd("lobby", "alice").await.unwrap();
     b.owned().sadd("lobby", "bob").await.unwrap();
     server.other(&["CLIENT", "PAUSE", "2000", "ALL"]).await;
-    let message = message(a.get("k").await.unwrap_err());
+    let error = a.get("k").await.unwrap_err();
+    assert!(error.may_have_been_executed());
+    let message = message(error);
     assert!(
         message.contains("did not reply within 500ms (command_timeout)"),
         "{message}"

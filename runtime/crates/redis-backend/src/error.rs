@@ -87,6 +87,10 @@ impl RedisFault {
 
     /// Converts the fault to the public error. `description` names the server.
     pub(super) fn into_error(self, description: &str) -> Error {
+        let is_outcome_unknown = matches!(
+            self,
+            Self::Disconnected(_) | Self::TimedOut { .. } | Self::UnexpectedReply(_)
+        );
         let message = match self {
             Self::Unreachable { reason, waited } => format!(
                 "there was no connection to {description} within {waited:?}, so the command was \
@@ -112,7 +116,11 @@ impl RedisFault {
             }
             Self::NameInUse(reason) => reason,
         };
-        backend_error(message)
+        if is_outcome_unknown {
+            Error::unknown_outcome(BACKEND, &message)
+        } else {
+            backend_error(message)
+        }
     }
 }
 

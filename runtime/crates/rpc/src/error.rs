@@ -86,7 +86,10 @@ pub enum RequestError {
         reason: String,
     },
     /// This node has left or stopped.
-    #[error("this node has left the cluster; start a new node to continue")]
+    #[error(
+        "this node has left the cluster, or has stopped because its last clone was dropped; keep \
+         the node while you use its handles, or start a new node to continue"
+    )]
     Closed,
     /// The request timed out.
     #[error("{node} did not reply within {within:?}; it may still execute the request")]
@@ -204,6 +207,9 @@ pub enum ServeError {
         limit: usize,
     },
     /// This node has left or stopped.
-    #[error("this node has left the cluster; start a new node to continue")]
+    #[error(
+        "this node has left the cluster, or has stopped because its last clone was dropped; keep \
+         the node while you use its handles, or start a new node to continue"
+    )]
     Closed,
 }
