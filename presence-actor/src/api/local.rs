@@ -16,7 +16,8 @@ use crate::types::limits::Limits;
 /// single server.
 ///
 /// ```
-/// use headcount_presence::{LocalPresence, Presence};
+/// # use headcount_presence as headcount;
+/// use headcount::{LocalPresence, Presence};
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
 /// let presence = LocalPresence::new();
 /// presence.sadd("lobby", ["alice", "bob"]).await?;

@@ -21,7 +21,8 @@ const SEQUENCE_BITS: u32 = 16;
 /// and a sequence number.
 ///
 /// ```
-/// use headcount_presence::MessageId;
+/// # use headcount_presence as headcount;
+/// use headcount::MessageId;
 /// let id: MessageId = "1798267644000-2".parse()?;
 /// assert!(id > "1798267644000-1".parse()?);
 /// # Ok::<(), headcount_presence::Error>(())

@@ -15,7 +15,8 @@ use bytes::Bytes;
 /// time.
 ///
 /// ```
-/// use headcount_presence::Values;
+/// # use headcount_presence as headcount;
+/// use headcount::Values;
 /// let players = Values::from(vec!["alice".into(), "bob".into()]);
 /// assert_eq!(players, ["alice", "bob"]);
 /// assert_eq!(players.iter().map(|player| player.len()).sum::<usize>(), 8);

@@ -36,7 +36,8 @@ const DEFAULT_MAX_LEN: usize = 1000;
 ///
 /// # Examples
 /// ```
-/// use headcount_presence::{HistoryEvent, LocalPresence};
+/// # use headcount_presence as headcount;
+/// use headcount::{HistoryEvent, LocalPresence};
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
 /// let presence = LocalPresence::new(); // or `node.presence()`
 /// let chat = presence.history("guild:7").max_len(100);

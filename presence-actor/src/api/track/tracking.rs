@@ -21,7 +21,8 @@ use crate::types::error::Result;
 /// [`LocalPresence`](crate::LocalPresence).
 ///
 /// ```
-/// use headcount_presence::{LocalPresence, Tracking};
+/// # use headcount_presence as headcount;
+/// use headcount::{LocalPresence, Tracking};
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
 /// let presence = LocalPresence::new();
 /// let on_her_phone = presence.track("room:1", "alice", "phone").await?;

@@ -16,7 +16,8 @@ use crate::types::error::Result;
 /// Watching keys, for handles of a node and of [`LocalPresence`](crate::LocalPresence).
 ///
 /// ```
-/// use headcount_presence::{ChangeKind, LocalPresence, Presence, WatchEvent, Watching};
+/// # use headcount_presence as headcount;
+/// use headcount::{ChangeKind, LocalPresence, Presence, WatchEvent, Watching};
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
 /// let presence = LocalPresence::new();
 /// let mut lobby = presence.watch("lobby").await?;
