@@ -5,9 +5,12 @@ use headcount_rooms::{Rooms, RoomsError};
 use headcount_rpc::Requests;
 
 use crate::any_presence::AnyPresence;
-use crate::node::{Node, NodeBuilder, NodeError};
+use crate::channel::Channel;
+use crate::config::Layers;
+use crate::node::{Node, NodeBuilder, NodeError, StopReason};
 #[cfg(feature = "redis")]
 use crate::redis_node::RedisNode;
+use crate::roster::Roster;
 
 /// A node of a cluster or on Redis, whichever the setting `backend` says. One compiled server so runs
 /// alone, in a cluster and on Redis. Clones are handles to the same node.
@@ -23,10 +26,10 @@ use crate::redis_node::RedisNode;
 /// let node = AnyNode::start(config).await?;
 /// node.ready().await?;
 ///
-/// let presence = node.presence();
-/// let _alice = presence.track("room:1", "alice", "").await?;
-/// presence.publish("chat", "hello all").await?;
-/// assert_eq!(presence.presence_count("room:1").await?.players, 1);
+/// let room = node.roster::<()>("room:1");
+/// let _alice = room.track("alice", &()).await?;
+/// node.presence().incr("visits").await?;
+/// assert_eq!(room.count().await?, 1);
 /// node.leave().await?;
 /// # Ok(())
 /// # }
@@ -55,6 +58,36 @@ impl AnyNode {
             return Ok(Box::pin(builder.redis(options).start()).await?.into());
         }
         Ok(Box::pin(builder.start()).await?.into())
+    }
+
+    /// Starts a node with the settings in the `HEADCOUNT_*` environment variables. Without any, it
+    /// runs alone. `HEADCOUNT_LISTEN` and `HEADCOUNT_SEEDS` make it part of a cluster, and
+    /// `HEADCOUNT_BACKEND` names a Redis. To combine them with other settings, use [`Layers`].
+    ///
+    /// # Errors
+    /// Those of [`start`](Self::start), and [`NodeError::Config`] for an unknown variable or a bad
+    /// value.
+    pub async fn from_env() -> Result<Self, NodeError> {
+        let config = Layers::new().environment(std::env::vars_os())?.finish()?;
+        Self::start(config).await
+    }
+
+    /// Like [`Node::roster`].
+    pub fn roster<M>(&self, name: impl AsRef<str>) -> Roster<M> {
+        match &self.0 {
+            Backend::Cluster(node) => node.roster(name),
+            #[cfg(feature = "redis")]
+            Backend::Redis(node) => node.roster(name),
+        }
+    }
+
+    /// Like [`Node::channel`].
+    pub fn channel<T>(&self, name: impl AsRef<str>) -> Channel<T> {
+        match &self.0 {
+            Backend::Cluster(node) => node.channel(name),
+            #[cfg(feature = "redis")]
+            Backend::Redis(node) => node.channel(name),
+        }
     }
 
     /// Returns a handle to the data, pub/sub and presence tracking. Clones are cheap.
@@ -114,6 +147,19 @@ impl AnyNode {
             Backend::Cluster(node) => node.ready().await.map(drop),
             #[cfg(feature = "redis")]
             Backend::Redis(node) => Ok(node.ready().await?),
+        }
+    }
+
+    /// Like [`Node::stopped`]. A node on Redis keeps trying to connect and to get its lease back, so
+    /// it stops only when a clone leaves or is killed.
+    pub async fn stopped(&self) -> StopReason {
+        match &self.0 {
+            Backend::Cluster(node) => node.stopped().await,
+            #[cfg(feature = "redis")]
+            Backend::Redis(node) => {
+                node.stopped().await;
+                StopReason::Failed
+            }
         }
     }
 

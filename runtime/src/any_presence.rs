@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_presence::api::handle::HasHandle as _;
+use headcount_presence::api::track::LocalTopic;
 use headcount_presence::{
     Ack, Arg, Args, ClusterPresence, CountUpdates, LocalPresence, Presence, PresenceCount,
     PresenceDiffs, PresencePage, Presences, Present, Result, Subscription, Tracked, Tracking, Ttl,
@@ -92,6 +93,20 @@ impl AnyPresence {
     /// Like [`Tracking::topics_of`]. It always fails on Redis.
     pub async fn topics_of(&self, key: impl Arg) -> Result<Vec<Bytes>> {
         self.indexed()?.topics_of(key).await
+    }
+
+    /// Where this process can read a topic's sessions.
+    #[cfg_attr(not(feature = "redis"), allow(clippy::unused_async))]
+    pub(crate) async fn local_topic(&self, topic: &str) -> Result<LocalTopic> {
+        match &self.0 {
+            Backend::Replica(presence) => Ok(LocalTopic {
+                presence: presence.clone(),
+                topic: Bytes::copy_from_slice(topic.as_bytes()),
+                source: None,
+            }),
+            #[cfg(feature = "redis")]
+            Backend::Redis(presence) => Box::pin(presence.local_topic(topic.as_bytes())).await,
+        }
     }
 
     /// Publishes messages to their topics in order, on Redis in one round trip. Returns the result of

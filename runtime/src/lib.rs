@@ -28,8 +28,9 @@
 //! ```
 //!
 //! The futures work on any executor, and a game loop needs none: see [`Call`] and [`block_on`].
-//! Continue with [`presence`] for data, [`pubsub`] for messages, or [`actors`] for matches. The
-//! manual, with its tutorials and guides, starts at `docs/README.md` in the repository.
+//! Continue with [`roster`] for who is online, [`channel`] for messages, [`presence`] for data, or
+//! [`actors`] for matches. The manual, with its tutorials and guides, starts at
+//! `docs/README.md` in the repository.
 
 mod any_node;
 mod any_presence;
@@ -37,14 +38,17 @@ mod api;
 #[doc(hidden)] // for the CLI
 pub mod backup;
 mod call;
+pub mod channel;
 pub mod config;
 #[doc(hidden)] // for the CLI
 pub mod doctor;
+mod json;
 mod metrics;
 pub mod node;
 mod persistence;
 #[cfg(feature = "redis")]
 mod redis_node;
+pub mod roster;
 mod server;
 pub mod service;
 mod start;
@@ -83,6 +87,7 @@ pub use api::{
 };
 pub use bytes::Bytes;
 pub use call::{Call, block_on};
+pub use channel::Channel;
 pub use config::Config;
 #[doc(inline)]
 pub use headcount_cluster::VERSION;
@@ -90,6 +95,7 @@ pub use headcount_cluster::VERSION;
 pub use headcount_game::{Lock, actors};
 pub use node::Node;
 pub use presence::{Error, Presence, Watching};
+pub use roster::Roster;
 pub use tracking::Tracking;
 
 // These names are documented in the modules, and released programs import them from here.

@@ -19,8 +19,11 @@ use headcount_rooms::Application;
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use headcount_rpc::Requests;
 
+use crate::channel::Channel;
 use crate::config::Config;
+use crate::json::Decoder;
 use crate::node::{NodeBuilder, NodeError, warn_of_lost_settings};
+use crate::roster::{Admission, Roster};
 
 impl NodeBuilder {
     /// Uses Redis instead of a cluster. Accepts a URL such as `redis://127.0.0.1:6379/0`, or a
@@ -74,6 +77,7 @@ impl RedisNodeBuilder {
         Ok(RedisNode {
             inner: Arc::new(membership),
             namespaces: Arc::default(),
+            decoder: Arc::default(),
         })
     }
 }
@@ -84,6 +88,7 @@ impl RedisNodeBuilder {
 pub struct RedisNode {
     inner: Arc<Membership>,
     namespaces: Arc<Namespaces>,
+    decoder: Arc<Decoder>,
 }
 
 impl fmt::Debug for RedisNode {
@@ -95,6 +100,22 @@ impl fmt::Debug for RedisNode {
 }
 
 impl RedisNode {
+    /// Like [`Node::roster`](crate::Node::roster).
+    pub fn roster<M>(&self, name: impl AsRef<str>) -> Roster<M> {
+        let admission = Admission::Redis(self.presence());
+        Roster::new(
+            self.presence().into(),
+            admission,
+            &self.decoder,
+            name.as_ref(),
+        )
+    }
+
+    /// Like [`Node::channel`](crate::Node::channel).
+    pub fn channel<T>(&self, name: impl AsRef<str>) -> Channel<T> {
+        Channel::new(self.presence().into(), &self.decoder, name.as_ref())
+    }
+
     /// Returns a handle to the data and pub/sub. Clones are cheap.
     pub fn presence(&self) -> RedisPresence {
         self.inner.presence.clone()
@@ -171,6 +192,10 @@ impl RedisNode {
     /// effect. The node's ephemeral entries are removed when its lease expires.
     pub fn kill(self) {
         self.inner.stop();
+    }
+
+    pub(crate) async fn stopped(&self) {
+        self.inner.stopped().await;
     }
 
     /// Returns the node's metrics.

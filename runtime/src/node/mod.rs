@@ -48,8 +48,11 @@ pub(crate) use self::builder::warn_of_lost_settings;
 pub use self::lifecycle_results::{LeaveReport, NodeError, Ready, SaveError, StopReason};
 pub(crate) use self::members::MembershipCache;
 pub use self::members::{MemberEvent, Members};
+use crate::channel::Channel;
 use crate::config::Config;
+use crate::json::Decoder;
 use crate::persistence::{DiskHandle, SyncTimes};
+use crate::roster::{Admission, Roster};
 
 #[doc(inline)]
 pub use headcount_cluster::{
@@ -122,6 +125,7 @@ pub struct Node {
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) services: Arc<NodeServices>,
+    pub(crate) decoder: Arc<Decoder>,
     pub(crate) client_budget: Arc<ClientBudget>,
     pub(crate) member_cache: Arc<MembershipCache>,
     #[cfg(feature = "resp")]
@@ -163,6 +167,23 @@ impl Node {
                 ..Config::default()
             },
         }
+    }
+
+    /// Returns a handle to the players in a topic, such as a lobby or a room, each with metadata of
+    /// type `M`.
+    pub fn roster<M>(&self, name: impl AsRef<str>) -> Roster<M> {
+        let admission = Admission::Cluster(self.presence(), Arc::clone(&self.services));
+        Roster::new(
+            self.presence().into(),
+            admission,
+            &self.decoder,
+            name.as_ref(),
+        )
+    }
+
+    /// Returns a handle to a pub/sub topic with messages of type `T`.
+    pub fn channel<T>(&self, name: impl AsRef<str>) -> Channel<T> {
+        Channel::new(self.presence().into(), &self.decoder, name.as_ref())
     }
 
     /// Returns a handle to the data and pub/sub topics. It is cheap to clone and can be used from

@@ -264,6 +264,7 @@ async fn run(
         sync_times,
         services,
         namespaces: Arc::default(),
+        decoder: Arc::default(),
         #[cfg(feature = "resp")]
         resp: Arc::default(),
         member_cache: Arc::new(MembershipCache::new(&cluster)),

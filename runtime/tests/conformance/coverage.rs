@@ -27,7 +27,7 @@ const CASES: [&str; 13] = [
 ];
 
 /// Errors that a command alone cannot trigger, and the files that test them instead.
-const TESTED_ELSEWHERE: [(&str, &str); 11] = [
+const TESTED_ELSEWHERE: [(&str, &str); 12] = [
     (
         "DiskFull",
         include_str!("../../../simulations/tests/worlds/redis_clients/full_volumes.rs"),
@@ -54,6 +54,7 @@ const TESTED_ELSEWHERE: [(&str, &str); 11] = [
     ),
     ("ForeignType", include_str!("../redis/commands.rs")),
     ("NotConfirmed", include_str!("../nodes/acknowledgement.rs")),
+    ("NotSerializable", include_str!("../nodes/rosters.rs")),
     ("TryAgain", include_str!("../nodes/atomic.rs")),
     (
         "OutcomeUnknown",

@@ -9,6 +9,7 @@ mod builders;
 mod busy;
 mod early_drop;
 mod files;
+mod followers;
 mod former_names;
 mod game_loop;
 mod keys;
@@ -16,6 +17,7 @@ mod large_join;
 mod large_messages;
 mod late_joiner;
 mod members;
+mod rosters;
 mod stuck_rule;
 mod tracking;
 

@@ -24,6 +24,7 @@ mod proxy;
 mod released_acl;
 mod removal_batches;
 mod requests;
+mod rosters;
 mod sentinel;
 mod sweeping;
 mod tls;

@@ -6,13 +6,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::platform::executor;
 
 use super::changes::{Changes, Outdated};
+use super::count_delay::DelayedCounts;
 use super::feed::{Reader, View};
+use super::leave_delay::LeaveDelay;
 use super::queries::{TOPICS_PER_SLICE, occupied_topics, query_built};
 use crate::api::handle::Shared;
 use crate::collections::blob::Blob;
@@ -28,7 +31,10 @@ use crate::types::error::Result;
 /// larger updates and never a gap.
 ///
 /// A node's streams of one prefix share a copy of its counts, and count as one of `max_watches`.
-pub struct CountUpdates(Reader<Counts>);
+pub struct CountUpdates {
+    reader: Reader<Counts>,
+    delay: Option<Box<LeaveDelay<CountUpdate>>>,
+}
 
 /// The occupied topics, as the streams last read them.
 #[derive(Default)]
@@ -37,7 +43,25 @@ struct Counts(BTreeMap<Bytes, Occupancy>);
 impl CountUpdates {
     /// The index must be built before the stream is polled.
     pub(super) fn open(shared: &Arc<Shared>, prefix: Blob) -> Result<Self> {
-        Reader::open(shared, prefix).map(Self)
+        Ok(Self {
+            reader: Reader::open(shared, prefix)?,
+            delay: None,
+        })
+    }
+
+    /// Lowers a count only if it has not risen again after `delay`, so that a page reload does not
+    /// show. Counts do not say who has left, so any player's join replaces a held leave. A count can
+    /// therefore differ from that of a list with the same delay. Other streams and queries are not
+    /// delayed.
+    #[must_use]
+    pub fn delay_leaves(mut self, delay: Duration) -> Self {
+        let delayed = self.delay.get_or_insert_with(|| {
+            let mut delayed = Box::<LeaveDelay<CountUpdate>>::default();
+            delayed.state = DelayedCounts::after(self.reader.snapshot());
+            delayed
+        });
+        delayed.set_delay(delay);
+        self
     }
 
     /// Receives the next update, or `None` once the node has stopped. Cancel safe: dropping the
@@ -57,7 +81,7 @@ impl CountUpdates {
     /// The sum of the updates received so far, in the form of a first update.
     #[doc(hidden)] // for the Redis port, whose clients share one stream
     pub fn snapshot(&self) -> CountUpdate {
-        self.0.snapshot()
+        self.reader.snapshot()
     }
 }
 
@@ -65,14 +89,18 @@ impl Stream for CountUpdates {
     type Item = CountUpdate;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<CountUpdate>> {
-        self.get_mut().0.poll_next(context.waker())
+        let Self { reader, delay } = self.get_mut();
+        match delay {
+            Some(delay) => delay.poll_next(context, |waker| reader.poll_next(waker)),
+            None => reader.poll_next(context.waker()),
+        }
     }
 }
 
 impl fmt::Debug for CountUpdates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CountUpdates")
-            .field("prefix", self.0.name())
+            .field("prefix", self.reader.name())
             .finish_non_exhaustive()
     }
 }

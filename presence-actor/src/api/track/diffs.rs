@@ -1,22 +1,24 @@
 //! Streams of presence joins and leaves.
 
-use std::any::Any;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::mpsc::TryRecvError;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use headcount_cluster::platform::executor;
-use tokio::time::{Instant, Sleep};
+use tokio::time::Instant;
 
 use super::feed::Reader;
-use super::leave_delay::LeaveDelay;
-use super::roster::Roster;
+use super::leave_delay::{Delayable, Held, LeaveDelay};
+use super::player_stream::Source;
+use super::sessions::TopicSessions;
 use crate::api::handle::Shared;
-use crate::replica::presences::Diff;
+use crate::replica::presences::keys::KEY_PREFIX;
+use crate::replica::presences::{Diff, Present};
 use crate::types::error::Error;
 
 /// The sessions that join and leave a topic: a stream of [`Diff`]s, which ends with the node.
@@ -27,32 +29,28 @@ use crate::types::error::Error;
 ///
 /// A node's streams of one topic share a copy of its sessions, and count as one of `max_watches`.
 pub struct PresenceDiffs {
-    reader: Reader<Roster>,
-    delayed: Option<Box<DelayedLeaves>>,
-    /// What keeps another backend's copy of the topic up to date.
-    source: Option<Arc<dyn Any + Send + Sync>>,
-}
-
-#[derive(Default)]
-struct DelayedLeaves {
-    leaves: LeaveDelay,
-    timer: Option<Pin<Box<Sleep>>>,
+    reader: Reader<TopicSessions>,
+    topic: Bytes,
+    delay: Option<Box<LeaveDelay<Diff>>>,
+    source: Source,
 }
 
 impl PresenceDiffs {
     pub(super) fn open(shared: &Arc<Shared>, hash_key: &[u8]) -> Result<Self, Error> {
         Ok(Self {
             reader: Reader::open(shared, hash_key.into())?,
-            delayed: None,
+            topic: Bytes::copy_from_slice(&hash_key[KEY_PREFIX.len()..]),
+            delay: None,
             source: None,
         })
     }
 
-    /// Keeps `source` until the stream is dropped.
+    /// Makes this a stream of `topic`, of which it reads a copy.
     #[doc(hidden)] // for the Redis backend
     #[must_use]
-    pub fn with_source(mut self, source: Arc<dyn Any + Send + Sync>) -> Self {
-        self.source = Some(source);
+    pub fn with_source(mut self, topic: Bytes, source: Source) -> Self {
+        self.topic = topic;
+        self.source = source;
         self
     }
 
@@ -83,7 +81,7 @@ impl PresenceDiffs {
     /// ```
     #[must_use]
     pub fn delay_leaves(mut self, delay: Duration) -> Self {
-        self.delayed.get_or_insert_default().leaves.set_delay(delay);
+        self.delay.get_or_insert_default().set_delay(delay);
         self
     }
 
@@ -104,7 +102,10 @@ impl PresenceDiffs {
     /// The sum of the diffs received so far, in the form of a first diff.
     #[doc(hidden)] // for the Redis port, whose clients share one stream
     pub fn snapshot(&self) -> Diff {
-        self.reader.snapshot()
+        Diff {
+            topic: self.topic.clone(),
+            ..self.reader.snapshot()
+        }
     }
 }
 
@@ -113,10 +114,16 @@ impl Stream for PresenceDiffs {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Diff>> {
         let diffs = self.get_mut();
-        match &mut diffs.delayed {
-            Some(delayed) => delayed.poll_next(&mut diffs.reader, context),
+        let polled = match &mut diffs.delay {
+            Some(delay) => delay.poll_next(context, |waker| diffs.reader.poll_next(waker)),
             None => diffs.reader.poll_next(context.waker()),
-        }
+        };
+        polled.map(|diff| {
+            Some(Diff {
+                topic: diffs.topic.clone(),
+                ..diff?
+            })
+        })
     }
 }
 
@@ -127,49 +134,67 @@ impl Drop for PresenceDiffs {
     }
 }
 
-impl DelayedLeaves {
-    fn poll_next(
-        &mut self,
-        reader: &mut Reader<Roster>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Diff>> {
-        loop {
-            let (mut diff, has_ended) = match reader.poll_next(context.waker()) {
-                Poll::Ready(Some(diff)) => (diff, false),
-                Poll::Ready(None) => (Diff::default(), true),
-                Poll::Pending => (Diff::default(), false),
-            };
-            let (was_ready, now) = (!diff.is_empty(), Instant::now());
-            // Returns come first, so that a reader that was paused reports no needless leave.
-            self.leaves.hold(&mut diff, now);
-            self.leaves.release(&mut diff, (!has_ended).then_some(now));
-            if !diff.is_empty() || diff.is_snapshot() {
-                return Poll::Ready(Some(diff));
-            } else if has_ended {
-                return Poll::Ready(None);
-            } else if !was_ready {
-                ready!(self.poll_timer(context));
-            }
-        }
-    }
-
-    fn poll_timer(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let deadline = self.leaves.next_deadline();
-        self.timer.take_if(|it| Some(it.deadline()) != deadline);
-        let Some(deadline) = deadline else {
-            return Poll::Pending;
-        };
-        let timer = (self.timer).get_or_insert_with(|| Box::pin(executor::sleep_until(deadline)));
-        ready!(timer.as_mut().poll(context));
-        self.timer = None;
-        Poll::Ready(())
-    }
-}
-
 impl fmt::Debug for PresenceDiffs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PresenceDiffs")
-            .field("hash_key", self.reader.name())
+            .field("topic", &self.topic)
             .finish_non_exhaustive()
+    }
+}
+
+impl Delayable for Diff {
+    type Key = Bytes;
+    /// The player's last sessions.
+    type Leave = Vec<Present>;
+    type State = ();
+
+    fn unchanged() -> Self {
+        Self::default()
+    }
+
+    fn is_reported(&self) -> bool {
+        self.is_snapshot || !self.is_empty()
+    }
+
+    fn hold(&mut self, held: &mut Held<Self>, (): &mut (), now: Instant) {
+        for key in std::mem::take(&mut self.arrived) {
+            match held.cancel(&key) {
+                Some(sessions) => record_return(self, &key, &sessions),
+                None => self.arrived.push(key),
+            }
+        }
+        for key in std::mem::take(&mut self.gone) {
+            let sessions = self.leaves.remove(&key).unwrap_or_default();
+            held.hold(key, sessions, now);
+        }
+    }
+
+    fn release(&mut self, due: impl Iterator<Item = (Bytes, Vec<Present>)>, (): &mut ()) {
+        for (key, sessions) in due {
+            self.leaves.insert(key.clone(), sessions);
+            self.gone.push(key);
+        }
+        self.gone.sort();
+    }
+}
+
+/// Reports a player's old sessions as replaced by the new ones. A session that has come back
+/// unchanged, as with a node that was Down, is not reported at all.
+fn record_return(diff: &mut Diff, key: &Bytes, old: &[Present]) {
+    let new = diff.joins.remove(key).unwrap_or_default();
+    let missing_from = |other: &[Present], sessions: &[Present]| -> Vec<Present> {
+        let is_in_other = |session: &Present| {
+            let found = other.binary_search_by_key(&session.reference, |it| it.reference);
+            found.is_ok_and(|index| other[index] == *session)
+        };
+        (sessions.iter().filter(|it| !is_in_other(it)).cloned()).collect()
+    };
+    for (side, sessions) in [
+        (&mut diff.joins, missing_from(old, &new)),
+        (&mut diff.leaves, missing_from(&new, old)),
+    ] {
+        if !sessions.is_empty() {
+            side.insert(key.clone(), sessions);
+        }
     }
 }

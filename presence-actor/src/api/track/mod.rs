@@ -5,24 +5,34 @@
 //! it is hidden while its node is Down and removed when the node is Gone. Several sessions under
 //! one tracking key, such as a user id, are separate hash fields.
 //!
-//! A stream keeps a copy of a topic's sessions (`roster`) or of a prefix's `counts`, and reads again
+//! A stream keeps a copy of a topic's sessions (`sessions`) or of a prefix's `counts`, and reads again
 //! what the core invalidates. An item compares that copy with its state at the previous item, so a
 //! slow reader gets fewer, larger items and never a gap. The streams of one topic or prefix share
-//! that work and its memory (`feed`). `queries` reads the core's index.
+//! that work and its memory (`feed`). `queries` reads the core's index, and so does a
+//! `follower` of some players.
 
 mod backlog;
 mod changes;
+mod count_delay;
 mod counts;
 mod diffs;
 mod feed;
+mod follower;
+mod held;
 mod leave_delay;
+mod player_changes;
+mod player_stream;
 mod queries;
-pub(crate) mod roster;
+pub(crate) mod sessions;
 mod tracked;
 mod tracking;
 
 pub use self::counts::CountUpdates;
 pub use self::diffs::PresenceDiffs;
+#[doc(hidden)] // for rosters
+pub use self::player_changes::PlayerChanges;
+#[doc(hidden)] // for rosters
+pub use self::player_stream::{AllPlayers, FollowedPlayers, LocalTopic, Source};
 pub use self::tracked::{Tracked, TrackedEntry};
 pub use self::tracking::Tracking;
 pub use crate::replica::presences::{

@@ -1,10 +1,10 @@
-//! The sessions of a topic, as its diff streams last read them from the replica.
+//! The sessions of a topic, as its streams last read them from the replica.
 //!
-//! This state, the *roster*, has no queue of changes: a refresh compares it with the replica.
-//! Sessions are counted by key, so the cost of a diff depends on the number of changes, not on the
+//! This copy has no queue of changes: a refresh compares it with the replica.
+//! Sessions are also listed by key, so the cost of a diff depends on the number of changes, not on the
 //! number of sessions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,24 +12,25 @@ use headcount_cluster::WallMs;
 
 use super::changes::{Changes, Outdated};
 use super::feed::View;
+use super::player_changes::PlayerChanges;
 use crate::api::handle::Shared;
 use crate::collections::blob::Blob;
 use crate::protocol::State;
-use crate::replica::presences::{Diff, Presences, Present};
+use crate::replica::presences::{Diff, PresenceRef, Presences, Present};
 use crate::replica::store::watching::presence_watches::PresenceSelector;
 
 /// A session, and the key it is tracked under.
 type Session = Arc<(Bytes, Present)>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Roster {
+pub(crate) struct TopicSessions {
     /// By field.
     sessions: BTreeMap<Bytes, Session>,
-    /// How many sessions each key has; at least one.
-    counts: BTreeMap<Bytes, usize>,
+    /// The same sessions, by key.
+    by_key: BTreeMap<(Bytes, PresenceRef), Session>,
 }
 
-impl View for Roster {
+impl View for TopicSessions {
     type Value = Session;
     type Item = Diff;
 
@@ -54,14 +55,14 @@ impl View for Roster {
             ..Diff::default()
         };
         for (key, joined) in &diff.joins {
-            if self.counts.get(key) == Some(&joined.len()) && !diff.leaves.contains_key(key) {
+            if self.sessions_of(key).nth(joined.len()).is_none() && !diff.leaves.contains_key(key) {
                 diff.arrived.push(key.clone());
             }
         }
         let gone = diff
             .leaves
             .keys()
-            .filter(|key| !self.counts.contains_key(*key));
+            .filter(|key| self.sessions_of(key).next().is_none());
         diff.gone = gone.cloned().collect();
         diff
     }
@@ -75,7 +76,33 @@ impl View for Roster {
     }
 }
 
-impl Roster {
+impl TopicSessions {
+    /// The players whose sessions have changed, or with `None` all.
+    pub(super) fn player_changes(&self, changes: Option<&Changes<Session>>) -> PlayerChanges {
+        let Some(changes) = changes else {
+            let players = by_key(self.by_key.values());
+            return PlayerChanges {
+                is_snapshot: true,
+                arrived: players.keys().cloned().collect(),
+                players,
+                ..PlayerChanges::default()
+            };
+        };
+        let diff = self.item_of(changes);
+        let keys: BTreeSet<&Bytes> = diff.joins.keys().chain(diff.leaves.keys()).collect();
+        PlayerChanges {
+            players: by_key(keys.into_iter().flat_map(|key| self.sessions_of(key))),
+            arrived: diff.arrived,
+            gone: diff.gone,
+            ..PlayerChanges::default()
+        }
+    }
+
+    fn sessions_of(&self, key: &Bytes) -> impl Iterator<Item = &Session> + use<'_> {
+        let range = (key.clone(), PresenceRef::MIN)..=(key.clone(), PresenceRef::MAX);
+        self.by_key.range(range).map(|(_, session)| session)
+    }
+
     fn apply(
         &mut self,
         outdated: Outdated,
@@ -84,14 +111,11 @@ impl Roster {
         let current = current.into_iter().map(|(field, it)| (field, Arc::new(it)));
         let changes = Changes::apply(&mut self.sessions, outdated, current.collect());
         for change in changes.0.values() {
-            if let Some(new) = &change.new {
-                *self.counts.entry(new.0.clone()).or_default() += 1;
-            }
             if let Some(old) = &change.old {
-                match self.counts.get_mut(&old.0) {
-                    Some(count) if *count > 1 => *count -= 1,
-                    Some(_) | None => _ = self.counts.remove(&old.0),
-                }
+                self.by_key.remove(&(old.0.clone(), old.1.reference));
+            }
+            if let Some(new) = &change.new {
+                (self.by_key).insert((new.0.clone(), new.1.reference), Arc::clone(new));
             }
         }
         changes

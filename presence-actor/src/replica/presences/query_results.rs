@@ -1,7 +1,7 @@
 //! Public types for counts and pages.
 
 use bytes::Bytes;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::index::Occupancy;
 use super::json;
@@ -10,11 +10,11 @@ use crate::types::error::{Error, Result};
 use crate::types::limits::MAX_PAGE_PLAYERS;
 
 /// How many are present in a topic. In JSON: `{"topic":"room:1","players":2,"sessions":3}`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PresenceCount {
     /// The topic's name.
-    #[serde(serialize_with = "json::text")]
+    #[serde(with = "json::text")]
     pub topic: Bytes,
     /// The number of different tracking keys.
     pub players: usize,
@@ -43,7 +43,7 @@ impl PresenceCount {
 }
 
 /// An item of [`CountUpdates`](crate::CountUpdates). In JSON: `{"counts":[..],"snapshot":false}`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CountUpdate {
     /// The topics whose counts have changed, in byte order. A count of zero means that the topic has
@@ -56,14 +56,14 @@ pub struct CountUpdate {
 
 /// Some of a topic's players, in the byte order of their keys. In JSON:
 /// `{"presences":{"alice":[{"meta":"..","reference":".."}]},"next":"alice"}`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PresencePage {
     /// The players of this page, each with all of their sessions.
-    #[serde(serialize_with = "json::presences")]
+    #[serde(with = "json::presences")]
     pub presences: Presences,
     /// The cursor for the next page, which is the last key of this one. `None` on the last page.
-    #[serde(serialize_with = "json::optional_text")]
+    #[serde(with = "json::optional_text")]
     pub next: Option<Bytes>,
 }
 

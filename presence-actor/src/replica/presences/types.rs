@@ -5,7 +5,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::json;
@@ -20,6 +20,7 @@ impl PresenceRef {
     pub(crate) const DIGITS: usize = 32;
 
     pub(crate) const MIN: Self = Self(0);
+    pub(crate) const MAX: Self = Self(u128::MAX);
 
     /// The identifier of the session whose entry was first written by operation `seq` of `origin`.
     #[doc(hidden)]
@@ -65,7 +66,7 @@ impl fmt::Debug for PresenceRef {
     }
 }
 
-/// A tracked session.
+/// A tracked session. In JSON: `{"meta":"level 7","reference":".."}`, without the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "PresenceEntry")]
@@ -101,7 +102,8 @@ pub type Presences = BTreeMap<Bytes, Vec<Present>>;
 /// the new.
 ///
 /// # JSON
-/// A diff is serialized as the Redis port sends it. To send a whole list, convert it to a diff.
+/// A diff is serialized as the Redis port sends it, without its topic and its sessions' nodes. To
+/// send a whole list, convert it to a diff.
 ///
 /// ```
 /// # use headcount_presence::{Diff, LocalPresence, Tracking};
@@ -119,23 +121,25 @@ pub type Presences = BTreeMap<Bytes, Vec<Present>>;
 /// # Ok::<(), headcount_presence::Error>(())
 /// # }).unwrap();
 /// ```
-#[derive(Debug, Clone, Default, Eq, Serialize)]
+#[derive(Debug, Clone, Default, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Diff {
     /// Keys that had no session and now have one, in byte order.
-    #[serde(serialize_with = "json::texts")]
+    #[serde(with = "json::texts")]
     pub arrived: Vec<Bytes>,
     /// Keys that had a session and now have none, in byte order.
-    #[serde(serialize_with = "json::texts")]
+    #[serde(with = "json::texts")]
     pub gone: Vec<Bytes>,
     /// Sessions that joined. Their key may already have had other sessions.
-    #[serde(serialize_with = "json::presences")]
+    #[serde(with = "json::presences")]
     pub joins: Presences,
     /// Sessions that left. Their key may still have other sessions.
-    #[serde(serialize_with = "json::presences")]
+    #[serde(with = "json::presences")]
     pub leaves: Presences,
     #[serde(rename = "snapshot")]
     pub(crate) is_snapshot: bool,
+    #[serde(skip)]
+    pub(crate) topic: Bytes,
 }
 
 /// Compares the changes only, so that a first diff equals a later one with the same joins.
@@ -159,6 +163,11 @@ impl From<Presences> for Diff {
 }
 
 impl Diff {
+    /// The topic of the stream that yielded it. Empty for a diff that was converted or deserialized.
+    pub fn topic(&self) -> &Bytes {
+        &self.topic
+    }
+
     /// Whether it lists the whole topic, as the first diff of a stream does.
     pub fn is_snapshot(&self) -> bool {
         self.is_snapshot

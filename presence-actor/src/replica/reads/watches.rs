@@ -14,6 +14,7 @@ use crate::replica::store::authors::OriginStatus;
 use crate::replica::store::keyspace::Keyspace;
 use crate::replica::store::watching::before_image::BeforeImage;
 use crate::replica::store::watching::change::{Author, Change, WatchEvent};
+use crate::replica::store::watching::followers::{FollowerId, Followers};
 use crate::replica::store::watching::presence_watches::{Invalidations, PresenceSelector};
 use crate::replica::store::watching::watches::{Isolation, Notification, Selector, WatchId};
 use crate::types::error::Result;
@@ -96,6 +97,30 @@ impl Replica {
 
     pub(crate) fn unwatch_presences(&mut self, selector: &PresenceSelector, queue: &Invalidations) {
         self.keyspace.watches.presences.remove(selector, queue);
+    }
+
+    /// Adds a follower of a topic, without keys. Returns its id and its queue.
+    pub(crate) fn add_follower(&mut self, hash_key: &[u8]) -> Result<(FollowerId, Invalidations)> {
+        self.limits.check_topic_key(hash_key)?;
+        self.check_new_watch(hash_key)?;
+        let queue = Arc::new(Mailbox::new(self.limits.watcher_queue));
+        let id = (self.keyspace.watches.presences).add_follower(hash_key, Arc::clone(&queue));
+        Ok((id, queue))
+    }
+
+    /// Whether these keys may be followed.
+    pub(crate) fn check_follows(&self, keys: &[Blob]) -> Result<()> {
+        self.check_open()?;
+        keys.iter().try_for_each(|key| self.limits.check_key(key))?;
+        self.check_memory_limit()
+    }
+
+    pub(crate) fn followers_mut(&mut self, hash_key: &[u8]) -> &mut Followers {
+        self.keyspace.watches.presences.followers_mut(hash_key)
+    }
+
+    pub(crate) fn remove_follower(&mut self, hash_key: &[u8], id: FollowerId) {
+        (self.keyspace.watches.presences).remove_follower(hash_key, id);
     }
 
     /// Ends a watch.

@@ -40,20 +40,25 @@ impl Replica {
     /// Fails if writes that add data are refused, because memory or the voters' volumes are full.
     #[inline]
     pub fn check_memory(&self) -> Result<()> {
-        let (used, limit) = (
-            self.keyspace.ledger.bytes_with_indexes(),
-            self.limits.max_memory_bytes,
-        );
         if self.ignores_memory_limit {
-            Ok(())
-        } else if used > limit {
-            Err(Error::OutOfMemory { used, limit })
-        } else if let Some(node) = &self.disk_refusal {
-            let node = node.whole().to_owned();
-            Err(Error::DiskFull { node })
-        } else {
-            Ok(())
+            return Ok(());
         }
+        self.check_memory_limit()?;
+        let Some(node) = &self.disk_refusal else {
+            return Ok(());
+        };
+        let node = node.whole().to_owned();
+        Err(Error::DiskFull { node })
+    }
+
+    /// Like [`check_memory`](Self::check_memory), for what is never written to a disk.
+    pub(crate) fn check_memory_limit(&self) -> Result<()> {
+        let used = self.keyspace.ledger.bytes_with_indexes();
+        let limit = self.limits.max_memory_bytes;
+        if used > limit {
+            return Err(Error::OutOfMemory { used, limit });
+        }
+        Ok(())
     }
 
     /// The key's entries and type, if the key is visible.

@@ -12,6 +12,7 @@ use redis::{Cmd, Value};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::unconstrained;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::blocking_pops::PopPool;
@@ -93,6 +94,8 @@ pub(super) struct Backend {
     /// instead.
     pub(super) ended_sessions: mpsc::UnboundedSender<u32>,
     pub(super) closed: AtomicBool,
+    /// Cancelled when `closed` is set.
+    pub(super) stopped: CancellationToken,
     pub(super) next_handle_id: AtomicU64,
     /// A number is released once Redis has none of its session's entries.
     pub(super) sessions: Mutex<SessionNumbers>,
@@ -112,6 +115,7 @@ impl Backend {
     /// Stops without notifying Redis. Returns false if it had already stopped.
     pub(super) fn stop(&self) -> bool {
         let is_first = !self.closed.swap(true, Ordering::AcqRel);
+        self.stopped.cancel();
         drop(self.lease_task.lock().take());
         self.topics.close();
         self.mirrors.close();

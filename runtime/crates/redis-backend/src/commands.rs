@@ -128,6 +128,27 @@ impl RedisPresence {
         }
     }
 
+    /// Writes the field of a new session, unless its topic is full. Returns whether it has.
+    pub(super) async fn admit(
+        &self,
+        key: &[u8],
+        field: &[u8],
+        meta: &Bytes,
+        limit: usize,
+    ) -> Result<bool> {
+        let backend = self.begin_write()?;
+        backend.limits.check_values("hset", &[field, meta])?;
+        let call = |owner: &str| {
+            let call = backend.key_script(&backend.scripts.admit, owner, key);
+            call.arg(field).arg(meta).arg(limit.to_string())
+        };
+        let written = self.write(key, Type::Hash, None, call).await?;
+        let entry = self.entry_key(key, b'h', field);
+        // A refusal has no sequence number, so the cache does not record it.
+        let added = self.update_cache(key, written, [(entry, OwnerShare::Value(meta.clone()))]);
+        self.map_fault(reply::flag(added))
+    }
+
     /// Runs a script that removes entries, regardless of their owner.
     async fn run_removal(
         &self,

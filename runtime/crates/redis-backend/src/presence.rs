@@ -16,6 +16,7 @@ use headcount_presence::internal::SessionNumbers;
 use headcount_presence::{Ack, Error, Limits};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backend::{Backend, EntryOwner};
@@ -134,6 +135,7 @@ impl RedisPresence {
             lease_check: watch::Sender::default(),
             ended_sessions,
             closed: AtomicBool::new(false),
+            stopped: CancellationToken::new(),
             next_handle_id: AtomicU64::new(1),
             sessions: Mutex::new(SessionNumbers::new(1..=u32::MAX - 1)),
             lease_task: Mutex::new(None),

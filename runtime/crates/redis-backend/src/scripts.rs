@@ -45,7 +45,7 @@ macro_rules! scripts {
 
 scripts!(
     sadd, remove, hset, set, exchange, count, del, acquire, renew, sweep, release, leave, reassert,
-    audit, expire, members
+    audit, expire, members, admit
 );
 
 /// A script and its SHA-1 hash.

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use headcount_cluster::Origin;
 use headcount_cluster::platform::executor;
 use headcount_presence::api::presence::Result;
-use headcount_presence::api::track::TrackedEntry;
+use headcount_presence::api::track::{LocalTopic, TrackedEntry};
 use headcount_presence::internal::{session_field, topic_key};
 use headcount_presence::{
     Arg, CountUpdates, Error, Presence as _, PresenceCount, PresenceDiffs, PresencePage,
@@ -39,25 +39,29 @@ impl RedisPresence {
     /// Like [`Tracking::track`]. Dropping the guard removes the session in the background. After a
     /// crash, it is removed when the node's lease has expired.
     pub async fn track(&self, topic: impl Arg, key: impl Arg, meta: impl Arg) -> Result<Tracked> {
-        let (backend, session) = (self.backend(), self.session());
-        let hash_key = topic_key(&topic.arg_bytes());
-        backend.limits.check_topic_key(&hash_key)?;
-        let reference = PresenceRef::new(Origin(backend.id), session.scope.handle_id);
-        let writer = Arc::new(MetaWriter {
-            session,
-            hash_key,
-            field: session_field(reference, &key.arg_bytes()),
-            meta: Mutex::new(Bytes::copy_from_slice(&meta.arg_bytes())),
-            turn: tokio::sync::Mutex::default(),
-            is_changed: Notify::new(),
-        });
-        writer.write().await?;
-        let entry = RedisEntry {
-            writer,
-            background: OnceLock::new(),
-            _handle: self.clone(),
-        };
-        Ok(Tracked::from_entry(reference, entry))
+        let entry = RedisEntry::new(self, &topic, &key, &meta)?;
+        entry.writer.write().await?;
+        Ok(Tracked::from_entry(entry.reference, entry))
+    }
+
+    /// Like [`track`](Self::track), unless the topic has `limit` other players.
+    #[doc(hidden)] // for rosters
+    pub async fn try_track(
+        &self,
+        topic: &str,
+        key: &str,
+        meta: &[u8],
+        limit: usize,
+    ) -> Result<Option<Tracked>> {
+        let entry = RedisEntry::new(self, &topic, &key, &meta)?;
+        let is_admitted = entry.writer.admit(limit).await?;
+        Ok(is_admitted.then(|| Tracked::from_entry(entry.reference, entry)))
+    }
+
+    /// This process's copy of a topic, with all changes that have been notified so far.
+    #[doc(hidden)] // for rosters
+    pub async fn local_topic(&self, topic: &[u8]) -> Result<LocalTopic> {
+        TopicMirror::current_copy(self.backend(), topic).await
     }
 
     /// Like [`Tracking::presences`].
@@ -129,6 +133,7 @@ impl RedisPresence {
 }
 
 struct RedisEntry {
+    reference: PresenceRef,
     writer: Arc<MetaWriter>,
     /// The task that executes `set_meta`, from its first call.
     background: OnceLock<AbortOnDropHandle<()>>,
@@ -145,6 +150,35 @@ struct MetaWriter {
     /// Held during a write, so that older metadata cannot overtake newer.
     turn: tokio::sync::Mutex<()>,
     is_changed: Notify,
+}
+
+impl RedisEntry {
+    /// A session that has not been written yet.
+    fn new(
+        handle: &RedisPresence,
+        topic: &impl Arg,
+        key: &impl Arg,
+        meta: &impl Arg,
+    ) -> Result<Self> {
+        let (backend, session) = (handle.backend(), handle.session());
+        let hash_key = topic_key(&topic.arg_bytes());
+        backend.limits.check_topic_key(&hash_key)?;
+        let reference = PresenceRef::new(Origin(backend.id), session.scope.handle_id);
+        let writer = Arc::new(MetaWriter {
+            session,
+            hash_key,
+            field: session_field(reference, &key.arg_bytes()),
+            meta: Mutex::new(Bytes::copy_from_slice(&meta.arg_bytes())),
+            turn: tokio::sync::Mutex::default(),
+            is_changed: Notify::new(),
+        });
+        Ok(Self {
+            reference,
+            writer,
+            background: OnceLock::new(),
+            _handle: handle.clone(),
+        })
+    }
 }
 
 impl TrackedEntry for RedisEntry {
@@ -179,10 +213,24 @@ impl MetaWriter {
         let _turn = self.turn.lock().await;
         let meta = self.meta.lock().clone();
         self.session.hset(&self.hash_key, &self.field, meta).await?;
-        // Redis' own notification may arrive only after the caller has started to watch.
+        self.invalidate_copies();
+        Ok(())
+    }
+
+    async fn admit(&self, limit: usize) -> Result<bool> {
+        let meta = self.meta.lock().clone();
+        let admitting = (self.session).admit(&self.hash_key, &self.field, &meta, limit);
+        let is_admitted = admitting.await?;
+        if is_admitted {
+            self.invalidate_copies();
+        }
+        Ok(is_admitted)
+    }
+
+    /// Redis' own notification may arrive only after the caller has started to watch.
+    fn invalidate_copies(&self) {
         TopicMirror::invalidate(self.session.backend(), &self.hash_key, &self.field);
         PrefixMirror::invalidate(self.session.backend(), &self.hash_key, &self.field);
-        Ok(())
     }
 
     async fn write_changes(self: Arc<Self>) {

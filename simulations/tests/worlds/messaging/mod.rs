@@ -5,4 +5,5 @@ mod presence;
 mod requests;
 mod room_outages;
 mod rooms;
+mod seats;
 mod topics;

@@ -1,8 +1,9 @@
-//! Presence queries under random faults, and the address for actix applications.
+//! Presence queries, rosters and followers under random faults, and the address for actix applications.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use actix::prelude::*;
+use headcount::roster::{Follower, List, Update, Updates};
 use headcount::service::{PresenceService, Subscribe, Track, WatchPresenceCounts, WatchPresences};
 use headcount::{
     Bytes, Command, CountUpdate, CountUpdates, Diff, Event, ImmediatePresence, Presence as _,
@@ -27,12 +28,85 @@ struct Server {
     seats: Vec<Tracked>,
     counts: (CountUpdates, BTreeMap<Bytes, PresenceCount>),
     first_room: (PresenceDiffs, usize),
+    /// Of the first room: without a delay, and with one.
+    rosters: [RosterStreams; 2],
+    friend_to_toggle: Option<&'static str>,
+}
+
+const LEAVE_DELAY_SECONDS: u64 = 3;
+
+/// The streams of a roster and of its count, each with what a browser would show.
+struct RosterStreams {
+    all: (Updates<u8>, List<u8>),
+    friends: (Follower<u8>, List<u8>),
+    followed: BTreeSet<&'static str>,
+    count: (CountUpdates, usize),
+}
+
+impl RosterStreams {
+    fn new(world: &mut World, node: &str, delay_seconds: u64) -> Self {
+        let (roster, delay) = (world.node(node).roster(ROOMS[0]), secs(delay_seconds));
+        let count = world.node(node).immediate().watch_presence_counts(ROOMS[0]);
+        let (all, friends) = world.on(node, async move |_| {
+            (roster.watch().await, roster.follow(&PLAYERS[..2]).await)
+        });
+        Self {
+            all: (all.unwrap().delay_leaves(delay), List::new()),
+            friends: (friends.unwrap().delay_leaves(delay), List::new()),
+            followed: PLAYERS[..2].iter().copied().collect(),
+            count: (count.unwrap().delay_leaves(delay), 0),
+        }
+    }
+
+    fn toggle_friend(&mut self, player: &'static str) {
+        if self.followed.remove(player) {
+            self.friends.0.remove(player);
+        } else {
+            self.followed.insert(player);
+            self.friends.0.add(player).unwrap();
+        }
+    }
+
+    /// Each stream must show everyone in `list`. Only if it `may_lag` can it show others too.
+    fn compare(&mut self, list: &List<u8>, may_lag: bool) {
+        while let Ok(update) = self.all.0.try_recv() {
+            apply(&mut self.all.1, update);
+        }
+        while let Ok(update) = self.friends.0.try_recv() {
+            apply(&mut self.friends.1, update);
+        }
+        while let Ok(update) = self.count.0.try_recv() {
+            self.count.1 = update.counts.first().map_or(0, |it| it.players);
+        }
+        let (mut all, mut friends) = (self.all.1.clone(), self.friends.1.clone());
+        assert!(friends.keys().all(|it| self.followed.contains(&**it)));
+        if may_lag {
+            assert!(self.count.1 >= list.len());
+            all.retain(|key, _| list.contains_key(key));
+            friends.retain(|key, _| list.contains_key(key));
+        } else {
+            assert_eq!(self.count.1, list.len());
+        }
+        assert_eq!(all, *list);
+        all.retain(|key, _| self.followed.contains(&**key));
+        assert_eq!(friends, all);
+    }
+}
+
+fn apply(list: &mut List<u8>, update: Update<u8>) {
+    let arrived = update.players.keys().filter(|it| !list.contains_key(*it));
+    assert!(arrived.eq(&update.arrived), "{update:?} after {list:?}");
+    list.extend(update.players);
+    assert!(update.gone.iter().all(|key| list.remove(key).is_some()));
+    assert_eq!(update.count, list.len());
 }
 
 impl Server {
-    fn new(world: &World, node: &str) -> Self {
+    fn new(world: &mut World, node: &str) -> Self {
         let presence = world.node(node).immediate();
         Self {
+            rosters: [0, LEAVE_DELAY_SECONDS].map(|it| RosterStreams::new(world, node, it)),
+            friend_to_toggle: None,
             seats: Vec::new(),
             counts: (
                 presence.watch_presence_counts("room:").unwrap(),
@@ -41,6 +115,20 @@ impl Server {
             first_room: (presence.watch_presences(ROOMS[0]).unwrap(), 0),
             presence,
         }
+    }
+
+    /// Polls the rosters' streams on their node, where a delay passes in virtual time.
+    fn compare_rosters(mut self, world: &mut World, node: &str, may_lag: bool) -> Self {
+        let roster = world.node(node).roster(ROOMS[0]);
+        world.on(node, async move |_| {
+            if let Some(player) = self.friend_to_toggle.take() {
+                (self.rosters.iter_mut()).for_each(|it| it.toggle_friend(player));
+            }
+            let list = roster.list().await.unwrap();
+            self.rosters[0].compare(&list, false);
+            self.rosters[1].compare(&list, may_lag);
+            self
+        })
     }
 
     /// Compares every query and stream with the full lists. Returns the number of sessions.
@@ -99,6 +187,14 @@ impl Server {
     }
 }
 
+type Servers = BTreeMap<&'static str, Server>;
+
+fn compare_rosters(world: &mut World, servers: Servers, may_lag: bool) -> Servers {
+    let compare =
+        |(node, server): (_, Server)| (node, server.compare_rosters(world, node, may_lag));
+    servers.into_iter().map(compare).collect()
+}
+
 #[test]
 fn every_query_agrees_with_the_full_list_under_random_faults() {
     for seed in seeds(&[2]) {
@@ -113,12 +209,16 @@ fn every_query_agrees_with_the_full_list_under_random_faults() {
                 for _ in 0..25 {
                     for server in servers.values_mut() {
                         server.seats.retain(|_| random.random_bool(0.8));
+                        if let Some(seat) = server.seats.choose(&mut random) {
+                            seat.set_meta(random.random_range(0..3)).unwrap();
+                        }
+                        server.friend_to_toggle = PLAYERS.choose(&mut random).copied();
                         let (room, player) =
                             (ROOMS.choose(&mut random), PLAYERS.choose(&mut random));
                         server.seats.push(
                             server
                                 .presence
-                                .track(*room.unwrap(), *player.unwrap(), "")
+                                .track(*room.unwrap(), *player.unwrap(), "0")
                                 .unwrap(),
                         );
                     }
@@ -143,12 +243,16 @@ fn every_query_agrees_with_the_full_list_under_random_faults() {
                         for server in servers.values_mut() {
                             server.compare();
                         }
+                        servers = compare_rosters(world, servers, true);
                     }
                 }
                 world.heal();
                 world.settle();
                 let seats: usize = servers.values().map(|it| it.seats.len()).sum();
                 assert!(servers.values_mut().all(|server| server.compare() == seats));
+                let servers = compare_rosters(world, servers, true);
+                world.run_for(secs(LEAVE_DELAY_SECONDS + 1));
+                compare_rosters(world, servers, false);
             });
     }
 }

@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 
 use headcount_cluster::GoneReason;
 
-use crate::api::track::roster::Roster;
+use crate::api::track::sessions::TopicSessions;
 use crate::format::dot::Owner;
 use crate::protocol::tests::world::{ROUND_MS, World};
 use crate::pubsub::Mailbox;
@@ -62,14 +62,14 @@ fn is_shown(world: &World, node: usize) -> bool {
 struct Observer {
     node: usize,
     events: Arc<Mailbox<WatchEvent>>,
-    roster: Roster,
+    roster: TopicSessions,
 }
 
 impl Observer {
     fn new(world: &mut World, node: usize) -> Self {
         let all = Selector::Prefix(b""[..].into());
         let (_, events) = world.nodes[node].replica.watch(&all, world.now).unwrap();
-        let roster = Roster::default();
+        let roster = TopicSessions::default();
         let mut observer = Self {
             node,
             events,

@@ -13,7 +13,7 @@ use proptest::sample::Index;
 use crate::api::handle::{ClusterPresence, HasHandle, Shared};
 use crate::api::local::LocalPresence;
 use crate::api::presence::Presence;
-use crate::api::track::roster::Roster;
+use crate::api::track::sessions::TopicSessions;
 use crate::api::track::{PresenceDiffs, Tracked, Tracking};
 use crate::format::dot::Owner;
 use crate::protocol::State;
@@ -70,7 +70,7 @@ fn describe_present(world: &World, node: usize) -> String {
 }
 
 /// The next diff for a subscriber on a node: joins, then leaves.
-fn next_diff(world: &World, node: usize, roster: &mut Roster) -> (String, String) {
+fn next_diff(world: &World, node: usize, roster: &mut TopicSessions) -> (String, String) {
     let diff = roster.diff(&world.nodes[node], &keys::topic_key(b"room"), world.now);
     (describe(&diff.joins), describe(&diff.leaves))
 }
@@ -87,7 +87,7 @@ fn sessions_under_one_key_join_and_leave_independently() {
     let web = track(&mut world, 1, session, "alice", "web");
     assert_ne!(phone, web);
     world.flush();
-    let mut roster = Roster::default();
+    let mut roster = TopicSessions::default();
     assert_eq!(describe_present(&world, 0), "alice: phone@n0, web@n1");
     assert_eq!(
         next_diff(&world, 0, &mut roster),
@@ -108,7 +108,7 @@ fn the_sessions_of_a_node_leave_with_it_and_join_again_when_it_returns() {
     let mut world = World::new(2);
     let reference = track(&mut world, 1, Owner::NODE, "bob", "web");
     world.settle();
-    let mut roster = Roster::default();
+    let mut roster = TopicSessions::default();
     assert_eq!(
         next_diff(&world, 0, &mut roster),
         diff_text("bob: web@n1", "")
@@ -150,7 +150,11 @@ fn the_sessions_of_a_node_leave_with_it_and_join_again_when_it_returns() {
 }
 
 /// The players that the next diff adds to the room and removes from it.
-fn player_changes(world: &World, node: usize, roster: &mut Roster) -> (Vec<Bytes>, Vec<Bytes>) {
+fn player_changes(
+    world: &World,
+    node: usize,
+    roster: &mut TopicSessions,
+) -> (Vec<Bytes>, Vec<Bytes>) {
     let diff = roster.diff(&world.nodes[node], &keys::topic_key(b"room"), world.now);
     (diff.arrived, diff.gone)
 }
@@ -160,7 +164,7 @@ fn player_changes(world: &World, node: usize, roster: &mut Roster) -> (Vec<Bytes
 fn a_player_who_reconnects_on_another_node_has_not_left_the_room() {
     let nobody = Vec::<Bytes>::new;
     let mut world = World::new(3);
-    let mut roster = Roster::default();
+    let mut roster = TopicSessions::default();
     track(&mut world, 1, Owner::NODE, "alice", "before");
     world.settle();
     assert_eq!(

@@ -2,5 +2,6 @@
 
 pub(crate) mod before_image;
 pub(crate) mod change;
+pub(crate) mod followers;
 pub(crate) mod presence_watches;
 pub(crate) mod watches;

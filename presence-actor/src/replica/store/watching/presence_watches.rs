@@ -1,4 +1,5 @@
-//! Invalidations for the readers of presence topics: the index, and the streams of diffs and counts.
+//! Invalidations for the readers of presence topics: the index, followers, and the streams of
+//! diffs and counts.
 //!
 //! These readers need no before-image. They are told which entries may have changed, and read those
 //! again. An invalidation may therefore be late or redundant, which lets a node that goes Down with
@@ -8,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::followers::{FollowerId, Followers};
 use crate::collections::blob::Blob;
 use crate::collections::segmented_map::SegmentedMap;
 use crate::format::dot::OriginIx;
@@ -27,7 +29,7 @@ pub(crate) enum PresenceSelector {
 /// What a stream must read again.
 #[derive(Debug)]
 pub(crate) enum Invalidation {
-    /// One field, or one topic's counts.
+    /// One field, one followed player, or one topic's counts.
     One(Blob),
     All,
 }
@@ -55,6 +57,9 @@ pub(crate) struct PresenceWatches {
     sessions: SegmentedMap<Invalidations>,
     /// By the length of the prefix, so that a topic is looked up once for each length.
     counts: BTreeMap<usize, BTreeMap<Blob, Invalidations>>,
+    /// By hash key. They need the index.
+    followers: SegmentedMap<Followers>,
+    next_follower: u64,
     len: usize,
     /// What the index must read again. `None` while there is no index.
     stale: Option<Vec<StaleEntry>>,
@@ -69,6 +74,8 @@ impl PresenceWatches {
         Self {
             sessions: SegmentedMap::new(seed),
             counts: BTreeMap::new(),
+            followers: SegmentedMap::new(seed),
+            next_follower: 0,
             len: 0,
             stale: None,
             sweeps: BTreeMap::new(),
@@ -76,7 +83,7 @@ impl PresenceWatches {
         }
     }
 
-    /// The number of selectors.
+    /// The number of selectors and followers.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -117,6 +124,29 @@ impl PresenceWatches {
         self.len -= 1;
     }
 
+    pub(crate) fn add_follower(&mut self, hash_key: &[u8], queue: Invalidations) -> FollowerId {
+        let id = FollowerId(self.next_follower);
+        self.next_follower += 1;
+        self.len += 1;
+        self.followers_mut(hash_key).queues.insert(id, queue);
+        id
+    }
+
+    pub(crate) fn followers_mut(&mut self, hash_key: &[u8]) -> &mut Followers {
+        (self.followers).get_or_insert_with(hash_key, Followers::default)
+    }
+
+    /// The follower must have stopped following its keys.
+    pub(crate) fn remove_follower(&mut self, hash_key: &[u8], id: FollowerId) {
+        let queues = &mut self.followers_mut(hash_key).queues;
+        // A node that stops removes all followers.
+        let was_listed = queues.remove(&id).is_some();
+        if queues.is_empty() {
+            self.followers.remove(hash_key);
+        }
+        self.len -= usize::from(was_listed);
+    }
+
     fn count_queue(&self, prefix: &[u8]) -> Option<&Invalidations> {
         self.counts.get(&prefix.len())?.get(prefix)
     }
@@ -124,7 +154,8 @@ impl PresenceWatches {
     /// Ends all streams.
     pub(crate) fn close(&self) {
         let counts = self.counts.values().flat_map(BTreeMap::values);
-        (self.sessions.values().chain(counts)).for_each(|queue| queue.close());
+        let followers = self.followers.values().flat_map(|it| it.queues.values());
+        (self.sessions.values().chain(counts).chain(followers)).for_each(|queue| queue.close());
     }
 
     pub(crate) fn start_indexing(&mut self) {
@@ -145,6 +176,9 @@ impl PresenceWatches {
         if let Some(queue) = self.sessions.get(key) {
             let event = field.cloned().map_or(Invalidation::All, Invalidation::One);
             self.missed += queue.push(event) as u64;
+        }
+        if let Some(followers) = self.followers.get(key) {
+            self.missed += followers.invalidate(field) as u64;
         }
         if let Some(stale) = &mut self.stale {
             stale.push((key.into(), field.cloned()));

@@ -59,7 +59,7 @@ pub(crate) struct HeldLocks {
 }
 
 pub struct NodeServices {
-    pub(crate) me: NodeId,
+    pub me: NodeId,
     pub(crate) store: Store,
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) threads: Threads,

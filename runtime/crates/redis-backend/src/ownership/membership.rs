@@ -102,6 +102,10 @@ impl Membership {
         Ok(())
     }
 
+    pub async fn stopped(&self) {
+        self.presence.backend().stopped.cancelled().await;
+    }
+
     pub async fn leave(&self) -> Result<(), Error> {
         self.transport.announce_leave().await;
         self.dispatcher.close();

@@ -9,7 +9,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::platform::executor::{self, timeout};
@@ -28,13 +27,10 @@ use tokio::time::Instant;
 
 use super::hash_reads;
 use super::pubsub::{escape_glob, presence_pattern};
-use super::topic_mirror::{Barrier, channel, new_copies};
+use super::topic_mirror::{Barrier, IDLE_LIFETIME, channel, new_copies};
 use crate::backend::Backend;
 use crate::connections::command_connection::ReconnectBackoff;
 use crate::error::{RedisFault, backend_error};
-
-/// How long a mirror without streams is kept after a query, so that the next one needs no scan.
-const IDLE_LIFETIME: Duration = Duration::from_secs(30);
 
 /// Redis matches each published message against every pattern. Beyond this many mirrors, a new one
 /// therefore has a shorter prefix, which later queries can share.

@@ -1,4 +1,4 @@
-//! Local copies of the presence topics that this process watches.
+//! Local copies of the presence topics that this process watches, or reads through a roster.
 //!
 //! The scripts publish the name of each field that they change in a topic. One task for each watched
 //! topic reads those fields into a `LocalPresence`, whose ordinary diff streams serve the callers. It
@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -15,6 +16,7 @@ use headcount_cluster::SystemClock;
 use headcount_cluster::platform::executor;
 use headcount_presence::api::handle::HasHandle as _;
 use headcount_presence::api::presence::Result;
+use headcount_presence::api::track::LocalTopic;
 use headcount_presence::internal::topic_key;
 use headcount_presence::protocol::State;
 use headcount_presence::pubsub::SubscriptionKind;
@@ -34,6 +36,9 @@ use super::shared_reads::SharedReads;
 use crate::backend::Backend;
 use crate::connections::command_connection::ReconnectBackoff;
 use crate::connections::reply;
+
+/// How long a mirror without streams is kept after a read, so that the next one need not load it.
+pub(super) const IDLE_LIFETIME: Duration = Duration::from_secs(30);
 
 /// If the changed fields outnumber the copied ones by this many, the whole topic is read instead.
 const MAX_EXCESS_CHANGES: usize = 1_000;
@@ -67,6 +72,8 @@ pub(crate) struct TopicMirror {
     copy_topic: String,
     /// Asks the task to report when it has handled all earlier notifications.
     barriers: mpsc::UnboundedSender<Barrier>,
+    /// Until when a task keeps this mirror after a read.
+    idle_at: Mutex<Option<Instant>>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -74,17 +81,47 @@ pub(super) type Barrier = oneshot::Sender<Result<()>>;
 
 impl TopicMirror {
     pub(crate) async fn watch(backend: &Arc<Backend>, topic: Bytes) -> Result<PresenceDiffs> {
-        let copies = (backend.mirrors.copies).get_or_init(|| new_copies(&backend.limits));
-        backend.check_open()?;
-        let hash_key = topic_key(&topic);
-        backend.limits.check_topic_key(&hash_key)?;
-        let mirror = Self::open(backend, copies, hash_key)?;
+        let (mirror, copies) = Self::open(backend, &topic)?;
         let diffs = copies.watch_presences(&mirror.copy_topic).await?;
+        mirror.catch_up().await?;
+        Ok(diffs.with_source(topic, Some(mirror)))
+    }
+
+    /// The copy of a topic, which is then kept for [`IDLE_LIFETIME`]. While notifications cannot
+    /// arrive, this fails rather than return stale data.
+    pub(crate) async fn current_copy(backend: &Arc<Backend>, topic: &[u8]) -> Result<LocalTopic> {
+        let (mirror, copies) = Self::open(backend, topic)?;
+        await_subscribed(backend, &mirror.hash_key).await?;
+        mirror.catch_up().await?;
+        let idle_at = Instant::now() + IDLE_LIFETIME;
+        if mirror.idle_at.lock().replace(idle_at).is_none() {
+            executor::spawn(Arc::clone(&mirror).keep_until_idle());
+        }
+        Ok(LocalTopic {
+            presence: copies.handle().clone(),
+            topic: mirror.copy_topic.clone().into(),
+            source: Some(mirror),
+        })
+    }
+
+    /// Waits until the task has handled all earlier notifications.
+    async fn catch_up(&self) -> Result<()> {
         let (barrier, reached) = oneshot::channel();
         // If the task has ended, the receiver reports that.
-        let _ = mirror.barriers.send(barrier);
-        reached.await.unwrap_or(Err(Error::Closed))?;
-        Ok(diffs.with_source(mirror))
+        let _ = self.barriers.send(barrier);
+        reached.await.unwrap_or(Err(Error::Closed))
+    }
+
+    async fn keep_until_idle(self: Arc<Self>) {
+        while let Some(idle_at) = self.remaining_use() {
+            executor::sleep_until(idle_at).await;
+        }
+    }
+
+    fn remaining_use(&self) -> Option<Instant> {
+        let mut idle_at = self.idle_at.lock();
+        idle_at.take_if(|at| *at <= Instant::now());
+        *idle_at
     }
 
     /// Makes a topic's mirror, if there is one, read a field again.
@@ -97,10 +134,15 @@ impl TopicMirror {
         (backend.topics.subscribers).deliver(SubscriptionKind::Topic, &channel(hash_key), &event);
     }
 
-    fn open(backend: &Arc<Backend>, copies: &LocalPresence, hash_key: Bytes) -> Result<Arc<Self>> {
+    /// Returns the topic's mirror, and the store of all copies.
+    fn open<'a>(backend: &'a Arc<Backend>, topic: &[u8]) -> Result<(Arc<Self>, &'a LocalPresence)> {
+        let copies = (backend.mirrors.copies).get_or_init(|| new_copies(&backend.limits));
+        backend.check_open()?;
+        let hash_key = topic_key(topic);
+        backend.limits.check_topic_key(&hash_key)?;
         let mut mirrors = backend.mirrors.by_hash_key.lock();
         if let Some(mirror) = mirrors.get(&hash_key).and_then(Weak::upgrade) {
-            return Ok(mirror);
+            return Ok((mirror, copies));
         }
         let id = backend.next_handle_id.fetch_add(1, Ordering::Relaxed);
         let (barriers, requests) = mpsc::unbounded_channel();
@@ -123,10 +165,11 @@ impl TopicMirror {
             hash_key: hash_key.clone(),
             copy_topic: id.to_string(),
             barriers,
+            idle_at: Mutex::default(),
             _task: AbortOnDropHandle::new(executor::spawn(task.run(requests))),
         });
         mirrors.insert(hash_key, Arc::downgrade(&mirror));
-        Ok(mirror)
+        Ok((mirror, copies))
     }
 }
 
@@ -146,6 +189,13 @@ impl Drop for TopicMirror {
 /// The channel of a topic's notifications, as in `ownership.lua`: its key after a zero byte.
 pub(super) fn channel(hash_key: &[u8]) -> Vec<u8> {
     [b"\0", hash_key].concat()
+}
+
+/// Returns at once while the topic's subscription is in place. Otherwise it waits for a new one, whose
+/// gap is then among the notifications.
+async fn await_subscribed(backend: &Backend, hash_key: &[u8]) -> Result<()> {
+    let subscribed = (backend.topics).subscribe(SubscriptionKind::Topic, &channel(hash_key));
+    backend.await_subscribed(subscribed).await
 }
 
 /// The copies must take whatever a node with other limits has written.
@@ -229,10 +279,8 @@ impl MirrorTask {
     }
 
     async fn load(&self, backend: &Backend) -> Result<()> {
-        // Changes after the load must be notified. This returns at once if Redis has confirmed it.
-        let subscribed =
-            (backend.topics).subscribe(SubscriptionKind::Topic, &channel(&self.hash_key));
-        backend.await_subscribed(subscribed).await?;
+        // Changes after the load must be notified.
+        await_subscribed(backend, &self.hash_key).await?;
         let stored = reply::pairs(self.query(backend, "HGETALL").await?);
         let stored = stored.map_err(|fault| backend.error(fault))?;
         let copied = self.copies.hgetall(&self.copy_key).await?.into_iter();

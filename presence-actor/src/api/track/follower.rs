@@ -1,0 +1,207 @@
+//! A reader of some players of a topic.
+//!
+//! The core tells it which of its players may have changed, and it reads those from the index. It
+//! keeps a digest of each player's sessions, not a copy, so that a friends list takes little memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker};
+
+use headcount_cluster::primitives::knobs::Knob;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::leave_delay::Delayable as _;
+use super::player_changes::PlayerChanges;
+use super::queries::{query, query_built};
+use crate::api::handle::Shared;
+use crate::collections::blob::Blob;
+use crate::replica::presences::Present;
+use crate::replica::presences::keys::{KEY_PREFIX, topic_key};
+use crate::replica::store::accounting::index_memory::IndexMemory;
+use crate::replica::store::watching::followers::FollowerId;
+use crate::replica::store::watching::presence_watches::{Invalidation, Invalidations};
+use crate::types::error::{Error, Result};
+
+/// How many players are added, read or removed in one lock acquisition.
+const PLAYERS_PER_SLICE: usize = 1024;
+
+/// The memory of a followed key in a follower and in the core, without a long key's allocation.
+const FOLLOW_BYTES: usize = 80;
+
+pub(super) struct Follower {
+    shared: Weak<Shared>,
+    hash_key: Blob,
+    id: FollowerId,
+    invalidations: Invalidations,
+    /// Each followed key, with the digest of the sessions last reported, if there were any.
+    reported: BTreeMap<Blob, Option<NonZeroU64>>,
+    has_reported: bool,
+    key_bytes: usize,
+    memory: IndexMemory,
+}
+
+impl Follower {
+    pub(super) async fn open(shared: &Arc<Shared>, topic: &[u8], keys: &[Blob]) -> Result<Self> {
+        let hash_key = Blob::from(&topic_key(topic)[..]);
+        let (added, memory) = shared.write(|state, _| {
+            let replica = &mut state.replica;
+            (replica.add_follower(&hash_key), replica.index_memory())
+        });
+        let (id, invalidations) = added?;
+        let mut follower = Self {
+            shared: Arc::downgrade(shared),
+            hash_key,
+            id,
+            invalidations,
+            reported: BTreeMap::new(),
+            has_reported: false,
+            key_bytes: 0,
+            memory,
+        };
+        query(shared, |_| ()).await?;
+        for slice in keys.chunks(Knob::SliceEntries.cap(PLAYERS_PER_SLICE)) {
+            follower.register(slice)?;
+        }
+        // A map that is built from a list has full nodes.
+        follower.reported = std::mem::take(&mut follower.reported).into_iter().collect();
+        Ok(follower)
+    }
+
+    /// Follows one more key. The next item has its sessions, if there are any.
+    pub(super) fn add(&mut self, key: Blob) -> Result<()> {
+        if !self.reported.contains_key(&key) {
+            self.register(std::slice::from_ref(&key))?;
+            self.invalidations.push(Invalidation::One(key));
+        }
+        Ok(())
+    }
+
+    /// Stops following a key, and wakes the stream. Returns whether it was reported as present.
+    pub(super) fn remove(&mut self, key: Blob) -> bool {
+        let Some(digest) = self.reported.remove(&key) else {
+            return false;
+        };
+        self.key_bytes -= memory_of(&key);
+        self.memory.set(self.key_bytes);
+        self.unregister(std::slice::from_ref(&key));
+        self.invalidations.push(Invalidation::One(key));
+        digest.is_some()
+    }
+
+    fn register(&mut self, keys: &[Blob]) -> Result<()> {
+        let shared = self.shared.upgrade().ok_or(Error::Closed)?;
+        shared.write(|state, _| {
+            state.replica.check_follows(keys)?;
+            let followers = state.replica.followers_mut(&self.hash_key);
+            for key in keys {
+                if !self.reported.contains_key(key) {
+                    self.key_bytes += memory_of(key);
+                    self.reported.insert(followers.follow(key, self.id), None);
+                }
+            }
+            self.memory.set(self.key_bytes);
+            Ok(())
+        })
+    }
+
+    fn unregister(&self, keys: &[Blob]) {
+        if let Some(shared) = self.shared.upgrade() {
+            shared.write(|state, _| {
+                let followers = state.replica.followers_mut(&self.hash_key);
+                for key in keys {
+                    followers.unfollow(key.clone(), self.id);
+                }
+            });
+        }
+    }
+
+    pub(super) fn poll_next(&mut self, waker: &Waker) -> Poll<Option<PlayerChanges>> {
+        let mut changes = PlayerChanges {
+            is_snapshot: !std::mem::replace(&mut self.has_reported, true),
+            ..PlayerChanges::default()
+        };
+        let (mut keys, mut is_all_outdated) = (BTreeSet::new(), changes.is_snapshot);
+        let mut context = Context::from_waker(waker);
+        let has_ended = loop {
+            match self.invalidations.poll_next(&mut context) {
+                Poll::Ready(Some(Invalidation::One(key))) => _ = keys.insert(key),
+                Poll::Ready(Some(Invalidation::All)) => is_all_outdated = true,
+                Poll::Ready(None) => break true,
+                Poll::Pending => break false,
+            }
+        };
+        let keys: Vec<Blob> = if is_all_outdated {
+            self.reported.keys().cloned().collect()
+        } else {
+            keys.into_iter().collect()
+        };
+        for slice in keys.chunks(Knob::SliceEntries.cap(PLAYERS_PER_SLICE)) {
+            // A node that has stopped reports no more changes.
+            for (key, sessions) in slice.iter().zip(self.read(slice).unwrap_or_default()) {
+                self.compare(key, sessions, &mut changes);
+            }
+        }
+        if changes.is_reported() {
+            Poll::Ready(Some(changes))
+        } else if has_ended {
+            Poll::Ready(None)
+        } else {
+            Poll::Pending
+        }
+    }
+
+    fn read(&self, keys: &[Blob]) -> Result<Vec<Vec<Present>>> {
+        let shared = self.shared.upgrade().ok_or(Error::Closed)?;
+        let topic = &self.hash_key[KEY_PREFIX.len()..];
+        query_built(&shared, |queries| {
+            let sessions = keys.iter().map(|key| queries.sessions_of(topic, key));
+            sessions.collect()
+        })
+    }
+
+    fn compare(&mut self, key: &Blob, sessions: Vec<Present>, changes: &mut PlayerChanges) {
+        let Some(reported) = self.reported.get_mut(key) else {
+            return;
+        };
+        let current = digest(&sessions);
+        let before = std::mem::replace(reported, current);
+        if before == current {
+            return;
+        }
+        let key = key.to_bytes();
+        if current.is_none() {
+            return changes.gone.push(key);
+        }
+        if before.is_none() {
+            changes.arrived.push(key.clone());
+        }
+        changes.players.insert(key, sessions);
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let keys: Vec<Blob> = std::mem::take(&mut self.reported).into_keys().collect();
+        for slice in keys.chunks(Knob::SliceEntries.cap(PLAYERS_PER_SLICE)) {
+            self.unregister(slice);
+        }
+        if let Some(shared) = self.shared.upgrade() {
+            shared.write(|state, _| state.replica.remove_follower(&self.hash_key, self.id));
+        }
+    }
+}
+
+/// Counts a long key for each follower, although they share it.
+fn memory_of(key: &Blob) -> usize {
+    FOLLOW_BYTES + Blob::heap_bytes(key.len())
+}
+
+/// `None` for no sessions.
+fn digest(sessions: &[Present]) -> Option<NonZeroU64> {
+    let hash = sessions.iter().fold(0, |seed, session| {
+        let seed = xxh3_64_with_seed(&session.reference.digits(), seed);
+        xxh3_64_with_seed(&session.meta, seed)
+    });
+    (!sessions.is_empty()).then(|| NonZeroU64::new(hash).unwrap_or(NonZeroU64::MIN))
+}

@@ -1,0 +1,101 @@
+//! Streams of a topic's players, all or some, on which the typed rosters are built.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::feed::Reader;
+use super::follower::Follower;
+use super::leave_delay::LeaveDelay;
+use super::player_changes::PlayerChanges;
+use super::sessions::TopicSessions;
+use crate::api::handle::ClusterPresence;
+use crate::collections::blob::Blob;
+use crate::replica::presences::keys::topic_key;
+use crate::types::error::Result;
+
+/// What keeps another backend's copy of a topic up to date, until it is dropped.
+pub type Source = Option<Arc<dyn Any + Send + Sync>>;
+
+/// Where this process can read a topic: in its replica, or in a copy of another backend's data.
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub struct LocalTopic {
+    pub presence: ClusterPresence,
+    pub topic: Bytes,
+    pub source: Source,
+}
+
+/// All players of a topic. It shares its work with the topic's streams of diffs.
+#[allow(missing_debug_implementations)] // its wrapper has one
+pub struct AllPlayers {
+    reader: Reader<TopicSessions>,
+    delay: LeaveDelay<PlayerChanges>,
+    _source: Source,
+}
+
+/// The followed players of a topic.
+#[allow(missing_debug_implementations)] // its wrapper has one
+pub struct FollowedPlayers {
+    follower: Follower,
+    delay: LeaveDelay<PlayerChanges>,
+    _source: Source,
+}
+
+// A roster's `Updates` and `Follower` document the methods.
+#[allow(missing_docs, clippy::missing_errors_doc)]
+impl AllPlayers {
+    pub fn open(local: LocalTopic) -> Result<Self> {
+        Ok(Self {
+            reader: Reader::open(local.presence.shared(), topic_key(&local.topic)[..].into())?,
+            delay: LeaveDelay::default(),
+            _source: local.source,
+        })
+    }
+
+    pub fn set_delay(&mut self, delay: Duration) {
+        self.delay.set_delay(delay);
+    }
+
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<PlayerChanges>> {
+        let reader = &mut self.reader;
+        (self.delay).poll_next(context, |waker| {
+            reader.poll_with(waker, TopicSessions::player_changes)
+        })
+    }
+}
+
+#[allow(missing_docs, clippy::missing_errors_doc)]
+impl FollowedPlayers {
+    pub async fn open(local: LocalTopic, keys: &[Blob]) -> Result<Self> {
+        Ok(Self {
+            follower: Follower::open(local.presence.shared(), &local.topic, keys).await?,
+            delay: LeaveDelay::default(),
+            _source: local.source,
+        })
+    }
+
+    pub fn set_delay(&mut self, delay: Duration) {
+        self.delay.set_delay(delay);
+    }
+
+    pub fn add(&mut self, key: &[u8]) -> Result<()> {
+        self.follower.add(key.into())
+    }
+
+    pub fn remove(&mut self, key: &[u8]) {
+        let was_present = self.follower.remove(key.into());
+        let (held, key) = (&mut self.delay.held, Bytes::copy_from_slice(key));
+        if held.cancel(&key).is_some() || was_present {
+            held.hold_until(key, (), Instant::now());
+        }
+    }
+
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<PlayerChanges>> {
+        (self.delay).poll_next(context, |waker| self.follower.poll_next(waker))
+    }
+}

@@ -1,0 +1,248 @@
+//! Rosters: who is online, or in a room, across all servers.
+//!
+//! A [`Roster`] is a [tracked topic](crate::tracking) whose keys are strings and whose metadata is
+//! plain JSON, so Node.js, C# and Redis clients see the same players. A *player* is a key, and has
+//! one *session* for each call of [`track`](Roster::track), such as one for each browser tab.
+//!
+//! ```
+//! use headcount::Node;
+//!
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct Player {
+//!     level: u32,
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+//! let lobby = node.roster::<Player>("lobby");
+//! let alice = lobby.track("alice", &Player { level: 7 }).await?; // until it is dropped
+//!
+//! let mut friends = lobby.follow(["alice", "bob"]).await?;
+//! assert_eq!(friends.recv().await.expect("the node runs").arrived, ["alice"]);
+//!
+//! alice.update(&Player { level: 8 }).await?;
+//! let update = friends.recv().await.expect("the node runs");
+//! assert_eq!(update.players["alice"][0].meta.as_ref().map(|it| it.level), Some(8));
+//!
+//! drop(alice);
+//! assert_eq!(friends.recv().await.expect("the node runs").gone, ["alice"]);
+//! # node.leave().await;
+//! # Ok(())
+//! # }
+//! ```
+
+mod admission;
+mod guard;
+mod results;
+mod streams;
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use headcount_presence::api::track::{AllPlayers, FollowedPlayers};
+use headcount_presence::internal::Blob;
+use headcount_presence::{Result, Tracking as _};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub(crate) use self::admission::Admission;
+pub use self::guard::Guard;
+use self::results::Decoding;
+pub use self::results::{List, Page, Session, Update};
+pub use self::streams::{Follower, Updates};
+#[cfg(doc)]
+use crate::Error;
+use crate::any_presence::AnyPresence;
+use crate::json::{self, Decoder};
+
+/// The players in a topic, each with metadata of type `M`, from
+/// [`AnyNode::roster`](crate::AnyNode::roster). Use `()` for no metadata. It is cheap to create and to
+/// clone, and does not keep its node running.
+///
+/// Reads are local. They include this node's completed calls of `track`, and other servers' changes
+/// shortly afterwards. On Redis, the first read loads the roster, and this process then keeps its
+/// copy up to date while it has a stream, and for 30 s after a read.
+///
+/// Every method can fail with [`Error::Closed`], with [`Error::TooLarge`] for a long name, key or
+/// value, and on Redis with [`Error::Backend`].
+pub struct Roster<M> {
+    presence: AnyPresence,
+    admission: Admission,
+    decoding: Decoding<M>,
+}
+
+#[allow(clippy::missing_errors_doc)] // the type lists the common ones
+impl<M> Roster<M> {
+    pub(crate) fn new(
+        presence: AnyPresence,
+        admission: Admission,
+        decoder: &Arc<Decoder>,
+        name: &str,
+    ) -> Self {
+        let decoding = Decoding {
+            decoder: Arc::clone(decoder),
+            name: name.into(),
+            meta: PhantomData,
+        };
+        Self {
+            presence,
+            admission,
+            decoding,
+        }
+    }
+
+    /// The topic's name.
+    pub fn name(&self) -> &str {
+        &self.decoding.name
+    }
+
+    /// Adds a session for the player `key`, until the guard is dropped or this node stops. If the
+    /// future is dropped, nothing remains tracked.
+    ///
+    /// # Errors
+    /// [`Error::NotSerializable`], [`Error::OutOfMemory`].
+    pub async fn track(&self, key: impl AsRef<str>, meta: &M) -> Result<Guard<M>>
+    where
+        M: Serialize,
+    {
+        let meta = json::encode(meta)?;
+        let tracking = self.presence.track(self.name(), key.as_ref(), meta);
+        tracking.await.map(Guard::new)
+    }
+
+    /// Like [`track`](Self::track), but returns `None` if the roster already has `limit` other
+    /// players. A player's further sessions take no seat. Concurrent callers on all servers are
+    /// admitted one at a time, which suits rooms, but not a limit for a whole game.
+    ///
+    /// The limit is checked only on admission. A roster can exceed it after a partition, after a
+    /// server was paused until its players were removed, or through `track`. It then admits no new
+    /// player, and evicts nobody. In a cluster, it then also refuses a further session of a player
+    /// who has none on this node.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = headcount::Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+    /// let duel = node.roster::<()>("room:duel");
+    /// let alice = duel.try_track("alice", &(), 2).await?;
+    /// let bob = duel.try_track("bob", &(), 2).await?;
+    /// assert!(alice.is_some() && bob.is_some());
+    /// assert!(duel.try_track("carol", &(), 2).await?.is_none());
+    /// # node.leave().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of `track`, and [`Error::TryAgain`] if this caller's turn did not come within
+    /// `home_wait`. After an error, nothing remains tracked.
+    pub async fn try_track(
+        &self,
+        key: impl AsRef<str>,
+        meta: &M,
+        limit: usize,
+    ) -> Result<Option<Guard<M>>>
+    where
+        M: Serialize,
+    {
+        let meta = json::encode(meta)?;
+        let admitting = (self.admission).admit(self.name(), key.as_ref(), &meta, limit);
+        Ok(Box::pin(admitting).await?.map(Guard::new))
+    }
+
+    /// The number of players.
+    pub async fn count(&self) -> Result<usize> {
+        let local = self.presence.local_topic(self.name()).await?;
+        Ok(local.presence.presence_count(local.topic).await?.players)
+    }
+
+    /// A player's sessions. Empty if the player is not there.
+    pub async fn get(&self, key: impl AsRef<str>) -> Result<Vec<Session<M>>>
+    where
+        M: DeserializeOwned,
+    {
+        let local = self.presence.local_topic(self.name()).await?;
+        let sessions = local.presence.presences_of(local.topic, key.as_ref());
+        Ok(self.decoding.sessions(&sessions.await?))
+    }
+
+    /// All players. For a large roster, prefer [`page`](Self::page).
+    pub async fn list(&self) -> Result<List<M>>
+    where
+        M: DeserializeOwned,
+    {
+        let local = self.presence.local_topic(self.name()).await?;
+        let presences = local.presence.presences(local.topic).await?;
+        Ok(self.decoding.list(presences))
+    }
+
+    /// Up to `size` players, in the byte order of their keys. `after` is `None` for the first page,
+    /// and then the previous page's [`next`](Page::next). A player who stays while the pages are read
+    /// is in exactly one of them.
+    ///
+    /// # Errors
+    /// [`Error::InvalidPageSize`] unless `size` is 1 to 10,000.
+    pub async fn page(&self, after: Option<&str>, size: usize) -> Result<Page<M>>
+    where
+        M: DeserializeOwned,
+    {
+        let local = self.presence.local_topic(self.name()).await?;
+        let (presence, topic) = (&local.presence, &local.topic);
+        let after = after.map(str::as_bytes);
+        let mut page = presence.presence_page(topic, after, size).await?;
+        // Another interface can track a key that is not text, which a string cursor would not pass.
+        while let Some(last) = page.next.take_if(|key| str::from_utf8(key).is_err()) {
+            let more = presence.presence_page(topic, Some(&last), 1).await?;
+            page.presences.extend(more.presences);
+            page.next = more.next;
+        }
+        Ok(Page {
+            players: self.decoding.list(page.presences),
+            next: page.next.as_deref().map(results::text),
+        })
+    }
+
+    /// Streams all players: first those who are there, and then each change. A node's streams of one
+    /// roster share their work, and count as one of `max_watches`.
+    ///
+    /// # Errors
+    /// [`Error::TooMany`] beyond `max_watches`.
+    pub async fn watch(&self) -> Result<Updates<M>> {
+        let local = self.presence.local_topic(self.name()).await?;
+        let players = AllPlayers::open(local)?;
+        Ok(Updates::new(players, self.decoding.clone()))
+    }
+
+    /// Like [`watch`](Self::watch), but only for some players, such as a friends list. A change costs
+    /// only its followers. Each follower counts as one of `max_watches`, and its keys count towards
+    /// `max_memory_bytes`.
+    ///
+    /// # Errors
+    /// [`Error::TooMany`] beyond `max_watches`, and [`Error::OutOfMemory`].
+    pub async fn follow(&self, keys: impl IntoIterator<Item: AsRef<str>>) -> Result<Follower<M>> {
+        let keys: Vec<Blob> = (keys.into_iter())
+            .map(|key| key.as_ref().as_bytes().into())
+            .collect();
+        let local = self.presence.local_topic(self.name()).await?;
+        let opening = FollowedPlayers::open(local, &keys);
+        Ok(Follower::new(opening.await?, self.decoding.clone()))
+    }
+}
+
+impl<M> Clone for Roster<M> {
+    fn clone(&self) -> Self {
+        Self {
+            presence: self.presence.clone(),
+            admission: self.admission.clone(),
+            decoding: self.decoding.clone(),
+        }
+    }
+}
+
+impl<M> fmt::Debug for Roster<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Roster").field(&self.name()).finish()
+    }
+}
