@@ -105,7 +105,13 @@ fn the_demo_finishes_when_standard_output_is_closed() {
 fn the_demo_fails_if_a_node_shows_a_player_who_never_connected() {
     let demo = RunningDemo::start();
     let asked = program()
-        .args(["ask", "--cluster", "demo", &demo.address, "SADD lobby eve"])
+        .args([
+            "ask",
+            "--cluster",
+            "demo",
+            &demo.address,
+            "TRACK lobby eve {}",
+        ])
         .output()
         .unwrap();
     assert!(asked.status.success(), "{asked:?}");

@@ -66,7 +66,7 @@ pub(super) async fn eventually<T>(
 pub(super) struct View {
     /// The number of nodes that are Up and linked.
     pub(super) nodes_up: usize,
-    /// A set of ephemeral entries.
+    /// The tracked players.
     pub(super) lobby: BTreeSet<String>,
     /// A set of shared entries.
     pub(super) maps: BTreeSet<String>,

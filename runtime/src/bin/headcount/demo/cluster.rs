@@ -50,7 +50,7 @@ impl DemoCluster {
         let read = async |node: &mut NodeProcess| {
             Ok(View {
                 nodes_up: node.nodes_up().await?,
-                lobby: node.members("lobby").await?.into_iter().collect(),
+                lobby: node.players("lobby").await?.into_iter().collect(),
                 maps: node.members("maps").await?.into_iter().collect(),
                 gold: node.counter("gold").await?,
             })

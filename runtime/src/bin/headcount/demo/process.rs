@@ -134,6 +134,14 @@ impl NodeProcess {
         Ok(values.map(|(_, value)| unquote(value)).collect())
     }
 
+    /// The tracked players of a topic.
+    pub(super) async fn players(&mut self, topic: &str) -> Result<Vec<String>, DemoError> {
+        let reply = self.ask(&format!("PRESENCES {topic}")).await?;
+        // The first of a session's lines has its key, as in `2) 1) "bob"`.
+        let keys = reply.iter().filter_map(|line| line.split_once(") 1) "));
+        Ok(keys.map(|(_, key)| unquote(key)).collect())
+    }
+
     /// The value of a counter, which is zero if it does not exist.
     pub(super) async fn counter(&mut self, key: &str) -> Result<u64, DemoError> {
         let command = format!("GET {key}");

@@ -104,11 +104,11 @@ impl Scenario<'_> {
         for (index, player) in PLAYERS[..=self.last].iter().enumerate() {
             self.cluster.nodes[index].ask("SUBSCRIBE chat").await?;
             let comment = if index == 0 {
-                "OWNED: listed only while her node is up"
+                "listed only while her node is up"
             } else {
                 ""
             };
-            let command = format!("OWNED SADD lobby {player}");
+            let command = format!("TRACK lobby {player} {{}}");
             self.execute(index, &command, comment).await?;
         }
         narrator.pause().await;
@@ -161,7 +161,7 @@ impl Scenario<'_> {
         );
         narrator.verified(&claim).await;
 
-        self.execute(0, "OWNED SADD lobby yuki", "one side keeps writing")
+        self.execute(0, "TRACK lobby yuki {}", "one side keeps writing")
             .await?;
         self.execute(0, "SADD maps desert", "").await?;
         self.execute(0, "SREM maps forest", "").await?;
@@ -171,7 +171,7 @@ impl Scenario<'_> {
         others.gold = 15;
         narrator.pause().await;
 
-        self.execute(last, "OWNED SADD lobby zoe", "and so does the other")
+        self.execute(last, "TRACK lobby zoe {}", "and so does the other")
             .await?;
         self.execute(last, "SADD maps island", "").await?;
         self.execute(last, "INCRBY gold 7", "").await?;
