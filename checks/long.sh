@@ -365,7 +365,7 @@ long_dependencies() {
 }
 
 long_install() {
-    needs "installation" git node npm || return
+    needs "installation" git node npm redis-server || return
     # npm 12 is the first that refuses git dependencies by default. It needs a newer Node than the package does.
     local PATH=$tools/npm-12/node_modules/.bin:$tools/node-24/bin:$PATH
     if has micromamba; then

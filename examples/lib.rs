@@ -4,7 +4,7 @@
 //! - `chat`: a Socket.IO server in Rust, on several machines
 //! - `game`: players on three servers, one of which may die
 //! - `game_loop`: a lobby with chat on three processes, without `async`
-//! - `lobby`: rooms, presence and chat in actix-web, in a cluster or on Redis
+//! - `lobby`: rooms, seats, friends and chat in actix-web, in a cluster or on Redis
 //! - `trade`: a trade between two actors that survives faults; it needs `--features simulations`
 //!
 //! Run one with `cargo run -p headcount-examples --example arena`. Most exit by themselves, and
@@ -33,6 +33,8 @@ mod manual {
         Readme: "../README.md",
         GettingStarted: "../docs/guides/setup/getting-started.md",
         GameLoop: "../docs/guides/setup/game-loop.md",
+        Rosters: "../docs/guides/players/rosters.md",
+        Axum: "../docs/guides/setup/axum.md",
         Presence: "../docs/guides/players/presence.md",
         PresenceQueries: "../docs/guides/players/presence-queries.md",
         Actix: "../docs/guides/setup/actix.md",

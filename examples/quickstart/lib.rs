@@ -1,6 +1,6 @@
 //! The examples of the README, in a package of their own so that they need no web framework.
 //!
-//! - `hello`: two nodes share a set and a topic
+//! - `hello`: two nodes share a lobby and a chat
 //! - `seats`: testing your own server against crashes and partitions; it needs
 //!   `--features simulations`
 //!
