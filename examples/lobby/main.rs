@@ -34,7 +34,7 @@ async fn main() -> ExitCode {
         });
         let server = server.shutdown_timeout(0).listen(listener.into_std()?)?;
         tokio::select! {
-            served = server.run() => served?, // until Ctrl-C or SIGTERM
+            outcome = server.run() => outcome?, // until Ctrl-C or SIGTERM
             reason = node.stopped() => return Err(reason.to_string().into()),
         }
         Ok(node.leave().await?)
