@@ -299,6 +299,7 @@ impl State {
         self.replica.sweep_presences(self.batch_sizes.slice_entries);
         self.replica
             .purge_gone_entries(self.batch_sizes.slice_entries);
+        let has_retired_interest = self.pubsub.sweep_interest(self.batch_sizes.slice_entries);
         self.end_expired_clients(now);
         self.merge_slice(now);
         self.measure_lag(now);
@@ -308,6 +309,7 @@ impl State {
         self.drive_atomic(now);
         let due = self.keyspace.deadlines.is_due(now) || self.has_atomic_work(now);
         due || self.has_backlog()
+            || has_retired_interest
             || !self.pending_purge.is_empty()
             || !self.keyspace.watches.presences.sweeps.is_empty()
             || self.has_expired_client(now)

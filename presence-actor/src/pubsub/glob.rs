@@ -42,20 +42,36 @@ pub(crate) fn literal_prefix(pattern: &[u8]) -> &[u8] {
     &pattern[..end.unwrap_or(pattern.len())]
 }
 
+/// The part of a pattern after its last wildcard, class or escape; empty if it has none. Every
+/// matching string ends with it, after the literal prefix.
+pub(crate) fn literal_suffix(pattern: &[u8]) -> &[u8] {
+    let mut rest = &pattern[literal_prefix(pattern).len()..];
+    loop {
+        rest = match &rest[literal_prefix(rest).len()..] {
+            [] => return rest,
+            class @ [b'[', ..] => &class[parse_class(class, 0).1..],
+            [b'\\', _, after @ ..] | [_, after @ ..] => after,
+        };
+    }
+}
+
 /// Matches one byte against the first element of a pattern; returns the element's length.
 fn matches_one(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [b'?', ..] => Some(1),
-        [b'[', ..] => matches_class(pattern, byte),
+        [b'[', ..] => {
+            let (is_match, length) = parse_class(pattern, byte);
+            is_match.then_some(length)
+        }
         [b'\\', escaped, ..] => (*escaped == byte).then_some(2),
         [literal, ..] => (*literal == byte).then_some(1),
         [] => None,
     }
 }
 
-/// Matches a class. As in Redis one that is not closed ends with the pattern, and a range may be
-/// given backwards.
-fn matches_class(pattern: &[u8], byte: u8) -> Option<usize> {
+/// Whether a class matches a byte, and its length. As in Redis one that is not closed ends with the
+/// pattern, and a range may be given backwards.
+fn parse_class(pattern: &[u8], byte: u8) -> (bool, usize) {
     let negated = pattern.get(1) == Some(&b'^');
     let mut at = if negated { 2 } else { 1 };
     let mut found = false;
@@ -80,7 +96,7 @@ fn matches_class(pattern: &[u8], byte: u8) -> Option<usize> {
             }
         }
     }
-    (found != negated).then_some(at.min(pattern.len()))
+    (found != negated, at.min(pattern.len()))
 }
 
 #[cfg(test)]

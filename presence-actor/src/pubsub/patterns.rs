@@ -1,23 +1,34 @@
 //! Pattern index: a map keyed by glob pattern that finds the patterns matching a topic.
 //!
 //! A matching topic must begin with the pattern's literal prefix, the part before its first
-//! wildcard. Patterns are grouped by that prefix, and a topic is tested only against the groups
-//! whose prefix it begins with. Finding them takes one lookup for each distinct prefix length,
-//! regardless of the number of patterns. Patterns that begin with a wildcard share the empty prefix
-//! and are tested against every topic.
+//! wildcard, and end with its literal suffix, the part after its last. Patterns are grouped by both,
+//! and a topic is tested only against the groups that fit it. Finding them takes one lookup for each
+//! distinct prefix length, and one for each suffix length of a prefix that fits, regardless of the
+//! number of patterns. Patterns that begin and end with a wildcard are tested against every topic.
 
 use std::collections::BTreeMap;
+
+use smallvec::SmallVec;
 
 use super::glob;
 use crate::collections::blob::Blob;
 use crate::collections::segmented_map::SegmentedMap;
 
-/// Values keyed by pattern.
+/// Values keyed by pattern. No inner collection is empty.
 #[derive(Debug)]
 pub(crate) struct PatternMap<V> {
     seed: u64,
-    /// Keyed by prefix length, then prefix, then pattern. No inner map is empty.
-    by_length: BTreeMap<usize, SegmentedMap<SegmentedMap<V>>>,
+    /// Keyed by [`group_name`], then pattern.
+    groups: SegmentedMap<SegmentedMap<V>>,
+    /// Keyed by prefix length, then prefix.
+    prefixes: BTreeMap<usize, SegmentedMap<SmallVec<[Suffixes; 1]>>>,
+}
+
+/// How many groups of a prefix have a suffix of one length.
+#[derive(Debug)]
+struct Suffixes {
+    length: usize,
+    groups: usize,
 }
 
 impl<V> PatternMap<V> {
@@ -25,25 +36,21 @@ impl<V> PatternMap<V> {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             seed,
-            by_length: BTreeMap::new(),
+            groups: SegmentedMap::new(seed),
+            prefixes: BTreeMap::new(),
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_length.is_empty()
+        self.prefixes.is_empty()
     }
 
     pub(crate) fn get(&self, pattern: &[u8]) -> Option<&V> {
-        let prefix = glob::literal_prefix(pattern);
-        self.by_length.get(&prefix.len())?.get(prefix)?.get(pattern)
+        self.groups.get(&group_of(pattern))?.get(pattern)
     }
 
     pub(crate) fn get_mut(&mut self, pattern: &[u8]) -> Option<&mut V> {
-        let prefix = glob::literal_prefix(pattern);
-        self.by_length
-            .get_mut(&prefix.len())?
-            .get_mut(prefix)?
-            .get_mut(pattern)
+        self.groups.get_mut(&group_of(pattern))?.get_mut(pattern)
     }
 
     /// Returns the value for a pattern, inserting the result of `make` if there is none.
@@ -52,62 +59,96 @@ impl<V> PatternMap<V> {
         pattern: &[u8],
         make: impl FnOnce() -> V,
     ) -> &mut V {
-        let (prefix, seed) = (glob::literal_prefix(pattern), self.seed);
-        let prefixes = self
-            .by_length
-            .entry(prefix.len())
-            .or_insert_with(|| SegmentedMap::new(seed));
-        prefixes
-            .get_or_insert_with(prefix, || SegmentedMap::new(seed))
-            .get_or_insert_with(pattern, make)
+        let group = self.groups.get_or_insert_with(&group_of(pattern), || {
+            let (prefix, length) = (
+                glob::literal_prefix(pattern),
+                glob::literal_suffix(pattern).len(),
+            );
+            let of_length = self.prefixes.entry(prefix.len());
+            let of_length = of_length.or_insert_with(|| SegmentedMap::new(self.seed));
+            let suffixes = of_length.get_or_insert_with(prefix, SmallVec::new);
+            match suffixes.iter_mut().find(|it| it.length == length) {
+                Some(known) => known.groups += 1,
+                None => suffixes.push(Suffixes { length, groups: 1 }),
+            }
+            SegmentedMap::new(self.seed)
+        });
+        group.get_or_insert_with(pattern, make)
     }
 
     pub(crate) fn remove(&mut self, pattern: &[u8]) {
-        let prefix = glob::literal_prefix(pattern);
-        let Some(prefixes) = self.by_length.get_mut(&prefix.len()) else {
-            return;
-        };
-        let Some(group) = prefixes.get_mut(prefix) else {
+        let name = group_of(pattern);
+        let Some(group) = self.groups.get_mut(&name) else {
             return;
         };
         group.remove(pattern);
         if group.is_empty() {
-            prefixes.remove(prefix);
-        }
-        if prefixes.is_empty() {
-            self.by_length.remove(&prefix.len());
+            self.groups.remove(&name);
+            self.unlist_group(glob::literal_prefix(pattern), glob::literal_suffix(pattern));
         }
     }
 
-    /// Retains the values for which `keep` returns true.
-    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&mut V) -> bool) {
-        self.by_length.retain(|_, prefixes| {
-            prefixes.retain(|_, group| {
-                group.retain(|_, value| keep(value));
-                !group.is_empty()
-            });
-            !prefixes.is_empty()
+    fn unlist_group(&mut self, prefix: &[u8], suffix: &[u8]) {
+        let of_length = self.prefixes.get_mut(&prefix.len());
+        let of_length = of_length.expect("a group's prefix length is listed");
+        let suffixes = of_length
+            .get_mut(prefix)
+            .expect("a group's prefix is listed");
+        suffixes.retain(|it| {
+            it.groups -= usize::from(it.length == suffix.len());
+            it.groups > 0
         });
+        if suffixes.is_empty() {
+            of_length.remove(prefix);
+        }
+        if of_length.is_empty() {
+            self.prefixes.remove(&prefix.len());
+        }
     }
 
     /// All patterns and their values, in an order determined by the seed and the history of
     /// changes.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Blob, &V)> {
-        self.by_length
-            .values()
-            .flat_map(SegmentedMap::values)
-            .flat_map(SegmentedMap::iter)
+        self.groups.values().flat_map(SegmentedMap::iter)
+    }
+
+    /// Like [`SegmentedMap::segment_entries`].
+    pub(crate) fn segment_entries(&self, from: u32) -> (impl Iterator<Item = (&Blob, &V)>, u32) {
+        let (groups, next) = self.groups.segment_entries(from);
+        (groups.iter().flat_map(|(_, group)| group.iter()), next)
     }
 
     /// The values of the patterns that match a topic.
     pub(crate) fn matching<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = &'a V> {
-        let lengths = self.by_length.range(..=topic.len());
-        let group = lengths.filter_map(|(length, prefixes)| prefixes.get(&topic[..*length]));
-        group
+        let lengths = self.prefixes.range(..=topic.len());
+        let groups = lengths.flat_map(move |(length, prefixes)| {
+            let (prefix, rest) = topic.split_at(*length);
+            prefixes
+                .get(prefix)
+                .into_iter()
+                .flatten()
+                .filter_map(move |suffixes| {
+                    let suffix = &rest[rest.len().checked_sub(suffixes.length)?..];
+                    self.groups.get(&group_name(prefix, suffix))
+                })
+        });
+        groups
             .flat_map(SegmentedMap::iter)
             .filter(|(pattern, _)| glob::matches(pattern, topic))
             .map(|(_, value)| value)
     }
+}
+
+fn group_of(pattern: &[u8]) -> SmallVec<[u8; 64]> {
+    group_name(glob::literal_prefix(pattern), glob::literal_suffix(pattern))
+}
+
+/// It is unambiguous, because a literal prefix has no `*`.
+fn group_name(prefix: &[u8], suffix: &[u8]) -> SmallVec<[u8; 64]> {
+    let mut name = SmallVec::from_slice(prefix);
+    name.push(b'*');
+    name.extend_from_slice(suffix);
+    name
 }
 
 #[cfg(test)]
@@ -129,15 +170,26 @@ mod tests {
     enum Step {
         Put(Vec<u8>),
         Remove(Vec<u8>),
-        RetainOdd,
     }
 
     fn step() -> impl Strategy<Value = Step> {
         prop_oneof![
             20 => pattern().prop_map(Step::Put),
             10 => pattern().prop_map(Step::Remove),
-            1 => Just(Step::RetainOdd),
         ]
+    }
+
+    #[cfg(debug_assertions)]
+    #[test]
+    fn patterns_that_differ_only_at_their_end_are_not_all_tested() {
+        use crate::collections::work::visited_entries;
+        let mut patterns = PatternMap::new(1);
+        for user in 0..10_000 {
+            patterns.get_or_insert_with(format!("user:*:{user}").as_bytes(), || user);
+        }
+        let before = visited_entries();
+        assert!(patterns.matching(b"user:chat:42").eq([&42]));
+        assert!(visited_entries() - before < 20);
     }
 
     proptest! {
@@ -155,10 +207,6 @@ mod tests {
                     Step::Remove(pattern) => {
                         patterns.remove(pattern);
                         model.remove(pattern);
-                    }
-                    Step::RetainOdd => {
-                        patterns.retain(|n| *n % 2 == 1);
-                        model.retain(|_, n| *n % 2 == 1);
                     }
                 }
                 prop_assert_eq!(patterns.is_empty(), model.is_empty());

@@ -13,6 +13,13 @@ pub(crate) struct TopicMap<V> {
     patterns: PatternMap<V>,
 }
 
+/// The next segment of a scan.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ScanCursor {
+    Topics(u32),
+    Patterns(u32),
+}
+
 impl<V> TopicMap<V> {
     /// Creates an empty map that hashes names with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
@@ -65,10 +72,35 @@ impl<V> TopicMap<V> {
         }
     }
 
-    /// Retains the values for which `keep` returns true.
-    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&mut V) -> bool) {
-        self.topics.retain(|_, value| keep(value));
-        self.patterns.retain(keep);
+    /// Visits the names of one segment, and returns where the scan continues. After the last
+    /// segment it begins again, so it reaches every name that stays.
+    pub(crate) fn scan(
+        &self,
+        cursor: ScanCursor,
+        mut visit: impl FnMut(SubscriptionKind, &Blob, &V),
+    ) -> ScanCursor {
+        match cursor {
+            ScanCursor::Topics(from) => {
+                let (topics, next) = self.topics.segment_entries(from);
+                for (name, value) in topics {
+                    visit(SubscriptionKind::Topic, name, value);
+                }
+                if next == 0 {
+                    ScanCursor::Patterns(0)
+                } else {
+                    ScanCursor::Topics(next)
+                }
+            }
+            ScanCursor::Patterns(from) => {
+                let (patterns, next) = self.patterns.segment_entries(from);
+                patterns.for_each(|(name, value)| visit(SubscriptionKind::Pattern, name, value));
+                if next == 0 {
+                    ScanCursor::Topics(0)
+                } else {
+                    ScanCursor::Patterns(next)
+                }
+            }
+        }
     }
 
     /// All names and their values.

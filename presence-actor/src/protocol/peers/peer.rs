@@ -149,8 +149,9 @@ pub(crate) struct PeerLink {
     pub(crate) compare_request: Option<CompareRequest>,
     /// The interest version that was sent when the link opened.
     pub(crate) initial_interest: u64,
-    /// The peer's first set of subscriber counts, until its last frame has arrived.
-    pub(crate) partial_interest: Option<Vec<(SubscriptionKind, Blob, u32)>>,
+    /// The direct topics in the peer's first set of subscriber counts, and whether it receives them,
+    /// until its last frame has arrived.
+    pub(crate) partial_receivers: Option<Vec<(Blob, bool)>>,
     /// Whether all of that set has arrived.
     pub(crate) has_interest: bool,
     pub(crate) last_frame_at: WallMs,

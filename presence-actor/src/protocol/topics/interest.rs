@@ -1,7 +1,7 @@
 //! Interest: the exchange of subscriber counts, so that a message goes only to the peers that need it.
 
 use headcount_cluster::primitives::codec::{self, CodecError};
-use headcount_cluster::{Member, Origin, WallMs};
+use headcount_cluster::{Origin, WallMs};
 
 use super::PubSub;
 use crate::collections::borrowed_bytes::Raw;
@@ -93,7 +93,8 @@ impl PubSub {
         if reset {
             if peer.is_resumable() {
                 // The old set stays until the new one is complete, or messages would be lost.
-                peer.link.partial_interest = Some(Vec::new());
+                self.interest.begin_set(from);
+                peer.link.partial_receivers = Some(Vec::new());
             } else {
                 self.forget_interest(from);
             }
@@ -104,30 +105,32 @@ impl PubSub {
                 name: Raw(name),
                 count,
             } = codec::decode_next(&mut tail)?;
-            match &mut peer.link.partial_interest {
-                Some(names) => names.push((kind, name.into(), count)),
-                None => self.set_interest(&peer.member, kind, name, count),
+            if kind != SubscriptionKind::Topic || !direct::is_direct(name) {
+                self.interest.set(from, kind, name, count);
+            } else if let Some(receivers) = &mut peer.link.partial_receivers {
+                receivers.push((name.into(), count > 0));
+            } else {
+                self.direct.set_receiver(&peer.member, name, count > 0);
             }
         }
         // Only the last frame of a set has a version, unless the peer has never subscribed.
         let is_complete = version > 0 || count == 0;
         peer.link.has_interest |= is_complete;
-        if let Some(names) = peer.link.partial_interest.take_if(|_| is_complete) {
-            self.forget_interest(from);
-            for (kind, name, count) in names {
-                self.set_interest(&peer.member, kind, &name, count);
+        if let Some(receivers) = peer.link.partial_receivers.take_if(|_| is_complete) {
+            self.interest.end_set(from);
+            self.direct.forget(from);
+            for (name, is_received) in receivers {
+                self.direct.set_receiver(&peer.member, &name, is_received);
             }
         }
         peers.send(from, &Frame::InterestApplied { version });
         Ok(())
     }
 
-    fn set_interest(&mut self, peer: &Member, kind: SubscriptionKind, name: &[u8], count: u32) {
-        if kind == SubscriptionKind::Topic && direct::is_direct(name) {
-            self.direct.set_receiver(peer, name, count > 0);
-        } else {
-            self.interest.set(peer.origin(), kind, name, count);
-        }
+    /// Removes some of the names that peers no longer have. Returns whether more remain.
+    pub(crate) fn sweep_interest(&mut self, budget: usize) -> bool {
+        self.interest.sweep(budget);
+        self.interest.has_retired_entries()
     }
 
     pub(super) fn forget_interest(&mut self, peer: Origin) {

@@ -44,3 +44,40 @@ fn subscription_changes_close_a_link_only_far_beyond_the_limit() {
     world.transmit(0, usize::MAX);
     assert!(!world.nodes[0].is_peer_overflowing(peer));
 }
+
+#[cfg(debug_assertions)]
+#[test]
+fn no_step_visits_all_topics_when_a_peer_links_again_or_is_gone() {
+    use crate::collections::work::visited_entries;
+    const NAMES: usize = 20_000;
+    let mut world = World::new(3);
+    let _mailboxes: Vec<_> = (0..NAMES)
+        .map(|user| world.subscribe(1, &format!("{user:0100}")))
+        .collect();
+    world.flush();
+    let topic = format!("{:0100}", 7);
+    let step = |world: &mut World, action: &dyn Fn(&mut World) -> bool| {
+        let before = visited_entries();
+        let is_unfinished = action(world);
+        let visited = visited_entries() - before;
+        assert!(visited < NAMES as u64 / 2, "{visited} entries");
+        is_unfinished
+    };
+
+    world.cut(0, 1);
+    world.link(0, 1);
+    world.transmit(1, usize::MAX);
+    while step(&mut world, &|world| world.deliver(1, 0, false)) {}
+    assert_eq!(world.nodes[0].subscribers(topic.as_bytes()), 1);
+
+    for peer in [2, 1] {
+        step(&mut world, &|world| {
+            world.isolate(peer);
+            world.mark_gone_at(0, peer);
+            false
+        });
+    }
+    assert_eq!(world.nodes[0].subscribers(topic.as_bytes()), 0);
+    let now = world.now;
+    while step(&mut world, &|world| world.nodes[0].work(now)) {}
+}
