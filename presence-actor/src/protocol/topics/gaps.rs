@@ -74,11 +74,11 @@ impl PubSub {
             return;
         };
         let initial = peer.link.initial_interest;
-        if version < initial {
-            return; // the peer is still receiving the first set of the link
-        }
         let known = peer.interest_acked;
-        peer.interest_acked = known.max(Some(version));
+        if version < initial || Some(version) < known {
+            return; // a node before 0.1.7 also acknowledges the frames that have no version
+        }
+        peer.interest_acked = Some(version);
         let has_relinked = std::mem::take(&mut peer.broken_links) > 0;
         if has_relinked {
             self.record_transient_gap(replica, peer);

@@ -61,7 +61,13 @@ impl PubSub {
         kind: SubscriptionKind,
         name: &[u8],
     ) {
-        self.broadcast_interest(peers, kind, name, self.topics.subscribers(kind, name));
+        match self.topics.subscribers(kind, name) {
+            // Nobody waits for the end of a subscription, so it has no version to acknowledge.
+            0 => peers.queue_for_each(Peer::is_linked, |outbox| {
+                outbox.enqueue_interest(kind, name, 0, 0);
+            }),
+            count => self.broadcast_interest(peers, kind, name, count),
+        }
     }
 
     /// Sends the given subscriber count of a name to every linked peer.
@@ -123,7 +129,9 @@ impl PubSub {
                 self.direct.set_receiver(&peer.member, &name, is_received);
             }
         }
-        peers.send(from, &Frame::InterestApplied { version });
+        if is_complete {
+            peers.send(from, &Frame::InterestApplied { version });
+        }
         Ok(())
     }
 

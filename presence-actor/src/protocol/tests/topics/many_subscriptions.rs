@@ -81,3 +81,31 @@ fn no_step_visits_all_topics_when_a_peer_links_again_or_is_gone() {
     let now = world.now;
     while step(&mut world, &|world| world.nodes[0].work(now)) {}
 }
+
+#[test]
+fn subscribing_and_unsubscribing_take_three_frames() {
+    use crate::format::dot::Owner;
+    use crate::format::subscription_kind::SubscriptionKind::Topic;
+    use crate::pubsub::message::Delivery;
+    let mut world = World::new(2);
+    world.settle();
+    let exchange = |world: &mut World| {
+        [(0, 1), (1, 0)].map(|(from, to)| {
+            world.transmit(from, usize::MAX);
+            std::iter::from_fn(|| world.deliver(from, to, false).then_some(())).count()
+        })
+    };
+    let node = &mut world.nodes[0];
+    let handle = node.pubsub.new_handle_id();
+    let subscribed = node.subscribe(Topic, b"chat", handle, Owner::SHARED, Delivery::Resumable);
+    let (id, _mailbox, _) = subscribed.unwrap();
+    assert_eq!(exchange(&mut world), [1, 1]);
+    world.nodes[0].unsubscribe(Topic, b"chat", id);
+    assert_eq!(exchange(&mut world), [1, 0]);
+    assert_eq!(world.nodes[1].subscribers(b"chat"), 0);
+    let node = &world.nodes[0];
+    assert_eq!(
+        node.acked_interest_version(),
+        node.pubsub.interest_version()
+    );
+}
