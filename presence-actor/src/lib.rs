@@ -23,6 +23,7 @@ pub mod types;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::api::sorted_index::{LiveIndex, SortedScores};
+    pub use crate::api::track::login_changes::LoginChanges;
     pub use crate::collections::blob::Blob;
     #[cfg(debug_assertions)]
     pub use crate::collections::work::visited_entries;
@@ -43,8 +44,8 @@ pub mod internal {
     pub use crate::replica::commands::rewrite::ListEdit;
     pub use crate::replica::commands::streams::StreamView;
     pub use crate::replica::presences::keys::{
-        COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX, client_presence_location, session_field,
-        topic_key,
+        COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX, LOGIN_PREFIX, client_presence_location,
+        session_field, topic_key,
     };
     pub use crate::replica::presences::presences_from_fields;
     pub use crate::replica::reads::table_view::{NamedValue, Table};

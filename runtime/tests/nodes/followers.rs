@@ -1,4 +1,4 @@
-//! What a roster's followers cost, and their limits.
+//! What the followers of a roster or of logins cost, and their limits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -71,6 +71,29 @@ fn following_a_hundred_players_takes_under_12_kb() {
     let long_names = bytes_per_follower(|player| format!("{player:036}"));
     println!("bytes for each follower: {short_names}, or {long_names} with names of 36 bytes");
     assert!(short_names.max(long_names) < 12_000);
+}
+
+#[test]
+fn following_a_hundred_logins_takes_under_12_kb() {
+    const PLAYERS: usize = 200;
+    let node = block_on(Node::builder("alone").listen("127.0.0.1:0").start()).unwrap();
+    let (players, name) = (node.players(), |player| format!("{player:036}"));
+    let login = |player| block_on(players.login(name(player), "in the lobby")).unwrap();
+    let _sessions: Vec<_> = (0..PLAYERS).map(login).collect();
+    let mut followers = Vec::new();
+    let memory = allocation_counter::measure(|| {
+        for player in 0..PLAYERS {
+            let friends: Vec<_> = (1..=100)
+                .map(|it| name((player + 7 * it) % PLAYERS))
+                .collect();
+            let mut follower = players.follow(friends).unwrap();
+            assert_eq!(std::iter::from_fn(|| follower.try_recv().ok()).count(), 100);
+            followers.push(follower);
+        }
+    });
+    let bytes = memory.bytes_current / i64::try_from(PLAYERS).unwrap();
+    println!("bytes for each follower of logins: {bytes}");
+    assert!(bytes < 12_000);
 }
 
 #[tokio::test]

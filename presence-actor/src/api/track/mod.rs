@@ -20,6 +20,7 @@ mod feed;
 mod follower;
 mod held;
 mod leave_delay;
+pub(crate) mod login_changes;
 mod player_changes;
 mod player_stream;
 mod queries;

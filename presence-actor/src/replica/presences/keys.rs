@@ -9,6 +9,13 @@ use crate::types::limits::Limits;
 /// The prefix of every topic's key.
 pub(crate) const KEY_PREFIX: &[u8] = b"headcount:presence:";
 
+/// The prefix of each account's key, whose fields are its logins.
+pub const LOGIN_PREFIX: &str = "headcount:player:1:";
+
+/// The keys that have an ephemeral field for each player. A node can own hundreds of thousands, so
+/// their readers are notified in slices when it goes Down or returns.
+pub(crate) const SWEPT_PREFIXES: [&[u8]; 2] = [KEY_PREFIX, LOGIN_PREFIX.as_bytes()];
+
 /// The channel on which the Redis port and the console send a topic's diffs.
 pub const DIFFS_CHANNEL_PREFIX: &[u8] = KEY_PREFIX;
 /// The channel on which they send the counts of the topics with a prefix.

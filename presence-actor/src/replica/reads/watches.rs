@@ -23,6 +23,9 @@ use crate::types::limits::{MAX_WATCHED_ENTRIES, SLICE_ENTRIES};
 /// Topics that are queued for the streams of a prefix's counts. Beyond it they read all its topics.
 const MAX_QUEUED_TOPICS: usize = 65_536;
 
+/// Accounts that are queued for the reader of logins. Beyond it, all are read again.
+const MAX_QUEUED_LOGINS: usize = 65_536;
+
 impl Replica {
     /// Adds a watcher. Returns its id and its queue.
     pub(crate) fn watch(
@@ -88,6 +91,7 @@ impl Replica {
             PresenceSelector::Counts(prefix) => {
                 (prefix, Knob::WatchedEntries.cap(MAX_QUEUED_TOPICS))
             }
+            PresenceSelector::Logins => (&Blob::default(), MAX_QUEUED_LOGINS),
         };
         self.check_new_watch(name)?;
         let queue = Arc::new(Mailbox::new(capacity));
@@ -268,8 +272,8 @@ impl Replica {
             ..
         } = &mut self.keyspace;
         if watches.has_key_watchers() {
-            let includes_topics = watches.has_topic_watchers();
-            for slot in (ledger.owned()).locations_of(ix, is_affected, includes_topics) {
+            let includes_swept = watches.has_swept_key_watchers();
+            for slot in (ledger.owned()).locations_of(ix, is_affected, includes_swept) {
                 watches.touch_location(keys, &slot, &self.origins);
             }
         }

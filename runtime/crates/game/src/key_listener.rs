@@ -6,12 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use headcount_presence::{Error, Watch, WatchEvent};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use headcount_presence::internal::{Blob, LOGIN_PREFIX};
+use headcount_presence::{Error, WatchEvent};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::lease::NodeServices;
+use crate::store::Store;
 
 /// The queue of the node's watch. After an overflow, all listeners read all their names.
 const WATCH_QUEUE: usize = 65_536;
@@ -21,20 +25,24 @@ pub(crate) struct Listener {
     pub(crate) services: Arc<NodeServices>,
     registry: Arc<Mutex<Registry>>,
     number: u64,
-    names: Vec<Arc<str>>,
+    /// Sorted, without repetitions.
+    names: Box<[Blob]>,
     inbox: Arc<Inbox>,
 }
 
 struct Inbox {
     /// The names that may have changed since the listener last read them.
-    changed: Mutex<BTreeSet<Arc<str>>>,
+    changed: Mutex<BTreeSet<Blob>>,
     wakeups: watch::Sender<()>,
 }
 
 /// The listeners of a node.
 #[derive(Default)]
 struct Registry {
-    by_name: BTreeMap<Arc<str>, BTreeMap<u64, Arc<Inbox>>>,
+    /// Names and the numbers of their listeners. One set takes less memory than a collection for
+    /// each name.
+    names: BTreeSet<(Blob, u64)>,
+    inboxes: BTreeMap<u64, Arc<Inbox>>,
     last_number: u64,
     /// Ends the watch with the last listener.
     task: Option<DropGuard>,
@@ -53,40 +61,42 @@ impl Listener {
         let shared = services.shared_instance(prefix, Mutex::<Registry>::default);
         let mut registry = shared.lock();
         if registry.task.is_none() {
-            let store = &services.store;
-            let watch = store.watch_prefix_with_queue(prefix.as_bytes(), WATCH_QUEUE)?;
+            let dispatching = dispatch(&services.store, prefix, Arc::downgrade(&shared))?;
             let stop = CancellationToken::new();
             registry.task = Some(stop.clone().drop_guard());
-            let weak = Arc::downgrade(&shared);
             services.threads.node.spawn(async move || {
-                stop.run_until_cancelled(dispatch(watch, prefix, weak))
-                    .await;
+                stop.run_until_cancelled(dispatching).await;
             });
         }
-        let names: Vec<Arc<str>> = names.iter().map(|it| it.as_str().into()).collect();
+        let names: BTreeSet<Blob> = names.iter().map(|it| registry.shared_name(it)).collect();
         let inbox = Arc::new(Inbox {
-            changed: Mutex::new(names.iter().cloned().collect()),
+            changed: Mutex::new(names.clone()),
             wakeups: watch::Sender::new(()),
         });
         registry.last_number += 1;
         let number = registry.last_number;
-        for name in &names {
-            let inboxes = registry.by_name.entry(Arc::clone(name)).or_default();
-            inboxes.insert(number, Arc::clone(&inbox));
-        }
+        registry.inboxes.insert(number, Arc::clone(&inbox));
+        (registry.names).extend(names.iter().map(|name| (name.clone(), number)));
         drop(registry);
         Ok(Self {
             services: Arc::clone(services),
             registry: shared,
             number,
-            names,
+            names: names.into_iter().collect(),
             inbox,
         })
     }
 
-    /// Takes a name that may have changed.
-    pub(crate) fn take_changed(&self) -> Option<Arc<str>> {
-        self.inbox.changed.lock().pop_first()
+    /// The number of different names.
+    pub(crate) fn len(&self) -> usize {
+        self.names.len()
+    }
+
+    /// Takes a name that may have changed. Returns it with its position, which is below `len`.
+    pub(crate) fn take_changed(&self) -> Option<(usize, String)> {
+        let name = self.inbox.changed.lock().pop_first()?;
+        let position = self.names.partition_point(|it| *it < name);
+        Some((position, String::from_utf8_lossy(&name).into_owned()))
     }
 
     /// Returns a future that completes at the first change after this call, or when the node
@@ -102,37 +112,63 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        let by_name = &mut self.registry.lock().by_name;
-        for name in &self.names {
-            if let Some(inboxes) = by_name.get_mut(name) {
-                inboxes.remove(&self.number);
-                if inboxes.is_empty() {
-                    by_name.remove(name);
-                }
+        let mut registry = self.registry.lock();
+        registry.inboxes.remove(&self.number);
+        for name in std::mem::take(&mut self.names) {
+            registry.names.remove(&(name, self.number));
+        }
+    }
+}
+
+impl Registry {
+    /// A name that shares its memory with that of other listeners.
+    fn shared_name(&self, name: &str) -> Blob {
+        let name = Blob::from(name.as_bytes());
+        let known = self.listeners_of(&name).next();
+        known.map_or(name, |(known, _)| known.clone())
+    }
+
+    fn listeners_of(&self, name: &Blob) -> impl Iterator<Item = &(Blob, u64)> + use<'_> {
+        self.names
+            .range((name.clone(), 0)..=(name.clone(), u64::MAX))
+    }
+
+    /// Notifies the listeners of a name, or with `None` of all names.
+    fn notify(&self, name: Option<&Blob>) {
+        let notify = |(name, number): &(Blob, u64)| {
+            let inbox = &self.inboxes[number];
+            inbox.changed.lock().insert(name.clone());
+            inbox.wakeups.send_replace(());
+        };
+        match name {
+            Some(name) => self.listeners_of(name).for_each(notify),
+            None => self.names.iter().for_each(notify),
+        }
+    }
+}
+
+/// Starts to watch a prefix. Returns the task that notifies its listeners.
+fn dispatch(
+    store: &Store,
+    prefix: &'static str,
+    registry: Weak<Mutex<Registry>>,
+) -> Result<BoxFuture<'static, ()>, Error> {
+    let notify = move |name: Option<&Blob>| {
+        if let Some(registry) = registry.upgrade() {
+            registry.lock().notify(name);
+        }
+    };
+    if prefix == LOGIN_PREFIX {
+        return Ok(store.watch_logins()?.for_each(notify).boxed());
+    }
+    let mut watch = store.watch_prefix_with_queue(prefix.as_bytes(), WATCH_QUEUE)?;
+    Ok(Box::pin(async move {
+        while let Some(event) = watch.recv().await {
+            if let WatchEvent::Change(change) = event {
+                notify(Some(&change.key[prefix.len()..].into()));
+            } else {
+                notify(None);
             }
         }
-    }
-}
-
-async fn dispatch(mut watch: Watch, prefix: &str, registry: Weak<Mutex<Registry>>) {
-    while let Some(event) = watch.recv().await
-        && let Some(registry) = registry.upgrade()
-    {
-        let by_name = &registry.lock().by_name;
-        if let WatchEvent::Change(change) = event {
-            let name = str::from_utf8(&change.key[prefix.len()..]).ok();
-            name.and_then(|name| by_name.get_key_value(name))
-                .into_iter()
-                .for_each(notify);
-        } else {
-            by_name.iter().for_each(notify);
-        }
-    }
-}
-
-fn notify((name, inboxes): (&Arc<str>, &BTreeMap<u64, Arc<Inbox>>)) {
-    for inbox in inboxes.values() {
-        inbox.changed.lock().insert(Arc::clone(name));
-        inbox.wakeups.send_replace(());
-    }
+    }))
 }

@@ -18,15 +18,15 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::platform::executor;
 use headcount_cluster::platform::sync_stream::SyncStream;
+use headcount_presence::internal::LOGIN_PREFIX;
 use headcount_presence::{Arg, Error};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::key_listener::Listener;
 use crate::lease::NodeServices;
 use crate::store::Store;
 use headcount_presence::DisconnectReason;
 use headcount_presence::Names;
-
-const KEY_PREFIX: &str = "headcount:player:1:";
 
 /// The length of the login time at the start of a field, in hexadecimal digits.
 const TIME_DIGITS: usize = 16;
@@ -85,7 +85,7 @@ impl Players {
         if account.is_empty() {
             return Err(Error::EmptyName { what: "account" });
         }
-        let listener = Listener::open(services, KEY_PREFIX, &self.check_accounts(account)?)?;
+        let listener = Listener::open(services, LOGIN_PREFIX, &self.check_accounts(account)?)?;
         if !services.wait_until_ready().await {
             return Err(Error::Closed);
         }
@@ -129,9 +129,14 @@ impl Players {
     /// # Errors
     /// As [`online`](Self::online), and [`Error::TooMany`] watches.
     pub fn follow(&self, accounts: impl Names) -> Result<StatusChanges, Error> {
+        let listener = Listener::open(
+            &self.services,
+            LOGIN_PREFIX,
+            &self.check_accounts(accounts)?,
+        )?;
         let reader = StatusReader {
-            listener: Listener::open(&self.services, KEY_PREFIX, &self.check_accounts(accounts)?)?,
-            reported: BTreeMap::new(),
+            reported: vec![None; listener.len()],
+            listener,
         };
         let changes = futures::stream::unfold(reader, async |mut reader| {
             Some((reader.next().await?, reader))
@@ -150,7 +155,7 @@ impl Players {
                 name: "max_arguments",
             });
         }
-        let limit = limits.max_key_bytes.saturating_sub(KEY_PREFIX.len());
+        let limit = limits.max_key_bytes.saturating_sub(LOGIN_PREFIX.len());
         match accounts.iter().find(|account| account.len() > limit) {
             Some(account) => Err(Error::TooLarge {
                 what: "account",
@@ -259,8 +264,8 @@ pub struct StatusChanges(SyncStream<StatusChange>);
 
 struct StatusReader {
     listener: Listener,
-    /// The accounts that were last reported as online.
-    reported: BTreeMap<Arc<str>, Bytes>,
+    /// For each account that was last reported as online, a digest of its status.
+    reported: Vec<Option<u64>>,
 }
 
 /// An account has come online, gone offline or changed its status.
@@ -307,17 +312,13 @@ impl StatusReader {
         let services = &self.listener.services;
         while !services.leaving.is_cancelled() {
             let change = self.listener.next_change();
-            let Some(account) = self.listener.take_changed() else {
+            let Some((position, account)) = self.listener.take_changed() else {
                 change.await;
                 continue;
             };
             let status = read_status(&services.store, &account).ok()?;
-            let previous = match &status {
-                Some(status) => self.reported.insert(Arc::clone(&account), status.clone()),
-                None => self.reported.remove(&account),
-            };
-            if previous != status {
-                let account = account.to_string();
+            let digest = status.as_deref().map(xxh3_64);
+            if std::mem::replace(&mut self.reported[position], digest) != digest {
                 return Some(StatusChange { account, status });
             }
         }
@@ -326,7 +327,7 @@ impl StatusReader {
 }
 
 fn account_key(account: &str) -> String {
-    [KEY_PREFIX, account].concat()
+    [LOGIN_PREFIX, account].concat()
 }
 
 fn login_time(field: &[u8]) -> Option<u64> {

@@ -16,7 +16,7 @@ use crate::collections::blob::Blob;
 use crate::collections::work;
 use crate::format::dot::{OriginIx, Owner};
 use crate::format::element::ElementKey;
-use crate::replica::presences::keys::KEY_PREFIX;
+use crate::replica::presences::keys::SWEPT_PREFIXES;
 
 /// The location of an ephemeral entry within its key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +29,7 @@ pub(crate) enum OwnedSlot {
     Element(Box<ElementKey>),
 }
 
-/// The entry of a tracked session.
+/// The entry of a tracked session or of a login.
 #[derive(Debug, Clone)]
 pub(crate) struct PresenceLocation {
     owner: Owner,
@@ -53,9 +53,9 @@ pub(crate) struct OwnerIndex {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
     origin: OriginIx,
-    /// Whether the key is a presence topic. It precedes the owner, so that a scan of an origin's
-    /// other keys need not pass its many topics.
-    is_topic: bool,
+    /// Whether the key is a presence topic or an account. It precedes the owner, so that a scan of
+    /// an origin's other keys need not pass its many players.
+    is_swept: bool,
     owner: Owner,
     key: Blob,
     /// Stored here and not with each name, which keeps a [`Name`] as small as a [`Blob`].
@@ -173,17 +173,17 @@ impl OwnerIndex {
     }
 
     /// The locations of the entries of an origin's selected owners, with or without those in presence
-    /// topics.
+    /// topics and accounts.
     pub(crate) fn locations_of(
         &self,
         origin: OriginIx,
         is_selected: impl Fn(Owner) -> bool,
-        includes_topics: bool,
+        includes_swept: bool,
     ) -> impl Iterator<Item = (Blob, OwnedSlot)> {
         let first = Group::first(origin, false, Owner::SHARED);
         work::counted(self.groups.range(first..))
             .take_while(move |(group, _)| {
-                group.origin == origin && (includes_topics || !group.is_topic)
+                group.origin == origin && (includes_swept || !group.is_swept)
             })
             .filter(move |(group, _)| is_selected(group.owner))
             .flat_map(|(group, names)| {
@@ -191,7 +191,7 @@ impl OwnerIndex {
             })
     }
 
-    /// An origin's tracked sessions after a location, or from the start for `None`.
+    /// An origin's tracked sessions and logins after a location, or from the start for `None`.
     pub(crate) fn presences_after(
         &self,
         origin: OriginIx,
@@ -217,21 +217,21 @@ impl OwnerIndex {
     }
 
     fn groups(&self, origin: OriginIx, owner: Owner) -> impl Iterator<Item = (&Group, &Names)> {
-        [false, true].into_iter().flat_map(move |is_topic| {
-            let groups = self.groups.range(Group::first(origin, is_topic, owner)..);
+        [false, true].into_iter().flat_map(move |is_swept| {
+            let groups = self.groups.range(Group::first(origin, is_swept, owner)..);
             groups.take_while(move |(group, _)| {
-                (group.origin, group.is_topic, group.owner) == (origin, is_topic, owner)
+                (group.origin, group.is_swept, group.owner) == (origin, is_swept, owner)
             })
         })
     }
 }
 
 impl Group {
-    /// The lower bound of an owner's groups in presence topics, or in other keys.
-    fn first(origin: OriginIx, is_topic: bool, owner: Owner) -> Self {
+    /// The lower bound of an owner's groups in swept keys, or in other keys.
+    fn first(origin: OriginIx, is_swept: bool, owner: Owner) -> Self {
         Self {
             origin,
-            is_topic,
+            is_swept,
             owner,
             key: Blob::default(),
             is_set: false,
@@ -245,7 +245,7 @@ impl Group {
             owner,
             key: key.into(),
             is_set: matches!(slot, OwnedSlot::Member(_)),
-            is_topic: key.starts_with(KEY_PREFIX),
+            is_swept: SWEPT_PREFIXES.iter().any(|it| key.starts_with(it)),
         };
         let name = match slot {
             OwnedSlot::String => Name::String,
@@ -348,7 +348,7 @@ mod tests {
                 index: 0,
             })),
         };
-        let key: &[u8] = if bit(3) == 0 { b"" } else { KEY_PREFIX };
+        let key: &[u8] = if bit(3) == 0 { b"" } else { SWEPT_PREFIXES[0] };
         let owner = [Owner::NODE, Owner(u32::MAX)][usize::from(bit(4))];
         (OriginIx::new(bit(5).into()), owner, key.into(), slot)
     }

@@ -14,7 +14,7 @@ use crate::collections::blob::Blob;
 use crate::collections::segmented_map::SegmentedMap;
 use crate::format::dot::OriginIx;
 use crate::pubsub::{Mailbox, MailboxEvent};
-use crate::replica::presences::keys::KEY_PREFIX;
+use crate::replica::presences::keys::{KEY_PREFIX, LOGIN_PREFIX};
 use crate::replica::store::accounting::owner_index::PresenceLocation;
 
 /// What a stream follows.
@@ -24,12 +24,14 @@ pub(crate) enum PresenceSelector {
     Sessions(Blob),
     /// The counts of the topics with this prefix.
     Counts(Blob),
+    /// The logins of all accounts.
+    Logins,
 }
 
 /// What a stream must read again.
 #[derive(Debug)]
 pub(crate) enum Invalidation {
-    /// One field, one followed player, or one topic's counts.
+    /// One field, one followed player, one account, or one topic's counts.
     One(Blob),
     All,
 }
@@ -57,6 +59,7 @@ pub(crate) struct PresenceWatches {
     sessions: SegmentedMap<Invalidations>,
     /// By the length of the prefix, so that a topic is looked up once for each length.
     counts: BTreeMap<usize, BTreeMap<Blob, Invalidations>>,
+    logins: Option<Invalidations>,
     /// By hash key. They need the index.
     followers: SegmentedMap<Followers>,
     next_follower: u64,
@@ -76,6 +79,7 @@ impl PresenceWatches {
             counts: BTreeMap::new(),
             followers: SegmentedMap::new(seed),
             next_follower: 0,
+            logins: None,
             len: 0,
             stale: None,
             sweeps: BTreeMap::new(),
@@ -102,6 +106,7 @@ impl PresenceWatches {
                 let of_length = self.counts.entry(prefix.len()).or_default();
                 of_length.insert(prefix.clone(), queue)
             }
+            PresenceSelector::Logins => self.logins.replace(queue),
         };
         self.len += usize::from(replaced.is_none());
     }
@@ -119,7 +124,10 @@ impl PresenceWatches {
                     !of_length.is_empty()
                 });
             }
-            PresenceSelector::Sessions(_) | PresenceSelector::Counts(_) => return,
+            PresenceSelector::Logins if is_current(self.logins.as_ref()) => self.logins = None,
+            PresenceSelector::Sessions(_)
+            | PresenceSelector::Counts(_)
+            | PresenceSelector::Logins => return,
         }
         self.len -= 1;
     }
@@ -155,7 +163,13 @@ impl PresenceWatches {
     pub(crate) fn close(&self) {
         let counts = self.counts.values().flat_map(BTreeMap::values);
         let followers = self.followers.values().flat_map(|it| it.queues.values());
-        (self.sessions.values().chain(counts).chain(followers)).for_each(|queue| queue.close());
+        (self
+            .sessions
+            .values()
+            .chain(counts)
+            .chain(followers)
+            .chain(&self.logins))
+        .for_each(|queue| queue.close());
     }
 
     pub(crate) fn start_indexing(&mut self) {
@@ -165,11 +179,17 @@ impl PresenceWatches {
     /// Whether changes to a key must be reported.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         key.starts_with(KEY_PREFIX) && (self.stale.is_some() || self.sessions.get(key).is_some())
+            || self.logins.is_some() && key.starts_with(LOGIN_PREFIX.as_bytes())
     }
 
     /// Reports that a field, or with `None` the whole key, is about to change. A stream that is
     /// woken cannot read it before the state is unlocked.
     pub(crate) fn invalidate(&mut self, key: &[u8], field: Option<&Blob>) {
+        if let Some(queue) = &self.logins
+            && let Some(account) = key.strip_prefix(LOGIN_PREFIX.as_bytes())
+        {
+            self.missed += queue.push(Invalidation::One(account.into())) as u64;
+        }
         if !key.starts_with(KEY_PREFIX) {
             return;
         }

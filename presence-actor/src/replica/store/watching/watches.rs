@@ -27,7 +27,7 @@ use crate::collections::segmented_map::SegmentedMap;
 use crate::format::element::ElementKey;
 use crate::format::op::Action;
 use crate::pubsub::Mailbox;
-use crate::replica::presences::keys::KEY_PREFIX;
+use crate::replica::presences::keys::SWEPT_PREFIXES;
 use crate::replica::store::accounting::owner_index::OwnedSlot;
 use crate::replica::store::authors::Authors;
 use crate::replica::store::key_state::KeyState;
@@ -58,9 +58,9 @@ impl Selector {
         }
     }
 
-    /// Whether it may cover the key of a presence topic.
-    fn covers_topics(&self) -> bool {
-        self.bytes().starts_with(KEY_PREFIX) || self.covers(KEY_PREFIX)
+    /// Whether it may cover the key of a presence topic or of an account.
+    fn covers_swept_keys(&self) -> bool {
+        (SWEPT_PREFIXES.iter()).any(|it| self.bytes().starts_with(it) || self.covers(it))
     }
 }
 
@@ -98,8 +98,8 @@ pub(crate) struct Watches {
     /// How many of the prefixes have this length: a key is looked up once for each.
     lengths: BTreeMap<usize, usize>,
     count: usize,
-    /// How many watchers may observe presence topics.
-    topic_watchers: usize,
+    /// How many watchers may observe presence topics or accounts.
+    swept_key_watchers: usize,
     pub(crate) presences: PresenceWatches,
     last_id: u64,
     touched: BTreeMap<Blob, BeforeImage>,
@@ -124,7 +124,7 @@ impl Watches {
             prefixes: SegmentedMap::new(seed),
             lengths: BTreeMap::new(),
             count: 0,
-            topic_watchers: 0,
+            swept_key_watchers: 0,
             presences: PresenceWatches::new(seed),
             last_id: 0,
             touched: BTreeMap::new(),
@@ -150,9 +150,9 @@ impl Watches {
         self.count > 0
     }
 
-    /// Whether a watcher may need before-images of presence topics.
-    pub(crate) fn has_topic_watchers(&self) -> bool {
-        self.topic_watchers > 0
+    /// Whether a watcher may need before-images of presence topics or accounts.
+    pub(crate) fn has_swept_key_watchers(&self) -> bool {
+        self.swept_key_watchers > 0
     }
 
     pub(crate) fn add(
@@ -163,7 +163,7 @@ impl Watches {
     ) -> WatchId {
         self.last_id += 1;
         self.count += 1;
-        self.topic_watchers += usize::from(selector.covers_topics());
+        self.swept_key_watchers += usize::from(selector.covers_swept_keys());
         let id = WatchId(self.last_id);
         let map = match selector {
             Selector::Key(_) => &mut self.keys,
@@ -194,7 +194,7 @@ impl Watches {
         watchers.retain(|watcher| watcher.id != id);
         let removed = before - watchers.len();
         self.count -= removed;
-        self.topic_watchers -= removed * usize::from(selector.covers_topics());
+        self.swept_key_watchers -= removed * usize::from(selector.covers_swept_keys());
         if watchers.is_empty() {
             map.remove(name);
             if let (Selector::Prefix(_), Some(count)) =

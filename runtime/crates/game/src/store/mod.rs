@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use headcount_cluster::{NodeId, Origin, WallMs};
-use headcount_presence::internal::{Isolation, LiveIndex, WriteMark};
+use headcount_presence::internal::{Isolation, LiveIndex, LoginChanges, WriteMark};
 use headcount_presence::{
     Arg, Args, ClusterPresence, Error, Presence as _, Subscription, Ttl, Values, Watch,
     Watching as _,
@@ -144,6 +144,10 @@ impl Store {
         queue: usize,
     ) -> Result<Watch, Error> {
         self.0.watch_prefix_with_queue(prefix, queue)
+    }
+
+    pub(crate) fn watch_logins(&self) -> Result<LoginChanges, Error> {
+        LoginChanges::open(&self.0)
     }
 
     /// Starts to maintain the sorted index of a hash.
