@@ -10,6 +10,7 @@ mod bursts;
 mod commands;
 mod loop_priority;
 mod peer_wait;
+mod replication_waiters;
 mod shared;
 
 use std::fmt;

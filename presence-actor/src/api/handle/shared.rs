@@ -20,6 +20,7 @@ use tokio::sync::{Notify, watch};
 
 use super::bursts::Bursts;
 use super::loop_priority::LoopPriority;
+use super::replication_waiters::ReplicationWaiters;
 use crate::collections::blob::Blob;
 use crate::protocol::{Recipients, State};
 use crate::replica::store::watching::presence_watches::PresenceSelector;
@@ -51,6 +52,7 @@ pub struct Shared {
     bursts: Mutex<Bursts>,
     /// Changes whenever peers may have confirmed something.
     progress: watch::Sender<()>,
+    replication_waiters: ReplicationWaiters,
     /// When subscribers on this node first saw each branch that a partition has left in a history,
     /// by the history's key and the branch's last message.
     pub(crate) history_branches: Mutex<BTreeMap<(Blob, MessageId), MessageId>>,
@@ -82,6 +84,7 @@ impl Shared {
             direct_writers: Mutex::default(),
             bursts: Mutex::default(),
             progress: watch::Sender::new(()),
+            replication_waiters: ReplicationWaiters::default(),
             history_branches: Mutex::default(),
             presence_feeds: Mutex::default(),
             atomic_waits: Histogram::default(),
@@ -302,6 +305,10 @@ impl Shared {
         if self.progress.receiver_count() > 0 {
             self.progress.send_replace(());
         }
+        if !self.replication_waiters.is_empty() {
+            let seq = self.read(|state, _| state.peers.replicated_through(&state.replica));
+            self.replication_waiters.wake_through(seq);
+        }
     }
 
     /// Waits for at most `timeout` until a condition that depends on peers holds. Returns whether
@@ -332,8 +339,11 @@ impl Shared {
     pub async fn wait_for_replication(&self) {
         let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
         self.request_acks();
-        self.wait_until(wait, |state| state.peers.is_replicated(&state.replica, seq))
-            .await;
+        let mut waiter = self.replication_waiters.register(seq);
+        if !self.read(|state, _| state.peers.is_replicated(&state.replica, seq)) {
+            // After the timeout, the caller continues all the same.
+            let _ = executor::timeout(wait, waiter.woken()).await;
+        }
     }
 
     /// Like [`wait_for_replication`](Self::wait_for_replication), but returns whether the writes

@@ -52,8 +52,13 @@ impl Peers {
 
     /// Whether every ready peer in reach has applied this node's operations up to `seq`.
     pub(crate) fn is_replicated(&self, replica: &Replica, seq: u64) -> bool {
-        self.reachable(replica)
-            .all(|peer| !peer.ready || peer.applied >= seq)
+        self.replicated_through(replica) >= seq
+    }
+
+    /// The last of this node's operations that [is replicated](Self::is_replicated).
+    pub(crate) fn replicated_through(&self, replica: &Replica) -> u64 {
+        let ready = self.reachable(replica).filter(|peer| peer.ready);
+        ready.map(|peer| peer.applied).min().unwrap_or(u64::MAX)
     }
 
     /// Whether every reachable peer has acknowledged an interest version, or is known to lag.
