@@ -107,6 +107,11 @@ impl Replica {
         next
     }
 
+    /// Whether any stored key holds the record or the receipts of an award.
+    pub fn has_award_keys(&self) -> bool {
+        self.keyspace.ledger.has_award_keys()
+    }
+
     /// The members of a set. Empty if the key does not exist.
     pub fn members_of(&self, key: &[u8], now: WallMs) -> Result<Table<'_>> {
         Ok(Table {

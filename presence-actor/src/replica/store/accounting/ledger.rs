@@ -13,6 +13,7 @@ use super::owner_index::{OwnedSlot, OwnerIndex};
 use crate::collections::blob::Blob;
 use crate::format::dot::{OriginIx, Owner, Tag};
 use crate::format::element::ElementKey;
+use crate::format::encoding::award_record;
 use crate::types::database::{Database, KeyCounts};
 use crate::types::notification_flags::FLAGS_KEY;
 
@@ -36,6 +37,8 @@ pub(crate) struct Ledger {
     index_bytes: Arc<AtomicUsize>,
     keys: KeyCounts,
     has_notification_flags: bool,
+    /// How many keys hold the records or the receipts of awards.
+    award_keys: usize,
     /// By the origin's index.
     entries_of: Vec<usize>,
     owned: OwnerIndex,
@@ -68,18 +71,24 @@ impl Ledger {
     pub(crate) fn key_added(&mut self, key: &[u8]) {
         self.bytes += memory_cost::of_key(key);
         self.keys.add(key);
+        self.award_keys += usize::from(is_award_key(key));
         self.has_notification_flags |= key == FLAGS_KEY;
     }
 
     pub(crate) fn key_removed(&mut self, key: &[u8]) {
         self.bytes -= memory_cost::of_key(key);
         self.keys.remove(key);
+        self.award_keys -= usize::from(is_award_key(key));
         self.has_notification_flags &= key != FLAGS_KEY;
     }
 
     /// The number of stored keys in a database, including hidden ones.
     pub(crate) fn keys_in(&self, database: Database) -> usize {
         self.keys.get(database)
+    }
+
+    pub(crate) fn has_award_keys(&self) -> bool {
+        self.award_keys > 0
     }
 
     /// Whether [`FLAGS_KEY`] is stored.
@@ -191,4 +200,9 @@ fn owned_slot(slot: Slot<'_>, tag: &Tag) -> Option<OwnedSlot> {
         Slot::Element(name) => Some(OwnedSlot::Element(Box::new(*name))),
         Slot::Expiry => None,
     }
+}
+
+fn is_award_key(key: &[u8]) -> bool {
+    let prefixes = [award_record::KEY_PREFIX, award_record::RECEIPTS_PREFIX];
+    prefixes.iter().any(|it| key.starts_with(it.as_bytes()))
 }

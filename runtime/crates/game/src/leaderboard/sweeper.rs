@@ -1,8 +1,8 @@
 //! Garbage collection of the award records and receipts of deleted players and leaderboards.
 //!
 //! Any client can delete, trim or expire a leaderboard's hash, while no node has it open. Each node
-//! therefore scans its keys slowly and continuously, and deletes the leftovers whose home node it is.
-//! No award depends on the scan, because an award checks its own record in the same way. The scan
+//! that stores awards therefore scans its keys slowly and continuously, and deletes the leftovers
+//! whose home node it is. No award depends on the scan, because an award checks its own record in the same way. The scan
 //! also reports records that both sides of a partition have changed.
 //!
 //! A total that is written concurrently with a leaderboard's deletion survives it, and readers see it
@@ -162,6 +162,10 @@ impl Sweeper {
                 drop(self.store.del(&key[..]));
                 sleep(SLICE_INTERVAL).await;
             }
+        }
+        if !store.read(|view| view.has_award_keys()) {
+            self.cursor = 0;
+            return self.report_conflicts();
         }
         let mut idle_slices = 0;
         while idle_slices < IDLE_SLICES_PER_ROUND {

@@ -92,6 +92,7 @@ impl<'a> View<'a> {
         is_home(key: &[u8]) -> bool;
         has_concurrent_values(key: &[u8]) -> bool;
         conflicting_values(key: &[u8], field: Option<&[u8]>) -> Vec<Bytes>;
+        has_award_keys() -> bool;
         scan_stored_keys(cursor: u32, visit: impl FnMut(&[u8])) -> u32;
         subscribers(topic: &[u8]) -> usize;
     }
