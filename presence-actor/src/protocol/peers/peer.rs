@@ -21,7 +21,7 @@ use crate::format::wire::{
 use crate::protocol::Replica;
 use crate::protocol::peers::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::protocol::snapshot_scan::SnapshotScan;
-use crate::pubsub::{Delivery, SubscriptionKind};
+use crate::pubsub::Delivery;
 use crate::telemetry::health::SlowCause;
 use crate::telemetry::uptime::Uptime;
 

@@ -86,7 +86,7 @@ fn no_step_visits_all_topics_when_a_peer_links_again_or_is_gone() {
 fn subscribing_and_unsubscribing_take_three_frames() {
     use crate::format::dot::Owner;
     use crate::format::subscription_kind::SubscriptionKind::Topic;
-    use crate::pubsub::message::Delivery;
+    use crate::pubsub::Delivery;
     let mut world = World::new(2);
     world.settle();
     let exchange = |world: &mut World| {
