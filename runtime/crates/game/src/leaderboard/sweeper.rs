@@ -163,7 +163,7 @@ impl Sweeper {
                 sleep(SLICE_INTERVAL).await;
             }
         }
-        if !store.read(|view| view.has_award_keys()) {
+        if store.read(|view| !view.has_award_keys()) {
             self.cursor = 0;
             return self.report_conflicts();
         }
