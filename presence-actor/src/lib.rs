@@ -48,6 +48,10 @@ pub mod internal {
         session_field, topic_key,
     };
     pub use crate::replica::presences::presences_from_fields;
+    pub use crate::replica::reads::presence_inspect::{
+        PresenceInspector, SessionInfo, SessionList,
+    };
+    pub use crate::replica::reads::presence_totals::{PresenceTotals, TopicScan};
     pub use crate::replica::reads::table_view::{NamedValue, Table};
     pub use crate::replica::sessions::client_sessions::ClientSession;
     pub use crate::replica::sessions::client_writes::ClientSlot;

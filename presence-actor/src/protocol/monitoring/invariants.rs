@@ -1,7 +1,7 @@
 //! Invariants of the core. Tests check them after every input.
 //!
-//! 1. The ledger equals one rebuilt from the stored entries: entry count, bytes, and the index of
-//!    ephemeral entries.
+//! 1. The ledger equals one rebuilt from the stored entries: entry count, bytes, the index of
+//!    ephemeral entries, and the counts of tracked sessions.
 //! 2. No key, field or member is stored without an entry.
 //! 3. An origin's log is empty or ends at the origin's last applied sequence number.
 //! 4. No fully erased counter contribution is still stored.
@@ -203,6 +203,7 @@ impl Replica {
         assert_eq!(ledger.entries(), expected.entries(), "(1) entries");
         assert_eq!(ledger.bytes(), expected.bytes(), "(1) bytes");
         assert_eq!(ledger.owned(), expected.owned(), "(1) owned entries");
+        assert_eq!(ledger.sessions(), expected.sessions(), "(1) sessions");
         for ix in indices(&self.origins) {
             assert_eq!(
                 ledger.entries_of(ix),

@@ -91,6 +91,11 @@ impl PresenceIndex {
         self.bytes
     }
 
+    /// The memory of an index in which each session is a different player, and no name is long.
+    pub(crate) fn estimate_bytes(topics: usize, sessions: usize) -> usize {
+        topics * TOPIC_BYTES + sessions * (PLAYER_BYTES + SESSION_BYTES)
+    }
+
     pub(crate) fn occupancy(&self, topic: &[u8]) -> Occupancy {
         let entry = self.topics.get(topic);
         entry.map(Topic::occupancy).unwrap_or_default()
@@ -102,8 +107,26 @@ impl PresenceIndex {
         topic: &[u8],
         first_key: &[u8],
     ) -> impl Iterator<Item = &Session> + use<'_> {
-        let sessions = (self.topics.get(topic)).map(|entry| entry.sessions_from(first_key));
-        sessions.into_iter().flatten()
+        self.sessions_at(topic, &(first_key.into(), PresenceRef::MIN))
+    }
+
+    /// A topic's sessions in the order of their keys and references, beginning at `first`.
+    pub(crate) fn sessions_at(
+        &self,
+        topic: &[u8],
+        first: &Session,
+    ) -> impl Iterator<Item = &Session> + use<'_> {
+        let entries = (self.topics.get(topic)).map(|entry| entry.sessions.starting_at(first));
+        entries.into_iter().flatten().map(|(session, ())| session)
+    }
+
+    /// The keys that begin with `prefix`, each with each of its topics, in order.
+    pub(crate) fn players_with_prefix<'a>(
+        &'a self,
+        prefix: &'a [u8],
+    ) -> impl Iterator<Item = &'a (Blob, Blob)> {
+        work::counted(self.by_key.range((prefix.into(), Blob::default())..))
+            .take_while(move |(key, _)| key.starts_with(prefix))
     }
 
     /// The topics in which a key has a session, in order.

@@ -41,10 +41,10 @@ impl Indexer {
 }
 
 /// A replica whose index has been built.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct PresenceQueries<'a> {
-    replica: &'a Replica,
-    index: &'a PresenceIndex,
+    pub(super) replica: &'a Replica,
+    pub(super) index: &'a PresenceIndex,
     now: WallMs,
 }
 
@@ -188,7 +188,7 @@ impl<'a> PresenceQueries<'a> {
         PresencePage::collect(sessions, after, size)
     }
 
-    fn fields_of(self, topic: &[u8]) -> Option<&'a Fields> {
+    pub(super) fn fields_of(self, topic: &[u8]) -> Option<&'a Fields> {
         let hash_key = concat(KEY_PREFIX, topic);
         self.replica.fields(&hash_key, self.now).ok()?
     }
@@ -220,7 +220,7 @@ impl<'a> PresenceQueries<'a> {
 }
 
 /// A name for a lookup, on the stack if it has a usual length.
-fn concat(prefix: &[u8], rest: &[u8]) -> SmallVec<[u8; 96]> {
+pub(super) fn concat(prefix: &[u8], rest: &[u8]) -> SmallVec<[u8; 96]> {
     let mut name = SmallVec::from_slice(prefix);
     name.extend_from_slice(rest);
     name

@@ -75,6 +75,11 @@ impl Fields {
             .visible_count(self.registers.len(), authors, scan)
     }
 
+    /// How many fields [`len`](Self::len) visits.
+    pub(crate) fn cost_of_len(&self, authors: &Authors) -> usize {
+        usize::from(self.counts.needs_scan(authors)) * self.registers.len()
+    }
+
     /// Changes the entries of a field, which `update` receives with the stored name. The field is
     /// stored for as long as it has any.
     pub(crate) fn update(&mut self, field: &[u8], update: impl FnOnce(&Blob, &mut Register)) {

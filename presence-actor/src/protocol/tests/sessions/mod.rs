@@ -1,5 +1,6 @@
 //! Sessions and presence tracking.
 
 mod client_sessions;
+mod presence_inspect;
 mod presence_queries;
 mod tracking;

@@ -148,11 +148,12 @@ fn apply(world: &mut World, step: &Step) {
 
 /// Compares each query with the full lists, if the node has an index.
 fn compare(state: &State, world: &World) {
+    let list = |topic: &str| state.copy_presences(&topic_key(topic.as_bytes()), world.now);
+    let lists: BTreeMap<_, _> = TOPICS.map(|it| (it, list(it).unwrap().presences())).into();
+    super::presence_inspect::compare(state, &lists, world);
     let Some(queries) = state.presence_queries(world.now).unwrap() else {
         return;
     };
-    let list = |topic: &str| state.copy_presences(&topic_key(topic.as_bytes()), world.now);
-    let lists: BTreeMap<_, _> = TOPICS.map(|it| (it, list(it).unwrap().presences())).into();
     for (topic, list) in &lists {
         let name = Bytes::from(*topic);
         let count = PresenceCount::new(name.clone(), queries.occupancy(&name));

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::index_memory::IndexMemory;
 use super::memory_cost;
 use super::owner_index::{OwnedSlot, OwnerIndex};
+use super::session_counts::SessionCounts;
 use crate::collections::blob::Blob;
 use crate::format::dot::{OriginIx, Owner, Tag};
 use crate::format::element::ElementKey;
@@ -42,6 +43,7 @@ pub(crate) struct Ledger {
     /// By the origin's index.
     entries_of: Vec<usize>,
     owned: OwnerIndex,
+    sessions: SessionCounts,
 }
 
 impl Ledger {
@@ -72,6 +74,7 @@ impl Ledger {
         self.bytes += memory_cost::of_key(key);
         self.keys.add(key);
         self.award_keys += usize::from(is_award_key(key));
+        self.sessions.key_added(key);
         self.has_notification_flags |= key == FLAGS_KEY;
     }
 
@@ -79,6 +82,7 @@ impl Ledger {
         self.bytes -= memory_cost::of_key(key);
         self.keys.remove(key);
         self.award_keys -= usize::from(is_award_key(key));
+        self.sessions.key_removed(key);
         self.has_notification_flags &= key != FLAGS_KEY;
     }
 
@@ -112,6 +116,9 @@ impl Ledger {
         }
         self.entries_of[origin] += 1;
         if let Some(slot) = owned_slot(slot, tag) {
+            if matches!(slot, OwnedSlot::Field(_)) {
+                self.sessions.field_added(key, tag);
+            }
             self.owned.add(tag.origin, tag.owner, key, slot);
         }
     }
@@ -122,6 +129,9 @@ impl Ledger {
         self.bytes -= memory_cost::of_entry(key, slot, value);
         self.entries_of[tag.origin.index()] -= 1;
         if let Some(slot) = owned_slot(slot, tag) {
+            if matches!(slot, OwnedSlot::Field(_)) {
+                self.sessions.field_removed(key, tag);
+            }
             self.owned.remove(tag.origin, tag.owner, key, slot);
         }
     }
@@ -186,6 +196,10 @@ impl Ledger {
     /// Where each owner's entries are.
     pub(crate) fn owned(&self) -> &OwnerIndex {
         &self.owned
+    }
+
+    pub(crate) fn sessions(&self) -> &SessionCounts {
+        &self.sessions
     }
 }
 

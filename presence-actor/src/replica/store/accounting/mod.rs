@@ -5,3 +5,4 @@ pub(crate) mod ledger;
 pub(crate) mod memory_cost;
 pub(super) mod owner_counts;
 pub(crate) mod owner_index;
+pub(crate) mod session_counts;

@@ -71,6 +71,11 @@ impl OwnerCounts {
         counts
     }
 
+    /// Whether [`visible_count`](Self::visible_count) would scan the key.
+    pub(crate) fn needs_scan(&self, authors: &Authors) -> bool {
+        self.0.is_none() && authors.may_hide_entries()
+    }
+
     /// How many of a key's `stored` items readers see. Calls `scan` only for a small key.
     pub(crate) fn visible_count(
         &self,
