@@ -5,7 +5,7 @@
 //! queue here.
 
 use headcount_cluster::{MemberDetails, MemberState};
-use headcount_presence::internal::Condition;
+use headcount_presence::internal::{Condition, PresenceTotals};
 
 use super::metric_names;
 use crate::{Node, VERSION};
@@ -31,6 +31,28 @@ pub(super) const OPTIONAL_GAUGES: &[(&str, &str, ReadOptional)] = &[
         "headcount_resp_certificate_expiry_time_seconds",
         "When the TLS certificate of the Redis port expires, in Unix time.",
         |node| node.resp.certificate_expiry(),
+    ),
+];
+
+type ReadTotal = fn(&PresenceTotals) -> usize;
+
+/// The gauges of tracked sessions. They have no labels, because applications make up any number of
+/// topics.
+const PRESENCE_GAUGES: &[(&str, &str, ReadTotal)] = &[
+    (
+        "headcount_presence_sessions",
+        "Tracked sessions in the whole cluster.",
+        |totals| totals.sessions,
+    ),
+    (
+        "headcount_presence_local_sessions",
+        "Sessions tracked on this node, including those of its Redis clients.",
+        |totals| totals.local_sessions,
+    ),
+    (
+        "headcount_presence_topics",
+        "Topics with tracked sessions in the whole cluster, including hidden ones.",
+        |totals| totals.topics,
     ),
 ];
 
@@ -226,6 +248,10 @@ pub(crate) fn collect(node: &Node) -> Vec<Metric> {
         "When this node started, in Unix time.",
         vec![(Labels::new(), node.started_at.0 as f64 / 1000.0)],
     );
+    let totals = node.shared.read(|state, _| state.presence_totals());
+    for (name, help, read) in PRESENCE_GAUGES {
+        add(name, help, single(read(&totals) as u64));
+    }
     for (name, help, read) in OPTIONAL_GAUGES {
         if let Some(value) = read(node) {
             add(name, help, single(value));
