@@ -54,6 +54,7 @@ long_browser() {
     browser=$(find_browser)
     if has node npm && [ -n "$browser" ]; then
         step "the dashboard, in a browser" env CHROMIUM="$browser" runtime/tests/dashboard/play
+        step "the dashboard's screenshot" env CHROMIUM="$browser" runtime/tests/dashboard/screenshot "$target/tmp/dashboard.png"
         step "example: game, in a browser" env CHROMIUM="$browser" examples/game/play
         step "example: arena, in a browser" env CHROMIUM="$browser" examples/arena/play
         step "example: lobby, in a browser" env CHROMIUM="$browser" examples/lobby/play --browser

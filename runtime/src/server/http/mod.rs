@@ -6,12 +6,14 @@
 //! - `connections`: connection limits and timeouts
 //! - `status`: one node's status as JSON; `cluster_status`: the same for all nodes
 //! - `members`: the member list; `key_preview`: key inspection; `warnings`: recent log warnings
+//! - `players`: the tracked sessions
 //! - `dashboard/`: the dashboard's static files
 
 mod cluster_status;
 mod connections;
 mod key_preview;
 mod members;
+mod players;
 mod status;
 mod warnings;
 
@@ -31,6 +33,7 @@ use hyper::{Method, Request, Response, StatusCode};
 
 pub(crate) use self::cluster_status::serve_peers;
 use self::connections::serve;
+use self::players::Players;
 use self::status::StatusQuery;
 pub use self::warnings::LastWarnings;
 use crate::doctor::service::diagnose;
@@ -60,6 +63,7 @@ pub(crate) fn start(node: &Node, config: &Config) -> Result<(), NodeError> {
         Rc::new(HttpHandler {
             node: node.clone(),
             token: config.http_token.clone(),
+            players: Players::start(node),
         }),
     ));
     Ok(())
@@ -68,6 +72,7 @@ pub(crate) fn start(node: &Node, config: &Config) -> Result<(), NodeError> {
 struct HttpHandler {
     node: Node,
     token: Option<String>,
+    players: Players,
 }
 
 impl HttpHandler {
@@ -104,6 +109,11 @@ impl HttpHandler {
             "/ring.js" => return static_file(JAVASCRIPT, include_str!("dashboard/ring.js")),
             "/states.js" => return static_file(JAVASCRIPT, include_str!("dashboard/states.js")),
             "/key.js" => return static_file(JAVASCRIPT, include_str!("dashboard/key.js")),
+            "/players.js" => return static_file(JAVASCRIPT, include_str!("dashboard/players.js")),
+            "/chart.js" => return static_file(JAVASCRIPT, include_str!("dashboard/chart.js")),
+            "/sessions.js" => {
+                return static_file(JAVASCRIPT, include_str!("dashboard/sessions.js"));
+            }
             "/render.js" => return static_file(JAVASCRIPT, include_str!("dashboard/render.js")),
             _ => {}
         }
@@ -116,6 +126,9 @@ impl HttpHandler {
         if path == "/doctor" {
             return typed_response(JSON, diagnose(&self.node).await);
         }
+        if let Some(response) = self.players.handle(request.uri()).await {
+            return response;
+        }
         let target = request
             .uri()
             .path_and_query()
@@ -127,8 +140,9 @@ impl HttpHandler {
             Err(reason) => text_response(StatusCode::BAD_REQUEST, reason),
             Ok(None) => text_response(
                 StatusCode::NOT_FOUND,
-                "not found; the routes are /, /health, /ready, /metrics, /doctor, /members, \
-                 /stats, /overview and /key?name=KEY. Prefix the last four with /all to query all nodes, \
+                "not found; the routes are /, /health, /ready, /metrics, /doctor, /players, \
+                 /players/topic?name=TOPIC, /players/find?name=PLAYER, /members, /stats, /overview \
+                 and /key?name=KEY. Prefix the last four with /all to query all nodes, \
                  as in /all/stats\n",
             ),
             Ok(Some(query)) => match cluster_target {

@@ -88,12 +88,8 @@ impl StatusQuery {
             "/stats" => Self::Stats,
             "/overview" => Self::Overview,
             "/key" => {
-                let name = query.split('&').find_map(|part| part.strip_prefix("name="));
-                // Form encoding: a plus sign is a space. A key may contain any bytes.
-                let name = name
-                    .ok_or("the key name is missing; use /key?name=KEY\n")?
-                    .replace('+', " ");
-                Self::Key(percent_decode_str(&name).collect())
+                let name = parameter(query, "name");
+                Self::Key(name.ok_or("the key name is missing; use /key?name=KEY\n")?)
             }
             _ => return Ok(None),
         }))
@@ -112,6 +108,12 @@ impl StatusQuery {
             ),
         }
     }
+}
+
+/// A parameter of a query string. It may contain any bytes, and a plus sign is a space, as in a form.
+pub(super) fn parameter(query: &str, name: &str) -> Option<Bytes> {
+    let value = (query.split('&')).find_map(|part| part.strip_prefix(name)?.strip_prefix('='))?;
+    Some(percent_decode_str(&value.replace('+', " ")).collect())
 }
 
 fn overview(node: &Node) -> Bytes {

@@ -19,7 +19,7 @@ pub(crate) fn get(address: &str, path: &str, header: &str) -> (u16, String) {
     )
 }
 
-fn send(address: &str, request: &str) -> String {
+pub(super) fn send(address: &str, request: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     std::io::read_to_string(stream).unwrap()

@@ -9,6 +9,8 @@ pub(crate) mod http;
 #[cfg(all(feature = "http", feature = "resp"))]
 mod metrics;
 #[cfg(all(feature = "http", feature = "resp"))]
+mod players;
+#[cfg(all(feature = "http", feature = "resp"))]
 mod port_health;
 #[cfg(feature = "resp")]
 pub(crate) mod redis_port;

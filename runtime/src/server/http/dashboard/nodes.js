@@ -1,6 +1,6 @@
 // The cluster tables: members, links, load, actors and warnings.
 import { latencyRows } from "./latency.js";
-import { bytes, element, number, row, time } from "./render.js";
+import { bytes, element, number, row, time, updateTable } from "./render.js";
 import { drawRing } from "./ring.js";
 import { hasFailingDisk, headline, withStates, worstFirst } from "./states.js";
 
@@ -146,17 +146,6 @@ function warningRows(answers) {
     element("td", names.size > 3 ? `${names.size} nodes` : [...names].join(", ")),
     element("td", text, isError ? "bad text" : "text"),
   ));
-}
-
-/** Replaces a table's rows only if they have changed, to preserve the selection and the focus. */
-function updateTable(id, rows) {
-  const body = byId(id);
-  const updated = document.createElement("tbody");
-  updated.append(...(rows.length ? rows : [row(element("td", "none", "muted"))]));
-  if (body.innerHTML === updated.innerHTML) return;
-  const focused = body.contains(document.activeElement) ? document.activeElement.textContent : undefined;
-  body.replaceChildren(...updated.children);
-  [...body.querySelectorAll("button")].find((button) => button.textContent === focused)?.focus();
 }
 
 /** `search` is called with the key that the user clicked. */

@@ -2,6 +2,8 @@
 import { showFailure, showFindings } from "./doctor.js";
 import { showResults } from "./key.js";
 import { showNodes } from "./nodes.js";
+import { showPlayers } from "./players.js";
+import { enableLookups } from "./sessions.js";
 
 const POLL_INTERVAL_MS = 1000;
 const DOCTOR_INTERVAL_MS = 3000;
@@ -15,7 +17,7 @@ async function fetchJson(path) {
     byId("login").hidden = false;
     throw new Error(token ? "This is not the node's token." : "");
   }
-  if (!response.ok) throw new Error((await response.text()).trim());
+  if (!response.ok) throw Object.assign(new Error((await response.text()).trim()), { status: response.status });
   byId("login").hidden = true;
   return response.json();
 }
@@ -41,7 +43,8 @@ let lastUpdate = Date.now();
 
 async function poll() {
   await attempt(async () => {
-    const [members, overviews] = await Promise.all([fetchJson("members"), fetchJson("all/overview")]);
+    const [members, overviews, players] = await Promise.all(["members", "all/overview", "players"].map(fetchJson));
+    showPlayers(players, members);
     showNodes(members, overviews, (key) => {
       byId("key").value = key;
       attempt(search);
@@ -77,4 +80,5 @@ byId("search").addEventListener("submit", (event) => {
   event.preventDefault();
   attempt(search);
 });
+enableLookups(fetchJson, describe);
 poll();

@@ -13,8 +13,20 @@ export function row(...cells) {
   return tr;
 }
 
+/** Replaces a table's rows only if they have changed, to preserve the selection and the focus. */
+export function updateTable(id, rows) {
+  const body = document.getElementById(id);
+  const updated = document.createElement("tbody");
+  updated.append(...(rows.length ? rows : [row(element("td", "none", "muted"))]));
+  if (body.innerHTML === updated.innerHTML) return;
+  const focused = body.contains(document.activeElement) ? document.activeElement.textContent : undefined;
+  body.replaceChildren(...updated.children);
+  [...body.querySelectorAll("button")].find((button) => button.textContent === focused)?.focus();
+}
+
 const format = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
 export const number = (value) => format.format(value);
+export const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 
 export const bytes = (count) => (count < 1 << 20 ? `${number(count / 1024)} KiB` : `${number(count / (1 << 20))} MiB`);
 
