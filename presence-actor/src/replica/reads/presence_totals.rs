@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use headcount_cluster::NodeId;
+use headcount_cluster::{NodeId, WallMs};
 
 use crate::replica::Replica;
 use crate::replica::presences::keys::KEY_PREFIX;
@@ -15,7 +15,8 @@ use crate::replica::presences::keys::KEY_PREFIX;
 /// The tracked sessions of the whole cluster, as one node sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PresenceTotals {
-    /// The visible sessions.
+    /// The visible sessions. If a program has given a topic's reserved key an expiry, its sessions
+    /// count until the key is removed.
     pub sessions: usize,
     /// Those that were tracked on this node, by its application or its Redis clients.
     pub local_sessions: usize,
@@ -84,7 +85,7 @@ impl Replica {
     }
 
     /// Continues a scan, and visits about `budget` keys and fields.
-    pub fn scan_topics(&self, scan: &mut TopicScan, mut budget: usize) {
+    pub fn scan_topics(&self, scan: &mut TopicScan, mut budget: usize, now: WallMs) {
         if self.keyspace.ledger.sessions().topics() == 0 {
             scan.cursor = None;
         }
@@ -96,6 +97,9 @@ impl Replica {
                 let Some((topic, hash)) = key.strip_prefix(KEY_PREFIX).zip(state.hash()) else {
                     continue;
                 };
+                if self.is_expired(state, now) {
+                    continue;
+                }
                 budget = budget.saturating_sub(hash.cost_of_len(&self.origins));
                 match hash.len(&self.origins) {
                     0 => {}

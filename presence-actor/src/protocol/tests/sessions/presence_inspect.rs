@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use headcount_cluster::WallMs;
 
 use crate::InspectLimits;
 use crate::format::dot::Owner;
@@ -21,7 +22,11 @@ const LIMITS: InspectLimits = InspectLimits { items: 2, bytes: 2 };
 pub(super) fn compare(state: &State, lists: &BTreeMap<&str, Presences>, world: &World) {
     let size = |list: &Presences| list.values().map(Vec::len).sum::<usize>();
     let totals = state.presence_totals();
-    assert_eq!(totals.sessions, lists.values().map(size).sum::<usize>());
+    let ignoring_expiry = lists.keys().map(|topic| {
+        let copy = state.copy_presences(&topic_key(topic.as_bytes()), WallMs(0));
+        size(&copy.unwrap().presences())
+    });
+    assert_eq!(totals.sessions, ignoring_expiry.sum::<usize>());
     assert_eq!(totals.sessions, totals.by_node.values().sum::<usize>());
     let mut occupied: Vec<_> = (lists.iter().filter(|(_, list)| !list.is_empty()))
         .map(|(topic, list)| (Bytes::copy_from_slice(topic.as_bytes()), size(list)))
@@ -29,7 +34,7 @@ pub(super) fn compare(state: &State, lists: &BTreeMap<&str, Presences>, world: &
     occupied.sort_by_key(|(_, size)| std::cmp::Reverse(*size));
     let mut scan = TopicScan::new(2);
     while !scan.is_finished() {
-        state.scan_topics(&mut scan, 1);
+        state.scan_topics(&mut scan, 1, world.now);
     }
     assert_eq!(scan.occupied, occupied.len());
     assert_eq!(scan.fullest, occupied[..occupied.len().min(2)]);
@@ -129,7 +134,7 @@ fn no_step_visits_more_entries_as_topics_and_sessions_grow() {
     let mut scan = TopicScan::new(1);
     while !scan.is_finished() {
         // The budget, and one more segment of 32 rooms.
-        assert!(cost(|| state.scan_topics(&mut scan, 100)) <= 100 + 32 * 7);
+        assert!(cost(|| state.scan_topics(&mut scan, 100, world.now)) <= 100 + 32 * 7);
     }
     assert_eq!(scan.fullest, [("lobby".into(), 3000)]);
     assert!(state.presence_inspector(LIMITS, world.now).is_none());

@@ -83,7 +83,7 @@ async fn scan(node: &Node) -> ScanResult {
     while !scan.is_finished() {
         sleep(SLICE_PAUSE).await;
         node.shared.yield_to_loops();
-        (node.shared).read(|state, _| state.scan_topics(&mut scan, SLICE_ENTRIES));
+        (node.shared).read(|state, now| state.scan_topics(&mut scan, SLICE_ENTRIES, now));
     }
     let finished_at = Instant::now();
     ScanResult {
