@@ -31,6 +31,7 @@ mod tls;
 mod topic_bursts;
 mod topics;
 mod tracking;
+mod write_bursts;
 
 use cluster_harness::ports;
 use runtime_harness::redis_server;

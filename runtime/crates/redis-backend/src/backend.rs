@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use headcount_cluster::platform::executor::{timeout, timeout_at};
-use headcount_presence::internal::SessionNumbers;
+use headcount_presence::internal::{SessionNumbers, topic_key};
 use headcount_presence::{Error, Limits, Type};
 use parking_lot::Mutex;
 use redis::{Cmd, Value};
@@ -24,6 +24,7 @@ use crate::ownership::owned_cache::{OwnedCache, session_suffix};
 
 use crate::topics::pubsub::RedisPubSub;
 use crate::topics::topic_mirror::Mirrors;
+use crate::write_queue::WriteQueue;
 
 /// The owner of the entries that a handle writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +82,9 @@ pub(super) struct Backend {
     /// The connection for publishing, if it is separate from `link`.
     pub(super) publish_link: Option<Arc<RedisLink>>,
     pub(super) scripts: Scripts,
+    pub(super) writes: WriteQueue,
+    /// Presence topics have their own queue, so that other writes do not wait for a mass reconnect.
+    pub(super) tracking_writes: WriteQueue,
     pub(super) topics: RedisPubSub,
     pub(super) mirrors: Mirrors,
     pub(super) pops: PopPool,
@@ -253,9 +257,21 @@ impl Backend {
         self.link.query_on(connection, &call.eval()).await
     }
 
+    /// Runs a write script in its turn.
+    pub(super) async fn write(self: &Arc<Self>, call: &ScriptCall) -> Result<Value, RedisFault> {
+        let key = call.user_key().strip_prefix(&self.prefix[..]);
+        let queue = if key.is_some_and(|key| key.starts_with(&topic_key(b""))) {
+            &self.tracking_writes
+        } else {
+            &self.writes
+        };
+        let (backend, call) = (Arc::clone(self), call.clone());
+        let write = move |deadline| async move { backend.send_write(&call, deadline).await };
+        queue.run(write).await
+    }
+
     /// Runs a write script, waiting for a connection on which the lease has been verified.
-    pub(super) async fn write(&self, call: &ScriptCall) -> Result<Value, RedisFault> {
-        let deadline = Instant::now() + self.timeouts.command;
+    async fn send_write(&self, call: &ScriptCall, deadline: Instant) -> Result<Value, RedisFault> {
         let mut lease_check = self.lease_check.subscribe();
         loop {
             let connection = self.link.connection(deadline).await?;
@@ -263,6 +279,12 @@ impl Backend {
                 .borrow_and_update()
                 .check_writable(connection.generation);
             match writable {
+                Some(Ok(())) if Instant::now() >= deadline => {
+                    return Err(RedisFault::Unreachable {
+                        reason: "Redis has stopped replying to earlier writes".into(),
+                        waited: self.timeouts.command,
+                    });
+                }
                 Some(Ok(())) => return self.run_on(connection, call).await,
                 Some(Err(failure)) => return Err(failure),
                 None => {}
@@ -284,18 +306,23 @@ impl Backend {
     /// Runs a write script for an owner, and returns the origin used along with the result. If the
     /// lease turns out to be lost, it waits for a new one and retries.
     pub(super) async fn write_owned(
-        &self,
+        self: &Arc<Self>,
         session: u32,
         call: impl Fn(&str) -> ScriptCall,
     ) -> Result<(String, Result<Value, RedisFault>), Error> {
-        let deadline = Instant::now() + self.timeouts.command;
+        // The time in the queue does not count towards the wait for a new lease.
+        let mut first_rejection = None;
         loop {
+            let deadline = first_rejection.unwrap_or_else(Instant::now) + self.timeouts.command;
             let origin = self.wait_for_origin(deadline).await?;
             let owner = format!("{origin}{}", session_suffix(session));
             match self.write(&call(&owner)).await {
                 Err(fault) if fault.has_code("LEASELOST") => self.mark_lease_lost(&origin),
                 result => return Ok((origin, result)),
             }
+            // The node may have left while the write was queued.
+            self.check_open()?;
+            first_rejection.get_or_insert_with(Instant::now);
         }
     }
 

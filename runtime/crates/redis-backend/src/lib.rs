@@ -24,6 +24,7 @@ mod presence;
 mod scripts;
 mod topics;
 mod tracking;
+mod write_queue;
 
 pub use self::export::Export;
 pub use self::import::{Import, ImportError, ImportRefusal, ImportRefusedKeys, ImportReport};

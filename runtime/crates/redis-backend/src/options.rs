@@ -240,7 +240,8 @@ impl RedisBuilder {
     }
 
     /// Sets the timeout for a command, including any wait for a connection. The default is 2 s. For
-    /// a blocking pop, it is added to the pop's own timeout.
+    /// a blocking pop, it is added to the pop's own timeout. For a write that is queued in a burst,
+    /// it restarts whenever Redis replies to an earlier one.
     pub fn command_timeout(mut self, timeout: Duration) -> Self {
         self.timeouts.command = timeout;
         self

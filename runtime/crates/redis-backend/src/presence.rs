@@ -30,6 +30,7 @@ use crate::ownership::lease::{self, LeaseManager, RedisLeaseState};
 use crate::ownership::owned_cache::OwnedCache;
 use crate::topics::pubsub::{FAILOVER_TOPIC, RedisPubSub};
 use crate::topics::topic_mirror::Mirrors;
+use crate::write_queue::WriteQueue;
 #[cfg(doc)]
 use headcount_presence::Presence;
 
@@ -121,6 +122,8 @@ impl RedisPresence {
             link,
             publish_link,
             scripts: Scripts::new(),
+            writes: WriteQueue::start(timeouts.command),
+            tracking_writes: WriteQueue::start(timeouts.command),
             topics: RedisPubSub::start(
                 dialers.subscribe,
                 publishing,

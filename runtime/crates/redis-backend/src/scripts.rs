@@ -95,6 +95,11 @@ impl ScriptCall {
         self
     }
 
+    /// The first key after the prefix of the ownership records, or an empty one.
+    pub(super) fn user_key(&self) -> &[u8] {
+        self.keys.get(1).map_or(&[], Vec::as_slice)
+    }
+
     /// The number to pass to [`claim_upload`](Self::claim_upload), read before the call is sent.
     pub(super) fn uploads(&self) -> u64 {
         self.script.uploads.load(Ordering::Relaxed)

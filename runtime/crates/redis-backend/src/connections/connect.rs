@@ -233,8 +233,10 @@ impl Dialer {
 
     /// Opens a connection for commands to this address, or else to the configured one.
     pub(super) async fn open_at(&self, address: Option<&Address>) -> RedisResult<Connection> {
-        // Commands have their own timeouts.
+        // Commands have their own timeouts. If they waited for room in the buffer, those that are not
+        // being polled would be granted all of it, and block the connection.
         let config = AsyncConnectionConfig::new()
+            .set_pipeline_buffer_size(tokio::sync::Semaphore::MAX_PERMITS)
             .set_connection_timeout(Some(self.timeout))
             .set_response_timeout(None);
         self.with_timeout(async {
