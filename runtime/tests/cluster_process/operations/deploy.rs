@@ -364,8 +364,15 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
             ["AUTH secret", "AUTH game local-game-password"].map(|it| client.call(it)),
             ["+OK"; 2]
         );
-        assert!(client.call("FLUSHALL").starts_with("-NOPERM"));
-        blocking_until("it serves", || client.call("SET gold 7") == "+OK");
+        for denied in [
+            "FLUSHALL",
+            "HGETALL headcount:presence:staff",
+            "SUBSCRIBE headcount:presence:staff",
+        ] {
+            assert!(client.call(denied).starts_with("-NOPERM"), "{denied}");
+        }
+        blocking_until("it serves", || client.call("SET game:gold 7") == "+OK");
+        assert_eq!(client.call("SCARD lobby"), ":0");
         for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
             let path = container[probe]["httpGet"]["path"].as_str().unwrap();
             assert_eq!(get(&pod.http_address, path, "").0, 200, "{path}");
