@@ -53,6 +53,18 @@ impl Layers {
         Self::default()
     }
 
+    pub(super) fn over(config: Config) -> Self {
+        Self {
+            config,
+            sources: BTreeMap::new(),
+        }
+    }
+
+    /// The settings so far, which have not been validated.
+    pub(super) fn config(&self) -> &Config {
+        &self.config
+    }
+
     /// Applies a TOML file, encoded as UTF-8 or as UTF-16 with a byte-order mark.
     ///
     /// # Errors
@@ -109,12 +121,16 @@ impl Layers {
     /// Applies the `HEADCOUNT_*` environment variables. It ignores all others, and those that
     /// Kubernetes sets for a Service whose name begins with `headcount`.
     ///
+    /// A node whose settings lack this layer warns if it ignores `HEADCOUNT_CLUSTER` or a variable
+    /// for its key. To ignore them on purpose, pass no variables.
+    ///
     /// # Errors
     /// [`ConfigError::UnknownVariable`], [`ConfigError::BadValue`].
     pub fn environment(
         mut self,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, ConfigError> {
+        self.config.has_read_environment.0 = true;
         let variables: Vec<_> = variables.into_iter().collect();
         for (name, value) in &variables {
             let Some(name) = name

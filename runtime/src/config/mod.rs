@@ -20,6 +20,7 @@ mod redis;
 mod resp;
 mod service_variables;
 mod setting;
+mod unread_variables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv6Addr, SocketAddr};
@@ -41,6 +42,7 @@ pub use passwords::hide_passwords;
 pub use redis::{DESCRIBED, RedisConfig};
 pub use resp::{RespConfig, RespMode};
 pub(crate) use setting::discarded_settings;
+use unread_variables::HasReadEnvironment;
 
 #[doc(inline)]
 pub use headcount_cluster::keyring::UnknownMode;
@@ -164,6 +166,7 @@ pub struct Config {
     /// [`Config::home_requires`], `limits.voters` by [`Config::voters`], and `limits.cluster_size`
     /// by [`Config::cluster_size`].
     pub limits: Limits,
+    pub(crate) has_read_environment: HasReadEnvironment,
 }
 
 impl Default for Config {
@@ -194,6 +197,7 @@ impl Default for Config {
             resp: RespConfig::default(),
             redis: RedisConfig::default(),
             limits: Limits::default(),
+            has_read_environment: HasReadEnvironment::default(),
         }
     }
 }

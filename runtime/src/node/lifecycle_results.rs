@@ -121,13 +121,11 @@ pub enum NodeError {
     #[error("{0}")]
     Backend(#[from] headcount_presence::Error),
     /// The HTTP server could not bind its address.
-    #[error(
-        "cannot listen on {addr} (setting `http`): {reason}; another process may be using the port"
-    )]
+    #[error("cannot listen on {addr} (setting `http`): {reason}")]
     Http {
         /// The address.
         addr: SocketAddr,
-        /// The operating system's error message.
+        /// The operating system's error message, and the likely cause.
         reason: String,
     },
     /// The system could not start a thread or an event loop for the node.

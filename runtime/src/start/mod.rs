@@ -3,6 +3,7 @@
 //! A simulation runs the same code on its own thread, inside a `LocalSet`.
 //!
 //! - `joining`: binding the port, loading the data file and contacting the seeds
+//! - `own_ports`: whether a port that is in use belongs to this process
 //! - `main_loop`: the thread's main loop
 //! - `last_copy`: the warning of the last node to leave
 //! - `external_services`: the key file, HTTP and the Redis protocol, of which a simulated node has
@@ -15,6 +16,7 @@ mod joining;
 mod keepalive;
 mod last_copy;
 mod main_loop;
+mod own_ports;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +35,10 @@ use self::external_services::{ExternalListeners, ExternalServices, Host};
 use self::joining::{JoinConfig, Joined};
 use self::keepalive::Keepalive;
 use self::main_loop::Runner;
-use crate::node::{MembershipCache, Node, NodeBuilder, NodeError, StopReason};
+use self::own_ports::OwnPorts;
+use crate::node::{
+    MembershipCache, Node, NodeBuilder, NodeError, StopReason, warn_of_lost_settings,
+};
 use crate::persistence::{
     ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
 };
@@ -48,13 +53,27 @@ impl NodeBuilder {
     /// # Errors
     /// [`NodeError`]. After an error, or if the future is dropped, nothing is left running.
     pub async fn start(self) -> Result<Node, NodeError> {
-        self.spawn_thread()?
-            .await
+        let resp = self.config.resp.listen.clone();
+        let ports = OwnPorts::register(&self.config);
+        let started = self.spawn_thread(Arc::clone(&ports))?.await;
+        started
             .unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
+            .inspect(|node| ports.add_chosen(node))
+            .map_err(|error| ports.explain(error, resp.as_deref()))
     }
 
     /// This is not `async`, because every crate that awaited it would compile the main loop again.
-    fn spawn_thread(self) -> Result<oneshot::Receiver<Result<Node, NodeError>>, NodeError> {
+    fn spawn_thread(
+        self,
+        ports: Arc<OwnPorts>,
+    ) -> Result<oneshot::Receiver<Result<Node, NodeError>>, NodeError> {
+        let environment = |name: &str| std::env::var_os(name);
+        if let Some(warning) = self.config.unread_variables_warning(environment) {
+            warn_of_lost_settings(&format!(
+                "{warning}. To use the variables, start it with `AnyNode::from_env`, or with \
+                 settings from `Layers::environment`"
+            ));
+        }
         let config = self.config.with_advertised_ip()?;
         let joining = JoinConfig::new(&config)?;
         let files = open_files::raise_limit(NODE_FILES);
@@ -93,6 +112,8 @@ impl NodeBuilder {
                     started,
                 ),
             );
+            // The ports are this process's until the tasks have closed their sockets.
+            drop((tasks, runtime, ports));
         });
         thread.map_err(|error| NodeError::Thread(error.to_string()))?;
         Ok(start)

@@ -1,14 +1,20 @@
-//! A builder that discards earlier settings warns of them, even in a program without a log.
+//! A builder that discards earlier settings, or ignores the cluster's variables, warns of them, even
+//! in a program without a log.
 
 use std::process::Command;
 
-use headcount::{ClusterKey, Config, Node, NodeBuilder};
+use headcount::config::Layers;
+use headcount::{ClusterKey, Config, Node, NodeBuilder, block_on};
 use headcount_simulations::Simulation;
 
 const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
 
 /// Runs the current test again in a process that only calls `build`, and returns its stderr.
 fn stderr_of<T>(build: impl FnOnce() -> T) -> String {
+    stderr_with(&[], build)
+}
+
+fn stderr_with<T>(variables: &[(&str, &str)], build: impl FnOnce() -> T) -> String {
     if std::env::var_os("ONLY_BUILD").is_some() {
         build();
         std::process::exit(0);
@@ -20,6 +26,7 @@ fn stderr_of<T>(build: impl FnOnce() -> T) -> String {
             std::thread::current().name().unwrap(),
         ])
         .env("ONLY_BUILD", "1")
+        .envs(variables.iter().copied())
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -82,4 +89,18 @@ fn the_redis_backend_names_the_settings_that_it_ignores() {
 fn a_simulation_warns_when_its_machines_replace_the_seeds() {
     let stderr = stderr_of(|| Simulation::new(1).configure(|it| it.seeds.clear()).nodes(5));
     assert!(stderr.contains("earlier settings: seeds."), "{stderr}");
+}
+
+#[test]
+fn only_a_node_that_does_not_read_the_environment_warns_of_its_variables() {
+    let variables = [("HEADCOUNT_KEYS", KEY), ("HEADCOUNT_CLUSTER", "production")];
+    let stderr = stderr_with(&variables, || {
+        let layers = Layers::new().environment(std::env::vars_os()).unwrap();
+        let reading = Node::builder("a").config(layers.finish().unwrap());
+        [reading.cluster("other"), Node::builder("b")]
+            .map(|builder| block_on(builder.listen("127.0.0.1:0").start()).unwrap())
+    });
+    let expected = "ignores HEADCOUNT_CLUSTER, HEADCOUNT_KEYS: its cluster is \"headcount\"";
+    assert!(stderr.contains(expected), "{stderr}");
+    assert_eq!(stderr.lines().count(), 1, "{stderr}");
 }
