@@ -3,10 +3,12 @@
 "use strict";
 const { spawn } = require("node:child_process");
 const { constants } = require("node:os");
+const { join } = require("node:path");
 
-const { CLI_FILE_NAME, binaryPath } = require("../dist/platform.js");
+const { CLI_FILE_NAME, platform, requireBinary } = require("../dist/platform.js");
 
-const cli = spawn(binaryPath(CLI_FILE_NAME), process.argv.slice(2), { stdio: "inherit" });
+const file = requireBinary(join(__dirname, "..", "native", platform(), CLI_FILE_NAME));
+const cli = spawn(file, process.argv.slice(2), { stdio: "inherit" });
 // On Windows `kill` terminates the CLI before it can leave gracefully, and the console has signalled it already.
 const forward = process.platform === "win32" ? () => {} : (signal) => cli.kill(signal);
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP", "SIGBREAK"]) process.on(signal, forward);

@@ -40,6 +40,7 @@ export {
   type Session,
   type Sessions,
 } from "./data/presence.js";
+export type { Tracked } from "./data/tracked.js";
 export {
   Chosen,
   type Hears,

@@ -6,13 +6,15 @@ import { Dispatcher, nextCallId } from "./native/dispatcher.js";
 import { type HeadcountError, createError } from "./errors.js";
 import { Leaderboard, type LeaderboardOptions } from "./game/leaderboard.js";
 import { native, modulePath } from "./native/index.js";
-import { type NodeOptions, toOptionError, toToml } from "./options.js";
+import { type NodeOptions, environment, toOptionError, toToml } from "./options.js";
 import { Lock } from "./data/lock.js";
 import { Matchmaking } from "./game/matchmaking.js";
 import { Players } from "./game/players.js";
 import { type Ending, Presence } from "./data/presence.js";
 import { RoomHost } from "./native/room-host.js";
 import { Rooms, type RoomsOptions } from "./game/rooms.js";
+import { warn } from "./warnings.js";
+import { clearTimeout, performance, setTimeout } from "./timers.js";
 
 /** The default timeout for requests and `save`, in milliseconds. */
 const DEFAULT_TIMEOUT_MS = 5_000;
@@ -127,11 +129,18 @@ export class Node extends EventEmitter<NodeEvents> {
         "BADOPTION",
         'options must be an object, such as { seeds: ["127.0.0.1:7946", "127.0.0.1:7947"] }',
       );
+    const { fromEnv, ...settings } = options;
+    if (fromEnv !== undefined && typeof fromEnv !== "boolean")
+      throw createError("BADOPTION", `the option \`fromEnv\` must be true or false, not ${JSON.stringify(fromEnv)}`);
     const dispatcher = new Dispatcher();
     const call = nextCallId();
     let id: number | undefined;
     try {
-      const started = native.start(toToml(options), () => dispatcher.dispatch(native.take(started)), call);
+      const toml = toToml(settings);
+      const unread = fromEnv === undefined && native.unreadVariablesWarning(toml, environment());
+      if (unread) warn(`${unread}. Pass \`fromEnv: true\` to use the variables, or \`fromEnv: false\` to ignore them`);
+      const variables = fromEnv ? environment() : {};
+      const started = native.start(toml, variables, () => dispatcher.dispatch(native.take(started)), call);
       id = started;
       await dispatcher.waitFor(call);
       return new Node(id, dispatcher);

@@ -9,6 +9,11 @@ export type Bytes = number | `${number}${"KiB" | "MiB" | "GiB"}`;
 /** A node's options. `docs/reference/configuration.md` describes each one under its `snake_case` name. */
 export interface NodeOptions {
   /**
+   * Lets the `HEADCOUNT_*` variables of `process.env` override these options. If it is unset, a variable for the cluster's
+   * name or key causes a warning; `false` silences that.
+   */
+  fromEnv?: boolean;
+  /**
    * The node's name. It must be unique among running nodes and stable across restarts. If `listen` is a port range, the
    * port is appended. Default: the host name and the port.
    */
@@ -111,6 +116,13 @@ const toCamel = (text: string): string =>
   text.replace(/\b[a-z]+(?:_[a-z]+)+\b/g, (name) =>
     name.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase()),
   );
+
+/** Returns the `HEADCOUNT_*` environment variables. */
+export function environment(): Record<string, string> {
+  const isSetting = (entry: [string, string | undefined]): entry is [string, string] =>
+    entry[0].startsWith("HEADCOUNT_") && entry[1] !== undefined;
+  return Object.fromEntries(Object.entries(process.env).filter(isSetting));
+}
 
 /** Converts options to TOML. Strings, numbers and arrays have the same syntax in JSON and TOML. */
 export function toToml(options: object, table = ""): string {

@@ -1,4 +1,5 @@
 // Warnings for failures that would otherwise go unnoticed, because nobody awaits the result.
+import { performance } from "./timers.js";
 
 /** Errors already reported. One error may pass through several promises. */
 const reported = new WeakSet<Error>();

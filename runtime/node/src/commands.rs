@@ -42,7 +42,12 @@ fn execute(
     let args: Vec<Bytes> = args.into_iter().map(Bytes::from).collect();
     let command = Command::parse(&args).map_err(|error| command_error(&error))?;
     with_handle(handle_id, |handle| {
-        let (presence, is_raw) = (handle.presence.clone(), handle.is_raw);
+        let presence = if matches!(command, Command::Blpop { .. } | Command::Brpop { .. }) {
+            handle.without_session()
+        } else {
+            handle.presence.clone()
+        };
+        let is_raw = handle.is_raw;
         let result = async move {
             command
                 .execute(&presence)

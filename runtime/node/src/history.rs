@@ -70,7 +70,7 @@ pub fn history_subscribe(
     let after = after.map(|id| id.parse::<MessageId>()).transpose();
     let after = after.map_err(|error| command_error(&error))?;
     with_handle(handle_id, |handle| {
-        let history = open(handle, &topic);
+        let history = handle.without_session().history(&*topic);
         let Handle { queue, is_raw, .. } = handle.clone();
         spawn_stream(stream, handle, async move {
             let mut subscription = history.subscribe(after).await?;

@@ -1,8 +1,9 @@
 //! Node lifecycle and membership. JavaScript refers to nodes by number.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use headcount::config::Layers;
+use headcount::config::{ConfigError, Layers};
 use headcount::{Config, Member, MemberState, Node, NodeBuilder, SaveError};
 use napi_derive::napi;
 use serde_json::{Value, json};
@@ -19,6 +20,10 @@ use crate::tracking;
 const NODE_EVENTS: CallId = 0;
 
 pub(crate) const LEFT_MESSAGE: &str = "this node has left the cluster";
+
+/// Variables from `process.env`. In worker threads and test runners, that is not the environment of
+/// the process.
+type Variables = BTreeMap<String, String>;
 
 struct OpenNode {
     queue: Arc<EventQueue>,
@@ -40,15 +45,21 @@ fn with_node<R>(node_index: u32, action: impl FnOnce(&Node) -> R) -> Result<R, C
     })
 }
 
-/// Starts a node and returns its number. `options` holds settings in TOML. `call` completes once
-/// the node is listening.
+/// Starts a node and returns its number. `options` holds settings in TOML, which `variables`
+/// override. `call` completes once the node is listening.
 #[napi]
-pub fn start(options: String, wake: Wake, call: CallId) -> Result<u32, CodedError> {
+pub fn start(
+    options: String,
+    variables: Variables,
+    wake: Wake,
+    call: CallId,
+) -> Result<u32, CodedError> {
+    let variables = (variables.into_iter()).map(|(name, value)| (name.into(), value.into()));
     let config = Layers::new()
         .text("options", &options)
-        .and_then(Layers::finish);
-    let config =
-        config.map_err(|error| CodedError::new("BADOPTION".to_owned(), error.to_string()))?;
+        .and_then(|layers| layers.environment(variables))
+        .and_then(Layers::finish)
+        .map_err(option_error)?;
     let (queue, node) = (EventQueue::new(wake), Arc::new(OnceLock::new()));
     let task = RUNTIME
         .spawn(run_node(
@@ -62,6 +73,24 @@ pub fn start(options: String, wake: Wake, call: CallId) -> Result<u32, CodedErro
         nodes.push(Some(OpenNode { queue, node, task }));
         nodes.len() as u32 - 1
     }))
+}
+
+/// The warning for a node that ignores `variables`, if that matters.
+#[napi]
+pub fn unread_variables_warning(
+    options: String,
+    variables: Variables,
+) -> Result<Option<String>, CodedError> {
+    if variables.is_empty() {
+        return Ok(None);
+    }
+    let layers = Layers::new().text("options", &options);
+    let config = layers.and_then(Layers::finish).map_err(option_error)?;
+    Ok(config.unread_variables_warning(|name| variables.get(name).map(Into::into)))
+}
+
+fn option_error(error: ConfigError) -> CodedError {
+    CodedError::new("BADOPTION".to_owned(), error.to_string())
 }
 
 async fn run_node(config: Config, queue: Arc<EventQueue>, node: Arc<OnceLock<Node>>, call: CallId) {
@@ -114,6 +143,7 @@ pub fn presence(node_index: u32) -> Result<u32, CodedError> {
         queue,
         runtime: node.runtime().clone(),
         is_raw: false,
+        is_session: false,
     }))
 }
 

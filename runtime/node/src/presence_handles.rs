@@ -20,6 +20,19 @@ pub(crate) struct Handle {
     pub(crate) runtime: Runtime,
     /// Whether values are returned as bytes instead of strings.
     pub(crate) is_raw: bool,
+    /// Whether each clone of `presence` keeps a session open.
+    pub(crate) is_session: bool,
+}
+
+impl Handle {
+    /// The presence for work that writes no ephemeral entry, and may outlast the handle's session.
+    pub(crate) fn without_session(&self) -> ClusterPresence {
+        if self.is_session {
+            self.presence.owned()
+        } else {
+            self.presence.clone()
+        }
+    }
 }
 
 thread_local! {
@@ -54,6 +67,7 @@ pub fn derive(handle_id: u32, kind: String) -> Result<u32, CodedError> {
         Ok(Handle {
             presence,
             is_raw: handle.is_raw || kind == "raw",
+            is_session: kind == "session" || handle.is_session && kind != "owned",
             ..handle.clone()
         })
     })?;

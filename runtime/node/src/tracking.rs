@@ -4,7 +4,7 @@
 //! node.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, Stream, StreamExt as _};
@@ -13,15 +13,18 @@ use napi_derive::napi;
 use serde_json::{Value, json};
 
 use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
-use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error, timeout_from_millis};
+use crate::bridge::js_values::{CodedError, Data, ReturnValue, timeout_from_millis};
 use crate::bridge::thread_tables::Table;
-use crate::commands::return_or_queue;
-use crate::presence_handles::with_handle;
+use crate::commands::{error_event, return_or_queue};
+use crate::presence_handles::{Handle, with_handle};
 use crate::streams::{end_stream, lossy_string, spawn_stream};
 
+/// A session's guard. It is empty while `track` waits.
+type Slot = Arc<OnceLock<Tracked>>;
+
 thread_local! {
-    /// The sessions that needed no wait, each with its node's queue, which identifies the node.
-    static TRACKED: Table<HashMap<CallId, (Tracked, Arc<EventQueue>)>> = Table::default();
+    /// The tracked sessions, each with its node's queue, which identifies the node.
+    static TRACKED: Table<HashMap<CallId, (Slot, Arc<EventQueue>)>> = Table::default();
 }
 
 /// Tracks a session in a topic until [`untrack`]. Returns `undefined` if `call` completes later.
@@ -35,30 +38,64 @@ pub fn track(
 ) -> Result<ReturnValue, CodedError> {
     let [topic, key, meta] = [topic, key, meta].map(Bytes::from);
     with_handle(handle_id, |handle| {
-        let (presence, queue) = (handle.presence.clone(), Arc::clone(&handle.queue));
-        let _runtime = handle.runtime.enter();
-        let mut tracking = async move { presence.track(topic, key, meta).await }.boxed();
-        if let Some(tracked) = (&mut tracking).now_or_never() {
-            let tracked = tracked.map_err(|error| command_error(&error))?;
-            TRACKED.with_borrow_mut(|all| all.insert(call, (tracked, queue)));
-            return Ok(ReturnValue::Null);
-        }
-        // It waits for acknowledgements.
-        spawn_stream(call, handle, async move {
-            let _tracked = tracking.await?;
-            queue.push(call, QueuedEvent::Reply(ReturnValue::Null));
-            std::future::pending().await
-        });
-        Ok(ReturnValue::Undefined)
+        let (presence, slot) = (handle.presence.clone(), Slot::default());
+        let entry = (Arc::clone(&slot), Arc::clone(&handle.queue));
+        TRACKED.with_borrow_mut(|all| all.insert(call, entry));
+        return_or_spawn(handle, call, async move {
+            drop(slot.set(presence.track(topic, key, meta).await?));
+            Ok(ReturnValue::Null)
+        })
     })
 }
 
-/// Ends a tracked session.
+/// Replaces the metadata of a session, before it returns. Returns `undefined` if `call` completes
+/// later, and then keeps the session present until `call` is ended as a stream.
+#[napi]
+pub fn update_tracked(
+    handle_id: u32,
+    session: CallId,
+    meta: Data,
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
+    let slot = TRACKED.with_borrow(|all| all.get(&session).map(|(slot, _)| Arc::clone(slot)));
+    let (slot, meta) = (slot.unwrap_or_default(), Bytes::from(meta));
+    with_handle(handle_id, |handle| {
+        return_or_spawn(handle, call, async move {
+            slot.get().ok_or(Error::Closed)?.update(meta).await?;
+            Ok(ReturnValue::Null)
+        })
+    })
+}
+
+/// Ends a tracked session, also one that still waits.
 #[napi]
 pub fn untrack(call: CallId) {
-    if TRACKED.with_borrow_mut(|all| all.remove(&call)).is_none() {
-        end_stream(call);
+    end_stream(call);
+    drop(TRACKED.with_borrow_mut(|all| all.remove(&call)));
+}
+
+/// Returns the result if it is immediately available. Otherwise delivers it to `call`, unless that
+/// is ended as a stream first.
+fn return_or_spawn(
+    handle: &Handle,
+    call: CallId,
+    work: impl Future<Output = Result<ReturnValue, Error>> + Send + 'static,
+) -> Result<ReturnValue, CodedError> {
+    let _runtime = handle.runtime.enter();
+    let mut work = work.boxed();
+    if let Some(result) = (&mut work).now_or_never() {
+        return return_or_queue(handle, call, std::future::ready(result));
     }
+    let queue = Arc::clone(&handle.queue);
+    spawn_stream(call, handle, async move {
+        let result = work.await;
+        queue.push(
+            call,
+            result.map_or_else(|it| error_event(&it), QueuedEvent::Reply),
+        );
+        Ok(())
+    });
+    Ok(ReturnValue::Undefined)
 }
 
 /// Drops the sessions of a node that has stopped, which would keep its data in memory.

@@ -14,6 +14,7 @@ import { hostedRoomOf, isDraining } from "./durable/index.js";
 import { type MatchMaker, type Room, isAccepting } from "./durable/internals/core.js";
 import { acceptSeatTokens, listingOf, onRemoved, watchSeats } from "./durable/internals/seats.js";
 import { warn } from "./warnings.js";
+import { setInterval } from "../timers.js";
 
 export interface MatchmadeOptions {
   /** The `matchMaker` that your application imports from Colyseus. */

@@ -1,12 +1,12 @@
 // A node's data and pub/sub API. Methods are named after the Redis commands.
-import { setTimeout } from "node:timers/promises";
-
 import { type CallKind, type CallOrder, snapshot } from "../native/call-order.js";
 import { type Dispatcher, nextCallId } from "../native/dispatcher.js";
 import { type HeadcountError, createError } from "../errors.js";
 import { History, type HistoryOptions } from "./history.js";
 import { type Data, type NativeValue, fastPaths, native } from "../native/index.js";
 import { type StartedStream, openStream, reportGap, startStream, whenActive } from "../native/streams.js";
+import { type Scope, type Tracked, track } from "./tracked.js";
+import { sleep } from "../timers.js";
 
 export type { Data } from "../native/index.js";
 
@@ -110,8 +110,8 @@ const MAX_POP_CHECK_INTERVAL_MS = 100;
 export class Presence<Value extends string | Buffer = string> {
   #handle: number;
   readonly #dispatcher: Dispatcher;
-  /** @internal In a session, what ends each of its calls of `track`. Any of them would keep the session open. */
-  protected readonly sessionTracks?: Set<() => void>;
+  /** Shared by a session's handles. Each of them, and each tracked session, would keep the session open. */
+  readonly #scope: Scope | undefined;
   readonly #order: CallOrder;
   /** Whether commands complete synchronously and return strings, so that the fast paths can be used. */
   readonly #useFastPaths: boolean;
@@ -121,14 +121,24 @@ export class Presence<Value extends string | Buffer = string> {
   #owned?: Presence<Value>;
   #atomic?: Presence<Value>;
   #raw?: Presence<Buffer>;
+  /** By their arguments, because a native handle lasts as long as its node or session. */
+  #acknowledged?: Map<string, Presence<Value>>;
 
   /** @internal */
-  constructor(handle: number, dispatcher: Dispatcher, useFastPaths = true, incrementKind: CallKind = "local") {
+  constructor(
+    handle: number,
+    dispatcher: Dispatcher,
+    useFastPaths = true,
+    incrementKind: CallKind = "local",
+    scope?: Scope,
+  ) {
     this.#handle = handle;
     this.#dispatcher = dispatcher;
     this.#order = dispatcher.order;
     this.#useFastPaths = useFastPaths;
     this.#incrementKind = incrementKind;
+    this.#scope = scope;
+    scope?.add(() => this.#endHandle());
   }
 
   /** @internal Whether no earlier call on the key or its field is still to take effect, so that a fast path keeps the order. */
@@ -229,14 +239,25 @@ export class Presence<Value extends string | Buffer = string> {
     ));
   }
 
-  /** Returns a handle that writes ephemeral entries, which are removed when `end` is called or this node stops. */
+  /**
+   * Returns a handle that writes ephemeral entries, which are removed when `end` is called or this node stops. `end` also
+   * ends the handles from its `raw`, `atomic` and `acknowledged`.
+   */
   session(): Presence<Value> & Ending {
-    return new SessionPresence<Value>(
-      native.derive(this.#handle, "session"),
-      this.#dispatcher,
-      this.#useFastPaths,
-      this.#incrementKind,
+    const scope: Scope = new Set();
+    const handle = native.derive(this.#handle, "session");
+    const end = (): void => {
+      for (const end of scope) end();
+      scope.clear();
+    };
+    return Object.assign(
+      new Presence<Value>(handle, this.#dispatcher, this.#useFastPaths, this.#incrementKind, scope),
+      { end },
     );
+  }
+
+  #derive<Other extends string | Buffer>(handle: number, incrementKind = this.#incrementKind): Presence<Other> {
+    return new Presence<Other>(handle, this.#dispatcher, false, incrementKind, this.#scope);
   }
 
   /**
@@ -244,7 +265,7 @@ export class Presence<Value extends string | Buffer = string> {
    * cluster sees the result of all earlier ones.
    */
   atomic(): Presence<Value> {
-    return (this.#atomic ??= new Presence(native.derive(this.#handle, "atomic"), this.#dispatcher, false, "atomic"));
+    return (this.#atomic ??= this.#derive<Value>(native.derive(this.#handle, "atomic"), "atomic"));
   }
 
   /** The former name of {@link atomic}. */
@@ -254,12 +275,7 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Returns a handle that reads values as `Buffer`s instead of strings. */
   raw(): Presence<Buffer> {
-    return (this.#raw ??= new Presence<Buffer>(
-      native.derive(this.#handle, "raw"),
-      this.#dispatcher,
-      false,
-      this.#incrementKind,
-    ));
+    return (this.#raw ??= this.#derive<Buffer>(native.derive(this.#handle, "raw")));
   }
 
   /**
@@ -267,12 +283,12 @@ export class Presence<Value extends string | Buffer = string> {
    * acknowledged within `milliseconds` rejects, but is not rolled back. With 0 nodes, writes do not wait.
    */
   acknowledged(nodes: number | "majority" | "all", milliseconds: number): Presence<Value> {
-    return new Presence(
-      native.acknowledged(this.#handle, encodeAckCount(nodes), milliseconds),
-      this.#dispatcher,
-      false,
-      this.#incrementKind,
-    );
+    const count = encodeAckCount(nodes);
+    const name = `${String(count)} ${String(milliseconds)}`;
+    const handles = (this.#acknowledged ??= new Map<string, Presence<Value>>());
+    const handle = handles.get(name) ?? this.#derive<Value>(native.acknowledged(this.#handle, count, milliseconds));
+    handles.set(name, handle);
+    return handle;
   }
 
   async get(key: Data): Promise<Value | null> {
@@ -572,21 +588,9 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   /** Tracks `key` as present in a topic until `end` is called on the result or on its session, or the node stops. */
-  async track(topic: Data, key: Data, meta: Data = ""): Promise<Ending> {
-    const call = nextCallId();
-    const end = (): void => {
-      this.sessionTracks?.delete(end);
-      this.#dispatcher.resolve(call);
-      native.untrack(call);
-    };
-    this.sessionTracks?.add(end);
-    try {
-      if (native.track(this.#handle, topic, key, meta, call) === undefined) await this.#dispatcher.waitFor(call);
-    } catch (error) {
-      end();
-      throw error;
-    }
-    return { end };
+  async track(topic: Data, key: Data, meta: Data = ""): Promise<Tracked> {
+    const handle = this.#handle;
+    return track(this.#dispatcher, handle, this.#scope, (call) => native.track(handle, topic, key, meta, call));
   }
 
   /** Lists the sessions that are present in a topic. */
@@ -675,8 +679,8 @@ export class Presence<Value extends string | Buffer = string> {
     return openStream(this.#dispatcher, start, callbacks, item);
   }
 
-  /** @internal If calls are waiting, the last of them ends the native handle. */
-  protected endHandle(): void {
+  /** If calls are waiting, the last of them ends the native handle. */
+  #endHandle(): void {
     if (this.#waitingCalls === 0) native.endHandle(this.#handle);
     this.#handle = ENDED_HANDLE;
   }
@@ -691,18 +695,9 @@ function checkListener(listener: unknown): void {
 async function untilServedOrBlocked(handle: number, keys: Data[], popped: Promise<unknown>): Promise<void> {
   const served = popped.then(() => true);
   for (let interval = 1; ; interval = Math.min(interval * 2, MAX_POP_CHECK_INTERVAL_MS)) {
-    if ((await Promise.race([served, setTimeout(interval, false, { ref: false })])) || !anyExists(handle, keys)) return;
+    if ((await Promise.race([served, sleep(interval, false, { ref: false })])) || !anyExists(handle, keys)) return;
   }
 }
 
 const anyExists = (handle: number, keys: Data[]): boolean =>
   native.run(handle, ["EXISTS", ...keys], nextCallId()) !== 0;
-
-class SessionPresence<Value extends string | Buffer> extends Presence<Value> implements Ending {
-  protected override readonly sessionTracks = new Set<() => void>();
-
-  end(): void {
-    for (const end of this.sessionTracks) end();
-    this.endHandle();
-  }
-}

@@ -5,6 +5,7 @@ import { MatchPool, Matchmaking } from "./matchmaking.js";
 import { type ActorKind, type NativeValue, native } from "../native/index.js";
 import type { Ending, Presence } from "../data/presence.js";
 import { callAsStream } from "../native/streams.js";
+import { setImmediate } from "../timers.js";
 
 /** Callbacks of a player or follower. None is called before the promise from `join` or `follow` has resolved. */
 export interface Follower {

@@ -8,6 +8,7 @@ import { randomUUID } from "node:crypto";
 import { type HeadcountError, createError } from "../errors.js";
 import type { MatchStatus, Matchmaking } from "./matchmaking.js";
 import type { Ending, Presence } from "../data/presence.js";
+import { clearTimeout, setTimeout } from "../timers.js";
 
 /** A detached ticket leaves the queue ten seconds after its last renewal. */
 const RENEWAL_INTERVAL_MS = 2_000;

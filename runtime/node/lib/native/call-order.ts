@@ -9,6 +9,7 @@ import { isUint8Array } from "node:util/types";
 
 import { createError } from "../errors.js";
 import type { Data } from "./index.js";
+import { clearTimeout, setTimeout } from "../timers.js";
 
 /**
  * How a call takes effect. Calls of one kind do not wait for each other: a home node executes a caller's atomic

@@ -2,6 +2,7 @@
 import { CallOrder } from "./call-order.js";
 import { type HeadcountError, createError } from "../errors.js";
 import { type NativeValue, copyIndex } from "./index.js";
+import { nextTick } from "../timers.js";
 
 /** Receives a stream's items. `end` is called once: with an error, or without one if the stream or its node ended. */
 export interface StreamListener {
@@ -40,7 +41,7 @@ export function invokeCallback(call: () => void): void {
   try {
     call();
   } catch (error) {
-    process.nextTick(() => {
+    nextTick(() => {
       throw error;
     });
   }

@@ -1,5 +1,5 @@
 // Loads the native module for this platform and declares its interface. The functions are documented in `src/`.
-import { binaryPath } from "../platform.js";
+import { nativeModulePath, platform } from "../platform.js";
 
 /** A key or a value. Numbers are stored as text. */
 export type Data = string | number | Uint8Array;
@@ -44,7 +44,8 @@ export interface FastPaths {
 
 export interface Native {
   begin(): number;
-  start(options: string, wake: () => void, call: number): number;
+  unreadVariablesWarning(options: string, variables: Record<string, string>): string | null;
+  start(options: string, variables: Record<string, string>, wake: () => void, call: number): number;
   take(node: number): NativeValue[];
   ready(node: number, call: number): void;
   members(node: number): string;
@@ -70,6 +71,7 @@ export interface Native {
   subscribe(handle: number, name: Data, isPattern: boolean, stream: number, isInternal?: boolean): void;
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
   track(handle: number, topic: Data, key: Data, meta: Data, call: number): null | undefined;
+  updateTracked(handle: number, session: number, meta: Data, call: number): null | undefined;
   untrack(call: number): void;
   presences(handle: number, topic: Data, call: number): string | undefined;
   presenceCount(handle: number, topic: Data, call: number): string | undefined;
@@ -216,7 +218,7 @@ export interface Native {
 }
 
 /** The path of the native module. A node cannot be used with the module of another installation of the package. */
-export const modulePath = binaryPath("headcount.node");
+export const modulePath = nativeModulePath(platform());
 // eslint-disable-next-line @typescript-eslint/no-require-imports -- only `require` loads such modules
 export const native = require(modulePath) as Native;
 /** The index of this copy of the code in its thread, starting at 0. */

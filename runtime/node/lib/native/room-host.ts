@@ -1,6 +1,7 @@
 // The native host of the durable rooms with one name. It claims, places, supervises and stores them as hosted actors.
 import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
 import { type NativeValue, native } from "./index.js";
+import { wallTime } from "../timers.js";
 
 /** Where a room is. `stalled`: the event loop of its process is blocked. `suspendedMs`: it waits for a missing persistent node, for at most that long. */
 export type RoomStatus = "absent" | "claimed" | "stalled" | "unclaimed" | { suspendedMs: number };
@@ -121,7 +122,7 @@ export class RoomClaim {
 
   /** Once false, it stays so. It asks the node at most once in each millisecond, because rooms check it for every message. */
   get isValid(): boolean {
-    const now = Date.now();
+    const now = wallTime();
     if (this.#isValid && now !== this.#checkedAt) {
       this.#checkedAt = now;
       this.#isValid = native.isRoomActive(this.#host, this.#number);

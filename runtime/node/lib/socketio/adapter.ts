@@ -65,6 +65,7 @@ import { SharedNode } from "./shared.js";
 import type { SocketListener } from "./membership/sockets.js";
 import { detectStalls } from "./delivery/stalls.js";
 import { tryOrWarn, warn, firstLine } from "./warnings.js";
+import { performance, wallTime } from "../timers.js";
 
 /** The size of a reply with resent messages, in bytes. */
 const RESEND_BYTES = 256 * 1024;
@@ -201,7 +202,7 @@ export class HeadcountAdapter extends ClusterAdapter {
     this.#inbox = new Inbox(this.#log, this.#servers, {
       execute: (envelope, bytes) => tryOrWarn(() => this.#execute(envelope, bytes)),
       requestResend: (server, runId, after) => this.#sendTo([server], { type: "resend", data: { runId, after } }),
-      clusterTime: () => (shared.ready ? clusterTime(shared.ready) : Date.now()),
+      clusterTime: () => (shared.ready ? clusterTime(shared.ready) : wallTime()),
       lost: () => this.#handleLoss(true),
     });
     this.#departures = new Departures(
@@ -526,7 +527,7 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   #operate(operation: RoomOperation): Promise<void> {
     if (!operation.data.opts.flags.local) {
-      operation.data.stamp = this.#membership ? clusterTime(this.#membership.node) : Date.now();
+      operation.data.stamp = this.#membership ? clusterTime(this.#membership.node) : wallTime();
       this.publish(operation);
     }
     this.#applyOperation(operation);
@@ -571,7 +572,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   /** Sends a message to the relevant servers. Returns its encoded form, unless it could not be encoded. */
   #publish(message: ClusterMessage & Message): Buffer | undefined {
     if (isTransient(message) || isRequest(message))
-      message.expiresAt = Date.now() + Math.max(VOLATILE_LIFETIME_MS, this.#timeoutOf(message));
+      message.expiresAt = wallTime() + Math.max(VOLATILE_LIFETIME_MS, this.#timeoutOf(message));
     if (this.#outbox) return this.#outbox.publish(message, this.#sequence);
     let encoded: Buffer | undefined;
     tryOrWarn(() => {

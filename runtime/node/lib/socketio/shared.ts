@@ -1,8 +1,7 @@
 // State shared by the adapters of all namespaces of a server.
-import { setTimeout } from "node:timers/promises";
-
 import { type Node, type NodeSource, resolveNode } from "../node.js";
 import type { Settings } from "./options.js";
+import { performance, sleep } from "../timers.js";
 
 /** A node, with a count of the namespaces that use it. */
 export class SharedNode {
@@ -36,7 +35,7 @@ export class SharedNode {
    */
   async leave(left: Promise<unknown>, lastDisconnectAt: number): Promise<void> {
     const remaining = lastDisconnectAt + this.settings.closeDelay - performance.now();
-    this.ready?.delayLeave(Promise.all([left, remaining > 0 && setTimeout(remaining)]));
+    this.ready?.delayLeave(Promise.all([left, remaining > 0 && sleep(remaining)]));
     await left;
     this.#users--;
     if (this.#users === 0 && this.#ownsNode) await (await this.#node).leave();

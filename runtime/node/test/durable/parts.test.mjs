@@ -15,6 +15,9 @@ import { restoreState, saveState } from "../../dist/colyseus/durable/snapshot/st
 import { decodeValue, encodeValue } from "../../dist/colyseus/durable/snapshot/values.js";
 import { ForwardingRouter } from "../../dist/colyseus/forwarding/router.js";
 import { until } from "../harness/processes.mjs";
+import { useGlobalTimers } from "../harness/timers.mjs";
+
+useGlobalTimers();
 
 const { $refId, Decoder, Encoder, StateView, schema, t } = library;
 const throughJson = (value) => JSON.parse(JSON.stringify(value));

@@ -7,6 +7,9 @@ import { matchOf, matchmade, moveRoom } from "headcount/colyseus";
 
 import { define, node, sdk, server, settle, track, warnings } from "../durable/in-process/local.mjs";
 import { until } from "../harness/until.mjs";
+import { useGlobalTimers } from "../harness/timers.mjs";
+
+useGlobalTimers();
 
 test("a party accepts a ready check, gets a server and reads the result", async () => {
   const matchmaking = node.matchmaking("arena");

@@ -285,7 +285,7 @@ test("an invalid call fails with a code and a message", async () => {
   await assert.rejects(Node.start({ sedes: [] }), /there is no option `sedes`; did you mean `seeds`\?/);
   await assert.rejects(Node.start({ joinTimeout: 5 }), /the option `joinTimeout` is 5, but must be a duration/);
   await assert.rejects(Node.start({ limits: { maxKeyByte: 5 } }), /did you mean `limits.maxKeyBytes`\?/);
-  await assert.rejects(Node.start({ listen: a.me().address }), /another process is using this port/);
+  await assert.rejects(Node.start({ listen: a.me().address }), /this process has already started a node/);
   const gone = await Node.start({ name: "gone", listen: "127.0.0.1:0" });
   const waiting = assert.rejects(gone.presence.blpop("never", 0), code("CLOSED"));
   gone.kill();

@@ -1,6 +1,4 @@
 // Colyseus matchmaker driver: the room listings of all processes.
-import { setImmediate, setTimeout } from "node:timers/promises";
-
 import type { HeadcountError } from "../../errors.js";
 import { fastPaths } from "../../native/index.js";
 import type { Node } from "../../node.js";
@@ -14,6 +12,7 @@ import { type Conditions, type SortOptions, type SortableQuery, comparator, matc
 import type { SharedState } from "../presence/shared.js";
 import { isColyseus15, isLegacyColyseus, warnUnlessLegacy } from "../version.js";
 import { warn } from "../warnings.js";
+import { clearInterval, nextTurn, setInterval, sleep } from "../../timers.js";
 
 /**
  * Timeout for the home node's reply to a claim. Failover after a crash takes seconds, but players waiting for the room
@@ -174,7 +173,7 @@ export class HeadcountDriver {
    * open room, and each of the others would create its own. Reading together, as with Redis, makes them retry instead.
    */
   #waitForBatch(): Promise<void> {
-    return (this.#nextBatch ??= setImmediate().then(() => (this.#nextBatch = undefined)));
+    return (this.#nextBatch ??= nextTurn().then(() => (this.#nextBatch = undefined)));
   }
 
   async #choose(entries: IndexEntry[], conditions: Conditions, sortOptions: SortOptions): Promise<Listing | undefined> {
@@ -231,11 +230,11 @@ export class HeadcountDriver {
       },
       () => true,
     );
-    const timedOut = setTimeout(CLAIM_TIMEOUT_MS, undefined, { ref: false }).then(() => (isLate = true));
+    const timedOut = sleep(CLAIM_TIMEOUT_MS, undefined, { ref: false }).then(() => (isLate = true));
     if (await Promise.race([claimed, timedOut])) return true;
     // Colyseus immediately looks up the other process's room, so wait until it is listed here.
     for (let attempt = 0; attempt < LISTING_POLL.attempts && !(await this.has(roomId)); attempt++)
-      await setTimeout(LISTING_POLL.intervalMs);
+      await sleep(LISTING_POLL.intervalMs);
     return false;
   }
 

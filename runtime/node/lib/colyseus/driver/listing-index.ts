@@ -2,7 +2,6 @@
 //
 // A watch keeps it current. An event only names the listing to read again, so a late event never restores an old value.
 import { EventEmitter } from "node:events";
-import { setTimeout } from "node:timers/promises";
 
 import type { HeadcountError } from "../../errors.js";
 import { fastPaths } from "../../native/index.js";
@@ -10,6 +9,7 @@ import type { Ending, Presence } from "../../data/presence.js";
 import { type Listing, ROOMS_KEY, parseListing } from "./listing.js";
 import { type Conditions, field } from "./query.js";
 import { warn } from "../warnings.js";
+import { sleep } from "../../timers.js";
 
 /** How long a query waits for watch events that are still queued, before it reads the whole hash instead. */
 const CATCH_UP = { attempts: 5, intervalMs: 1 };
@@ -105,7 +105,7 @@ export class ListingIndex extends EventEmitter<IndexEvents> {
 
   async #catchUp(): Promise<void> {
     for (let attempt = 0; attempt < CATCH_UP.attempts; attempt++) {
-      await setTimeout(CATCH_UP.intervalMs);
+      await sleep(CATCH_UP.intervalMs);
       if (await this.#hasSameSize()) return;
     }
     await this.#reload();
@@ -118,7 +118,7 @@ export class ListingIndex extends EventEmitter<IndexEvents> {
         this.read(roomId);
       } else if (!this.#isReloadScheduled) {
         this.#isReloadScheduled = true;
-        await setTimeout(RELOAD_DELAY_MS, undefined, { ref: false });
+        await sleep(RELOAD_DELAY_MS, undefined, { ref: false });
         this.#isReloadScheduled = false;
         await this.#reload();
       }

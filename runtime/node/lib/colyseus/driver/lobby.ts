@@ -7,6 +7,7 @@ import type { ListingIndex } from "./listing-index.js";
 import type { Listing } from "./listing.js";
 import { PROCESSES_KEY } from "../presence/shared.js";
 import { LOBBY_TOPIC, type Topics } from "../presence/topics.js";
+import { performance, setImmediate, setTimeout } from "../../timers.js";
 
 /** How many removed rooms are remembered, to be offered again if their process was only unreachable. */
 const MAX_REMEMBERED_ROOMS = 100_000;

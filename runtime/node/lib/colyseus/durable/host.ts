@@ -2,8 +2,6 @@
 //
 // The native hosts decide where each room runs. This file creates the Colyseus rooms that they start, and makes
 // matchmaking wait while a room moves.
-import { setTimeout as sleep } from "node:timers/promises";
-
 import { createError } from "../../errors.js";
 import type { Node } from "../../node.js";
 import type { RoomClaim, RoomHost, RoomStatus } from "../../native/room-host.js";
@@ -34,6 +32,7 @@ import {
 import { ListingKeeper } from "./listing-keeper.js";
 import { parseSnapshot } from "./snapshot/index.js";
 import { outsideRooms, reportCrashes } from "./supervisor.js";
+import { clearInterval, performance, setInterval, sleep } from "../../timers.js";
 
 /** How often the host looks for room names that have been defined, and for a shutdown. */
 const CHECK_INTERVAL_MS = 100;

@@ -1,8 +1,6 @@
 // One run of a durable room in this process: its snapshots, and the ways in which it stops.
 //
 // Invariant: the room handles messages, runs timers and sends to clients only while its claim is valid.
-import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
-
 import { createError } from "../../errors.js";
 import type { RoomClaim, RoomExit, RoomRequest } from "../../native/room-host.js";
 import type { Listing } from "../driver/listing.js";
@@ -16,6 +14,7 @@ import { scheduleSaves } from "./save-timers.js";
 import { Capture, ID_GAP, type Snapshot, applySnapshot } from "./snapshot/index.js";
 import { type Supervised, Supervisor, outsideRooms } from "./supervisor.js";
 import { encodeValue } from "./snapshot/values.js";
+import { clearTimeout, nextTurn, performance, queueMicrotask, setImmediate, setTimeout, sleep } from "../../timers.js";
 
 /** The least time between two snapshots that joins or `saveRoom` have requested. */
 const MIN_SAVE_GAP_MS = 25;

@@ -8,6 +8,7 @@ import { HostedRoom, type Restoration, type RoomOwner, type RoomSettings } from 
 import { checkLibraries, checkMatchMaker } from "./internals/check.js";
 import { LOBBY_FIELDS, type MatchMaker, deriveRoomClass, isDevMode, isLobbyClass } from "./internals/core.js";
 import { decodeValue } from "./snapshot/values.js";
+import { setInterval } from "../../timers.js";
 
 export interface DurableOptions {
   /** The `matchMaker` that your application imports from Colyseus. */

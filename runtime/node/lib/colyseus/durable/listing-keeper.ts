@@ -6,6 +6,7 @@ import type { Listing } from "../driver/listing.js";
 import { warnRarely } from "../warnings.js";
 import type { HostedRoom } from "./hosted-room.js";
 import { LOBBY_TOPIC, type MatchMaker } from "./internals/core.js";
+import { performance } from "../../timers.js";
 
 /** How often each listing is checked, unless there are so many that this takes longer. */
 const ROUND_INTERVAL_MS = 1_000;

@@ -13,6 +13,7 @@ import type { Callback, Room } from "./internals/core.js";
 import type { Registration } from "./internals/entry-points.js";
 import type { RoomAdapter } from "./internals/room-adapter.js";
 import { outsideRooms } from "./supervisor.js";
+import { clearInterval, performance, setInterval } from "../../timers.js";
 
 /** The rooms take turns in being checked, for this long in each interval. */
 const CHECK_INTERVAL_MS = 250;

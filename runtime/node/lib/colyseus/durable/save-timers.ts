@@ -2,6 +2,7 @@
 //
 // A write wakes the node's thread and sends a frame to each peer, which costs more than encoding a small room. Rooms
 // therefore save in groups, whose writes leave together.
+import { clearInterval, setInterval } from "../../timers.js";
 
 /** Bounds how long one timer blocks the event loop. */
 export const MAX_GROUP_SIZE = 20;

@@ -9,6 +9,7 @@ import { inspect } from "node:util";
 import { warnRarely } from "../warnings.js";
 import type { Callback, Room } from "./internals/core.js";
 import type { GameRunner, Registration } from "./internals/entry-points.js";
+import { performance } from "../../timers.js";
 
 /** A process that ends this soon after an uncaught exception is taken to have ended because of it. */
 const BLAME_TIMEOUT_MS = 60_000;

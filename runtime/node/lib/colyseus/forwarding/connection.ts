@@ -7,6 +7,7 @@ import { type Socket, connect } from "node:net";
 import { FrameTracker, RECONNECT_FRAME } from "./frames.js";
 import { ACCEPTED, type Upgrade, encodeRequest } from "./protocol.js";
 import type { Route } from "./routes.js";
+import { clearTimeout, performance, setTimeout } from "../../timers.js";
 
 /** The delay before a process that has refused a connection is tried again. It doubles with each refusal. */
 const RETRY_DELAY_MS = { first: 20, max: 250 };

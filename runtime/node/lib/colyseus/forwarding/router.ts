@@ -1,6 +1,4 @@
 // Sends each client to the process that its room's listing names, and holds it while that process cannot take it.
-import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
-
 import type { Node } from "../../node.js";
 import { ForwardedConnection, refuse } from "./connection.js";
 import type { LocalRooms } from "./listener.js";
@@ -8,6 +6,7 @@ import type { Upgrade } from "./protocol.js";
 import { type Route, findRoute } from "./routes.js";
 import type { ListingIndex } from "../driver/listing-index.js";
 import { warn } from "../warnings.js";
+import { clearInterval, nextTurn, performance, setImmediate, setInterval, sleep } from "../../timers.js";
 
 /** How often the listings of waiting clients are checked. */
 const WAITING_CHECK_INTERVAL_MS = 20;

@@ -8,6 +8,7 @@ import type { Ending } from "../../data/presence.js";
 import { replyTopicOf, requestIdOf } from "./ipc.js";
 import type { WhenReady } from "./shared.js";
 import { warnRarely } from "../warnings.js";
+import { setImmediate } from "../../timers.js";
 
 /** So many replies fit into the queue of a subscription, even with a small `subscriberQueue`. */
 const MAX_EXPECTED = 1_000;

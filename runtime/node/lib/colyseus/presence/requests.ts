@@ -6,6 +6,7 @@ import { fastPaths } from "../../native/index.js";
 import type { Listing } from "../driver/listing.js";
 import { type RequestPolicy, processTopicOf, roomIdOf } from "./ipc.js";
 import { warn } from "../warnings.js";
+import { queueMicrotask, setTimeout, wallTime } from "../../timers.js";
 
 const RETRY_INTERVAL_MS = 20;
 
@@ -53,7 +54,7 @@ export class Requests {
   /** Retries, then fails, the requests with no subscriber, so that no player waits for a dead process or room. */
   #retry(handle: number, topic: string): void {
     const [unsent, failed]: [Request[], Request[]] = [[], []];
-    const now = Date.now();
+    const now = wallTime();
     let isOutage: boolean | undefined;
     for (const request of this.#unsent.get(topic) ?? []) {
       if (!this.#owner.isWaiting(request.replyTopic)) continue;

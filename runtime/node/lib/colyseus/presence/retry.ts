@@ -1,7 +1,6 @@
 // Retries for the atomic commands that Colyseus depends on, while home nodes fail over.
-import { setTimeout } from "node:timers/promises";
-
 import type { HeadcountError } from "../../errors.js";
+import { sleep, wallTime } from "../../timers.js";
 
 /** How long home nodes may be unavailable before this process continues without them. */
 const RETRY_TIMEOUT_MS = 10_000; // ms
@@ -18,7 +17,7 @@ export class HomeRetry {
 
   /** Retries a call on errors that `canRetry` accepts, until no home node has replied for ten seconds. */
   async run<Result>(call: () => Promise<Result>, canRetry: (error: HeadcountError) => boolean): Promise<Result> {
-    const startedAt = Date.now();
+    const startedAt = wallTime();
     for (;;) {
       try {
         const result = await call();
@@ -28,9 +27,9 @@ export class HomeRetry {
         const error = caught as HeadcountError;
         if (!canRetry(error)) throw error;
         this.#failingSince ??= startedAt;
-        if (Date.now() - this.#failingSince >= RETRY_TIMEOUT_MS) throw error;
+        if (wallTime() - this.#failingSince >= RETRY_TIMEOUT_MS) throw error;
       }
-      await setTimeout(RETRY_INTERVAL_MS);
+      await sleep(RETRY_INTERVAL_MS);
     }
   }
 }

@@ -18,6 +18,7 @@ import { Replies } from "./replies.js";
 import { Requests, type RoomLocation } from "./requests.js";
 import type { WhenReady } from "./shared.js";
 import { warn, warnRarely } from "../warnings.js";
+import { setImmediate, wallTime } from "../../timers.js";
 
 /** Colyseus' lobby topic. Its messages are `roomId,1` for a removed room and `roomId,0` for a new or changed one. */
 export const LOBBY_TOPIC = "$lobby";
@@ -193,7 +194,7 @@ export class Topics {
       const request = {
         message: encode(this.#replies.address(data)),
         replyTopic: replyTopicOf(id),
-        madeAt: Date.now(),
+        madeAt: wallTime(),
         ...policyOf(topic, data as unknown[]),
       };
       return this.#whenReady(({ handle }) => this.#requests.send(handle, topic, request));

@@ -8,6 +8,7 @@
 import { CRASH_GAP_MS, type NodeState } from "../membership/absence.js";
 import type { Server, Servers } from "../membership/servers.js";
 import { hasStalled } from "./stalls.js";
+import { clearInterval, performance, setInterval } from "../../timers.js";
 
 const CHECK_INTERVAL_MS = 1_000;
 

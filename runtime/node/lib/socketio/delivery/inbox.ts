@@ -23,6 +23,7 @@ import {
 import { parseOffset } from "../recovery/packet-log.js";
 import type { Servers } from "../membership/servers.js";
 import { hasStalled } from "./stalls.js";
+import { clearInterval, performance, setInterval } from "../../timers.js";
 
 /** How long a server has to resend messages, or a reported message has to arrive, in milliseconds. */
 const RETRY_INTERVAL_MS = 1_000;

@@ -3,6 +3,7 @@
 // With connection state recovery it also keeps the messages, to resend them to a server that has missed some. Every
 // server keeps those of all senders, because a sender may have crashed. The packet log shares the same buffers.
 import type { Progress, ResentMessages } from "../protocol/messages.js";
+import { performance } from "../../timers.js";
 
 /** The maximum total size of the kept messages, in bytes. */
 const MAX_BYTES = 64 * 1024 * 1024;

@@ -28,6 +28,7 @@ import {
 import { RecentJoins } from "./recent-joins.js";
 import type { Server, Servers } from "../membership/servers.js";
 import { tryOrWarn, warn } from "../warnings.js";
+import { performance, setImmediate } from "../../timers.js";
 
 /** A batch is sent as soon as its messages have this many bytes. */
 const BATCH_BYTES = 64 * 1024;

@@ -3,6 +3,7 @@
 // A paused server executes the join late, so its new members are not registered yet. With `toMembersOnly`, it would
 // miss the packets that follow the join until its node counts as down.
 import { roomToString } from "../protocol/room-names.js";
+import { performance } from "../../timers.js";
 
 /** How long a join is remembered, in milliseconds: the longest outage that loses nothing. */
 const MEMORY_MS = 30_000;

@@ -6,6 +6,7 @@
 import type { Greeting } from "../protocol/messages.js";
 import type { PacketLog } from "../recovery/packet-log.js";
 import type { Servers } from "../membership/servers.js";
+import { clearInterval, clearTimeout, performance, setInterval, setTimeout } from "../../timers.js";
 
 /** How often a server is asked again for its offset, in milliseconds. A request or its reply can be lost too. */
 const RETRY_INTERVAL_MS = 1_000;

@@ -2,6 +2,7 @@
 //
 // Such a gap names no sender, and no server can resend what a Rust server, an emitter or a short job has sent. So each is
 // reported. The report waits a moment, because the servers' positions may reveal a certain loss, which replaces it.
+import { clearTimeout, setTimeout } from "../../timers.js";
 
 /** Longer than the servers take to compare their positions after a crash, in milliseconds. */
 const DELAY_MS = 3_000;

@@ -1,4 +1,5 @@
 // Stall detection: whether this process was recently paused, or its event loop blocked.
+import { performance, setInterval } from "../../timers.js";
 
 const TICK_MS = 500;
 

@@ -2,6 +2,7 @@
 //
 // A call's timeout starts when it leaves the queue, so a long burst does not time out while it waits for its turn.
 import { type HeadcountError, createError } from "../../errors.js";
+import { performance } from "../../timers.js";
 
 /** The queue's capacity. A single call may exceed it. */
 const MAX_QUEUED_BYTES = 256 * 1024 * 1024;

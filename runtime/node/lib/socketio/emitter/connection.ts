@@ -27,6 +27,7 @@ import {
   upgradedRequestName,
 } from "../protocol/names.js";
 import { warn } from "../warnings.js";
+import { performance, wallTime } from "../../timers.js";
 
 /** How long the finding that a namespace has no old server is reused, in milliseconds. */
 const UPGRADED_TTL_MS = 1_000;
@@ -152,7 +153,7 @@ export class EmitterConnection {
   /** Resolves with `undefined` unless a server has accepted the batch. */
   async #sendBatch(namespace: string, batch: Batch): Promise<Accepted | undefined> {
     const ask = (name: string): Promise<Accepted | undefined> =>
-      this.#askServer(name, { ...batch, application: this.#application, expiresAt: Date.now() + REQUEST_TIMEOUT_MS });
+      this.#askServer(name, { ...batch, application: this.#application, expiresAt: wallTime() + REQUEST_TIMEOUT_MS });
     const askOwn = (): Promise<Accepted | undefined> => ask(batchRequestName(this.#application, namespace));
     const first = await askOwn();
     if (first) return first;

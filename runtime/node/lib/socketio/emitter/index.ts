@@ -1,12 +1,11 @@
 // Socket.IO emitter: sends to the sockets of all servers from a process that is not a server.
-import { setTimeout } from "node:timers/promises";
-
 import { type HeadcountError, createError } from "../../errors.js";
 import type { Room, SocketInfo } from "../../game/rooms.js";
 import { encode, encodeForClients } from "../protocol/codec.js";
 import { EmitterConnection } from "./connection.js";
 import { checkEvent, checkServerEvent } from "../protocol/events.js";
 import { warn } from "../warnings.js";
+import { sleep, wallTime } from "../../timers.js";
 
 /** How long to retry connecting, in milliseconds. A worker may start before any of the servers. */
 const CONNECT_TIMEOUT_MS = 10_000;
@@ -95,7 +94,7 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
         "BADOPTION",
         "an emitter's option `key` is a cluster key from `headcount keygen`, which has 32 bytes in base64; pass the `key` of the servers' adapter as `application`",
       );
-    const startedAt = Date.now();
+    const startedAt = wallTime();
     for (;;) {
       try {
         return new Emitter(await EmitterConnection.open({ cluster, key, addresses }, application), {
@@ -105,9 +104,9 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
           isVolatile: false,
         });
       } catch (error) {
-        if ((error as HeadcountError).code === "BADOPTION" || Date.now() - startedAt >= CONNECT_TIMEOUT_MS) throw error;
+        if ((error as HeadcountError).code === "BADOPTION" || wallTime() - startedAt >= CONNECT_TIMEOUT_MS) throw error;
       }
-      await setTimeout(RETRY_INTERVAL_MS);
+      await sleep(RETRY_INTERVAL_MS);
     }
   }
 

@@ -2,13 +2,12 @@
 //
 // A batch that times out cannot be sent again, because its server may have executed it. An empty batch risks nothing,
 // and when it times out, the emitter's node moves on to the namespace's next server.
-import { setTimeout } from "node:timers/promises";
-
 import type { HeadcountError } from "../../errors.js";
 import { native } from "../../native/index.js";
 import { encode } from "../protocol/codec.js";
 import type { NodeClient } from "./node-client.js";
 import type { Batch } from "./requests.js";
+import { performance, sleep } from "../../timers.js";
 
 /** How long a server counts as responsive after a reply, in milliseconds. A busy emitter therefore sends no probes. */
 const FRESH_MS = 50;
@@ -52,7 +51,7 @@ export class Prober {
   async prepare(name: string): Promise<void> {
     if (performance.now() - (this.#repliedAt.get(name) ?? -Infinity) < FRESH_MS) return;
     for (let probes = 1; probes <= MAX_PROBES && (await this.#timesOut(name, PROBE_TIMEOUT_MS)); probes++) {
-      const [isSilent] = await Promise.all([this.#timesOut(PING, PING_TIMEOUT_MS), setTimeout(TIMEOUT_LAG_MS)]);
+      const [isSilent] = await Promise.all([this.#timesOut(PING, PING_TIMEOUT_MS), sleep(TIMEOUT_LAG_MS)]);
       if (isSilent && !(await this.#client.redial())) break;
     }
     // Also after a failure, so that one call does not probe twice.

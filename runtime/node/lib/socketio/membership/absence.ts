@@ -3,6 +3,7 @@
 // The entries of a node that is down are hidden, whether it has crashed or is only paused or cut off. The difference is
 // that this node holds messages for the latter.
 import type { Member } from "../../node.js";
+import { performance } from "../../timers.js";
 
 /** How long nodes hold messages at most, in milliseconds. */
 const MAX_HOLD_MS = 40_000;

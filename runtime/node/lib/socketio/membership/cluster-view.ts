@@ -3,6 +3,7 @@
 import type { HeadcountError } from "../../errors.js";
 import { native } from "../../native/index.js";
 import type { Member, Node } from "../../node.js";
+import { wallTime } from "../../timers.js";
 
 function unlessStopped<Result>(read: () => Result): Result | undefined {
   try {
@@ -14,10 +15,10 @@ function unlessStopped<Result>(read: () => Result): Result | undefined {
 }
 
 /** The cluster's time, in milliseconds since 1970. */
-export const clusterTime = (node: Node): number => unlessStopped(() => node.clusterTime()) ?? Date.now();
+export const clusterTime = (node: Node): number => unlessStopped(() => node.clusterTime()) ?? wallTime();
 
 /** Converts a recent or imminent time on this machine's clock to the cluster's time. */
-export const toClusterTime = (node: Node, time: number): number => Math.round(time - Date.now() + clusterTime(node));
+export const toClusterTime = (node: Node, time: number): number => Math.round(time - wallTime() + clusterTime(node));
 
 /** The short names of the peers for which the node holds messages, because they are paused or cut off. */
 export const heldNodes = (node: Node): string[] => unlessStopped(() => node.heldNodes()) ?? [];

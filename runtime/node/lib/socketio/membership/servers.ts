@@ -7,6 +7,7 @@ import { randomUUID } from "node:crypto";
 import { Absence, type NodeState } from "./absence.js";
 import type { Reply } from "../protocol/messages.js";
 import { tryOrWarn } from "../warnings.js";
+import { clearInterval, clearTimeout, performance, setInterval, setTimeout } from "../../timers.js";
 
 /** How often absent servers are checked, in milliseconds. A request waits this long for one that has crashed. */
 const CHECK_INTERVAL_MS = 50;

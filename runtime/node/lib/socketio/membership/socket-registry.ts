@@ -7,6 +7,7 @@ import { DEFAULT_APPLICATION } from "../protocol/names.js";
 import { isRegistrable } from "../protocol/room-names.js";
 import { type SocketListener, Sockets } from "./sockets.js";
 import { tryOrWarn, warn } from "../warnings.js";
+import { clearTimeout, setTimeout } from "../../timers.js";
 
 /** How long the mirror outlasts the last old server, in milliseconds. It covers the emitter calls that are in flight. */
 const MIRROR_LINGER_MS = 5_000;

@@ -1,12 +1,11 @@
 // Registers this process's sockets with the cluster. Room names are strings here; Socket.IO also accepts numbers.
-import { setTimeout } from "node:timers/promises";
-
 import { type Dispatcher, invokeCallback, nextCallId } from "../../native/dispatcher.js";
 import { type NativeValue, native } from "../../native/index.js";
 import type { SocketInfo } from "../../game/rooms.js";
 import { tryDecode } from "../protocol/codec.js";
 import { roomToString } from "../protocol/room-names.js";
 import { warn } from "../warnings.js";
+import { sleep, wallTime } from "../../timers.js";
 
 /** How often to check whether another node has unregistered a socket, in milliseconds. */
 const POLL_INTERVAL_MS = 5;
@@ -105,10 +104,10 @@ export class Sockets {
 
   /** Waits until no node has registered this socket id. Resolves with `false` if one still has after `timeout` milliseconds. */
   async waitUntilUnregistered(id: string, timeout: number): Promise<boolean> {
-    const deadline = Date.now() + timeout;
+    const deadline = wallTime() + timeout;
     while ((await this.#fetch([id], [])).some((socket) => socket.id === id)) {
-      if (Date.now() >= deadline) return false;
-      await setTimeout(POLL_INTERVAL_MS);
+      if (wallTime() >= deadline) return false;
+      await sleep(POLL_INTERVAL_MS);
     }
     return true;
   }

@@ -10,6 +10,7 @@ import {
 } from "socket.io-adapter";
 
 import { decode, encode, encodeForClients, tryDecode } from "./codec.js";
+import { wallTime } from "../../timers.js";
 
 interface Addressed {
   uid: string;
@@ -183,7 +184,7 @@ export const isTransient = (message: Message): boolean =>
     ? Boolean(message.data.opts.flags.volatile)
     : message.type === "missed" || message.type === "resend" || message.type === "lost";
 
-export const isExpired = ({ expiresAt = Infinity }: Expiring): boolean => Date.now() > expiresAt;
+export const isExpired = ({ expiresAt = Infinity }: Expiring): boolean => wallTime() > expiresAt;
 
 /** Encodes the message that takes the position of a request, for servers that miss the request itself. */
 export const encodeOmitted = ([runId, sequence, { uid, nsp }, , position = 0]: Envelope): Buffer =>

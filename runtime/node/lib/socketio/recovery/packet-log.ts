@@ -11,6 +11,7 @@ import type { BroadcastOptions } from "socket.io-adapter";
 
 import { type RoomInterval, decodeEvent } from "../protocol/messages.js";
 import { roomToString } from "../protocol/room-names.js";
+import { performance } from "../../timers.js";
 
 /** The maximum total size of the kept packets, in bytes. A single packet may exceed it. */
 const MAX_BYTES = 64 * 1024 * 1024;

@@ -3,6 +3,7 @@
 import type { Room, SocketId } from "socket.io-adapter";
 
 import type { RoomInterval } from "../protocol/messages.js";
+import { performance } from "../../timers.js";
 
 interface TimedInterval extends RoomInterval {
   from: string;

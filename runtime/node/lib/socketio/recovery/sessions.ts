@@ -1,6 +1,4 @@
 // Connection state recovery: stores the sessions of disconnected clients, and restores them on any server.
-import { setTimeout } from "node:timers/promises";
-
 import type { Room, Session, SocketId } from "socket.io-adapter";
 
 import type { Presence } from "../../data/presence.js";
@@ -10,6 +8,7 @@ import { PacketLog } from "./packet-log.js";
 import { RoomHistory } from "./room-history.js";
 import { SentOffsets } from "./sent-offsets.js";
 import { warn, firstLine } from "../warnings.js";
+import { sleep } from "../../timers.js";
 
 /** How often, and at which interval in milliseconds, a server checks whether it has caught up with a client. */
 const CATCH_UP_CHECKS = 100;
@@ -134,7 +133,7 @@ export class Sessions {
     for (let check = 0; this.packets.isBehind(offset); check++) {
       if (check === 0) reconcile();
       if (check === CATCH_UP_CHECKS) return null;
-      await setTimeout(CATCH_UP_INTERVAL_MS);
+      await sleep(CATCH_UP_INTERVAL_MS);
     }
     const latest = this.packets.offset;
     const after = received !== undefined && sent?.includes(offset) ? this.packets.advance(offset, received) : offset;

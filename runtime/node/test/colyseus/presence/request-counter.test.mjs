@@ -4,6 +4,9 @@ import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 
 import { RequestCounter } from "../../../dist/colyseus/presence/request-counter.js";
+import { useGlobalTimers } from "../../harness/timers.mjs";
+
+useGlobalTimers();
 
 const failure = (code, message) => Object.assign(new Error(message), { code });
 const RETRYABLE = failure("TRYAGAIN", "TRYAGAIN nodes are joining or leaving");

@@ -6,6 +6,9 @@ import { Departures } from "../../../dist/socketio/delivery/departures.js";
 import { Inbox } from "../../../dist/socketio/delivery/inbox.js";
 import { MessageLog } from "../../../dist/socketio/delivery/message-log.js";
 import { Servers } from "../../../dist/socketio/membership/servers.js";
+import { useGlobalTimers } from "../../harness/timers.mjs";
+
+useGlobalTimers();
 
 /** A number waits that many seconds. Each case ends with whether each reported loss is likely. */
 const CASES = {

@@ -8,6 +8,9 @@ import { Inbox } from "../../../dist/socketio/delivery/inbox.js";
 import { MessageLog } from "../../../dist/socketio/delivery/message-log.js";
 import { decodeEnvelope, encodeEnvelope } from "../../../dist/socketio/protocol/messages.js";
 import { Servers } from "../../../dist/socketio/membership/servers.js";
+import { useGlobalTimers } from "../../harness/timers.mjs";
+
+useGlobalTimers();
 
 const DURATION_MS = 60_000;
 

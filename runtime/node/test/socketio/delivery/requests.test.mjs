@@ -9,6 +9,9 @@ import { startNode } from "../../harness/nodes.mjs";
 import { HUNG_MS, TIMEOUT, pause, stopAll as stopProcesses, until } from "../../harness/processes.mjs";
 import { client, closeAll, dropConnection, news, reconnect, server } from "../harness/cluster.mjs";
 import { dropMessages, startServer, stopAll, synchronize, waitForPeers } from "../harness/servers.mjs";
+import { useGlobalTimers } from "../../harness/timers.mjs";
+
+useGlobalTimers();
 
 const node = { detectionTime: "3s" };
 const HOUR_MS = 3_600_000;

@@ -33,6 +33,7 @@ import {
   wrap,
 } from "./core.js";
 import type { View } from "./schema.js";
+import { nextTick, performance } from "../../../timers.js";
 
 /** How many messages are kept for a client whose reconnection is still in progress. */
 const MAX_EARLY_MESSAGES = 1_000;
@@ -495,7 +496,7 @@ export class Sessions {
       if (next) next.leave(code, reason);
       else if (!this.#placeholders.has(client)) leave(code, reason);
       // Not at once, because the game may be iterating over the clients.
-      else if (isDismissal) process.nextTick(() => void this.#removePlaceholder(client, code ?? CLOSE.CONSENTED));
+      else if (isDismissal) nextTick(() => void this.#removePlaceholder(client, code ?? CLOSE.CONSENTED));
     });
   }
 
@@ -521,7 +522,7 @@ export class Sessions {
       !this.#dismissed.has(client)
     ) {
       // Colyseus frees the old seat a few microtasks from now, and must not free the new one.
-      await new Promise((resolve) => process.nextTick(resolve));
+      await new Promise((resolve) => nextTick(resolve));
       client.state = CLIENT.LEAVING;
       code = CLOSE.ABNORMAL_CLOSURE;
     }
@@ -616,7 +617,7 @@ export class Sessions {
     if (hook) this.#lastHooks.set(client, { name: hook, code: undefined });
     // Colyseus frees the seat a few microtasks after the rejection.
     this.#hold(client, seconds).then(ignore, () =>
-      process.nextTick(() => this.#removeAbsent(client, CLOSE.FAILED_TO_RECONNECT)),
+      nextTick(() => this.#removeAbsent(client, CLOSE.FAILED_TO_RECONNECT)),
     );
   }
 
@@ -753,7 +754,7 @@ export class Sessions {
 
   /** The room has been registered, and runs. */
   start(): void {
-    for (const remove of this.#postponed ?? []) process.nextTick(remove);
+    for (const remove of this.#postponed ?? []) nextTick(remove);
     this.#postponed = undefined;
   }
 

@@ -10,6 +10,7 @@ import type { Adapter, BroadcastOptions, Room, Session, SocketId } from "socket.
 import type { Node } from "../../../node.js";
 import { roomToString } from "../../protocol/room-names.js";
 import { warn } from "../../warnings.js";
+import { performance } from "../../../timers.js";
 
 /** Covers the difference between two servers' clocks, and events in flight at a disconnect. In milliseconds. */
 const MARGIN_MS = 1_000;
