@@ -48,6 +48,7 @@ export default typescript.config(
   {
     files: ["bench/**/*.mjs", "other/node/**/*.mjs", "other/node/start", "test/**/*.mjs"],
     languageOptions: globals(
+      "AbortController",
       "Atomics",
       "Buffer",
       "SharedArrayBuffer",

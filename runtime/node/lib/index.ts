@@ -40,6 +40,18 @@ export {
   type Session,
   type Sessions,
 } from "./data/presence.js";
+export { Channel, type ChannelSubscribeOptions } from "./data/channel.js";
+export type { ValueOptions } from "./data/json-values.js";
+export {
+  Roster,
+  type RosterFollower,
+  type RosterList,
+  type RosterPage,
+  type RosterSession,
+  type RosterTrackOptions,
+  type RosterUpdate,
+  type RosterWatchOptions,
+} from "./data/roster.js";
 export type { Tracked } from "./data/tracked.js";
 export {
   Chosen,

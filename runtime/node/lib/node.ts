@@ -2,8 +2,10 @@
 import { EventEmitter } from "node:events";
 
 import { Actors } from "./game/actors.js";
+import { Channel } from "./data/channel.js";
 import { Dispatcher, nextCallId } from "./native/dispatcher.js";
 import { type HeadcountError, createError } from "./errors.js";
+import type { ValueOptions } from "./data/json-values.js";
 import { Leaderboard, type LeaderboardOptions } from "./game/leaderboard.js";
 import { native, modulePath } from "./native/index.js";
 import { type NodeOptions, environment, toOptionError, toToml } from "./options.js";
@@ -13,6 +15,7 @@ import { Players } from "./game/players.js";
 import { type Ending, Presence } from "./data/presence.js";
 import { RoomHost } from "./native/room-host.js";
 import { Rooms, type RoomsOptions } from "./game/rooms.js";
+import { Roster } from "./data/roster.js";
 import { warn } from "./warnings.js";
 import { clearTimeout, performance, setTimeout } from "./timers.js";
 
@@ -90,7 +93,7 @@ export interface NodeEvents {
  * ```js
  * const node = await Node.start({ name: "game-1", seeds: ["127.0.0.1:7946", "127.0.0.1:7947"] });
  * await node.ready();
- * await node.presence.sadd("lobby", "alice");
+ * await node.roster("lobby").track("alice", { level: 7 });
  * ```
  */
 export class Node extends EventEmitter<NodeEvents> {
@@ -175,6 +178,16 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Returns the counters and gauges that `/stats` serves. */
   stats(): { presence: Record<string, number>; cluster: Record<string, unknown> } {
     return JSON.parse(native.stats(this.#id)) as ReturnType<Node["stats"]>;
+  }
+
+  /** Returns the players in a topic, such as a lobby or a room, each with metadata of type `Meta`. */
+  roster<Meta = unknown>(name: string, options: ValueOptions<Meta> = {}): Roster<Meta> {
+    return new Roster({ node: this.#id, handle: this.presence.handle, name }, this.#dispatcher, options);
+  }
+
+  /** Returns a pub/sub topic with messages of type `Message`. */
+  channel<Message = unknown>(name: string, options: ValueOptions<Message> = {}): Channel<Message> {
+    return new Channel(this.presence, name, options);
   }
 
   /** Returns a handle to the actors of a kind. The actors are hosted by Rust nodes. */

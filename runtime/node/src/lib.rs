@@ -15,8 +15,12 @@ mod game;
 mod history;
 mod nodes;
 mod presence_handles;
+mod presence_json;
 mod requests;
 mod rooms;
+mod rosters;
+mod shared_watches;
+mod steered_stream;
 mod streams;
 mod tracking;
 

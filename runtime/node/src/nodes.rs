@@ -37,7 +37,10 @@ thread_local! {
     static NODES: Table<Vec<Option<OpenNode>>> = Table::default();
 }
 
-fn with_node<R>(node_index: u32, action: impl FnOnce(&Node) -> R) -> Result<R, CodedError> {
+pub(crate) fn with_node<R>(
+    node_index: u32,
+    action: impl FnOnce(&Node) -> R,
+) -> Result<R, CodedError> {
     NODES.with_borrow(|nodes| {
         let open = nodes.get(node_index as usize).and_then(Option::as_ref);
         let node = open.and_then(|open| open.node.get()).map(action);

@@ -1,5 +1,6 @@
 //! Event streams: subscriptions and watches.
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
@@ -21,6 +22,7 @@ use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
 use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error};
 use crate::bridge::thread_tables::{Table, clear};
 use crate::presence_handles::{Handle, with_handle};
+use crate::steered_stream::Steered;
 
 /// A stream's work, which either thread may poll or drop. It is `None` once the stream has ended.
 type SharedWork = Mutex<Option<BoxFuture<'static, Result<(), Error>>>>;
@@ -29,6 +31,8 @@ struct Stream {
     task: AbortHandle,
     /// Set by [`spawn_stream`].
     work: Option<Weak<SharedWork>>,
+    /// Set by [`spawn_steered`].
+    steered: Option<Weak<dyn Any + Send + Sync>>,
 }
 
 thread_local! {
@@ -59,6 +63,27 @@ pub(crate) fn spawn_stream(
     spawn_task(stream, &handle.queue, &handle.runtime, polled, shared);
 }
 
+/// Like [`spawn_stream`], for `work` that owns a stream which [`steered`] can look up.
+pub(crate) fn spawn_steered<T: Send + 'static>(
+    stream: CallId,
+    handle: &Handle,
+    steered: &Arc<Steered<T>>,
+    work: impl Future<Output = Result<(), Error>> + Send + 'static,
+) {
+    spawn_stream(stream, handle, work);
+    STREAMS.with_borrow_mut(|streams| {
+        if let Some(spawned) = streams.get_mut(&stream) {
+            spawned.steered = Some(Arc::<Steered<T>>::downgrade(steered));
+        }
+    });
+}
+
+/// The stream given to [`spawn_steered`], unless it has ended.
+pub(crate) fn steered<T: Send + 'static>(stream: CallId) -> Option<Arc<Steered<T>>> {
+    let found = STREAMS.with_borrow(|streams| streams.get(&stream)?.steered.as_ref()?.upgrade());
+    found?.downcast().ok()
+}
+
 /// Runs `work`, which queues its own events, only on the node's thread, until [`end_stream`].
 pub(crate) fn spawn_stream_on(
     stream: CallId,
@@ -85,6 +110,7 @@ fn spawn_task(
     let spawned = Stream {
         task: task.abort_handle(),
         work: shared,
+        steered: None,
     };
     STREAMS.with_borrow_mut(|streams| streams.insert(stream, spawned));
 }
@@ -92,7 +118,8 @@ fn spawn_task(
 /// Ends a stream. JavaScript ignores its remaining queued items.
 #[napi]
 pub fn end_stream(stream: CallId) {
-    let Some(Stream { task, work }) = STREAMS.with_borrow_mut(|streams| streams.remove(&stream))
+    let Some(Stream { task, work, .. }) =
+        STREAMS.with_borrow_mut(|streams| streams.remove(&stream))
     else {
         return;
     };

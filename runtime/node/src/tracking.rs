@@ -1,26 +1,35 @@
 //! Presence tracking: tracked sessions, queries, and the streams of diffs and counts.
 //!
-//! Results cross to JavaScript as JSON text. Unlike the JSON for browsers, it names each session's
-//! node.
+//! Results cross to JavaScript as JSON text.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures::{FutureExt as _, Stream, StreamExt as _};
-use headcount::{ClusterPresence, Diff, Error, NodeId, Presences, Present, Tracked, Tracking as _};
+use futures::{FutureExt as _, StreamExt as _};
+use headcount::{ClusterPresence, Error, PresenceDiffs, Tracked, Tracking as _, roster};
 use napi_derive::napi;
 use serde_json::{Value, json};
 
 use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
-use crate::bridge::js_values::{CodedError, Data, ReturnValue, timeout_from_millis};
+use crate::bridge::js_values::{CodedError, Data, ReturnValue, timeout_from_millis, to_json};
 use crate::bridge::thread_tables::Table;
 use crate::commands::{error_event, return_or_queue};
 use crate::presence_handles::{Handle, with_handle};
+use crate::presence_json::{DiffJson, NamesJson, PresencesJson, SessionsJson};
+use crate::rosters::{Meta, parse_meta};
+use crate::shared_watches::{self, Changes};
 use crate::streams::{end_stream, lossy_string, spawn_stream};
 
+/// What keeps a session present.
+pub(crate) enum Guard {
+    Bytes(Tracked),
+    Json(roster::Guard<Meta>),
+}
+
 /// A session's guard. It is empty while `track` waits.
-type Slot = Arc<OnceLock<Tracked>>;
+type Slot = Arc<OnceLock<Guard>>;
 
 thread_local! {
     /// The tracked sessions, each with its node's queue, which identifies the node.
@@ -37,13 +46,27 @@ pub fn track(
     call: CallId,
 ) -> Result<ReturnValue, CodedError> {
     let [topic, key, meta] = [topic, key, meta].map(Bytes::from);
+    let presence = with_handle(handle_id, |handle| Ok(handle.presence.clone()))?;
+    start(handle_id, call, async move {
+        Ok(Some(Guard::Bytes(presence.track(topic, key, meta).await?)))
+    })
+}
+
+/// Keeps the guard from `tracking` until [`untrack`]. The result is whether there is one.
+pub(crate) fn start(
+    handle_id: u32,
+    call: CallId,
+    tracking: impl Future<Output = Result<Option<Guard>, Error>> + Send + 'static,
+) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
-        let (presence, slot) = (handle.presence.clone(), Slot::default());
+        let slot = Slot::default();
         let entry = (Arc::clone(&slot), Arc::clone(&handle.queue));
         TRACKED.with_borrow_mut(|all| all.insert(call, entry));
         return_or_spawn(handle, call, async move {
-            drop(slot.set(presence.track(topic, key, meta).await?));
-            Ok(ReturnValue::Null)
+            let guard = tracking.await?;
+            Ok(ReturnValue::Bool(
+                guard.is_some_and(|it| slot.set(it).is_ok()),
+            ))
         })
     })
 }
@@ -61,7 +84,10 @@ pub fn update_tracked(
     let (slot, meta) = (slot.unwrap_or_default(), Bytes::from(meta));
     with_handle(handle_id, |handle| {
         return_or_spawn(handle, call, async move {
-            slot.get().ok_or(Error::Closed)?.update(meta).await?;
+            match slot.get().ok_or(Error::Closed)? {
+                Guard::Bytes(guard) => guard.update(meta).await?,
+                Guard::Json(guard) => guard.update(&parse_meta(&meta)?).await?,
+            }
             Ok(ReturnValue::Null)
         })
     })
@@ -111,7 +137,7 @@ pub(crate) fn drop_sessions_of(node: &Arc<EventQueue>) {
 pub fn presences(handle_id: u32, topic: Data, call: CallId) -> Result<ReturnValue, CodedError> {
     let topic = Bytes::from(topic);
     query(handle_id, call, |presence| async move {
-        Ok(presences_to_json(&presence.presences(topic).await?))
+        Ok(to_json(&PresencesJson(&presence.presences(topic).await?)))
     })
 }
 
@@ -124,7 +150,7 @@ pub fn presence_count(
 ) -> Result<ReturnValue, CodedError> {
     let topic = Bytes::from(topic);
     query(handle_id, call, |presence| async move {
-        Ok(json!(presence.presence_count(topic).await?))
+        Ok(to_json(&presence.presence_count(topic).await?))
     })
 }
 
@@ -138,7 +164,8 @@ pub fn presences_of(
 ) -> Result<ReturnValue, CodedError> {
     let [topic, key] = [topic, key].map(Bytes::from);
     query(handle_id, call, |presence| async move {
-        Ok(sessions_to_json(&presence.presences_of(topic, key).await?))
+        let sessions = presence.presences_of(topic, key).await?;
+        Ok(to_json(&SessionsJson(&sessions)))
     })
 }
 
@@ -157,13 +184,13 @@ pub fn presence_page(
         let page = presence.presence_page(topic, after.as_deref(), size as usize);
         let page = page.await?;
         let players = page.presences.iter().map(|(key, sessions)| {
-            json!({ "key": lossy_string(key), "sessions": sessions_to_json(sessions) })
+            json!({ "key": lossy_string(key), "sessions": SessionsJson(sessions) })
         });
         let next = page.next.as_deref().map(|key| match str::from_utf8(key) {
             Ok(text) => json!(text),
             Err(_) => json!(key),
         });
-        Ok(json!({ "players": players.collect::<Value>(), "next": next }))
+        Ok(json!({ "players": players.collect::<Value>(), "next": next }).to_string())
     })
 }
 
@@ -172,7 +199,7 @@ pub fn presence_page(
 pub fn topics_of(handle_id: u32, key: Data, call: CallId) -> Result<ReturnValue, CodedError> {
     let key = Bytes::from(key);
     query(handle_id, call, |presence| async move {
-        Ok(names_to_json(&presence.topics_of(key).await?))
+        Ok(to_json(&NamesJson(&presence.topics_of(key).await?)))
     })
 }
 
@@ -185,26 +212,39 @@ pub fn presence_counts(
 ) -> Result<ReturnValue, CodedError> {
     let prefix = Bytes::from(prefix);
     query(handle_id, call, |presence| async move {
-        Ok(json!(presence.presence_counts(prefix).await?))
+        Ok(to_json(&presence.presence_counts(prefix).await?))
     })
 }
 
-/// Streams the joins and leaves in a topic. Leaves are delayed by `delay_ms`.
+/// Starts a [shared watch](shared_watches) of the joins and leaves in a topic. With a delay, no
+/// listener may join it.
 #[napi]
 pub fn watch_presences(
     handle_id: u32,
     topic: Data,
     delay_ms: f64,
     stream: CallId,
+    listener: CallId,
 ) -> Result<(), CodedError> {
-    let topic = Bytes::from(topic);
-    forward(handle_id, stream, move |presence| async move {
-        let mut diffs = presence.watch_presences(topic).await?;
+    let presence = with_handle(handle_id, |handle| Ok(handle.presence.clone()))?;
+    shared_watches::open(handle_id, stream, listener, async move {
+        let mut diffs = presence.watch_presences(&*topic).await?;
         if delay_ms > 0.0 {
             diffs = diffs.delay_leaves(timeout_from_millis(delay_ms));
         }
-        Ok(diffs.map(|diff| diff_to_json(&diff)))
+        Ok(diffs)
     })
+}
+
+impl Changes for PresenceDiffs {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<String>> {
+        let diff = ready!(self.poll_next_unpin(context));
+        Poll::Ready(diff.map(|diff| to_json(&DiffJson::from(&diff))))
+    }
+
+    fn snapshot(&self) -> String {
+        to_json(&DiffJson::from(&PresenceDiffs::snapshot(self)))
+    }
 }
 
 /// Streams the counts of the topics with a prefix.
@@ -212,46 +252,21 @@ pub fn watch_presences(
 pub fn watch_presence_counts(
     handle_id: u32,
     prefix: Data,
+    delay_ms: f64,
     stream: CallId,
 ) -> Result<(), CodedError> {
     let prefix = Bytes::from(prefix);
-    forward(handle_id, stream, |presence| async move {
-        let updates = presence.watch_presence_counts(prefix).await?;
-        Ok(updates.map(|update| json!(update)))
-    })
-}
-
-fn query<F: Future<Output = Result<Value, Error>> + Send + 'static>(
-    handle_id: u32,
-    call: CallId,
-    read: impl FnOnce(ClusterPresence) -> F,
-) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
-        let reading = read(handle.presence.clone());
-        return_or_queue(handle, call, async move {
-            Ok(ReturnValue::Text(reading.await?.to_string()))
-        })
-    })
-}
-
-/// Queues the items of a stream. `open` drops the handle, which could keep a session alive.
-fn forward<S, F>(
-    handle_id: u32,
-    stream: CallId,
-    open: impl FnOnce(ClusterPresence) -> F,
-) -> Result<(), CodedError>
-where
-    S: Stream<Item = Value> + Send + Unpin,
-    F: Future<Output = Result<S, Error>> + Send + 'static,
-{
-    with_handle(handle_id, |handle| {
-        let (opening, queue) = (open(handle.presence.clone()), handle.queue.clone());
+        let (presence, queue) = (handle.without_session(), Arc::clone(&handle.queue));
         spawn_stream(stream, handle, async move {
-            let mut items = opening.await?;
+            let mut updates = presence.watch_presence_counts(prefix).await?;
+            if delay_ms > 0.0 {
+                updates = updates.delay_leaves(timeout_from_millis(delay_ms));
+            }
             queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
-            while let Some(item) = items.next().await {
+            while let Some(update) = updates.next().await {
                 queue.wait_for_capacity().await;
-                let item = ReturnValue::Text(item.to_string());
+                let item = ReturnValue::Text(to_json(&update));
                 queue.push(stream, QueuedEvent::Item(item));
             }
             Ok(())
@@ -260,32 +275,13 @@ where
     })
 }
 
-fn diff_to_json(diff: &Diff) -> Value {
-    json!({
-        "arrived": names_to_json(&diff.arrived),
-        "gone": names_to_json(&diff.gone),
-        "joins": presences_to_json(&diff.joins),
-        "leaves": presences_to_json(&diff.leaves),
-        "snapshot": diff.is_snapshot(),
+fn query<F: Future<Output = Result<String, Error>> + Send + 'static>(
+    handle_id: u32,
+    call: CallId,
+    read: impl FnOnce(ClusterPresence) -> F,
+) -> Result<ReturnValue, CodedError> {
+    with_handle(handle_id, |handle| {
+        let reading = read(handle.presence.clone());
+        return_or_queue(handle, call, reading.map(|it| it.map(ReturnValue::Text)))
     })
-}
-
-fn names_to_json(names: &[Bytes]) -> Value {
-    names.iter().map(lossy_string).collect()
-}
-
-fn presences_to_json(presences: &Presences) -> Value {
-    let by_key = presences.iter();
-    (by_key.map(|(key, sessions)| (lossy_string(key), sessions_to_json(sessions)))).collect()
-}
-
-fn sessions_to_json(sessions: &[Present]) -> Value {
-    let sessions = sessions.iter().map(|session| {
-        json!({
-            "reference": session.reference.to_string(),
-            "node": session.node.as_ref().map(NodeId::whole),
-            "meta": lossy_string(&session.meta),
-        })
-    });
-    sessions.collect()
 }

@@ -5,7 +5,10 @@ import { type HeadcountError, createError } from "../errors.js";
 import { History, type HistoryOptions } from "./history.js";
 import { type Data, type NativeValue, fastPaths, native } from "../native/index.js";
 import { type StartedStream, openStream, reportGap, startStream, whenActive } from "../native/streams.js";
-import { type Scope, type Tracked, track } from "./tracked.js";
+import { checkDelay } from "../native/json-arguments.js";
+import { type Scope, endAll, withSignal } from "../native/scope.js";
+import { startWatch } from "../native/shared-watches.js";
+import { type Tracked, track } from "./tracked.js";
 import { sleep } from "../timers.js";
 
 export type { Data } from "../native/index.js";
@@ -246,14 +249,8 @@ export class Presence<Value extends string | Buffer = string> {
   session(): Presence<Value> & Ending {
     const scope: Scope = new Set();
     const handle = native.derive(this.#handle, "session");
-    const end = (): void => {
-      for (const end of scope) end();
-      scope.clear();
-    };
-    return Object.assign(
-      new Presence<Value>(handle, this.#dispatcher, this.#useFastPaths, this.#incrementKind, scope),
-      { end },
-    );
+    const session = new Presence<Value>(handle, this.#dispatcher, this.#useFastPaths, this.#incrementKind, scope);
+    return Object.assign(session, { end: () => endAll(scope) });
   }
 
   #derive<Other extends string | Buffer>(handle: number, incrementKind = this.#incrementKind): Presence<Other> {
@@ -590,7 +587,8 @@ export class Presence<Value extends string | Buffer = string> {
   /** Tracks `key` as present in a topic until `end` is called on the result or on its session, or the node stops. */
   async track(topic: Data, key: Data, meta: Data = ""): Promise<Tracked> {
     const handle = this.#handle;
-    return track(this.#dispatcher, handle, this.#scope, (call) => native.track(handle, topic, key, meta, call));
+    const start = (call: number) => native.track(handle, topic, key, meta, call);
+    return (await track(this.#dispatcher, handle, this.#scope, start, (next: Data) => next)) as Tracked;
   }
 
   /** Lists the sessions that are present in a topic. */
@@ -644,30 +642,32 @@ export class Presence<Value extends string | Buffer = string> {
     callbacks: Pick<Others, "end"> & { delayLeaves?: number } = {},
   ): Promise<Ending> {
     checkListener(listener);
-    const { delayLeaves = 0 } = callbacks;
-    if (!(Number.isFinite(delayLeaves) && delayLeaves >= 0))
-      throw createError(
-        "BADOPTION",
-        `delayLeaves must be a non-negative number of milliseconds, not ${String(delayLeaves)}`,
-      );
-    return this.#openStream(
-      (stream) => native.watchPresences(this.#handle, topic, delayLeaves, stream),
-      callbacks,
-      (item) => listener(JSON.parse(item as string) as PresenceDiff),
-    );
+    const delay = checkDelay(callbacks.delayLeaves);
+    const source = {
+      handle: this.#handle,
+      // A new watch must not inherit the delayed leaves of another.
+      name: delay === 0 ? watchName(topic) : undefined,
+      open: (stream: number, id: number) => native.watchPresences(this.#handle, topic, delay, stream, id),
+    };
+    const item = (json: string): void => listener(JSON.parse(json) as PresenceDiff);
+    return whenActive(startWatch(this.#dispatcher, source, { item, end: (error) => callbacks.end?.(error) }));
   }
 
-  /** Calls `listener` with the counts of the topics that begin with `prefix`, starting with all that are occupied. */
+  /**
+   * Calls `listener` with the counts of the topics that begin with `prefix`, starting with all that are occupied. With
+   * `delayLeaves`, a count falls only if no player has joined within that many milliseconds.
+   */
   async watchPresenceCounts(
     prefix: Data,
     listener: (update: CountUpdate) => void,
-    callbacks: Pick<Others, "end"> = {},
+    options: Pick<Others, "end"> & { delayLeaves?: number; signal?: AbortSignal } = {},
   ): Promise<Ending> {
     checkListener(listener);
-    return this.#openStream(
-      (stream) => native.watchPresenceCounts(this.#handle, prefix, stream),
-      callbacks,
-      (item) => listener(JSON.parse(item as string) as CountUpdate),
+    const delay = checkDelay(options.delayLeaves);
+    const start = (stream: number): void => native.watchPresenceCounts(this.#handle, prefix, delay, stream);
+    const receive = (item: NativeValue): void => listener(JSON.parse(item as string) as CountUpdate);
+    return withSignal(options.signal, (scope) =>
+      whenActive(startStream(this.#dispatcher, start, options, receive), scope),
     );
   }
 
@@ -685,6 +685,9 @@ export class Presence<Value extends string | Buffer = string> {
     this.#handle = ENDED_HANDLE;
   }
 }
+
+/** Names the watch that a topic's listeners share. Topics of another type than text, which are rare, share none. */
+const watchName = (topic: Data): string | undefined => (typeof topic === "string" ? `diffs ${topic}` : undefined);
 
 function checkListener(listener: unknown): void {
   if (typeof listener !== "function")

@@ -3,6 +3,7 @@ import { type Dispatcher, nextCallId } from "../native/dispatcher.js";
 import { type HeadcountError, createError } from "../errors.js";
 import { type Data, type NativeValue, native } from "../native/index.js";
 import type { Ending } from "./presence.js";
+import type { Scope } from "../native/scope.js";
 
 /** A session that is present in a topic until `end` is called. */
 export interface Tracked<Meta = Data> extends Ending {
@@ -10,16 +11,17 @@ export interface Tracked<Meta = Data> extends Ending {
   update(meta: Meta): Promise<void>;
 }
 
-/** @internal What ends the things that belong to a session. Each removes itself when it ends earlier. */
-export type Scope = Set<() => void>;
-
-/** @internal Starts a session with `start`, and resolves with its handle. It can be ended through `scope` before that. */
-export async function track(
+/**
+ * @internal Starts a session with `start`, and resolves with its handle, or with `null` if it was not admitted. `scope`
+ * can end it, also before that.
+ */
+export async function track<Meta>(
   dispatcher: Dispatcher,
   handle: number,
   scope: Scope | undefined,
   start: (call: number) => NativeValue,
-): Promise<Tracked> {
+  encode: (meta: Meta) => Data,
+): Promise<Tracked<Meta> | null> {
   const session = nextCallId();
   /** The updates that wait for acknowledgements. Each would keep the session present. */
   let updates: Set<number> | undefined;
@@ -36,11 +38,11 @@ export async function track(
     native.untrack(session);
   };
 
-  const update = async (meta: Data): Promise<void> => {
+  const update = async (meta: Meta): Promise<void> => {
     dispatcher.throwIfClosed();
     if (isEnded) throw createError("CLOSED", "this session has ended; track the player again");
     const call = nextCallId();
-    if (native.updateTracked(handle, session, meta, call) !== undefined) return;
+    if (native.updateTracked(handle, session, encode(meta), call) !== undefined) return;
     (updates ??= new Set()).add(call);
     try {
       await dispatcher.waitFor(call);
@@ -52,12 +54,13 @@ export async function track(
 
   scope?.add(end);
   try {
-    if (start(session) === undefined) await dispatcher.waitFor(session);
+    if ((start(session) ?? (await dispatcher.waitFor(session))) !== false) return { end, update };
   } catch (error) {
     end();
     // Unlike other unconfirmed writes, the session has been removed again.
     delete (error as HeadcountError).outcome;
     throw error;
   }
-  return { end, update };
+  end();
+  return null;
 }

@@ -4,7 +4,7 @@ import { nativeModulePath, platform } from "../platform.js";
 /** A key or a value. Numbers are stored as text. */
 export type Data = string | number | Uint8Array;
 /** A value returned by the native module. `undefined` means that the result is delivered later. */
-export type NativeValue = null | undefined | number | string | Buffer | NativeValue[];
+export type NativeValue = null | undefined | boolean | number | string | Buffer | NativeValue[];
 
 /** An actor kind, the node that calls it, and the call timeout. */
 export interface ActorKind {
@@ -12,6 +12,13 @@ export interface ActorKind {
   name: string;
   milliseconds?: number;
   allowsServers?: boolean;
+}
+
+/** A roster's name, its node, and that node's presence handle. */
+export interface RosterName {
+  node: number;
+  handle: number;
+  name: string;
 }
 
 /** A player on a leaderboard. */
@@ -70,7 +77,7 @@ export interface Native {
 
   subscribe(handle: number, name: Data, isPattern: boolean, stream: number, isInternal?: boolean): void;
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
-  track(handle: number, topic: Data, key: Data, meta: Data, call: number): null | undefined;
+  track(handle: number, topic: Data, key: Data, meta: Data, call: number): boolean | undefined;
   updateTracked(handle: number, session: number, meta: Data, call: number): null | undefined;
   untrack(call: number): void;
   presences(handle: number, topic: Data, call: number): string | undefined;
@@ -79,9 +86,20 @@ export interface Native {
   presencePage(handle: number, topic: Data, after: Data | undefined, size: number, call: number): string | undefined;
   topicsOf(handle: number, key: Data, call: number): string | undefined;
   presenceCounts(handle: number, prefix: Data, call: number): string | undefined;
-  watchPresences(handle: number, topic: Data, delayMs: number, stream: number): void;
-  watchPresenceCounts(handle: number, prefix: Data, stream: number): void;
+  watchPresences(handle: number, topic: Data, delayMs: number, stream: number, listener: number): void;
+  joinWatch(handle: number, stream: number, listener: number): void;
+  watchPresenceCounts(handle: number, prefix: Data, delayMs: number, stream: number): void;
   endStream(stream: number): void;
+
+  tryTrack(roster: RosterName, key: string, meta: string, limit: number, call: number): boolean | undefined;
+  rosterGet(roster: RosterName, key: string, call: number): string | undefined;
+  rosterList(roster: RosterName, call: number): string | undefined;
+  rosterCount(roster: RosterName, call: number): string | undefined;
+  rosterPage(roster: RosterName, after: string | undefined, size: number, call: number): string | undefined;
+  watchRoster(roster: RosterName, delayMs: number, stream: number, listener: number): void;
+  followRoster(roster: RosterName, keys: string[], delayMs: number, stream: number): void;
+  addFollowed(stream: number, key: string): boolean;
+  removeFollowed(stream: number, key: string): void;
 
   historyPublish(
     handle: number,

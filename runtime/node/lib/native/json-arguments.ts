@@ -29,3 +29,26 @@ export function toJsonObject(what: string, value: unknown): string {
   if (typeof value === "object" && value !== null && !(Symbol.iterator in value)) return toJson(value);
   throw createError("BADOPTION", `${what} must be a plain object`);
 }
+
+export function checkFunction(what: string, value: unknown): void {
+  if (typeof value !== "function") throw createError("BADOPTION", `${what} must be a function`);
+}
+
+/** Refuses unknown options, and known ones of another type. Any option may be `undefined` or `null`. */
+export function checkOptions(method: string, options: unknown, types: Record<string, string>): void {
+  const isValid = ([name, value]: [string, unknown]): boolean =>
+    Object.hasOwn(types, name) && (value === undefined || value === null || typeof value === types[name]);
+  // A signal that is passed in place of the options has no entries.
+  if (Object.prototype.toString.call(options) === "[object Object]" && Object.entries(options as object).every(isValid))
+    return;
+  const expected = Object.entries(types).map(([name, type]) => `${name}: ${type}`);
+  throw createError("BADOPTION", `the options of ${method} are { ${expected.join(", ")} }`);
+}
+
+export function checkDelay(delayLeaves = 0): number {
+  if (Number.isFinite(delayLeaves) && delayLeaves >= 0) return delayLeaves;
+  throw createError(
+    "BADOPTION",
+    `delayLeaves must be a non-negative number of milliseconds, not ${String(delayLeaves)}`,
+  );
+}

@@ -4,6 +4,7 @@ import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
 import type { HeadcountError } from "../errors.js";
 import { type Data, type NativeValue, native } from "./index.js";
 import type { Ending, Others } from "../data/presence.js";
+import type { Scope } from "./scope.js";
 import { warnRarely } from "../warnings.js";
 
 interface StreamCallbacks {
@@ -26,9 +27,20 @@ export async function openStream(
   return whenActive(startStream(dispatcher, start, callbacks, item));
 }
 
-export async function whenActive(stream: StartedStream): Promise<Ending> {
-  await stream.active;
-  return { end: () => stream.end() };
+/** Resolves once the stream is active. `scope` can end it, also before that. */
+export async function whenActive(stream: StartedStream, scope?: Scope): Promise<Ending> {
+  const end = (): void => {
+    scope?.delete(end);
+    stream.end();
+  };
+  scope?.add(end);
+  try {
+    await stream.active;
+  } catch (error) {
+    scope?.delete(end);
+    throw error;
+  }
+  return { end };
 }
 
 export function startStream(

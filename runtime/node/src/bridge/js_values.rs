@@ -186,6 +186,11 @@ impl ToNapiValue for ReturnValue {
     }
 }
 
+/// Serializes a result. That cannot fail, because all its maps have strings as keys.
+pub(crate) fn to_json(value: &impl serde::Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}
+
 /// An error for JavaScript. Its code is the prefix of the corresponding Redis error.
 pub(crate) type CodedError = napi::Error<String>;
 

@@ -15,6 +15,18 @@ import { Server } from "socket.io";
 
 const node = await Node.start();
 node.on("member", ({ name }) => name.length);
+
+const lobby = node.roster<{ level: number }>("lobby");
+const me = await lobby.track("alice", { level: 7 }, { signal: new AbortController().signal });
+// @ts-expect-error -- wrong metadata
+await me.update({ level: "8" });
+// @ts-expect-error -- the metadata may be undecodable
+(await lobby.get("alice")).map(({ meta }) => meta.level);
+(await lobby.follow(new Set(["bob"]), ({ players }) => players.bob?.[0]?.meta?.level, { delayLeaves: 4000 })).add(
+  "cat",
+);
+await node.channel("chat", { parse: String }).subscribe((line) => line.toUpperCase());
+
 new HeadcountDriver(new HeadcountPresence(node));
 new Server({ adapter: createAdapter(node) });
 

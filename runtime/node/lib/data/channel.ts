@@ -1,0 +1,69 @@
+// Channels: typed messages from any server to the subscribers on all servers.
+import { isUtf8 } from "node:buffer";
+
+import { checkFunction, checkOptions, checkString } from "../native/json-arguments.js";
+import { type ValueOptions, encode, warnOfUndecodable } from "./json-values.js";
+import type { Ending, Others, Presence } from "./presence.js";
+import { withSignal } from "../native/scope.js";
+import { whenActive } from "../native/streams.js";
+
+export interface ChannelSubscribeOptions extends Pick<Others, "gap" | "end"> {
+  /** Ends the subscription when it aborts. */
+  signal?: AbortSignal | undefined;
+  /** Called with a message that is not valid JSON, or that `parse` rejects. Without it, such a message emits a warning. */
+  undecodable?: ((bytes: Buffer, error: unknown) => void) | undefined;
+}
+
+/**
+ * A pub/sub topic whose messages are JSON. It is cheap to create.
+ *
+ * ```js
+ * const chat = node.channel("chat");
+ * await chat.subscribe(({ from, text }) => console.log(from, text), { signal });
+ * await chat.publish({ from: "alice", text: "hello" });
+ * ```
+ */
+export class Channel<Message = unknown> {
+  readonly name: string;
+  readonly #presence: Presence;
+  readonly #parse: ValueOptions<Message>["parse"];
+
+  /** @internal */
+  constructor(presence: Presence, name: string, options: ValueOptions<Message>) {
+    checkOptions("channel", options, { parse: "function" });
+    this.name = checkString("a channel's name", name);
+    this.#presence = presence;
+    this.#parse = options.parse;
+  }
+
+  /** Sends a message to all subscribers, including this node's. It never waits for them. */
+  async publish(message: Message): Promise<void> {
+    await this.#presence.publish(this.name, encode(message));
+  }
+
+  /** Calls `listener` with each message. Resolves once every live node knows about the subscription. */
+  async subscribe(listener: (message: Message) => void, options: ChannelSubscribeOptions = {}): Promise<Ending> {
+    checkFunction("the listener of subscribe", listener);
+    checkOptions("subscribe", options, { signal: "object", gap: "function", undecodable: "function", end: "function" });
+    const receive = (bytes: Buffer): void => {
+      let message: Message;
+      try {
+        message = this.#decode(bytes);
+      } catch (error) {
+        if (options.undecodable) options.undecodable(bytes, error);
+        else warnOfUndecodable("channel", this.name);
+        return;
+      }
+      listener(message);
+    };
+    return withSignal(options.signal, (scope) =>
+      whenActive(this.#presence.raw().startSubscription(this.name, receive, options), scope),
+    );
+  }
+
+  #decode(bytes: Buffer): Message {
+    if (!isUtf8(bytes)) throw new SyntaxError("the message is not valid UTF-8");
+    const value: unknown = bytes.length === 0 ? null : JSON.parse(bytes.toString());
+    return this.#parse ? this.#parse(value) : (value as Message);
+  }
+}

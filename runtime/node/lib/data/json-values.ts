@@ -1,0 +1,32 @@
+// The JSON values of rosters and channels. They have no envelope, so that other languages read and write the same values.
+import { createError } from "../errors.js";
+import { toJson } from "../native/json-arguments.js";
+import { isSignal } from "../native/scope.js";
+import { warnRarely } from "../warnings.js";
+
+export interface ValueOptions<Value> {
+  /**
+   * Validates or converts each parsed JSON value that is read, and throws if it is invalid, as a schema's `parse` does.
+   * Without it, the type is not checked.
+   */
+  parse?: ((value: unknown) => Value) | undefined;
+}
+
+export function encode(value: unknown): string {
+  if (isSignal((value as { signal?: unknown } | null | undefined)?.signal))
+    throw createError(
+      "BADOPTION",
+      "a value cannot contain a signal; pass the options after the value, which may be null",
+    );
+  const json = toJson(value) as string | undefined;
+  if (json === undefined) throw createError("BADOPTION", `a ${typeof value} cannot be serialized as JSON`);
+  return json;
+}
+
+/** The cause is left out, because its text may quote a player's data. */
+export function warnOfUndecodable(what: "roster" | "channel", name: string): void {
+  warnRarely(
+    `undecodable value in a ${what}`,
+    `a value in the ${what} ${JSON.stringify(name.slice(0, 100))} cannot be decoded; if servers run different versions, let \`parse\` accept both`,
+  );
+}

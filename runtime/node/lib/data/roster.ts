@@ -1,0 +1,227 @@
+// Rosters: who is online, or in a room, across all servers.
+import type { Dispatcher } from "../native/dispatcher.js";
+import { type HeadcountError, createError } from "../errors.js";
+import { type NativeValue, type RosterName, native } from "../native/index.js";
+import { checkDelay, checkFunction, checkInteger, checkOptions, checkString } from "../native/json-arguments.js";
+import { type ValueOptions, encode, warnOfUndecodable } from "./json-values.js";
+import type { Ending } from "./presence.js";
+import { withSignal } from "../native/scope.js";
+import { startWatch } from "../native/shared-watches.js";
+import { startStream, whenActive } from "../native/streams.js";
+import { type Tracked, track } from "./tracked.js";
+
+/** One session of a player, such as a browser tab. */
+export interface RosterSession<Meta> {
+  /** The session's identifier. It does not tell which of two servers' sessions is newer. */
+  reference: string;
+  /** `null` if the stored value is not valid JSON or `parse` rejects it. The player is listed and counted all the same. */
+  meta: Meta | null;
+}
+
+/** Players by key, each with at least one session. It has no prototype, so any key is safe to look up. */
+export type RosterList<Meta> = Record<string, RosterSession<Meta>[]>;
+
+/** Some of a roster's players. */
+export interface RosterPage<Meta> {
+  players: RosterList<Meta>;
+  /** The `after` of the next page, or `null` on the last. */
+  next: string | null;
+}
+
+/** The changes since the previous update. To keep a list, clear it if `snapshot` is set, insert `players`, and remove `gone`. */
+export interface RosterUpdate<Meta> {
+  /** `true` in the first update, which lists everyone who is there. */
+  snapshot: boolean;
+  /** The players who have arrived or changed, each with all of their current sessions. */
+  players: RosterList<Meta>;
+  /** The keys in `players` that were not there before. */
+  arrived: string[];
+  /** The players who have no session any more, or are no longer followed. */
+  gone: string[];
+  /** The number of players in the list after this update. */
+  count: number;
+}
+
+export interface RosterTrackOptions {
+  /** Ends the session when it aborts. */
+  signal?: AbortSignal | undefined;
+}
+
+export interface RosterWatchOptions {
+  /** Ends the updates when it aborts. */
+  signal?: AbortSignal | undefined;
+  /** A player who returns within this many milliseconds is neither `gone` nor `arrived`, and stays in `count`. */
+  delayLeaves?: number | undefined;
+  /** Called when the node stops. */
+  end?: (error?: HeadcountError) => void;
+}
+
+/** A watch of some players, which can be added and removed. */
+export interface RosterFollower extends Ending {
+  /** Follows one more player. If they are there, an update has them in `arrived`. */
+  add(key: string): void;
+  /** Stops following a player. If they are listed, an update has them in `gone`, without a delay. */
+  remove(key: string): void;
+}
+
+const checkKey = (key: unknown): string => checkString("a player's key", key);
+
+/**
+ * The players in a topic, each with metadata that is stored as JSON. Reads are local. It is cheap to create.
+ *
+ * ```js
+ * const lobby = node.roster("lobby");
+ * const me = await lobby.track("alice", { level: 7 }, { signal });
+ * await me.update({ level: 8 });
+ * await lobby.follow(["bob", "carol"], (update) => console.log(update.arrived, update.gone), { signal });
+ * ```
+ */
+export class Roster<Meta = unknown> {
+  readonly name: string;
+  readonly #roster: RosterName;
+  readonly #dispatcher: Dispatcher;
+  readonly #parse: ValueOptions<Meta>["parse"];
+
+  /** @internal */
+  constructor(roster: RosterName, dispatcher: Dispatcher, options: ValueOptions<Meta>) {
+    checkOptions("roster", options, { parse: "function" });
+    this.name = checkString("a roster's name", roster.name);
+    this.#roster = roster;
+    this.#dispatcher = dispatcher;
+    this.#parse = options.parse;
+  }
+
+  /** Adds a session for the player `key`, until it is ended or this node stops. */
+  async track(key: string, meta: Meta, options: RosterTrackOptions = {}): Promise<Tracked<Meta>> {
+    const start = (call: number) => native.track(this.#roster.handle, this.name, checkKey(key), encode(meta), call);
+    return (await this.#track(options, start)) as Tracked<Meta>;
+  }
+
+  /**
+   * Like `track`, but resolves with `null` if the roster already has `limit` other players. A player's further sessions
+   * take no seat. Callers on all servers are admitted one at a time, and reject with `TRYAGAIN` after `homeWait`.
+   */
+  async tryTrack(
+    key: string,
+    meta: Meta,
+    limit: number,
+    options: RosterTrackOptions = {},
+  ): Promise<Tracked<Meta> | null> {
+    checkInteger("the limit", limit, 0);
+    return this.#track(options, (call) => native.tryTrack(this.#roster, checkKey(key), encode(meta), limit, call));
+  }
+
+  #track(options: RosterTrackOptions, start: (call: number) => NativeValue): Promise<Tracked<Meta> | null> {
+    checkOptions("track", options, { signal: "object" });
+    return withSignal(options.signal, (scope) => track(this.#dispatcher, this.#roster.handle, scope, start, encode));
+  }
+
+  /** Resolves with a player's sessions, or with none if the player is not there. */
+  async get(key: string): Promise<RosterSession<Meta>[]> {
+    return this.#decodeSessions(await this.#query((call) => native.rosterGet(this.#roster, checkKey(key), call)));
+  }
+
+  /** Resolves with all players. For a large roster, prefer `page`. */
+  async list(): Promise<RosterList<Meta>> {
+    return this.#decodeList(await this.#query((call) => native.rosterList(this.#roster, call)));
+  }
+
+  /** Resolves with the next `size` players in the byte order of their keys: 1 to 10,000, and by default 100. */
+  async page(options: { after?: string | null | undefined; size?: number } = {}): Promise<RosterPage<Meta>> {
+    checkOptions("page", options, { after: "string", size: "number" });
+    const size = checkInteger("the size of a page", options.size ?? 100, 1, 10_000);
+    const page = await this.#query<RosterPage<unknown>>((call) =>
+      native.rosterPage(this.#roster, options.after ?? undefined, size, call),
+    );
+    return { ...page, players: this.#decodeList(page.players) };
+  }
+
+  /** Resolves with the number of players. */
+  async count(): Promise<number> {
+    return this.#query((call) => native.rosterCount(this.#roster, call));
+  }
+
+  /** Calls `listener` with the players who are there, before it resolves, and then with each change. */
+  async watch(listener: (update: RosterUpdate<Meta>) => void, options: RosterWatchOptions = {}): Promise<Ending> {
+    const delay = checkWatch("watch", listener, options);
+    const source = {
+      handle: this.#roster.handle,
+      // A new watch must not inherit the delayed leaves of another.
+      name: delay === 0 ? `roster ${this.name}` : undefined,
+      open: (stream: number, id: number) => native.watchRoster(this.#roster, delay, stream, id),
+    };
+    const item = (json: string): void => listener(this.#decodeUpdate(json));
+    return withSignal(options.signal, (scope) =>
+      whenActive(startWatch(this.#dispatcher, source, { item, end: options.end }), scope),
+    );
+  }
+
+  /** Like `watch`, but only for some players, such as a friends list. A change costs only its followers. */
+  async follow(
+    keys: Iterable<string>,
+    listener: (update: RosterUpdate<Meta>) => void,
+    options: RosterWatchOptions = {},
+  ): Promise<RosterFollower> {
+    const delay = checkWatch("follow", listener, options);
+    if (typeof keys !== "object" || !(Symbol.iterator in Object(keys)))
+      throw createError("BADOPTION", "the first argument of follow must be an array or a set of keys");
+    let id = 0;
+    const start = (stream: number): void =>
+      native.followRoster(this.#roster, Array.from(keys, checkKey), delay, (id = stream));
+    const receive = (json: NativeValue): void => {
+      this.#dispatcher.resolve(id);
+      listener(this.#decodeUpdate(json as string));
+    };
+    const following = await withSignal(options.signal, (scope) =>
+      whenActive(startStream(this.#dispatcher, start, options, receive), scope),
+    );
+    return followerOf(id, following);
+  }
+
+  async #query<Result>(start: (call: number) => string | undefined): Promise<Result> {
+    return JSON.parse((await this.#dispatcher.call(start)) as string) as Result;
+  }
+
+  #decodeUpdate(json: string): RosterUpdate<Meta> {
+    const update = JSON.parse(json) as RosterUpdate<Meta>;
+    this.#decodeList(update.players);
+    return update;
+  }
+
+  #decodeList(players: RosterList<unknown>): RosterList<Meta> {
+    if (this.#parse) for (const sessions of Object.values(players)) this.#decodeSessions(sessions);
+    return Object.setPrototypeOf(players, null) as RosterList<Meta>;
+  }
+
+  #decodeSessions(sessions: RosterSession<unknown>[]): RosterSession<Meta>[] {
+    const parse = this.#parse;
+    if (!parse) return sessions as RosterSession<Meta>[];
+    for (const session of sessions) {
+      try {
+        session.meta = parse(session.meta) ?? null;
+      } catch {
+        session.meta = null;
+        warnOfUndecodable("roster", this.name);
+      }
+    }
+    return sessions as RosterSession<Meta>[];
+  }
+}
+
+/** Returns the delay of leaves. */
+function checkWatch(method: string, listener: unknown, options: RosterWatchOptions): number {
+  checkFunction(`the listener of ${method}`, listener);
+  checkOptions(method, options, { signal: "object", delayLeaves: "number", end: "function" });
+  return checkDelay(options.delayLeaves);
+}
+
+function followerOf(stream: number, following: Ending): RosterFollower {
+  return {
+    add(key) {
+      if (!native.addFollowed(stream, checkKey(key)))
+        throw createError("CLOSED", "this follower has ended; follow the players again");
+    },
+    remove: (key) => native.removeFollowed(stream, checkKey(key)),
+    end: () => following.end(),
+  };
+}

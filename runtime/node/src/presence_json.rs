@@ -1,0 +1,66 @@
+//! The JSON form of tracked sessions. Unlike the JSON for browsers, it names each session's node.
+//!
+//! These views serialize directly, because a tree of values costs several times more than the text.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use headcount::{Diff, NodeId, PresenceRef, Presences, Present};
+use serde::{Serialize, Serializer};
+
+#[derive(Serialize)]
+pub(crate) struct DiffJson<'a> {
+    arrived: NamesJson<'a>,
+    gone: NamesJson<'a>,
+    joins: PresencesJson<'a>,
+    leaves: PresencesJson<'a>,
+    snapshot: bool,
+}
+
+pub(crate) struct NamesJson<'a>(pub(crate) &'a [Bytes]);
+
+pub(crate) struct PresencesJson<'a>(pub(crate) &'a Presences);
+
+pub(crate) struct SessionsJson<'a>(pub(crate) &'a [Present]);
+
+#[derive(Serialize)]
+struct SessionJson<'a> {
+    meta: Cow<'a, str>,
+    node: Option<&'a str>,
+    reference: PresenceRef,
+}
+
+impl<'a> From<&'a Diff> for DiffJson<'a> {
+    fn from(diff: &'a Diff) -> Self {
+        Self {
+            arrived: NamesJson(&diff.arrived),
+            gone: NamesJson(&diff.gone),
+            joins: PresencesJson(&diff.joins),
+            leaves: PresencesJson(&diff.leaves),
+            snapshot: diff.is_snapshot(),
+        }
+    }
+}
+
+impl Serialize for NamesJson<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(self.0.iter().map(|name| String::from_utf8_lossy(name)))
+    }
+}
+
+impl Serialize for PresencesJson<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let players = self.0.iter();
+        to.collect_map(players.map(|(key, all)| (String::from_utf8_lossy(key), SessionsJson(all))))
+    }
+}
+
+impl Serialize for SessionsJson<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(self.0.iter().map(|session| SessionJson {
+            meta: String::from_utf8_lossy(&session.meta),
+            node: session.node.as_ref().map(NodeId::whole),
+            reference: session.reference,
+        }))
+    }
+}

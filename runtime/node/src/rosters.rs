@@ -1,0 +1,232 @@
+//! Rosters, whose metadata stays JSON text. Results cross to JavaScript in the JSON of the Rust types.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use futures::StreamExt as _;
+use headcount::roster::{Follower, List, Update, Updates};
+use headcount::{Error, Roster};
+use napi_derive::napi;
+use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
+
+use crate::bridge::event_queue::{CallId, QueuedEvent};
+use crate::bridge::js_values::{
+    CodedError, ReturnValue, command_error, timeout_from_millis, to_json,
+};
+use crate::commands::return_or_queue;
+use crate::nodes::with_node;
+use crate::presence_handles::with_handle;
+use crate::shared_watches::{self, Changes};
+use crate::steered_stream::Steered;
+use crate::streams::{spawn_steered, steered};
+use crate::tracking::{self, Guard};
+
+/// Any JSON value.
+pub(crate) type Meta = Box<RawValue>;
+
+/// A roster's name, its node, and that node's presence handle.
+#[napi(object)]
+pub struct RosterName {
+    pub node: u32,
+    pub handle: u32,
+    pub name: String,
+}
+
+impl RosterName {
+    fn open(&self) -> Result<Roster<Meta>, CodedError> {
+        with_node(self.node, |node| node.roster(&self.name))
+    }
+
+    fn query<F: Future<Output = Result<impl Serialize, Error>> + Send + 'static>(
+        &self,
+        call: CallId,
+        read: impl FnOnce(Roster<Meta>) -> F,
+    ) -> Result<ReturnValue, CodedError> {
+        let reading = read(self.open()?);
+        with_handle(self.handle, |handle| {
+            return_or_queue(handle, call, async move {
+                Ok(ReturnValue::Text(to_json(&reading.await?)))
+            })
+        })
+    }
+}
+
+pub(crate) fn parse_meta(json: &[u8]) -> Result<Meta, Error> {
+    serde_json::from_slice(json).map_err(|error| Error::NotSerializable {
+        reason: error.to_string(),
+    })
+}
+
+/// Like `track`, but the result is `false` if the roster has `limit` other players.
+#[napi]
+pub fn try_track(
+    roster: RosterName,
+    key: String,
+    meta: String,
+    limit: u32,
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
+    let opened = roster.open()?;
+    tracking::start(roster.handle, call, async move {
+        let meta = parse_meta(meta.as_bytes())?;
+        let guard = opened.try_track(key, &meta, limit as usize).await?;
+        Ok(guard.map(Guard::Json))
+    })
+}
+
+/// Returns a player's sessions.
+#[napi]
+pub fn roster_get(
+    roster: RosterName,
+    key: String,
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
+    roster.query(call, |roster| async move { roster.get(key).await })
+}
+
+/// Returns all players.
+#[napi]
+pub fn roster_list(roster: RosterName, call: CallId) -> Result<ReturnValue, CodedError> {
+    roster.query(call, |roster| async move { roster.list().await })
+}
+
+/// Returns the number of players.
+#[napi]
+pub fn roster_count(roster: RosterName, call: CallId) -> Result<ReturnValue, CodedError> {
+    roster.query(call, |roster| async move { roster.count().await })
+}
+
+/// Returns a page of players.
+#[napi]
+pub fn roster_page(
+    roster: RosterName,
+    after: Option<String>,
+    size: u32,
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
+    roster.query(call, |roster| async move {
+        roster.page(after.as_deref(), size as usize).await
+    })
+}
+
+/// Starts a [shared watch](shared_watches) of all players. With a delay, no listener may join it.
+#[napi]
+pub fn watch_roster(
+    roster: RosterName,
+    delay_ms: f64,
+    stream: CallId,
+    listener: CallId,
+) -> Result<(), CodedError> {
+    let opened = roster.open()?;
+    shared_watches::open(roster.handle, stream, listener, async move {
+        let mut updates = opened.watch().await?;
+        if delay_ms > 0.0 {
+            updates = updates.delay_leaves(timeout_from_millis(delay_ms));
+        }
+        let players = (delay_ms <= 0.0).then(List::new);
+        Ok(RosterChanges { updates, players })
+    })
+}
+
+struct RosterChanges {
+    updates: Updates<Meta>,
+    /// Kept only for listeners that may join.
+    players: Option<List<Meta>>,
+}
+
+impl Changes for RosterChanges {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<String>> {
+        let update = ready!(self.updates.poll_next_unpin(context));
+        Poll::Ready(update.map(|update| {
+            let text = to_json(&update);
+            if let Some(players) = &mut self.players {
+                players.extend(update.players);
+                for key in &update.gone {
+                    players.remove(key);
+                }
+            }
+            text
+        }))
+    }
+
+    fn snapshot(&self) -> String {
+        let empty = List::new();
+        let players = self.players.as_ref().unwrap_or(&empty);
+        to_json(&FirstUpdate {
+            snapshot: true,
+            players,
+            arrived: players,
+            gone: [],
+            count: players.len(),
+        })
+    }
+}
+
+/// A first [`Update`] that borrows its players.
+#[derive(Serialize)]
+struct FirstUpdate<'a> {
+    snapshot: bool,
+    players: &'a List<Meta>,
+    #[serde(serialize_with = "serialize_keys")]
+    arrived: &'a List<Meta>,
+    gone: [String; 0],
+    count: usize,
+}
+
+fn serialize_keys<S: Serializer>(players: &List<Meta>, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(players.keys())
+}
+
+/// `None` while it opens, which may wait for the index.
+type Following = Option<Follower<Meta>>;
+
+/// Streams the updates of some players. The stream has no result but its items.
+#[napi]
+pub fn follow_roster(
+    roster: RosterName,
+    keys: Vec<String>,
+    delay_ms: f64,
+    stream: CallId,
+) -> Result<(), CodedError> {
+    let opened = roster.open()?;
+    with_handle(roster.handle, |handle| {
+        let (following, queue) = (Steered::new(None), Arc::clone(&handle.queue));
+        spawn_steered(stream, handle, &Arc::clone(&following), async move {
+            // Boxed, so that its memory is freed when it completes.
+            let mut follower = Box::pin(async move { opened.follow(keys).await }).await?;
+            if delay_ms > 0.0 {
+                follower = follower.delay_leaves(timeout_from_millis(delay_ms));
+            }
+            following.steer(|it| *it = Some(follower));
+            let push = |update: Update<Meta>| {
+                let item = ReturnValue::Text(to_json(&update));
+                queue.push(stream, QueuedEvent::Item(item));
+            };
+            let forward = |follower: &mut Following, context: &mut Context<'_>| match follower {
+                Some(it) => it.poll_next_unpin(context).map(|update| update.map(push)),
+                None => Poll::Ready(None),
+            };
+            following.run(&queue, forward).await;
+            Ok(())
+        });
+        Ok(())
+    })
+}
+
+/// Follows one more player. Returns `false` if the stream has ended.
+#[napi]
+pub fn add_followed(stream: CallId, key: String) -> Result<bool, CodedError> {
+    let added = with_follower(stream, |follower| follower.add(key)).transpose();
+    Ok(added.map_err(|error| command_error(&error))?.is_some())
+}
+
+/// Stops following a player.
+#[napi]
+pub fn remove_followed(stream: CallId, key: String) {
+    with_follower(stream, |follower| follower.remove(key));
+}
+
+fn with_follower<R>(stream: CallId, change: impl FnOnce(&mut Follower<Meta>) -> R) -> Option<R> {
+    steered::<Following>(stream)?.steer(|follower| follower.as_mut().map(change))
+}

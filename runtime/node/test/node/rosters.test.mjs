@@ -1,0 +1,287 @@
+// Rosters and channels.
+import assert from "node:assert/strict";
+import { getEventListeners } from "node:events";
+import { after, before, test } from "node:test";
+
+import { createClient } from "redis";
+
+import { startNode } from "../harness/nodes.mjs";
+import { until } from "../harness/until.mjs";
+import { nextWarning } from "../harness/warnings.mjs";
+
+const HOUR_MS = 3_600_000;
+
+let a, b;
+before(async () => {
+  a = await startNode({ name: "a", resp: { listen: "127.0.0.1:0" } });
+  b = await startNode({ name: "b" }, [a]);
+});
+after(() => [a, b].forEach((node) => node.kill()));
+
+const metasOf = (players) =>
+  Object.fromEntries(Object.entries(players).map(([key, sessions]) => [key, sessions.map(({ meta }) => meta)]));
+
+/** A listener that keeps a list as a browser would, and checks each update against it. */
+function mirror() {
+  const players = new Map();
+  const listener = (update) => {
+    assert.deepEqual(Object.keys(update), ["snapshot", "players", "arrived", "gone", "count"]);
+    assert.equal(update.snapshot, listener.updates.length === 0);
+    const arrived = Object.keys(update.players).filter((key) => !players.has(key));
+    assert.deepEqual(update.arrived.toSorted(), arrived.sort());
+    for (const [key, sessions] of Object.entries(update.players)) players.set(key, sessions);
+    for (const key of update.gone) assert.ok(players.delete(key), key);
+    assert.equal(update.count, players.size);
+    listener.updates.push(update);
+  };
+  return Object.assign(listener, { updates: [], metas: () => metasOf(Object.fromEntries(players)) });
+}
+
+test("another node lists, counts and pages the sessions, whose references outlast updates", async () => {
+  const [here, there] = [a.roster("lobby"), b.roster("lobby")];
+  const alice = await here.track("alice", { level: 7 });
+  await here.track("alice", { level: 1 });
+  await here.track("__proto__", null);
+  const [{ reference }] = await here.get("alice");
+  await Promise.all([alice.update({ level: 8 }), alice.update({ level: 9 })]);
+
+  const expected = { ["__proto__"]: [null], alice: [{ level: 9 }, { level: 1 }] };
+  await until(async () => metasOf(await there.list()), expected);
+  assert.deepEqual((await there.get("alice"))[0], { reference, meta: { level: 9 } });
+  assert.deepEqual([await there.count(), await there.get("bob"), (await there.list()).constructor], [2, [], undefined]);
+  const first = await there.page({ size: 1 });
+  const second = await there.page({ after: first.next });
+  assert.deepEqual([first.players, second.players].map(Object.keys), [["__proto__"], ["alice"]]);
+  assert.equal(second.next, null);
+});
+
+test("a follower gets only its players, which can be added and removed", async () => {
+  const online = a.roster("friends");
+  const [bob] = await Promise.all(["bob", "carol", "dave"].map((name) => online.track(name, "online")));
+  const seen = mirror();
+  const friends = await a.roster("friends").follow(new Set(["bob", "carol", "erin"]), seen, { delayLeaves: HOUR_MS });
+  assert.deepEqual(seen.metas(), { bob: ["online"], carol: ["online"] });
+
+  friends.add("dave");
+  await until(seen.metas, { bob: ["online"], carol: ["online"], dave: ["online"] });
+  friends.remove("carol");
+  await until(seen.metas, { bob: ["online"], dave: ["online"] });
+  await bob.update("away");
+  await b.roster("friends").track("erin", "playing");
+  await until(seen.metas, { bob: ["away"], dave: ["online"], erin: ["playing"] });
+
+  friends.end();
+  friends.remove("bob");
+  assert.throws(() => friends.add("carol"), { code: "CLOSED" });
+});
+
+test("with delayed leaves, a reload shows in no list and no count, and a leave shows later", async () => {
+  const room = a.roster("reload:1");
+  const page = await room.track("alice", 1);
+  const [watched, followed, prompt, soon] = [mirror(), mirror(), mirror(), mirror()];
+  const counts = [];
+  await room.watch(prompt);
+  await room.watch(watched, { delayLeaves: HOUR_MS });
+  await room.watch(soon, { delayLeaves: 1 });
+  await room.follow(["alice"], followed, { delayLeaves: HOUR_MS });
+  const onCounts = (update) => counts.push(...update.counts.map(({ players }) => players));
+  await a.presence.watchPresenceCounts("reload:", onCounts, { delayLeaves: HOUR_MS });
+
+  page.end();
+  await until(() => [prompt.metas(), soon.metas()], [{}, {}]);
+  const late = mirror();
+  await room.watch(late, { delayLeaves: HOUR_MS });
+  assert.deepEqual(late.metas(), {});
+  await room.track("alice", 2);
+  for (const seen of [watched, followed]) {
+    await until(seen.metas, { alice: [2] });
+    assert.ok(seen.updates.every(({ count }) => count === 1));
+  }
+  await room.track("bob", 1);
+  await until(() => counts, [1, 2]);
+});
+
+for (const [name, watch, keysOf] of [
+  ["a roster", (topic, listener) => a.roster(topic).watch(listener), (update) => update.players],
+  ["presences", (topic, listener) => a.presence.watchPresences(topic, listener), (diff) => diff.joins],
+]) {
+  test(`each watcher of ${name} starts where it was called, with its own copy, and ends alone`, async () => {
+    const room = a.roster(name);
+    const [watchers, expected, sessions] = [[], [], []];
+    // Nothing is awaited, so all these snapshots and changes are queued together.
+    for (let step = 0; step < 12; step++) {
+      const items = [];
+      watchers.push({ items, started: watch(name, (item) => items.push(item)) });
+      expected.push(sessions.map((_, index) => `p${index}`));
+      if (step % 3 !== 0) sessions.push(room.track(`p${sessions.length}`, step));
+    }
+    const handles = await Promise.all(watchers.map(({ started }) => started));
+    assert.deepEqual(
+      watchers.map(({ items: [first] }) => [first.snapshot, first.arrived, Object.keys(keysOf(first))]),
+      expected.map((keys) => [true, keys, keys]),
+    );
+    assert.deepEqual(watchers[1].items[0], watchers[0].items[0]);
+    assert.notEqual(watchers[1].items[0], watchers[0].items[0]);
+
+    const all = sessions.map((_, index) => `p${index}`);
+    for (const { items } of watchers) await until(() => items.flatMap(({ arrived }) => arrived), all);
+    handles[0].end();
+    handles[0].end();
+    (await sessions[0]).end();
+    const gone = () => watchers.map(({ items }) => items.flatMap(({ gone }) => gone).join());
+    await until(gone, ["", ...Array(11).fill("p0")]);
+
+    const firstItem = async () => {
+      let first;
+      (await watch(name, (item) => (first ??= item))).end();
+      return first;
+    };
+    const ofSharedStream = await firstItem();
+    for (const handle of handles) handle.end();
+    assert.deepEqual(ofSharedStream, await firstItem());
+    assert.deepEqual(ofSharedStream.arrived, all.slice(1));
+  });
+}
+
+test("concurrent callers on two nodes fill the seats exactly", async () => {
+  const tables = [a.roster("table"), b.roster("table")];
+  const seats = await Promise.all(
+    Array.from({ length: 20 }, (_, index) => tables[index % 2].tryTrack(`p${index}`, 0, 6)),
+  );
+  assert.equal(seats.filter(Boolean).length, 6);
+  const index = seats.findIndex(Boolean);
+  const [table, key] = [tables[index % 2], `p${index}`];
+
+  const tab = await table.tryTrack(key, 1, 6);
+  await tab.update(2);
+  assert.deepEqual(metasOf(await table.list())[key], [0, 2]);
+  tab.end();
+  assert.equal(await table.tryTrack("late", 0, 6), null);
+  seats[index].end();
+  assert.ok(await table.tryTrack("late", 0, 6));
+});
+
+for (const moment of ["before the calls", "while they are pending", "afterwards"]) {
+  test(`a signal that aborts ${moment} leaves nothing behind`, async (context) => {
+    const [room, chat] = [a.roster(moment), a.channel(moment)];
+    const [controller, reason, listener] = [new AbortController(), new Error("disconnected"), context.mock.fn()];
+    const { signal } = controller;
+    if (moment === "before the calls") controller.abort(reason);
+    const calls = Promise.allSettled([
+      room.track("alice", null, { signal }),
+      room.tryTrack("bob", null, 6, { signal }),
+      room.watch(listener, { signal }),
+      room.follow(["carol"], listener, { signal }),
+      chat.subscribe(listener, { signal }),
+      a.presence.watchPresenceCounts(moment, listener, { signal }),
+    ]);
+    assert.ok(getEventListeners(signal, "abort").length <= 1);
+    if (moment === "afterwards") await calls;
+    controller.abort(reason);
+    listener.mock.resetCalls();
+    const reasons = (await calls).map((result) => result.reason);
+    assert.deepEqual(reasons, Array(6).fill(moment === "afterwards" ? undefined : reason));
+
+    // This caller gets its turn after the aborted one.
+    assert.ok(await room.tryTrack("carol", null, 1));
+    assert.equal(await a.presence.publish(moment, "1"), 0);
+    await until(async () => Object.keys(await b.roster(moment).list()), ["carol"]);
+    assert.equal(listener.mock.callCount(), 0);
+  });
+}
+
+function parseLevel(value) {
+  if (typeof value.level !== "number") throw new TypeError("no level");
+  return value.level;
+}
+
+test("undecodable metadata hides no player, and ends no stream", async () => {
+  const [plain, parsed] = [a.roster("deploy"), a.roster("deploy", { parse: parseLevel })];
+  const [watched, followed] = [mirror(), mirror()];
+  const values = { broken: '1}],"forged":[{"meta":1', bytes: Buffer.from([0x22, 0xff, 0x22]), empty: "", old: "{}" };
+  await parsed.watch(watched);
+  await parsed.follow([...Object.keys(values), "valid"], followed);
+  const warned = nextWarning(/a value in the roster "deploy" cannot be decoded/);
+  for (const [key, meta] of Object.entries(values)) await a.presence.track("deploy", key, meta);
+  await warned;
+  await plain.track("valid", { level: 7 });
+
+  const expected = { broken: [null], bytes: [null], empty: [null], old: [null], valid: [7] };
+  for (const seen of [watched, followed]) await until(seen.metas, expected);
+  assert.deepEqual([await parsed.list(), (await parsed.page()).players].map(metasOf), [expected, expected]);
+  assert.deepEqual([await parsed.count(), (await parsed.get("valid"))[0].meta], [5, 7]);
+  assert.deepEqual(metasOf(await plain.list()), { ...expected, old: [{}], valid: [{ level: 7 }] });
+});
+
+test("a subscription continues after an undecodable message", async () => {
+  const [plain, parsed] = [[], []];
+  const undecodable = (bytes, error) => parsed.push([bytes.toString("latin1"), error.name]);
+  await b.channel("levels").subscribe((message) => plain.push(message));
+  await b.channel("levels", { parse: parseLevel }).subscribe((level) => parsed.push(level), { undecodable });
+  const warned = nextWarning(/a value in the channel "levels" cannot be decoded/);
+  for (const message of ["{", Buffer.from([0x22, 0xff, 0x22]), ""]) await a.presence.publish("levels", message);
+  await a.channel("levels").publish({ level: 7 });
+  await until(() => parsed, [["{", "SyntaxError"], ['"\xff"', "SyntaxError"], ["", "TypeError"], 7]);
+  await until(() => plain, [null, { level: 7 }]);
+  await warned;
+});
+
+test("a Redis client shares the players and the messages, as plain JSON", async (context) => {
+  const redis = await createClient({ url: `redis://${a.respAddress}` }).connect();
+  context.after(() => redis.destroy());
+  await redis.sendCommand(["TRACK", "shared", "bob", '{ "level": 2 }']);
+  await a.roster("shared").track("alice", { level: 7 });
+  assert.deepEqual(metasOf(await a.roster("shared").list()), { alice: [{ level: 7 }], bob: [{ level: 2 }] });
+  assert.ok((await redis.sendCommand(["PRESENCES", "shared"])).flat().includes('{"level":7}'));
+
+  const received = [];
+  await redis.subscribe("shared", (message) => received.push(message));
+  await a.channel("shared").publish("hello");
+  await until(() => received, ['"hello"']);
+});
+
+test("invalid arguments are refused, and leave nothing behind", async () => {
+  const [room, chat, { signal }, ignore] = [a.roster("invalid"), a.channel("invalid"), new AbortController(), () => {}];
+  const calls = [
+    () => a.roster(7),
+    () => a.channel("chat", { parse: {} }),
+    () => room.track(undefined, null),
+    () => room.track("alice", { signal }),
+    () => room.track("alice", null, signal),
+    () => room.track("alice", null, { signal: new AbortController() }),
+    () => room.track("alice", { score: NaN }),
+    () => room.tryTrack("alice", new Map(), 6),
+    () => room.tryTrack("alice", null, -1),
+    () => room.tryTrack("alice", null, { signal }),
+    () => room.page({ size: 0 }),
+    () => room.watch(),
+    () => room.watch(ignore, { delayleaves: 1 }),
+    () => room.watch(ignore, { delayLeaves: -1 }),
+    () => room.follow("bob", ignore),
+    () => room.follow([7], ignore),
+    () => chat.publish(ignore),
+    () => chat.subscribe(ignore, { gap: true }),
+  ];
+  for (const call of calls) await assert.rejects(async () => call(), { code: "BADOPTION" }, String(call));
+  await assert.rejects(room.follow(["x".repeat(1 << 20)], ignore), { code: "ERR" });
+  assert.equal(await room.count(), 0);
+});
+
+test("a crash removes a node's players, and ends its own streams and calls", async (context) => {
+  const c = await startNode({ name: "c" }, [a]);
+  context.after(() => c.kill());
+  const [room, seen, gap, end] = [c.roster("crash"), mirror(), context.mock.fn(), context.mock.fn()];
+  await a.roster("crash").follow(["alice"], seen);
+  await a.channel("crash").subscribe(() => {}, { gap });
+  const alice = await room.track("alice", 1);
+  await until(seen.metas, { alice: [1] });
+  await Promise.all([room.watch(mirror(), { end }), room.watch(mirror(), { end }), room.follow([], mirror(), { end })]);
+  await c.channel("crash").subscribe(() => {}, { end });
+
+  const pending = [room.watch(mirror(), { end }), room.follow([], mirror()), room.tryTrack("bob", 1, 6)];
+  c.kill();
+  const later = [alice.update(2), room.count(), room.watch(mirror())];
+  await Promise.all([...pending, ...later].map((call) => assert.rejects(call, { code: "CLOSED" })));
+  assert.equal(end.mock.callCount(), 4);
+  await until(() => [seen.metas(), gap.mock.callCount() > 0], [{}, true]);
+});
