@@ -248,7 +248,7 @@ run_delivery_table() {
 
 long_npm() {
     needs "the long tests of the npm package" node npm || return
-    step "npm package: 60 bots in durable rooms, Colyseus 0.17, the whole tutorial, and 60,000 emits" \
+    step "npm package: 60 bots in durable rooms, Colyseus 0.17, the whole tutorial, 60,000 emits, and development tools" \
         npm --prefix "$target/npm/package" run test:long
     run_delivery_table
 }

@@ -57,7 +57,8 @@ test("the manual's examples work with the installed package", async (context) =>
   );
   assert.match(run("npx", "headcount", "keygen"), /^[\w+/]{43}=\n$/);
 
-  const [lobby] = /\/\/ lobby\.test\.mjs.*?(?=```)/s.exec(manual);
+  const development = fs.readFileSync(path.join(here, "../../docs/guides/nodejs/development.md"), "utf8");
+  const [lobby] = /\/\/ lobby\.test\.mjs.*?(?=```)/s.exec(development);
   fs.writeFileSync(path.join(directory, "lobby.test.mjs"), lobby);
   assert.match(run("node", "--test", "lobby.test.mjs"), /pass 1/);
 

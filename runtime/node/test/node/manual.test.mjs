@@ -1,0 +1,66 @@
+// Runs the manual's server with players and chat as printed, except for its ports.
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import fs from "node:fs";
+import { test } from "node:test";
+
+import WebSocket from "ws";
+
+import { startNode } from "../harness/nodes.mjs";
+import { freePorts, isListening } from "../harness/ports.mjs";
+import { TIMEOUT, until } from "../harness/processes.mjs";
+
+const root = new URL("../..", import.meta.url);
+const [script] = /\/\/ social\.mjs.*?(?=```)/s.exec(
+  fs.readFileSync(new URL("docs/guides/nodejs/nodejs.md", root), "utf8"),
+);
+
+test("the manual's server has friends, seats and chat across two processes", TIMEOUT, async (context) => {
+  const node = await startNode();
+  context.after(() => node.kill());
+  const ports = await freePorts(2);
+  for (const PORT of ports) {
+    const env = {
+      PORT,
+      HEADCOUNT_LISTEN: "127.0.0.1:0",
+      HEADCOUNT_SEEDS: node.me().address,
+      HEADCOUNT_JOIN_TIMEOUT: "2m",
+      HEADCOUNT_DETECTION_TIME: "10s",
+      HEADCOUNT_LIMITS_HOME_WAIT: "60s",
+      HEADCOUNT_LIMITS_SUBSCRIBE_WAIT: "60s",
+    };
+    const child = spawn(process.execPath, ["--input-type=module", "-e", script], {
+      cwd: root,
+      env,
+      stdio: ["ignore", "ignore", "inherit"],
+    });
+    context.after(() => child.kill("SIGKILL"));
+    await until(() => isListening(PORT));
+  }
+
+  /** Resolves once the player has been welcomed or refused. */
+  async function connect(server, query) {
+    const socket = new WebSocket(`ws://127.0.0.1:${ports[server]}/?table=1&${query}`);
+    context.after(() => socket.terminate());
+    const player = { socket, messages: [], send: (message) => socket.send(JSON.stringify(message)) };
+    socket.on("message", (data) => player.messages.push(JSON.parse(data))).on("close", (code) => (player.code = code));
+    await until(() => player.code ?? player.messages.some(({ welcome }) => welcome));
+    return player;
+  }
+  const statusOf = (player, friend) =>
+    player.messages.flatMap(({ friends }) => friends?.players[friend] ?? []).at(-1)?.meta.status;
+
+  const alice = await connect(0, "name=alice&friend=bob");
+  const bob = await connect(1, "name=bob");
+  bob.send({ say: "hello", status: "away", befriend: "alice" });
+  await until(() => alice.messages.find(({ line }) => line)?.line, { from: "bob", text: "hello" });
+  await until(() => [statusOf(alice, "bob"), statusOf(bob, "alice")], ["away", "online"]);
+
+  const others = await Promise.all([1, 2, 3, 4, 5].map((number) => connect(number % 2, `name=p${number}`)));
+  assert.deepEqual(others.map(({ code }) => code).filter(Boolean), [4000]);
+
+  bob.socket.send("not JSON");
+  assert.equal((await once(bob.socket, "close"))[0], 1008);
+  await until(() => Promise.all(["table:1", "online"].map((name) => node.roster(name).count())), [5, 5]);
+});
