@@ -47,6 +47,7 @@ export {
   type RosterFollower,
   type RosterList,
   type RosterPage,
+  type RosterSeat,
   type RosterSession,
   type RosterTrackOptions,
   type RosterUpdate,

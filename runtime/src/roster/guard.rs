@@ -28,6 +28,15 @@ impl<M> Guard<M> {
     pub fn reference(&self) -> PresenceRef {
         self.tracked.reference()
     }
+
+    /// Ends the session as a drop does, and waits until Redis or all reachable nodes have removed it.
+    /// Its seat is then free on every server. In a cluster, it waits at most `subscribe_wait`.
+    ///
+    /// # Errors
+    /// Only those of Redis. The session then ends in the background.
+    pub async fn end(self) -> Result<()> {
+        self.tracked.end().await
+    }
 }
 
 impl<M: Serialize> Guard<M> {
@@ -35,7 +44,7 @@ impl<M: Serialize> Guard<M> {
     /// changes as messages instead.
     ///
     /// # Errors
-    /// Those of [`Roster::track`](super::Roster::track).
+    /// Those of [`Roster::track`](super::Roster::track). A failed update is not retried.
     pub async fn update(&self, meta: &M) -> Result<()> {
         let meta = json::encode(meta)?;
         self.tracked.update(meta).await

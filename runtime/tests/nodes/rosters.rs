@@ -59,13 +59,14 @@ on_each_backend!(
     a_follower_gets_only_its_players_and_can_change_them,
     other_interfaces_share_plain_json_and_bad_values_end_nothing,
     thirty_callers_get_six_seats,
+    a_seat_is_free_on_every_server_when_its_end_returns,
     streams_end_and_calls_fail_when_the_node_stops,
 );
 
 async fn cluster<const N: usize>() -> [AnyNode; N] {
     let mut limits = Limits::default();
-    // On a busy machine, a caller's turn can take longer than the default.
-    limits.home_wait = TIMEOUT;
+    // On a busy machine, a caller's turn and replication can take longer than the defaults.
+    (limits.home_wait, limits.subscribe_wait) = (TIMEOUT, TIMEOUT);
     nodes(limits).await.map(AnyNode::from)
 }
 
@@ -259,6 +260,17 @@ async fn thirty_callers_get_six_seats(a: AnyNode, b: AnyNode) {
             .unwrap()
             .is_none()
     );
+}
+
+async fn a_seat_is_free_on_every_server_when_its_end_returns(a: AnyNode, b: AnyNode) {
+    let rooms = [a.roster::<()>("room"), b.roster::<()>("room")];
+    for (player, room) in rooms.iter().cycle().take(20).enumerate() {
+        let seat = room.try_track(player.to_string(), &(), 1).await.unwrap();
+        let seat = seat.expect("the previous player has left");
+        seat.set_meta(&()).unwrap();
+        seat.end().await.unwrap();
+        assert_eq!(room.get(player.to_string()).await, Ok(Vec::new()));
+    }
 }
 
 async fn streams_end_and_calls_fail_when_the_node_stops(a: AnyNode, _: AnyNode) {

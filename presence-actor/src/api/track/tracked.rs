@@ -1,6 +1,7 @@
 //! The guard that keeps a session present.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -33,6 +34,9 @@ pub trait TrackedEntry: Send + Sync {
 
     /// Replaces the metadata in the background.
     fn set_meta(&self, meta: Bytes) -> Result<()>;
+
+    /// Removes the entry ahead of the drop.
+    fn remove(&self) -> BoxFuture<'_, Result<()>>;
 }
 
 struct ReplicaEntry {
@@ -110,6 +114,21 @@ impl Tracked {
             }
             Entry::Backend(entry) => entry.set_meta(Bytes::copy_from_slice(&meta.arg_bytes())),
         }
+    }
+
+    /// Ends the session as a drop does, and waits until Redis or all reachable nodes have removed it.
+    /// In a cluster, it waits at most `subscribe_wait`.
+    ///
+    /// # Errors
+    /// Only those of Redis. The session then ends in the background.
+    pub async fn end(self) -> Result<()> {
+        let shared = match &self.entry {
+            Entry::Replica(entry) => Arc::clone(entry.presence.shared()),
+            Entry::Backend(entry) => return entry.remove().await,
+        };
+        drop(self);
+        shared.wait_for_replication().await;
+        Ok(())
     }
 }
 

@@ -198,6 +198,18 @@ impl TrackedEntry for RedisEntry {
         });
         Ok(())
     }
+
+    fn remove(&self) -> BoxFuture<'_, Result<()>> {
+        async move {
+            let writer = &self.writer;
+            let _turn = writer.turn.lock().await;
+            self.background.get().inspect(|task| task.abort());
+            writer.session.hdel(&writer.hash_key, &writer.field).await?;
+            writer.invalidate_copies();
+            Ok(())
+        }
+        .boxed()
+    }
 }
 
 impl MetaWriter {

@@ -42,6 +42,12 @@ export interface RosterUpdate<Meta> {
   count: number;
 }
 
+/** A session that takes a seat in a roster. */
+export interface RosterSeat<Meta> extends Omit<Tracked<Meta>, "end"> {
+  /** Ends the session at once. Resolves when its seat is free on all reachable nodes, and never rejects. */
+  end(): Promise<void>;
+}
+
 export interface RosterTrackOptions {
   /** Ends the session when it aborts. */
   signal?: AbortSignal | undefined;
@@ -106,9 +112,20 @@ export class Roster<Meta = unknown> {
     meta: Meta,
     limit: number,
     options: RosterTrackOptions = {},
-  ): Promise<Tracked<Meta> | null> {
+  ): Promise<RosterSeat<Meta> | null> {
     checkInteger("the limit", limit, 0);
-    return this.#track(options, (call) => native.tryTrack(this.#roster, checkKey(key), encode(meta), limit, call));
+    const start = (call: number) => native.tryTrack(this.#roster, checkKey(key), encode(meta), limit, call);
+    const session = await this.#track(options, start);
+    if (!session) return null;
+    const end = async (): Promise<void> => {
+      session.end();
+      try {
+        await this.#dispatcher.call((call) => native.waitForReplication(this.#roster.handle, call));
+      } catch {
+        // The node has stopped, which frees all of its seats.
+      }
+    };
+    return { ...session, end };
   }
 
   #track(options: RosterTrackOptions, start: (call: number) => NativeValue): Promise<Tracked<Meta> | null> {

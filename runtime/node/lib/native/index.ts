@@ -94,6 +94,7 @@ export interface Native {
   tryTrack(roster: RosterName, key: string, meta: string, limit: number, call: number): boolean | undefined;
   rosterGet(roster: RosterName, key: string, call: number): string | undefined;
   rosterList(roster: RosterName, call: number): string | undefined;
+  waitForReplication(handle: number, call: number): NativeValue;
   rosterCount(roster: RosterName, call: number): string | undefined;
   rosterPage(roster: RosterName, after: string | undefined, size: number, call: number): string | undefined;
   watchRoster(roster: RosterName, delayMs: number, stream: number, listener: number): void;

@@ -155,10 +155,10 @@ test("concurrent callers on two nodes fill the seats exactly", async () => {
   const tab = await table.tryTrack(key, 1, 6);
   await tab.update(2);
   assert.deepEqual(metasOf(await table.list())[key], [0, 2]);
-  tab.end();
+  await tab.end();
   assert.equal(await table.tryTrack("late", 0, 6), null);
-  seats[index].end();
-  assert.ok(await table.tryTrack("late", 0, 6));
+  await seats[index].end();
+  assert.ok(await tables[1 - (index % 2)].tryTrack("late", 0, 6));
 });
 
 for (const moment of ["before the calls", "while they are pending", "afterwards"]) {

@@ -165,3 +165,21 @@ fn a_partition_can_overfill_a_roster_which_then_admits_and_evicts_nobody() {
         });
     }
 }
+
+#[test]
+fn over_a_slow_link_a_seat_is_free_when_its_end_returns() {
+    cluster(1, Any).run(|world| {
+        world.start_all();
+        let mut seated = rush(world, &["n0"]).remove(0);
+        world.slow_link(
+            "n0",
+            "n1",
+            Duration::from_millis(100)..Duration::from_millis(120),
+        );
+        world.run_for(secs(1));
+        let seat = seated.pop().unwrap();
+        let leaving = spawn(world, "n0", async |_| seat.end().await);
+        wait_for_task(world, leaving).unwrap();
+        assert_eq!(count(&rush(world, &["n1"])), 1);
+    });
+}
