@@ -18,9 +18,20 @@ export function encode(value: unknown): string {
       "BADOPTION",
       "a value cannot contain a signal; pass the options after the value, which may be null",
     );
-  const json = toJson(value) as string | undefined;
+  let json;
+  try {
+    json = toJson(value) as string | undefined;
+  } catch (error) {
+    if (!(error instanceof TypeError)) throw error;
+    throw createError("BADOPTION", `the value cannot be serialized as JSON: ${error.message}`);
+  }
   if (json === undefined) throw createError("BADOPTION", `a ${typeof value} cannot be serialized as JSON`);
-  return json;
+  return json.includes("\\ud") ? replaceLoneSurrogates(json) : json;
+}
+
+/** Cutting a string can leave half of an emoji, which other languages cannot decode. Only such halves are escaped. */
+function replaceLoneSurrogates(json: string): string {
+  return json.replace(/\\(?:\\|ud[89a-f][\da-f]{2})/g, (escape) => (escape === "\\\\" ? escape : "\ufffd"));
 }
 
 /** The cause is left out, because its text may quote a player's data. */

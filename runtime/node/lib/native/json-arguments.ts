@@ -16,7 +16,7 @@ export function checkInteger(what: string, value: number, min: number, max = 2 *
   if (Number.isInteger(value) && value >= min && value <= max) return value;
   throw createError(
     "BADOPTION",
-    `${what} must be an integer from ${String(min)} to ${String(max)}, not ${String(value)}`,
+    `${what} must be an integer from ${String(min)} to ${String(max)}, not ${typeof value === "string" ? JSON.stringify(value) : String(value)}`,
   );
 }
 

@@ -190,6 +190,11 @@ for (const moment of ["before the calls", "while they are pending", "afterwards"
   });
 }
 
+test("half of an emoji is replaced, so that other languages can decode the value", async () => {
+  await a.roster("cut").track("alice", ["cut 🎲".slice(0, 5), "🎲", "\\ud83c"]);
+  assert.deepEqual((await a.roster("cut").get("alice"))[0].meta, ["cut \ufffd", "🎲", "\\ud83c"]);
+});
+
 function parseLevel(value) {
   if (typeof value.level !== "number") throw new TypeError("no level");
   return value.level;
@@ -260,6 +265,7 @@ test("invalid arguments are refused, and leave nothing behind", async () => {
     () => room.follow("bob", ignore),
     () => room.follow([7], ignore),
     () => chat.publish(ignore),
+    () => chat.publish({ id: 1n }),
     () => chat.subscribe(ignore, { gap: true }),
   ];
   for (const call of calls) await assert.rejects(async () => call(), { code: "BADOPTION" }, String(call));
