@@ -80,8 +80,13 @@ export class Sockets {
     }
     // The socket's own room needs no entry.
     const others = [...rooms].map(roomToString).filter((room) => room !== id);
-    // One name that the cluster rejects must not keep the socket out of its other rooms.
-    for (const room of others) changeRoom(() => native.joinRooms(socket, [room]));
+    if (others.length === 0) return;
+    try {
+      native.joinRooms(socket, others);
+    } catch {
+      // One name that the cluster rejects must not keep the socket out of its other rooms.
+      for (const room of others) changeRoom(() => native.joinRooms(socket, [room]));
+    }
   }
 
   leave(id: string, room: unknown): void {
