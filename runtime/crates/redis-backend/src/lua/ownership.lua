@@ -65,9 +65,13 @@ local function read_record(key, entry)
   return record
 end
 
+local function forget_unowned_key(key)
+  if call('EXISTS', records_of(key)) == 0 then call('ZREM', DEADLINES, key) end
+end
+
 local function delete_record(key, entry)
   call('HDEL', records_of(key), entry)
-  if call('EXISTS', records_of(key)) == 0 then call('ZREM', DEADLINES, key) end
+  forget_unowned_key(key)
 end
 
 local function write_record(key, entry, record)
@@ -175,9 +179,9 @@ local function is_overwritten(content, value)
   return string.sub(content, 1, 1) == '=' and digest(value) ~= content
 end
 
--- Removes an owner's contribution to an entry, and the entry itself if nothing else remains. Returns the size of the
--- value that it has read.
-local function drop_entry(who, slot, content)
+-- Removes an owner's contribution to an entry, and the entry itself if nothing else remains. Adds its key to `keys` if
+-- it deletes the record. Returns the size of the value that it has read.
+local function drop_entry(who, slot, content, keys)
   call('HDEL', owned_by(who), slot)
   local key, entry = parse_slot(slot)
   local record = read_record(key, entry)
@@ -196,29 +200,43 @@ local function drop_entry(who, slot, content)
     add_to(key, entry, negated(content))
     if last and not record.base then remove_entry(key, entry) end
   end
-  write_record(key, entry, record)
+  if last then
+    call('HDEL', records_of(key), entry)
+    keys[key] = true
+  else
+    write_record(key, entry, record)
+  end
   return value and #value or 0
 end
 
 -- Removes owners and their entries, in order, until the budget is spent. Each owner costs one unit, and so do each
 -- entry and each KiB of its value, which is read and hashed. Returns how many owners have nothing left.
 local function drop_owners(owners, budget)
-  local left = tonumber(budget)
-  for position, who in ipairs(owners) do
+  local left, keys, by_origin, finished = tonumber(budget), {}, {}, 0
+  local function drop_owner(who)
     local cursor = '0'
     repeat
-      if left <= 0 then return position - 1 end
+      if left <= 0 then return false end
       local found = call('HSCAN', owned_by(who), cursor, 'COUNT', budget)
       cursor = found[1]
       for i = 1, #found[2], 2 do
-        if left <= 0 then return position - 1 end
-        left = left - 1 - drop_entry(who, found[2][i], found[2][i + 1]) / 1024
+        if left <= 0 then return false end
+        left = left - 1 - drop_entry(who, found[2][i], found[2][i + 1], keys) / 1024
       end
     until cursor == '0'
-    call('SREM', meta .. 'owners:' .. origin_of(who), who)
     left = left - 1
+    return true
   end
-  return #owners
+  for _, who in ipairs(owners) do
+    if not drop_owner(who) then break end
+    local origin = origin_of(who)
+    by_origin[origin] = by_origin[origin] or {}
+    table.insert(by_origin[origin], who)
+    finished = finished + 1
+  end
+  for origin, of_origin in pairs(by_origin) do call_with('SREM', meta .. 'owners:' .. origin, of_origin) end
+  for key in pairs(keys) do forget_unowned_key(key) end
+  return finished
 end
 
 -- Ends an origin: further writes for it are rejected, and its entries will be swept.
