@@ -1,12 +1,13 @@
 //! Launches three local servers as separate processes, so that any of them can be killed.
 
 use std::error::Error;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Parser;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 use tracing_subscriber::EnvFilter;
@@ -16,6 +17,9 @@ pub type BoxError = Box<dyn Error + Send + Sync>;
 
 /// The HTTP port and the node port of each server.
 const SERVERS: [(u16, u16); 3] = [(8001, 9001), (8002, 9002), (8003, 9003)];
+
+/// When a server stops, all of its players reconnect at once. The default of 128 would delay most by seconds.
+const BACKLOG: u32 = 4096;
 
 /// How long the servers may take to leave before they are killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +58,7 @@ pub async fn run(
     let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
     log.with_writer(std::io::stderr).init();
     let outcome = match port {
-        Some(port) => async { serve(bind(port).await?, listen, seeds).await }.await,
+        Some(port) => async { serve(bind(port)?, listen, seeds).await }.await,
         None => start_cluster(example, hint).await,
     };
     match outcome {
@@ -66,9 +70,15 @@ pub async fn run(
     }
 }
 
-async fn bind(port: u16) -> Result<TcpListener, String> {
-    let address = format!("127.0.0.1:{port}");
-    TcpListener::bind(&address).await.map_err(|error| {
+fn bind(port: u16) -> Result<TcpListener, String> {
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let listening = TcpSocket::new_v4().and_then(|socket| {
+        // As `TcpListener::bind` does. On Windows, it would let two servers share a port.
+        socket.set_reuseaddr(cfg!(unix))?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    });
+    listening.map_err(|error| {
         format!(
             "cannot serve the page at {address}: {error}; stop the program that uses the port, or \
              choose another with --port"

@@ -97,7 +97,7 @@ pub(crate) async fn serve(
                 is_silent = false;
                 match frame.transpose()? {
                     Some(Frame::Text(line)) => match line.split_once(' ') {
-                        Some(("/status", text)) => me.update(&Status { text: text.into() }).await?,
+                        Some(("/status", text)) => me.set_meta(&Status { text: text.into() })?,
                         Some(("/follow", friend)) if !is_name(friend) || followed.len() == MAX_FRIENDS => {
                             send(socket, &Output::Notice("Follow up to 100 names of 1 to 24 characters.")).await?;
                         }
@@ -109,7 +109,9 @@ pub(crate) async fn serve(
                             friends.remove(friend);
                             followed.remove(friend);
                         }
-                        _ => chat.publish(&Chat { name: name.clone(), text: line.into() }).await?,
+                        _ => if chat.publish(&Chat { name: name.clone(), text: line.into() }).await.is_err() {
+                            send(socket, &Output::Notice("Your message may not have been sent.")).await?;
+                        },
                     },
                     Some(Frame::Close(_)) | None => return Ok(()),
                     Some(_) => {}
