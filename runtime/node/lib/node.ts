@@ -143,7 +143,7 @@ export class Node extends EventEmitter<NodeEvents> {
       const unread = fromEnv === undefined && native.unreadVariablesWarning(toml, environment());
       if (unread) warn(`${unread}. Pass \`fromEnv: true\` to use the variables, or \`fromEnv: false\` to ignore them`);
       const variables = fromEnv ? environment() : {};
-      const started = native.start(toml, variables, () => dispatcher.dispatch(native.take(started)), call);
+      const started = native.start(toml, () => dispatcher.dispatch(native.take(started)), call, variables);
       id = started;
       await dispatcher.waitFor(call);
       return new Node(id, dispatcher);

@@ -53,11 +53,13 @@ pub(crate) fn with_node<R>(
 #[napi]
 pub fn start(
     options: String,
-    variables: Variables,
     wake: Wake,
     call: CallId,
+    // Optional, because upgrade tests run the JavaScript of earlier releases on this module.
+    variables: Option<Variables>,
 ) -> Result<u32, CodedError> {
-    let variables = (variables.into_iter()).map(|(name, value)| (name.into(), value.into()));
+    let variables =
+        (variables.into_iter().flatten()).map(|(name, value)| (name.into(), value.into()));
     let config = Layers::new()
         .text("options", &options)
         .and_then(|layers| layers.environment(variables))

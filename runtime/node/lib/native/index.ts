@@ -52,7 +52,7 @@ export interface FastPaths {
 export interface Native {
   begin(): number;
   unreadVariablesWarning(options: string, variables: Record<string, string>): string | null;
-  start(options: string, variables: Record<string, string>, wake: () => void, call: number): number;
+  start(options: string, wake: () => void, call: number, variables: Record<string, string>): number;
   take(node: number): NativeValue[];
   ready(node: number, call: number): void;
   members(node: number): string;
