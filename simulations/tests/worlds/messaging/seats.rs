@@ -183,3 +183,58 @@ fn over_a_slow_link_a_seat_is_free_when_its_end_returns() {
         assert_eq!(count(&rush(world, &["n1"])), 1);
     });
 }
+
+#[test]
+#[ignore = "it admits 20,000 players"]
+fn twenty_thousand_players_are_seated_over_links_of_2_ms_and_100_mbit() {
+    const TABLES: usize = 3_334;
+    /// Eight callers come to each of these at once: 1,600 admissions.
+    const TABLES_AT_ONCE: usize = 200;
+    let latency = Duration::from_millis(1);
+    let mut simulation = Simulation::of(NODES)
+        .tick(latency)
+        .latency(latency..2 * latency);
+    for node in NODES {
+        simulation = simulation.bandwidth(node, 12_500_000);
+    }
+    simulation.run(|world| {
+        world.start_all();
+        world.run_for(secs(3));
+        let traffic = |world: &World| {
+            let stats = NODES.map(|node| world.node(node).stats().cluster);
+            let sum = |(frames, bytes), it: &headcount::ClusterStats| {
+                (frames + it.frames_out, bytes + it.bytes_out)
+            };
+            stats.iter().fold((0, 0), sum)
+        };
+        let (began, before, mut seats) = (world.now(), traffic(world), Vec::new());
+        for first in (0..TABLES).step_by(TABLES_AT_ONCE) {
+            let tasks = [0, 1, 2].map(|index| {
+                spawn(world, NODES[index], async move |node| {
+                    let tables = first..TABLES.min(first + TABLES_AT_ONCE);
+                    let callers =
+                        tables.flat_map(|table| (index..8).step_by(3).map(move |it| (table, it)));
+                    let calls = callers.map(async |(table, player)| {
+                        let table = node.roster(format!("table:{table}"));
+                        table
+                            .try_track(player.to_string(), &(), SEATS)
+                            .await
+                            .unwrap()
+                    });
+                    futures::future::join_all(calls).await
+                })
+            });
+            for task in tasks {
+                seats.extend(wait_for_task(world, task).into_iter().flatten());
+            }
+        }
+        assert_eq!(seats.len(), TABLES * SEATS);
+        let (after, players) = (traffic(world), seats.len() as u64);
+        println!(
+            "{:?} for each rush; {} frames and {} bytes for each seated player",
+            (world.now() - began) / TABLES.div_ceil(TABLES_AT_ONCE) as u32,
+            (after.0 - before.0) / players,
+            (after.1 - before.1) / players,
+        );
+    });
+}
