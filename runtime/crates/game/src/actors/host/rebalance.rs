@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headcount_cluster::NodeId;
@@ -129,8 +130,9 @@ fn is_target(own: HostStatus, other: &HostStatus) -> bool {
     other.accepts_moves() && other.can_restore(own.version.unwrap_or(0))
 }
 
+/// A move restarts the reservations of a match, so it would keep a deserted one from ending.
 fn is_movable(cell: &ActorCell) -> bool {
-    cell.accepts_calls() && !cell.thread.is_blocked()
+    cell.accepts_calls() && !cell.thread.is_blocked() && !cell.is_deserted.load(Ordering::Relaxed)
 }
 
 fn max_moves(own: HostStatus) -> usize {

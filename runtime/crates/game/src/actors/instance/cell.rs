@@ -145,6 +145,8 @@ pub(crate) struct ActorCell {
     pub(in crate::actors) is_stopping: AtomicBool,
     /// Whether the actor is in `ctx.wait`, and so handles no message.
     pub(crate) is_waiting: AtomicBool,
+    /// Whether it is a match whose seats are all reserved for absent players.
+    pub(in crate::actors) is_deserted: AtomicBool,
     pub(in crate::actors) outgoing: Mutex<Outgoing>,
     pub(in crate::actors) allowance: Allowance,
     pub(in crate::actors) fences: Fences,
@@ -195,6 +197,7 @@ impl ActorCell {
             thread,
             is_stopping: AtomicBool::new(false),
             is_waiting: AtomicBool::new(false),
+            is_deserted: AtomicBool::new(false),
             outgoing,
             allowance: Allowance::default(),
             fences: Fences::default(),

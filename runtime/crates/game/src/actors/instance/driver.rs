@@ -121,6 +121,7 @@ impl<A: Hosted> Driver<A> {
             A::JOIN_TIMEOUT,
             A::COMEBACK,
         );
+        (cell.is_deserted).store(seating.is_deserted(), Ordering::Relaxed);
         if self.watch.is_none() {
             // The node has reached `max_watches`, so poll instead.
             seating.next_expiry = Some(now + SNAPSHOT_INTERVAL);

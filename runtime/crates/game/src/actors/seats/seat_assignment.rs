@@ -141,6 +141,11 @@ impl Seating {
         self.players.is_empty()
     }
 
+    /// Whether it has players, and each of them is absent.
+    pub(in crate::actors) fn is_deserted(&self) -> bool {
+        !self.is_empty() && (self.players.values()).all(|it| it.reserved_until.is_some())
+    }
+
     pub(crate) fn free_seats(&self) -> usize {
         if self.is_closed {
             0
