@@ -232,7 +232,7 @@ fn twenty_thousand_players_are_seated_over_links_of_2_ms_and_100_mbit() {
         let (after, players) = (traffic(world), seats.len() as u64);
         println!(
             "{:?} for each rush; {} frames and {} bytes for each seated player",
-            (world.now() - began) / TABLES.div_ceil(TABLES_AT_ONCE) as u32,
+            world.now().saturating_sub(began) / TABLES.div_ceil(TABLES_AT_ONCE) as u32,
             (after.0 - before.0) / players,
             (after.1 - before.1) / players,
         );
