@@ -6,6 +6,7 @@
 mod player;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
 use headcount::AnyNode;
@@ -16,6 +17,7 @@ use headcount_examples::launcher;
 async fn main() -> ExitCode {
     let hint = "Open two of the pages, and then reload one, or kill its process.";
     launcher::run("lobby", hint, async |listener, listen, seeds| {
+        let leave_delay = web::Data::new(leave_delay()?);
         let mut config = Layers::new().environment(std::env::vars_os())?.finish()?;
         // Nodes on Redis have no use for the launcher's addresses.
         if config.redis.url.is_none() {
@@ -29,6 +31,7 @@ async fn main() -> ExitCode {
             let page = async || web::Html::new(include_str!("page.html"));
             App::new()
                 .app_data(shared.clone())
+                .app_data(leave_delay.clone())
                 .route("/", web::get().to(page))
                 .route("/socket", web::get().to(connect))
         });
@@ -42,11 +45,20 @@ async fn main() -> ExitCode {
     .await
 }
 
+/// A player who returns within this time, as after a reload, has not left. To hide a deploy too, it
+/// must exceed the time that all players of a server need to reconnect.
+fn leave_delay() -> Result<Duration, &'static str> {
+    let seconds = std::env::var("LEAVE_DELAY_SECONDS").map_or(Ok(5), |it| it.parse());
+    let seconds = seconds.map_err(|_| "set LEAVE_DELAY_SECONDS to a whole number")?;
+    Ok(Duration::from_secs(seconds))
+}
+
 async fn connect(
     request: HttpRequest,
     body: web::Payload,
     join: web::Query<player::Join>,
     node: web::Data<AnyNode>,
+    leave_delay: web::Data<Duration>,
 ) -> actix_web::Result<HttpResponse> {
     if !player::is_name(&join.room) || !player::is_name(&join.name) {
         let reason = "choose a room and a name of 1 to 24 characters each";
@@ -54,7 +66,7 @@ async fn connect(
     }
     let (response, mut socket, frames) = actix_ws::handle(&request, body)?;
     actix::spawn(async move {
-        if let Err(error) = player::serve(&node, &join, &mut socket, frames).await {
+        if let Err(error) = player::serve(&node, **leave_delay, &join, &mut socket, frames).await {
             eprintln!("a player was disconnected: {error}");
         }
         socket.close(None).await

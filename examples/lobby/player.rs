@@ -16,8 +16,6 @@ use tokio::time::{interval, timeout};
 const ROOMS: [&str; 4] = ["arena", "duel", "harbour", "tavern"];
 const DUEL_SEATS: usize = 2;
 const MAX_FRIENDS: usize = 100;
-/// A player who returns within this time, as after a reload, has not left.
-const LEAVE_DELAY: Duration = Duration::from_secs(5);
 /// A silent browser is pinged after this time, and disconnected after twice that.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -55,6 +53,7 @@ pub(crate) fn is_name(text: &str) -> bool {
 
 pub(crate) async fn serve(
     node: &AnyNode,
+    leave_delay: Duration,
     Join { room, name }: &Join,
     socket: &mut Session,
     mut frames: MessageStream,
@@ -79,10 +78,10 @@ pub(crate) async fn serve(
     let me = online.track(name, &Status { text }).await?;
 
     let mut followed = BTreeSet::<String>::new();
-    let mut friends = online.follow(&followed).await?.delay_leaves(LEAVE_DELAY);
-    let mut here = players.watch().await?.delay_leaves(LEAVE_DELAY);
+    let mut friends = online.follow(&followed).await?.delay_leaves(leave_delay);
+    let mut here = players.watch().await?.delay_leaves(leave_delay);
     let rooms = node.presence().watch_presence_counts("room:").await?;
-    let mut rooms = rooms.delay_leaves(LEAVE_DELAY);
+    let mut rooms = rooms.delay_leaves(leave_delay);
     let (mut pings, mut is_silent) = (interval(PING_INTERVAL), false);
     loop {
         let output = tokio::select! {
