@@ -30,7 +30,8 @@ impl<M> Guard<M> {
     }
 
     /// Ends the session as a drop does, and waits until Redis or all reachable nodes have removed it.
-    /// Its seat is then free on every server. In a cluster, it waits at most `subscribe_wait`.
+    /// Its seat is then free there. In a cluster, it returns `Ok` after `subscribe_wait` even if a slow
+    /// node has not confirmed, and that node may still count the seat as taken.
     ///
     /// # Errors
     /// Only those of Redis. The session then ends in the background.

@@ -44,7 +44,7 @@ export interface RosterUpdate<Meta> {
 
 /** A session that takes a seat in a roster. */
 export interface RosterSeat<Meta> extends Omit<Tracked<Meta>, "end"> {
-  /** Ends the session at once. Resolves when its seat is free on all reachable nodes, and never rejects. */
+  /** Ends the session at once. Resolves when all reachable nodes have freed its seat, or after `subscribeWait`. Never rejects. */
   end(): Promise<void>;
 }
 
