@@ -24,6 +24,7 @@ pub struct Blob(BlobRepr);
 
 #[derive(Clone)]
 enum BlobRepr {
+    /// The bytes beyond the length are zero.
     Inline(Length, [u8; Blob::INLINE]),
     /// A thin pointer, because a fat one would enlarge every blob. The length is stored just before
     /// the bytes, so a lookup incurs one cache miss.
@@ -64,6 +65,7 @@ impl Blob {
     pub(crate) fn assign(&mut self, bytes: &[u8]) {
         match (&mut self.0, LENGTHS.get(bytes.len())) {
             (BlobRepr::Inline(length, buffer), Some(new)) => {
+                *buffer = [0; Self::INLINE];
                 buffer[..bytes.len()].copy_from_slice(bytes);
                 *length = *new;
             }
@@ -164,9 +166,23 @@ impl PartialOrd for Blob {
 }
 
 impl Ord for Blob {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        (**self).cmp(&**other)
+        match (&self.0, &other.0) {
+            (BlobRepr::Inline(length, bytes), BlobRepr::Inline(other_length, other_bytes)) => {
+                sort_key(*length, bytes).cmp(&sort_key(*other_length, other_bytes))
+            }
+            (BlobRepr::Inline(..) | BlobRepr::Heap(_), _) => (**self).cmp(&**other),
+        }
     }
+}
+
+/// A number that orders inline blobs as their bytes do, without a call of `memcmp`.
+#[inline]
+fn sort_key(length: Length, bytes: &[u8; Blob::INLINE]) -> u128 {
+    let mut digits = [length as u8; Blob::INLINE + 1];
+    digits[..Blob::INLINE].copy_from_slice(bytes);
+    u128::from_be_bytes(digits)
 }
 
 impl Hash for Blob {
@@ -196,6 +212,26 @@ impl fmt::Debug for Blob {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn blobs_are_ordered_like_slices_whatever_they_held_before() {
+        let long = [0xff; Blob::INLINE + 1];
+        let all: [&[u8]; 8] = [
+            b"",
+            b"\0",
+            b"\0\0",
+            b"\0\x01",
+            b"a",
+            b"a\0",
+            &long[1..],
+            &long,
+        ];
+        for (one, other) in all.iter().flat_map(|one| all.map(|other| (*one, other))) {
+            let mut assigned = Blob::from(&long[1..]);
+            assigned.assign(one);
+            assert_eq!(assigned.cmp(&other.into()), one.cmp(other));
+        }
+    }
 
     #[test]
     fn blobs_of_any_length_round_trip_and_compare_like_slices() {
