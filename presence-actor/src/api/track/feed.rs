@@ -61,6 +61,8 @@ pub(super) struct Reader<V: View> {
     id: u64,
     /// `None` until its first item.
     position: Option<Position>,
+    /// Whether its last poll found no change.
+    is_waiting: bool,
 }
 
 /// The wakers of the waiting streams, by reader.
@@ -75,6 +77,7 @@ impl<V: View> Reader<V> {
             id: feed.next_reader.fetch_add(1, Ordering::Relaxed),
             feed,
             position: None,
+            is_waiting: false,
         })
     }
 
@@ -96,6 +99,11 @@ impl<V: View> Reader<V> {
         item: impl FnOnce(&V, Option<&Changes<V::Value>>) -> T,
     ) -> Poll<Option<T>> {
         let feed = &self.feed;
+        // A task that selects among several streams polls each of them whenever one has an item.
+        if self.is_waiting && feed.wakers.contains(self.id, waker) {
+            return Poll::Pending;
+        }
+        self.is_waiting = false;
         let _previous = feed.wakers.0.lock().insert(self.id, waker.clone());
         let mut state = feed.state.lock();
         let has_ended = feed.refresh(&mut state);
@@ -109,6 +117,7 @@ impl<V: View> Reader<V> {
         } else if has_ended {
             Poll::Ready(None)
         } else {
+            self.is_waiting = true;
             Poll::Pending
         }
     }
@@ -197,6 +206,13 @@ impl<V: View> Drop for Feed<V> {
         if (feeds.get(&selector)).is_some_and(|it| it.strong_count() == 0) {
             feeds.remove(&selector);
         }
+    }
+}
+
+impl Wakers {
+    /// Whether a reader has registered this waker, and nothing has been invalidated since.
+    fn contains(&self, reader: u64, waker: &Waker) -> bool {
+        (self.0.lock().get(&reader)).is_some_and(|known| known.will_wake(waker))
     }
 }
 

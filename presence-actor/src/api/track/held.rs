@@ -35,6 +35,10 @@ impl<K: Ord + Clone, V> HeldLeaves<K, V> {
         self.delay = delay.min(MAX_DELAY);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.held.is_empty()
+    }
+
     /// Holds a leave for the delay.
     pub(super) fn hold(&mut self, key: K, value: V, now: Instant) {
         self.hold_until(key, value, now + self.delay);

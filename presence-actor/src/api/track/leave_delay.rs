@@ -65,6 +65,7 @@ impl<T: Delayable> LeaveDelay<T> {
             let (mut item, has_ended) = match poll_undelayed(context.waker()) {
                 Poll::Ready(Some(item)) => (item, false),
                 Poll::Ready(None) => (T::unchanged(), true),
+                Poll::Pending if self.held.is_empty() => return Poll::Pending,
                 Poll::Pending => (T::unchanged(), false),
             };
             let (was_ready, now) = (item.is_reported(), Instant::now());
