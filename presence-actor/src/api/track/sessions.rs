@@ -8,14 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headcount_cluster::WallMs;
 
 use super::changes::{Changes, Outdated};
 use super::feed::View;
 use super::player_changes::PlayerChanges;
 use crate::api::handle::Shared;
 use crate::collections::blob::Blob;
-use crate::protocol::State;
 use crate::replica::presences::{Diff, PresenceRef, Presences, Present};
 use crate::replica::store::watching::presence_watches::PresenceSelector;
 
@@ -44,8 +42,19 @@ impl View for TopicSessions {
         hash_key: &[u8],
         outdated: Outdated,
     ) -> Changes<Session> {
-        let current = shared.read(|state, now| read_sessions(state, hash_key, &outdated, now));
-        current.map_or_else(Changes::default, |current| self.apply(outdated, current))
+        let current = match &outdated {
+            Outdated::All => {
+                let copy = shared.read(|state, now| state.copy_presences(hash_key, now));
+                copy.map(|copy| copy.by_field())
+            }
+            Outdated::Names(fields) => shared.read(|state, now| {
+                let session =
+                    |field: &Bytes| Some((field.clone(), state.presence_at(hash_key, field, now)?));
+                Ok(fields.iter().filter_map(session).collect())
+            }),
+        };
+        // A node that has stopped reports no more changes.
+        current.map_or_else(|_| Changes::default(), |it| self.apply(outdated, it))
     }
 
     fn item_of(&self, changes: &Changes<Session>) -> Diff {
@@ -123,27 +132,15 @@ impl TopicSessions {
 
     /// Reads the whole topic, and returns what has changed.
     #[cfg(test)]
-    pub(crate) fn diff(&mut self, state: &State, hash_key: &[u8], now: WallMs) -> Diff {
-        let current = read_sessions(state, hash_key, &Outdated::All, now).unwrap();
+    pub(crate) fn diff(
+        &mut self,
+        state: &crate::protocol::State,
+        hash_key: &[u8],
+        now: headcount_cluster::WallMs,
+    ) -> Diff {
+        let current = state.copy_presences(hash_key, now).unwrap().by_field();
         let changes = self.apply(Outdated::All, current);
         self.item_of(&changes)
-    }
-}
-
-/// The changed sessions that are present, by field. `None` if the node has stopped.
-fn read_sessions(
-    state: &State,
-    hash_key: &[u8],
-    outdated: &Outdated,
-    now: WallMs,
-) -> Option<BTreeMap<Bytes, (Bytes, Present)>> {
-    match outdated {
-        Outdated::All => state.presences(hash_key, now).ok(),
-        Outdated::Names(fields) => {
-            let session =
-                |field: &Bytes| Some((field.clone(), state.presence_at(hash_key, field, now)?));
-            Some(fields.iter().filter_map(session).collect())
-        }
     }
 }
 

@@ -32,6 +32,7 @@ struct CopiedEntry {
 
 /// A session, read from the copy.
 struct CopiedSession<'a> {
+    field: &'a [u8],
     key: &'a [u8],
     reference: PresenceRef,
     node: Option<&'a NodeId>,
@@ -80,6 +81,16 @@ impl TopicCopy {
             .collect()
     }
 
+    /// All sessions with their keys, by field.
+    pub(crate) fn by_field(&self) -> BTreeMap<Bytes, (Bytes, Present)> {
+        let with_field = |session: &CopiedSession<'_>| {
+            let key = Bytes::copy_from_slice(session.key);
+            let field = Bytes::copy_from_slice(session.field);
+            (field, (key, session.to_present()))
+        };
+        self.sessions().iter().map(with_field).collect()
+    }
+
     /// The sessions, skipping fields that were not written by tracking.
     fn sessions(&self) -> Vec<CopiedSession<'_>> {
         let mut sessions = Vec::with_capacity(self.entries.len());
@@ -90,6 +101,7 @@ impl TopicCopy {
             rest = after;
             if let Some((reference, key)) = parse_field(field) {
                 sessions.push(CopiedSession {
+                    field,
                     key,
                     reference,
                     node: self.nodes[&entry.author].as_ref(),

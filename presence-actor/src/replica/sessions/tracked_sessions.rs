@@ -1,6 +1,5 @@
 //! Presence tracking: writes a session's entry and lists who is present.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -57,22 +56,6 @@ impl Replica {
             }
         }
         Ok(copied)
-    }
-
-    /// All sessions with their keys, by field.
-    pub(crate) fn presences(
-        &self,
-        topic_key: &[u8],
-        now: WallMs,
-    ) -> Result<BTreeMap<Bytes, (Bytes, Present)>> {
-        let entries = self
-            .fields(topic_key, now)?
-            .into_iter()
-            .flat_map(|hash| hash.registers.iter());
-        let present = entries.filter_map(|(field, register)| {
-            Some((field.to_bytes(), self.read_presence(field, register)?))
-        });
-        Ok(present.collect())
     }
 
     /// The session of a field and its key, when it is present.
