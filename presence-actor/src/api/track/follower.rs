@@ -3,7 +3,7 @@
 //! The core tells it which of its players may have changed, and it reads those from the index. It
 //! keeps a digest of each player's sessions, not a copy, so that a friends list takes little memory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
@@ -110,7 +110,7 @@ impl Follower {
             shared.write(|state, _| {
                 let followers = state.replica.followers_mut(&self.hash_key);
                 for key in keys {
-                    followers.unfollow(key.clone(), self.id);
+                    followers.unfollow(key, self.id);
                 }
             });
         }
@@ -121,21 +121,21 @@ impl Follower {
             is_snapshot: !std::mem::replace(&mut self.has_reported, true),
             ..PlayerChanges::default()
         };
-        let (mut keys, mut is_all_outdated) = (BTreeSet::new(), changes.is_snapshot);
+        let (mut keys, mut is_all_outdated) = (Vec::new(), changes.is_snapshot);
         let mut context = Context::from_waker(waker);
         let has_ended = loop {
             match self.invalidations.poll_next(&mut context) {
-                Poll::Ready(Some(Invalidation::One(key))) => _ = keys.insert(key),
+                Poll::Ready(Some(Invalidation::One(key))) => keys.push(key),
                 Poll::Ready(Some(Invalidation::All)) => is_all_outdated = true,
                 Poll::Ready(None) => break true,
                 Poll::Pending => break false,
             }
         };
-        let keys: Vec<Blob> = if is_all_outdated {
-            self.reported.keys().cloned().collect()
-        } else {
-            keys.into_iter().collect()
-        };
+        if is_all_outdated {
+            keys = self.reported.keys().cloned().collect();
+        }
+        keys.sort_unstable();
+        keys.dedup();
         for slice in keys.chunks(Knob::SliceEntries.cap(PLAYERS_PER_SLICE)) {
             // A node that has stopped reports no more changes.
             for (key, sessions) in slice.iter().zip(self.read(slice).unwrap_or_default()) {

@@ -211,6 +211,8 @@ impl State {
                 (arrival, tail) = (Arrival::Overflow, &[]);
             }
             next += 1;
+            let presences = &mut self.replica.keyspace.watches.presences;
+            *budget = budget.saturating_sub(presences.take_notified_followers());
         }
         drop(transaction);
         self.record_ops(author, from, arrival);

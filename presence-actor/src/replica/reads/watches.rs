@@ -284,16 +284,18 @@ impl Replica {
     }
 
     /// Invalidates up to `budget` sessions of an origin whose entries have been hidden or shown.
-    pub(crate) fn sweep_presences(&mut self, budget: usize) {
+    pub(crate) fn sweep_presences(&mut self, mut budget: usize) {
         let presences = &mut self.keyspace.watches.presences;
         let Some((origin, last)) = presences.sweeps.pop_first() else {
             return;
         };
         let locations = (self.keyspace.ledger.owned()).presences_after(origin, last.as_ref());
-        for (number, location) in (1..=budget).zip(locations) {
+        for location in locations {
             presences.invalidate(&location.hash_key, Some(&location.field));
-            if number == budget {
+            budget = budget.saturating_sub(1 + presences.take_notified_followers());
+            if budget == 0 {
                 presences.sweeps.insert(origin, Some(location));
+                return;
             }
         }
     }

@@ -1,51 +1,68 @@
 //! The followers of a presence topic's players, so that a change wakes only those who follow it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+use smallvec::SmallVec;
 
 use super::presence_watches::{Invalidation, Invalidations};
 use crate::collections::blob::Blob;
+use crate::collections::segmented_map::SegmentedMap;
+use crate::collections::work;
 use crate::replica::presences::keys::parse_field;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FollowerId(pub(super) u64);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Followers {
     pub(super) queues: BTreeMap<FollowerId, Invalidations>,
-    /// By tracking key. One set for all keys takes less memory than a collection for each.
-    follows: BTreeSet<(Blob, FollowerId)>,
+    /// By tracking key, in ascending order.
+    follows: SegmentedMap<SmallVec<[FollowerId; 2]>>,
 }
 
 impl Followers {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            queues: BTreeMap::new(),
+            follows: SegmentedMap::new(seed),
+        }
+    }
+
     /// Returns the key as it is stored, which all of its followers share.
-    pub(crate) fn follow(&mut self, key: &Blob, follower: FollowerId) -> Blob {
-        let known = self.follows_of(key).next().map(|(key, _)| key);
-        let key = known.unwrap_or(key).clone();
-        self.follows.insert((key.clone(), follower));
-        key
+    pub(crate) fn follow(&mut self, key: &[u8], follower: FollowerId) -> Blob {
+        let (key, followers) = self.follows.entry_or_insert_with(key, SmallVec::new);
+        if let Err(index) = followers.binary_search(&follower) {
+            followers.insert(index, follower);
+        }
+        key.clone()
     }
 
-    pub(crate) fn unfollow(&mut self, key: Blob, follower: FollowerId) {
-        self.follows.remove(&(key, follower));
+    pub(crate) fn unfollow(&mut self, key: &[u8], follower: FollowerId) {
+        let Some(followers) = self.follows.get_mut(key) else {
+            return;
+        };
+        if let Ok(index) = followers.binary_search(&follower) {
+            followers.remove(index);
+        }
+        if followers.is_empty() {
+            self.follows.remove(key);
+        }
     }
 
-    /// Notifies the followers of a field's player, or with `None` all. Returns how many
-    /// invalidations were dropped from full queues.
-    pub(super) fn invalidate(&self, field: Option<&Blob>) -> usize {
+    /// Notifies the followers of a field's player, or with `None` all. Returns their number, and
+    /// how many invalidations were dropped from full queues.
+    pub(super) fn invalidate(&self, field: Option<&Blob>) -> (usize, usize) {
         let Some(field) = field else {
             let queues = self.queues.values();
-            return queues.map(|queue| queue.push(Invalidation::All)).sum();
+            let dropped = queues.map(|queue| queue.push(Invalidation::All));
+            return (self.queues.len(), dropped.sum());
         };
-        let Some((_, key)) = parse_field(field) else {
-            return 0;
+        let followed = parse_field(field).and_then(|(_, key)| self.follows.get_key_value(key));
+        let Some((key, followers)) = followed else {
+            return (0, 0);
         };
-        (self.follows_of(&key.into()))
-            .map(|(key, follower)| self.queues[follower].push(Invalidation::One(key.clone())))
-            .sum()
-    }
-
-    fn follows_of(&self, key: &Blob) -> impl Iterator<Item = &(Blob, FollowerId)> + use<'_> {
-        let with = |id| (key.clone(), FollowerId(id));
-        self.follows.range(with(0)..=with(u64::MAX))
+        let queues = work::counted(followers.iter()).map(|follower| &self.queues[follower]);
+        let dropped = queues.map(|queue| queue.push(Invalidation::One(key.clone())));
+        (followers.len(), dropped.sum())
     }
 }

@@ -56,6 +56,7 @@ pub(crate) type StaleEntry = (Blob, Option<Blob>);
 
 #[derive(Debug)]
 pub(crate) struct PresenceWatches {
+    seed: u64,
     sessions: SegmentedMap<Invalidations>,
     /// By the length of the prefix, so that a topic is looked up once for each length.
     counts: BTreeMap<usize, BTreeMap<Blob, Invalidations>>,
@@ -70,11 +71,13 @@ pub(crate) struct PresenceWatches {
     pub(crate) sweeps: BTreeMap<OriginIx, Option<PresenceLocation>>,
     /// How many invalidations have been dropped from full queues.
     pub(crate) missed: u64,
+    notified_followers: usize,
 }
 
 impl PresenceWatches {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
+            seed,
             sessions: SegmentedMap::new(seed),
             counts: BTreeMap::new(),
             followers: SegmentedMap::new(seed),
@@ -84,6 +87,7 @@ impl PresenceWatches {
             stale: None,
             sweeps: BTreeMap::new(),
             missed: 0,
+            notified_followers: 0,
         }
     }
 
@@ -141,7 +145,7 @@ impl PresenceWatches {
     }
 
     pub(crate) fn followers_mut(&mut self, hash_key: &[u8]) -> &mut Followers {
-        (self.followers).get_or_insert_with(hash_key, Followers::default)
+        (self.followers).get_or_insert_with(hash_key, || Followers::new(self.seed))
     }
 
     /// The follower must have stopped following its keys.
@@ -198,11 +202,19 @@ impl PresenceWatches {
             self.missed += queue.push(event) as u64;
         }
         if let Some(followers) = self.followers.get(key) {
-            self.missed += followers.invalidate(field) as u64;
+            let (notified, dropped) = followers.invalidate(field);
+            self.notified_followers += notified;
+            self.missed += dropped as u64;
         }
         if let Some(stale) = &mut self.stale {
             stale.push((key.into(), field.cloned()));
         }
+    }
+
+    /// How many followers have been notified since the last call. Sliced work counts them towards its
+    /// budget, because one change can have many.
+    pub(crate) fn take_notified_followers(&mut self) -> usize {
+        std::mem::take(&mut self.notified_followers)
     }
 
     pub(crate) fn take_stale(&mut self) -> Vec<StaleEntry> {
