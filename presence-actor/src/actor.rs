@@ -25,6 +25,7 @@ use tracing::{debug, error, warn};
 
 use crate::api::handle::Shared;
 use crate::api::parsed_command::Command;
+use crate::format::wire;
 use crate::protocol::monitoring::log;
 use crate::protocol::replication::readiness::ReadyBy;
 use crate::protocol::{State, StateEvent, TICK_INTERVAL};
@@ -428,6 +429,7 @@ impl StreamHandler<Woken> for PresenceActor {
 
 impl StreamHandler<Vec<ClusterEvent>> for PresenceActor {
     fn handle(&mut self, events: Vec<ClusterEvent>, context: &mut Self::Context) {
+        let has_only_messages = events.iter().all(is_messages);
         let mut events = events.into_iter().peekable();
         while let Some(event) = events.next() {
             if let ClusterEvent::Frame { from, payload, .. } = event {
@@ -446,9 +448,15 @@ impl StreamHandler<Vec<ClusterEvent>> for PresenceActor {
             }
         }
         self.deliver_direct();
-        self.start_work(context);
-        self.shared.wake();
+        if !has_only_messages {
+            self.start_work(context);
+            self.shared.wake();
+        }
     }
+}
+
+fn is_messages(event: &ClusterEvent) -> bool {
+    matches!(event, ClusterEvent::Frame { payload, .. } if wire::is_messages(payload))
 }
 
 fn is_small_frame(event: &ClusterEvent, peer: Origin) -> bool {

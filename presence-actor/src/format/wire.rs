@@ -519,6 +519,13 @@ pub(crate) fn encode(frame: &Frame) -> Vec<u8> {
     codec::encode(frame)
 }
 
+/// Whether a payload is a [`Frame::Messages`], without decoding it.
+#[inline]
+pub(crate) fn is_messages(payload: &[u8]) -> bool {
+    const MESSAGES_TAG: u8 = 8;
+    payload.starts_with(&[codec::CODEC_VERSION, MESSAGES_TAG])
+}
+
 /// Takes the frame off the front of a payload.
 pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
     let frame: Frame = codec::decode_next_versioned(payload)?;
@@ -973,6 +980,7 @@ mod tests {
         for (frame, number) in frames {
             let bytes = encode(&frame);
             assert_eq!(bytes[1], number, "{frame:?}");
+            assert_eq!(is_messages(&bytes), matches!(frame, Frame::Messages { .. }));
             assert_eq!(decode(&mut &bytes[..]), Ok(frame));
         }
     }

@@ -38,15 +38,18 @@ impl State {
         if self.has_obsolete_file() {
             return Ok(());
         }
-        self.peers.wake_shell();
         self.finish_backlog(now);
         let handled = self.decode_and_dispatch(from, payload, now);
         if handled.is_err() {
             self.stats.garbage_frames += 1;
         }
-        self.fetch_missing();
-        self.measure_lag(now);
-        self.update_readiness();
+        // Messages cause no output and no background work.
+        if !wire::is_messages(payload) {
+            self.peers.wake_shell();
+            self.fetch_missing();
+            self.measure_lag(now);
+            self.update_readiness();
+        }
         handled
     }
 
