@@ -276,14 +276,14 @@ impl State {
         }
     }
 
-    /// Closes the node: all further commands fail and subscriptions end. Entries are left
-    /// unchanged.
-    pub fn close(&mut self) {
+    /// Closes the node: all further commands fail. Entries are left unchanged. Subscriptions and
+    /// watches end when the result is dropped, which takes long and needs no lock.
+    pub fn close(&mut self) -> impl Send + use<> {
         self.replica.closed = true;
         self.request_acks();
-        self.pubsub.close(&mut self.peers);
+        let subscriptions = self.pubsub.close(&mut self.peers);
         self.close_atomic();
-        self.replica.keyspace.watches.close();
+        (subscriptions, self.replica.keyspace.watches.close())
     }
 
     /// Takes data that is expensive to drop. The caller should drop it where that blocks nothing
@@ -299,7 +299,7 @@ impl State {
         self.replica.sweep_presences(self.batch_sizes.slice_entries);
         self.replica
             .purge_gone_entries(self.batch_sizes.slice_entries);
-        let has_retired_interest = self.pubsub.sweep_interest(self.batch_sizes.slice_entries);
+        let has_pubsub_work = self.pubsub.work(self.batch_sizes.slice_entries);
         self.end_expired_clients(now);
         self.merge_slice(now);
         self.measure_lag(now);
@@ -309,7 +309,7 @@ impl State {
         self.drive_atomic(now);
         let due = self.keyspace.deadlines.is_due(now) || self.has_atomic_work(now);
         due || self.has_backlog()
-            || has_retired_interest
+            || has_pubsub_work
             || !self.pending_purge.is_empty()
             || !self.keyspace.watches.presences.sweeps.is_empty()
             || self.has_expired_client(now)

@@ -118,7 +118,7 @@ impl Subscribers {
 
     /// Ends all subscriptions without notifying the backend.
     pub fn close(&self) {
-        self.topics.lock().close();
+        let _closed = self.topics.lock().close();
     }
 
     /// The memory budget of their queues.

@@ -51,7 +51,7 @@ impl PeerInterest {
             pending: BTreeMap::new(),
             last_generation: 0,
             retired_entries: 0,
-            cursor: ScanCursor::Topics(0),
+            cursor: ScanCursor::default(),
         }
     }
 
@@ -120,12 +120,13 @@ impl PeerInterest {
         while self.retired_entries > 0 && visited < budget {
             let mut found = Vec::new();
             visited += 1;
-            self.cursor = self.names.scan(self.cursor, |kind, name, entries| {
+            let next = self.names.scan(self.cursor, |kind, name, entries| {
                 visited += 1;
                 if entries.iter().any(is_retired) {
                     found.push((kind, name.clone()));
                 }
             });
+            self.cursor = next.unwrap_or_default();
             for (kind, name) in found {
                 let entries = self.names.get_or_insert_with(kind, &name, Entries::new);
                 self.retired_entries -= remove(entries, is_retired);

@@ -6,6 +6,7 @@
 //! node's message has already seen that node's earlier subscriptions.
 
 mod backend_subscribers;
+mod broadcast_gaps;
 pub mod direct;
 pub(crate) mod glob;
 pub(crate) mod interest;
@@ -16,9 +17,10 @@ pub(crate) mod missed;
 mod patterns;
 pub(crate) mod publish_times;
 mod queue_budget;
+mod subscriber_group;
 mod subscription;
 pub(crate) mod subscription_registry;
-mod topic_map;
+pub(crate) mod topic_map;
 
 pub use self::backend_subscribers::Subscribers;
 pub use self::mailbox::{Mailbox, MailboxEvent};

@@ -6,15 +6,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
+use headcount_cluster::primitives::knobs::Knob;
 
-use super::listener::{GAP_CHANNEL, ListenerMessage, MessageListener};
-use super::topic_map::TopicMap;
+use super::broadcast_gaps::{Audience, BroadcastGaps};
+use super::listener::{GAP_CHANNEL, MessageListener};
+use super::subscriber_group::{Subscriber, SubscriberGroup};
+use super::topic_map::{ScanCursor, TopicMap};
 use super::{Delivery, Event, Mailbox, MailboxEvent as _, QueueBudget};
 use crate::collections::blob::Blob;
-use crate::collections::small_map::SmallMap;
 use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind;
-use crate::types::limits::Limits;
+use crate::types::limits::{Limits, SLICE_ENTRIES};
 
 /// Identifies a subscription on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -24,85 +26,8 @@ pub struct SubscriptionId(u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct HandleId(pub(crate) u64);
 
-#[derive(Debug)]
-struct Subscriber {
-    id: SubscriptionId,
-    handle_id: HandleId,
-    session: Owner,
-    /// The kind of messages that it expects, which determines when it gets a gap.
-    delivery: Delivery,
-    mailbox: Arc<Mailbox<Event>>,
-}
-
-/// The subscribers of a name.
-#[derive(Debug)]
-struct SubscriberGroup {
-    /// The name as messages carry it, copied once for all of them.
-    name: Bytes,
-    subscribers: Vec<Subscriber>,
-    listeners: SmallMap<SubscriptionId, Arc<dyn MessageListener>>,
-    /// The interest version with which peers first learn of the name.
-    version: u64,
-    /// When a subscription first finished waiting for the peers.
-    waited_at: Option<WallMs>,
-}
-
 /// A name, and the time since which its receivers count on every message.
 pub(crate) type Promise = ((SubscriptionKind, Blob), WallMs);
-
-impl SubscriberGroup {
-    fn new(name: &[u8], version: u64) -> Self {
-        Self {
-            name: Bytes::copy_from_slice(name),
-            subscribers: Vec::new(),
-            listeners: SmallMap::default(),
-            version,
-            waited_at: None,
-        }
-    }
-
-    fn len(&self) -> u32 {
-        (self.subscribers.len() + self.listeners.len()) as u32
-    }
-
-    fn notify_gap(&self, delivery: Delivery) {
-        for subscriber in self.subscribers.iter().filter(|it| it.delivery == delivery) {
-            subscriber.mailbox.push(Event::Gap { missed: None });
-        }
-    }
-
-    fn notify_listeners_of_loss(&self) {
-        for (_, listener) in &self.listeners {
-            listener.on_gap();
-        }
-    }
-
-    /// What the listeners were promised, if there are any.
-    fn promise(&self, kind: SubscriptionKind) -> Option<Promise> {
-        let since = self.waited_at.filter(|_| !self.listeners.is_empty())?;
-        Some(((kind, self.name[..].into()), since))
-    }
-
-    /// Reports to the subscribers that a peer did not know of the name for a while, and returns the
-    /// promise to the listeners. Subscribers of transient messages handle that themselves.
-    fn notify_unknown_to_peer(&self, kind: SubscriptionKind) -> Option<Promise> {
-        self.notify_gap(Delivery::Resumable);
-        self.promise(kind)
-    }
-
-    fn pass_to_listeners(&self, topic: &[u8], pattern: Option<&[u8]>, payload: &[u8]) -> usize {
-        let mut message = ListenerMessage {
-            topic,
-            pattern,
-            payload,
-            encoded: Default::default(),
-        };
-        for (_, listener) in &self.listeners {
-            listener.on_message(&mut message);
-        }
-        self.listeners.len()
-    }
-}
 
 /// The result of a fan-out.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -118,6 +43,7 @@ pub(crate) struct Delivered {
 pub(crate) struct Topics {
     seed: u64,
     groups: TopicMap<SubscriberGroup>,
+    gaps: BroadcastGaps,
     budget: Arc<QueueBudget>,
     /// Counts the changes of the subscriptions. Peers acknowledge it.
     interest_version: u64,
@@ -137,6 +63,7 @@ impl Topics {
         Self {
             seed,
             groups: TopicMap::new(seed),
+            gaps: BroadcastGaps::default(),
             budget: QueueBudget::new(limits.max_subscriber_memory_bytes),
             interest_version: 0,
             unconfirmed: BTreeMap::new(),
@@ -211,17 +138,26 @@ impl Topics {
             .map(|(kind, name, group)| (kind, name, group.len()))
     }
 
+    /// Like [`names`](Self::names), for one segment of a [scan](TopicMap::scan).
+    pub(crate) fn scan_names(
+        &self,
+        cursor: ScanCursor,
+        mut visit: impl FnMut(SubscriptionKind, &Blob, u32),
+    ) -> Option<ScanCursor> {
+        (self.groups).scan(cursor, |kind, name, group| visit(kind, name, group.len()))
+    }
+
     /// Notifies a topic's subscribers that `count` messages were missed. Without a topic, notifies
     /// all subscribers that messages may have been missed.
-    pub(crate) fn notify_missed(&self, topic: Option<&[u8]>, count: u64) {
+    pub(crate) fn notify_missed(&mut self, topic: Option<&[u8]>, count: u64) {
         let Some(topic) = topic else {
             self.notify_all_listeners_of_loss();
             self.notify_gap(Delivery::Resumable);
             return self.notify_gap(Delivery::Transient);
         };
         for (_, group) in self.matching_groups(topic) {
-            for subscriber in &group.subscribers {
-                subscriber.mailbox.push(Event::Gap {
+            for mailbox in group.mailboxes() {
+                mailbox.push(Event::Gap {
                     missed: Some(count),
                 });
             }
@@ -235,7 +171,8 @@ impl Topics {
         groups.map(|(_, group)| group.len() as usize).sum()
     }
 
-    /// The subscriber groups that a message is for, each with its pattern if it has one.
+    /// The subscriber groups that a message is for, each with its pattern if it has one. They have
+    /// received all gaps.
     fn matching_groups<'a>(
         &'a self,
         topic: &'a [u8],
@@ -244,18 +181,14 @@ impl Topics {
             .groups
             .get(SubscriptionKind::Topic, topic)
             .map(|group| (None, group));
-        exact.into_iter().chain(
-            self.groups
-                .matching(topic)
-                .map(|group| (Some(&*group.name), group)),
-        )
+        let patterns = (self.groups.matching(topic)).map(|group| (Some(&*group.name), group));
+        (exact.into_iter().chain(patterns))
+            .map(|(pattern, group)| (pattern, group.catch_up(&self.gaps)))
     }
 
     /// Notifies the subscribers of one kind of message of a gap of unknown size.
-    pub(crate) fn notify_gap(&self, delivery: Delivery) {
-        for (.., group) in self.groups.iter() {
-            group.notify_gap(delivery);
-        }
+    pub(crate) fn notify_gap(&mut self, delivery: Delivery) {
+        self.broadcast_gap(Audience::Subscribers(delivery));
         if delivery == Delivery::Resumable
             && let Some(group) = self.groups.get(SubscriptionKind::Topic, GAP_CHANNEL)
         {
@@ -263,10 +196,27 @@ impl Topics {
         }
     }
 
-    pub(crate) fn notify_all_listeners_of_loss(&self) {
-        for (.., group) in self.groups.iter() {
-            group.notify_listeners_of_loss();
+    pub(crate) fn notify_all_listeners_of_loss(&mut self) {
+        self.broadcast_gap(Audience::Listeners);
+    }
+
+    fn broadcast_gap(&mut self, audience: Audience) {
+        self.gaps.add(audience);
+        self.sweep_gaps(Knob::SliceEntries.cap(SLICE_ENTRIES));
+    }
+
+    /// Reports their pending gaps to about `budget` subscribers. Returns whether more may have some.
+    pub(crate) fn sweep_gaps(&mut self, budget: usize) -> bool {
+        let mut visited = 0;
+        while visited < budget
+            && let Some(cursor) = self.gaps.cursor()
+        {
+            let next = self.groups.scan(cursor, |_, _, group| {
+                visited += group.catch_up(&self.gaps).len() as usize;
+            });
+            self.gaps.advance(next);
         }
+        self.gaps.cursor().is_some()
     }
 
     pub(crate) fn notify_listeners_of_loss(&self, kind: SubscriptionKind, name: &[u8]) {
@@ -275,12 +225,18 @@ impl Topics {
         }
     }
 
-    /// The promises to all listeners.
-    pub(crate) fn promises(&self) -> Vec<Promise> {
-        let groups = self.groups.iter();
-        groups
-            .filter_map(|(kind, _, group)| group.promise(kind))
-            .collect()
+    /// Visits the promises to the listeners of one segment's names, up to an interest version.
+    pub(crate) fn scan_promises(
+        &self,
+        cursor: ScanCursor,
+        version: u64,
+        mut visit: impl FnMut(Promise),
+    ) -> Option<ScanCursor> {
+        self.groups.scan(cursor, |kind, _, group| {
+            if let Some(promise) = group.promise(kind).filter(|_| group.version <= version) {
+                visit(promise);
+            }
+        })
     }
 
     /// Reports a gap to the subscribers of the names whose versions are after `known` and at most
@@ -304,12 +260,6 @@ impl Topics {
             .collect()
     }
 
-    fn all_subscribers(&self) -> impl Iterator<Item = &Subscriber> {
-        self.groups
-            .iter()
-            .flat_map(|(_, _, group)| &group.subscribers)
-    }
-
     pub(crate) fn add(
         &mut self,
         kind: SubscriptionKind,
@@ -326,23 +276,21 @@ impl Topics {
             self.by_session.insert((session, id), (kind, name.into()));
         }
         let mailbox = Mailbox::with_budget(capacity, &self.budget);
-        let subscribers = &mut self.group_mut(kind, name).subscribers;
-        // Most topics have one, and a first push would allocate room for four.
-        subscribers.reserve_exact(usize::from(subscribers.is_empty()));
-        subscribers.push(Subscriber {
-            id,
+        let subscriber = Subscriber {
             handle_id,
             session,
             delivery,
             mailbox: Arc::clone(&mailbox),
-        });
+        };
+        (self.group_mut(kind, name).subscribers).insert_new(id, subscriber);
         (id, mailbox)
     }
 
     fn group_mut(&mut self, kind: SubscriptionKind, name: &[u8]) -> &mut SubscriberGroup {
-        let version = self.interest_version + 1;
-        self.groups
-            .get_or_insert_with(kind, name, || SubscriberGroup::new(name, version))
+        let new_group = || SubscriberGroup::new(name, self.interest_version + 1, &self.gaps);
+        let group = self.groups.get_or_insert_with(kind, name, new_group);
+        group.catch_up(&self.gaps);
+        group
     }
 
     pub(crate) fn add_listener(
@@ -368,14 +316,24 @@ impl Topics {
         name: &[u8],
         id: SubscriptionId,
     ) -> bool {
-        let removed = self
-            .groups
-            .get_mut(kind, name)
-            .and_then(|group| group.listeners.remove(&id));
-        let removed = usize::from(removed.is_some());
-        self.count -= removed;
-        self.listener_count -= removed;
-        removed + self.remove_where(kind, name, |subscriber| subscriber.id == id) > 0
+        let Some(group) = self.groups.get_mut(kind, name) else {
+            return false;
+        };
+        group.catch_up(&self.gaps);
+        if let Some(subscriber) = group.subscribers.remove(&id) {
+            subscriber.mailbox.close();
+            self.by_session.remove(&(subscriber.session, id));
+        } else if group.listeners.remove(&id).is_some() {
+            self.listener_count -= 1;
+        } else {
+            return false;
+        }
+        self.count -= 1;
+        if group.len() == 0 {
+            self.unconfirmed.remove(&group.version);
+            self.groups.remove(kind, name);
+        }
+        true
     }
 
     /// Ends the subscriptions to a topic that a handle or its clones made. Returns how many there
@@ -386,68 +344,37 @@ impl Topics {
         name: &[u8],
         handle_id: HandleId,
     ) -> usize {
-        self.remove_where(kind, name, |subscriber| subscriber.handle_id == handle_id)
+        let subscribers = (self.groups.get(kind, name).into_iter()).flat_map(|it| &it.subscribers);
+        let ids: Vec<SubscriptionId> = subscribers
+            .filter_map(|(id, subscriber)| (subscriber.handle_id == handle_id).then_some(*id))
+            .collect();
+        for id in &ids {
+            self.remove(kind, name, *id);
+        }
+        ids.len()
     }
 
     /// Ends a session's subscriptions. Returns the names whose number changed.
     pub(crate) fn remove_session(&mut self, session: Owner) -> Vec<(SubscriptionKind, Blob)> {
         let all = (session, SubscriptionId(0))..=(session, SubscriptionId(u64::MAX));
-        let changed: Vec<(SubscriptionKind, Blob)> = self
-            .by_session
-            .range(all)
-            .map(|(_, name)| name.clone())
-            .collect();
-        for (kind, name) in &changed {
-            self.remove_where(*kind, name, |subscriber| subscriber.session == session);
+        let (ids, changed): (Vec<_>, Vec<_>) = (self.by_session.range(all))
+            .map(|((_, id), name)| (*id, name.clone()))
+            .unzip();
+        for (id, (kind, name)) in ids.into_iter().zip(&changed) {
+            self.remove(*kind, name, id);
         }
         changed
     }
 
-    fn remove_where(
-        &mut self,
-        kind: SubscriptionKind,
-        name: &[u8],
-        should_remove: impl Fn(&Subscriber) -> bool,
-    ) -> usize {
-        let Some(SubscriberGroup {
-            subscribers: list,
-            listeners,
-            version,
-            ..
-        }) = self.groups.get_mut(kind, name)
-        else {
-            return 0;
-        };
-        let mut ended = Vec::new();
-        list.retain(|subscriber| {
-            let keep = !should_remove(subscriber);
-            if !keep {
-                subscriber.mailbox.close();
-                ended.push((subscriber.session, subscriber.id));
-            }
-            keep
-        });
-        if list.is_empty() && listeners.is_empty() {
-            self.unconfirmed.remove(version);
-            self.groups.remove(kind, name);
-        }
-        self.count -= ended.len();
-        for session in &ended {
-            self.by_session.remove(session);
-        }
-        ended.len()
-    }
-
-    /// Ends all subscriptions.
-    pub(crate) fn close(&mut self) {
-        for subscriber in self.all_subscribers() {
-            subscriber.mailbox.close();
-        }
-        self.groups = TopicMap::new(self.seed);
-        self.unconfirmed.clear();
-        self.by_session.clear();
+    /// Removes all subscriptions. Their streams end when the result is dropped.
+    pub(crate) fn close(&mut self) -> ClosedTopics {
         self.count = 0;
         self.listener_count = 0;
+        self.unconfirmed.clear();
+        ClosedTopics {
+            groups: std::mem::replace(&mut self.groups, TopicMap::new(self.seed)),
+            _by_session: std::mem::take(&mut self.by_session),
+        }
     }
 
     /// Hands an event to the subscribers of exactly this topic or this pattern.
@@ -456,8 +383,8 @@ impl Topics {
             return;
         };
         let charge = self.budget.share(event.bytes());
-        for subscriber in &group.subscribers {
-            subscriber.mailbox.push_shared(event.clone(), &charge);
+        for mailbox in group.catch_up(&self.gaps).mailboxes() {
+            mailbox.push_shared(event.clone(), &charge);
         }
     }
 
@@ -470,6 +397,7 @@ impl Topics {
         to_owned: impl FnOnce(&[u8]) -> Bytes,
     ) -> Delivered {
         let exact = self.groups.get(SubscriptionKind::Topic, topic);
+        let exact = exact.map(|group| group.catch_up(&self.gaps));
         let mut delivered = Delivered::default();
         if self.has_listeners() {
             delivered.subscribers = self.notify_listeners(topic, payload);
@@ -479,16 +407,20 @@ impl Topics {
             matching.extend(
                 self.groups
                     .matching(topic)
-                    .filter(|it| !it.subscribers.is_empty()),
+                    .filter(|it| !it.subscribers.is_empty())
+                    .map(|it| it.catch_up(&self.gaps)),
             );
         }
-        let subscribers = exact.map_or(&[][..], |group| &group.subscribers);
-        if subscribers.is_empty() && matching.is_empty() {
+        let exact_count = exact.map_or(0, |group| group.subscribers.len());
+        if exact_count == 0 && matching.is_empty() {
             return delivered;
         }
         let topic = exact.map_or_else(|| Bytes::copy_from_slice(topic), |group| group.name.clone());
         let payload = to_owned(payload);
-        if let ([only], []) = (subscribers, &*matching) {
+        if exact_count == 1
+            && matching.is_empty()
+            && let Some((_, only)) = exact.and_then(|group| group.subscribers.first_key_value())
+        {
             delivered.subscribers += 1;
             delivered.dropped += only.mailbox.push(Event::Message {
                 topic,
@@ -507,17 +439,13 @@ impl Topics {
             delivered.subscribers += 1;
             delivered.dropped += mailbox.push_shared(event, &charge);
         };
-        for one in subscribers {
-            push(&one.mailbox, topic.clone(), None, payload.clone());
+        for mailbox in exact.into_iter().flat_map(SubscriberGroup::mailboxes) {
+            push(mailbox, topic.clone(), None, payload.clone());
         }
         for group in matching {
-            for one in &group.subscribers {
-                push(
-                    &one.mailbox,
-                    topic.clone(),
-                    Some(group.name.clone()),
-                    payload.clone(),
-                );
+            for mailbox in group.mailboxes() {
+                let pattern = Some(group.name.clone());
+                push(mailbox, topic.clone(), pattern, payload.clone());
             }
         }
         delivered
@@ -531,11 +459,27 @@ impl Topics {
     }
 }
 
+/// The subscriptions of a closed registry.
+#[derive(Debug)]
+pub(crate) struct ClosedTopics {
+    groups: TopicMap<SubscriberGroup>,
+    _by_session: BTreeMap<(Owner, SubscriptionId), (SubscriptionKind, Blob)>,
+}
+
+impl Drop for ClosedTopics {
+    fn drop(&mut self) {
+        for (.., group) in self.groups.iter() {
+            group.mailboxes().for_each(Mailbox::close);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use super::*;
+    use crate::pubsub::listener::ListenerMessage;
 
     #[test]
     fn a_listener_is_notified_of_lost_messages_with_unknown_topics() {

@@ -14,10 +14,17 @@ pub(crate) struct TopicMap<V> {
 }
 
 /// The next segment of a scan.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ScanCursor {
     Topics(u32),
     Patterns(u32),
+}
+
+/// The first segment.
+impl Default for ScanCursor {
+    fn default() -> Self {
+        Self::Topics(0)
+    }
 }
 
 impl<V> TopicMap<V> {
@@ -72,13 +79,13 @@ impl<V> TopicMap<V> {
         }
     }
 
-    /// Visits the names of one segment, and returns where the scan continues. After the last
-    /// segment it begins again, so it reaches every name that stays.
+    /// Visits the names of one segment, and returns the next unless that was the last. A scan
+    /// reaches every name that stays, and may repeat some.
     pub(crate) fn scan(
         &self,
         cursor: ScanCursor,
         mut visit: impl FnMut(SubscriptionKind, &Blob, &V),
-    ) -> ScanCursor {
+    ) -> Option<ScanCursor> {
         match cursor {
             ScanCursor::Topics(from) => {
                 let (topics, next) = self.topics.segment_entries(from);
@@ -86,19 +93,15 @@ impl<V> TopicMap<V> {
                     visit(SubscriptionKind::Topic, name, value);
                 }
                 if next == 0 {
-                    ScanCursor::Patterns(0)
+                    Some(ScanCursor::Patterns(0))
                 } else {
-                    ScanCursor::Topics(next)
+                    Some(ScanCursor::Topics(next))
                 }
             }
             ScanCursor::Patterns(from) => {
                 let (patterns, next) = self.patterns.segment_entries(from);
                 patterns.for_each(|(name, value)| visit(SubscriptionKind::Pattern, name, value));
-                if next == 0 {
-                    ScanCursor::Topics(0)
-                } else {
-                    ScanCursor::Patterns(next)
-                }
+                (next != 0).then_some(ScanCursor::Patterns(next))
             }
         }
     }

@@ -22,6 +22,7 @@ use crate::protocol::Replica;
 use crate::protocol::peers::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::protocol::snapshot_scan::SnapshotScan;
 use crate::pubsub::Delivery;
+use crate::pubsub::subscription_registry::Topics;
 use crate::telemetry::health::SlowCause;
 use crate::telemetry::uptime::Uptime;
 
@@ -375,9 +376,9 @@ impl Peer {
 
     /// Takes the next frame from the queue. Messages wait for the operations that precede them,
     /// unless the peer receives those through anti-entropy.
-    pub(crate) fn take_queued(&mut self, frame_bytes: usize) -> Option<Vec<u8>> {
+    pub(crate) fn take_queued(&mut self, frame_bytes: usize, topics: &Topics) -> Option<Vec<u8>> {
         let before = self.link.cursor.unwrap_or(u64::MAX);
-        self.outbox.take(before, frame_bytes)
+        self.outbox.take(before, frame_bytes, topics)
     }
 
     /// Takes the next part of a large message.

@@ -123,7 +123,7 @@ impl State {
     fn queued_frame(&mut self, to: Origin) -> Option<Vec<u8>> {
         self.peers
             .get_mut(to)?
-            .take_queued(self.batch_sizes.frame_bytes)
+            .take_queued(self.batch_sizes.frame_bytes, self.pubsub.topics())
     }
 
     /// The next frame or fragment for one of a link's queues. `poll` supplies whole frames.

@@ -3,6 +3,8 @@
 mod atomic;
 mod bounds;
 mod data;
+#[cfg(debug_assertions)]
+mod many_players;
 mod notices;
 mod persistence;
 mod regressions;

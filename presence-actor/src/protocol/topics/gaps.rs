@@ -87,7 +87,7 @@ impl PubSub {
             Some(known) => {
                 let relinked_at = if has_relinked { initial } else { known };
                 let mut late = self.topics.notify_confirmed_late(relinked_at, version);
-                if has_relinked {
+                if has_relinked && known < initial {
                     late.extend(self.topics.notify_subscribed_between(known, initial));
                 }
                 late.extend(self.direct.promises_between(known, version));
@@ -98,7 +98,7 @@ impl PubSub {
                 || has_relinked && peer.holds_packets() =>
             {
                 self.record_gap(replica, Delivery::Resumable);
-                self.topics.promises()
+                return self.check_all_names(peers, from);
             }
             None if has_relinked => {
                 self.record_gap(replica, Delivery::Resumable);
@@ -134,7 +134,7 @@ impl PubSub {
         from: Origin,
     ) {
         self.record_gap(replica, Delivery::Resumable);
-        self.check_late_names(peers, from, self.topics.promises());
+        self.check_all_names(peers, from);
     }
 
     /// Records a gap for the subscribers of one kind of message.

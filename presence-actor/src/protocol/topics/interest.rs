@@ -46,12 +46,7 @@ impl PubSub {
 
     /// Queues all local subscriptions for a new link.
     pub(crate) fn send_all_interest(&self, outbox: &mut PeerOutbox) {
-        let names = self.topics.names().chain(
-            self.direct
-                .local_topics()
-                .map(|topic| (SubscriptionKind::Topic, topic, 1)),
-        );
-        outbox.enqueue_all_interest(names, self.interest_version());
+        outbox.enqueue_all_interest(self.direct.local_topics(), self.interest_version());
     }
 
     /// Sends the current local subscriber count of a name to every peer.
@@ -133,12 +128,6 @@ impl PubSub {
             peers.send(from, &Frame::InterestApplied { version });
         }
         Ok(())
-    }
-
-    /// Removes some of the names that peers no longer have. Returns whether more remain.
-    pub(crate) fn sweep_interest(&mut self, budget: usize) -> bool {
-        self.interest.sweep(budget);
-        self.interest.has_retired_entries()
     }
 
     pub(super) fn forget_interest(&mut self, peer: Origin) {

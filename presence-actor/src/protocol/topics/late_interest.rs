@@ -17,7 +17,8 @@ use crate::format::wire::Frame;
 use crate::protocol::Replica;
 use crate::protocol::peers::Peers;
 use crate::pubsub::direct;
-use crate::pubsub::subscription_registry::Promise;
+use crate::pubsub::subscription_registry::{Promise, Topics};
+use crate::pubsub::topic_map::ScanCursor;
 
 /// A query takes names until it has this size.
 const QUERY_BYTES: usize = 16 * 1024;
@@ -26,6 +27,8 @@ const QUERY_BYTES: usize = 16 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct LateNames {
     waiting: BTreeMap<(SubscriptionKind, Blob), WallMs>,
+    /// The position of a scan of all names, and the interest version at its start.
+    scan: Option<(ScanCursor, u64)>,
     /// Those of the one unanswered query, in its order.
     asked: Vec<Promise>,
 }
@@ -34,6 +37,16 @@ impl LateNames {
     /// Makes the next link repeat the unanswered query.
     pub(super) fn reset_link(&mut self) {
         self.waiting.extend(self.asked.drain(..));
+    }
+
+    /// Takes the next name to ask about.
+    fn pop(&mut self, topics: &Topics) -> Option<Promise> {
+        while self.waiting.is_empty() {
+            let (cursor, version) = self.scan?;
+            let next = topics.scan_promises(cursor, version, |it| self.waiting.extend([it]));
+            self.scan = next.map(|next| (next, version));
+        }
+        self.waiting.pop_first()
     }
 }
 
@@ -54,6 +67,18 @@ impl PubSub {
         self.send_query(peers, peer);
     }
 
+    /// Like [`check_late_names`](Self::check_late_names), for the names of all listeners.
+    pub(super) fn check_all_names(&mut self, peers: &mut Peers, peer: Origin) {
+        if peers.get(&peer).is_some_and(|it| !it.holds_packets()) {
+            return self.topics.notify_all_listeners_of_loss();
+        }
+        if self.topics.has_listeners() {
+            let scan = Some((ScanCursor::default(), self.interest_version()));
+            self.late_names.entry(peer).or_default().scan = scan;
+        }
+        self.send_query(peers, peer);
+    }
+
     fn send_query(&mut self, peers: &mut Peers, to: Origin) {
         let Some(late) = self
             .late_names
@@ -64,7 +89,7 @@ impl PubSub {
         };
         let mut bytes = 0;
         while bytes < QUERY_BYTES
-            && let Some(promise) = late.waiting.pop_first()
+            && let Some(promise) = late.pop(&self.topics)
         {
             let ((_, name), _) = &promise;
             bytes += name.len() + 2;

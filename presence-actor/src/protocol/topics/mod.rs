@@ -33,7 +33,7 @@ use crate::pubsub::direct::DirectTopics;
 use crate::pubsub::interest::PeerInterest;
 use crate::pubsub::listener::MessageListener;
 use crate::pubsub::publish_times::PublishTimes;
-use crate::pubsub::subscription_registry::{HandleId, SubscriptionId, Topics};
+use crate::pubsub::subscription_registry::{ClosedTopics, HandleId, SubscriptionId, Topics};
 use crate::pubsub::{Delivery, Event, Mailbox, QueueBudget, message};
 use crate::telemetry::hot_names::HotNames;
 use crate::telemetry::stats::Stats;
@@ -102,10 +102,20 @@ impl PubSub {
         self.notify_gaps(replica);
     }
 
-    /// Ends all subscriptions.
-    pub(crate) fn close(&mut self, peers: &mut Peers) {
-        self.topics.close();
+    /// Does one slice of background work. Returns whether more remains.
+    pub(crate) fn work(&mut self, budget: usize) -> bool {
+        self.interest.sweep(budget);
+        self.topics.sweep_gaps(budget) || self.interest.has_retired_entries()
+    }
+
+    /// Removes all subscriptions. Their streams end when the result is dropped.
+    pub(crate) fn close(&mut self, peers: &mut Peers) -> ClosedTopics {
         peers.finish_messages();
+        self.topics.close()
+    }
+
+    pub(crate) fn topics(&self) -> &Topics {
+        &self.topics
     }
 
     pub(crate) fn end_session(&mut self, peers: &mut Peers, session: Owner) {

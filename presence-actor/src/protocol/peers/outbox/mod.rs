@@ -32,6 +32,8 @@ use crate::format::subscription_kind::SubscriptionKind;
 use crate::format::wire::{self, Frame, SubscriberCount};
 use crate::pubsub::message::{self, Delivery};
 use crate::pubsub::missed::max_missed_topics;
+use crate::pubsub::subscription_registry::Topics;
+use crate::pubsub::topic_map::ScanCursor;
 use crate::types::limits::{MAX_QUEUED_FRAMES, MAX_REASSEMBLED_BYTES, MAX_UNCHUNKED_BYTES};
 
 /// A queue to one peer.
@@ -103,9 +105,12 @@ enum OutboxItem {
     Barrier {
         after: u64,
     },
-    /// Discards all interest sent earlier; this node's names follow. The last name, or this item if
-    /// there are none, carries the version of the whole set. The others have version zero.
-    InterestReset {
+    /// Discards all interest sent earlier. This node's names follow, with version zero.
+    InterestReset,
+    /// The rest of those names, which are read when they are sent. Later changes are queued behind
+    /// it. Only the last frame has the version of the whole set.
+    InterestScan {
+        cursor: ScanCursor,
         version: u64,
     },
     Interest {
@@ -123,7 +128,8 @@ impl OutboxItem {
             Self::Topic(item) => Some(item),
             Self::Frame(_)
             | Self::Barrier { .. }
-            | Self::InterestReset { .. }
+            | Self::InterestReset
+            | Self::InterestScan { .. }
             | Self::Interest { .. } => None,
         }
     }
@@ -292,30 +298,19 @@ impl PeerOutbox {
         });
     }
 
-    /// Queues all names with local subscribers as one version, replacing all interest sent earlier.
+    /// Queues these direct topics and all names with local subscribers as one version, replacing all
+    /// interest sent earlier.
     pub(crate) fn enqueue_all_interest<'a>(
         &mut self,
-        names: impl Iterator<Item = (SubscriptionKind, &'a Blob, u32)>,
+        direct_topics: impl Iterator<Item = &'a Blob>,
         version: u64,
     ) {
-        self.items
-            .push_back(OutboxItem::InterestReset { version: 0 });
-        let interest = names.map(|(kind, name, count)| OutboxItem::Interest {
-            kind,
-            name: name.clone(),
-            count,
-            version: 0,
-        });
-        let before = self.items.len();
-        self.items.extend(interest);
-        self.names += self.items.len() - before;
-        if let Some(
-            OutboxItem::InterestReset { version: last }
-            | OutboxItem::Interest { version: last, .. },
-        ) = self.items.back_mut()
-        {
-            *last = version;
+        self.items.push_back(OutboxItem::InterestReset);
+        for topic in direct_topics {
+            self.enqueue_interest(SubscriptionKind::Topic, topic, 1, 0);
         }
+        let cursor = ScanCursor::default();
+        (self.items).push_back(OutboxItem::InterestScan { cursor, version });
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -339,7 +334,7 @@ impl PeerOutbox {
 
     /// Whether the peer reads so slowly that control frames have exceeded the queue's limit.
     /// Subscriber counts share frames, so they count only beyond what a node with `max_subscriptions`
-    /// queues at once: all its names for a new link, and then the end of each subscription.
+    /// queues at once: the start and the end of each subscription.
     pub(crate) fn is_over_limit(&self, max_subscriptions: usize) -> bool {
         let names = self.names.min(max_subscriptions.saturating_mul(2));
         self.len() - self.messages - names > Knob::QueuedFrames.cap(MAX_QUEUED_FRAMES)
@@ -449,7 +444,8 @@ impl PeerOutbox {
                 Due::After(*after)
             }
             OutboxItem::Frame(_)
-            | OutboxItem::InterestReset { .. }
+            | OutboxItem::InterestReset
+            | OutboxItem::InterestScan { .. }
             | OutboxItem::Interest { .. }
             | OutboxItem::Topic(TopicItem::Missed { .. }) => Due::Now,
         })
@@ -457,7 +453,12 @@ impl PeerOutbox {
 
     /// Returns the next frame, batching items up to about `frame_bytes`. Includes only messages
     /// that were published before this node's operation `before`.
-    pub(crate) fn take(&mut self, before: u64, frame_bytes: usize) -> Option<Vec<u8>> {
+    pub(crate) fn take(
+        &mut self,
+        before: u64,
+        frame_bytes: usize,
+        topics: &Topics,
+    ) -> Option<Vec<u8>> {
         while self.move_to_chunk_queue(before) || self.pass_barrier(before) {}
         let frame = match self.items.front_mut()? {
             OutboxItem::Frame(frame) => {
@@ -471,9 +472,9 @@ impl PeerOutbox {
                 self.record_sent(item);
                 wire::encode(&Frame::Missed { topic, count })
             }
-            OutboxItem::InterestReset { .. } | OutboxItem::Interest { .. } => {
-                self.take_interest(frame_bytes)
-            }
+            OutboxItem::InterestReset
+            | OutboxItem::InterestScan { .. }
+            | OutboxItem::Interest { .. } => self.take_interest(frame_bytes, topics),
             OutboxItem::Topic(TopicItem::Message { .. }) => {
                 self.take_messages(before, frame_bytes)?
             }
@@ -550,13 +551,33 @@ impl PeerOutbox {
             || !self.chunks.is_empty() && self.chunks.blocks_topic(message::topic_of(message))
     }
 
-    fn take_interest(&mut self, frame_bytes: usize) -> Vec<u8> {
+    fn take_interest(&mut self, frame_bytes: usize, topics: &Topics) -> Vec<u8> {
         let mut body = Vec::new();
         let (mut reset, mut count, mut version) = (false, 0, 0);
-        while let Some(item) = self.items.front() {
+        let mut append = |body: &mut Vec<u8>, kind, name: &Blob, subscribers| {
+            let named = SubscriberCount {
+                kind,
+                name: Raw(name),
+                count: subscribers,
+            };
+            codec::append(&named, body);
+            count += 1;
+        };
+        // A frame without names ends a set, so each takes at least one.
+        while body.len() < frame_bytes.max(1)
+            && let Some(item) = self.items.front_mut()
+        {
             match item {
-                OutboxItem::InterestReset { version: at } if count == 0 => {
-                    reset = true;
+                OutboxItem::InterestReset if body.is_empty() => reset = true,
+                OutboxItem::InterestScan {
+                    cursor,
+                    version: at,
+                } => {
+                    let visit = |kind, name: &Blob, count| append(&mut body, kind, name, count);
+                    if let Some(next) = topics.scan_names(*cursor, visit) {
+                        *cursor = next;
+                        continue;
+                    }
                     version = *at;
                 }
                 OutboxItem::Interest {
@@ -564,15 +585,9 @@ impl PeerOutbox {
                     name,
                     count: subscribers,
                     version: at,
-                } if body.len() < frame_bytes => {
-                    let named = SubscriberCount {
-                        kind: *kind,
-                        name: Raw(name),
-                        count: *subscribers,
-                    };
-                    codec::append(&named, &mut body);
+                } => {
+                    append(&mut body, *kind, name, *subscribers);
                     version = version.max(*at);
-                    count += 1;
                     self.names -= 1;
                 }
                 _ => break,

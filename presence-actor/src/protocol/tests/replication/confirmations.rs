@@ -31,7 +31,7 @@ fn a_confirmation_is_delayed_until_a_gossip_round_a_waiting_writer_or_many_write
     let causes: [fn(&mut World); 4] = [
         |world| world.gossip(1),
         |world| world.nodes[0].request_acks(),
-        |world| world.nodes[0].close(),
+        |world| drop(world.nodes[0].close()),
         |world| world.fill(0, "set", 1_000),
     ];
     for cause in causes {

@@ -115,6 +115,20 @@ pub(crate) struct Watches {
     held_expiries: BTreeSet<Blob>,
 }
 
+/// The watches of a closed node.
+#[derive(Debug)]
+pub(crate) struct ClosedWatches(Watches);
+
+impl Drop for ClosedWatches {
+    fn drop(&mut self) {
+        let watchers = self.0.keys.values().chain(self.0.prefixes.values());
+        for watcher in watchers.flatten() {
+            watcher.mailbox.close();
+        }
+        self.0.presences.close();
+    }
+}
+
 impl Watches {
     /// Creates an empty registry that hashes names with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
@@ -209,18 +223,13 @@ impl Watches {
         }
     }
 
-    /// Ends all watches. Queued events are still delivered.
-    pub(crate) fn close(&mut self) {
-        self.keys
-            .values()
-            .chain(self.prefixes.values())
-            .flatten()
-            .for_each(|watcher| watcher.mailbox.close());
-        self.presences.close();
-        *self = Self {
+    /// Removes all watches. They end when the result is dropped, after their queued events.
+    pub(crate) fn close(&mut self) -> ClosedWatches {
+        let empty = Self {
             last_id: self.last_id,
             ..Self::new(self.seed)
         };
+        ClosedWatches(std::mem::replace(self, empty))
     }
 
     /// The watchers of a key.
