@@ -22,6 +22,7 @@ mod rosters;
 mod shared_watches;
 mod steered_stream;
 mod streams;
+mod subscriptions;
 mod tracking;
 
 use std::cell::Cell;

@@ -1,4 +1,4 @@
-//! Event streams: subscriptions and watches.
+//! Event streams, and the watches of keys.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -9,9 +9,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use headcount::{
-    Change, ChangeKind, Error, Event, NodeId, Presence as _, WatchEvent, Watching as _,
-};
+use headcount::{Change, ChangeKind, Error, NodeId, WatchEvent, Watching as _};
 use napi_derive::napi;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -20,6 +18,7 @@ use tokio::task::AbortHandle;
 
 use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
 use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error};
+use crate::bridge::stream_waker::StreamWaker;
 use crate::bridge::thread_tables::{Table, clear};
 use crate::presence_handles::{Handle, with_handle};
 use crate::steered_stream::Steered;
@@ -55,9 +54,12 @@ pub(crate) fn spawn_stream(
     }
     let work = Arc::new(Mutex::new(Some(work)));
     let shared = Some(Arc::downgrade(&work));
-    let polled = poll_fn(move |context| match &mut *work.lock() {
-        Some(work) => work.poll_unpin(context),
-        None => Poll::Pending,
+    let waker = StreamWaker::new(Arc::clone(&handle.queue));
+    let polled = poll_fn(move |context| {
+        waker.poll(context, |context| match &mut *work.lock() {
+            Some(work) => work.poll_unpin(context),
+            None => Poll::Pending,
+        })
     });
     let polled = polled.map(|result| result.map_err(|error| command_error(&error)));
     spawn_task(stream, &handle.queue, &handle.runtime, polled, shared);
@@ -128,67 +130,6 @@ pub fn end_stream(stream: CallId) {
         drop(work.lock().take());
     }
     task.abort();
-}
-
-/// Subscribes to a topic or a pattern. The stream's result arrives once every node knows about the
-/// subscription, or every responsive node if it `is_internal`.
-#[napi]
-pub fn subscribe(
-    handle_id: u32,
-    name: Data,
-    is_pattern: bool,
-    stream: CallId,
-    is_internal: Option<bool>,
-) -> Result<(), CodedError> {
-    let name = Bytes::from(name);
-    with_handle(handle_id, |handle| {
-        let Handle {
-            presence,
-            queue,
-            is_raw,
-            ..
-        } = handle.clone();
-        // Boxed, so that its memory and the handle, which could keep a session alive, are dropped
-        // when it completes.
-        let subscribing = Box::pin(async move {
-            if is_internal == Some(true) {
-                let subscribed = presence.subscribe_internally(&name, is_pattern).await;
-                subscribed.map(|(subscription, _)| subscription)
-            } else if is_pattern {
-                presence.psubscribe(name).await
-            } else {
-                presence.subscribe(name).await
-            }
-        });
-        spawn_stream(stream, handle, async move {
-            let mut subscription = subscribing.await?;
-            queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
-            while let Some(event) = subscription.recv().await {
-                queue.wait_for_capacity().await;
-                queue.push(
-                    stream,
-                    QueuedEvent::Item(event_to_value(&event, is_pattern, is_raw)),
-                );
-            }
-            Ok(())
-        });
-        Ok(())
-    })
-}
-
-/// Converts an event to its payload, to payload and topic for a pattern subscription, or to a
-/// number for a gap.
-fn event_to_value(event: &Event, is_pattern: bool, is_raw: bool) -> ReturnValue {
-    match event {
-        Event::Message { topic, payload, .. } if is_pattern => ReturnValue::List(vec![
-            ReturnValue::from_bytes(payload, is_raw),
-            ReturnValue::from_bytes(topic, false),
-        ]),
-        Event::Message { payload, .. } => ReturnValue::from_bytes(payload, is_raw),
-        Event::Gap { missed } => ReturnValue::Number(missed.map_or(-1.0, |missed| missed as f64)),
-        // No other variant exists yet. Report a future one as a gap of unknown size.
-        _ => ReturnValue::Number(-1.0),
-    }
 }
 
 /// Watches a key, or all keys with a prefix.

@@ -5,6 +5,7 @@
 //! only when the application stops it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use napi::Status;
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
@@ -57,6 +58,8 @@ pub(crate) struct EventQueue {
     wake: Mutex<Option<Wake>>,
     /// Notified when JavaScript drains a full queue.
     drained: Notify,
+    /// The streams whose tasks are about to run.
+    pub(super) woken_streams: AtomicUsize,
 }
 
 impl EventQueue {
@@ -65,7 +68,16 @@ impl EventQueue {
             pending: Mutex::default(),
             wake: Mutex::new(Some(wake)),
             drained: Notify::new(),
+            woken_streams: AtomicUsize::new(0),
         })
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.pending.lock().is_full()
+    }
+
+    pub(crate) fn has_woken_streams(&self) -> bool {
+        self.woken_streams.load(Ordering::Acquire) != 0
     }
 
     pub(crate) fn push(&self, to: CallId, event: QueuedEvent) {
@@ -85,7 +97,7 @@ impl EventQueue {
     pub(crate) async fn wait_for_capacity(&self) {
         loop {
             let drained = self.drained.notified();
-            if !self.pending.lock().is_full() {
+            if !self.is_full() {
                 return;
             }
             drained.await;

@@ -133,6 +133,8 @@ pub(crate) enum ReturnValue {
     Bool(bool),
     Number(f64),
     Text(String),
+    /// A string in which invalid UTF-8 is replaced.
+    LossyText(Bytes),
     Buffer(Bytes),
     List(Vec<ReturnValue>),
 }
@@ -153,7 +155,7 @@ impl ReturnValue {
             + match self {
                 Self::Null | Self::Undefined | Self::Bool(_) | Self::Number(_) => 0,
                 Self::Text(text) => text.len(),
-                Self::Buffer(bytes) => bytes.len(),
+                Self::LossyText(bytes) | Self::Buffer(bytes) => bytes.len(),
                 Self::List(values) => values.iter().map(Self::memory_size).sum(),
             }
     }
@@ -179,6 +181,9 @@ impl ToNapiValue for ReturnValue {
                 Self::Bool(flag) => bool::to_napi_value(env, flag),
                 Self::Number(number) => f64::to_napi_value(env, number),
                 Self::Text(text) => String::to_napi_value(env, text),
+                Self::LossyText(bytes) => {
+                    <&str>::to_napi_value(env, &String::from_utf8_lossy(&bytes))
+                }
                 Self::Buffer(bytes) => Buffer::to_napi_value(env, Vec::from(bytes).into()),
                 Self::List(values) => Vec::to_napi_value(env, values),
             }

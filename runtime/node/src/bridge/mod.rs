@@ -4,4 +4,5 @@ pub(crate) mod event_queue;
 pub(crate) mod fast_path;
 pub(crate) mod js_values;
 pub(crate) mod logging;
+pub(crate) mod stream_waker;
 pub(crate) mod thread_tables;

@@ -426,3 +426,15 @@ test("pipelined atomic calls keep their order while home nodes change", TIMEOUT,
       [],
     );
 });
+
+test("a message does not overtake the events of earlier calls", TIMEOUT, async () => {
+  const events = [];
+  await presence.watchPresences("hall", ({ arrived }) => events.push(...arrived.map((name) => `${name} arrived`)));
+  await presence.subscribe("hall", (text) => events.push(text));
+  for (const name of range(100).map(String)) {
+    void presence.track("hall", name);
+    void presence.publish("hall", `${name} spoke`);
+    while (events.length < 2) await setImmediate();
+    assert.deepEqual(events.splice(0), [`${name} arrived`, `${name} spoke`]);
+  }
+});
