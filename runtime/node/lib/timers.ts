@@ -9,7 +9,7 @@ import promises from "node:timers/promises";
 
 export const { setTimeout, clearTimeout, setInterval, clearInterval, setImmediate } = timers;
 export const { setTimeout: sleep, setImmediate: nextTurn } = promises;
-export const performance: { now(): number } = realPerformance;
+export const performance: { now(): number; nodeTiming: { idleTime: number } } = realPerformance;
 export const nextTick: (callback: (...args: never[]) => void) => void = process.nextTick.bind(process);
 
 export function queueMicrotask(callback: () => void): void {

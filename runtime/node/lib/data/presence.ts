@@ -78,6 +78,8 @@ export interface PresencePage {
 export interface Others {
   /** @internal Makes a subscription wait only for the nodes that respond promptly. */
   isInternal?: boolean;
+  /** @internal Makes a `raw` handle pass short messages as strings, if they are valid UTF-8. */
+  prefersText?: boolean;
   /** Called where events were missed, with their number, or `undefined` if it is unknown. Without it, a gap emits a warning. */
   gap?: (missed: number | undefined) => void;
   end?: (error?: HeadcountError) => void;
@@ -541,7 +543,7 @@ export class Presence<Value extends string | Buffer = string> {
   startSubscription(topic: Data, listener: (message: Value) => void, callbacks: Others): StartedStream {
     return startStream(
       this.#dispatcher,
-      (stream) => native.subscribe(this.#handle, topic, false, stream, callbacks.isInternal),
+      (stream) => native.subscribe(this.#handle, topic, false, stream, callbacks.isInternal, callbacks.prefersText),
       callbacks,
       (item) => {
         if (typeof item === "number") reportGap(callbacks, "subscription", topic, item < 0 ? undefined : item);

@@ -106,12 +106,14 @@ export class Dispatcher {
   /** Dispatches a batch of native events. Each has four elements: a call id, a kind and up to two values. */
   dispatch(events: NativeValue[]): void {
     for (let index = 0; index < events.length; index += 4) {
-      const [id, kind, first, second] = events.slice(index, index + 4) as [number, number, NativeValue, NativeValue];
+      const id = events[index] as number;
+      const kind = events[index + 1] as number;
+      const first = events[index + 2];
       if (kind === ITEM) {
         this.#streams.get(id)?.item(first);
         continue;
       }
-      const error = errorOf(kind, first, second);
+      const error = errorOf(kind, first, events[index + 3]);
       const call = this.#calls.get(id);
       this.#calls.delete(id);
       if (kind === REPLY) call?.resolve(first);

@@ -75,7 +75,14 @@ export interface Native {
   compareAndSet(handle: number, key: Data, expected: Data | null, next: Data | null, call: number): NativeValue;
   commonest(): FastPaths;
 
-  subscribe(handle: number, name: Data, isPattern: boolean, stream: number, isInternal?: boolean): void;
+  subscribe(
+    handle: number,
+    name: Data,
+    isPattern: boolean,
+    stream: number,
+    isInternal?: boolean,
+    prefersText?: boolean,
+  ): void;
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
   track(handle: number, topic: Data, key: Data, meta: Data, call: number): boolean | undefined;
   updateTracked(handle: number, session: number, meta: Data, call: number): null | undefined;

@@ -20,7 +20,7 @@ import type { NodeOptions } from "../options.js";
 import { Acknowledgements } from "./delivery/acknowledgements.js";
 import { type BatchReader, isBatch, readBatch } from "./protocol/batch.js";
 import { clusterTime, heldNodes, toClusterTime } from "./membership/cluster-view.js";
-import { decode, encode } from "./protocol/codec.js";
+import { type Encoded, decode, encode, toBuffer } from "./protocol/codec.js";
 import { Departures } from "./delivery/departures.js";
 import { EmitterCommands } from "./emitter/commands.js";
 import { RecoveryGuard } from "./emitter/redis/recovery-guard.js";
@@ -551,12 +551,12 @@ export class HeadcountAdapter extends ClusterAdapter {
     opts: BroadcastOptions,
     runId: string,
     sequence: number,
-    message: Buffer | undefined,
+    message: Encoded | undefined,
   ): Packet {
     if (!this.#sessions || packet.type !== EVENT || packet.id !== undefined) return packet;
     const { packets, sent } = this.#sessions;
     const isLogged = message !== undefined && this.#isRecoverable(packet, opts);
-    const offset = isLogged ? packets.append(runId, sequence, opts, message) : packets.offset;
+    const offset = isLogged ? packets.append(runId, sequence, opts, toBuffer(message)) : packets.offset;
     forEachSelected(this, opts, ({ id }) => sent.record(id, offset, isLogged));
     return { ...packet, data: [...packet.data, offset] };
   }
@@ -570,13 +570,13 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   /** Sends a message to the relevant servers. Returns its encoded form, unless it could not be encoded. */
-  #publish(message: ClusterMessage & Message): Buffer | undefined {
+  #publish(message: ClusterMessage & Message): Encoded | undefined {
     if (isTransient(message) || isRequest(message))
       message.expiresAt = wallTime() + Math.max(VOLATILE_LIFETIME_MS, this.#timeoutOf(message));
     if (this.#outbox) return this.#outbox.publish(message, this.#sequence);
     let encoded: Buffer | undefined;
     tryOrWarn(() => {
-      encoded = encodeEnvelope([this.#runId, this.#sequence, message, 1]);
+      encoded = toBuffer(encodeEnvelope([this.#runId, this.#sequence, message, 1]));
       if (!(isPlainBroadcast(message) && message.data.opts.flags.volatile)) this.#sendBuffer?.add(encoded);
     });
     return encoded;
@@ -621,9 +621,9 @@ export class HeadcountAdapter extends ClusterAdapter {
     return rooms.length === 0 || rooms.some((room) => this.rooms.has(room));
   }
 
-  #receive(bytes: Buffer): void {
+  #receive(payload: Encoded): void {
     tryOrWarn(() => {
-      const envelope = decodeEnvelope(bytes);
+      const envelope = decodeEnvelope(payload);
       const message = envelope[2];
       if (message.nsp !== this.#namespace.name) return;
       if (this.#isClosed) {
@@ -639,7 +639,8 @@ export class HeadcountAdapter extends ClusterAdapter {
           if (message.data.ended?.includes(envelope[0])) this.#servers.markClosed(envelope[0]);
           this.#inbox.compare(message, (runId) => this.#departures.isAwaited(runId));
         }
-        this.#inbox.receive(envelope, bytes);
+        // The logs share one buffer.
+        this.#inbox.receive(envelope, this.#sessions ? toBuffer(payload) : payload);
       }
     });
   }
@@ -652,7 +653,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   /** Executes a message whose predecessors have been executed, or are lost. */
-  #execute([runId, sequence, message, countsPackets]: Envelope, bytes: Buffer): void {
+  #execute([runId, sequence, message, countsPackets]: Envelope, bytes: Encoded): void {
     if (isPlainBroadcast(message)) this.#receiveBroadcast(message, runId, sequence, countsPackets ? 0 : 1, bytes);
     else {
       // Version 0.1.1 servers number every message except replies.
@@ -678,7 +679,7 @@ export class HeadcountAdapter extends ClusterAdapter {
     this.#handleDeparture({ ...server, runId: previous });
   }
 
-  #receiveBroadcast({ data }: Broadcast, runId: string, sequence: number, counted: 0 | 1, bytes: Buffer): void {
+  #receiveBroadcast({ data }: Broadcast, runId: string, sequence: number, counted: 0 | 1, bytes: Encoded): void {
     const [packet, opts] = [data.packet as Packet, fromJson(data.opts)];
     checkEvent(packet.data);
     if (!this.#isRecoverable(packet, opts)) this.#sessions?.packets.observe(runId, sequence, counted);

@@ -7,6 +7,7 @@
 // A gap shows in the position of a sender's next message or, if the sender has left, in another server's greeting.
 // With connection state recovery, later messages are held while the servers are asked in turn for the missing ones.
 import type { MessageLog, Run } from "./message-log.js";
+import type { Encoded } from "../protocol/codec.js";
 import {
   type Envelope,
   type Greeting,
@@ -36,7 +37,7 @@ const MAX_HELD_BYTES = 64 * 1024 * 1024;
 
 interface Received extends Positions {
   envelope: Envelope;
-  bytes: Buffer;
+  bytes: Encoded;
 }
 
 /** The missing messages of one run. */
@@ -54,7 +55,7 @@ interface Gap {
 
 export interface InboxListener {
   /** Executes a message. It must not throw. */
-  execute(envelope: Envelope, bytes: Buffer): void;
+  execute(envelope: Envelope, bytes: Encoded): void;
   /** Asks a server for a run's messages after a position. */
   requestResend(server: string, runId: string, after: number): void;
   /** The cluster's time, in milliseconds since 1970. */
@@ -105,7 +106,7 @@ export class Inbox {
   }
 
   /** Handles a message that comes directly from its sender. */
-  receive(envelope: Envelope, bytes: Buffer): void {
+  receive(envelope: Envelope, bytes: Encoded): void {
     const run = this.#log.run(envelope[0]);
     const positions = positionsOf(envelope, this.#log.keepsMessages);
     if (!positions) {

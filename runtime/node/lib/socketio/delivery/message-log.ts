@@ -2,6 +2,7 @@
 //
 // With connection state recovery it also keeps the messages, to resend them to a server that has missed some. Every
 // server keeps those of all senders, because a sender may have crashed. The packet log shares the same buffers.
+import { type Encoded, toBuffer } from "../protocol/codec.js";
 import type { Progress, ResentMessages } from "../protocol/messages.js";
 import { performance } from "../../timers.js";
 
@@ -69,11 +70,12 @@ export class MessageLog {
   }
 
   /** Records a run's next message. */
-  append(run: Run, bytes: Buffer): void {
+  append(run: Run, message: Encoded): void {
     const previousAt = run.activeAt;
     run.position++;
     run.activeAt = performance.now();
     if (this.#duration === undefined) return;
+    const bytes = toBuffer(message);
     this.#messages.push({ run, position: run.position, loggedAt: run.activeAt, previousAt, bytes });
     this.#bytes += bytes.length;
     this.#evict(run.activeAt - this.#duration);

@@ -9,6 +9,7 @@
 import type { Room } from "socket.io-adapter";
 
 import { type BatchEntry, encodeBatches } from "../protocol/batch.js";
+import { type Encoded, toBuffer } from "../protocol/codec.js";
 import { toClusterTime } from "../membership/cluster-view.js";
 import type { Content, Membership } from "../membership/index.js";
 import type { MessageLog } from "./message-log.js";
@@ -33,18 +34,21 @@ import { performance, setImmediate } from "../../timers.js";
 /** A batch is sent as soon as its messages have this many bytes. */
 const BATCH_BYTES = 64 * 1024;
 
+/** In UTF-8, for one UTF-16 code unit. */
+const MAX_BYTES_PER_CHARACTER = 3;
+
 /** How long it may take until the rooms of a server that has returned are replicated, in milliseconds. */
 const CATCH_UP_MS = 5_000;
 
 interface QueuedMessage extends BatchEntry {
-  bytes: Buffer;
+  bytes: Encoded;
   /** Its form for older servers, once one has needed it. */
-  full?: Buffer;
+  full?: Encoded;
   /** With `toMembersOnly`, the other nodes that need it. */
   nodes?: string[] | undefined;
 }
 
-/** The current event-loop turn, from its first broadcast. */
+/** The current event-loop turn, once it may have several broadcasts. */
 interface Turn {
   broadcasts: number;
   /** Looked up at the second broadcast, to save a lookup for each further one. */
@@ -70,6 +74,8 @@ export class Outbox {
   #turn: Turn | undefined;
   /** Whether the last turn with a broadcast had several. If not, the next broadcast does not wait for others. */
   #expectsBurst = false;
+  /** The event loop's total idle time at the last broadcast. */
+  #idleTime: number | undefined;
   /** The messages that each server was not sent since its last one. It must not mistake them for a loss. */
   readonly #unsent = new WeakMap<Server, BatchEntry>();
   readonly #recentJoins = new RecentJoins();
@@ -82,16 +88,18 @@ export class Outbox {
   }
 
   /** Sends a message to all relevant servers. Returns its encoded form, unless it could not be encoded. */
-  publish(message: Message, sequence: number): Buffer | undefined {
+  publish(message: Message, sequence: number): Encoded | undefined {
     const { own } = this.#log;
     const before = own.position;
     const after = isNumbered(message) ? before + 1 : before;
     if (message.expiresAt !== undefined && isRequest(message))
       message.deadline = toClusterTime(this.#membership.node, message.expiresAt);
     const envelope: Envelope = [own.id, sequence, message, 1, after];
-    let bytes: Buffer | undefined;
+    let bytes: Encoded | undefined;
     try {
       bytes = encodeEnvelope(envelope);
+      // The logs share one buffer.
+      if (this.#log.keepsMessages) bytes = toBuffer(bytes);
       this.#checkSize(bytes);
     } catch (error) {
       warn(error as Error);
@@ -145,7 +153,7 @@ export class Outbox {
     Outbox.#queuing = undefined;
     this.#queue = [];
     this.#queuedBytes = 0;
-    let common: Buffer[] | undefined;
+    let common: Encoded[] | undefined;
     for (const [name, server] of content === "transient" ? this.#servers.others : this.#servers.recipients()) {
       if (server.hasPositions && this.isSelective) this.#sendSelected(name, server, queue, content);
       else if (server.hasPositions) this.#send(name, server, (common ??= this.#encode(queue)), content);
@@ -170,20 +178,35 @@ export class Outbox {
     if (rooms.every(isPlainRoom)) queued.rooms = rooms;
     if (this.isSelective && !this.#recentJoins.hasAny(rooms))
       tryOrWarn(() => (queued.nodes = sockets.nodesWith(rooms)));
-    if (!this.#isBatching || this.#queuedBytes >= BATCH_BYTES || !(this.#turn ?? this.#expectsBurst)) this.flush();
-    const turn = (this.#turn ??= this.#startTurn());
-    turn.broadcasts++;
-    if (turn.hasRustSockets === false) return;
+    const turn = this.#countInTurn();
+    if (!turn || !this.#isBatching || this.#queuedBytes >= BATCH_BYTES) this.flush();
+    if (turn?.hasRustSockets === false) return;
     tryOrWarn(() => {
-      if (turn.broadcasts > 1 && !(turn.hasRustSockets ??= sockets.mayHaveRustSockets())) return;
+      if (turn && turn.broadcasts > 1 && !(turn.hasRustSockets ??= sockets.mayHaveRustSockets())) return;
       sockets.sendToRust(rooms, except, (data.packet as Packet).data);
     });
   }
 
-  #startTurn(): Turn {
-    const turn = { broadcasts: 0 };
+  /**
+   * Returns the turn whose end a broadcast should wait for. Being notified of that end is expensive, so there is none
+   * unless a burst is expected, or the event loop has not been idle since the last broadcast.
+   */
+  #countInTurn(): Turn | undefined {
+    if (!this.#turn) {
+      const { idleTime } = performance.nodeTiming;
+      const isSecond = idleTime === this.#idleTime;
+      this.#idleTime = idleTime;
+      if (!isSecond && !this.#expectsBurst) return undefined;
+      this.#turn = this.#startTurn(this.#expectsBurst ? 0 : 1);
+    }
+    this.#turn.broadcasts++;
+    return this.#turn;
+  }
+
+  #startTurn(broadcasts: number): Turn {
+    const turn = { broadcasts };
     setImmediate(() => {
-      this.#turn = undefined;
+      this.#turn = this.#idleTime = undefined;
       this.#expectsBurst = turn.broadcasts > 1;
       this.flush();
     });
@@ -219,16 +242,18 @@ export class Outbox {
     this.#send(name, server, this.#encode(entries), content);
   }
 
-  #encode(entries: BatchEntry[]): Buffer[] {
+  #encode(entries: BatchEntry[]): Encoded[] {
     return encodeBatches(this.#log.own.id, entries, this.#membership.maxPayloadBytes);
   }
 
-  #send(name: string, server: Server | undefined, payloads: Buffer[], content: Content): void {
+  #send(name: string, server: Server | undefined, payloads: Encoded[], content: Content): void {
     for (const payload of payloads) this.#membership.send(name, server, payload, content);
   }
 
-  #checkSize({ length }: Buffer): void {
+  #checkSize(message: Encoded): void {
     const { maxMessageBytes: limit, maxPayloadBytes } = this.#membership;
+    if (message.length * MAX_BYTES_PER_CHARACTER <= maxPayloadBytes) return;
+    const length = Buffer.byteLength(message);
     if (length > maxPayloadBytes)
       throw new Error(
         `a message was not sent to other Socket.IO servers: it has ${String(length + limit - maxPayloadBytes)} bytes, over the limit of ${String(limit)} (max_message_bytes)`,

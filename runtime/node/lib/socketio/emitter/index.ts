@@ -1,7 +1,7 @@
 // Socket.IO emitter: sends to the sockets of all servers from a process that is not a server.
 import { type HeadcountError, createError } from "../../errors.js";
 import type { Room, SocketInfo } from "../../game/rooms.js";
-import { encode, encodeForClients } from "../protocol/codec.js";
+import { encode, encodeForClients, toBuffer } from "../protocol/codec.js";
 import { EmitterConnection } from "./connection.js";
 import { checkEvent, checkServerEvent } from "../protocol/events.js";
 import { warn } from "../warnings.js";
@@ -157,7 +157,7 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
         rooms,
         except,
         isVolatile,
-        event: encodeForClients([event, ...args]),
+        event: toBuffer(encodeForClients([event, ...args])),
       })) as number;
     });
   }

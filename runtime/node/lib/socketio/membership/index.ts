@@ -9,6 +9,7 @@ import type { Ending } from "../../data/presence.js";
 import type { NodeState } from "./absence.js";
 import { heldNodes, stateOf } from "./cluster-view.js";
 import { EmitterHandlers, type EmitterListener } from "../emitter/handlers.js";
+import type { Encoded } from "../protocol/codec.js";
 import { inboxTopic, nodeTopic } from "../protocol/names.js";
 import { RUN_ID_BYTES, addressTo, listenOnNode } from "./node-inbox.js";
 import { ID_SEPARATOR, ServerList, type ServerListListener, type ServerRecord } from "./server-list.js";
@@ -28,7 +29,7 @@ export type Content = "packets" | "control" | "transient";
 export interface MembershipListener extends RegistryHost, Omit<ServerListListener, "changed"> {
   emitters: EmitterListener;
   /** Another server has sent a message. */
-  message(bytes: Buffer): void;
+  message(payload: Encoded): void;
   /** Messages to this server may have been lost. */
   interrupted(): void;
   /** The node is about to leave the cluster. */
@@ -157,7 +158,7 @@ export class Membership {
   }
 
   async #subscribe(): Promise<Ending> {
-    const message = (bytes: Buffer): void => this.#listener.message(bytes);
+    const message = (payload: Encoded): void => this.#listener.message(payload);
     const gap = (): void => {
       if (!this.#hasLeft) this.#listener.interrupted();
     };
@@ -221,7 +222,7 @@ export class Membership {
     return state === "down" && this.#hasLeft ? "gone" : state;
   }
 
-  send(name: string, server: Server | undefined, payload: Buffer, content: Content): void {
+  send(name: string, server: Server | undefined, payload: Encoded, content: Content): void {
     const { presence } = this.node;
     const [topic, bytes] =
       server?.isOld === false

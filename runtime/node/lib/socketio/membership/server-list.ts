@@ -32,7 +32,7 @@ export interface ServerListListener {
 }
 
 function parseRecord(text: string | null): ServerRecord | undefined {
-  const record = tryDecode(Buffer.from(text ?? "null")) as Partial<ServerRecord> | null | undefined;
+  const record = tryDecode(text ?? "null") as Partial<ServerRecord> | null | undefined;
   return typeof record?.application === "string" &&
     typeof record.runId === "string" &&
     record.runId.length === RUN_ID_BYTES

@@ -2,7 +2,7 @@
 import { type Dispatcher, invokeCallback, nextCallId } from "../../native/dispatcher.js";
 import { type NativeValue, native } from "../../native/index.js";
 import type { SocketInfo } from "../../game/rooms.js";
-import { tryDecode } from "../protocol/codec.js";
+import { type Encoded, tryDecode } from "../protocol/codec.js";
 import { roomToString } from "../protocol/room-names.js";
 import { warn } from "../warnings.js";
 import { sleep, wallTime } from "../../timers.js";
@@ -69,7 +69,7 @@ export class Sockets {
               listener.moved(joined === 1, moved);
               return;
             }
-            const event = tryDecode(Buffer.from(packet as string));
+            const event = tryDecode(packet as Encoded);
             if (Array.isArray(event)) listener.event(event);
           }),
         // If the node has stopped, the server continues alone and keeps its sockets.

@@ -5,36 +5,43 @@
 // with `[` or a zero byte instead.
 import type { Room } from "socket.io-adapter";
 
+import { type Encoded, toBuffer } from "./codec.js";
 import { type Positions, malformedMessage } from "./messages.js";
 
 const VERSION = 1;
 const LINE_FEED = 10;
 
+/** A single message up to this length is sent without a header, which would take as long to decode. */
+const MAX_UNBATCHED_LENGTH = 256;
+
 export interface BatchEntry extends Positions {
   /** The encoded message. It is absent if the messages between the positions were for other servers only. */
-  bytes?: Buffer;
+  bytes?: Encoded;
   /** The rooms of a broadcast. If there are none, every server must decode the message. */
   rooms: Room[];
 }
 
 type HeaderEntry = [before: number, after: number, length: number, rooms: Room[]];
 
-export const isBatch = (bytes: Buffer): boolean => bytes[0] === VERSION;
+export const isBatch = (bytes: Encoded): bytes is Buffer => typeof bytes !== "string" && bytes[0] === VERSION;
 
 /** Encodes entries as payloads of at most `limit` bytes. Each message must itself be within the limit. */
-export function encodeBatches(runId: string, entries: BatchEntry[], limit: number): Buffer[] {
+export function encodeBatches(runId: string, entries: BatchEntry[], limit: number): Encoded[] {
   if (entries.length === 0) return [];
   const single = entries.length === 1 ? entries[0] : undefined;
-  if (single?.bytes && single.rooms.length === 0) return [single.bytes];
-  const header = entries.map(({ before, after, bytes, rooms }): HeaderEntry => [
+  if (single?.bytes && (single.rooms.length === 0 || single.bytes.length <= MAX_UNBATCHED_LENGTH))
+    return [single.bytes];
+  const messages = entries.map(({ bytes = "" }) => toBuffer(bytes));
+  const header = entries.map(({ before, after, rooms }, at): HeaderEntry => [
     before,
     after,
-    bytes?.length ?? 0,
+    messages[at]?.length ?? 0,
     rooms,
   ]);
-  const parts: Buffer[] = [Buffer.from(`${String.fromCharCode(VERSION)}${JSON.stringify([runId, header])}\n`)];
-  for (const { bytes } of entries) if (bytes) parts.push(bytes);
-  const batch = Buffer.concat(parts);
+  const batch = Buffer.concat([
+    Buffer.from(`${String.fromCharCode(VERSION)}${JSON.stringify([runId, header])}\n`),
+    ...messages,
+  ]);
   if (batch.length <= limit) return [batch];
   if (single) return [single.bytes ?? batch];
   const half = entries.length >> 1;

@@ -9,6 +9,11 @@ const PLACEHOLDER_KEY = randomBytes(9).toString("base64");
 /** The depth at which the scan of a value stops, because the value may be circular. */
 const MAX_SCAN_DEPTH = 32;
 
+/** An encoded value. Plain JSON may stay a string, which costs much less than a buffer. */
+export type Encoded = string | Buffer;
+
+export const toBuffer = (encoded: Encoded): Buffer => (typeof encoded === "string" ? Buffer.from(encoded) : encoded);
+
 interface Header {
   mark: string;
   lengths: number[];
@@ -24,11 +29,11 @@ function bytesOf(value: unknown): Uint8Array | undefined {
 
 /** Encodes JSON values and binary data. */
 export function encode(value: unknown): Buffer {
-  return encodeWith(value, false);
+  return toBuffer(encodeWith(value, false));
 }
 
 /** Like `encode`, but also preserves dates and non-finite numbers, which a custom parser can exchange with clients. */
-export function encodeForClients(value: unknown): Buffer {
+export function encodeForClients(value: unknown): Encoded {
   return encodeWith(value, true);
 }
 
@@ -46,8 +51,8 @@ function isPlainJson(value: unknown, depth: number): boolean {
   return true;
 }
 
-function encodeWith(value: unknown, keepsNonJson: boolean): Buffer {
-  if (isPlainJson(value, 0)) return Buffer.from(JSON.stringify(value));
+function encodeWith(value: unknown, keepsNonJson: boolean): Encoded {
+  if (isPlainJson(value, 0)) return JSON.stringify(value);
   const attachments: Uint8Array[] = [];
   let hasNonJson = false as boolean;
   // Replace binary values through their parent. Otherwise `Buffer.toJSON` first converts them to arrays of numbers.
@@ -63,7 +68,7 @@ function encodeWith(value: unknown, keepsNonJson: boolean): Buffer {
     }
     return copy ?? parent;
   });
-  if (attachments.length === 0 && !hasNonJson) return Buffer.from(text);
+  if (attachments.length === 0 && !hasNonJson) return text;
   const lengths = attachments.map((attachment) => attachment.byteLength);
   const nonJson = hasNonJson ? `,"nonJson":${JSON.stringify(findNonJson(value))}` : "";
   const head = Buffer.from(
@@ -74,7 +79,8 @@ function encodeWith(value: unknown, keepsNonJson: boolean): Buffer {
   return Buffer.concat([size, head, ...attachments]);
 }
 
-export function decode(bytes: Buffer): unknown {
+export function decode(bytes: Encoded): unknown {
+  if (typeof bytes === "string") return JSON.parse(bytes);
   // JSON text never starts with a zero byte.
   if (bytes[0] !== 0) return JSON.parse(bytes.toString());
   let position = 5 + bytes.readUInt32BE(1);
@@ -92,7 +98,7 @@ export function decode(bytes: Buffer): unknown {
 }
 
 /** Like `decode`, but returns `undefined` for invalid input, which another application may have sent. */
-export function tryDecode(bytes: Buffer): unknown {
+export function tryDecode(bytes: Encoded): unknown {
   try {
     return decode(bytes);
   } catch {

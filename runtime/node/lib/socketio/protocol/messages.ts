@@ -9,7 +9,7 @@ import {
   type Room,
 } from "socket.io-adapter";
 
-import { decode, encode, encodeForClients, tryDecode } from "./codec.js";
+import { type Encoded, decode, encode, encodeForClients, tryDecode } from "./codec.js";
 import { wallTime } from "../../timers.js";
 
 interface Addressed {
@@ -267,7 +267,7 @@ function isMessage(value: unknown): value is Message {
 }
 
 /** Encodes a message for other servers. As with the Redis adapter, values that only servers exchange are JSON. */
-export function encodeEnvelope(envelope: Envelope): Buffer {
+export function encodeEnvelope(envelope: Envelope): Encoded {
   const [runId, sequence, message, , position] = envelope;
   if (position !== undefined && isPlainBroadcast(message)) {
     const { packet, opts } = message.data as { packet: Packet; opts: Options };
@@ -310,10 +310,10 @@ function expand(value: unknown): unknown {
 }
 
 /** Encodes a message again for servers up to version 0.1.4, which cannot read compact envelopes. */
-export const toFullEnvelope = (bytes: Buffer): Buffer => encodeForClients(expand(decode(bytes)));
+export const toFullEnvelope = (bytes: Encoded): Encoded => encodeForClients(expand(decode(bytes)));
 
 /** Decodes and validates a message from another server. Any application can publish to the same topic. */
-export function decodeEnvelope(bytes: Buffer): Envelope {
+export function decodeEnvelope(bytes: Encoded): Envelope {
   const value = expand(tryDecode(bytes));
   if (
     Array.isArray(value) &&

@@ -64,6 +64,41 @@ test("a batch is split to fit max_message_bytes", TIMEOUT, async () => {
   assert.equal(receiver.losses(), 0);
 });
 
+test("a single broadcast keeps any text, and binary data that looks like text", TIMEOUT, async () => {
+  const { sender, socket } = await startPair();
+  const values = [
+    "\ufeffпривет 🎲",
+    "\ud83c",
+    "é".repeat(300),
+    "é".repeat(3000),
+    Buffer.from("[text]"),
+    Buffer.of(255),
+  ];
+  for (const [index, value] of values.entries()) {
+    sender.io.to(7).emit("news", value);
+    await until(() => news(socket), values.slice(0, index + 1));
+  }
+});
+
+test("max_message_bytes counts bytes, not characters", TIMEOUT, async (context) => {
+  const { sender, receiver, socket } = await startPair({ node: { limits: { maxMessageBytes: 1000 } } });
+  const warn = context.mock.method(process, "emitWarning", () => {});
+  for (const text of ["界".repeat(400), "界".repeat(200)]) sender.io.to(7).emit("news", text);
+  await until(() => news(socket), ["界".repeat(200)]);
+  assert.match(warn.mock.calls[0].arguments[0], /over the limit of 1000/);
+  assert.equal(receiver.losses(), 0);
+});
+
+test("a room name that the cluster rejects does not keep a socket out of its other rooms", TIMEOUT, async (context) => {
+  const { sender, receiver } = await startPair();
+  const warn = context.mock.method(process, "emitWarning", () => {});
+  const [socket] = receiver.io.of("/").sockets.values();
+  socket.join(["before", "a\0b", "after"]);
+  const isListed = async (room) => (await sender.adapter.allRooms()).has(room);
+  await until(async () => (await isListed("before")) && isListed("after"));
+  assert.equal(warn.mock.callCount(), 1);
+});
+
 for (const [name, stop] of Object.entries({
   "the server closes": ({ end }) => end(),
   "the node leaves": ({ node }) => node.leave(),
