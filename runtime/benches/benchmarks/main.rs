@@ -15,6 +15,7 @@ mod cluster;
 mod compare;
 mod harness;
 mod history;
+mod million;
 mod players;
 mod queries;
 mod resp;
@@ -32,7 +33,7 @@ use harness::measure::{BENCH_FLAG, subprocess};
 /// A benchmark's entry point. It takes the arguments that follow its name.
 type Run = fn(&[String]);
 
-const BENCHMARKS: [(&str, Run); 17] = [
+const BENCHMARKS: [(&str, Run); 18] = [
     ("actors", actors::run),
     ("atomic", cluster::atomic::run),
     ("backends", backends::run),
@@ -43,6 +44,7 @@ const BENCHMARKS: [(&str, Run); 17] = [
     ("disk", cluster::disk::run),
     ("failover", cluster::failover::run),
     ("history", history::run),
+    ("million", million::run),
     ("players", players::run),
     ("presence", |_| cluster::presence::run()),
     ("queries", |_| queries::run()),
