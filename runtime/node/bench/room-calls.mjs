@@ -1,37 +1,30 @@
-// Compares Colyseus' remote room calls with those on Redis, which has two replicas. It needs Linux.
+// Compares Colyseus' remote room calls with those on one Redis. It needs Linux.
 //
 //   runtime/node/build && node bench/room-calls.mjs [servers]     (in the directory that the build prints)
-import { fork, spawn } from "node:child_process";
+import { fork } from "node:child_process";
 import { once } from "node:events";
-import fs from "node:fs";
-import net from "node:net";
-import os from "node:os";
-import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
+
+import { cpuMicroseconds, median } from "./processes.mjs";
+import { startRedis } from "./redis.mjs";
 
 const ROUNDS = 9;
 const TIMEOUT_MS = 20_000;
 const WARM_UP = { ticks: 100, callsPerTick: 50 };
 const LOADS = { "one at a time": { ticks: 300, callsPerTick: 1 }, "50 a tick": { ticks: 30, callsPerTick: 50 } };
 
-const median = (values) => values.sort((a, b) => a - b)[values.length >> 1];
-
 const started = [];
 
 async function main(count) {
   if (!(Number.isInteger(count) && count >= 3 && count <= 32))
     throw new Error("the number of servers must be from 3 to 32");
-  const directory = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
+  const redis = await startRedis();
   process.on("exit", () => {
     for (const child of started) child.kill("SIGKILL");
-    fs.rmSync(directory, { recursive: true, maxRetries: 5 });
   });
-  for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
-  const primary = await startRedis(directory);
-  const stores = [primary, await startRedis(directory, primary), await startRedis(directory, primary)];
   const clusters = [
-    { name: "Redis", servers: await startServers(count, { redisPort: primary.port }), stores },
+    { name: "Redis", servers: await startServers(count, { redisPort: redis.port }), stores: [redis] },
     { name: "headcount", servers: await startServers(count, {}), stores: [] },
   ];
   const samples = {};
@@ -41,12 +34,12 @@ async function main(count) {
   for (const [label, load] of Object.entries(LOADS)) {
     for (let round = 0; round < ROUNDS; round++) {
       for (const { name, servers, stores } of clusters) {
-        const before = cpuTime([...servers, ...stores]);
+        const before = cpuMicroseconds([...servers, ...stores]);
         const latency = await run(servers, load);
         record(
           `CPU for each call, ${label}`,
           name,
-          (cpuTime([...servers, ...stores]) - before) / load.ticks / load.callsPerTick,
+          (cpuMicroseconds([...servers, ...stores]) - before) / load.ticks / load.callsPerTick,
         );
         if (load.callsPerTick === 1) record("latency", name, latency);
       }
@@ -70,34 +63,6 @@ async function main(count) {
   process.exit();
 }
 
-/** Resolves once it accepts connections or, as a replica, has synchronized. */
-async function startRedis(directory, primary) {
-  const free = net.createServer().listen(0, "127.0.0.1");
-  await once(free, "listening");
-  const { port } = free.address();
-  await once(free.close(), "close");
-  const role = primary ? ["--replicaof", "127.0.0.1", primary.port] : ["--repl-diskless-sync-delay", 0];
-  const child = spawn("redis-server", [
-    "--bind",
-    "127.0.0.1",
-    "--port",
-    port,
-    "--save",
-    "",
-    "--dir",
-    directory,
-    "--dbfilename",
-    `${port}.rdb`,
-    ...role,
-  ]);
-  started.push(child);
-  let log = "";
-  child.stdout.on("data", (data) => (log += data));
-  const signal = globalThis.AbortSignal.timeout(TIMEOUT_MS);
-  while (!log.includes(primary ? "Finished with success" : "Ready to accept")) await sleep(20, undefined, { signal });
-  return Object.assign(child, { port });
-}
-
 async function startServers(count, options) {
   const seeds = [];
   for (let index = 0; index < count; index++) {
@@ -114,14 +79,6 @@ const nextMessage = async (child) =>
 function run([caller], load) {
   caller.send(load);
   return nextMessage(caller);
-}
-
-/** The processor time of all threads of these processes, in microseconds. */
-function cpuTime(children) {
-  const files = children.flatMap(({ pid }) =>
-    fs.readdirSync(`/proc/${pid}/task`).map((thread) => `/proc/${pid}/task/${thread}/schedstat`),
-  );
-  return files.reduce((sum, file) => sum + parseInt(fs.readFileSync(file, "utf8")) / 1000, 0);
 }
 
 async function serve({ redisPort, index, seeds }) {

@@ -1,5 +1,5 @@
 // Compares the CPU time and latency of the Redis and headcount adapters. CPU time is summed over the Socket.IO servers
-// and Redis with two replicas, and excludes the clients. The adapters take turns, and each result is a median.
+// and one Redis, and excludes the clients. The adapters take turns, and each result is a median. It needs Linux.
 //
 //   runtime/node/build && node bench/socketio.mjs [servers]     (in the directory that the build prints)
 import { fork } from "node:child_process";
@@ -11,10 +11,11 @@ import { fileURLToPath } from "node:url";
 import { createAdapter as createRedisAdapter } from "@socket.io/redis-adapter";
 import { Node } from "headcount";
 import { createAdapter } from "headcount/socket.io";
-import { createClient } from "redis";
+import { Redis } from "ioredis";
 import { Server } from "socket.io";
 import { io as connect } from "socket.io-client";
 
+import { cpuMicroseconds, median } from "./processes.mjs";
 import { startRedis } from "./redis.mjs";
 
 const CLIENTS_PER_SERVER = 50;
@@ -22,6 +23,11 @@ const ROUNDS = 5;
 const TICK_MS = 8;
 const LATENCY_SAMPLES = 500;
 const DELIVERY_TIMEOUT_MS = 60_000;
+
+const CLIENTS_WITH_FRIENDS = 120;
+const FRIENDS = 100;
+const USERS = 20_000;
+const REPLICATION_MS = 200;
 
 const MOVE = { x: 12.5, y: 7, name: "ann" };
 const STATE = {
@@ -36,60 +42,54 @@ const WORKLOADS = {
   "all clients": { target: "all", payload: MOVE, ticks: 2, perTick: 50 },
 };
 
-const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
-const sum = (values) => values.reduce((total, value) => total + value, 0);
-const connectToRedis = (port) => createClient({ url: `redis://127.0.0.1:${port}` }).connect();
+const connectToRedis = (port) => new Redis(port, "127.0.0.1");
 
 async function serve({ redisPort, seeds }) {
   const node = redisPort ? undefined : await Node.start({ listen: "127.0.0.1:0", seeds });
   await node?.ready();
-  const adapter = node
-    ? createAdapter(node)
-    : createRedisAdapter(await connectToRedis(redisPort), await connectToRedis(redisPort));
+  const adapter = node ? createAdapter(node) : createRedisAdapter(connectToRedis(redisPort), connectToRedis(redisPort));
   const http = createServer();
   const io = new Server(http, { adapter });
   const targets = { room: [], socket: [], all: ["all"] };
   io.on("connection", (socket) => {
-    const { room } = socket.handshake.auth;
+    const { room, friends } = socket.handshake.auth;
+    if (friends) return socket.join(friends);
     socket.join(["all", room]);
     targets.room.push(room);
     targets.socket.push(socket.id);
     socket.on("say", () => io.to(room).emit("said"));
   });
-  // Runs a workload, if there is one, and replies with the CPU time so far.
-  process.on("message", async ({ target, payload, ticks = 0, perTick }) => {
+  // Runs a workload, and replies at its end.
+  process.on("message", async ({ target, payload, ticks, perTick }) => {
     for (let tick = 0; tick < ticks; tick++) {
       for (let n = 0; n < perTick; n++)
         io.to(targets[target][(tick + n) % targets[target].length]).emit("update", payload);
       await sleep(TICK_MS);
     }
-    process.send(sum(Object.values(process.cpuUsage())));
+    process.send(null);
   });
   process.on("disconnect", () => process.exit());
   http.listen(0, "127.0.0.1", () => process.send({ port: http.address().port, address: node?.me().address }));
 }
 
-async function ask(server, workload = {}) {
+async function ask(server, workload) {
   server.send(workload);
   return (await once(server, "message"))[0];
 }
 
-/** Starts servers and their clients. They use the first of `redisPorts`, or headcount if there is none. */
-async function startCluster(size, redisPorts = []) {
-  const cluster = { servers: [], clients: [], redis: await Promise.all(redisPorts.map(connectToRedis)), received: 0 };
+/** Starts servers and their clients. They use `redis`, or without it headcount. */
+async function startCluster(size, redis) {
+  const cluster = { servers: [], ports: [], clients: [], stores: redis ? [redis] : [], received: 0 };
   const seeds = [];
   for (let index = 0; index < size; index++) {
-    const server = fork(fileURLToPath(import.meta.url), ["serve", JSON.stringify({ redisPort: redisPorts[0], seeds })]);
+    const server = fork(fileURLToPath(import.meta.url), ["serve", JSON.stringify({ redisPort: redis?.port, seeds })]);
     const [{ port, address }] = await once(server, "message");
     seeds.push(address);
     cluster.servers.push(server);
+    cluster.ports.push(port);
     for (let n = 0; n < CLIENTS_PER_SERVER; n++) {
       // A room has two clients on each of two servers.
-      const client = connect(`http://127.0.0.1:${port}`, {
-        transports: ["websocket"],
-        forceNew: true,
-        auth: { room: `room:${index >> 1}:${n >> 1}` },
-      });
+      const client = connectTo(port, { room: `room:${index >> 1}:${n >> 1}` });
       cluster.clients.push(client.on("update", () => cluster.received++));
       await once(client, "connect");
     }
@@ -97,16 +97,14 @@ async function startCluster(size, redisPorts = []) {
   return cluster;
 }
 
-async function cpuMicroseconds({ servers, redis }) {
-  const ofRedis = async (client) =>
-    sum([...(await client.info("cpu")).matchAll(/used_cpu_(?:sys|user):(\S+)/g)].map(([, seconds]) => seconds * 1e6));
-  return sum(await Promise.all([...servers.map((server) => ask(server)), ...redis.map(ofRedis)]));
-}
+const connectTo = (port, auth) =>
+  connect(`http://127.0.0.1:${port}`, { transports: ["websocket"], forceNew: true, auth });
+const cpuOf = ({ servers, stores }) => cpuMicroseconds([...servers, ...stores]);
 
 async function cpuPerBroadcast(cluster, workload) {
   const broadcasts = workload.ticks * workload.perTick;
   const expected = cluster.received + broadcasts * { room: 4, socket: 1, all: cluster.clients.length }[workload.target];
-  const before = await cpuMicroseconds(cluster);
+  const before = cpuOf(cluster);
   await ask(cluster.servers[0], workload);
   const deadline = performance.now() + DELIVERY_TIMEOUT_MS;
   while (cluster.received !== expected) {
@@ -114,7 +112,18 @@ async function cpuPerBroadcast(cluster, workload) {
       throw new Error(`the clients have received ${cluster.received} of ${expected} packets`);
     await sleep(TICK_MS);
   }
-  return ((await cpuMicroseconds(cluster)) - before) / broadcasts;
+  return (cpuOf(cluster) - before) / broadcasts;
+}
+
+/** Connects clients that each join a room for each friend. The Redis adapter keeps rooms in their process. */
+async function cpuPerConnection(cluster) {
+  const before = cpuOf(cluster);
+  for (let n = 0; n < CLIENTS_WITH_FRIENDS; n += cluster.ports.length) {
+    const friends = () => Array.from({ length: FRIENDS }, () => `friend:${Math.floor(Math.random() * USERS)}`);
+    await Promise.all(cluster.ports.map((port) => once(connectTo(port, { friends: friends() }), "connect")));
+  }
+  await sleep(REPLICATION_MS);
+  return (cpuOf(cluster) - before) / CLIENTS_WITH_FRIENDS;
 }
 
 /** The microseconds from one client to another of its room on the next server. */
@@ -137,22 +146,13 @@ async function compare(clusters, rounds, measure) {
 
 async function main(size) {
   if (!Number.isInteger(size) || size < 2) throw new Error("the number of servers must be at least 2");
-  const redis = [await startRedis()];
-  process.on("exit", () => redis.forEach(({ end }) => end()));
-  while (redis.length < 3) redis.push(await startRedis("--replicaof", "127.0.0.1", redis[0].port));
-  const clusters = [
-    await startCluster(size),
-    await startCluster(
-      size,
-      redis.map(({ port }) => port),
-    ),
-  ];
-  if ((await clusters[1].redis[0].wait(2, DELIVERY_TIMEOUT_MS)) < 2)
-    throw new Error("the Redis replicas have not connected");
+  const redis = await startRedis();
+  const clusters = [await startCluster(size), await startCluster(size, redis)];
   const rows = {};
   for (const [name, workload] of Object.entries(WORKLOADS))
     rows[`CPU us: ${name}`] = await compare(clusters, ROUNDS, (cluster) => cpuPerBroadcast(cluster, workload));
   rows["latency, us"] = await compare(clusters, LATENCY_SAMPLES, latency);
+  rows[`CPU us: connecting with ${FRIENDS} rooms`] = await compare(clusters, ROUNDS, cpuPerConnection);
   console.table(rows);
   for (const server of clusters.flatMap(({ servers }) => servers)) server.kill("SIGKILL");
   process.exit();

@@ -25,6 +25,10 @@ impl Server {
         Self::redis_with("redis-server", &[])
     }
 
+    pub(crate) fn valkey() -> Result<Self, Unavailable> {
+        Self::redis_with("valkey-server", &[])
+    }
+
     /// Redis with two replicas. Each process has these settings.
     pub(crate) fn replicated_redis(settings: &[&str]) -> Result<Self, Unavailable> {
         Self::replicated("redis-server", settings)

@@ -1,7 +1,8 @@
-//! Players on WebSocket connections: the example `lobby` as a cluster and in a single process.
+//! Players on WebSocket connections: the example `lobby` as a cluster and in a single process, and
+//! the same lobby written with the crate `redis`.
 //!
-//! `cargo bench -p headcount --all-features -- players [ARGS]` needs Linux. It builds the lobby,
-//! unless `LOBBY_BINARY` names one.
+//! `cargo bench -p headcount --all-features -- players [ARGS]` needs Linux and `valkey-server`. It
+//! builds both lobbies, unless `LOBBY_DIRECTORY` has their executables.
 //!
 //! - `[COUNT [ROUNDS]]` compares CPU time and latency. The clients' CPU time is not counted.
 //! - `most` adds players until the 99th percentile exceeds 50 ms. The clients share the cores.
@@ -23,7 +24,7 @@ use crate::harness::competitor::Competitor;
 use crate::harness::measure::{median, run_in_subprocess, subprocess};
 
 const PLAYERS: usize = 1_200;
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 7;
 const WARM_UP: Duration = Duration::from_secs(2);
 const WINDOW: Duration = Duration::from_secs(8);
 

@@ -1,6 +1,6 @@
 //! The Redis port of one node and of three, compared with `redis-server` under `redis-benchmark`.
 //!
-//! The rival of three nodes is Redis with two replicas.
+//! The rivals of three nodes are one Redis, and Redis with two replicas.
 //!
 //! `cargo bench -p headcount --all-features -- resp [ARGS]` needs both programs, and Linux.
 //!
@@ -27,7 +27,7 @@ use crate::harness::competitor::Unavailable;
 use crate::harness::measure::median;
 use crate::harness::servers::{PROGRAM, Server, call, connect, send_command, wait_for_reply};
 
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 
 const PLAYERS: usize = 1_000_000;
 
@@ -208,7 +208,7 @@ fn compare_primary_mode() -> Result<(), Unavailable> {
         "{:<40}{:>8}{:>8}{:>8}  |{:>8}{:>8}",
         "", "Redis", "nodes", "ratio", "Redis", "nodes"
     );
-    let redis = Server::replicated_redis(&[])?;
+    let redis = Server::redis()?;
     let row = |name: &str, nodes: &Server, command: &str| {
         let mut samples = [Vec::new(), Vec::new()];
         for round in 0..2 * ROUNDS {

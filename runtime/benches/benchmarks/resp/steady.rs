@@ -1,4 +1,5 @@
-//! Commands at a steady rate and in pipelines, on three nodes and on Valkey with two replicas.
+//! Commands at a steady rate and in pipelines, on three nodes, on one Valkey, and on Valkey with
+//! two replicas, which also keeps three copies.
 //!
 //! At a steady rate, clients are spread over the nodes in local mode, and otherwise use the primary.
 //! Pipelines go to one server.
@@ -8,10 +9,11 @@ use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
 use super::majority::MAJORITY;
-use super::{ROUNDS, Server, Unavailable, call, connect, median, wait_for_reply};
+use super::{Server, Unavailable, call, connect, median, wait_for_reply};
 use crate::harness::process;
 
-const DURATION: Duration = Duration::from_secs(2);
+const ROUNDS: usize = 5;
+const DURATION: Duration = Duration::from_secs(1);
 const PIPELINED_COMMANDS: u32 = 80_000;
 const CLIENTS: u32 = 24;
 const KEYS: usize = 10_000;
@@ -33,10 +35,11 @@ enum Mode {
 
 /// Measures three nodes of the `headcount` binary `program`.
 pub(super) fn compare(program: &str) -> Result<(), Unavailable> {
-    let valkey = Server::replicated_valkey()?;
-    println!("CPU us per command, summed over three servers");
-    println!("{:36}{:^24}|{:^24}", "", "steady", "pipelines of 16");
-    let columns = format!("{:>8}{:>8}{:>8}", "Valkey", "nodes", "ratio");
+    let (valkey, replicated) = (Server::valkey()?, Server::replicated_valkey()?);
+    println!("CPU us per command, summed over the processes; the ratio is to one Valkey");
+    println!("{:36}{:^40}|{:^40}", "", "steady", "pipelines of 16");
+    let columns = ["Valkey", "replicas", "nodes", "ratio"].map(|it| format!("{it:>10}"));
+    let columns = columns.concat();
     println!("{:36}{columns}|{columns}", "");
     let publish = format!("PUBLISH r:__rand_int__ {}", "x".repeat(100));
     for (mode, commands) in [
@@ -46,13 +49,10 @@ pub(super) fn compare(program: &str) -> Result<(), Unavailable> {
     ] {
         let nodes = start_nodes(program, mode);
         for command in commands {
-            compare_command([&valkey, &nodes], mode, command)?;
+            compare_command([&valkey, &replicated, &nodes], mode, command)?;
         }
     }
-    let servers = [
-        Server::replicated_valkey()?,
-        start_nodes(program, Mode::Local),
-    ];
+    let servers = [Server::valkey()?, start_nodes(program, Mode::Local)];
     let [valkey, nodes] = servers.each_ref().map(bytes_per_topic);
     println!("\nbytes for a topic with one subscriber: Valkey {valkey:.0}, nodes {nodes:.0}");
     Ok(())
@@ -68,16 +68,16 @@ fn start_nodes(program: &str, mode: Mode) -> Server {
     nodes
 }
 
-fn compare_command(servers: [&Server; 2], mode: Mode, command: &str) -> Result<(), Unavailable> {
+fn compare_command(servers: [&Server; 3], mode: Mode, command: &str) -> Result<(), Unavailable> {
     let name = command.split(' ').next().unwrap_or_default();
     let (rate, names, topics) = match name {
         "PUBLISH" => (2_000, TOPICS, TOPICS),
         _ => (4_000, KEYS, 0),
     };
-    let [mut steady, mut piped] = [(); 2].map(|()| [Vec::new(), Vec::new()]);
-    for round in 0..2 * ROUNDS {
-        let (side, server) = (round % 2, servers[round % 2]);
-        let entries = if side == 1 && mode == Mode::Local {
+    let [mut steady, mut piped] = [(); 2].map(|()| servers.map(|_| Vec::new()));
+    for (side, server) in (0..ROUNDS).flat_map(|_| servers.into_iter().enumerate()) {
+        let is_nodes = side == servers.len() - 1;
+        let entries = if is_nodes && mode == Mode::Local {
             3
         } else {
             1
@@ -101,8 +101,11 @@ fn compare_command(servers: [&Server; 2], mode: Mode, command: &str) -> Result<(
         })?;
     }
     let [steady, piped] = [steady, piped].map(|samples| {
-        let [valkey, nodes] = samples.map(median);
-        format!("{valkey:8.1}{nodes:8.1}{:8.2}", nodes / valkey)
+        let [valkey, replicated, nodes] = samples.map(median);
+        format!(
+            "{valkey:10.1}{replicated:10.1}{nodes:10.1}{:10.2}",
+            nodes / valkey
+        )
     });
     let title = format!("{name}, {mode:?}, {rate} a second");
     println!("{title:36}{steady}|{piped}");
@@ -168,7 +171,7 @@ fn subscribe(server: &Server, topics: usize, fan: usize) -> Vec<TcpStream> {
         .collect()
 }
 
-/// The growth of the three processes' resident size.
+/// The growth of the processes' resident size.
 fn bytes_per_topic(server: &Server) -> f64 {
     let resident_mb = || -> f64 {
         let processes = server.processes.iter();
