@@ -51,7 +51,7 @@ interface QueuedMessage extends BatchEntry {
 /** The current event-loop turn, once it may have several broadcasts. */
 interface Turn {
   broadcasts: number;
-  /** Looked up at the second broadcast, to save a lookup for each further one. */
+  /** Looked up once for all its broadcasts. */
   hasRustSockets?: boolean;
 }
 
@@ -180,10 +180,10 @@ export class Outbox {
       tryOrWarn(() => (queued.nodes = sockets.nodesWith(rooms)));
     const turn = this.#countInTurn();
     if (!turn || !this.#isBatching || this.#queuedBytes >= BATCH_BYTES) this.flush();
-    if (turn?.hasRustSockets === false) return;
     tryOrWarn(() => {
-      if (turn && turn.broadcasts > 1 && !(turn.hasRustSockets ??= sockets.mayHaveRustSockets())) return;
-      sockets.sendToRust(rooms, except, (data.packet as Packet).data);
+      const hasRustSockets = turn?.hasRustSockets ?? sockets.mayHaveRustSockets();
+      if (turn) turn.hasRustSockets = hasRustSockets;
+      if (hasRustSockets) sockets.sendToRust(rooms, except, (data.packet as Packet).data);
     });
   }
 
