@@ -11,7 +11,7 @@ import { fileURLToPath } from "node:url";
 import { createAdapter as createRedisAdapter } from "@socket.io/redis-adapter";
 import { Node } from "headcount";
 import { createAdapter } from "headcount/socket.io";
-import { Redis } from "ioredis";
+import { createClient } from "redis";
 import { Server } from "socket.io";
 import { io as connect } from "socket.io-client";
 
@@ -42,12 +42,15 @@ const WORKLOADS = {
   "all clients": { target: "all", payload: MOVE, ticks: 2, perTick: 50 },
 };
 
-const connectToRedis = (port) => new Redis(port, "127.0.0.1");
+/** Unlike ioredis by default, this client writes the publishes of a burst together. */
+const connectToRedis = (port) => createClient({ url: `redis://127.0.0.1:${port}` }).connect();
 
 async function serve({ redisPort, seeds }) {
   const node = redisPort ? undefined : await Node.start({ listen: "127.0.0.1:0", seeds });
   await node?.ready();
-  const adapter = node ? createAdapter(node) : createRedisAdapter(connectToRedis(redisPort), connectToRedis(redisPort));
+  const adapter = node
+    ? createAdapter(node)
+    : createRedisAdapter(await connectToRedis(redisPort), await connectToRedis(redisPort));
   const http = createServer();
   const io = new Server(http, { adapter });
   const targets = { room: [], socket: [], all: ["all"] };
