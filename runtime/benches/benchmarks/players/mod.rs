@@ -24,7 +24,7 @@ use crate::harness::competitor::Competitor;
 use crate::harness::measure::{median, run_in_subprocess, subprocess};
 
 const PLAYERS: usize = 1_200;
-const ROUNDS: usize = 7;
+const ROUNDS: usize = 5;
 const WARM_UP: Duration = Duration::from_secs(2);
 const WINDOW: Duration = Duration::from_secs(8);
 
