@@ -373,6 +373,7 @@ impl Topics {
         self.unconfirmed.clear();
         ClosedTopics {
             groups: std::mem::replace(&mut self.groups, TopicMap::new(self.seed)),
+            gaps: std::mem::take(&mut self.gaps),
             _by_session: std::mem::take(&mut self.by_session),
         }
     }
@@ -463,12 +464,14 @@ impl Topics {
 #[derive(Debug)]
 pub(crate) struct ClosedTopics {
     groups: TopicMap<SubscriberGroup>,
+    gaps: BroadcastGaps,
     _by_session: BTreeMap<(Owner, SubscriptionId), (SubscriptionKind, Blob)>,
 }
 
 impl Drop for ClosedTopics {
     fn drop(&mut self) {
         for (.., group) in self.groups.iter() {
+            group.catch_up(&self.gaps);
             group.mailboxes().for_each(Mailbox::close);
         }
     }

@@ -133,6 +133,16 @@ fn a_node_closes_in_one_short_step_and_its_streams_end_afterwards() {
 }
 
 #[test]
+fn a_node_that_closes_during_the_report_of_a_gap_completes_it() {
+    let mut world = World::new(2);
+    let inboxes = subscribe_all(&mut world, 0);
+    let peer = world.origin(1);
+    world.nodes[0].pubsub.handle_missed(peer, None, 1);
+    drop(world.nodes[0].close());
+    assert!(inboxes.iter().all(|inbox| drain(inbox) == [GAP]));
+}
+
+#[test]
 fn leaving_a_topic_does_not_visit_its_other_subscribers() {
     let mut world = World::new(1);
     let node = &mut world.nodes[0];
