@@ -11,12 +11,11 @@ import { RedisDriver } from "@colyseus/redis-driver";
 import { RedisPresence } from "@colyseus/redis-presence";
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
+import { median } from "./processes.mjs";
 import { startRedis } from "./redis.mjs";
 
 const PLAYERS = 100;
 const ROUNDS = 5;
-
-const median = (values) => values.sort((a, b) => a - b)[values.length >> 1];
 
 if (process.send) await measure(Number(process.argv[2]), Number(process.argv[3]));
 else await compare(process.argv[2] ?? "5000");

@@ -9,13 +9,12 @@ import { LocalPresence } from "@colyseus/core";
 import { RedisPresence } from "@colyseus/redis-presence";
 import { HeadcountPresence } from "headcount/colyseus";
 
+import { median } from "./processes.mjs";
 import { startRedis } from "./redis.mjs";
 
 const ROUNDS = 5;
 const ROUND = 200; // ms
 const MESSAGES = 2000;
-
-const median = (values) => values.sort((a, b) => a - b)[values.length >> 1];
 
 /** Measures throughput, in thousands of awaited calls per second. */
 async function throughput(call) {
