@@ -237,3 +237,24 @@ test(
     assert.equal((await ABSENCES["a move"](room, [client])).inputs.get(client.sessionId).latest.x, 0);
   },
 );
+
+test("allowReconnection for a player's former client does not end the placeholder of the current one", async () => {
+  const { Game, log } = logging();
+  const room = await create(Game);
+  const ann = await join(room);
+  const former = connectionOf(room, ann);
+  (await drop(room, ann))();
+  await settle(room, ann);
+  const comeBack = await drop(room, ann);
+
+  room.allowReconnection(former, 60);
+  room.broadcast("news", 1);
+  comeBack();
+  await settle(room, ann);
+  assert.deepEqual([idsOf(room.clients), messagesOf(ann), log], [idsOf([ann]), [1], []]);
+
+  await drop(room, ann);
+  room.allowReconnection(former, 60);
+  room.clients[0].leave(4321);
+  await until(() => log, [4321, "disposed"]);
+});

@@ -1,4 +1,5 @@
-// The players of a durable room, across their connections and the room's moves.
+// The players of a durable room, across their connections and the room's moves. `seat-table.ts` has the states of
+// their seats.
 //
 // Invariant: from `onJoin` or `onReconnect` until `onDrop` or `onLeave`, a player is in `room.clients` once, and keeps
 // its position. A client that is there without a connection is a *placeholder*.
@@ -32,7 +33,7 @@ import {
   ignore,
   wrap,
 } from "./core.js";
-import type { View } from "./schema.js";
+import { type Held, type LeaveHook, type Placeholder, SeatTable, type Session, saveAbsence } from "./seat-table.js";
 import { nextTick, performance } from "../../../timers.js";
 
 /** How many messages are kept for a client whose reconnection is still in progress. */
@@ -46,32 +47,6 @@ const OUTDATED_SCHEMA = "the schema of the room's state has changed; rejoin with
 
 /** The room classes whose `onLeave` has called `allowReconnection` in this process. */
 const reconnectingInOnLeave = new WeakSet<object>();
-
-type LeaveHook = "onDrop" | "onLeave";
-
-/** A player who has joined, whether connected or not. */
-export interface Session {
-  sessionId: string;
-  /** The reconnection token, and the one before it while the client may not have received the new one. */
-  tokens: string[];
-  /** Until when a player who is not in `room.clients` may reconnect, in milliseconds since 1970. It is 0 for one who is leaving. */
-  until?: number | undefined;
-  /** The close code with which `onDrop` or `onLeave` was called, if that is waiting for the reconnection. */
-  awaitedCode?: number | undefined;
-  /** The last of those hooks that has been called. Releases before 0.1.6 save neither this nor the next three. */
-  hook?: LeaveHook | undefined;
-  /** The close code for the `onLeave` of a player who is leaving. */
-  code?: number | undefined;
-  /** Until when the game has asked to hold the seat of a placeholder. */
-  heldUntil?: number | undefined;
-  /** The auth data for `onJoin`, if that has not finished and the player has a seat token. */
-  unjoined?: { auth: unknown } | undefined;
-  /** The layout of the state that the client has. Release 0.1.3 did not save it. */
-  layout?: string | undefined;
-  auth: unknown;
-  userData: unknown;
-  view: View | undefined;
-}
 
 export interface SavedSessions {
   /** Those in `room.clients` are in that order. */
@@ -98,24 +73,19 @@ interface SessionOptions {
   layout: () => string;
 }
 
-/** A player who is no longer in `room.clients`, but whose `onLeave` has not finished. */
-interface Absence extends Pick<Session, "awaitedCode" | "code"> {
-  client: Client;
-  until: number;
-  reconnection?: Reconnection;
-  /** Whether the seat is held without the game having asked for that. */
-  isDefault?: boolean;
-}
-
-/** What the game has asked for by calling `allowReconnection` for a placeholder. */
-interface Placeholder {
-  heldUntil?: number;
-  reconnection?: Reconnection;
-}
-
 interface HookCall {
   name: LeaveHook;
   code: number | undefined;
+}
+
+/** What has happened to one client. A player has a new one for each connection, and the game may keep the old ones. */
+interface ClientHistory {
+  isReconnection?: boolean;
+  /** When it became a placeholder, in milliseconds since 1970. */
+  heldSince?: number;
+  /** The close code with which the game has told it to leave. */
+  dismissal?: number;
+  lastHook?: HookCall;
 }
 
 export class Sessions {
@@ -127,24 +97,12 @@ export class Sessions {
   readonly #listener: SessionListener;
   readonly #outbox: Outbox;
   readonly #onLeave: Room["_onLeave"];
-  readonly #placeholders = new Map<Client, Placeholder>();
-  /** When each client became a placeholder, in milliseconds since 1970. */
-  readonly #heldSince = new WeakMap<Client, number>();
-  readonly #absent = new Map<string, Absence>();
-  /** The clients whose `onDrop` or `onLeave` is running. */
-  readonly #inLeaveHook = new Set<Client>();
-  readonly #lastHooks = new WeakMap<Client, HookCall>();
-  /** By session, the auth data of the players whose `onJoin` has not finished. */
-  readonly #unjoined = new Map<string, { auth: unknown }>();
-  /** By session, the layouts of absent clients that cannot decode this version's state. */
-  readonly #outdatedLayouts = new Map<string, string>();
-  /** By session, the token with which a client last reconnected, until it confirms its new one. */
-  readonly #previousTokens = new Map<string, string>();
-  /** Clients that have not been sent their token yet. */
+  readonly #seats = new SeatTable();
+  readonly #histories = new WeakMap<Client, ClientHistory>();
+  /** The clients whose join or reconnection is running, and which have not been sent their token yet. */
   readonly #joining = new Set<Client>();
-  readonly #reconnected = new WeakSet<Client>();
-  /** Clients that the game has told to leave, with the close code. */
-  readonly #dismissed = new WeakMap<Client, number>();
+  /** The clients whose `onDrop` or `onLeave` is running. It may outlast the player's reconnection. */
+  readonly #inLeaveHook = new Set<Client>();
   /** The removals that wait until the room runs. Before that, Colyseus would miscount them, and could not end the room. */
   #postponed: (() => void)[] | undefined = [];
   /** How many of the process's concurrent users are in this room. */
@@ -179,20 +137,16 @@ export class Sessions {
 
   /** How many absent clients cannot decode this version's state. */
   get outdatedClients(): number {
-    return this.#outdatedLayouts.size;
+    return [...this.#seats.values()].filter(({ outdatedLayout }) => outdatedLayout !== undefined).length;
   }
 
   /** The names of the hooks that are running, except those that wait for a player's reconnection, which may take minutes. */
   get runningHooks(): string[] {
-    const isWaiting = (client: Client): boolean => {
-      const absence = this.#absent.get(client.sessionId);
-      return absence?.client === client && absence.awaitedCode !== undefined && absence.until > 0;
-    };
     const leaving = [...this.#inLeaveHook]
-      .filter((client) => !isWaiting(client))
-      .map((client) => (this.#lastHooks.get(client) as HookCall).name);
+      .filter((client) => this.#seats.stateOf(client, "held")?.awaitedCode === undefined)
+      .map((client) => (this.#historyOf(client).lastHook as HookCall).name);
     const joining = [...this.#joining].map((client) =>
-      this.#unjoined.has(client.sessionId) ? "onJoin" : "onReconnect",
+      this.#seats.get(client.sessionId)?.unjoined ? "onJoin" : "onReconnect",
     );
     return [...new Set([...leaving, ...joining])];
   }
@@ -204,20 +158,29 @@ export class Sessions {
     );
   }
 
+  #historyOf(client: Client): ClientHistory {
+    const history = this.#histories.get(client) ?? {};
+    this.#histories.set(client, history);
+    return history;
+  }
+
+  #isPlaceholder(client: Client): boolean {
+    return this.#seats.stateOf(client, "placeholder") !== undefined;
+  }
+
   #interceptSeats(): void {
     const room = this.#room;
     room._events.on("join", (client: Client) => {
-      this.#unjoined.delete(client.sessionId);
+      const seat = this.#seats.get(client.sessionId);
+      if (seat) seat.unjoined = undefined;
+      if (seat?.state.name === "joining") seat.state = { name: "connected" };
       this.#userCount++;
       this.#joinedAt = performance.now();
     });
     room._events.on("leave", (client: Client) => {
       this.#userCount--;
-      this.#unjoined.delete(client.sessionId);
       this.#outbox.discard(client.sessionId);
-      this.#previousTokens.delete(client.sessionId);
-      this.#outdatedLayouts.delete(client.sessionId);
-      if (this.#absent.get(client.sessionId)?.client === client) this.#absent.delete(client.sessionId);
+      this.#seats.release(client);
     });
     wrap(room, "_reserveSeat", (reserve, ...args) =>
       this.#listener.mayRun() ? reserve(...args) : Promise.resolve(false),
@@ -227,10 +190,10 @@ export class Sessions {
       return !isHeldForAnother(room, sessionId, current) && hasSeat(sessionId, current);
     });
     wrap(room, "checkReconnectionToken", (check, token) => {
-      const [sessionId = ""] = [...this.#previousTokens].find(([, previous]) => previous === token) ?? [];
+      const [sessionId = ""] = [...this.#seats].find(([, { previousToken }]) => previousToken === token) ?? [];
       const current = this.#currentToken(sessionId, token) ?? token;
       const connected = room.clients.find(
-        (client) => client.reconnectionToken === current && !this.#placeholders.has(client),
+        (client) => client.reconnectionToken === current && !this.#isPlaceholder(client),
       );
       if (connected) {
         // Colyseus would close it with a code that costs the seat.
@@ -240,7 +203,8 @@ export class Sessions {
       }
       const found = check(current);
       // Only `client.reconnect` gets here for an absent player, and it starts with an empty state.
-      if (found) this.#outdatedLayouts.delete(found);
+      const seat = found ? this.#seats.get(found) : undefined;
+      if (seat) seat.outdatedLayout = undefined;
       return found;
     });
     wrap(room, "_onJoin", (onJoin, client, context, options = {}) =>
@@ -261,21 +225,21 @@ export class Sessions {
         );
     }
     wrap(room, "onReconnect", async (onReconnect, client) => {
-      const unjoined = this.#unjoined.get(client.sessionId);
-      if (!unjoined) return await onReconnect(client);
-      client.auth = unjoined.auth;
+      const seat = this.#seats.get(client.sessionId);
+      if (!seat?.unjoined) return await onReconnect(client);
+      client.auth = seat.unjoined.auth;
       await room.onJoin?.(client, {}, client.auth);
-      this.#unjoined.delete(client.sessionId);
+      seat.unjoined = undefined;
     });
   }
 
   async #runLeaveHook(client: Client, hook: HookCall, call: () => unknown): Promise<void> {
-    if (this.#isUnloaded || this.#lastHooks.get(client)?.name === "onLeave") return;
-    const absence = this.#absent.get(client.sessionId);
+    const history = this.#historyOf(client);
+    if (this.#isUnloaded || history.lastHook?.name === "onLeave") return;
     const keepsSeat = hook.name === "onDrop" && this.#isConnectionLoss(client, hook.code);
-    // The seat is also held if the room stops before this hook ends.
-    if (keepsSeat && absence && !absence.reconnection) absence.until = Date.now();
-    this.#lastHooks.set(client, hook);
+    const leaving = this.#seats.stateOf(client, "leaving");
+    if (keepsSeat && leaving) this.#seats.replace(leaving, { ...leaving, name: "dropped", since: Date.now() });
+    history.lastHook = hook;
     this.#inLeaveHook.add(client);
     try {
       await call();
@@ -283,8 +247,8 @@ export class Sessions {
       this.#inLeaveHook.delete(client);
       if (hook.name === "onLeave") this.#listener.playerLeft();
     }
-    const hasDecided =
-      client.state === CLIENT.RECONNECTED || this.#absent.get(client.sessionId)?.reconnection !== undefined;
+    const { name } = this.#seats.absenceOf(client.sessionId) ?? {};
+    const hasDecided = client.state === CLIENT.RECONNECTED || name === "held" || name === "expired";
     if (keepsSeat && !hasDecided && this.#listener.mayRun())
       this.#hold(client, this.#options.reconnectionSeconds, true).then(ignore, ignore);
   }
@@ -293,28 +257,28 @@ export class Sessions {
 
   /** The game has called `allowReconnection`: in a hook, in code that a hook has started, or anywhere else. */
   #allowReconnection(client: Client, seconds: number | "manual"): Reconnection {
-    const hook = this.#lastHooks.get(client);
+    const { lastHook: hook, heldSince = Infinity } = this.#historyOf(client);
     // A refusal would make the game give up a player whose seat has moved with the room.
     if (this.#isUnloaded && hook?.name !== "onLeave") return createReconnection();
-    const placeholder = this.#placeholders.get(client);
-    if (placeholder) return this.#allowForPlaceholder(client, placeholder, seconds);
+    const placeholder = this.#seats.stateOf(client, "placeholder");
+    if (placeholder) return this.#allowForPlaceholder(placeholder, seconds);
     if (hook?.name === "onLeave") this.#noteReconnectionInOnLeave();
-    const heldFor = (Date.now() - (this.#heldSince.get(client) ?? Infinity)) / 1000;
+    const heldFor = (Date.now() - heldSince) / 1000;
     const reconnection = this.#hold(
       client,
       typeof seconds === "number" && heldFor > 0 ? Math.max(0, seconds - heldFor) : seconds,
     );
-    const absence = this.#absent.get(client.sessionId);
-    if (absence?.reconnection !== reconnection) return reconnection;
-    if (absence.isDefault) {
-      Object.assign(absence, { isDefault: false, until: deadlineAfter(seconds) });
+    const held = this.#seats.absenceOf(client.sessionId);
+    if (held?.name !== "held" || held.reconnection !== reconnection) return reconnection;
+    if (held.isDefault) {
+      Object.assign(held, { isDefault: false, until: deadlineAfter(seconds) });
       setSeatTimeout(this.#room, client, seconds);
     }
     // Colyseus subscribes to the original itself, so only this object shows whether the game waits for the outcome.
     const result = Object.create(reconnection) as Reconnection;
     for (const name of ["then", "catch"] as const) {
       wrap(result, name, (subscribe: (...args: unknown[]) => unknown, ...args: unknown[]) => {
-        if (hook) absence.awaitedCode = hook.code ?? CLOSE.ABNORMAL_CLOSURE;
+        if (hook) held.awaitedCode = hook.code ?? CLOSE.ABNORMAL_CLOSURE;
         return subscribe(...args);
       });
     }
@@ -330,15 +294,16 @@ export class Sessions {
     );
   }
 
-  #allowForPlaceholder(client: Client, placeholder: Placeholder, seconds: number | "manual"): Reconnection {
+  #allowForPlaceholder(placeholder: Placeholder, seconds: number | "manual"): Reconnection {
     if (placeholder.reconnection) return placeholder.reconnection;
+    const { client } = placeholder;
     const reconnection = createReconnection();
     Object.assign(placeholder, {
       reconnection,
       heldUntil: typeof seconds === "number" ? deadlineAfter(seconds) : Infinity,
     });
     setSeatTimeout(this.#room, client, seconds);
-    reconnection.catch(() => this.#placeholders.has(client) && client.leave(CLOSE.FAILED_TO_RECONNECT));
+    reconnection.catch(() => this.#isPlaceholder(client) && client.leave(CLOSE.FAILED_TO_RECONNECT));
     return reconnection;
   }
 
@@ -346,39 +311,32 @@ export class Sessions {
   #hold(client: Client, seconds: number | "manual", isDefault = false): Reconnection {
     const { sessionId } = client;
     const reconnection = holdSeat(this.#room, client, seconds);
-    // A plain promise is a refusal.
-    if (!reconnection.reject || this.#absent.get(sessionId)?.reconnection === reconnection) return reconnection;
-    const absence: Absence = {
-      client,
-      reconnection,
-      isDefault,
-      code: this.#lastHooks.get(client)?.code,
-      until: deadlineAfter(seconds),
-    };
-    this.#absent.set(sessionId, absence);
-    const forget = (): boolean => this.#absent.get(sessionId) === absence && this.#absent.delete(sessionId);
-    reconnection.then(forget, () => {
-      absence.until = 0;
-      clearTimeout(this.#room._reservedSeatTimeouts[sessionId]);
-    });
+    const state = this.#seats.get(sessionId)?.state;
+    // A plain promise is a refusal. The game may also pass a former client of a player who is a placeholder by now.
+    if (!reconnection.reject || state?.name === "placeholder") return reconnection;
+    if (state && "reconnection" in state && state.reconnection === reconnection) return reconnection;
+    const code = this.#historyOf(client).lastHook?.code;
+    const held: Held = { name: "held", client, code, reconnection, isDefault, until: deadlineAfter(seconds) };
+    this.#seats.enter(sessionId, held);
+    reconnection.then(
+      () => this.#seats.replace(held, { name: "connected" }),
+      () => {
+        this.#seats.replace(held, { name: "expired", client, code, reconnection, awaitedCode: held.awaitedCode });
+        clearTimeout(this.#room._reservedSeatTimeouts[sessionId]);
+      },
+    );
     return reconnection;
-  }
-
-  /** Returns a client's absence if its seat is held, which the game may have asked for while it was connected. */
-  #heldAbsence(client: Client): Absence | undefined {
-    const absence = this.#absent.get(client.sessionId);
-    return absence?.client === client && absence.reconnection && absence.until > 0 ? absence : undefined;
   }
 
   // ---- Joining
 
   /** Replaces a session's previous token with the one under which its seat is held. */
   #currentToken(sessionId: string, token: string | undefined): string | undefined {
-    return token && this.#previousTokens.get(sessionId) === token ? this.#tokenOf(sessionId) : token;
+    return token && this.#seats.get(sessionId)?.previousToken === token ? this.#tokenOf(sessionId) : token;
   }
 
   #tokenOf(sessionId: string): string | undefined {
-    return (this.#absent.get(sessionId)?.client ?? findClient(this.#room, sessionId))?.reconnectionToken;
+    return (this.#seats.absenceOf(sessionId)?.client ?? findClient(this.#room, sessionId))?.reconnectionToken;
   }
 
   async #join(
@@ -392,19 +350,20 @@ export class Sessions {
     }
     const current = this.#currentToken(client.sessionId, token);
     const isReconnection = token !== undefined && current !== undefined && current === this.#tokenOf(client.sessionId);
-    if (isReconnection) {
+    const seat = this.#seats.get(client.sessionId);
+    if (isReconnection && seat) {
       // The SDK cannot replace the schema of a state that it already has. The seat stays held.
-      if (skipHandshake && this.#outdatedLayouts.has(client.sessionId)) {
+      if (skipHandshake && seat.outdatedLayout !== undefined) {
         closeConnection(client, CLOSE.FAILED_TO_RECONNECT, OUTDATED_SCHEMA);
         return;
       }
-      this.#outdatedLayouts.delete(client.sessionId);
-      this.#previousTokens.set(client.sessionId, token);
-      this.#reconnected.add(client);
+      seat.outdatedLayout = undefined;
+      seat.previousToken = token;
+      this.#historyOf(client).isReconnection = true;
     }
     const [, auth, isConsumed = true, isHeld] = this.#room._reservedSeats[client.sessionId] ?? [];
-    const isFirstJoin = !isConsumed && !isHeld;
-    if (isFirstJoin) this.#unjoined.set(client.sessionId, { auth });
+    const newSeat = isConsumed || isHeld ? undefined : this.#seats.enter(client.sessionId, { name: "joining" });
+    if (newSeat) newSeat.unjoined = { auth };
     const { ref } = client;
     let tokenSent: Promise<void> | undefined;
     wrap(client, "raw", (raw, data, ...rest) => {
@@ -423,7 +382,7 @@ export class Sessions {
     this.#joining.add(client);
     try {
       const isStillConnected =
-        isReconnection && !this.#absent.has(client.sessionId) && !this.#room._reservedSeats[client.sessionId];
+        isReconnection && !this.#seats.absenceOf(client.sessionId) && !this.#room._reservedSeats[client.sessionId];
       const joined = token
         ? this.#keepEarlyMessages(client, () => withWebSocketGlobal(() => onJoin(current)))
         : onJoin(current);
@@ -436,7 +395,9 @@ export class Sessions {
       if (!(isReconnection && error instanceof Error && error.message === "reconnection denied")) throw error;
     } finally {
       this.#joining.delete(client);
-      if (isFirstJoin) this.#unjoined.delete(client.sessionId);
+      if (newSeat) newSeat.unjoined = undefined;
+      // `onAuth` has refused the player, or the connection ended before `onJoin`.
+      if (newSeat?.state.name === "joining") this.#seats.release(client);
     }
     if (this.#isMoving || this.#isUnloaded) this.#askToReconnect(client);
   }
@@ -464,12 +425,13 @@ export class Sessions {
   }
 
   hasReconnected(client: Client): boolean {
-    return this.#reconnected.has(client);
+    return this.#historyOf(client).isReconnection === true;
   }
 
   /** A client has confirmed its connection. Colyseus is about to send it the full state, and then its enqueued messages. */
   confirm(client: Client): void {
-    this.#previousTokens.delete(client.sessionId);
+    const seat = this.#seats.get(client.sessionId);
+    if (seat) seat.previousToken = undefined;
     if (!this.#isMoving) client._enqueuedMessages?.unshift(...this.#outbox.take(client.sessionId));
   }
 
@@ -483,7 +445,7 @@ export class Sessions {
     for (const name of ["enqueueRaw", "raw"] as const) {
       wrap(client, name, (send, data, ...rest) => {
         if (name === "raw" && !this.#listener.mayRun()) return;
-        if ((isMessage(data) && this.#outbox.add(sessionId, data)) || this.#placeholders.has(client)) return;
+        if ((isMessage(data) && this.#outbox.add(sessionId, data)) || this.#isPlaceholder(client)) return;
         const next = isMessage(data) ? successor() : undefined;
         if (next) next.enqueueRaw(data, ...rest);
         else send(data, ...rest);
@@ -492,9 +454,9 @@ export class Sessions {
     wrap(client, "leave", (leave, code, reason) => {
       const isDismissal = code !== CLOSE.MAY_TRY_RECONNECT;
       const next = successor();
-      if (isDismissal) this.#dismissed.set(client, code ?? CLOSE.CONSENTED);
+      if (isDismissal) this.#historyOf(client).dismissal = code ?? CLOSE.CONSENTED;
       if (next) next.leave(code, reason);
-      else if (!this.#placeholders.has(client)) leave(code, reason);
+      else if (!this.#isPlaceholder(client)) leave(code, reason);
       // Not at once, because the game may be iterating over the clients.
       else if (isDismissal) nextTick(() => void this.#removePlaceholder(client, code ?? CLOSE.CONSENTED));
     });
@@ -508,10 +470,11 @@ export class Sessions {
 
   async #leave(client: Client, code: number | undefined): Promise<unknown> {
     const room = this.#room;
+    const history = this.#historyOf(client);
     // A reconnection that another has replaced ends later.
     if (
       client.state === CLIENT.RECONNECTED ||
-      (code === CLOSE.FAILED_TO_RECONNECT && this.#joining.has(client) && this.#placeholders.has(client))
+      (code === CLOSE.FAILED_TO_RECONNECT && this.#joining.has(client) && this.#isPlaceholder(client))
     )
       return;
     // Colyseus takes a connection that is lost during a reconnection for a refusal by `onReconnect`.
@@ -519,7 +482,7 @@ export class Sessions {
       code === CLOSE.FAILED_TO_RECONNECT &&
       this.#joining.has(client) &&
       client.readyState !== SOCKET.OPEN &&
-      !this.#dismissed.has(client)
+      history.dismissal === undefined
     ) {
       // Colyseus frees the old seat a few microtasks from now, and must not free the new one.
       await new Promise((resolve) => nextTick(resolve));
@@ -528,19 +491,18 @@ export class Sessions {
     }
     if (!this.#listener.mayRun()) return;
     // `disconnect` and `kickClient` do this.
-    if (this.#placeholders.has(client)) return this.#removePlaceholder(client, code);
+    if (this.#isPlaceholder(client)) return this.#removePlaceholder(client, code);
     if (!room.clients.includes(client)) return this.#onLeave(client, code);
     if (!this.#isConnectionLoss(client, code)) return this.#remove(client, code);
-    if (this.#dismissed.has(client)) return this.#remove(client, this.#dismissed.get(client));
+    if (history.dismissal !== undefined) return this.#remove(client, history.dismissal);
     if (this.#isMoving) {
       this.#holdPlaceholder(client, "manual");
       this.#onClientClosed?.();
       return;
     }
     // A client that has not confirmed its first connection may have no token.
-    if (client._enqueuedMessages && !this.#reconnected.has(client) && !this.hasSeatTokens)
-      return this.#remove(client, code);
-    if (this.#handlesDrops || this.#heldAbsence(client)) {
+    if (client._enqueuedMessages && !history.isReconnection && !this.hasSeatTokens) return this.#remove(client, code);
+    if (this.#handlesDrops || this.#seats.stateOf(client, "held")) {
       // Colyseus holds no seat for a client that has not confirmed its connection.
       delete client._enqueuedMessages;
       return this.#remove(client, code);
@@ -553,34 +515,33 @@ export class Sessions {
     if (CONNECTION_LOSSES.includes(code)) return true;
     // A player with a seat token can return however the connection has ended. It is still open when the room removes one.
     const isRefusedByOnJoin =
-      code === CLOSE.WITH_ERROR && this.#joining.has(client) && this.#unjoined.has(client.sessionId);
+      code === CLOSE.WITH_ERROR && this.#joining.has(client) && this.#seats.get(client.sessionId)?.unjoined;
     return (
       this.hasSeatTokens &&
       client.readyState !== SOCKET.OPEN &&
       code !== CLOSE.CONSENTED &&
-      !this.#dismissed.has(client) &&
+      this.#historyOf(client).dismissal === undefined &&
       !isRefusedByOnJoin
     );
   }
 
   /** Takes a client out of `room.clients`, and calls `onDrop` or `onLeave`. */
   async #remove(client: Client, code: number | undefined): Promise<void> {
-    const absence = this.#heldAbsence(client) ?? { client, until: 0, code };
-    this.#absent.set(client.sessionId, absence);
+    if (!this.#seats.stateOf(client, "held")) this.#seats.enter(client.sessionId, { name: "leaving", client, code });
     const left = this.#onLeave(client, code);
     this.#onClientClosed?.();
     await left;
-    if (this.#absent.get(client.sessionId) === absence && !absence.reconnection) this.#absent.delete(client.sessionId);
+    if (this.#seats.stateOf(client, "leaving") ?? this.#seats.stateOf(client, "dropped")) this.#seats.release(client);
   }
 
   #holdPlaceholder(client: Client, seconds: number | "manual"): void {
-    const placeholder = this.#placeholders.get(client) ?? {};
-    this.#placeholders.set(client, placeholder);
-    this.#heldSince.set(client, Date.now());
+    const placeholder: Placeholder = this.#seats.stateOf(client, "placeholder") ?? { name: "placeholder", client };
+    this.#seats.enter(client.sessionId, placeholder);
+    this.#historyOf(client).heldSince = Date.now();
     this.#queueMessages(client);
     this.#room._inputController?.freeze(client);
     const replaced = (next: Client): void => {
-      this.#placeholders.delete(client);
+      this.#seats.replace(placeholder, { name: "connected" });
       placeholder.reconnection?.resolve?.(next);
     };
     holdInPlace(this.#room, client, seconds, { replaced, expired: () => client.leave(CLOSE.FAILED_TO_RECONNECT) });
@@ -591,9 +552,8 @@ export class Sessions {
       this.#postponed.push(() => client.leave(code));
       return;
     }
-    const placeholder = this.#placeholders.get(client);
+    const placeholder = this.#seats.stateOf(client, "placeholder");
     if (!placeholder || !this.#listener.mayRun()) return;
-    this.#placeholders.delete(client);
     placeholder.reconnection?.reject?.(false);
     releaseSeat(this.#room, client);
     // Colyseus skips `onDrop` for a reconnecting client.
@@ -604,7 +564,7 @@ export class Sessions {
   /** Frees the seat of a restored player who is not in `room.clients`, and calls `onLeave` unless that has been called. */
   #removeAbsent(client: Client, code: number): void {
     if (this.#postponed) {
-      this.#absent.set(client.sessionId, { client, until: 0, code });
+      this.#seats.enter(client.sessionId, { name: "leaving", client, code });
       this.#postponed.push(() => this.#removeAbsent(client, code));
     } else if (this.#listener.mayRun()) {
       client.state = CLIENT.RECONNECTING;
@@ -614,7 +574,7 @@ export class Sessions {
   }
 
   #holdAbsent(client: Client, seconds: number, hook: LeaveHook | undefined): void {
-    if (hook) this.#lastHooks.set(client, { name: hook, code: undefined });
+    if (hook) this.#historyOf(client).lastHook = { name: hook, code: undefined };
     // Colyseus frees the seat a few microtasks after the rejection.
     this.#hold(client, seconds).then(ignore, () =>
       nextTick(() => this.#removeAbsent(client, CLOSE.FAILED_TO_RECONNECT)),
@@ -624,7 +584,7 @@ export class Sessions {
   /** Holds a seat, and calls the hook that was waiting for it again, because the rest of that call has not moved. */
   #resumeLeaveHook(client: Client, seconds: number, code: number, hook: LeaveHook | undefined): void {
     this.#hold(client, seconds).then(ignore, ignore);
-    (this.#absent.get(client.sessionId) as Absence).awaitedCode = code;
+    (this.#seats.stateOf(client, "held") as Held).awaitedCode = code;
     if (hook === "onLeave") client.state = CLIENT.RECONNECTING;
     this.#room.clients.push(client);
     void this.#onLeave(client, code);
@@ -637,18 +597,22 @@ export class Sessions {
     const sessions = new Map<string, Session>();
     const currentLayout = this.#options.layout();
     const present = [...room.clients].map((client) => [client, this.#savePresent(client)] as const);
-    const absent = [...this.#absent.values()].map(
-      (absence) => [absence.client, this.#saveAbsent(absence, isFinal)] as const,
-    );
+    const absent = [...this.#seats].flatMap(([sessionId, { unjoined }]) => {
+      const absence = this.#seats.absenceOf(sessionId);
+      if (!absence) return [];
+      const { client } = absence;
+      const mustRepeat = !isFinal && this.#inLeaveHook.has(client);
+      return [[client, saveAbsence(absence, unjoined, this.#historyOf(client).lastHook?.name, mustRepeat)] as const];
+    });
     for (const [{ sessionId, reconnectionToken, auth, userData, view }, seat] of [...present, ...absent]) {
       if (!seat || sessions.has(sessionId)) continue;
-      const previous = this.#previousTokens.get(sessionId);
-      const tokens = previous ? [reconnectionToken, previous] : [reconnectionToken];
+      const { previousToken, outdatedLayout } = this.#seats.get(sessionId) ?? {};
+      const tokens = previousToken ? [reconnectionToken, previousToken] : [reconnectionToken];
       sessions.set(sessionId, {
         sessionId,
         tokens,
         ...seat,
-        layout: this.#outdatedLayouts.get(sessionId) ?? currentLayout,
+        layout: outdatedLayout ?? currentLayout,
         auth,
         userData,
         view,
@@ -656,7 +620,7 @@ export class Sessions {
     }
     const reserved = Object.entries(room._reservedSeats).filter(
       ([sessionId, [, , , isReconnection]]) =>
-        !isReconnection && !sessions.has(sessionId) && !this.#absent.has(sessionId),
+        !isReconnection && !sessions.has(sessionId) && !this.#seats.absenceOf(sessionId),
     );
     return {
       sessions: [...sessions.values()],
@@ -666,21 +630,13 @@ export class Sessions {
   }
 
   #savePresent(client: Client): Partial<Session> {
-    if (this.#dismissed.has(client)) return { until: 0, code: this.#dismissed.get(client) };
-    const unjoined = this.#unjoined.get(client.sessionId);
+    const { dismissal } = this.#historyOf(client);
+    if (dismissal !== undefined) return { until: 0, code: dismissal };
+    const { unjoined } = this.#seats.get(client.sessionId) ?? {};
     // It has no token with which to return. Colyseus has this code for a connection that ends during `onJoin`.
     if (unjoined && !this.hasSeatTokens) return { until: 0, code: CLOSE.WITH_ERROR };
-    const { heldUntil } = this.#placeholders.get(client) ?? {};
+    const { heldUntil } = this.#seats.stateOf(client, "placeholder") ?? {};
     return { ...(unjoined && { unjoined }), ...(heldUntil && { heldUntil }) };
-  }
-
-  /** Returns nothing for a player whom the next process must not know. */
-  #saveAbsent({ client, until, awaitedCode, code }: Absence, isFinal: boolean): Partial<Session> | undefined {
-    const hook = this.#lastHooks.get(client)?.name;
-    if (until > 0) return { until, awaitedCode, hook, unjoined: this.#unjoined.get(client.sessionId) };
-    const mustRepeat = !isFinal && this.#inLeaveHook.has(client);
-    if (mustRepeat) return { until, awaitedCode, hook, code };
-    return hook === "onLeave" ? undefined : { until, code };
   }
 
   /** Fills `room.clients` with placeholders. `restoreSeats` must follow. */
@@ -696,7 +652,7 @@ export class Sessions {
       room.clients.push(client);
       room._inputController?.allocate(client);
       room._inputController?.register(client.sessionId, client);
-      this.#placeholders.set(client, session.heldUntil ? { heldUntil: session.heldUntil } : {});
+      this.#seats.enter(client.sessionId, { name: "placeholder", client, heldUntil: session.heldUntil });
       this.#outbox.open(client.sessionId);
     }
   }
@@ -705,7 +661,6 @@ export class Sessions {
   restoreSeats(sessions: Session[]): void {
     const room = this.#room;
     const currentLayout = this.#options.layout();
-    const placeholders = new Map([...this.#placeholders.keys()].map((client) => [client.sessionId, client]));
     this.#countUsers(sessions.length);
     if (sessions.length > 0) {
       // A new room does not end while it waits for its first join, which this one has had.
@@ -723,26 +678,30 @@ export class Sessions {
         unjoined,
         layout = currentLayout,
       } = session;
-      if (previous && until !== 0) this.#previousTokens.set(sessionId, previous);
-      if (layout !== currentLayout) this.#outdatedLayouts.set(sessionId, layout);
-      if (unjoined) this.#unjoined.set(sessionId, unjoined);
+      const restored = this.#seats.get(sessionId)?.state;
+      const placeholder = restored?.name === "placeholder" ? restored : undefined;
+      const client = placeholder?.client ?? this.#restoreClient(session);
+      this.#seats.set(sessionId, {
+        state: placeholder ?? { name: "leaving", client, code },
+        unjoined,
+        outdatedLayout: layout === currentLayout ? undefined : layout,
+        previousToken: until === 0 ? undefined : previous,
+      });
       if (until === 0 && hook)
         warnRarely(
           `interrupted ${room.roomName}`,
           `the room ${room.roomId} has returned to a snapshot that was taken while its ${hook} was running, so that call may be repeated`,
         );
-      const placeholder = placeholders.get(sessionId);
-      const { heldUntil = until ?? 0, reconnection } = (placeholder && this.#placeholders.get(placeholder)) ?? {};
+      const { heldUntil = until ?? 0, reconnection } = placeholder ?? {};
       // A limit that `onRestoreRoom` has just set applies as it is.
       const seconds = Math.max(
         until === 0 || reconnection ? 0 : this.#options.reconnectionSeconds,
         (heldUntil - Date.now()) / 1000,
       );
-      if (placeholder) this.#holdPlaceholder(placeholder, seconds);
-      else if (awaitedCode !== undefined)
-        this.#resumeLeaveHook(this.#restoreClient(session), seconds, awaitedCode, hook);
-      else if (until === 0) this.#removeAbsent(this.#restoreClient(session), code);
-      else this.#holdAbsent(this.#restoreClient(session), seconds, hook);
+      if (placeholder) this.#holdPlaceholder(client, seconds);
+      else if (awaitedCode !== undefined) this.#resumeLeaveHook(client, seconds, awaitedCode, hook);
+      else if (until === 0) this.#removeAbsent(client, code);
+      else this.#holdAbsent(client, seconds, hook);
     }
   }
 
@@ -768,7 +727,7 @@ export class Sessions {
   clientsClosed(): Promise<void> {
     return new Promise((resolve) => {
       this.#onClientClosed = () =>
-        this.#room.clients.every((client) => this.#placeholders.has(client) || this.#joining.has(client))
+        this.#room.clients.every((client) => this.#isPlaceholder(client) || this.#joining.has(client))
           ? resolve()
           : undefined;
       this.#onClientClosed();
@@ -777,7 +736,7 @@ export class Sessions {
 
   #askToReconnect(client: Client): void {
     this.#queueMessages(client);
-    if (!this.#placeholders.has(client)) closeConnection(client, CLOSE.MAY_TRY_RECONNECT);
+    if (!this.#isPlaceholder(client)) closeConnection(client, CLOSE.MAY_TRY_RECONNECT);
   }
 
   /** Removes all players from this process, without calling a hook. */
