@@ -22,6 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Actor;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use headcount_cluster::platform::open_files::{self, NODE_FILES};
 use headcount_cluster::primitives::clock::ExactClock;
 use headcount_cluster::{Member, WallClock, World};
@@ -104,14 +106,10 @@ impl NodeBuilder {
             };
             // `block_on` polls the main loop before any task, so a killed node answers no later frame.
             let tasks = tokio::task::LocalSet::new();
-            tasks.block_on(
-                &runtime,
-                run(
-                    joining.join(world, None),
-                    Host::OwnThread(external),
-                    started,
-                ),
-            );
+            let joined = joining.join(world, None);
+            let main_loop = run(joined, Host::OwnThread(external), started);
+            // It also does so whenever a task wakes. The set skips the loop unless it has woken itself.
+            tasks.block_on(&runtime, FuturesUnordered::from_iter([main_loop]).next());
             // The ports are this process's until the tasks have closed their sockets.
             drop((tasks, runtime, ports));
         });

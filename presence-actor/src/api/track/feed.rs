@@ -61,13 +61,17 @@ pub(super) struct Reader<V: View> {
     id: u64,
     /// `None` until its first item.
     position: Option<Position>,
-    /// Whether its last poll found no change.
-    is_waiting: bool,
+    /// If its last poll found no change, the waker of that poll and the generation before it.
+    waiting: Option<(Waker, u64)>,
 }
 
-/// The wakers of the waiting streams, by reader.
+/// The wakers of the waiting streams.
 #[derive(Default)]
-struct Wakers(Mutex<BTreeMap<u64, Waker>>);
+struct Wakers {
+    by_reader: Mutex<BTreeMap<u64, Waker>>,
+    /// How often they have all been taken and woken. It changes only under the lock.
+    generation: AtomicU64,
+}
 
 impl<V: View> Reader<V> {
     /// Joins the feed with this name, or starts it.
@@ -77,7 +81,7 @@ impl<V: View> Reader<V> {
             id: feed.next_reader.fetch_add(1, Ordering::Relaxed),
             feed,
             position: None,
-            is_waiting: false,
+            waiting: None,
         })
     }
 
@@ -100,11 +104,15 @@ impl<V: View> Reader<V> {
     ) -> Poll<Option<T>> {
         let feed = &self.feed;
         // A task that selects among several streams polls each of them whenever one has an item.
-        if self.is_waiting && feed.wakers.contains(self.id, waker) {
+        if let Some((registered, generation)) = &self.waiting
+            && *generation == feed.wakers.generation()
+            && registered.will_wake(waker)
+        {
             return Poll::Pending;
         }
-        self.is_waiting = false;
-        let _previous = feed.wakers.0.lock().insert(self.id, waker.clone());
+        self.waiting = None;
+        let generation = feed.wakers.generation();
+        let _previous = feed.wakers.by_reader.lock().insert(self.id, waker.clone());
         let mut state = feed.state.lock();
         let has_ended = feed.refresh(&mut state);
         let Some(position) = self.position.replace(state.backlog.acquire()) else {
@@ -117,7 +125,7 @@ impl<V: View> Reader<V> {
         } else if has_ended {
             Poll::Ready(None)
         } else {
-            self.is_waiting = true;
+            self.waiting = Some((waker.clone(), generation));
             Poll::Pending
         }
     }
@@ -134,7 +142,7 @@ impl<V: View> Reader<V> {
 
 impl<V: View> Drop for Reader<V> {
     fn drop(&mut self) {
-        let _waker = self.feed.wakers.0.lock().remove(&self.id);
+        let _waker = self.feed.wakers.by_reader.lock().remove(&self.id);
         if let Some(position) = self.position.take() {
             self.feed.state.lock().backlog.release(position);
         }
@@ -210,15 +218,17 @@ impl<V: View> Drop for Feed<V> {
 }
 
 impl Wakers {
-    /// Whether a reader has registered this waker, and nothing has been invalidated since.
-    fn contains(&self, reader: u64, waker: &Waker) -> bool {
-        (self.0.lock().get(&reader)).is_some_and(|known| known.will_wake(waker))
+    fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
     }
 }
 
 impl Wake for Wakers {
     fn wake(self: Arc<Self>) {
-        let wakers = std::mem::take(&mut *self.0.lock());
+        let mut by_reader = self.by_reader.lock();
+        self.generation.fetch_add(1, Ordering::Release);
+        let wakers = std::mem::take(&mut *by_reader);
+        drop(by_reader);
         wakers.into_values().for_each(Waker::wake);
     }
 }

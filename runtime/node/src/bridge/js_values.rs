@@ -181,9 +181,11 @@ impl ToNapiValue for ReturnValue {
                 Self::Bool(flag) => bool::to_napi_value(env, flag),
                 Self::Number(number) => f64::to_napi_value(env, number),
                 Self::Text(text) => String::to_napi_value(env, text),
-                Self::LossyText(bytes) => {
-                    <&str>::to_napi_value(env, &String::from_utf8_lossy(&bytes))
-                }
+                // Validation alone is several times as fast as the lossy conversion.
+                Self::LossyText(bytes) => match str::from_utf8(&bytes) {
+                    Ok(text) => <&str>::to_napi_value(env, text),
+                    Err(_) => <&str>::to_napi_value(env, &String::from_utf8_lossy(&bytes)),
+                },
                 Self::Buffer(bytes) => Buffer::to_napi_value(env, Vec::from(bytes).into()),
                 Self::List(values) => Vec::to_napi_value(env, values),
             }

@@ -110,12 +110,11 @@ impl Directory {
         let DirectoryStore::Cluster(presence) = &self.store else {
             return Ok(());
         };
-        let check = |room: &String| {
-            presence
-                .shared()
-                .read(|state, _| state.limits().check_key(self.keys.room(room).as_bytes()))
+        let Some(longest) = rooms.iter().max_by_key(|room| room.len()) else {
+            return Ok(());
         };
-        rooms.iter().try_for_each(check)
+        let key = self.keys.room(longest);
+        (presence.shared()).read(|state, _| state.limits().check_key(key.as_bytes()))
     }
 
     /// Records that this node has sockets in these rooms.
@@ -330,7 +329,7 @@ impl Directory {
 /// The entry which records that `node` has a socket in `room`.
 fn node_room_entry(node: &NodeId, room: &str) -> String {
     // Use the name as peers know it.
-    format!("{}\0{room}", node.as_str())
+    [node.as_str(), "\0", room].concat()
 }
 
 /// Splits a value at its first zero byte into a node name and the rest.

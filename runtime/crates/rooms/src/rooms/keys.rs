@@ -81,7 +81,7 @@ impl NamespaceKeys {
 
     /// The key of the set of sockets in a room.
     pub(super) fn room(&self, room: &str) -> String {
-        format!("{}{room}", self.rooms)
+        [&self.rooms, room].concat()
     }
 
     /// The key of the set of rooms that a socket has joined.

@@ -106,11 +106,10 @@ impl LocalSockets {
         let entry = self.entries.get_mut(&number)?;
         let mut new = Vec::new();
         for room in rooms {
-            let room = self
-                .rooms
-                .get_key_value(&**room)
-                .map_or_else(|| room.as_str().into(), |(room, _)| Arc::clone(room));
-            let sockets = self.rooms.entry(Arc::clone(&room)).or_default();
+            let slot = self.rooms.entry(room.as_str().into());
+            // The sockets of a room share its name.
+            let room = Arc::clone(slot.key());
+            let sockets = slot.or_default();
             if sockets.is_empty() {
                 new.push(Arc::clone(&room));
             }
