@@ -31,9 +31,9 @@ mod manual {
     }
     pages! {
         Readme: "../README.md",
-        GettingStarted: "../docs/guides/setup/getting-started.md",
+        GettingStarted: "../docs/start/embedding.md",
         GameLoop: "../docs/guides/setup/game-loop.md",
-        Rosters: "../docs/guides/players/rosters.md",
+        Rosters: "../docs/start/online.md",
         Axum: "../docs/guides/setup/axum.md",
         Presence: "../docs/guides/players/presence.md",
         PresenceQueries: "../docs/guides/players/presence-queries.md",
@@ -53,9 +53,9 @@ mod manual {
         Guarantees: "../docs/concepts/consistency.md",
         Disk: "../docs/guides/deploy/persistence.md",
         Configuration: "../docs/reference/configuration.md",
-        Redis: "../docs/guides/redis/redis-backend.md",
+        Redis: "../docs/guides/backend/redis-backend.md",
         SocketIo: "../docs/guides/nodejs/socketio.md",
-        Netcode: "../docs/guides/matches/simulation-netcode.md",
-        Scripts: "../docs/guides/matches/simulation-scripts.md",
+        Netcode: "../docs/guides/simulation/netcode.md",
+        Scripts: "../docs/guides/simulation/scripts.md",
     }
 }

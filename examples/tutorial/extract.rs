@@ -11,7 +11,7 @@ use std::{env, fs, io};
 
 const PAGE: &str = "../docs/tutorial/rust.md";
 
-const GUIDE: &str = "../docs/guides/matches/simulation-testing.md";
+const GUIDE: &str = "../docs/start/simulation.md";
 
 fn main() -> io::Result<()> {
     if env::var_os("CARGO_FEATURE_TUTORIAL").is_none() {

@@ -1,4 +1,4 @@
-//! The example of `docs/guides/matches/simulation-testing.md` passes, and with `Any` fails as the guide says.
+//! The example of `docs/start/simulation.md` passes, and with `Any` fails as the guide says.
 
 #[test]
 fn the_guide_s_shop_passes() {
@@ -10,7 +10,7 @@ fn the_guide_s_shop_fails_with_any() {
     let outcome = std::panic::catch_unwind(|| include!(concat!(env!("OUT_DIR"), "/guide_any.rs")));
     let report = outcome.unwrap_err().downcast::<String>().unwrap();
     println!("{report}");
-    let guide = include_str!("../../docs/guides/matches/simulation-testing.md");
+    let guide = include_str!("../../docs/start/simulation.md");
     // Times and names shift with each change to a protocol.
     for expected in [
         " faults:",
