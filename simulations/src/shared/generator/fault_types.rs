@@ -13,6 +13,12 @@ pub(crate) const FIRST_FAULT_MS: u64 = 6_000;
 const MIN_GRAY_FAILURE_MS: u64 = 6_000;
 
 /// A type of fault or operation, for [`Exploration::faults`](crate::Exploration::faults).
+///
+/// Crashes and graceful stops affect only a minority of the servers at once, or a single server if
+/// there are fewer than three. With `home_requires = "any"` and no disks, an isolated server is
+/// spared, because only it has its writes. Each step of a deploy waits until all servers are ready,
+/// and named `voters` keep their names. A fault of a client or a service affects one of them, for up
+/// to 20 s.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum FaultType {
@@ -30,21 +36,21 @@ pub enum FaultType {
     Clocks,
     /// The clients' connections to a server stall or are reset.
     ClientDisconnects,
-    /// See [`Disruption::RollingDeploy`].
+    /// Each server is stopped gracefully and started again, one at a time.
     RollingDeploys,
-    /// See [`Disruption::BlueGreenDeploy`].
+    /// A second set of servers starts. When it is ready, the first stops all at once.
     BlueGreenDeploys,
-    /// See [`Disruption::NewNames`].
+    /// Each server is replaced by one with a new name, address and disk, one at a time.
     NewNames,
     /// A server is added, and one is removed.
     Scaling,
-    /// See [`Disruption::LoseZone`].
+    /// All machines of a [zone](crate::Simulation::zone) lose power for a time.
     LostZones,
-    /// See [`Disruption::LoseDisk`]. It needs `data_dir`.
+    /// A machine loses power, and returns with an empty disk. It needs `data_dir`.
     LostDisks,
     /// Syncs take up to two seconds longer. It needs `data_dir`.
     SlowDisks,
-    /// See [`Disruption::FullRestart`]. It needs `data_dir`.
+    /// All servers stop gracefully, and then start again. It needs `data_dir`.
     FullRestarts,
     /// One volume or all have little or no free space. It needs `data_dir`, and is not a default,
     /// because a server must be written to survive refused writes.
@@ -58,11 +64,13 @@ pub enum FaultType {
     StarvedProcesses,
     /// A client loses up to 30 % of its traffic, has up to 20 % duplicated, and up to 800 ms of latency.
     BadClientNetworks,
-    /// See [`Disruption::FreezeClient`].
+    /// A client is paused, like an app in the background. Its connections stay open.
     ClientFreezes,
-    /// See [`Disruption::CrashClient`].
+    /// A client vanishes without closing its connections, so only a timeout tells the server. Its
+    /// function later runs again from its beginning.
     ClientCrashes,
-    /// See [`Disruption::CrashService`].
+    /// A service crashes, refuses connections, and then starts again from its beginning. Keep what
+    /// must survive in [`with_state`](crate::with_state).
     ServiceCrashes,
     /// A service is paused or cut off, so that calls to it time out, and may take effect later.
     ServiceOutages,

@@ -39,9 +39,17 @@ type Property = (String, Box<dyn Fn(&mut World) + Send + Sync>);
 
 /// A search for bugs in a simulation's server, from [`Simulation::explore`].
 ///
-/// Each seed starts the servers and then the clients, injects random faults, heals the cluster, waits
-/// for the clients to return, and checks the properties. An error or a panic in a server, a client, a
-/// hosted actor or a handler fails it too.
+/// Each seed has these phases:
+///
+/// 1. Any services start, then the servers, and when they are ready, the clients.
+/// 2. Faults occur from 6 s of virtual time until the end of the [`duration`](Self::duration).
+/// 3. All faults end, and stopped servers start again. All must be ready within three minutes.
+/// 4. [`Client::is_running`](crate::Client::is_running) becomes false. Each client must return
+///    within three minutes.
+/// 5. A few seconds later, the [`at_end`](Self::at_end) properties are checked.
+///
+/// An error or a panic in a server, a client, a service, a hosted actor or a handler fails the seed
+/// too. The exploration also fails if none of its clients ever reaches a server.
 ///
 /// # Examples
 /// ```
@@ -179,7 +187,8 @@ impl Exploration {
         self
     }
 
-    /// Adds a property that must hold after every tick. `check` asserts it.
+    /// Adds a property that must hold after every tick, once the clients have started. `check`
+    /// asserts it.
     pub fn always(
         mut self,
         name: impl Into<String>,

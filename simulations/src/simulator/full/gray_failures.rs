@@ -35,6 +35,9 @@ impl World {
     /// is down, streams to and from all other machines stall, and datagrams are lost. An `outage`
     /// of zero ends that, and so does [`heal`](Self::heal).
     ///
+    /// Like [`stall_disk`](Self::stall_disk) and [`starve`](Self::starve), it outlasts a restart,
+    /// and the outage and the rest of the period each last at least one tick.
+    ///
     /// # Panics
     /// If `outage` is neither zero nor shorter than `period`.
     #[track_caller]

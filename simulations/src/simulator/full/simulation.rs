@@ -377,19 +377,26 @@ impl Simulation {
 
     /// Restarts a server this long after it has returned an error, as systemd or Kubernetes would,
     /// instead of failing the simulation. Its process ends as in a crash. A panic still fails.
+    ///
+    /// The timeline shows each error. An exploration also runs once without faults and without
+    /// restarts, so a server that exits for no reason still fails.
     pub fn restart_on_error(mut self, delay: Duration) -> Self {
         self.restart_delay = Some(delay);
         self
     }
 
-    /// Chooses whether clients have the networks of real players. Default `false`, a perfect network.
+    /// Chooses whether clients have the networks of real players. By default they have a perfect
+    /// network, and an exploration prints a hint, which `false` silences.
     ///
     /// With `true`:
     /// - Traffic to and from a client takes 15 ms longer. Of its datagrams, 1 % are lost, 1 % are
-    ///   duplicated, and 2 % are up to 250 ms late. Of its TCP segments, 1 % are retransmitted.
+    ///   duplicated, and 2 % are up to 250 ms late. Of its TCP segments, 1 % are retransmitted
+    ///   after 200 ms or more, and later ones wait for them.
     /// - Reads of all [TCP streams](crate::simulator::net::TcpStream) split and join what was written, and closing
-    ///   a stream with unread data resets the peer.
+    ///   a stream with unread data resets the peer. A write is split into segments of at most 1,460
+    ///   bytes, and 5 % of the writes also at a random place. A read returns all that have arrived.
     /// - The buffer of a [UDP socket](crate::simulator::net::UdpSocket) counts only datagrams that have arrived.
+    ///   It holds 256, and drops further ones. With `false`, those in flight count too.
     /// - An exploration also uses the [faults of clients](crate::FaultType::CLIENT_FAULTS).
     pub fn player_networks(mut self, are_realistic: bool) -> Self {
         self.player_networks = Some(are_realistic);
@@ -419,6 +426,10 @@ impl Simulation {
     /// Sets how much real time one `spawn_blocking` job may take before the simulation fails. Default
     /// 60 s. A process that computes or blocks for this long within one tick is reported too. Its
     /// thread cannot be stopped, so after five times as long, the whole program exits.
+    ///
+    /// The jobs of a machine run one at a time, in order, when all its tasks are waiting. They take
+    /// no virtual time, and see the virtual clock and seeded random numbers. They can log and call
+    /// [`reached`](crate::reached), but not [`with_state`](crate::with_state).
     ///
     /// # Panics
     /// If `timeout` is less than 100 ms or more than a day.

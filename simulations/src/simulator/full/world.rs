@@ -226,7 +226,8 @@ impl World {
     }
 
     /// Kills a node's process without a graceful leave. Its machine closes the process's
-    /// connections and refuses new ones.
+    /// connections and refuses new ones. Your tasks are dropped at their current await points, so
+    /// their destructors run, but nothing that they send arrives.
     ///
     /// # Panics
     /// If the node is not running.

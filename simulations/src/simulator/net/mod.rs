@@ -16,6 +16,12 @@
 //!
 //! A machine has one address, for which loopback and unspecified addresses also stand. Its name is
 //! its host name, as in `"n0:4000"`. With the feature `axum`, `axum::serve` accepts the listener.
+//! For `ConnectInfo<SocketAddr>`, pass `listener.tap_io(|_| ())` from `axum::serve::ListenerExt`,
+//! which works with both listeners; axum implements it directly only for tokio's.
+//!
+//! The sockets have tokio's common methods, including `peek`, `readable`, `writable` and those that
+//! begin with `try_`, except `try_io`. The halves of a split stream implement only `AsyncRead` and
+//! `AsyncWrite`.
 
 pub mod tcp;
 mod udp;
