@@ -1,4 +1,4 @@
-//! The documented differences between backends: the cells of the table in `docs/guides/backend/redis-backend.md`.
+//! The documented differences between backends: the cells of the table in `docs/guides/backend/differences.md`.
 //!
 //! Cases branch on these values, so a wrong cell fails a case, and an undocumented difference
 //! cannot be tested.

@@ -234,7 +234,7 @@ fn backends() -> Vec<(&'static str, Behaviour)> {
 
 #[test]
 fn the_manuals_table_matches_the_suite() {
-    let page = include_str!("../../../docs/guides/backend/redis-backend.md");
+    let page = include_str!("../../../docs/guides/backend/differences.md");
     let backends = backends();
     let names: Vec<&str> = backends.iter().map(|(name, _)| *name).collect();
     let head = format!(

@@ -1,4 +1,4 @@
-//! Intentional differences from Redis: each row of the table in `docs/guides/backend/redis-backend.md` is run on both.
+//! Intentional differences from Redis: each row of the table in `docs/guides/backend/differences.md` is run on both.
 
 use crate::local::Local;
 use crate::reference::Redis;
@@ -106,7 +106,7 @@ fn each_difference_behaves_as_documented() {
 #[macro_harness::needs_redis]
 #[test]
 fn the_manual_lists_every_difference() {
-    let page = include_str!("../../../docs/guides/backend/redis-backend.md");
+    let page = include_str!("../../../docs/guides/backend/differences.md");
     let (_, table) = page
         .split_once("| case | API and console | Redis |\n|---|---|---|\n")
         .expect("the page has the table");
