@@ -15,6 +15,14 @@ namespace Headcount
     /// <remarks>
     /// Any thread may call its methods, and only <see cref="Dispose"/> waits for the network. Handlers run and tasks
     /// complete in <see cref="Poll"/>, so the loop that polls must never wait for a task.
+    /// <para>
+    /// The client leaves a node that closes its connections, is silent, cannot serve, or is cut off from most of the
+    /// cluster. An entry or presence that you remove during a failover stays visible until the nodes' <c>client_grace</c>
+    /// ends. One that a node refuses is reported once, and retried until you remove it. An unanswered award, query,
+    /// or answer to a ready check is repeated for up to <see cref="ClientOptions.CommandTimeout"/>, as after
+    /// <c>TRYAGAIN</c>. A server's unanswered <c>Accept</c>, <c>Reject</c>, <c>RemovePlayer</c> or <c>Finish</c> is
+    /// idempotent, and completes on the next node. The client also recovers if all nodes restart without their data.
+    /// </para>
     /// </remarks>
     public sealed class HeadcountClient : IDisposable
     {
@@ -57,6 +65,7 @@ namespace Headcount
         /// Gives the topic and the player of a presence that a failover found with another server's metadata. Call
         /// <see cref="Track"/> again if the player is still connected here. Without a handler, it is an error.
         /// </summary>
+        /// <remarks>The client treats its 32 previous metadata values as its own.</remarks>
         public event Action<string, string>? PresenceLost;
 
         /// <summary>Gives a channel whose messages now arrive. After a failover, some may have been missed.</summary>
@@ -83,6 +92,9 @@ namespace Headcount
         /// Moves a player to this server, or replaces the metadata, which must identify this server. It takes the
         /// presence from any other process that has called this method; <see cref="TrackSession"/> does not.
         /// </summary>
+        /// <remarks>
+        /// The other process must still call <see cref="Untrack"/>, or it can restore its presence after a failover.
+        /// </remarks>
         public void Track(string topic, string player, string meta) =>
             entries.Set(new Slot(SlotType.Presence, topic, player), meta);
 
@@ -205,6 +217,7 @@ namespace Headcount
         }
 
         /// <summary>Receives a channel's messages. A channel has at most one handler.</summary>
+        /// <remarks>Patterns are not supported.</remarks>
         public void Subscribe(string channel, Action<Reply> onMessage) => subscriptions.Add(channel, onMessage);
 
         /// <summary>Removes a channel's handler.</summary>
@@ -214,6 +227,12 @@ namespace Headcount
         public Task Publish(string channel, object message) => Send("PUBLISH", channel, message);
 
         /// <summary>Sends a command of strings, numbers and byte arrays, at most once.</summary>
+        /// <remarks>
+        /// Only this method and <see cref="Publish"/> keep their order. Entries, subscriptions, tickets, awards, each
+        /// offer and the health check have their own connections, so a command or a query can overtake a
+        /// <see cref="Track"/>. A blocking command such as BLPOP delays every later <c>Publish</c>, <c>Send</c> and
+        /// query, so give it a client of its own. SELECT is refused, like MULTI.
+        /// </remarks>
         /// <returns>The reply. The task fails with a <see cref="HeadcountException"/>.</returns>
         /// <exception cref="ArgumentException">The command would change its connection, as MULTI does.</exception>
         public Task<Reply> Send(params object[] command) => commands.Send(command);
@@ -222,6 +241,10 @@ namespace Headcount
         /// Sends waiting commands, cancels tickets, ends running matches and removes this client's entries, for up to
         /// five seconds. Then it completes all tasks, so call it on the thread that polls.
         /// </summary>
+        /// <remarks>
+        /// It cancels a waiting ticket by calling <c>Cancel</c> for its first player. Later calls, even
+        /// <see cref="Untrack"/> or <c>Finish</c>, throw <see cref="ObjectDisposedException"/>.
+        /// </remarks>
         public void Dispose()
         {
             lock (gate)

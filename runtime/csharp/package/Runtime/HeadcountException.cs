@@ -23,15 +23,16 @@ namespace Headcount
     /// <summary>The kinds of <see cref="HeadcountException"/>.</summary>
     public enum ErrorKind
     {
-        /// <summary>A node cannot be used. The client tries the next by itself.</summary>
+        /// <summary>A node cannot be used, perhaps because of the password or certificate. The client keeps trying.</summary>
         Connection,
         /// <summary>The node has replied with an error.</summary>
         Refused,
-        /// <summary>The command was not sent, so it had no effect.</summary>
+        /// <summary>The command was not sent, so it had no effect. It timed out, for example, or 10,000 were waiting.</summary>
         NotSent,
         /// <summary>The command may have been executed.</summary>
         OutcomeUnknown,
         /// <summary>An assignment's asynchronous handler has thrown the <see cref="Exception.InnerException"/>.</summary>
+        /// <remarks>A synchronous handler's exception is thrown by <see cref="HeadcountClient.Poll"/>.</remarks>
         Handler,
         /// <summary>The game has not polled within <see cref="ClientOptions.PollTimeout"/>, and may have lost its players.</summary>
         PollTimeout,

@@ -25,6 +25,7 @@ namespace Headcount
             atomicCommands.SendIdempotent(reply => reply.Integer, "AWARD", key, player, matchId, points);
 
         /// <summary>Returns up to <paramref name="count"/> players with the best scores.</summary>
+        /// <remarks>If the count cuts through a tie, the names that sort last are returned.</remarks>
         public Task<IReadOnlyList<LeaderboardEntry>> Top(int count)
         {
             if (count < 1)

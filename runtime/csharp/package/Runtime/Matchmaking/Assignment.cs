@@ -58,6 +58,7 @@ namespace Headcount
         /// Allows 90 seconds for the answer, as for loading a map, which may block the game loop. If this process
         /// dies meanwhile, the players still get another server within five seconds.
         /// </summary>
+        /// <remarks>The loop may block for up to <see cref="ClientOptions.PollTimeout"/>.</remarks>
         public void Extend() => offers.Extend(this);
 
         /// <summary>Returns the tickets to the queue, unless the assignment has been answered.</summary>

@@ -31,6 +31,9 @@ namespace Headcount
         public Task RemovePlayer(string player) => offers.Request("REMOVE", Id, player);
 
         /// <summary>Ends the match. The task fails if the result was not stored, but the room is freed anyway.</summary>
+        /// <remarks>
+        /// The result cannot be stored if all nodes have restarted without their data during the match.
+        /// </remarks>
         public Task Finish(string? resultJson = null) => offers.Finish(Id, resultJson);
     }
 }

@@ -5,6 +5,7 @@ using System.Collections.Generic;
 namespace Headcount
 {
     /// <summary>A queue's name and rules. All its callers must agree on the seats, teams, attributes, minimum and ready check.</summary>
+    /// <remarks>It has the options of a Rust pool, except <c>rule</c>.</remarks>
     public sealed class MatchPool
     {
         /// <summary>Describes a pool whose matches have this many seats.</summary>

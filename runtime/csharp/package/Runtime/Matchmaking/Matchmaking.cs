@@ -28,6 +28,11 @@ namespace Headcount
             Queue(pool, new[] { player }, rating, attributes);
 
         /// <summary>Queues a party. The client keeps its ticket alive, also through failovers.</summary>
+        /// <remarks>
+        /// In a failover the ticket keeps its place, but an assignment that is not yet accepted is withdrawn, and made
+        /// again. If no node answers for the command timeout, or for a minute if that is shorter, the task fails with
+        /// <see cref="ErrorKind.OutcomeUnknown"/>; <see cref="Status"/> then shows whether the party has a match.
+        /// </remarks>
         /// <returns>
         /// The state <c>Matched</c>, <c>Cancelled</c>, <c>Declined</c> or <c>Replaced</c>. The task fails if the queue
         /// refuses the ticket, or no node answers within <see cref="ClientOptions.CommandTimeout"/>.
@@ -61,6 +66,10 @@ namespace Headcount
         /// Gives a player's status and then each change, until the result is disposed. This is how a party's members
         /// learn of ready checks and matches, whichever process has queued them. Short states may be skipped.
         /// </summary>
+        /// <remarks>
+        /// Each followed player, like each queued party, takes one of the client's presence subscriptions, of which a
+        /// node allows 10,000 by default. After a failover, it reports what has changed meanwhile.
+        /// </remarks>
         public IDisposable Follow(string player, Action<MatchStatus> onStatus)
         {
             if (onStatus == null)
