@@ -114,6 +114,8 @@ impl<A: Hosted> ActorRef<A> {
     /// Sends a message without waiting. Delivery is at most once: the message is lost if the
     /// actor's mailbox is full, or its host crashes or is cut off.
     ///
+    /// The caller's later calls can overtake the message only while the actor moves between hosts.
+    ///
     /// # Errors
     /// [`ActorError::NoSuchActor`] if the actor is not in the local replica,
     /// [`ActorError::Invalid`] or [`ActorError::Node`].

@@ -178,6 +178,8 @@ impl<A: Hosted> Here<A> {
     ///
     /// An absent player does not receive it later, so send private state again in
     /// [`joined`](Hosted::joined).
+    ///
+    /// The event is not hidden from the cluster's other nodes.
     pub fn emit_to(&self, players: impl Names, event: &A::Event) {
         self.publish(&EventHeader::EventFor(players.names()), event);
     }
@@ -213,6 +215,9 @@ impl<A: Hosted> Here<A> {
     /// and with `data_dir` a power loss on all nodes. With `any`, every reachable node has it in memory.
     ///
     /// The save continues if the future is dropped.
+    ///
+    /// The snapshot must be confirmed within `limits.home_wait`. With `any`, that fails while half
+    /// of the nodes or more are unreachable and may be running.
     ///
     /// # Errors
     /// [`ActorError::Invalid`] or [`ActorError::Node`] if the snapshot could not be written, and
@@ -285,6 +290,9 @@ impl<A: Hosted> Here<A> {
     /// The award takes effect after a snapshot of the state that led to it is confirmed.
     /// It is completed even if the future is dropped or the actor stops, and by the next host if
     /// this one crashes. The future returns the player's new total.
+    ///
+    /// The actor does not end before its awards are done. If the snapshot cannot be written, the
+    /// award fails and the host logs an error.
     pub fn award(
         &self,
         leaderboard: &str,

@@ -324,6 +324,19 @@ impl<A: Hosted> Actors<A> {
     ///
     /// # Errors
     /// [`ActorError::Invalid`] if an actor with this id exists, or [`ActorError::Node`].
+    ///
+    /// # Examples
+    /// ```
+    /// use headcount::actors::{ActorError, Actors, Hosted};
+    ///
+    /// async fn restart_all<A: Hosted>(guilds: &Actors<A>) -> Result<(), ActorError> {
+    ///     for failed in guilds.failed() {
+    ///         println!("{} failed on {}: {}", failed.id, failed.node, failed.reason);
+    ///         guilds.restart(&failed.id).await?; // false if no such actor has failed; see also `discard`
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
     pub async fn restart(&self, id: impl AsRef<str>) -> Result<bool, ActorError> {
         let kind = &self.router.kind;
         failed::restart(&kind.services, &kind.display_name(), id.as_ref()).await

@@ -93,6 +93,9 @@ pub trait Hosted: Actor<Context = Context<Self>> {
 
     /// The version of [`Saved`](Self::Saved). Raise it with each change of that type. An actor never
     /// runs on a host whose version is lower than its snapshot's, which would drop the new fields.
+    ///
+    /// If you forget to raise it, a host warns the first time that it drops a field, unless that is
+    /// inside `#[serde(flatten)]` or an untagged enum.
     const SNAPSHOT_VERSION: u32 = 0;
 
     /// How long a seat stays reserved for a player who has disconnected.
@@ -104,10 +107,21 @@ pub trait Hosted: Actor<Context = Context<Self>> {
 
     /// Whether running actors may be moved to even out the load. A move restarts the actor's timers
     /// and cancels its spawned futures.
+    ///
+    /// It also restarts the reservations of seats, so a match whose players are all absent is not
+    /// moved.
     const REBALANCE: bool = true;
 
     /// How long an actor without calls, seats or a due alarm stays in memory. It then *sleeps*: it
     /// stops as for a move, which cancels its timers, and the next call or its alarm restores it.
+    ///
+    /// Falling asleep can take two seconds longer, and a host puts at most 5,000 actors of a kind
+    /// to sleep each second. Timers and spawned futures do not keep an actor awake. `create` and
+    /// `follow` do not wake it, and followers keep their streams. If `begin` or `started` sets an
+    /// alarm, it does so at every wake.
+    ///
+    /// With `home_requires = "any"`, actors stay awake while a node is Down and has not crashed,
+    /// because it may be on the other side of a partition, and for 30 seconds afterwards.
     #[doc(alias("passivation", "collection_age"))]
     const IDLE_TIMEOUT: Option<Duration> = None;
 

@@ -33,6 +33,16 @@ use crate::lease::NodeServices;
 /// Fields whose values are not numbers are ignored. Clones are cheap. The node maintains the
 /// sorted index until the last clone is dropped.
 ///
+/// A score is a 64-bit integer or any `f64` except NaN. An award that is concurrent with the
+/// deletion of the key belongs to the old season. After one command has removed more than 100,000
+/// players, reads block their thread while the index is rebuilt. To wait without blocking, open the
+/// leaderboard again first.
+///
+/// # Memory
+/// On every node, each remembered award takes about 64 bytes, so 1,000 awards a second take about
+/// 60 MB. Each player also has a record of about 160 bytes, plus 8 for each of the last 64 matches.
+/// Deleting the leaderboard frees this memory.
+///
 /// # Examples
 /// Award points once for each match, and read the ranks:
 ///
@@ -169,6 +179,28 @@ impl Leaderboard {
 
     /// Ranks the given players among themselves, such as a player and the player's friends. Players
     /// without a score are left out. The cost does not depend on the size of the leaderboard.
+    ///
+    /// # Examples
+    /// ```
+    /// use headcount::Node;
+    ///
+    /// #[tokio::main(flavor = "current_thread")]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+    ///     let laps = node.leaderboard("laps").await?.lowest_first();
+    ///
+    ///     laps.keep_best("alice", "race-1", 61.25).await?;
+    ///     laps.keep_best("bob", "race-1", 62.5).await?;
+    ///     laps.keep_best("carol", "race-1", 59.75).await?;
+    ///     assert_eq!(laps.keep_best("alice", "race-2", 64.0).await?, 61.25);
+    ///
+    ///     let friends = laps.among(["alice", "bob", "dave"]);
+    ///     assert_eq!((friends[0].place, friends[0].player.as_str(), friends[0].score), (1, "alice", 61.25));
+    ///     assert_eq!(friends.len(), 2);
+    ///     node.leave().await;
+    ///     Ok(())
+    /// }
+    /// ```
     #[doc(alias = "friends")]
     pub fn among(
         &self,
@@ -192,6 +224,10 @@ impl Leaderboard {
     /// player's last 64 awarded matches.
     ///
     /// Deleting the player or the key with any command resets the score.
+    ///
+    /// A retry returns the current total, rounded to an integer. A full cluster shutdown of less
+    /// than a week counts as only one minute, so matches that are restored afterwards can retry
+    /// safely.
     ///
     /// # Errors
     /// The errors of [`compare_and_set`](headcount_presence::Presence::compare_and_set). It is safe
@@ -244,6 +280,28 @@ impl Leaderboard {
     ///
     /// # Errors
     /// [`Error::Closed`].
+    ///
+    /// # Examples
+    /// To reset all players, end the season:
+    ///
+    /// ```
+    /// use headcount::{Node, Presence};
+    ///
+    /// #[tokio::main(flavor = "current_thread")]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+    ///     let week = node.leaderboard("wins:week-7").await?;
+    ///
+    ///     week.award("alice", "match-1", 900).await?;
+    ///     // Keep it for 30 days. Only a key that exists can get an expiry, so set it after an award.
+    ///     node.presence().expire("wins:week-7", 30 * 24 * 3600).await?;
+    ///
+    ///     node.presence().del("wins:week-7").await?; // or end it now
+    ///     assert_eq!(week.award("alice", "match-2", 1).await?, 1);
+    ///     node.leave().await;
+    ///     Ok(())
+    /// }
+    /// ```
     #[allow(clippy::unused_async)] // a released signature
     pub async fn remove(&self, player: &str) -> Result<(), Error> {
         let store = &self.services.store;

@@ -135,6 +135,9 @@ impl Matchmaking {
     /// Takes a player's party out of all queues of this kind. During a ready check, this declines
     /// the match. Returns false if the player is not waiting, or the match has already started.
     ///
+    /// The party's `queue` call fails with `Cancelled`, even if its node is unreachable and returns
+    /// within an hour.
+    ///
     /// # Errors
     /// As [`accept`](Self::accept).
     #[doc(alias = "decline")]

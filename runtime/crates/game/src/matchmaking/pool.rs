@@ -25,6 +25,26 @@ use headcount_presence::Names;
 /// All callers of a pool must agree on its seats, teams, compared attributes, rule, minimum and
 /// ready check. `A` is the actor type of a pool from [`Actors::pool`].
 ///
+/// # Who is matched first
+/// The pool's matchmaker runs on one of the kind's hosts or, for dedicated servers, on a node that
+/// queues players. It passes over the queue every 100 ms, and pauses for up to a second after a
+/// slow pass.
+///
+/// - The oldest ticket is served first, with the oldest suitable partners near its rating, also
+///   while hosts are full. This holds across the pools of a kind: while one lacks room, the others
+///   delay each match by about 200 ms to compare waiting times.
+/// - Without a rule, a pass leaves no group that could play together, unless there is no room for
+///   the match, a member is reserved for an outlier, or its teams and party sizes need over 50,000
+///   search steps.
+/// - A ticket that has waited for 5 s can reserve partners whose tolerance is still too narrow for
+///   it, so outliers are not starved. The partners stay out of other matches while it widens, for
+///   at most as long as that ticket has waited.
+/// - Teams are balanced by the sum of their players' ratings. With two teams and up to 12 parties,
+///   the split is the best possible; larger matches are balanced by swapping parties.
+///
+/// If a ticket is dropped, replaced or cut off while its match is announced, that match treats its
+/// players as having never joined. Those who were cut off are matched again.
+///
 /// # Examples
 /// Two parties are matched for a `Battle`, which is a [`Hosted`] actor:
 ///
@@ -153,6 +173,10 @@ impl<A> Pool<A> {
     /// Starts a match only if all its players [`accept`](Matchmaking::accept) it within this time,
     /// from 100 ms to ten minutes. Otherwise the parties that did not accept leave the queue, and
     /// the others keep their place.
+    ///
+    /// A check begins only when there is room for the match, and for backfill only the arriving
+    /// party is asked. It is repeated if the matchmaker fails over. If all players have accepted
+    /// but the server fails, they keep their place, and are not asked again for 30 seconds.
     #[must_use]
     pub fn ready_check(mut self, timeout: Duration) -> Self {
         self.criteria.ready_check = Some(timeout);
@@ -167,6 +191,9 @@ impl<A> Pool<A> {
 
     /// Queues a party of one or more players, and waits until it is placed in a match with
     /// others of a similar rating. Dropping the future removes the party from the queue.
+    ///
+    /// A later ticket of one of its players replaces this one, which then fails with `Replaced`, or
+    /// with `Declined` during a ready check.
     ///
     /// # Errors
     /// [`ActorError::Replaced`], [`ActorError::Cancelled`], [`ActorError::Declined`];

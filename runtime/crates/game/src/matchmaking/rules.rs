@@ -24,6 +24,14 @@ impl Rules {
     /// limits, which reject a hopeless lineup early. The rule must treat all teams alike, and
     /// return within microseconds.
     ///
+    /// The search is exhaustive for up to ten tickets in one or two teams. In a longer queue, it
+    /// can miss a lineup that needs much backtracking, as with a condition that is checked only
+    /// when the lineup is full.
+    ///
+    /// A faulty rule affects only its own pool. If it panics, the tickets that caused the panic
+    /// fail with `Invalid`. If it is slow, a pass ends after 3 s with the matches found so far. If
+    /// it hangs for 5 s, the pool's tickets fail until it returns or its node restarts.
+    ///
     /// # Panics
     /// If another rule is already registered under this name.
     ///

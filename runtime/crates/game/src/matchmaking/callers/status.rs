@@ -75,8 +75,12 @@ pub enum MatchStatus {
         time_left: Duration,
     },
     /// The player has a seat in this match.
+    ///
+    /// The status lasts until the seat is lost, the match ends or the player queues again, and for
+    /// at most a day.
     Matched(Found),
-    /// The player's last match has stored a result within the last hour.
+    /// The player's last match has stored a result within the last hour. A player who has lost the
+    /// seat gets it too, unless that player has queued again, or backfill has added a ticket since.
     #[non_exhaustive]
     Finished {
         /// The id of the match.

@@ -46,6 +46,35 @@ impl<A: Hosted> Here<A> {
     /// setting is part of the snapshot, and is off at first.
     ///
     /// Returns false, and has no effect, if the match has no [`tickets`](Self::tickets).
+    ///
+    /// The queue adds one ticket in each pass. A ticket suits the match if its party fits in one
+    /// team, its attributes and the rule agree, and the remaining players' average rating is within
+    /// its tolerance. Backfill skips the last 1,000 players whom this match has lost or refused.
+    ///
+    /// # Examples
+    /// ```
+    /// use actix::prelude::*;
+    /// use headcount::actors::{Calls, Here, Hosted};
+    ///
+    /// struct Raid { here: Here<Self> }
+    ///
+    /// impl Actor for Raid { type Context = Context<Self>; }
+    ///
+    /// impl Hosted for Raid {
+    ///     type Saved = ();
+    ///     type Event = Vec<Vec<String>>;
+    ///
+    ///     fn calls(_: &mut Calls<Self>) {}
+    ///     fn save(&self) {}
+    ///     fn begin(here: Here<Self>, _: Option<()>) -> Self { Self { here } }
+    ///     fn left(&mut self, _player: &str, _: &mut Context<Self>) {
+    ///         self.here.set_backfill(true); // until you turn it off, for example in the last round
+    ///     }
+    ///     fn joined(&mut self, _player: &str, _: &mut Context<Self>) {
+    ///         self.here.emit(&self.here.teams()); // includes the replacement
+    ///     }
+    /// }
+    /// ```
     pub fn set_backfill(&self, is_wanted: bool) -> bool {
         let is_set = self.0.seating.borrow_mut().set_backfill(is_wanted);
         self.0.cell.wake();

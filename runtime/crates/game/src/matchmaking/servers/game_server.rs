@@ -42,6 +42,10 @@ pub struct GameServer {
 
 /// Tickets that a queue proposes to a server, for a new match or a running one. Unless the server
 /// accepts within five seconds, they keep their place in the queue. Dropping it rejects them.
+///
+/// A server gets no match for a second after a rejection, and for ten seconds after a timeout. A
+/// party that servers have rejected twice may be the cause, so it lets others go first for two
+/// seconds after each rejection.
 #[must_use = "the assignment is rejected when this is dropped"]
 pub struct Assignment {
     proposal: Proposal,
