@@ -1,4 +1,4 @@
-# The image of a standalone node. docs/start/deployment.md explains how to run it.
+# The image of a standalone node. docs/guides/deploy/standalone-nodes.md explains how to run it.
 #
 #   docker build --tag headcount:0.1.7 .
 FROM rust:1.95-bookworm AS build
