@@ -30,6 +30,23 @@ use headcount_redis::RedisPresence;
 /// let _alice = headcount::block_on(join(&presence, "alice"))?;
 /// # Ok::<(), headcount::Error>(())
 /// ```
+///
+/// # Presence queries on Redis
+/// | query | cost | sees |
+/// |---|---|---|
+/// | `presence_count`, `presences_of`, `presence_page` | Each reads the whole topic. A process's concurrent queries of one topic share their reads. | every node's completed writes |
+/// | a roster's reads and streams | The first one loads the topic. The process then keeps a copy, and reads only its changes, even for a follower of few players. | its node's completed calls of `track`, and other changes a few round trips later |
+/// | `presence_counts`, `watch_presence_counts` | The first call for a prefix scans the whole database, with one round trip for each 2,000 keys. The process then keeps a copy of those topics, without metadata, and reads only their changes. | the same as a roster |
+///
+/// - A copy is kept while it has a stream, and for 30 s after a query. That of a prefix also serves
+///   every longer prefix, so if prefixes vary, keep a stream open on their common part. Beyond 32
+///   copies, a process shortens new prefixes itself.
+/// - While Redis is unreachable, queries fail and streams are silent. The process then reads its
+///   copies again, and streams report what has changed.
+/// - The counts of a prefix need `+scan` and a pattern subscription, which the manual's minimal ACL
+///   allows. An ACL without `&*` must list each pattern literally:
+///   `&game:?headcount:presence:room:*` for the key prefix `game:` and the prefix `room:`. The
+///   error names the missing rule.
 #[derive(Debug, Clone)]
 pub struct AnyPresence(Backend);
 

@@ -16,6 +16,13 @@ use parking_lot::Mutex;
 /// It begins at its first [`poll`](Self::poll) and advances only then, so poll it in every tick.
 /// Dropping it [cancels it](crate::Presence#dropping-a-future).
 ///
+/// A call that is no longer polled keeps what it has been granted, such as a lock. A dropped one
+/// leaves the queue of its lock or pool, but a login may already have ended the account's earlier
+/// session. In a cluster, a roster's `track` and a channel's `publish` finish at their first poll.
+/// Methods that are not `async`, such as a guard's `set_meta`, never wait and need no call.
+///
+/// All handles, receivers and calls are `Send` and `Sync`, except an actor's `Here`.
+///
 /// ```
 /// use headcount::{Node, block_on, call};
 ///
@@ -39,6 +46,9 @@ pub struct Call<T>(
 
 impl<T> Call<T> {
     /// Wraps a future.
+    ///
+    /// Any future that borrows nothing will do, such as `socket.join("lobby")` or an `async move`
+    /// block.
     pub fn new(future: impl Future<Output = T> + Send + 'static) -> Self {
         Self(Mutex::new(Some(future.boxed())))
     }
@@ -54,6 +64,9 @@ impl<T> Call<T> {
 impl<T: 'static, E: fmt::Display + 'static> Call<Result<T, E>> {
     /// Starts the call now, and lets it finish in the background. Its value is dropped, and its
     /// error is logged.
+    ///
+    /// Outside tokio, the futures of all detached calls and request handlers share one thread, so
+    /// they must not block.
     pub fn detach(self) {
         let Some(future) = self.0.into_inner() else {
             return;

@@ -31,6 +31,8 @@
 //! Continue with [`roster`] for who is online, [`channel`] for messages, [`presence`] for data, or
 //! [`actors`] for matches. The manual, with its tutorials and guides, starts at
 //! `docs/README.md` in the repository.
+//!
+//! Inside a tokio runtime, headcount uses that runtime, so enable its I/O and time drivers.
 
 mod any_node;
 mod any_presence;

@@ -80,6 +80,14 @@ const RECIPIENT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// [`Track`] finishes before the next message starts, except for a pop that finds its lists empty and
 /// blocks. On Redis, consecutive publishes are pipelined: they keep their order, and share a round
 /// trip.
+///
+/// Such a batch has up to 64 publishes of at most 16 KiB each. A blocked pop is cancelled if the
+/// future of its `send` is dropped.
+///
+/// A burst of messages delays only the service's thread, whose other tasks get a turn after every
+/// 64 messages. `do_send` ignores the mailbox's capacity and hides errors, so use `send` where a
+/// client sets the pace. The service stops when its last address is dropped. For presence queries,
+/// call the handle itself.
 #[derive(Debug)]
 pub struct PresenceService {
     presence: AnyPresence,
@@ -446,6 +454,8 @@ impl Handler<WatchPresenceCounts> for PresenceService {
 /// [cancelled](Self::cancel), the recipient stops, or the node does. Dropping this does not end it.
 ///
 /// It holds the recipient's address, so that actor stops only by calling `stop`.
+///
+/// On a silent topic, it notices within 10 s that the recipient has stopped.
 #[derive(Debug, Clone)]
 pub struct Forwarding(AbortHandle);
 

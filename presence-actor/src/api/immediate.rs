@@ -31,6 +31,8 @@ use crate::types::values::Values;
 /// the node's lock, reads or writes the local replica, and returns. Writes are replicated in the
 /// background. Clones are cheap.
 ///
+/// Reading or deleting a whole key takes time in proportion to its size.
+///
 /// ```
 /// # use headcount_presence as headcount;
 /// let presence = headcount::LocalPresence::new().immediate(); // or `node.immediate()`
@@ -90,6 +92,8 @@ impl ImmediatePresence {
 
     /// Subscribes to a topic. Unlike [`Presence::subscribe`], it returns before the other nodes
     /// know of the subscription, so their messages begin one network delay later.
+    ///
+    /// To be sure of every later message, use `call!(node.presence().subscribe(..))`.
     pub fn subscribe(&self, topic: impl Arg) -> Result<Subscription> {
         self.subscribe_to(SubscriptionKind::Topic, &topic.arg_bytes())
     }

@@ -110,11 +110,18 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// left, so that later publishes on any node are delivered, or after a bounded wait. Dropping
     /// the [`Subscription`] unsubscribes.
     ///
+    /// If the node already receives the topic, it returns at once. Otherwise it waits at most half
+    /// a second for a peer that sends nothing, such as a paused one, and `subscribe_wait` for a
+    /// slow one.
+    ///
     /// # Errors
     /// [`Error::TooLarge`] for the topic, [`Error::TooMany`] subscriptions, [`Error::Closed`].
     fn subscribe(&self, topic: impl Arg) -> impl Future<Output = Result<Subscription>> + Send;
 
     /// Subscribes to all topics that match a Redis glob (`*`, `?`, `[a-z]`, `\` escapes).
+    ///
+    /// A published topic is tested against each pattern whose literal beginning and end fit it, so
+    /// put what tells your patterns apart at one of their ends, as in `user:*:42`.
     ///
     /// # Errors
     /// As [`subscribe`](Self::subscribe).
@@ -529,6 +536,9 @@ pub trait Presence: Clone + Send + Sync + 'static {
     ///
     /// A value is owned by its last writer. When that owner leaves, the previous value is not
     /// restored. When the owner of the previous value leaves, the new value remains.
+    ///
+    /// Atomic commands cannot create ephemeral entries. On this handle and on a
+    /// [`session`](Self::session), all of them except pops fail with [`Error::AtomicOwned`].
     #[must_use]
     #[doc(alias = "ephemeral")]
     fn owned(&self) -> Self;

@@ -6,6 +6,7 @@
 #[non_exhaustive]
 pub enum DisconnectReason {
     /// A server or an emitter called `disconnect` on a selection that included the socket.
+    /// The client should not reconnect.
     Requested,
     /// A later login to the same account has replaced the session.
     Replaced,

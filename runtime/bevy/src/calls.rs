@@ -16,6 +16,9 @@ type PollFn = Box<dyn FnMut(&mut EntityCommands<'_>) -> Option<Outcome> + Send +
 
 /// A call in progress. When it finishes, the plugin replaces this component with the [`Output`],
 /// and writes [`CallFinished`]. Removing or replacing the component cancels the call.
+///
+/// A frame's calls start in no particular order. If the output is a receiver, such as a seat, read
+/// it with `try_recv` in your own system.
 #[derive(Component)]
 #[must_use = "the call is cancelled unless this is added to an entity"]
 pub struct Pending(PollFn);

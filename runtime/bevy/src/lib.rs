@@ -3,6 +3,17 @@
 //! Players, subscriptions and calls are components, so each ends when its entity is despawned.
 //! What they receive is written as Bevy messages in `PreUpdate`.
 //!
+//! | component | created by | messages |
+//! |---|---|---|
+//! | [`TrackedPlayer`] | [`Headcount::track`] | |
+//! | [`PresenceWatch`] | [`Headcount::watch_presences`] | [`PlayerJoined`], [`PlayerUpdated`], [`PlayerLeft`] |
+//! | [`Subscribed`] | [`Headcount::subscribe`], [`Headcount::psubscribe`] | [`TopicMessage`], [`TopicGap`] |
+//! | [`Pending`] | [`Pending::new`] | [`CallFinished`] |
+//!
+//! An entity has at most one component of a type, so use child entities for several topics or
+//! calls. [`MemberChanged`] reports changes of the cluster, and `node().members().current()` lists
+//! its current members.
+//!
 //! ```
 //! use bevy_app::{App, Startup, Update};
 //! use bevy_ecs::prelude::*;

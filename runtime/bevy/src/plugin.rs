@@ -36,6 +36,9 @@ struct Membership {
 impl HeadcountPlugin {
     /// Starts a node, and blocks until it is [ready](Node::ready).
     ///
+    /// If it has seeds and none is running, it blocks for `join_timeout`, and then starts a new
+    /// cluster.
+    ///
     /// # Errors
     /// Those of [`NodeBuilder::start`] and [`Node::ready`].
     pub fn start(builder: NodeBuilder) -> Result<Self, NodeError> {

@@ -26,6 +26,8 @@ pub struct Headcount {
 pub struct TrackedPlayer(pub Tracked);
 
 /// Causes [`TopicMessage`] and [`TopicGap`]. See [`Headcount::subscribe`].
+///
+/// It yields at most 16,384 messages in a frame, and the others stay queued.
 #[derive(Component, Debug)]
 #[must_use = "the subscription ends unless this is added to an entity"]
 pub struct Subscribed(pub Subscription);

@@ -478,6 +478,9 @@ impl Node {
     /// dropped or when this node is gone. Waiters on all nodes acquire it in the order of their
     /// calls. Dropping the future gives up the caller's place in the queue.
     ///
+    /// Calls that are less than a network delay apart may be served in either order. A waiter is
+    /// skipped while its node is Down.
+    ///
     /// # Errors
     /// [`Error::Closed`], [`Error::TooLarge`], [`Error::OutOfMemory`].
     pub async fn lock(&self, name: impl AsRef<str>) -> Result<Lock, Error> {

@@ -65,6 +65,10 @@ use crate::json::{self, Decoder};
 /// shortly afterwards. On Redis, the first read loads the roster, and this process then keeps its
 /// copy up to date while it has a stream, and for 30 s after a read.
 ///
+/// While Redis is unreachable, calls fail and streams are silent. A server that is paused until its
+/// lease in Redis expires loses its players, even in its own streams, and restores them when it
+/// resumes.
+///
 /// Every method can fail with [`Error::Closed`], with [`Error::TooLarge`] for a long name, key or
 /// value, and on Redis with [`Error::Backend`].
 pub struct Roster<M> {
@@ -120,6 +124,16 @@ impl<M> Roster<M> {
     /// server was paused until its players were removed, or through `track`. It then admits no new
     /// player, and evicts nobody. In a cluster, it then also refuses a further session of a player
     /// who has none on this node.
+    ///
+    /// In a cluster, callers take turns through a lock, and each turn waits until all reachable
+    /// nodes have the new session. Admissions therefore take seconds while any server is paused,
+    /// and wait for the lease of a server that crashes with the lock. On Redis, one script checks
+    /// and writes, and reads all of the roster's keys if it has `limit` sessions or more.
+    ///
+    /// Dropping the guard frees the seat, but the next caller may be refused until that has
+    /// replicated or has reached Redis, so await [`Guard::end`] before you offer the seat to
+    /// someone else. A page reload gives the seat up for a moment, and a crashed server's seats are
+    /// free once its players are gone.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -218,6 +232,8 @@ impl<M> Roster<M> {
     /// Like [`watch`](Self::watch), but only for some players, such as a friends list. A change costs
     /// only its followers. Each follower counts as one of `max_watches`, and its keys count towards
     /// `max_memory_bytes`.
+    ///
+    /// A follower of 100 players takes about 8 kB.
     ///
     /// # Errors
     /// [`Error::TooMany`] beyond `max_watches`, and [`Error::OutOfMemory`].

@@ -19,6 +19,9 @@ pub struct Session<M> {
     pub reference: PresenceRef,
     /// `None` if the stored value is not the JSON of an `M`, for example during a deploy. The player
     /// is listed and counted all the same.
+    ///
+    /// An empty stored value reads as `null`. The node logs at most one warning a minute about
+    /// values that it cannot decode.
     pub meta: Option<M>,
 }
 

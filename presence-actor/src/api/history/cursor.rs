@@ -42,6 +42,16 @@ pub enum HistoryEvent {
     /// Messages may be missing at this point: they were trimmed or lost before they were read, or
     /// are from the other side of a partition. A message whose publisher retried across that
     /// partition may follow again. The stream continues.
+    ///
+    /// A subscriber gets a gap, and then the remaining messages, in these cases:
+    /// - Messages were trimmed or cleared before it read them.
+    /// - It resumes from a message that its node still lacks after `subscribe_wait`, as after a
+    ///   restart without a `data_dir`.
+    /// - It resumes from an id that is more than `max_clock_skew` in the future. It then starts at
+    ///   the oldest message.
+    /// - With `home_requires = "any"`, a partition has healed in which both sides published. The
+    ///   messages of both are kept, and may have the same ids. This gap may be repeated on each
+    ///   resume until a later message arrives.
     Gap,
 }
 

@@ -108,6 +108,8 @@ impl History {
 
     /// Sets how long a message is kept, from one millisecond to ten years. By default there is no
     /// age limit.
+    ///
+    /// A topic is freed within ten minutes after its newest message has aged out.
     pub fn max_age(mut self, age: Duration) -> Self {
         self.max_age = Some(age);
         self
@@ -117,6 +119,14 @@ impl History {
     /// [atomic command](crate::Presence#commands-at-a-keys-home). It returns once a second node has
     /// the message, unless no other node is reachable. With `home_requires = "majority"`, it returns
     /// once a majority has it.
+    ///
+    /// For more copies, create the history from an [acknowledging](crate::Presence::acknowledged)
+    /// handle. After [`Error::OutcomeUnknown`] the message may be stored, and after
+    /// [`Error::NotConfirmed`] it is, so publishing again can repeat it.
+    ///
+    /// Ids have the form `<milliseconds>-<sequence>`, and increase but are not consecutive. A
+    /// message has at most `max_value_bytes`. Each call frees up to 1,024 messages that are too old
+    /// or too many.
     ///
     /// # Errors
     /// The errors of [`set_nx`](crate::Presence::set_nx); [`Error::InvalidHistory`] for a limit that

@@ -53,6 +53,8 @@ impl CountUpdates {
     /// show. Counts do not say who has left, so any player's join replaces a held leave. A count can
     /// therefore differ from that of a list with the same delay. Other streams and queries are not
     /// delayed.
+    ///
+    /// The two agree again once the topic has been quiet for `delay`.
     #[must_use]
     pub fn delay_leaves(mut self, delay: Duration) -> Self {
         let delayed = self.delay.get_or_insert_with(|| {

@@ -28,6 +28,9 @@ use crate::types::error::Error;
 /// diffs and never a gap.
 ///
 /// A node's streams of one topic share a copy of its sessions, and count as one of `max_watches`.
+///
+/// In a diff's JSON, metadata is a string, which a browser parses again if it is JSON. Bytes that
+/// are not valid UTF-8 become U+FFFD, so keys for browsers should be text.
 pub struct PresenceDiffs {
     reader: Reader<TopicSessions>,
     topic: Bytes,

@@ -46,6 +46,12 @@ use crate::types::error::Result;
 /// its first such query, which takes time in proportion to its keys and sessions and blocks no other
 /// call. It then keeps the index, which counts towards `max_memory_bytes`.
 ///
+/// Queries read the local replica, and include this node's own writes. When a node with more than
+/// 256 sessions goes Down or returns, the others update the index incrementally, so that other
+/// calls are not blocked. Counts and their streams then lag behind [`presences`](Self::presences),
+/// by up to a second for each 100,000 sessions. A key watch that covers `headcount:presence:*` or
+/// `headcount:player:*`, such as one with an empty prefix, makes the node do that work in one step.
+///
 /// ```
 /// # use headcount_presence::{LocalPresence, Tracking};
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
@@ -91,6 +97,8 @@ pub trait Tracking: HasHandle {
     }
 
     /// All sessions that are present under a topic, in the whole cluster.
+    ///
+    /// The sessions of Redis clients have no `node`.
     ///
     /// # Errors
     /// [`Error::Closed`](crate::Error::Closed).

@@ -6,6 +6,17 @@ use headcount_cluster::NodeId;
 
 /// The reason why a request failed. Use [`may_have_been_executed`](Self::may_have_been_executed) to
 /// decide whether it is safe to retry.
+///
+/// | error | did the handler run? | what to do |
+/// |---|---|---|
+/// | `UnknownNode`, `NotServed` | no | Check the name. The node may have just started or stopped. |
+/// | `Unreachable`, `Congested`, `Busy`, `TooManyOpen` | no | Retry later, or call another node. |
+/// | `TooLarge` | no | Send less, or raise `max_message_bytes`. |
+/// | `Unencodable`, `NotUnderstood` | no | Use the same supported type on both sides. |
+/// | `Closed` | no | This node has left the cluster. |
+/// | `DeadlineOver`, `Lost` | possibly | Retry only if the request is idempotent. |
+/// | `HandlerFailed` | possibly | Look for the cause in the other node's log. |
+/// | `ReplyTooLarge`, `ReplyNotUnderstood` | yes | Correct the reply's size or type. |
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {

@@ -83,6 +83,10 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// `flatten` and `untagged` are not supported. Write `&4_u64` where a `u64` is expected, because
 /// `&4` is an `i32`. Most mismatches result in [`RequestError::NotUnderstood`]. A handler that can
 /// fail should reply with a `Result`.
+///
+/// A request to a node without a handler fails immediately. So does one whose node is marked Down
+/// or loses its link, with [`RequestError::Lost`]. A node that leaves gracefully finishes its
+/// requests first.
 #[derive(Debug, Clone)]
 #[doc(alias = "rpc")]
 pub struct Requests {
@@ -172,6 +176,10 @@ impl Requests {
     /// handled concurrently, and further callers get [`RequestError::Busy`]. A panic in the handler
     /// fails only that request. The handler keeps running if the caller cancels. A request whose
     /// deadline passes while it is queued is not started.
+    ///
+    /// Outside tokio, the handler may therefore block before it returns
+    /// `std::future::ready(reply)`, but its future must not. [`Asked::deadline`] tells it when the
+    /// caller will stop waiting.
     ///
     /// # Errors
     /// [`ServeError`]; the handler is not registered.

@@ -49,6 +49,10 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// If the node fails, calls wait until the emitter has connected to another node or they time out.
 /// A call that the failed node may have received returns an error, because its outcome is unknown.
 /// Use [`ClientError::may_have_been_executed`] to distinguish it from a call that is safe to retry.
+///
+/// A node's graceful leave fails no call. If a node with selected sockets crashes, calls reach the
+/// other sockets but return an error, until the crash is detected. Once a node is Down or has no
+/// link, calls no longer wait for it.
 #[derive(Clone)]
 pub struct Emitter {
     client: Arc<RpcClient>,

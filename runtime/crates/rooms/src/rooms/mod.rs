@@ -75,6 +75,25 @@ pub use self::socket::{Packet, Socket, SocketEvent};
 /// # Ok(())
 /// # }
 /// ```
+///
+/// As in Socket.IO, the namespaces `"chat"` and `"/chat"` are the same. A packet goes only to the
+/// nodes that have a recipient, or that are unreachable and may have one.
+///
+/// # On Redis
+/// The Redis backend has the same API. It does not interoperate with socket.io-redis servers, which
+/// keep room membership in their own memory. It differs from a cluster as follows:
+/// - Queries, `connect`, `join`, `leave` and `set_data` wait for Redis, and fail if it is
+///   unavailable. After a failed `join`, the socket has joined only on its own node, so call it
+///   again.
+/// - Every node receives every packet. Packets from other nodes are lost while Redis is
+///   unreachable, and sockets then receive a gap. Local sockets get a packet without waiting for
+///   Redis.
+/// - Operations apply in their order of arrival.
+/// - A dropped socket stops receiving at once, but stays listed for a few milliseconds.
+/// - A crashed node's sockets stay listed, and [`server_count`](Self::server_count) includes it,
+///   until its lease has expired.
+/// - Do not name a room after another socket's id, because they would share one key in Redis.
+/// - [`changes`](Self::changes) returns an error.
 #[derive(Clone)]
 pub struct Rooms {
     namespace: Arc<Namespace>,
@@ -150,6 +169,9 @@ impl Rooms {
 
     /// Registers a client on this node. `data`, such as a display name, is visible on all nodes.
     /// The socket starts in only one room, the one named after its id.
+    ///
+    /// Give each connection a new id, because this fails while the old one is still connected. If
+    /// two nodes connect the same id concurrently, both may succeed, and listings show only one.
     ///
     /// # Errors
     /// [`RoomsError::SocketExists`], [`RoomsError::BadName`], [`RoomsError::Presence`].
@@ -277,6 +299,8 @@ impl Rooms {
 
     /// Handles messages sent with [`server_side_emit`](Self::server_side_emit) until the returned
     /// guard is dropped.
+    ///
+    /// A node has one handler for each namespace, so put the event's name in the payload.
     ///
     /// # Errors
     /// The same as for [`Requests::serve_bytes`](headcount_rpc::Requests::serve_bytes).

@@ -22,6 +22,9 @@ use headcount_rpc::transport::Recipients;
 /// Joins, leaves and disconnects are held for a node that is paused or cut off. They wait for it for
 /// 5 seconds, then fail with [`RoomsError::NotAll`], and still take effect when it returns, unless a
 /// newer operation has superseded them.
+///
+/// An operation whose selection names only sockets on other nodes does not wait for that node. An
+/// empty list of rooms selects no socket.
 #[derive(Clone)]
 #[must_use = "a selection does nothing until it is used to send or query"]
 pub struct Selection<By = Rooms> {
@@ -147,6 +150,8 @@ impl Selection {
     /// Sends a packet to the selected sockets and collects the replies that they send with
     /// [`Packet::reply`](super::Packet::reply), for at most `timeout`. It waits for a node that is
     /// paused or cut off, whose sockets may also receive the packet after the timeout.
+    ///
+    /// It does not wait for a node that has crashed.
     ///
     /// # Errors
     /// [`RoomsError::Presence`] if the packet is too large, or [`RoomsError::Request`]. No socket

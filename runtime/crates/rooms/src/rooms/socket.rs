@@ -42,6 +42,8 @@ pub enum SocketEvent {
     /// Packets or room operations may have been lost at this point in the stream: the socket was too
     /// slow, another node has crashed or was unreachable for long, or the connection to Redis broke.
     /// The socket stays connected.
+    ///
+    /// A gap of unknown size goes to all sockets of the namespace on this node.
     Gap {
         /// The number of lost packets, or zero if it is unknown.
         missed: u64,

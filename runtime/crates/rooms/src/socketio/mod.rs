@@ -119,6 +119,28 @@ impl SocketIoState {
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # Operations
+/// | call | behaviour in a cluster |
+/// |---|---|
+/// | `emit`, with or without `except` | Each selected client receives the event once, or its server gets a gap. Local delivery does not wait for other servers. |
+/// | `emit_with_ack` | Yields acknowledgements as they arrive. It waits for a server that is paused or cut off, but not for one that crashes. A server that does not answer yields a timeout error with the id `Sid::ZERO`. |
+/// | `join`, `leave`, `disconnect` | Applies to the selected sockets on all servers. A late one does not undo a newer one. |
+/// | `fetch_sockets`, `rooms` | Queries the other servers. One that does not reply within `ack_timeout` is omitted and logged. |
+/// | `local()` | Restricts the operation to this server. |
+/// | headcount's `Emitter` | Sends events, changes rooms and disconnects clients. Its `fetch_sockets` omits this adapter's sockets. |
+///
+/// # Limitations
+/// - A broadcast above `max_message_bytes` reaches only local clients, and returns an error.
+/// - `emit`, `join`, `leave` and `disconnect` return an error if more than `peer_queue_bytes` are
+///   queued for a server, which then misses the call. Local clients and the remaining servers still
+///   get it, so repeating an `emit` delivers it to them twice.
+/// - Packets that were held during an outage arrive in a burst, so raise `max_buffer_size` if
+///   clients are slow.
+/// - `socketioxide` does not report connections, so the adapter polls for them during an outage. A
+///   late operation can apply to a client that connected up to 700 ms after it.
+/// - Servers with different versions of `socketioxide` may be incompatible.
+/// - `socketioxide`'s `delete_ns` does not notify clients.
 pub struct HeadcountAdapter<E: SocketEmitter> {
     local: CoreLocalAdapter<E>,
     dispatcher: Arc<Dispatcher>,
