@@ -1,6 +1,19 @@
 // The errors that the package throws.
 
-/** An error with a Redis or headcount error code, such as `WRONGTYPE`, `TRYAGAIN` or `CLOSED`. */
+/**
+ * An error with a Redis or headcount error code. Compare its `code`, not its message.
+ *
+ * - `WRONGTYPE`, `OOM`, `TRYAGAIN` and `ERR` are the same as in Redis.
+ * - `CLOSED`: the node has left, or the handle has ended.
+ * - `NOTSAVED`: `save` found too few persistent nodes, or a disk failed or timed out. The writes remain.
+ * - `BADOPTION`: an option is invalid, or a roster's or a channel's argument.
+ * - `NOSTART`: the node could not start.
+ * - `InvalidArg`: a key or value has an unsupported type.
+ * - `NOTSENT`: a request or an `Emitter` call was not executed.
+ * - `UNKNOWN`: such a call may have been executed.
+ *
+ * Actors and matchmaking have further codes.
+ */
 export type HeadcountError = Error & {
   code: string;
   /**

@@ -95,6 +95,8 @@ export interface NodeEvents {
  * await node.ready();
  * await node.roster("lobby").track("alice", { level: 7 });
  * ```
+ *
+ * If the process, or the worker thread that started the node, exits without `leave`, the other nodes see a crash.
  */
 export class Node extends EventEmitter<NodeEvents> {
   readonly presence: Presence;
@@ -255,6 +257,8 @@ export class Node extends EventEmitter<NodeEvents> {
   /**
    * Registers the handler for requests with this name. Its return value is the reply. Values are JSON. Resolves once
    * every live node knows about the handler.
+   *
+   * Rust nodes take part with `serve_bytes` and `ask_bytes`, and JSON text.
    */
   serve(name: string, handler: Handler): Promise<Ending> {
     return this.#serve(name, false, (value, from) => handler(JSON.parse(value as string), from));
@@ -329,6 +333,8 @@ export class Node extends EventEmitter<NodeEvents> {
   /**
    * Leaves the cluster gracefully, so that this node's ephemeral entries are removed everywhere immediately. Resolves
    * with a text report, even if the node has already stopped.
+   *
+   * It first waits up to 10 s for the calls that are queued behind atomic commands. The rest reject with `CLOSED`.
    */
   leave(): Promise<string> {
     return (this.#leaving ??= this.#leave());

@@ -9,8 +9,9 @@ export type Bytes = number | `${number}${"KiB" | "MiB" | "GiB"}`;
 /** A node's options. `docs/reference/configuration.md` describes each one under its `snake_case` name. */
 export interface NodeOptions {
   /**
-   * Lets the `HEADCOUNT_*` variables of `process.env` override these options. If it is unset, a variable for the cluster's
-   * name or key causes a warning; `false` silences that.
+   * Lets the `HEADCOUNT_*` variables of `process.env` override these options. An unknown variable is then an error. If
+   * it is unset, the variables are ignored, and one that would change the cluster's name or key causes a warning;
+   * `false` silences that.
    */
   fromEnv?: boolean;
   /**
@@ -40,6 +41,7 @@ export interface NodeOptions {
   /** The `ip:port`, or port range, for health probes, metrics and the dashboard. */
   http?: string;
   httpToken?: string;
+  /** How long a node that reaches none of its `seeds` waits before it starts alone. Default 10 s. */
   joinTimeout?: Time;
   requireJoin?: boolean;
   /** The expected cluster size. `ready()` waits until more than half of that many nodes have found each other. */

@@ -19,11 +19,17 @@ import { setInterval } from "../timers.js";
 export interface MatchmadeOptions {
   /** The `matchMaker` that your application imports from Colyseus. */
   matchMaker: object;
-  /** The result of `node.matchmaking(kind)`, whose queues fill the rooms. */
+  /** The result of `node.matchmaking(kind)`, whose queues fill the rooms. Use one kind for each room class. */
   matchmaking: Matchmaking;
-  /** How many of these rooms a process runs at once. By default there is no limit. */
+  /**
+   * How many of these rooms a process runs at once. By default there is no limit. A process accepts none while it
+   * drains or shuts down.
+   */
   capacity?: number;
-  /** The value, or the list of values, that this process supports of each attribute that a pool compares. */
+  /**
+   * The value, or the list of values, that this process supports of each attribute that a pool compares, such as `{
+   * region: "eu" }`.
+   */
   attributes?: Record<string, unknown>;
 }
 
@@ -54,16 +60,27 @@ const NOT_FROM_QUEUE =
 const matches = new WeakMap<object, ServerMatch>();
 
 /**
- * Returns a subclass of a Colyseus room class whose rooms are created and filled by matchmaking queues. `onCreate` gets
- * the assignment as `options.match`, and each `client.auth` is `{ player, team }`. A player's reservation also lets
- * that player return, for as long as the room holds the seat.
+ * Returns a subclass of a Colyseus room class whose rooms are created and filled by matchmaking queues. Each
+ * `client.auth` is `{ player, team }`, and the room's `onAuth` is not called.
  *
  * ```js
  * const matchmaking = (await presence.node).matchmaking("battle");
  * const rooms = { battle: defineRoom(matchmade(Battle, { matchMaker, matchmaking })) };
  * ```
  *
- * Throws `BADOPTION` for an invalid option, or a version of Colyseus before 0.17. See `docs/guides/nodejs/colyseus-matchmaking.md`.
+ * - `onCreate` gets the assignment as `options.match`, with `matchId`, `pool`, `teams`, `tickets` and `attributes`. If
+ *   it throws or takes five seconds, the players keep their place in the queue. A durable room is saved with its seats
+ *   before its players are `matched`.
+ * - The first use of a player's reservation, within the room's `seatReservationTimeout`, calls `onJoin`. If the
+ *   connection breaks meanwhile, `onJoin` still finishes, and the player counts as dropped.
+ * - The reservation also lets the player return, for as long as the room holds the seat. That keeps the session, calls
+ *   `onReconnect`, and closes any earlier connection with the code 4002.
+ * - A seat is freed when its client has left for good, or its reservation has expired. To remove a player, call
+ *   `client.leave()`. To refuse one, throw in `onJoin`.
+ * - Clients cannot create the room or join it by themselves. To admit a spectator, call `matchMaker.reserveSeatFor`.
+ *
+ * Throws `BADOPTION` for an invalid option, or a version of Colyseus before 0.17. See
+ * `docs/guides/nodejs/colyseus-matchmaking.md`.
  */
 export function matchmade<Class extends abstract new (...args: never[]) => object>(
   roomClass: Class,
@@ -107,7 +124,10 @@ function definesOnAuth(roomClass: object): boolean {
   );
 }
 
-/** Returns the match of a matchmade room, from `onCreate` on. */
+/**
+ * Returns the match of a matchmade room, from `onCreate` on, which has `finish(result)` and `setBackfill(true)`. The
+ * match ends with the room at the latest.
+ */
 export function matchOf(room: object): ServerMatch {
   const match = matches.get(room);
   if (match) return match;

@@ -4,10 +4,22 @@ import { toJson } from "../native/json-arguments.js";
 import { isSignal } from "../native/scope.js";
 import { warnRarely } from "../warnings.js";
 
+/**
+ * How a roster or a channel reads its JSON values. An empty value reads as `null`. Writing `NaN`, a `Map` or a `Set`
+ * fails with `BADOPTION`, because JSON would lose them.
+ */
 export interface ValueOptions<Value> {
   /**
    * Validates or converts each parsed JSON value that is read, and throws if it is invalid, as a schema's `parse` does.
    * Without it, the type is not checked.
+   *
+   * ```ts
+   * const online = node.roster("online", { parse: Player.parse });
+   * ```
+   *
+   * A value that it rejects, or that is not valid JSON, neither hides a player nor ends a stream. The session then has
+   * `meta: null`, and a subscription calls `undecodable` instead of its listener. A rejected value otherwise causes a
+   * warning.
    */
   parse?: ((value: unknown) => Value) | undefined;
 }

@@ -80,7 +80,10 @@ export interface Others {
   isInternal?: boolean;
   /** @internal Makes a `raw` handle pass short messages as strings, if they are valid UTF-8. */
   prefersText?: boolean;
-  /** Called where events were missed, with their number, or `undefined` if it is unknown. Without it, a gap emits a warning. */
+  /**
+   * Called where events were missed, with their number, or `undefined` if it is unknown. Without it, a gap emits a
+   * warning, at most once in ten seconds.
+   */
   gap?: (missed: number | undefined) => void;
   end?: (error?: HeadcountError) => void;
 }
@@ -107,10 +110,35 @@ const ENDED_HANDLE = 2 ** 32 - 1;
 const MAX_POP_CHECK_INTERVAL_MS = 100;
 
 /**
- * A handle to a node's data and topics. Promises reject with an error whose `code` identifies the cause.
+ * A handle to a node's data and topics. Values are strings, numbers or `Uint8Array`s, and are returned as strings, or
+ * as `Buffer`s after {@link raw}. Promises reject with a {@link HeadcountError}.
  *
- * Calls on one key or topic take effect in the order in which they were made, through any handle of the node, whether or
- * not they are awaited.
+ * ## Order of calls
+ *
+ * Calls on one key or topic take effect in the order in which they were made, through any handle of the node, whether
+ * or not they are awaited. Calls on other keys, and messages, do not wait for them.
+ *
+ * - An atomic command delays the later calls on its key until it has its reply. Consecutive atomic commands are
+ *   pipelined: up to 1,000 on one key and 8,000 on the node. Alternating atomic and plain commands on one key needs a
+ *   round trip for each pair.
+ * - `hget`, `hexists` and `hset` do not wait for increments of the hash's other fields, unless another call already
+ *   waits on that key. `hdel`, `hgetall` and `hlen` do wait.
+ * - A command on several keys waits for each of them. A write through `acknowledged` delays later calls only if it is
+ *   atomic.
+ * - `blpop` and `brpop` keep their order if an element is available. Once they block, they delay nothing, so a later
+ *   `lpop` may get a new element first.
+ * - Subscriptions, watches and tracked sessions also begin and end in order, and so do a session's updates. A roster's
+ *   `tryTrack` takes effect when it resolves. The watch of a prefix begins at once, and may report an earlier atomic
+ *   command.
+ * - `node.save`, `node.leave` and a session's `end` follow the waiting calls.
+ * - While 250,000 calls are waiting, the next one that would wait rejects with `TRYAGAIN`.
+ *
+ * A message can therefore overtake these writes, unless you await them before you publish it:
+ *
+ * - an atomic command, which includes the counters of `HeadcountPresence`, pops, and the writes of a history or a
+ *   leaderboard;
+ * - any write that waits for one, such as `expire` after `incr`, or `rpush` after `lpop`;
+ * - a Colyseus room's change to its listing, such as `setMetadata`.
  */
 export class Presence<Value extends string | Buffer = string> {
   #handle: number;
@@ -460,7 +488,10 @@ export class Presence<Value extends string | Buffer = string> {
     return this.#handle;
   }
 
-  /** Like `hincrby`, and also sets the key to expire after `seconds`. */
+  /**
+   * Like `hincrby`, and also sets the key to expire after `seconds`. Prefer it to `incr` and `expire`: it is one
+   * command, so a crash cannot leave the counter without its expiry.
+   */
   async hincrbyex(key: Data, field: Data, by: number, seconds: number): Promise<number> {
     const args = ["HINCRBYEX", key, field, by, seconds];
     // An expiry that is not in the future deletes the other fields too.

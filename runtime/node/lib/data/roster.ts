@@ -81,6 +81,9 @@ const checkKey = (key: unknown): string => checkString("a player's key", key);
  * await me.update({ level: 8 });
  * await lobby.follow(["bob", "carol"], (update) => console.log(update.arrived, update.gone), { signal });
  * ```
+ *
+ * When a `signal` aborts, its handles end, and its pending calls reject with the signal's reason and leave nothing
+ * behind. After that, `update` and `add` fail with `CLOSED`.
  */
 export class Roster<Meta = unknown> {
   readonly name: string;
@@ -143,7 +146,10 @@ export class Roster<Meta = unknown> {
     return this.#decodeList(await this.#query((call) => native.rosterList(this.#roster, call)));
   }
 
-  /** Resolves with the next `size` players in the byte order of their keys: 1 to 10,000, and by default 100. */
+  /**
+   * Resolves with the next `size` players in the byte order of their keys: 1 to 10,000, and by default 100. Within the
+   * returned object, JavaScript lists integer keys first.
+   */
   async page(options: { after?: string | null | undefined; size?: number } = {}): Promise<RosterPage<Meta>> {
     checkOptions("page", options, { after: "string", size: "number" });
     const size = checkInteger("the size of a page", options.size ?? 100, 1, 10_000);
@@ -158,7 +164,13 @@ export class Roster<Meta = unknown> {
     return this.#query((call) => native.rosterCount(this.#roster, call));
   }
 
-  /** Calls `listener` with the players who are there, before it resolves, and then with each change. */
+  /**
+   * Calls `listener` with the players who are there, before it resolves, and then with each change.
+   *
+   * A process's watches of one roster share their work, except those with `delayLeaves`, and each listener gets its own
+   * copy of an update. For a large lobby, prefer one watch that sends each update to all sockets, or give each player a
+   * follower.
+   */
   async watch(listener: (update: RosterUpdate<Meta>) => void, options: RosterWatchOptions = {}): Promise<Ending> {
     const delay = checkWatch("watch", listener, options);
     const source = {

@@ -36,7 +36,11 @@ export interface Matched extends Required<Found> {
   reservations?: Record<string, unknown>;
 }
 
-/** Why the queue has refused a ticket from {@link MatchPool.enqueue}. */
+/**
+ * Why the queue has refused a ticket from {@link MatchPool.enqueue}, for example because its pool is in use with other
+ * options, or a rule has failed. It is in the status of each of the ticket's players, on every node, for up to an hour.
+ * The message is written for developers, so show players a text of your own.
+ */
 export interface Refusal {
   pool: string;
   code: string;
@@ -267,6 +271,8 @@ export class MatchPool {
    * const following = matchmaking.follow("ann", (status) => client.send("status", status));
    * await pool.enqueue("ann", 1500);
    * ```
+   *
+   * To learn who has declined a ready check, use `queue` instead, whose ticket ends when the calling process stops.
    */
   async enqueue(party: string | string[], rating: number, options: Omit<QueueOptions, "signal"> = {}): Promise<void> {
     if ("signal" in options)

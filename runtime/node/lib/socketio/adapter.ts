@@ -132,7 +132,25 @@ function acknowledgementTimeout(received: number, missing: number): Error {
  * io.adapter(createAdapter({ listen: "127.0.0.1:7946", seeds: ["127.0.0.1:7946", "127.0.0.1:7947"] }));
  * ```
  *
- * It starts a node with the given options, or uses an existing node, which the caller must then shut down.
+ * It uses an existing node, which the caller must then shut down, or starts one with the given options, which
+ * `io.close()` stops. Until the node is ready, other servers cannot reach this server's clients. The adapter's options
+ * can also be mixed with the node's in the first argument. A Redis client or URL there throws `BADOPTION`.
+ *
+ * ## Smaller differences from `@socket.io/redis-adapter`
+ *
+ * - The broadcasts of one event-loop turn are sent together. The first packets in a new namespace wait until the server
+ *   has joined it, so those of other namespaces can overtake them.
+ * - `socketsJoin`, `socketsLeave`, `disconnectSockets` and requests take effect in order, even if they are not awaited.
+ * - A request to a paused server waits for it, or times out and is discarded, instead of being executed late.
+ * - Redis buffers packets for a paused server, up to its limit. Here, if the pause lasts over 30 s or a sender stops or
+ *   starts during it, connection state recovery fetches them, or their loss is reported.
+ * - `allSockets()` covers all servers. Socket.IO passes it no flags, so use `io.local.fetchSockets()` for one.
+ * - Events for clients, and their acknowledgements, keep JSON values, binary data, `Date`, `NaN` and the infinities, so
+ *   `socket.io-msgpack-parser` gives the same values on every server.
+ * - `serverSideEmit`, `socket.data` and anything for Rust servers keep JSON values and binary data, which the Redis
+ *   adapter turns into JSON. A `Date` becomes a string.
+ * - Other types take their JSON form, so a `Map` becomes `{}`. An event with a `BigInt` is not sent to other servers,
+ *   and logs a warning.
  */
 export function createAdapter(
   source: NodeSource | (NodeOptions & AdapterOptions) = {},
@@ -147,7 +165,54 @@ export function createAdapter(
   };
 }
 
-/** The adapter of one namespace. It emits `missed-packets` when messages from other servers are or may be lost for good. */
+/**
+ * The adapter of one namespace. It emits `missed-packets` when messages from other servers are or may be lost for good.
+ *
+ * ## Outages
+ *
+ * Broadcasts, `socketsJoin`, `socketsLeave`, `disconnectSockets` and `serverSideEmit` survive a pause or a broken link
+ * of up to 30 s, within `peerQueueBytes`. Volatile packets are never sent again, and a server that resumes after a
+ * stall discards those older than a second, comparing its clock with the sender's.
+ *
+ * A late join, leave or disconnect does not undo a newer one. A recovered session does not count as a new handshake, so
+ * a late disconnect still ends it. `socket.join`, `socket.leave` and `io.local` operations supersede nothing.
+ *
+ * A server misses messages in a longer outage, under overload, or if their sender starts, stops or opens the namespace
+ * while it cannot reach this server. It detects this for everything but volatile packets. `missed-packets` also reports
+ * a possible loss, about 3 s after a gap of the node, as when any node crashes.
+ *
+ * ## Requests
+ *
+ * `fetchSockets`, `allSockets`, and `emit` or `serverSideEmit` with an acknowledgement wait for a server that is paused
+ * or cut off, although `serverCount()` omits it. That ends when it has been unreachable for 40 s, or is restarted under
+ * its name. They succeed without a server that crashes or leaves before it replies, or was already down when this node
+ * started, but time out if it had sent the event to a client that has not acknowledged it.
+ *
+ * A server discards a request that arrives after its timeout, and at least a second after it was made, by the cluster's
+ * time. A missed request is not fetched. One that has timed out may still have been executed.
+ *
+ * ## Connection state recovery
+ *
+ * A server fetches the messages that it has missed from another, and executes them late, in the order in which each
+ * server sent them. Its clients stay connected. Servers keep up to 64 MiB of messages for `maxDisconnectionDuration`
+ * plus `pingInterval` and `pingTimeout`. If none supplies them within about 10 s, the server closes its connections in
+ * that namespace, and the clients reconnect with new sessions. Packets that reached no server, and those of Rust
+ * servers, cannot be fetched. If a loss is only possible, the clients stay connected, with one exception: they get new
+ * sessions if the sender stopped while this server was paused and no third server was running.
+ *
+ * Each event reaches a client with its offset as an extra last argument. When a server crashes or leaves, the others
+ * replay all its packets that reached any of them. Volatile packets, `io.local` packets and events that expect an
+ * acknowledgement are not replayed. A client that has received the last event that was sent to it keeps its session
+ * however old that event is, even if every server has been replaced since. A client starts a new session if:
+ *
+ * - its server was killed, or the node left before `io.close()` had finished;
+ * - its previous server has not yet noticed the disconnect and replicated the session;
+ * - it reconnects after a server has failed, and that failure is not detected within the 1 s that the client waits;
+ * - its `socket.data` cannot be serialized as JSON;
+ * - it has never received an event;
+ * - it may have missed an event of a Redis emitter (see {@link AdapterOptions.redisEmitters}); or
+ * - it or its server has missed more packets than servers retain.
+ */
 export class HeadcountAdapter extends ClusterAdapter {
   readonly #namespace: Namespace;
   readonly #shared: SharedNode;

@@ -6,26 +6,56 @@ import { warn } from "./warnings.js";
 
 export interface AdapterOptions {
   /**
-   * The name of the application, as in socket.io-redis. Applications in one cluster have separate servers, rooms and
-   * packets. Default: `"socket.io"`. It is unrelated to the node's `keys`, which encrypt.
+   * The name of the application, as in socket.io-redis. Applications in one cluster have separate servers, rooms,
+   * packets and sessions. Default: `"socket.io"`. It is unrelated to the node's `keys`, which encrypt.
    */
   key?: string;
   /**
    * Sends a room's packets only to servers with a member in that room. This saves traffic in a large cluster, but a
    * client that joined in the last few milliseconds may miss a packet. It has no effect when connection state recovery
    * is enabled. By default every server receives every packet, as with the Redis adapter.
+   *
+   * A server that is known to be paused or cut off is still sent every packet. So is every server for a room that
+   * `socketsJoin` has named in the last 30 s, because a paused one joins its clients late. `missed-packets` may then
+   * also report packets that were for other servers' clients.
    */
   toMembersOnly?: boolean;
-  /** The timeout for replies from other servers, in milliseconds. Default: 5000. */
+  /**
+   * How long `fetchSockets`, `allSockets` and `serverSideEmit` wait for other servers, in milliseconds. Default: 5000.
+   */
   requestsTimeout?: number;
   /**
    * How long after the last disconnect a closed server keeps its node in the cluster, so that asynchronous `disconnect`
    * handlers can still broadcast. In milliseconds. Default: 1000.
+   *
+   * Socket.IO does not await those handlers when it closes an adapter, in `io.close()` or with
+   * `cleanupEmptyChildNamespaces`. A closed adapter therefore still broadcasts and answers `fetchSockets`, for as long
+   * as its node runs. After `io.close()`, `node.leave()` waits for this delay; if the adapter started the node,
+   * `io.close()` itself waits. A later broadcast reaches no other server, and logs a warning unless the process has
+   * exited.
    */
   closeDelay?: number;
   /**
    * Delivers the packets that `socket.io-emitter`, `@socket.io/redis-emitter` and their ports publish at any node's Redis
    * port. Set it on every server. If it is unset, the first such packet logs a warning; `false` silences that.
+   *
+   * Events can have namespaces, rooms and binary data. The emitter itself turns the arguments of `serverSideEmit` into
+   * JSON. Every server receives every packet as a topic message, and delivers it to its own clients, so a stalled
+   * server delays no other. Each selected client gets an event once, even from an emitter that publishes a copy for
+   * each room. The calls on one Redis connection take effect in order, but there is no order between senders. After a
+   * gap, which includes any node's crash, the adapter of each namespace emits `missed-packets`.
+   *
+   * Connection state recovery does not replay these events, so a client starts a new session if:
+   *
+   * - such an event, unless volatile, was sent to one of its rooms or to its whole namespace within
+   *   `maxDisconnectionDuration` plus `pingInterval` and `pingTimeout` (165 s by default);
+   * - the server to which it reconnects has started, or had a gap, since a second before the client's disconnect; or
+   * - with `skipMiddlewares: false`, an event arrives while its middleware runs. The server closes that connection.
+   *
+   * A server drops a packet that it cannot decode, or that has a reserved event name, more than 100 levels of nesting
+   * or more than 1,000,000 values. A room operation or `serverSideEmit` is limited to 2 MB. The server logs a warning
+   * at most every 10 s, and the main namespace's adapter emits `malformed-packet` for each, with its `channel`, the
+   * `reason`, and the server's total `count`.
    */
   redisEmitters?: boolean;
 }

@@ -72,6 +72,23 @@ interface Handles {
  *
  * Rooms update and remove their listings without awaiting the result, so a failure there emits a warning and resolves
  * with `false`.
+ *
+ * ## Differences from `RedisDriver`
+ *
+ * - A killed process's rooms leave the listings and lobbies within a second, without a cleanup by another process.
+ *   Those of a paused process are listed again within a second after it resumes.
+ * - A matchmaking request uses an index in memory, instead of parsing all listings.
+ * - Concurrent `joinOrCreate` calls create one room, so that friends who join together meet. They are counted with an
+ *   atomic counter. If its home node stalls, `joinOrCreate` waits about 3 s (`detectionTime`) before it creates a room,
+ *   also on healthy processes, and the count is retried for up to ten seconds. Joining an existing room needs no
+ *   counter.
+ *
+ * ## Colyseus 0.15 and 0.16
+ *
+ * - If you bundle Colyseus, also install `@colyseus/core`, from which headcount reads the version.
+ * - A listing returned by a query cannot be saved. Let its room make the change, through `matchMaker.remoteRoomCall`.
+ * - As with Redis, clients' listings omit the `filterBy` options. With 0.15, a burst of players can create extra rooms.
+ * - Keys that start with `c:` (0.15), `l:` (0.16) or `ch:` are reserved for matchmaking.
  */
 export class HeadcountDriver {
   readonly #provider: NodeProvider;

@@ -13,34 +13,115 @@ import { setInterval } from "../../timers.js";
 export interface DurableOptions {
   /** The `matchMaker` that your application imports from Colyseus. */
   matchMaker: object;
-  /** How often a room that has changed is saved, in milliseconds, from 50 to 60,000. Default 1,000. */
+  /**
+   * How often a room that has changed is saved, in milliseconds, from 50 to 60,000. Default 1,000.
+   *
+   * A room with a pending timer counts as changed. A room is also saved before a client receives its reconnection
+   * token, and after `onLeave`.
+   */
   saveInterval?: number;
-  /** How long a seat is held after a move or a lost connection, in milliseconds, from 100 to 86,400,000. Default 30,000. */
+  /**
+   * How long a seat is held after a move or a lost connection, in milliseconds, from 100 to 86,400,000. Default 30,000.
+   *
+   * A connection counts as lost with the close code 1006, 1011 to 1014, or 4010, but not with a closed page's 1001. A
+   * reconnection closes any earlier connection with the code 4002.
+   *
+   * The player stays in `clients`, at the same position, until `onDrop` or `onLeave` is called. Without a connection,
+   * it is a placeholder, whose `state` is `ClientState.RECONNECTING`:
+   *
+   * - It keeps its `view`, `auth` and `userData`, and counts once towards `maxClients`.
+   * - `leave()` frees its seat, and calls `onLeave`. The player gets neither the queued messages nor your close code;
+   *   the reconnection fails with 4003.
+   * - Messages from `send` and `broadcast` are queued, and arrive in order after the state. Beyond 256 KiB for a
+   *   player, or for the whole room in a move, the oldest are dropped with a warning.
+   *
+   * With `onDrop` or `leaveOnDrop`, a dropped player leaves `clients` and gets no messages, as without `durable`. To
+   * remove that player, call `reject()` on the result of `allowReconnection`.
+   *
+   * The time limit of the room's own `allowReconnection` takes precedence, wherever the call is. After a move, each
+   * seat is still held for at least `reconnectionTimeout`, because its player may have been unable to return meanwhile.
+   * That is also the limit of a `"manual"` reconnection. If `onDrop` or `onLeave` awaits the reconnection during a
+   * move, that hook is called again in the next process, so the code before the `await` must be safe to repeat. The
+   * code after it runs once.
+   */
   reconnectionTimeout?: number;
-  /** How long a move waits for the last messages of slow clients, in milliseconds, from 0 to 60,000. Default 500. */
+  /**
+   * How long a move waits for the last messages of slow clients, in milliseconds, from 0 to 60,000. Default 500. One
+   * unresponsive client pauses its room for this long.
+   */
   handoverTimeout?: number;
-  /** How long a move or a shutdown waits for running hooks such as `onLeave`, in milliseconds, from 0 to 60,000. Default 5,000. */
+  /**
+   * How long a move or a shutdown waits for running hooks such as `onLeave`, in milliseconds, from 0 to 60,000. Default
+   * 5,000.
+   *
+   * A move disconnects the room's clients, waits for the hooks, and saves their changes. A shutdown also waits for the
+   * hooks of rooms that have ended. If a hook takes longer, which logs a warning, or if its process crashes:
+   *
+   * - `onLeave` is not repeated after a timeout: the seat is freed, and the hook's later changes to the state are lost.
+   *   After a crash it runs again, unless it had finished and been saved, which takes up to 25 ms.
+   * - `onDrop` is not repeated, and the seat is held.
+   * - `onJoin` is followed by `onLeave` with the code 4002; after a crash, only if a snapshot has the player. A player
+   *   of a matchmade room keeps the seat instead, and `onJoin` runs again.
+   * - `onReconnect` runs again at the next reconnection.
+   * - `onDispose` is not repeated, and the process exits without it.
+   */
   hookTimeout?: number;
-  /** Whether a lost connection calls `onLeave` at once, for a room that calls `allowReconnection` there and has no `onDrop`. By default, if its class names that method. */
+  /**
+   * Whether a lost connection calls `onLeave` at once, for a room that calls `allowReconnection` there and has no
+   * `onDrop`. By default, if its class names that method.
+   *
+   * Without it, each process delays `onLeave` by `reconnectionTimeout` until it has seen that hook call
+   * `allowReconnection`, and then warns. The time limit still counts from the loss of the connection.
+   */
   leaveOnDrop?: boolean;
   /**
    * With `homeRequires: "majority"`, whether a room resumes as soon as its process seems to have crashed, instead of about four seconds later.
    * Behind a firewall that rejects, the old room runs on for at most that long, but `saveRoom` confirms nothing there. Default false.
    */
   earlyTakeover?: boolean;
-  /** The version of the room's state. Raise it with each new field, so that no room returns to an older process, which would drop it. Default 0. */
+  /**
+   * The version of the room's state. Raise it with each new field, so that no room returns to an older process, which
+   * would drop it. Default 0.
+   *
+   * A room never runs in a process with a lower version than its snapshot's, so after a rollback it stays locked until
+   * the new version runs again.
+   */
   snapshotVersion?: number;
-  /** The names of the room's own fields to save, and of unsynchronized properties of objects in its state. */
+  /**
+   * The names of the room's own fields to save, and of unsynchronized properties of objects in its state.
+   *
+   * A saved field replaces the value from `onCreate`, and may hold schema objects that are not in the state, such as
+   * undealt cards. If an unlisted field is set only by `onCreate`, such as a random secret, the warning about it comes
+   * only at the first move.
+   */
   fields?: readonly string[];
   /** The names of fields, handlers and functions whose loss in a move needs no warning. */
   ignore?: readonly string[];
-  /** How many rooms with one name a process creates at most. It exceeds that only to adopt rooms for which no other has room. */
+  /**
+   * How many rooms with one name a process creates at most. It exceeds that only to adopt rooms for which no other has
+   * room.
+   *
+   * A process that is full or draining runs `onCreate`, and passes the new room to another. If all are full, the
+   * creation fails. By default there is no limit.
+   */
   capacity?: number;
   /** How many other nodes get a room's periodic snapshots in a cluster of more than three, or `Infinity` for all. Default 2. */
   backupNodes?: number;
-  /** Whether running rooms may be moved to even out the load. Default true. */
+  /**
+   * Whether running rooms may be moved to even out the load. Default true.
+   *
+   * Rebalancing skips a room that was joined in the last six seconds, and all rooms of a name that has caused a warning
+   * about unsaved state in that process. Without `forwardWebSockets`, it also skips every room that has players.
+   */
   rebalance?: boolean;
-  /** How long the event loop may be blocked before its rooms move, each at most once, in milliseconds, at least 2,000. By default they stay. */
+  /**
+   * How long the event loop may be blocked before its rooms move, each at most once, in milliseconds, at least 2,000.
+   * By default they stay.
+   *
+   * The rooms resume from their last snapshots. Each moves only once, because an endless loop in it would block the
+   * next process too. Regardless of this option, matchmaking skips a blocked process's rooms within 3 s, and about 5 s
+   * later they are also listed as locked, until it responds.
+   */
   moveAfterStall?: number;
 }
 
@@ -87,7 +168,39 @@ let restoring: Restoration | undefined;
  * const server = defineServer({ rooms, presence, driver: new HeadcountDriver(presence) });
  * ```
  *
- * Throws `BADOPTION` for an invalid option or an unsupported version of Colyseus. See `docs/guides/nodejs/durable-rooms.md`.
+ * Throws `BADOPTION` for an invalid option or an unsupported version of Colyseus. See
+ * `docs/guides/nodejs/durable-rooms.md`.
+ *
+ * ## What is saved
+ *
+ * - The state, including each `StateView`, and unsynchronized primitive properties of schema objects.
+ * - The room's id, options, listing, lock and settings, and `clock.elapsedTime`. The clock pauses during a move, unless
+ *   the room uses `defineInput`, which needs synchronized machine clocks.
+ * - Each player's session id, reconnection token, `auth` and `userData`. Anyone with access to the cluster or its files
+ *   can read them.
+ * - Reserved and held seats, with up to 256 KiB of join options for each room.
+ * - The `fields`, the timers of `setRoomTimer`, and the result of `onCacheRoom`.
+ *
+ * Buffered inputs, the rewind history, views' priority callbacks and custom collection types are not saved.
+ *
+ * Values may contain `Date`, `Map`, `Set`, `BigInt`, `Uint8Array` and objects of the state. Instances of other classes
+ * become plain objects and functions are dropped, with a warning unless the object has `toJSON`. A circular value or
+ * another typed array fails the room's creation or its snapshots. A snapshot is limited to `maxValueBytes`. A room that
+ * must move while it cannot be saved fails, instead of returning to an older state.
+ *
+ * ## Moves
+ *
+ * A room runs only while its process holds its lease, and moves only to a process that defines its name as durable. If
+ * its process is paused or its machine fails, it is restored after `detectionTime` plus 3 s, or plus 1 s with
+ * `homeRequires: "majority"`. Matchmaking requests wait up to 10 s for a moving room.
+ *
+ * After all processes have stopped at once, each waits up to a minute for missing persistent nodes, whose snapshots may
+ * be newer. Meanwhile, `joinOrCreate` skips its rooms, and `joinById` and `client.reconnect` fail.
+ *
+ * While it reconnects, the SDK rejects `room.request`, and queues only `room.reconnection.maxEnqueuedMessages`
+ * messages. With Colyseus 0.18, clients keep their state objects and callbacks, except for array elements that have
+ * shifted, so prefer maps. With 0.17, `onRemove` and `onAdd` run for every element, and for a `SetSchema` or
+ * `CollectionSchema` sometimes without a move.
  */
 export function durable<Class extends abstract new (...args: never[]) => object>(
   roomClass: Class,
@@ -133,14 +246,18 @@ export function durable<Class extends abstract new (...args: never[]) => object>
 }
 
 /**
- * Takes a snapshot of a durable room, and resolves once all reachable nodes have it. Rejects with the outcome
- * `"unconfirmed"` if they have not confirmed it within 500 ms, and with `CLOSED` if the room is not running here.
+ * Takes a snapshot of a durable room, at most one every 25 ms, and resolves once all reachable nodes have it, or with
+ * `homeRequires: "majority"` once the Raft log has it.
  *
  * ```js
  * this.state.gold += amount;
  * await saveRoom(this);
  * client.send("deposited", amount);
  * ```
+ *
+ * Rejects with the outcome `"unconfirmed"` after 500 ms: for example during an election, on the smaller side of a
+ * partition, or without `majority` while a silent node is not yet down. Rejects with `CLOSED` if the room is not
+ * running here. Neither error rolls the state back.
  */
 export async function saveRoom(room: object): Promise<void> {
   if (!(DURABLE in room.constructor))

@@ -18,11 +18,14 @@ export interface ForwardingOptions {
   /**
    * The `ip:port`, or a range such as `"0.0.0.0:7960-7969"`, on which this process accepts forwarded connections from
    * the others. They connect to that port at the node's advertised IP address. Default: that address and any free port.
+   *
+   * Set it if a firewall separates the processes, or if the node's `advertise` address is not the machine's own. A
+   * container must publish the port under the same number. The traffic is not encrypted.
    */
   listen?: string;
   /** How long a client may wait for its room's process, in milliseconds. Default 10,000. */
   timeout?: number;
-  /** How many clients may wait in this process at once. Default 10,000. */
+  /** How many clients may wait in this process at once. Further ones get the HTTP status 503. Default 10,000. */
   maxWaiting?: number;
   /** How long a shutdown waits for the last messages of forwarded clients, in milliseconds. Default 5,000. */
   drainTimeout?: number;
@@ -61,6 +64,21 @@ export const isForwarding = (driver: HeadcountDriver): boolean => forwardingDriv
  *
  * Resolves once this process accepts forwarded connections. Rejects with `BADOPTION` or `NOSTART`. Forwarding ends when
  * the server shuts down.
+ *
+ * It needs Colyseus 0.17 or later, and on Bun version 1.5 or later. It does nothing under the development server of
+ * `colyseus/vite`.
+ *
+ * The process that a client connects to, its *entry process*, routes a WebSocket by the room id in its URL. It handles
+ * WebSockets without one, and all HTTP requests, itself.
+ *
+ * - If the room runs in the entry process, the connection is direct.
+ * - If it runs elsewhere, the bytes are relayed over one TCP connection for each client, with backpressure.
+ * - If it is moving, or its process is down, the client waits. After `timeout`, it gets the HTTP status 503, and a
+ *   reconnecting SDK tries again.
+ * - If it is not listed, Colyseus rejects the client after one second with "seat reservation expired".
+ *
+ * A forwarded client gets the close code 4010 when its entry process shuts down. It gets 1006 if either process
+ * crashes, or if the room is restored elsewhere while its process is unreachable.
  */
 export async function forwardWebSockets(
   server: { options?: object; transport: unknown },

@@ -40,6 +40,35 @@ const ADDRESSES_KEY = "colyseus:nodes";
  *
  * Messages are JSON, as with `RedisPresence`, and counters are atomic. Colyseus and rooms ignore many of the returned
  * promises, so a failure emits a warning and never becomes an unhandled rejection.
+ *
+ * Counters such as `incr` run on the key's home node. During a failover they can fail with `TRYAGAIN`, which leaves the
+ * counter unchanged.
+ *
+ * ## Smaller differences from `RedisPresence`
+ *
+ * - The results of `smembers`, `sinter`, `hgetall` and `channels` have no order, and it can differ between processes.
+ * - `channels` omits the topics of a paused process once its link has broken.
+ * - A plain object or an array as a single key or value is an error. `RedisPresence` stores `"[object Object]"`, or
+ *   spreads the array into further arguments.
+ * - A failed `set`, `setex`, `expire`, `del` or `sadd` rejects, instead of resolving with the error.
+ * - A failed `hincrbyex` rejects and changes nothing, instead of applying one of its halves.
+ * - `shutdown` rejects a blocked `brpop` with `CLOSED`.
+ *
+ * ## Colyseus' own messages
+ *
+ * - `remoteRoomCall`, health checks and all replies wait for a paused or unreachable process until the caller's
+ *   timeout, through an outage of up to 30 s. After a gap, the caller gets Colyseus' timeout error. A call that was
+ *   still waiting to be sent at its timeout is dropped.
+ * - A call to a room that does not exist, or whose process has crashed, fails after 200 ms. If it was sent before the
+ *   crash was detected, it times out.
+ * - A call to a durable room that is moving or being restored waits, and runs in the new process. If it was already
+ *   sent to the old one, it times out. It never starts in a process that has lost the room's lease.
+ * - Seat reservations and room creation fail once the link to the process has broken, or at Colyseus' timeout after a
+ *   gap. Colyseus then chooses another room or process.
+ * - `$lobby` messages are held. After a gap, `HeadcountDriver` updates the lobbies from the listings, but adds only
+ *   rooms of a type whose updates this process has received before.
+ * - The id of a new room is held for concurrent `joinOrCreate` calls, but after about a second they look for the room
+ *   themselves.
  */
 export class HeadcountPresence {
   /** Resolves with the node once it is ready, that is, has loaded the cluster's data. */
@@ -51,7 +80,10 @@ export class HeadcountPresence {
   /** @internal */
   readonly shared: SharedState;
 
-  /** Starts a node with these options, or uses an existing node, which the caller must then shut down. */
+  /**
+   * Starts a node with these options, which leaves when Colyseus shuts down. If you pass an existing node instead, stop
+   * it yourself with `server.onShutdown(() => node.leave())`.
+   */
   constructor(source: NodeSource = {}) {
     warnIfUnsupported();
     this.subscriptions.setMaxListeners(0);

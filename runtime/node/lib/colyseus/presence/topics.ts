@@ -27,7 +27,8 @@ const GAP_PREFIX = "headcount:gap:";
 
 /**
  * Returns the topic on which this process learns that it has or may have missed messages of `topic`. Its callbacks
- * receive a {@link Gap}. If it has none, a gap emits a warning.
+ * receive a {@link Gap}. If it has none, a gap emits a warning. Only `HeadcountPresence` reports gaps, and only to the
+ * affected process.
  *
  * ```js
  * this.presence.subscribe("gifts", (gift) => this.give(gift));

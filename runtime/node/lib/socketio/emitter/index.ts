@@ -71,6 +71,25 @@ interface Target {
  * ```
  *
  * `Events` and `ServerEvents` map event names to listener types, as in Socket.IO. They type `emit` and `serverSideEmit`.
+ *
+ * ```ts
+ * const emitter = await Emitter.connect<{ score: (points: number) => void }>({ nodes });
+ * await emitter.emit("score", 7); // "7" would not compile
+ * ```
+ *
+ * A failed call is rejected, and logs a warning.
+ *
+ * - Calls wait in a queue of 256 MiB, beyond which they fail with `NOTSENT`. Each has a timeout of 5 s once it leaves
+ *   the queue. If no node can be reached, they fail with `NOTSENT` after 5 to 10 s.
+ * - One server forwards the events. After 50 ms without a call, the emitter first checks that server. If it does not
+ *   reply within 1 s, the emitter moves to the next, and to another of its `nodes` if its own is paused. It checks up
+ *   to three times, before the call's timeout starts. Calls that a stall catches in flight fail with `UNKNOWN` after 5
+ *   s, and later calls wait meanwhile.
+ * - If another server is stalled, a join, leave or disconnect waits up to 1 s for it to receive the earlier events. If
+ *   it has a selected socket, the call and those behind it wait up to 5 s more.
+ * - If a server is down, any other server of the namespace holds the calls for it. `emit` does not count its sockets,
+ *   so do not retry because the result is zero. If no Node.js server holds a join, leave or disconnect, the node does,
+ *   and the call fails with `UNKNOWN`.
  */
 export class Emitter<Events extends object = AnyEvents, ServerEvents extends object = AnyEvents> {
   readonly #connection: EmitterConnection;
@@ -200,7 +219,10 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
     });
   }
 
-  /** Resolves with the selected sockets. It rejects if a Node.js server with one of them does not reply within 3 s. */
+  /**
+   * Resolves with the selected sockets, without those of servers that are down. Their `rooms` omit each socket's own
+   * room. It rejects with `UNKNOWN` if a Node.js server with one of them does not reply within 3 s.
+   */
   // eslint-disable-next-line @typescript-eslint/no-explicit-any -- Socket.IO has the same default
   async fetchSockets<Data = any>(): Promise<FetchedSocket<Data>[]> {
     return (await this.#operate("fetch")) as FetchedSocket<Data>[];
