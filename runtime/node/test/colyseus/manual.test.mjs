@@ -50,7 +50,7 @@ async function startTwice(page, pattern) {
 }
 
 for (const [page, pattern, expected] of [
-  ["nodejs.md", /## Colyseus\n.*?```js\n(.*?)```/s, /\d+ has game 1, on the map desert/],
+  ["colyseus.md", /```js\n(.*?)```/s, /\d+ has game 1, on the map desert/],
   ["colyseus-load-balancer.md", /```js\n(.*?)```/s, /(\d+ has a player from 127\.0\.0\.1\n.*){4}/s],
 ]) {
   test(`${page}: players on two processes join the same room`, TIMEOUT, async () => {
@@ -66,7 +66,7 @@ for (const [page, pattern, expected] of [
 }
 
 test("the manual's Redis client shares the presence's data", async () => {
-  const script = await saveExample("nodejs.md", /(\/\/ scores\.mjs.*?)```/s, "scores.mjs");
+  const script = await saveExample("colyseus.md", /(\/\/ scores\.mjs.*?)```/s, "scores.mjs");
   assert.equal(execFileSync(process.execPath, [script], { encoding: "utf8", timeout: HUNG_MS }), "alice has 10\n");
 });
 

@@ -29,9 +29,9 @@ test("the manual's examples work with the installed package", async (context) =>
   const archive = fs.readdirSync(archives).find((name) => name.endsWith(".tgz"));
   fs.writeFileSync(path.join(directory, "package.json"), "{}");
   run("npm", "install", "--offline", "--no-audit", "--no-fund", "--omit=peer", path.join(archives, archive));
-  const manual = fs.readFileSync(path.join(here, "../../docs/guides/nodejs/nodejs.md"), "utf8");
+  const readPage = (name) => fs.readFileSync(path.join(here, "../../docs/guides/nodejs", name), "utf8");
 
-  const [server] = /\/\/ server\.mjs\n.*?(?=```)/s.exec(manual);
+  const [server] = /\/\/ server\.mjs\n.*?(?=```)/s.exec(readPage("pm2.md"));
   // The example handles SIGINT only after it has printed its line, so a further line says when it can be stopped.
   fs.writeFileSync(path.join(directory, "server.mjs"), `${server}console.log("stoppable");`);
   const start = () => {
@@ -44,6 +44,7 @@ test("the manual's examples work with the installed package", async (context) =>
   // The first server waits ten seconds for a seed, so the other examples run meanwhile.
   const predecessor = start();
 
+  const manual = readPage("nodejs.md");
   const [, script] = /```js\n(.*?)```/s.exec(manual);
   fs.writeFileSync(path.join(directory, "first.mjs"), script);
   const [, expected] = /```text\n(.*?)```/s.exec(manual);
@@ -57,10 +58,13 @@ test("the manual's examples work with the installed package", async (context) =>
   );
   assert.match(run("npx", "headcount", "keygen"), /^[\w+/]{43}=\n$/);
 
-  const development = fs.readFileSync(path.join(here, "../../docs/guides/nodejs/development.md"), "utf8");
-  const [lobby] = /\/\/ lobby\.test\.mjs.*?(?=```)/s.exec(development);
+  const [lobby] = /\/\/ lobby\.test\.mjs.*?(?=```)/s.exec(readPage("development.md"));
   fs.writeFileSync(path.join(directory, "lobby.test.mjs"), lobby);
   assert.match(run("node", "--test", "lobby.test.mjs"), /pass 1/);
+
+  const [data] = /\/\/ data\.mjs.*?(?=```)/s.exec(readPage("api.md"));
+  fs.writeFileSync(path.join(directory, "data.mjs"), data);
+  assert.equal(run("node", "data.mjs"), "welcome 1\n");
 
   await predecessor.ready();
   const successor = start();

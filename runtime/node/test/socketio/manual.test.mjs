@@ -11,10 +11,9 @@ import { io as connect } from "socket.io-client";
 import { PORT_RANGE, freePortRange, freePorts } from "../harness/ports.mjs";
 import { TIMEOUT, exited, until } from "../harness/processes.mjs";
 
-const manual = fs.readFileSync(new URL("../../docs/guides/nodejs/nodejs.md", import.meta.url), "utf8");
-const [, section] = /^## Socket\.IO\n(.*?)^## /ms.exec(manual);
+const manual = fs.readFileSync(new URL("../../docs/guides/nodejs/socketio.md", import.meta.url), "utf8");
 const nodePorts = await freePortRange(10);
-const scripts = [...section.matchAll(/```js\n(.*?)```/gs)].map(([, script], number) => {
+const scripts = [...manual.matchAll(/```js\n(.*?)```/gs)].slice(0, 2).map(([, script], number) => {
   const file = fileURLToPath(new URL(`manual-${number}.mjs`, import.meta.url));
   fs.writeFileSync(file, script.replace(PORT_RANGE, nodePorts));
   return file;
