@@ -21,7 +21,7 @@ pub mod launcher;
 pub mod processes;
 
 /// The Rust code in the README and the manual, run as doctests. Some of it needs these features.
-/// `tutorial/simulation_guide.rs` runs that of `simulation-testing.md`.
+/// `tutorial/simulation_guide.rs` runs that of `docs/start/simulation.md`.
 #[cfg(all(doctest, feature = "redis", feature = "simulations"))]
 mod manual {
     macro_rules! pages {
@@ -31,31 +31,38 @@ mod manual {
     }
     pages! {
         Readme: "../README.md",
-        GettingStarted: "../docs/start/embedding.md",
-        GameLoop: "../docs/guides/setup/game-loop.md",
-        Rosters: "../docs/start/online.md",
+        Embedding: "../docs/start/embedding.md",
+        Online: "../docs/start/online.md",
+        Data: "../docs/start/data.md",
+        Topics: "../docs/start/topics.md",
+        Failures: "../docs/start/failures.md",
+        Deployment: "../docs/start/deployment.md",
         Axum: "../docs/guides/setup/axum.md",
+        Actix: "../docs/guides/setup/actix.md",
+        GameLoop: "../docs/guides/setup/game-loop.md",
         Presence: "../docs/guides/players/presence.md",
         PresenceQueries: "../docs/guides/players/presence-queries.md",
-        Actix: "../docs/guides/setup/actix.md",
+        Players: "../docs/guides/players/player-sessions.md",
         Rooms: "../docs/guides/players/rooms.md",
         History: "../docs/guides/players/topic-history.md",
-        Players: "../docs/guides/players/player-sessions.md",
-        Requests: "../docs/guides/players/rpc.md",
-        ActorOperations: "../docs/guides/operate/operating-actors.md",
+        SocketIo: "../docs/guides/players/socketioxide.md",
+        Requests: "../docs/guides/servers/rpc.md",
+        Locks: "../docs/guides/servers/locks.md",
+        Explorations: "../docs/guides/simulation/explorations.md",
+        Netcode: "../docs/guides/simulation/netcode.md",
+        Scripts: "../docs/guides/simulation/scripts.md",
+        Redis: "../docs/guides/backend/redis-backend.md",
+        Matches: "../docs/guides/matches/README.md",
         Actors: "../docs/guides/matches/hosted-actors.md",
+        ConfirmedSaves: "../docs/guides/matches/confirmed-saves.md",
         SleepAndAlarms: "../docs/guides/matches/sleep-and-alarms.md",
         Matchmaking: "../docs/guides/matches/matchmaking.md",
         Parties: "../docs/guides/matches/parties.md",
         GameServers: "../docs/guides/matches/dedicated-servers.md",
         Leaderboards: "../docs/guides/matches/leaderboards.md",
-        Recipes: "../docs/guides/players/recipes.md",
-        Guarantees: "../docs/concepts/consistency.md",
         Disk: "../docs/guides/deploy/persistence.md",
+        ActorOperations: "../docs/guides/operate/operating-actors.md",
+        Guarantees: "../docs/concepts/consistency.md",
         Configuration: "../docs/reference/configuration.md",
-        Redis: "../docs/guides/backend/redis-backend.md",
-        SocketIo: "../docs/guides/nodejs/socketio.md",
-        Netcode: "../docs/guides/simulation/netcode.md",
-        Scripts: "../docs/guides/simulation/scripts.md",
     }
 }

@@ -1,5 +1,6 @@
-// An mdBook preprocessor. The site contains only docs/, so links to other files of the repository must become absolute.
-// They lead to REPOSITORY_URL, such as https://github.com/OWNER/NAME/blob/main, or else to the files of this checkout.
+// An mdBook preprocessor. The site contains only docs/, without its internals, so links to other files of the repository
+// must become absolute. They lead to REPOSITORY_URL, such as https://github.com/OWNER/NAME/blob/main, or else to the
+// files of this checkout.
 import path from "node:path";
 import { json } from "node:stream/consumers";
 import { pathToFileURL } from "node:url";
@@ -13,7 +14,8 @@ function rewrite(items, source, repository) {
     const directory = path.posix.dirname(path.posix.join(source, chapter.source_path.replaceAll("\\", "/")));
     chapter.content = chapter.content.replace(CODE_OR_LINK, (text, link) => {
       const file = link && path.posix.join(directory, link);
-      return file && !file.startsWith(`${source}/`) ? `${repository}/${file}` : text;
+      const isOnSite = file?.startsWith(`${source}/`) && !file.startsWith(`${source}/internals/`);
+      return file && !isOnSite ? `${repository}/${file}` : text;
     });
     rewrite(chapter.sub_items, source, repository);
   }

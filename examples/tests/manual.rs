@@ -1,6 +1,6 @@
 //! Checks the manual against the repository: each link leads to a file and a heading, each page is
-//! in the site's menu, the prose describes the current release, and the log lines that
-//! `docs/reference/log-messages.md` explains exist in the code.
+//! in the site's menu, the prose describes the current release, the pages that the code names
+//! exist, and so do the log lines that `docs/reference/log-messages.md` explains.
 
 #![allow(clippy::unwrap_used)] // all of this is a test
 
@@ -125,14 +125,17 @@ fn every_page_is_listed_where_readers_look_for_it() {
     let architecture = prose(&root().join("ARCHITECTURE.md"));
     for page in files(&docs, ".md") {
         let name = page.strip_prefix(&docs).unwrap().display().to_string();
-        assert!(
-            name == "SUMMARY.md" || summary.contains(&format!("]({name})")),
-            "docs/SUMMARY.md does not list {name}, so the site lacks it"
-        );
-        assert!(
-            !name.starts_with("internals") || architecture.contains(&format!("](docs/{name})")),
-            "ARCHITECTURE.md does not list {name}"
-        );
+        if name.starts_with("internals") {
+            assert!(
+                architecture.contains(&format!("](docs/{name})")),
+                "ARCHITECTURE.md does not list {name}"
+            );
+        } else {
+            assert!(
+                name == "SUMMARY.md" || summary.contains(&format!("]({name})")),
+                "docs/SUMMARY.md does not list {name}, so the site lacks it"
+            );
+        }
     }
 }
 
@@ -195,6 +198,26 @@ fn sources() -> String {
     let mut parts = text.split("\\\n");
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |joined, part| joined + part.trim_start())
+}
+
+#[test]
+fn the_pages_that_messages_and_comments_name_exist() {
+    let others = [("runtime/node/lib", ".ts"), ("examples/deploy", "")]
+        .into_iter()
+        .flat_map(|(folder, ending)| files(&root().join(folder), ending))
+        .map(|file| fs::read_to_string(file).unwrap());
+    let text: String = others.chain([sources()]).collect();
+    let named: BTreeSet<&str> = text
+        .split(|c: char| !c.is_ascii_alphanumeric() && !"/-_.".contains(c))
+        .map(|word| word.trim_end_matches('.'))
+        .filter(|word| word.starts_with("docs/"))
+        .collect();
+    assert!(named.contains("docs/guides/operate/operations.md"));
+    let missing: Vec<_> = named
+        .iter()
+        .filter(|it| !root().join(it).exists())
+        .collect();
+    assert!(missing.is_empty(), "no such page: {missing:#?}");
 }
 
 #[test]
