@@ -27,8 +27,8 @@ export interface MatchmadeOptions {
    */
   capacity?: number;
   /**
-   * The value, or the list of values, that this process supports of each attribute that a pool compares, such as `{
-   * region: "eu" }`.
+   * The value, or the list of values, that this process supports of each attribute that a pool compares, such as
+   * `{ region: "eu" }`.
    */
   attributes?: Record<string, unknown>;
 }

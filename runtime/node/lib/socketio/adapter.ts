@@ -147,8 +147,8 @@ function acknowledgementTimeout(received: number, missing: number): Error {
  * - `allSockets()` covers all servers. Socket.IO passes it no flags, so use `io.local.fetchSockets()` for one.
  * - Events for clients, and their acknowledgements, keep JSON values, binary data, `Date`, `NaN` and the infinities, so
  *   `socket.io-msgpack-parser` gives the same values on every server.
- * - `serverSideEmit`, `socket.data` and anything for Rust servers keep JSON values and binary data, which the Redis
- *   adapter turns into JSON. A `Date` becomes a string.
+ * - `serverSideEmit`, `socket.data` and anything for Rust servers keep JSON values and binary data, whereas the Redis
+ *   adapter turns binary data into JSON. A `Date` becomes a string.
  * - Other types take their JSON form, so a `Map` becomes `{}`. An event with a `BigInt` is not sent to other servers,
  *   and logs a warning.
  */
@@ -186,7 +186,8 @@ export function createAdapter(
  * `fetchSockets`, `allSockets`, and `emit` or `serverSideEmit` with an acknowledgement wait for a server that is paused
  * or cut off, although `serverCount()` omits it. That ends when it has been unreachable for 40 s, or is restarted under
  * its name. They succeed without a server that crashes or leaves before it replies, or was already down when this node
- * started, but time out if it had sent the event to a client that has not acknowledged it.
+ * started. But if a server stops after it has sent the event to a client that has not acknowledged it, the request
+ * times out, as when a client disconnects.
  *
  * A server discards a request that arrives after its timeout, and at least a second after it was made, by the cluster's
  * time. A missed request is not fetched. One that has timed out may still have been executed.

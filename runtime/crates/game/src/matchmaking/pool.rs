@@ -131,7 +131,8 @@ impl<A> Pool<A> {
         self
     }
 
-    /// Matches only tickets whose lists in this attribute all have an element in common.
+    /// Matches only tickets whose lists in this attribute all have an element in common. That
+    /// element becomes the match's value.
     #[must_use]
     pub fn overlapping(mut self, attribute: impl AsRef<str>) -> Self {
         insert_sorted(&mut self.criteria.overlapping, attribute.as_ref());

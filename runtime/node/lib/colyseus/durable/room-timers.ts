@@ -19,7 +19,8 @@ const suspended = new WeakSet<object>();
 
 /**
  * Calls a method of a room after a delay in milliseconds, also if the room has moved by then. The time of a move does not
- * count. It replaces a timer with the same method and arguments. Throws `BADOPTION` for an invalid argument.
+ * count. It replaces a timer with the same method and arguments. The arguments must be strings, numbers, booleans or
+ * `null`. Throws `BADOPTION` for an invalid argument.
  *
  * ```js
  * setRoomTimer(this, "respawn", 5000, client.sessionId);

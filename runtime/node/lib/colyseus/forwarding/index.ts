@@ -65,8 +65,8 @@ export const isForwarding = (driver: HeadcountDriver): boolean => forwardingDriv
  * Resolves once this process accepts forwarded connections. Rejects with `BADOPTION` or `NOSTART`. Forwarding ends when
  * the server shuts down.
  *
- * It needs Colyseus 0.17 or later, and on Bun version 1.5 or later. It does nothing under the development server of
- * `colyseus/vite`.
+ * It needs Colyseus 0.17 or later, and Bun 1.5 or later if you run on Bun. It does nothing under the development
+ * server of `colyseus/vite`.
  *
  * The process that a client connects to, its *entry process*, routes a WebSocket by the room id in its URL. It handles
  * WebSockets without one, and all HTTP requests, itself.

@@ -83,8 +83,8 @@ interface Target {
  *   the queue. If no node can be reached, they fail with `NOTSENT` after 5 to 10 s.
  * - One server forwards the events. After 50 ms without a call, the emitter first checks that server. If it does not
  *   reply within 1 s, the emitter moves to the next, and to another of its `nodes` if its own is paused. It checks up
- *   to three times, before the call's timeout starts. Calls that a stall catches in flight fail with `UNKNOWN` after 5
- *   s, and later calls wait meanwhile.
+ *   to three times, before the call's timeout starts. Calls that a stall catches in flight fail with `UNKNOWN` after
+ *   5 s, and later calls wait meanwhile.
  * - If another server is stalled, a join, leave or disconnect waits up to 1 s for it to receive the earlier events. If
  *   it has a selected socket, the call and those behind it wait up to 5 s more.
  * - If a server is down, any other server of the namespace holds the calls for it. `emit` does not count its sockets,
