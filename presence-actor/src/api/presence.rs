@@ -84,7 +84,7 @@ use crate::types::values::Values;
 ///   element can be popped once on each side.
 /// - With `"majority"`, the voters elect a leader with Raft, which is the home node of every key and
 ///   needs no lease. Atomic commands are then linearizable, and a side without more than half of
-///   the voters returns [`Error::TryAgain`]. The manual's page on consistency lists the exceptions.
+///   the voters returns [`Error::TryAgain`]. The manual's page on majorities lists the exceptions.
 /// - [`Error::TryAgain`] means that the command had no effect: if an element was popped, it is
 ///   returned to its list. After [`Error::OutcomeUnknown`] the command may have been executed.
 /// - A leaving node waits up to five seconds for the results of its pending calls.

@@ -62,6 +62,10 @@ impl NodeBuilder {
 
     /// Sets the seeds that this node contacts to join the cluster, each as `host:port` or with a
     /// port range, such as `host:7946-7955`.
+    ///
+    /// Give every node the same list, even the first: a node without seeds is ready at once after a
+    /// restart, before it has the cluster's data. One address is enough to join, but joining then
+    /// depends on that node.
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.config.seeds = seeds.into_iter().map(Into::into).collect();
         self

@@ -56,7 +56,8 @@ macro_rules! stream_of_updates {
 
             /// Reports that a player has gone only if they have not returned after `delay`. A page
             /// reload, or a move to another server after a crash, then shows only as new sessions in
-            /// `players`, and does not change `count`. Other streams and reads are not delayed.
+            /// `players`, and does not change `count`. Other streams, reads and seats are not
+            /// delayed.
             #[must_use]
             pub fn delay_leaves(mut self, delay: Duration) -> Self {
                 self.players.set_delay(delay);

@@ -8,7 +8,7 @@ namespace Headcount
     /// <summary>The settings of a <see cref="HeadcountClient"/>, which copies them.</summary>
     public sealed class ClientOptions
     {
-        /// <summary>The user for <see cref="Password"/>.</summary>
+        /// <summary>The user for <see cref="Password"/>, by default <c>default</c>.</summary>
         /// <remarks>
         /// The user also needs <c>+info +ping</c>, and for <c>Queue</c>, <c>Follow</c> and <c>WatchPresences</c> the
         /// channels <c>&amp;headcount:match-status:*</c> and <c>&amp;headcount:presence:*</c>.
@@ -26,10 +26,10 @@ namespace Headcount
         /// <remarks>If a build of Mono cannot verify ECDSA, the error says so; use RSA there.</remarks>
         public X509Certificate2? TrustedCertificate { get; set; }
 
-        /// <summary>How long a node may be silent. Keep it well below the nodes' <c>client_grace</c>.</summary>
+        /// <summary>How long a node may be silent, by default 1 s. Keep it well below the nodes' <c>client_grace</c>.</summary>
         public TimeSpan NodeTimeout { get; set; } = TimeSpan.FromSeconds(1);
 
-        /// <summary>How long a command waits to be sent, and then how long for its reply.</summary>
+        /// <summary>How long a command waits to be sent, and then how long for its reply. The default is 15 s.</summary>
         /// <remarks>Give a blocking command such as BLPOP a shorter timeout.</remarks>
         public TimeSpan CommandTimeout { get; set; } = TimeSpan.FromSeconds(15);
 
@@ -38,12 +38,12 @@ namespace Headcount
         /// until the next. It applies from the first poll. <see cref="Timeout.InfiniteTimeSpan"/> turns it off.
         /// </summary>
         /// <remarks>
-        /// It must outlast your longest level load. After it, the client stops renewing its presences, entries,
-        /// tickets, offers and matches, so its players go offline after <c>client_grace</c>, and are no longer matched
-        /// within 35 s. Subscriptions and commands continue. The next poll reports <see cref="ErrorKind.PollTimeout"/>,
-        /// and the client restores its state as after a failover, but tickets that have waited for longer than
-        /// <see cref="CommandTimeout"/> fail. If the match cannot continue, end it in the handler of
-        /// <see cref="HeadcountClient.Error"/>.
+        /// The default is 60 s, and it must outlast your longest level load. After it, the client stops renewing its
+        /// presences, entries, tickets, offers and matches, so its players go offline after <c>client_grace</c>, and are
+        /// no longer matched within 35 s. Subscriptions and commands continue. The next poll reports
+        /// <see cref="ErrorKind.PollTimeout"/>, and the client restores its state as after a failover, but tickets that
+        /// have waited for longer than <see cref="CommandTimeout"/> fail. If the match cannot continue, end it in the
+        /// handler of <see cref="HeadcountClient.Error"/>.
         /// </remarks>
         public TimeSpan PollTimeout { get; set; } = TimeSpan.FromSeconds(60);
 

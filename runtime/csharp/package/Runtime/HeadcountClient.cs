@@ -195,7 +195,8 @@ namespace Headcount
 
         /// <summary>
         /// Like <c>Serve</c>, for a process that hosts one match and then exits. When that match ends, the capacity
-        /// becomes zero. An assignment that starts no match does not count.
+        /// becomes zero, so that the process gets no second match while it exits. An assignment that starts no match
+        /// does not count.
         /// </summary>
         public GameServer ServeOnce(
             string kind, string address, Func<Assignment, Task> onAssignment, Dictionary<string, object>? attributes = null) =>

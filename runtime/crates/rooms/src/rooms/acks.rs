@@ -66,7 +66,7 @@ pub(super) fn request_name(namespace: &str) -> String {
 }
 
 /// The replies to a packet, in order of arrival. The stream ends when every selected socket has
-/// replied or disconnected, or at the timeout.
+/// replied, dropped the packet or disconnected, or at the timeout.
 #[must_use = "the replies are dropped unless they are awaited"]
 pub struct Acks {
     /// Keeps the namespace open, which is required to receive replies.
