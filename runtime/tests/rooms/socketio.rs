@@ -63,6 +63,31 @@ async fn a_server_that_does_not_answer_is_a_timeout_among_the_acks() {
 }
 
 #[tokio::test]
+async fn a_query_fails_without_a_running_server_and_omits_a_crashed_one() {
+    let nodes = nodes::<2>(Limits::default()).await;
+    let (_, io) = SocketIo::builder()
+        .ack_timeout(Duration::from_millis(50))
+        .with_adapter::<HeadcountAdapter<_>>(nodes[0].socketio())
+        .build_layer();
+    io.ns("/", async || ());
+    let requests = nodes[1].requests();
+    let silent = requests.serve_bytes("socketio:/", |_| std::future::pending::<Bytes>());
+    let _silent = silent.await.unwrap();
+    meet(&nodes).await;
+    for error in [io.fetch_sockets().await.err(), io.rooms().await.err()] {
+        let error = error.expect("the result would lack a server").to_string();
+        assert!(error.contains("n1 did not reply"), "{error}");
+    }
+
+    let [_survivor, crashing] = nodes;
+    crashing.kill();
+    until("queries succeed again", async || {
+        io.fetch_sockets().await.is_ok() && io.rooms().await.is_ok()
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn the_crash_of_another_server_is_reported_as_a_gap() {
     let nodes = nodes::<2>(Limits::default()).await;
     let (report, mut gaps) = tokio::sync::mpsc::unbounded_channel();

@@ -126,7 +126,7 @@ impl SocketIoState {
 /// | `emit`, with or without `except` | Each selected client receives the event once, or its server gets a gap. Local delivery does not wait for other servers. |
 /// | `emit_with_ack` | Yields acknowledgements as they arrive. It waits for a server that is paused or cut off, but not for one that crashes. A server that does not answer yields a timeout error with the id `Sid::ZERO`. |
 /// | `join`, `leave`, `disconnect` | Applies to the selected sockets on all servers. A late one does not undo a newer one. |
-/// | `fetch_sockets`, `rooms` | Queries the other servers. One that does not reply within `ack_timeout` is omitted and logged. |
+/// | `fetch_sockets`, `rooms` | Queries the other servers. Fails if one does not reply within `ack_timeout`. One that is Down or has no link is omitted. |
 /// | `local()` | Restricts the operation to this server. |
 /// | headcount's `Emitter` | Sends events, changes rooms and disconnects clients. Its `fetch_sockets` omits this adapter's sockets. |
 ///
@@ -229,7 +229,7 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
     }
 
     /// Queries all other servers of the namespace and appends their lists to `results`. Servers
-    /// that do not reply are omitted.
+    /// that have stopped or cannot be reached are omitted, as their sockets are from `Rooms`.
     async fn query_others<T: DeserializeOwned>(
         &self,
         command: &AdapterCommand,
@@ -241,10 +241,16 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         while let Some((server, reply)) = replies.recv().await {
             match reply {
                 Ok(list) => results.extend(list),
-                Err(error) => {
+                Err(
+                    error @ (RequestError::UnknownNode { .. }
+                    | RequestError::NotServed { .. }
+                    | RequestError::Unreachable { .. }
+                    | RequestError::Lost { .. }),
+                ) => {
                     tracing::warn!(peer = %server, namespace = %self.local.path(), "a server was omitted from a \
                         query's results: {error}");
                 }
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(())
