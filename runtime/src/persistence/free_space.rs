@@ -8,6 +8,7 @@
 //! A node without a Raft log then serves from memory. One with a log needs its disk even to delete,
 //! so it reports the volume as full a *margin* earlier. If the cluster then refuses growing writes,
 //! the remaining ones may use all space. If not, the files stop at the end of the margin.
+//! Rewrites renew the margin, but only up to half of the capacity, so three eighths of it stay free.
 
 use std::io;
 use std::sync::Arc;
@@ -89,7 +90,15 @@ impl Budget {
 
     /// Takes a measurement that began when the files had [`used_bytes`](Self::used_bytes).
     pub(super) fn set_measured(&mut self, used_bytes: u64, free_bytes: Option<u64>) {
-        self.capacity = free_bytes.map(|free| free.saturating_add(used_bytes));
+        let measured = free_bytes.map(|free| free.saturating_add(used_bytes));
+        // A file that was replaced meanwhile counts both as used and as free. The data file's writer
+        // takes the measurements, so only the other files can be affected.
+        let [_, copies, log] = self.files;
+        let may_be_too_high = copies.next + log.next > 0 || self.used_bytes() < used_bytes;
+        self.capacity = match self.capacity {
+            Some(known) if may_be_too_high => measured.map(|it| it.min(known)),
+            _ => measured,
+        };
         self.update_baseline();
     }
 
@@ -103,9 +112,15 @@ impl Budget {
         self.discard_next(file);
         self.files[file as usize].current = bytes;
         if file == NodeFile::Data {
-            (self.baseline, self.awaits_rewrite) = (None, false);
+            (self.baseline, self.awaits_rewrite) = (self.baseline_after_rewrite(), false);
         }
         self.update_baseline();
+    }
+
+    /// The log is about to shrink, and the data file must not take the space that it frees.
+    fn baseline_after_rewrite(&self) -> Option<u64> {
+        let (free, log) = (self.free_bytes()?, self.files[NodeFile::Consensus as usize]);
+        Some((self.capacity? / 2).clamp(free, free + log.current))
     }
 
     /// Keeps the reserve until the data file is rewritten, even if deletions end the shortage. The log
@@ -151,12 +166,13 @@ impl Budget {
         {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let is_exempt = growth == 0 || is_rewrite && file == NodeFile::Data;
-        if is_exempt || growth + self.reserve(file, growth) <= free {
-            Ok(())
+        let fits = if is_rewrite && file == NodeFile::Data {
+            // It may use the reserve, but must leave room for the rewrite after it.
+            self.policy != Policy::WithLog || 2 * length <= free + self.current_bytes()
         } else {
-            Err(reserved_error())
-        }
+            growth == 0 || growth + self.reserve(file, growth) <= free
+        };
+        if fits { Ok(()) } else { Err(reserved_error()) }
     }
 
     /// Fails if the data file could not be rewritten after a peer's snapshot is appended to it. A
@@ -297,5 +313,45 @@ mod tests {
         assert_eq!(longest(&budget, Consensus, Current), Some(5000));
         assert_eq!(longest(&budget, Copies, Current), Some(0));
         assert_eq!(longest(&budget, Data, Next), Some(4499 - 4499 / 16));
+    }
+
+    #[test]
+    fn the_data_file_cannot_take_the_space_that_a_long_log_had_during_its_rewrite() {
+        let mut budget = budget(Policy::WithLog, 3000, 5000);
+        budget.claim(Consensus, Current, 1200).unwrap();
+        budget.set_live_bytes(Data, 3500);
+        budget.claim(Data, Next, 3500).unwrap();
+        budget.set_length(Data, 3500);
+        budget.set_length(Consensus, 100);
+        assert_eq!(longest(&budget, Data, Current), Some(4900));
+    }
+
+    #[test]
+    fn a_rewrite_leaves_room_for_the_next_unless_the_cluster_needs_this_node() {
+        let mut budget = budget(Policy::WithLog, 100, 7900);
+        assert_eq!(longest(&budget, Data, Next), Some(4000));
+        budget.policy = Policy::Draining;
+        assert_eq!(longest(&budget, Data, Next), Some(7900 - 7900 / 16));
+    }
+
+    #[test]
+    fn the_space_of_a_replaced_file_is_not_counted_twice() {
+        for is_recorded in [false, true] {
+            let mut budget = budget(Policy::WithLog, 3000, 5000);
+            budget.claim(Consensus, Current, 1200).unwrap();
+            budget.claim(Consensus, Next, 100).unwrap();
+            let used_bytes = budget.used_bytes();
+            if is_recorded {
+                budget.set_length(Consensus, 100);
+            }
+            budget.set_measured(used_bytes, Some(4900));
+            assert_eq!(budget.capacity, Some(8000));
+            // Another program has taken space.
+            budget.set_measured(used_bytes, Some(700));
+            assert_eq!(budget.capacity, Some(5000));
+            budget.set_length(Consensus, 100);
+            budget.set_measured(budget.used_bytes(), Some(6900));
+            assert_eq!(budget.capacity, Some(10_000));
+        }
     }
 }

@@ -14,6 +14,9 @@ use crate::inspect::{run_command, secs};
 const VOLUME_BYTES: usize = 1_000_000;
 const VALUE_BYTES: usize = VOLUME_BYTES / 100;
 
+/// A voter whose files have stopped growing recovers once the data takes a third of its volume.
+const RECOVERABLE_KEYS: usize = 33;
+
 /// Runs a scenario with the names of three voters, the leader first.
 fn run(seed: u64, scenario: impl FnOnce(&mut World, [&str; 3]) + Send) {
     Simulation::new(seed)
@@ -220,9 +223,23 @@ fn one_small_volume_stops_no_write_and_recovers_after_deletions() {
             world.until("it is not ready", secs(10), |it| {
                 !health(it, third).is_ready()
             });
-            drain(world, first, 95);
+            drain(world, first, 120 - RECOVERABLE_KEYS);
         });
     }
+}
+
+#[test]
+fn a_small_volume_that_a_snapshot_would_nearly_fill_recovers_after_deletions() {
+    run(0, |world, [first, _, third]| {
+        world.lose_disk(third);
+        resize(world, &[third], VOLUME_BYTES);
+        for key in 0..80 {
+            set(world, first, key).unwrap();
+        }
+        world.boot(third);
+        world.run_for(secs(10));
+        drain(world, first, 80 - RECOVERABLE_KEYS);
+    });
 }
 
 #[test]
