@@ -176,6 +176,29 @@ fn messages_survive_an_outage_of_30_seconds() {
     }
 }
 
+/// A known limit: such a node looks crashed.
+#[test]
+fn nothing_is_held_for_a_node_behind_a_rejecting_firewall_and_both_ends_learn_that() {
+    Simulation::of(["a", "b"]).run(|world| {
+        world.start_all();
+        world.settle();
+        let (mut chat, _) = subscribe(world, "a", "chat");
+        let publish = |world: &World, message: &'static str| {
+            world.read("b", async |it| it.publish("chat", message).await)
+        };
+        world.reject("b", "a");
+        world.run_for(secs(1));
+        assert_eq!(publish(world, "lost"), Ok(0));
+        world.heal();
+        world.settle();
+        assert_eq!(publish(world, "next"), Ok(1));
+        assert_eq!(
+            receive_all(world, &mut chat, 2),
+            ["Gap { missed: Some(1) }", "next"]
+        );
+    });
+}
+
 #[test]
 fn a_burst_of_20_000_messages_reaches_subscribers_that_read_afterwards() {
     Simulation::of(["a", "b"]).run(|world| {

@@ -3,15 +3,19 @@
 //! Both rules apply to a subscription that the publisher's process knew of before the outage. An
 //! outage is a run of injected faults between the two nodes, with too little time in between to
 //! restore a link. [`message_loss`](super::message_loss) covers the periods without faults.
+//!
+//! The first rule has one exception: a firewall that rejects connections can make a running node look
+//! crashed, and nothing is held for a crashed node.
 
 use headcount::Event;
 
 use super::message_loss::{MAX_DELIVERY_MS, has_caught_up, is_received};
 use super::topics::{Published, SubscriptionRecord};
-use crate::shared::plan::ClientRequest;
+use crate::shared::knobs::firewalls_reject;
+use crate::shared::plan::{ClientRequest, Fault};
 use crate::verification::checkers::Verdict;
 use crate::verification::checkers::stable_periods::{Stability, affects_pair};
-use crate::verification::history::{History, ReceivedEvent};
+use crate::verification::history::{History, ReceivedEvent, Sample};
 
 /// The longest outage that messages must survive.
 const MAX_OUTAGE_MS: u64 = 30_000;
@@ -21,6 +25,9 @@ const RECOVERY_MS: u64 = 10_000;
 
 /// The time after the last fault by which a loss must have been reported.
 const REPORT_MS: u64 = 50_000;
+
+/// How long after the loss of a link its peer can be found to have crashed.
+const CRASH_CHECK_MS: u64 = 2_000;
 
 /// An upper bound for what a held message costs besides its topic and payload.
 const OVERHEAD_BYTES: usize = 256;
@@ -100,6 +107,7 @@ impl Miss<'_> {
             && !self.has_incarnation_ended(&self.pair(), due_at)
             && has_caught_up(self.history(), self.publish, self.subscription, due_at)
             && self.fits_into_queues(published, due_at)
+            && !self.is_rejected_like_a_crash(end)
     }
 
     /// The start and the end of the faults between the two nodes, from their last connection until
@@ -113,6 +121,49 @@ impl Miss<'_> {
             }
         }
         (begin, end)
+    }
+
+    /// Whether a firewall began to reject the publisher's connections to the subscriber's node in
+    /// this outage, at a time when nothing could show that the node was still running.
+    fn is_rejected_like_a_crash(&self, end: u64) -> bool {
+        let [from, to] = self.pair();
+        let rejections = [
+            Fault::Cut { from, to },
+            Fault::Narrow {
+                from,
+                to,
+                bytes_per_second: 0,
+            },
+        ];
+        let looks_like_crash = |(at, until, fault): (u64, u64, &Fault)| {
+            // A paused publisher notices the reset when it resumes.
+            let mut samples = self.history().samples_between(at, until).iter();
+            let is_awake = |it: &&Sample| it.nodes[from].as_ref().is_some_and(|it| !it.paused);
+            rejections.contains(fault)
+                && (self.connected_at..=end).contains(&at)
+                && (samples.find(is_awake)).is_some_and(|it| self.has_no_sign_of_life(it.at))
+        };
+        firewalls_reject(&self.history().plan) && self.stability.faults().any(looks_like_crash)
+    }
+
+    /// Whether the faults can keep the subscriber's node from answering the probes of a check that
+    /// begins at this time, and no third node is connected with both nodes.
+    fn has_no_sign_of_life(&self, begin: u64) -> bool {
+        let (pair @ [from, to], end) = (self.pair(), begin + CRASH_CHECK_MS);
+        let blocks_probes = |(at, until, fault): (u64, u64, &Fault)| {
+            let affects_datagrams = matches!(
+                fault,
+                Fault::Cut { .. } | Fault::Lose { .. } | Fault::Clog { .. } | Fault::Delay { .. }
+            );
+            at <= end
+                && begin <= until
+                && (affects_datagrams && affects_pair(pair, fault)
+                    || *fault == Fault::Pause { node: to })
+        };
+        let is_connected = |one, other| self.stability.is_quiet_between(one, other, begin, end);
+        let is_witness = |third| is_connected(from, third) && is_connected(third, to);
+        self.stability.faults().any(blocks_probes)
+            && !(0..self.history().plan.nodes).any(is_witness)
     }
 
     fn has_incarnation_ended(&self, nodes: &[usize], by: u64) -> bool {

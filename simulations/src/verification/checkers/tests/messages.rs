@@ -465,7 +465,7 @@ fn watchers_and_presence_trackers_must_match_the_stored_state() {
 
 #[test]
 fn a_pattern_subscription_must_deliver_matching_messages_with_its_pattern() {
-    fn by_pattern(history: &mut History) -> &mut crate::verification::history::ReceivedEvent {
+    fn by_pattern(history: &mut History) -> &mut ReceivedEvent {
         history
             .heard
             .iter_mut()
@@ -485,7 +485,7 @@ fn a_pattern_subscription_must_deliver_matching_messages_with_its_pattern() {
         *topic = "news".into();
     });
     assert_rejects(topics::check, "missed `PUBLISH olds second`", |history| {
-        let is_second = |received: &&crate::verification::history::ReceivedEvent| matches!(&received.event, Event::Message { payload, .. } if payload == "second");
+        let is_second = |received: &&ReceivedEvent| matches!(&received.event, Event::Message { payload, .. } if payload == "second");
         let index = history
             .heard
             .iter()

@@ -4,6 +4,7 @@ mod acknowledged_writes;
 mod atomic_commands;
 mod bandwidth;
 mod loads;
+mod message_outages;
 mod messages;
 mod outcomes;
 mod ownership;
@@ -34,8 +35,8 @@ use super::*;
 use crate::shared::plan::{self, ClientRequest, Fault, HandleKind, HomeRequires, Plan, Step};
 use crate::verification::core::CoreWorld;
 use crate::verification::history::{
-    FINAL_SAMPLE_LEAD_MS, KeyContents, Keys, NodeSample, ProcessEnd, ReadyRecord, RequestRecord,
-    Sample, Vector,
+    FINAL_SAMPLE_LEAD_MS, KeyContents, Keys, NodeSample, ProcessEnd, ReadyRecord, ReceivedEvent,
+    RequestRecord, Sample, Vector,
 };
 use crate::verification::play::play;
 
