@@ -229,6 +229,7 @@ fn durable_deposits() -> Vec<(usize, DepositRecord)> {
                 let is_always_kept = match ledger.promises.saves {
                     Saves::All => true,
                     Saves::AllButThoseOf(node) => side.server != format!("n{node}"),
+                    Saves::AllButStranded => !ledger.sides.is_stranded(it.saved_at),
                     Saves::NoOthers => false,
                 };
                 is_always_kept || !ledger.sides.may_lose(side)

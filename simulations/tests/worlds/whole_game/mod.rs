@@ -3,7 +3,8 @@
 //!
 //! - `setup`: the cluster and the faults of a seed; `promises`: what holds under those faults
 //! - `server`: the game server; `connection`: a player's calls to it
-//! - `ledger`: what the players have seen; `sides`: who was on the smaller side of a partition
+//! - `ledger`: what the players have seen; `sides`: who was on the smaller side of a partition;
+//!   `stranded`: which saves only paused servers had
 //! - the features, each with its properties: `logins`, `chat`, `parties`, `matches`, `awards`,
 //!   `locks`, `guilds`, and `uploads`, which fills the memory
 //! - `sick_node`: the latency beside a node that is slow but not dead
@@ -26,6 +27,7 @@ mod server;
 mod setup;
 mod sick_node;
 mod sides;
+mod stranded;
 mod sweep;
 mod uploads;
 

@@ -23,6 +23,8 @@ pub(super) enum Saves {
     All,
     /// All but those of this node, which has started empty and does not know of the other.
     AllButThoseOf(usize),
+    /// With `any` and without disks, all but those that pauses and a restart have stranded.
+    AllButStranded,
     /// With `any`, a partition is long, or comes with other faults.
     NoOthers,
 }
@@ -40,6 +42,9 @@ impl Promises {
             uniqueness: has_majority || !(has_partition || has_failure),
             no_split_brain: has_majority || !has_partition,
             saves: match setup.scenario {
+                Scenario::Storm if !has_majority && !has_partition && !setup.has_disks => {
+                    Saves::AllButStranded
+                }
                 _ if has_majority || !has_partition => Saves::All,
                 Scenario::ShortPartition | Scenario::SickNode => Saves::All,
                 Scenario::LateServer => Saves::AllButThoseOf(late_server(plan)),

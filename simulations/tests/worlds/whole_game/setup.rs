@@ -39,7 +39,7 @@ pub(super) struct Setup {
     nodes: usize,
     pub(super) home_requires: HomeRequires,
     has_named_voters: bool,
-    has_disks: bool,
+    pub(super) has_disks: bool,
     has_zones: bool,
     pub(super) has_small_memory: bool,
     grace: Duration,

@@ -14,7 +14,7 @@ use crate::actors::guild::{
     GUILDS, IDLE_TIMEOUT, Order, cluster, expect_gold, guilds, heal, host_of, order, order_all,
     persistent,
 };
-use crate::inspect::secs;
+use crate::inspect::{run_command, secs};
 
 const GRACE_SECONDS: u64 = 10;
 const NODES: [&str; 12] = [
@@ -161,6 +161,36 @@ fn saves_of_the_larger_side_survive_if_their_host_is_paused_through_the_heal() {
             world.resume("n0");
             heal(world);
             assert_eq!(order(world, "n2", &id, Order::Read).gold, 101);
+        });
+    }
+}
+
+/// A known limit. n1 and n2 confirm a save that n0 lacks, and n1 restarts while n2 is paused. Without a
+/// disk, most nodes then lack the save, and confirm others.
+#[test]
+fn a_save_is_discarded_if_one_of_its_two_nodes_restarts_empty_while_the_other_is_paused() {
+    let simulation = || cluster::<false>(1, 3);
+    for (simulation, has_disks) in [(simulation(), false), (persistent(simulation()), true)] {
+        run(simulation, 3, |world| {
+            world.pause("n0");
+            world.run_for(secs(7));
+            expect_gold(world, "n2", &Order::AddAndWait(100), 101);
+            world.leave("n1");
+            world.pause("n2");
+            world.resume("n0");
+            world.run_for(secs(8));
+            world.boot("n1");
+            world.run_for(secs(8));
+            let gold = if has_disks { 108 } else { 8 };
+            expect_gold(world, "n0", &Order::AddAndWait(7), gold);
+            world.resume("n2");
+            heal(world);
+            expect_gold(world, "n2", &Order::Read, gold);
+            for id in (0..GUILDS).filter(|_| !has_disks) {
+                let discarded = run_command(world, "n0", &format!("ACTORS CONFLICTS guild {id}"));
+                let has_save = discarded.iter().any(|it| it.contains(r#""gold":101"#));
+                assert!(has_save, "{discarded:?}");
+            }
         });
     }
 }
