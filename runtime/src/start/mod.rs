@@ -107,9 +107,10 @@ impl NodeBuilder {
             // `block_on` polls the main loop before any task, so a killed node answers no later frame.
             let tasks = tokio::task::LocalSet::new();
             let joined = joining.join(world, None);
-            let main_loop = run(joined, Host::OwnThread(external), started);
-            // It also does so whenever a task wakes. The set skips the loop unless it has woken itself.
-            tasks.block_on(&runtime, FuturesUnordered::from_iter([main_loop]).next());
+            // It does so whenever a task wakes, so a set of one skips the loop until its own wake-up.
+            let mut main_loop = FuturesUnordered::new();
+            main_loop.push(run(joined, Host::OwnThread(external), started));
+            tasks.block_on(&runtime, main_loop.next());
             // The ports are this process's until the tasks have closed their sockets.
             drop((tasks, runtime, ports));
         });
