@@ -248,6 +248,45 @@ fn the_fields_of_the_parts_are_private() {
     }
 }
 
+/// The uses that one part of `protocol/` makes of another: of its name, as a module or as a field of
+/// `State`, and of the types and methods of `State` that it defines. Methods need no import.
+fn uses_of_part(caller: &str, part: &str) -> Vec<String> {
+    let protocol = src("presence-actor").join("protocol");
+    let name = part.trim_end_matches(".rs");
+    let (mut words, mut methods) = (vec![name], Vec::new());
+    let definitions = sources(&protocol.join(part));
+    for (_, code) in &definitions {
+        let types = ["\npub struct ", "\npub enum "].map(|head| code.split(head).skip(1));
+        words.extend((types.into_iter().flatten()).filter_map(|it| identifiers(it).next()));
+        let functions = bodies(code, "\nimpl State {").flat_map(|it| it.split(" fn ").skip(1));
+        methods.extend(functions.filter_map(|it| identifiers(it).next()));
+    }
+    let mut uses = Vec::new();
+    for (file, code) in sources(&protocol.join(caller)) {
+        let members = (code.split('.').skip(1)).chain(code.split("::").skip(1));
+        let members = members.filter_map(|it| identifiers(it).next());
+        let found = identifiers(&code).filter(|it| words.contains(it));
+        let found = found.chain(members.filter(|it| methods.contains(it)));
+        uses.extend(found.map(|it| format!("{} uses {it}", file.file_name().unwrap().display())));
+    }
+    uses
+}
+
+#[test]
+fn raft_is_built_on_atomic_commands_and_the_driver_on_both() {
+    for (caller, part) in [
+        ("atomic", "consensus"),
+        ("atomic", "atomic_driver.rs"),
+        ("consensus", "atomic_driver.rs"),
+    ] {
+        assert_eq!(uses_of_part(caller, part), [""; 0], "{caller} uses {part}");
+    }
+    let allowed = uses_of_part("consensus", "atomic");
+    for found in ["round.rs uses atomic", "round.rs uses execute_queued"] {
+        assert!(allowed.iter().any(|it| it == found), "{found}");
+    }
+}
+
 /// The files in these crates whose code contains a text.
 fn files_with(text: &str, crates: &[&str]) -> Vec<String> {
     let all = crates.iter().flat_map(|it| sources(&src(it)));

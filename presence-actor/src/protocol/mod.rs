@@ -6,6 +6,7 @@
 //! none.
 
 pub(crate) mod atomic;
+mod atomic_driver;
 pub(crate) mod consensus;
 mod disk;
 mod event;

@@ -17,12 +17,12 @@ use headcount_cluster::{Origin, WallMs};
 
 use super::Executed;
 use super::calls::ReplyTo;
+use super::chores::Chore;
 use crate::collections::blob::Blob;
 use crate::format::atomic::{AtomicCommand, AtomicReply};
 use crate::format::element::End;
 use crate::format::wire::Frame;
 use crate::protocol::State;
-use crate::protocol::consensus::Chore;
 use crate::types::error::{Error, Result, TryAgain};
 use crate::types::limits::MAX_WAITERS_PER_CALLER;
 
@@ -481,7 +481,7 @@ impl State {
     }
 
     /// Tells a waiter that its lists are empty, unless it has been offered an element.
-    pub(crate) fn report_empty(&mut self, caller: Origin, number: u64) {
+    pub(super) fn report_empty(&mut self, caller: Origin, number: u64) {
         if self.is_without_offer(caller, number) {
             self.send_atomic(caller, Frame::Offer { number, key: None });
         }

@@ -783,7 +783,7 @@ impl State {
 
     /// Without a majority, fails the pending calls that have no lasting effect, just as new calls
     /// fail.
-    pub(crate) fn fail_calls_without_majority(&mut self) {
+    pub(super) fn fail_calls_without_majority(&mut self) {
         let Err(error) = self.check_majority() else {
             return;
         };

@@ -5,11 +5,11 @@ use headcount_cluster::{Origin, WallMs};
 
 use super::Executed;
 use super::causality::CallerContext;
+use super::chores::Chore;
 use super::requeue::RequeueAt;
 use crate::format::atomic::{AtomicCommand, AtomicReply, Dot, Rejection};
 use crate::format::wire::{Frame, WireVector};
 use crate::protocol::State;
-use crate::protocol::consensus::Chore;
 use crate::protocol::peers::Peer;
 use crate::types::error::{Error, Result, TryAgain};
 
@@ -95,7 +95,7 @@ impl State {
     }
 
     /// Tells a caller that its withdrawn call was not executed, unless it was.
-    pub(crate) fn confirm_cancel(&mut self, caller: Origin, number: u64) {
+    pub(super) fn confirm_cancel(&mut self, caller: Origin, number: u64) {
         let (me, cancelled) = (self.origin(), Err(Rejection::Cancelled));
         if self.requires_majority() {
             if !self.atomic.replies.contains(caller, number) {

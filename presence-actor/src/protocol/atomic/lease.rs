@@ -455,7 +455,7 @@ impl State {
 
     /// Periodic work of a gossip round: asks for the leases that are needed, and forgets expired
     /// grants.
-    pub(super) fn lease_round(&mut self, now: WallMs) {
+    pub(crate) fn lease_round(&mut self, now: WallMs) {
         let is_due = self.is_renewal_due(now);
         if self.should_renew_lease() && (!self.check_lease(now) || is_due) {
             self.send_lease_requests(now);

@@ -34,7 +34,7 @@ impl State {
 
     fn advance_leave(&mut self, stage: LeaveStage) {
         self.atomic.leave_stage = self.atomic.leave_stage.max(stage);
-        self.consensus.request_review();
+        self.atomic.has_unreviewed_change = true;
         self.wake_atomic();
     }
 

@@ -15,14 +15,18 @@
 //! one-second lease, during which they support no other view. The resulting guarantees are
 //! documented on [`Presence`](crate::Presence#commands-at-a-keys-home).
 //!
-//! With `majority` there are no leases: the [Raft leader](super::consensus) is the home node of every
-//! key, and executes the calls in its rounds.
+//! With `majority` there are no leases: a [leader](leadership) is the home node of every key, and
+//! executes the calls and [`chores`] in rounds, whose results are [held](held_results) until they
+//! are confirmed. Raft is built on this module, which does not use it.
 
 mod blocking_pop;
 mod call_order;
 mod calls;
 mod causality;
+mod chores;
+mod held_results;
 mod home;
+mod leadership;
 mod lease;
 mod leave;
 mod list_removal;
@@ -32,7 +36,7 @@ mod requeue;
 mod timestamps;
 mod view;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::OnceLock;
 
 use headcount_cluster::{Origin, WallMs};
@@ -42,12 +46,16 @@ use self::blocking_pop::{BlockingPops, Waiters};
 use self::call_order::LatestWrites;
 pub(crate) use self::calls::{CallStart, Executed, PendingCalls};
 use self::causality::Causality;
+pub(crate) use self::chores::Chore;
+pub(crate) use self::held_results::HeldResults;
 pub(crate) use self::home::CallRequest;
+pub(crate) use self::leadership::Leader;
+use self::leadership::Leadership;
 pub(crate) use self::lease::ViewLease;
 use self::leave::LeaveStage;
 use self::list_removal::ClaimedElements;
 use self::primary::PrimaryState;
-pub(crate) use self::queue::CallQueue;
+use self::queue::CallQueue;
 use self::requeue::Requeue;
 use self::view::View;
 use crate::format::atomic::ReplyCache;
@@ -62,6 +70,11 @@ pub(crate) struct AtomicState {
     pub(crate) calls: PendingCalls,
     pub(crate) requeue: Requeue,
     pub(crate) primary: PrimaryState,
+    leadership: Leadership,
+    /// What the leader does in its next round.
+    chores: BTreeSet<Chore>,
+    /// The results of the round that is being executed.
+    held: HeldResults,
     causality: Causality,
     claimed: ClaimedElements,
     view: OnceLock<View>,
@@ -69,16 +82,19 @@ pub(crate) struct AtomicState {
     leave_stage: LeaveStage,
     blocking_pops: BlockingPops,
     waiters: Waiters,
-    pub(crate) queue: CallQueue,
+    queue: CallQueue,
     /// Calls on keys that have another home node in this node's view.
     misrouted: CallQueue,
     latest_writes: LatestWrites,
     /// Frames that this node sends to itself when it is the home node.
     loopback: VecDeque<Frame>,
     /// Whether anything has happened since pending work was last processed.
-    needs_poll: bool,
+    pub(super) needs_poll: bool,
     /// Whether the view may have changed since then.
     is_view_dirty: bool,
+    /// Whether the view or the stage of a leave may have changed. The election of a leader depends on
+    /// both, and clears this.
+    pub(super) has_unreviewed_change: bool,
 }
 
 impl State {
@@ -92,7 +108,7 @@ impl State {
         self.atomic.view.take();
         self.atomic.view_changes += 1;
         self.atomic.is_view_dirty = true;
-        self.consensus.request_review();
+        self.atomic.has_unreviewed_change = true;
         // The home node removes an expired key if the node that set the deadline is not in the
         // view, so that task may have passed to this node.
         self.replica.keyspace.deadlines.recheck_overdue();
@@ -113,25 +129,8 @@ impl State {
             || self.atomic.lease.is_for_view(self.view_id())
     }
 
-    /// Advances pending atomic commands. Call it after every input. Queued commands are executed
-    /// one slice at a time.
-    #[inline]
-    pub fn drive_atomic(&mut self, now: WallMs) {
-        if self.atomic.needs_poll || self.has_atomic_work(now) {
-            self.drive_atomic_slice(now);
-        }
-    }
-
-    fn drive_atomic_slice(&mut self, now: WallMs) {
-        let mut budget = self.batch_sizes.slice_entries;
-        while std::mem::take(&mut self.atomic.needs_poll) || self.has_atomic_work(now) && budget > 0
-        {
-            budget = self.drive_atomic_once(budget, now);
-        }
-    }
-
-    #[cold] // beside all the writes after which there is nothing to do
-    fn drive_atomic_once(&mut self, budget: usize, now: WallMs) -> usize {
+    /// Does all that the last inputs have made possible, except to execute the queued calls.
+    pub(super) fn advance_calls(&mut self, now: WallMs) {
         if self.can_step_down() {
             self.step_down();
         }
@@ -146,25 +145,18 @@ impl State {
         while let Some(frame) = self.atomic.loopback.pop_front() {
             self.dispatch_frame(self.origin(), frame, now);
         }
-        if self.requires_majority() {
-            self.drive_consensus(budget, now)
-        } else {
-            self.execute_queued(budget, now)
-        }
     }
 
-    /// Whether there is something to do without a new input.
+    /// Whether [`advance_calls`](Self::advance_calls) has something to do without a new input.
     #[inline]
-    pub(crate) fn has_atomic_work(&mut self, now: WallMs) -> bool {
-        !self.keyspace.awaited_changed.is_empty()
-            || self.can_step_down()
-            || if self.requires_majority() {
-                self.has_round_to_start()
-            } else {
-                !self.atomic.queue.is_empty()
-                    && self.next_queued().is_some()
-                    && self.check_lease(now)
-            }
+    pub(super) fn can_advance_calls(&self) -> bool {
+        !self.keyspace.awaited_changed.is_empty() || self.can_step_down()
+    }
+
+    /// Whether a queued call can be executed under a lease.
+    #[inline]
+    pub(super) fn can_execute_with_lease(&mut self, now: WallMs) -> bool {
+        !self.atomic.queue.is_empty() && self.next_queued().is_some() && self.check_lease(now)
     }
 
     /// Sends a frame to a node, which may be this one. Returns whether it was queued.
@@ -187,14 +179,8 @@ impl State {
         self.invalidate_view();
     }
 
-    /// Periodic work of a gossip round: renews leases while they are needed, and retries what could
-    /// not be sent.
-    pub(crate) fn atomic_round(&mut self, now: WallMs) {
-        if self.requires_majority() {
-            self.consensus_round();
-        } else {
-            self.lease_round(now);
-        }
+    /// Periodic work of a gossip round: retries what could not be sent.
+    pub(super) fn calls_round(&mut self, now: WallMs) {
         self.peers.forget_lost_nodes(self.uptime.uptime());
         self.route_all();
         self.announce_ended_calls(now);
@@ -206,13 +192,12 @@ impl State {
 
     /// Handles a new or closed link. The peer's pending requests are discarded, and it resends
     /// those it still needs.
-    pub(crate) fn atomic_link_changed(&mut self, peer: Origin, now: WallMs) {
+    pub(super) fn calls_link_changed(&mut self, peer: Origin, now: WallMs) {
         self.atomic.lease.forget_request_of(peer);
         self.drop_calls_of(peer);
         self.remove_waiters_of(peer, now);
         self.drop_held_replies(peer);
         self.reroute(peer);
-        self.consensus_link_changed(peer);
         self.wake_atomic();
     }
 

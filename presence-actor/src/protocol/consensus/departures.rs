@@ -95,7 +95,7 @@ impl State {
     pub(super) fn is_dispensable(&self, name: &NodeId) -> bool {
         let mut voters = self.consensus.known.configuration.all_voters();
         self.limits.voters.is_empty()
-            && self.consensus.leader.is_some()
+            && self.leader().is_some()
             && voters.any(|(id, it)| it == name && self.is_departing(*id))
     }
 
@@ -118,7 +118,7 @@ impl State {
             return self.is_leader();
         }
         self.has_successor()
-            || self.consensus.leader.is_none()
+            || self.leader().is_none()
             || configuration.is_joint()
             || self.wanted_voters(&configuration.voters, &participants, |_| true)
                 != configuration.voters

@@ -11,14 +11,13 @@ use headcount_cluster::{Incarnation, NodeId, Origin};
 use rand::RngExt as _;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Leader;
 use super::raft::Raft;
 use super::voters::{have_same_setting, is_live};
 use crate::format::consensus::{Availability, KnownVoters, Position, Role, Status, VoterId};
 use crate::format::wire::{
     Frame, LINK_PROTOCOL_WITH_LEAVE_ACKS, LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_VOTES,
 };
-use crate::protocol::atomic::CallQueue;
+use crate::protocol::atomic::Leader;
 use crate::protocol::peers::Handshake;
 use crate::protocol::{State, StateEvent};
 
@@ -274,7 +273,7 @@ impl State {
     /// Takes over a later leader's configuration.
     fn adopt(&mut self, known: KnownVoters) {
         if known.generation > self.consensus.known.generation {
-            if self.consensus.leader.is_some() {
+            if self.leader().is_some() {
                 self.consensus.handed_over = self.wire_vector();
                 self.events.push_back(StateEvent::GenerationsMet);
             }
@@ -328,7 +327,7 @@ impl State {
             && raft.applied().index == last
             && self.is_between_rounds()
             && (self.is_leaving() || round >= election.next_handover)
-            && !self.consensus.needs_review
+            && !self.needs_review()
         {
             self.consensus.election.next_handover = round + HANDOVER_INTERVAL_ROUNDS;
             self.send_raft_messages();
@@ -388,17 +387,15 @@ impl State {
             node,
             writes_as: generation.origin_of(term),
         });
-        if std::mem::replace(&mut self.consensus.leader, leader) != leader {
-            self.handle_leader_change();
+        if self.current_leader() != leader {
+            self.handle_leader_change(leader);
         }
     }
 
-    fn handle_leader_change(&mut self) {
+    fn handle_leader_change(&mut self, leader: Option<Leader>) {
         self.reset_rounds();
-        self.atomic.queue = CallQueue::default();
-        self.reset_history();
-        self.invalidate_view();
-        if let Some(leader) = self.consensus.leader {
+        self.replace_leader(leader);
+        if let Some(leader) = leader {
             let election = &mut self.consensus.election;
             (
                 election.supported_since,
@@ -446,7 +443,7 @@ impl State {
     }
 
     pub(super) fn count_idle_round(&mut self) {
-        let is_idle = self.consensus.leader.is_none() && {
+        let is_idle = self.leader().is_none() && {
             let (status, configuration) = (self.status(), &self.consensus.known.configuration);
             let participants = self.participants(&status);
             let mut voters = participants

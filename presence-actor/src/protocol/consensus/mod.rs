@@ -7,6 +7,9 @@
 //! Raft has no heartbeats here. The membership layer detects failures: a leader counts as alive
 //! while it is Up and has a link.
 //!
+//! This module is built on [`atomic`](super::atomic), which does not use it. It reports the leader
+//! to that module, executes its queued calls and chores, and releases their held results.
+//!
 //! - `raft`: the library; `storage`: the records for the file `consensus`
 //! - `replication`: sending, accepting and applying entries
 //! - `election`: the status that nodes exchange, and which voter leads
@@ -34,7 +37,6 @@ use self::election::Election;
 pub use self::quorum::{ForgetError, Remedy, Shortfall, Voters};
 use self::raft::Raft;
 use self::replication::Replication;
-pub(super) use self::round::Chore;
 use self::round::Rounds;
 pub use self::round::{Confirmation, RoundStart};
 use self::storage::LogStorage;
@@ -42,7 +44,6 @@ pub use self::storage::{LogWrite, StoredLog};
 use crate::format::consensus::{Generation, KnownVoters, Status, VoterId};
 use crate::format::wire::WireVector;
 use crate::protocol::State;
-use crate::types::home_requires::HomeRequires;
 
 /// A node's state for Raft. It is unused with `any`.
 #[derive(Debug)]
@@ -60,7 +61,6 @@ pub(crate) struct Consensus {
     /// Voters that an operator has removed with `FORGET`.
     forgotten: BTreeSet<NodeId>,
     departures: Departures,
-    leader: Option<Leader>,
     pub(super) has_had_leader: bool,
     /// The status that the peers were last sent.
     announced: Option<Status>,
@@ -75,14 +75,6 @@ pub(crate) struct Consensus {
     needs_review: bool,
 }
 
-/// A leader that this node can reach, or is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Leader {
-    node: Origin,
-    /// The origin of its term.
-    writes_as: Origin,
-}
-
 impl Consensus {
     /// The state of a process that has no file, and so takes its id from its first origin.
     pub(crate) fn new(origin: Origin) -> Self {
@@ -95,7 +87,6 @@ impl Consensus {
             handed_over: WireVector::new(),
             forgotten: BTreeSet::new(),
             departures: Departures::new(),
-            leader: None,
             has_had_leader: false,
             announced: None,
             routes: BTreeMap::new(),
@@ -107,31 +98,12 @@ impl Consensus {
             needs_review: true,
         }
     }
-
-    pub(crate) fn request_review(&mut self) {
-        self.needs_review = true;
-    }
 }
 
 impl State {
-    /// Whether a Raft leader executes the atomic commands.
-    #[inline]
-    pub fn requires_majority(&self) -> bool {
-        self.limits.home_requires == HomeRequires::Majority && self.node.is_some()
-    }
-
     /// Whether this process has started a generation because most voters had lost their state.
     pub fn has_recovered(&self) -> bool {
         self.consensus.recoveries > 0
-    }
-
-    /// The node that leads, if this one can reach it.
-    pub(crate) fn leader(&self) -> Option<Origin> {
-        self.consensus.leader.map(|leader| leader.node)
-    }
-
-    pub(crate) fn is_leader(&self) -> bool {
-        self.leader() == Some(self.origin())
     }
 
     /// Whether a peer, or this node, is a voter.
@@ -143,18 +115,6 @@ impl State {
         id.is_some_and(|id| self.consensus.known.configuration.is_voter(id))
     }
 
-    /// The node that writes the operations of an origin: for the current term, its leader.
-    pub(crate) fn node_behind(&self, origin: Origin) -> Origin {
-        let leader = self.consensus.leader.filter(|it| it.writes_as == origin);
-        leader.map_or(origin, |leader| leader.node)
-    }
-
-    /// The origin of the term in which a peer is the leader, if it is.
-    pub(crate) fn leader_term_of(&self, peer: Origin) -> Option<Origin> {
-        let leader = self.consensus.leader.filter(|it| it.node == peer);
-        leader.map(|leader| leader.writes_as)
-    }
-
     /// Does all that the last inputs have made possible. Executes at most `budget` queued commands,
     /// and returns the remaining budget.
     pub(crate) fn drive_consensus(&mut self, mut budget: usize, now: WallMs) -> usize {
@@ -164,7 +124,9 @@ impl State {
             self.apply_committed(now);
             self.advance_round(now);
             self.hand_over_leadership();
-            if std::mem::take(&mut self.consensus.needs_review) {
+            if self.needs_review() {
+                self.consensus.needs_review = false;
+                self.atomic.has_unreviewed_change = false;
                 self.review_consensus(now);
             } else if let Some(remaining) = self.start_next_round(budget, now) {
                 budget = remaining;
@@ -177,6 +139,10 @@ impl State {
         budget
     }
 
+    fn needs_review(&self) -> bool {
+        self.consensus.needs_review || self.atomic.has_unreviewed_change
+    }
+
     /// Reconsiders the leader, the generation and the voters. This is linear in the number of peers,
     /// and never runs for a command.
     fn review_consensus(&mut self, now: WallMs) {
@@ -184,14 +150,14 @@ impl State {
         self.update_departures();
         self.check_quorum();
         self.update_leader();
-        if self.consensus.leader.is_none() {
+        if self.leader().is_none() {
             self.advance_generation(now);
             self.campaign_if_due();
         } else {
             self.end_generation_change();
             self.change_voters();
         }
-        if !self.consensus.needs_review {
+        if !self.needs_review() {
             self.update_shortfall();
             self.announce_status();
             self.update_readiness();

@@ -12,7 +12,7 @@ use crate::format::consensus::{Availability, Configuration, VoterId};
 use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_VOTES};
 use crate::protocol::peers::Peer;
 use crate::protocol::{State, StateEvent};
-use crate::types::error::{Error, TryAgain};
+use crate::types::error::TryAgain;
 
 /// Why there can be no leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,18 +149,9 @@ impl State {
         remedies
     }
 
-    /// Checks that there can be a leader.
-    ///
-    /// # Errors
-    /// [`Error::TryAgain`], with what is missing.
-    #[inline]
-    pub fn check_majority(&self) -> Result<(), Error> {
-        (self.shortfall()).map_or(Ok(()), |it| Err(Error::TryAgain(it.reason)))
-    }
-
     pub(super) fn update_shortfall(&mut self) {
         self.consensus.shortfall = self.find_shortfall();
-        self.fail_calls_without_majority();
+        self.set_refusal(self.shortfall().map(|it| it.reason));
     }
 
     fn find_shortfall(&self) -> Option<Shortfall> {
@@ -183,7 +174,7 @@ impl State {
                 is_new: false,
             });
         }
-        if self.consensus.leader.is_some() {
+        if self.leader().is_some() {
             None
         } else if self.consensus.known.exists() {
             self.find_lost_quorum()

@@ -119,7 +119,7 @@ impl State {
         if has_snapshot {
             self.consensus.storage.request_checkpoint();
         }
-        if has_new_term && self.consensus.leader.is_none() {
+        if has_new_term && self.leader().is_none() {
             self.defer_campaign();
         }
         self.collect_raft_outputs();

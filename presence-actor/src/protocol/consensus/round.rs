@@ -8,23 +8,18 @@
 //!
 //! One round is in flight at a time. Commands that arrive meanwhile share the next.
 
-use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use bytes::Bytes;
 use headcount_cluster::{GoneReason, Origin, WallMs};
 use tokio::sync::oneshot;
 
-use crate::collections::blob::Blob;
-use crate::format::atomic::{AtomicReply, Rejection};
 use crate::format::consensus::RoundEnd;
 use crate::format::term_origin;
 use crate::format::wire::WireVector;
 use crate::protocol::State;
+use crate::protocol::atomic::HeldResults;
 use crate::replica::store::authors::OriginStatus;
-
-/// The size of the operations at which a round takes no further command.
-const ROUND_BYTES: usize = 1 << 20;
 
 /// Gossip rounds for which a leader waits for operations that a round has observed in a snapshot.
 const DEPENDENCY_TIMEOUT_ROUNDS: u64 = 10;
@@ -54,7 +49,6 @@ pub(super) struct Rounds {
     pub(super) handed_over: WireVector,
     has_finished_one: bool,
     turn: Turn,
-    chores: BTreeSet<Chore>,
 }
 
 /// Whether the next round belongs to the Redis protocol server. It also executes the queued calls,
@@ -67,25 +61,10 @@ enum Turn {
     Granted,
 }
 
-/// Work for the next round, besides commands.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Chore {
-    /// Tells a caller that its call will not be executed, unless it has been.
-    Cancel(Origin, u64),
-    /// Tells a caller that there is no element for its blocking pop, unless there is.
-    ReportEmpty(Origin, u64),
-    RemoveExpired(Blob),
-    RemoveOrphan(Blob),
-    RemoveMark(Blob),
-}
-
 #[derive(Debug, Default)]
 struct Round {
     stage: Stage,
-    replies: Vec<(Origin, u64, Result<AtomicReply, Rejection>)>,
-    /// The claims of blocking pops, each with whether it got an element.
-    claims: Vec<(Origin, u64, bool)>,
-    empty_reports: Vec<(Origin, u64)>,
+    results: HeldResults,
     messages: Vec<(Bytes, Bytes)>,
     confirmations: Vec<oneshot::Sender<()>>,
     /// For a term's first round, the origins of other terms. Its commit shows that they have ended.
@@ -135,11 +114,6 @@ impl State {
         confirmation
     }
 
-    /// Whether the round that is being executed should take no further command.
-    pub fn is_round_full(&self) -> bool {
-        self.round_bytes() >= ROUND_BYTES
-    }
-
     /// Whether the shell must call [`reset_read_quorum`](Self::reset_read_quorum) in a few
     /// milliseconds.
     pub fn has_read_quorum(&self) -> bool {
@@ -160,7 +134,7 @@ impl State {
         let (raft, rounds) = (&self.consensus.raft, &self.consensus.rounds);
         self.is_leader()
             && self.is_between_rounds()
-            && !self.consensus.needs_review
+            && !self.needs_review()
             && raft.applied().index >= rounds.last_proposed
             // Otherwise it would stop leading before it learned the outcome.
             && raft.configuration().final_voters().contains_key(&raft.id())
@@ -175,9 +149,7 @@ impl State {
         let rounds = &self.consensus.rounds;
         matches!(rounds.turn, Turn::Free)
             && self.can_start_round()
-            && (!rounds.has_finished_one
-                || !rounds.chores.is_empty()
-                || self.next_queued().is_some())
+            && (!rounds.has_finished_one || self.has_chores() || self.next_queued().is_some())
     }
 
     /// Returns the remaining budget if it has executed a round.
@@ -198,7 +170,9 @@ impl State {
         now: WallMs,
         execute: impl FnOnce(&mut Self) -> T,
     ) -> (T, usize) {
-        let origin = (self.consensus.leader).map_or(self.origin(), |leader| leader.writes_as);
+        let origin = self
+            .current_leader()
+            .map_or(self.origin(), |leader| leader.writes_as);
         let mut round = Round::default();
         if !self.consensus.rounds.has_finished_one {
             let live = self.origins.iter();
@@ -221,6 +195,7 @@ impl State {
             (result, remaining.saturating_sub(chores))
         }));
         let written = self.replica.end_round(savepoint, now);
+        let results = self.take_held_results();
         let messages = self.pubsub.take_held_messages();
         let outcome = outcome.unwrap_or_else(|panic| {
             // The callers send their calls again in the next term.
@@ -230,6 +205,7 @@ impl State {
         });
         let deadline = self.uptime.round() + DEPENDENCY_TIMEOUT_ROUNDS;
         if let Some(round) = &mut self.consensus.rounds.current {
+            round.results = results;
             round.messages = messages;
             round.stage = match written {
                 Some((ops, end)) => Stage::Unproposed(ops, end, deadline),
@@ -237,72 +213,6 @@ impl State {
             };
         }
         outcome
-    }
-
-    /// Returns how many it has done.
-    fn do_chores(&mut self, budget: usize, now: WallMs) -> usize {
-        let mut done = 0;
-        while done < budget
-            && let Some(chore) = self.consensus.rounds.chores.pop_first()
-        {
-            self.do_chore(chore, now);
-            done += 1;
-        }
-        done
-    }
-
-    /// Does a chore now, or with `majority` leaves it to the next round.
-    pub(crate) fn add_chore(&mut self, chore: Chore, now: WallMs) {
-        if !self.requires_majority() {
-            self.do_chore(chore, now);
-        } else if self.is_leader() {
-            self.consensus.rounds.chores.insert(chore);
-            self.wake_atomic();
-        }
-    }
-
-    fn do_chore(&mut self, chore: Chore, now: WallMs) {
-        match chore {
-            Chore::Cancel(caller, number) => self.confirm_cancel(caller, number),
-            Chore::ReportEmpty(caller, number) => match &mut self.consensus.rounds.current {
-                Some(round) => round.empty_reports.push((caller, number)),
-                None => self.report_empty(caller, number),
-            },
-            Chore::RemoveExpired(key) => self.remove_if_expired(&key, now),
-            Chore::RemoveOrphan(key) => {
-                if self.keyspace.orphans.contains(&key) {
-                    self.replica.remove_orphan(&key, now);
-                }
-            }
-            Chore::RemoveMark(key) => self.replica.remove_stale_mark(&key, now),
-        }
-    }
-
-    /// Sends the reply to a command that wrote nothing, once its round is confirmed.
-    pub(crate) fn reply_after_round(
-        &mut self,
-        caller: Origin,
-        number: u64,
-        outcome: Result<AtomicReply, Rejection>,
-    ) {
-        match &mut self.consensus.rounds.current {
-            Some(round) => round.replies.push((caller, number, outcome)),
-            None => self.reply_after_stream(caller, number, outcome),
-        }
-    }
-
-    /// Handles a blocking pop's claim, once its round is confirmed.
-    pub(crate) fn claim_after_round(
-        &mut self,
-        caller: Origin,
-        wait: u64,
-        popped: bool,
-        now: WallMs,
-    ) {
-        match &mut self.consensus.rounds.current {
-            Some(round) => round.claims.push((caller, wait, popped)),
-            None => self.handle_claim(caller, wait, popped, now),
-        }
     }
 
     /// Proposes or finishes the round in flight, if that is possible.
@@ -324,7 +234,7 @@ impl State {
             Stage::Proposed => raft.term() == term && raft.applied().index >= rounds.last_proposed,
             Stage::Reading(number) => raft.is_leader() && raft.is_read_confirmed(*number),
         };
-        let writes_as = self.consensus.leader.map(|leader| leader.writes_as);
+        let writes_as = self.current_leader().map(|leader| leader.writes_as);
         if is_confirmed
             && writes_as == Some(self.consensus.known.generation.origin_of(raft.term()))
             && let Some(round) = self.consensus.rounds.current.take()
@@ -362,20 +272,7 @@ impl State {
         for origin in round.earlier_terms {
             self.declare_gone(origin, GoneReason::Reported, now);
         }
-        for (caller, number, outcome) in round.replies {
-            if caller != self.origin() {
-                self.replica.fence();
-            }
-            self.reply_after_stream(caller, number, outcome);
-        }
-        for (caller, wait, popped) in round.claims {
-            self.handle_claim(caller, wait, popped, now);
-        }
-        // The round may have pushed the elements that they wait for.
-        self.offer_changed_lists(now);
-        for (caller, number) in round.empty_reports {
-            self.report_empty(caller, number);
-        }
+        self.release_results(round.results, now);
         for (topic, payload) in round.messages {
             self.fan_out(&topic, &payload);
         }

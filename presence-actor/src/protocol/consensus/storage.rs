@@ -285,7 +285,7 @@ impl State {
             file.has_last_write_failed = false;
             file.waiting_since.take()
         });
-        self.consensus.needs_review |= was_waiting.is_some() || self.consensus.leader.is_none();
+        self.consensus.needs_review |= was_waiting.is_some() || self.leader().is_none();
         self.wake_atomic();
     }
 

@@ -184,7 +184,7 @@ impl State {
         };
         let is_voter = configuration.voters.contains_key(&id)
             && self.consensus.raft.configuration().is_voter(id);
-        is_wanted && !(is_voter && self.consensus.leader.is_some())
+        is_wanted && !(is_voter && self.leader().is_some())
     }
 }
 

@@ -24,7 +24,7 @@ use super::timers::ClockCheck;
 use crate::collections::blob::Blob;
 use crate::format::wire::{ExpiryReport, Frame, LINK_PROTOCOL_WITH_EXPIRY_CHECKS};
 use crate::protocol::State;
-use crate::protocol::consensus::Chore;
+use crate::protocol::atomic::Chore;
 use crate::protocol::event::StateEvent;
 use crate::protocol::peers::Peer;
 use crate::replica::store::erase::Erasure;

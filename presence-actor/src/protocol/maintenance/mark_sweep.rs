@@ -6,7 +6,7 @@
 use headcount_cluster::WallMs;
 
 use crate::protocol::State;
-use crate::protocol::consensus::Chore;
+use crate::protocol::atomic::Chore;
 
 /// The segments, of up to 32 marks, that a gossip round scans in all, and without finding anything.
 const MAX_SEGMENTS: usize = 512;

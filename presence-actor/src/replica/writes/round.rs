@@ -13,6 +13,9 @@ use crate::format::op::ObservedEntries;
 use crate::format::wire::{self, WireVector};
 use crate::replica::Replica;
 
+/// The size of the operations at which a round takes no further command.
+const ROUND_BYTES: usize = 1 << 20;
+
 /// What the end of a round restores.
 #[derive(Debug)]
 pub(crate) struct RoundSavepoint {
@@ -60,6 +63,11 @@ impl Replica {
     /// The size of the operations of the round that is being executed.
     pub(crate) fn round_bytes(&self) -> usize {
         self.round_ops.as_ref().map_or(0, Vec::len)
+    }
+
+    /// Whether the round that is being executed should take no further command.
+    pub fn is_round_full(&self) -> bool {
+        self.round_bytes() >= ROUND_BYTES
     }
 
     #[cfg(test)]

@@ -1,0 +1,83 @@
+//! The leader, as atomic commands see it.
+//!
+//! With `majority`, one node is the home node of every key. This module stores which, or why there
+//! can be none. It does not know how that is decided: Raft reports each change to it.
+
+use headcount_cluster::Origin;
+
+use super::queue::CallQueue;
+use crate::protocol::State;
+use crate::types::error::{Error, TryAgain};
+use crate::types::home_requires::HomeRequires;
+
+#[derive(Debug, Default)]
+pub(super) struct Leadership {
+    leader: Option<Leader>,
+    /// Why commands fail at once, instead of waiting for a leader.
+    refusal: Option<TryAgain>,
+}
+
+/// A leader that this node can reach, or is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Leader {
+    pub(crate) node: Origin,
+    /// The origin of its term.
+    pub(crate) writes_as: Origin,
+}
+
+impl State {
+    /// Whether a Raft leader executes the atomic commands.
+    #[inline]
+    pub fn requires_majority(&self) -> bool {
+        self.limits.home_requires == HomeRequires::Majority && self.node.is_some()
+    }
+
+    pub(crate) fn current_leader(&self) -> Option<Leader> {
+        self.atomic.leadership.leader
+    }
+
+    /// The node that leads, if this one can reach it.
+    pub(crate) fn leader(&self) -> Option<Origin> {
+        self.current_leader().map(|leader| leader.node)
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.leader() == Some(self.origin())
+    }
+
+    /// The node that writes the operations of an origin: for the current term, its leader.
+    pub(crate) fn node_behind(&self, origin: Origin) -> Origin {
+        let leader = self.current_leader().filter(|it| it.writes_as == origin);
+        leader.map_or(origin, |leader| leader.node)
+    }
+
+    /// The origin of the term in which a peer is the leader, if it is.
+    pub(crate) fn leader_term_of(&self, peer: Origin) -> Option<Origin> {
+        let leader = self.current_leader().filter(|it| it.node == peer);
+        leader.map(|leader| leader.writes_as)
+    }
+
+    /// Checks that there can be a leader.
+    ///
+    /// # Errors
+    /// [`Error::TryAgain`], with what is missing.
+    #[inline]
+    pub fn check_majority(&self) -> Result<(), Error> {
+        (self.atomic.leadership.refusal).map_or(Ok(()), |reason| Err(Error::TryAgain(reason)))
+    }
+
+    /// Replaces the leader, and discards the work that was queued for the previous one.
+    pub(crate) fn replace_leader(&mut self, leader: Option<Leader>) {
+        self.atomic.leadership.leader = leader;
+        self.atomic.queue = CallQueue::default();
+        self.atomic.chores.clear();
+        self.reset_history();
+        self.invalidate_view();
+    }
+
+    /// Records why there can be no leader, or that there can be one.
+    pub(crate) fn set_refusal(&mut self, reason: Option<TryAgain>) {
+        self.atomic.leadership.refusal = reason;
+        self.fail_calls_without_majority();
+    }
+}
