@@ -5,12 +5,13 @@
 //! [`ClusterPresence`] lets any thread read and write without a round trip, and
 //! [`PresenceActor`](actor::PresenceActor) handles all traffic with peers.
 //!
-//! Each layer uses only those before it: [`types`], `collections`, [`telemetry`], `format`,
+//! Each layer uses only those before it: [`types`], `collections`, [`telemetry`], `format`, `crdts`,
 //! [`pubsub`], [`replica`], [`protocol`], [`api`] and [`actor`].
 
 pub mod actor;
 pub mod api;
 mod collections;
+mod crdts;
 mod format;
 pub mod protocol;
 pub mod pubsub;

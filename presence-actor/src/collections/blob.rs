@@ -3,7 +3,7 @@
 //! Names of players, rooms and fields are short, and a node stores millions of them. A pointer,
 //! length and allocation for each would cost more than the data. A blob is 16 bytes, and its first
 //! byte has spare values that an enclosing enum can use as its discriminant (see
-//! [`crate::replica::store::crdts::register`]).
+//! [`crate::crdts::register`]).
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;

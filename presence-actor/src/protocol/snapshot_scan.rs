@@ -12,10 +12,9 @@ use super::Replica;
 use crate::collections::borrowed_bytes::Raw;
 use crate::format::atomic::{ReplyCache, ReplyKey};
 use crate::format::dot::Tag;
-use crate::format::wire::{KnownVersions, SnapshotPart, WireContent, WireExpiry, WireTag};
+use crate::format::wire::{KnownVersions, SnapshotPart, WireContent, WireTag};
 use crate::replica::store::authors::Authors;
-use crate::replica::store::crdts::counter_tombstones::{TombstoneCursor, TombstoneKey};
-use crate::replica::store::crdts::register::{Content, Entry, ValueExpiry};
+use crate::replica::store::containers::counter_tombstones::{TombstoneCursor, TombstoneKey};
 use crate::replica::store::scan::{ScanCursor, ScanItem};
 use crate::types::batch_sizes::BatchSizes;
 
@@ -206,7 +205,7 @@ impl SnapshotChunk {
         let tag = |tag: &Tag| wire_tag(tag, &replica.origins);
         match item {
             ScanItem::String(entry) => {
-                self.push(&SnapshotPart::String(tag(&entry.tag), wire_content(entry)));
+                self.push(&SnapshotPart::String(tag(&entry.tag), entry.wire_content()));
             }
             ScanItem::Expiry(entries) => entries.iter().for_each(|entry| {
                 self.push(&SnapshotPart::Expiry(tag(&entry.tag), entry.deadline));
@@ -224,7 +223,7 @@ impl SnapshotChunk {
             ScanItem::Field(field, entry) => self.push(&SnapshotPart::Field(
                 Raw(field),
                 tag(&entry.tag),
-                wire_content(entry),
+                entry.wire_content(),
             )),
         }
     }
@@ -236,24 +235,5 @@ fn wire_tag(tag: &Tag, origins: &Authors) -> WireTag {
         owner: tag.owner,
         seq: tag.seq,
         stamp: tag.stamp,
-    }
-}
-
-fn wire_content(entry: &Entry) -> WireContent<'_> {
-    match entry.content() {
-        Content::Value { value, expiry } => WireContent::Value {
-            value: Raw(value),
-            expiry: match expiry {
-                ValueExpiry::Superseded => WireExpiry::Superseded,
-                ValueExpiry::Never => WireExpiry::Never,
-                ValueExpiry::At(at) => WireExpiry::At(at),
-            },
-        },
-        Content::Count(count) => WireContent::Count {
-            epoch: count.epoch,
-            total: count.total,
-            erased_through: count.erased_through,
-            erased: count.erased,
-        },
     }
 }

@@ -11,7 +11,7 @@ use super::writes::observe::Observed;
 use crate::collections::borrowed_bytes::{Raw, RawList};
 use crate::format::dot::Owner;
 use crate::format::op::Action;
-use crate::replica::store::crdts::register::Register;
+use crate::replica::store::containers::register::Register;
 
 /// The key of the hash that lists the nodes with a `data_dir`.
 pub const PERSISTENT_NODES_KEY: &[u8] = b"headcount:disks";

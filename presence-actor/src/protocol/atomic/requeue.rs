@@ -12,7 +12,7 @@ use crate::format::dot::Owner;
 use crate::format::element::{ElementKey, End};
 use crate::format::op::Action;
 use crate::protocol::State;
-use crate::replica::store::crdts::list::List;
+use crate::replica::store::containers::list::List;
 
 /// Where a popped element is requeued if its caller does not accept it.
 #[derive(Debug, Clone, Copy)]
@@ -95,10 +95,7 @@ impl State {
     /// Schedules an element that its caller did not accept to be requeued at one end of its list.
     pub(crate) fn requeue_at_end(&mut self, end: End, key: Blob, value: Blob) {
         let key_state = self.keyspace.keys.get(&key);
-        let position = key_state.and_then(|it| it.list()).map_or_else(
-            || List::default().push_position(end),
-            |list| list.push_position(end),
-        );
+        let position = List::push_position(key_state.and_then(|it| it.list()), end);
         self.requeue_at(position, key, value);
     }
 

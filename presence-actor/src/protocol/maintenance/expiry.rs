@@ -22,13 +22,13 @@ use headcount_cluster::{NodeId, Origin, WallMs};
 use super::isolation::Isolation;
 use super::timers::ClockCheck;
 use crate::collections::blob::Blob;
+use crate::crdts::Erasure;
+use crate::crdts::deadline::Deadline;
 use crate::format::wire::{ExpiryReport, Frame, LINK_PROTOCOL_WITH_EXPIRY_CHECKS};
 use crate::protocol::State;
 use crate::protocol::atomic::Chore;
 use crate::protocol::event::StateEvent;
 use crate::protocol::peers::Peer;
-use crate::replica::store::erase::Erasure;
-use crate::replica::store::expiry::Deadline;
 use crate::telemetry::uptime::Uptime;
 
 /// The time between two checks for each peer, so that a node sends at most 100 requests a second.

@@ -20,13 +20,15 @@
 use headcount_cluster::{Origin, WallMs};
 
 use crate::collections::blob::Blob;
+use crate::crdts::register::Content;
+use crate::crdts::register::Context as _;
 use crate::format::dot::OriginIx;
 use crate::protocol::{Replica, State};
 use crate::replica::origin::{OriginState, Origins};
 use crate::replica::store::accounting::ledger::{Ledger, Slot};
 use crate::replica::store::accounting::memory_cost;
 use crate::replica::store::authors::OriginStatus;
-use crate::replica::store::crdts::register::{Content, Register, RegisterContext};
+use crate::replica::store::containers::register::{Register, RegisterContext};
 use crate::replica::store::key_state::KeyState;
 
 impl State {

@@ -1,4 +1,4 @@
-//! Garbage collection of [counter tombstones](crate::replica::store::crdts::counter_tombstones).
+//! Garbage collection of [counter tombstones](crate::replica::store::containers::counter_tombstones).
 //!
 //! A *contribution* is the amount that one origin has added to a counter. The tombstones of a
 //! peer's contributions are dropped once that peer has applied the operations that erased them, and

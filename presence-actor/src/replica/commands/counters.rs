@@ -3,11 +3,13 @@
 use headcount_cluster::WallMs;
 
 use crate::collections::borrowed_bytes::Raw;
+use crate::crdts::counter;
+use crate::crdts::register::VisibleValue;
 use crate::format::atomic::AtomicReply;
 use crate::format::dot::Owner;
 use crate::format::op::{Action, CounterStep};
 use crate::replica::checks::expiry;
-use crate::replica::store::crdts::register::{Register, VisibleValue};
+use crate::replica::store::containers::register::Register;
 use crate::replica::store::key_state::KeyState;
 use crate::replica::{CallContext, Replica};
 use crate::types::error::{Error, Result};
@@ -125,17 +127,7 @@ impl Replica {
         };
         let next = self.last_seq() + 1;
         let mine = register.and_then(|register| register.contribution(self.me, owner));
-        let (epoch, before) = mine.map_or((next, 0), |mine| (mine.epoch, mine.total));
-        let (Some(sum), Some(total)) = (current.checked_add(by), before.checked_add(by)) else {
-            return Err(Error::Overflow);
-        };
-        Ok((
-            sum,
-            CounterStep {
-                delta: by,
-                total,
-                epoch,
-            },
-        ))
+        let step = counter::next_step(mine, next, by);
+        current.checked_add(by).zip(step).ok_or(Error::Overflow)
     }
 }

@@ -10,7 +10,7 @@ use crate::format::dot::{Owner, Tag};
 use crate::format::dump::{Contents, KeyDump, Loaded, StreamDump};
 use crate::format::term_origin;
 use crate::replica::Replica;
-use crate::replica::store::crdts::register::Register;
+use crate::replica::store::containers::register::Register;
 use crate::types::error::Result;
 use crate::types::reply::Type;
 use crate::types::score::Score;

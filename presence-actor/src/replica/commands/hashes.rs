@@ -6,10 +6,10 @@ use bytes::Bytes;
 use headcount_cluster::WallMs;
 
 use crate::collections::borrowed_bytes::{Raw, RawList};
+use crate::crdts::register::VisibleValue;
 use crate::format::dot::Owner;
 use crate::format::op::Action;
 use crate::replica::Replica;
-use crate::replica::store::crdts::register::VisibleValue;
 use crate::replica::store::key_state::{Fields, KeyState};
 use crate::replica::writes::observe::Observed;
 use crate::replica::writes::write::split_into_ops;

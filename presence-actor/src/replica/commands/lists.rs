@@ -13,7 +13,7 @@ use crate::format::atomic::AtomicReply;
 use crate::format::dot::Owner;
 use crate::format::element::{ElementKey, End};
 use crate::format::op::{Action, ObservedEntries, Op};
-use crate::replica::store::crdts::list::List;
+use crate::replica::store::containers::list::List;
 use crate::replica::writes::observe::Observed;
 use crate::replica::{CallContext, Replica};
 use crate::types::error::Result;
@@ -41,16 +41,12 @@ impl Replica {
         self.purge_expired(key, now)?;
         let list = self.list(key, now)?;
         let length = list.map_or(0, |list| list.len(&self.origins)) + values.len();
-        // Hidden elements keep their positions, because they may become visible again.
         let stored = self
             .keyspace
             .keys
             .get(key)
             .and_then(|key_state| key_state.list());
-        let position = stored.map_or_else(
-            || List::default().push_position(end),
-            |list| list.push_position(end),
-        );
+        let position = List::push_position(stored, end);
         let values = values.iter().map(|value| Raw(value));
         let values = RawList(if end == End::Left {
             values.rev().collect()

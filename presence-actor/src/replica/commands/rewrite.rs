@@ -13,7 +13,7 @@ use crate::format::dot::Owner;
 use crate::format::element::ElementKey;
 use crate::format::op::{Action, ObservedEntries};
 use crate::replica::Replica;
-use crate::replica::store::crdts::list::List;
+use crate::replica::store::containers::list::List;
 use crate::replica::writes::write::split_into_ops;
 use crate::types::error::Result;
 use crate::types::limits::{MAX_OP_BATCH_BYTES, MAX_POSITION};

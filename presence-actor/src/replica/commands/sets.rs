@@ -10,7 +10,7 @@ use crate::collections::borrowed_bytes::{Raw, RawList};
 use crate::format::atomic::AtomicReply;
 use crate::format::dot::Owner;
 use crate::format::op::Action;
-use crate::replica::store::crdts::set::Members;
+use crate::replica::store::containers::set::Members;
 use crate::replica::store::key_state::KeyState;
 use crate::replica::writes::observe::Observed;
 use crate::replica::writes::write::split_into_ops;
@@ -147,11 +147,9 @@ impl Replica {
             .filter(|member| set.contains(member, &self.origins))
         {
             removed.insert(member);
-            set.entries
-                .get(member)
-                .into_iter()
-                .flat_map(|tags| tags.iter())
-                .for_each(|tag| observed.add(tag));
+            if let Some(tags) = set.entries.get(member) {
+                observed.add_all(tags);
+            }
         }
         if !removed.is_empty() {
             let seen = observed.seen(&self.origins);

@@ -13,7 +13,7 @@ use headcount_cluster::{Hlc, WallMs};
 use crate::collections::blob::Blob;
 use crate::format::dot::Owner;
 use crate::replica::Replica;
-use crate::replica::store::crdts::set::Members;
+use crate::replica::store::containers::set::Members;
 use crate::replica::store::key_state::{Fields, KeyState};
 use crate::replica::store::keyspace::SORTED_SETS_KEY;
 use crate::types::score::Score;

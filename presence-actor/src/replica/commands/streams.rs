@@ -13,7 +13,7 @@ use crate::format::atomic::{AtomicReply, NewEntry, NewEntryId, StreamTrim, TrimT
 use crate::format::element::ElementKey;
 use crate::format::encoding::stream::{ElementKind, Section, StreamEntry, StreamTotals};
 use crate::replica::store::authors::Authors;
-use crate::replica::store::crdts::list::List;
+use crate::replica::store::containers::list::List;
 use crate::replica::{CallContext, Replica};
 use crate::types::error::{Error, Result};
 use crate::types::limits::MAX_WATCHED_ENTRIES;

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use headcount_cluster::WallMs;
 
 use crate::collections::borrowed_bytes::Raw;
+use crate::crdts::register::VisibleValue;
 use crate::format::atomic::{AtomicReply, SetExpiry};
 use crate::format::dot::Owner;
 use crate::format::op::Action;
 use crate::replica::checks::{deadline_at, positive_deadline};
-use crate::replica::store::crdts::register::VisibleValue;
 use crate::replica::{CallContext, Replica};
 use crate::types::error::Result;
 use crate::types::reply::Type;

@@ -17,11 +17,13 @@ use headcount_cluster::WallMs;
 use headcount_cluster::primitives::knobs::Knob;
 
 use crate::collections::borrowed_bytes::{Raw, RawList};
+use crate::crdts::counter::Contribution;
+use crate::crdts::register::contributions;
 use crate::format::dot::Tag;
 use crate::format::encoding::op::fold_dependency;
 use crate::format::op::{Action, ObservedContribution, ObservedEntries};
 use crate::replica::store::authors::OriginStatus;
-use crate::replica::store::crdts::register::{Contribution, Register, write_order};
+use crate::replica::store::containers::register::Register;
 use crate::replica::writes::observe::Observed;
 use crate::replica::{Freshness, Replica};
 
@@ -54,7 +56,7 @@ impl Replica {
                 tags.iter()
                     .filter(|tag| self.origins.is_dormant(tag.origin))
             };
-            let latest = dormant().max_by_key(|tag| write_order(tag, &self.origins));
+            let latest = dormant().max_by_key(|tag| self.origins.write_order(tag));
             let mut observed = Observed::new(self.me);
             dormant()
                 .filter(|tag| Some(*tag) != latest)
@@ -120,8 +122,7 @@ impl Replica {
             .rposition(|(tag, count)| has_room(tag, count))
             .filter(|last| *last > 0)?;
         let (folded, target) = (&entries[..last], entries[last]);
-        let amount = |count: &Contribution| i128::from(count.total) - i128::from(count.erased);
-        let sum: i128 = folded.iter().map(|(_, count)| amount(count)).sum();
+        let sum: i128 = folded.iter().map(|(_, count)| count.amount()).sum();
         let erased = i64::try_from(i128::from(target.1.erased) - sum).ok()?;
 
         let erasure = |(tag, count): (&Tag, &Contribution), seq, total| {
@@ -145,8 +146,8 @@ impl Replica {
             .collect();
         counts.push(erasure(target, target.1.erased_through + 1, erased));
         // Peers must wait for the folds that this one builds on.
-        let recent =
-            contributions(register).filter(|(tag, _)| !self.origins.is_dormant(tag.origin));
+        let recent = contributions(&register.entries)
+            .filter(|(tag, _)| !self.origins.is_dormant(tag.origin));
         counts.extend(recent.map(|(tag, count)| {
             fold_dependency(self.origins.name(tag.origin), tag.owner, count.epoch)
         }));
@@ -171,21 +172,14 @@ impl Replica {
                 && !setters.contains(&tag.origin)
                 && Some(tag.stamp) > floor
         };
-        let mut entries: Vec<_> = contributions(register)
+        let mut entries: Vec<_> = contributions(&register.entries)
             .filter(|(tag, _)| is_eligible(tag))
             .collect();
-        entries.sort_unstable_by_key(|(tag, _)| write_order(tag, &self.origins));
+        entries.sort_unstable_by_key(|(tag, _)| self.origins.write_order(tag));
         entries
             .into_iter()
             .take_while(|(tag, _)| self.origins.is_dormant(tag.origin))
             .take(Knob::FoldedContributions.cap(MAX_FOLDED_CONTRIBUTIONS))
             .collect()
     }
-}
-
-fn contributions(register: &Register) -> impl Iterator<Item = (&Tag, &Contribution)> {
-    register
-        .entries
-        .iter()
-        .filter_map(|entry| Some((&entry.tag, entry.contribution()?)))
 }

@@ -6,13 +6,14 @@ use headcount_cluster::{Origin, WallMs};
 
 use crate::collections::blob::Blob;
 use crate::collections::borrowed_bytes::{Raw, RawList};
+use crate::crdts::deadline::ValueExpiry;
+use crate::crdts::register::{Content, Entry};
 use crate::format::dot::{OriginIx, Owner};
 use crate::format::journal::JournalRecord;
 use crate::format::op::{Action, CounterStep};
 use crate::replica::Replica;
 use crate::replica::store::accounting::owner_index::OwnedSlot;
 use crate::replica::store::authors::OriginStatus;
-use crate::replica::store::crdts::register::{Content, Entry, ValueExpiry};
 use crate::replica::writes::observe::Observed;
 
 impl Replica {

@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 
+use crate::crdts::register::{Content, Entry};
 use crate::replica::Replica;
-use crate::replica::store::crdts::register::{Content, Entry};
 use crate::types::error::Result;
 
 /// Separates the claims in the value that is expected of a conflict.

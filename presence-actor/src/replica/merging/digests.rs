@@ -6,10 +6,10 @@
 use std::ops::ControlFlow;
 
 use crate::collections::blob::Blob;
+use crate::crdts::register::Entry;
 use crate::format::dot::Tag;
 use crate::format::wire::{EntryDigest, EntrySlot, KeyDigests};
 use crate::replica::Replica;
-use crate::replica::store::crdts::register::Entry;
 use crate::replica::store::digest::Digest;
 use crate::replica::store::key_state::KeyState;
 use crate::replica::store::scan::{ScanCursor, ScanItem};

@@ -1,9 +1,7 @@
 //! Snapshot merging: adds the snapshot's entries, then removes those that it lacks.
 //!
-//! An entry that is already present is kept. One that is absent but covered by the local version
-//! vector was removed here, and is skipped. All others are added. Finally, a *sweep* removes the
-//! local entries that the snapshot lacks although its vector covers them, because its sender had
-//! removed them.
+//! The [CRDTs](crate::crdts) decide which entries those are, and this module applies their decisions
+//! in slices. The removals are a *sweep* over all local entries, after the snapshot's last chunk.
 //!
 //! Operations are still applied during the merge, and one that the snapshot's vector covers may add
 //! an entry that the sender had removed, at a position that the sweep has already passed. Once the
@@ -19,20 +17,20 @@ use headcount_cluster::{Origin, WallMs};
 
 use super::merge_sweep::{ResweepQueue, Sweep};
 use crate::collections::blob::Blob;
+use crate::crdts::counter::{self, ErasedContribution};
+use crate::crdts::deadline::{self, ExpiryEntry};
+use crate::crdts::list::{self, Element};
+use crate::crdts::register::{self, Change};
+use crate::crdts::set;
 use crate::format::dot::{OriginIx, Owner, Tag};
 use crate::format::element::ElementKey;
 use crate::format::op::Op;
-use crate::format::wire::{KnownVersions, SnapshotPart, WireContent, WireExpiry, WireTag};
+use crate::format::wire::{KnownVersions, SnapshotPart, WireContent, WireTag};
 use crate::replica::Replica;
 use crate::replica::store::accounting::ledger::Slot;
 use crate::replica::store::authors::OriginStatus;
-use crate::replica::store::crdts::counter_tombstones::{ErasedContribution, TombstoneKey};
-use crate::replica::store::crdts::list::Element;
-use crate::replica::store::crdts::register::{
-    Content, Contribution, Entry, Register, RegisterContext, ValueExpiry,
-};
-use crate::replica::store::crdts::set::Members;
-use crate::replica::store::expiry::ExpiryEntry;
+use crate::replica::store::containers::counter_tombstones::TombstoneKey;
+use crate::replica::store::containers::register::RegisterContext;
 use crate::replica::store::key_state::KeyState;
 use crate::replica::store::scan::{ScanCursor, ScanPosition};
 use crate::replica::store::watching::before_image::WatchedSlot;
@@ -78,19 +76,12 @@ impl Replica {
         let Some((tag, known)) = self.resolve_tag(tag) else {
             return;
         };
-        let is_present = |set: &Members| {
-            set.entries.get(member).is_some_and(|tags| {
-                tags.iter().any(|old| {
-                    old.origin == tag.origin && old.owner == tag.owner && old.seq >= tag.seq
-                })
-            })
+        let local = || {
+            let set = self.keyspace.keys.get(&merge.key).and_then(KeyState::set);
+            let tags = set.and_then(|set| set.entries.get(member));
+            tags.map_or(&[][..], |tags| tags)
         };
-        let set = self
-            .keyspace
-            .keys
-            .get(&merge.key)
-            .and_then(|key_state| key_state.set());
-        if known || set.is_some_and(is_present) {
+        if !set::merge_adds(&tag, known, local) {
             return;
         }
         let seed = self.keyspace.seed;
@@ -113,9 +104,7 @@ impl Replica {
             return;
         };
         let entries = self.keyspace.keys.get(&merge.key).map(KeyState::expiry);
-        let is_present =
-            entries.is_some_and(|entries| entries.iter().any(|old| same_dot(&old.tag, &tag)));
-        if !known && !is_present {
+        if deadline::merge_adds(entries.unwrap_or_default(), &tag, known) {
             self.record_change(&merge.key, || None);
             self.keyspace
                 .update(&merge.key, &self.origins, |key_state, ledger, _| {
@@ -142,7 +131,7 @@ impl Replica {
         let Some((tag, known)) = self.resolve_tag(tag) else {
             return;
         };
-        if known {
+        if !list::merge_adds(known) {
             return;
         }
         self.record_change(&merge.key, || Some(WatchedSlot::Element(name)));
@@ -175,7 +164,7 @@ impl Replica {
             }
             WireContent::Tombstone { .. } => {}
         }
-        let Some((tag, known)) = self.resolve_tag(wire) else {
+        let Some((tag, _)) = self.resolve_tag(wire) else {
             return;
         };
         let applied = self.origins.get(tag.origin).applied;
@@ -202,18 +191,23 @@ impl Replica {
             .keys
             .get(&key)
             .and_then(|key_state| key_state.register(field));
-        let change = plan_change(register, &tag, known, applied, content, local_tombstone);
+        let entries = register.map_or(&[][..], |register| &register.entries);
+        let Some(change) = register::plan_merge(entries, local_tombstone, applied, (&tag, content))
+        else {
+            return;
+        };
         // Both halves of a fold must become visible together, so folded contributions are removed
         // only when their sum has arrived.
         let may_be_folded =
             self.origins.status(tag.origin) != OriginStatus::Up && !merge.is_initial();
         let is_contribution = matches!(content, WireContent::Count { .. });
         match change {
-            RegisterChange::Nothing => return,
-            RegisterChange::DropCount if may_be_folded && merge.covers(wire.origin, wire.seq) => {
+            Change::Count(counter::Change::Remove)
+                if may_be_folded && merge.covers(wire.origin, wire.seq) =>
+            {
                 return;
             }
-            RegisterChange::PutCount(count)
+            Change::Count(counter::Change::Put(count))
                 if may_be_folded && count.erased_through > 0 && is_contribution =>
             {
                 let dot = (tag.origin, tag.seq);
@@ -221,10 +215,7 @@ impl Replica {
                     ScanPosition::Field(field.into(), dot)
                 }));
             }
-            RegisterChange::AddValue(..)
-            | RegisterChange::SupersedeExpiry
-            | RegisterChange::PutCount(_)
-            | RegisterChange::DropCount => {}
+            Change::AddValue(..) | Change::SupersedeExpiry | Change::Count(_) => {}
         }
         let seed = self.keyspace.seed;
         self.record_change(&key, || {
@@ -241,7 +232,7 @@ impl Replica {
                         ledger,
                         tombstones: None,
                     };
-                    change.apply(register, &tag, &mut ctx);
+                    change.apply(&mut register.entries, tag, &mut ctx);
                 });
             });
     }
@@ -433,197 +424,4 @@ impl SnapshotMerge {
         let hash = self.hash(&self.key, name);
         self.seen[hash as usize % SEEN_TABLES].insert(hash);
     }
-}
-
-/// The effect of a snapshot's entry on a register.
-#[derive(Debug)]
-enum RegisterChange<'a> {
-    Nothing,
-    AddValue(&'a [u8], ValueExpiry),
-    SupersedeExpiry,
-    PutCount(Contribution),
-    /// Removes the contribution.
-    DropCount,
-}
-
-/// Determines an entry's effect from the local state.
-fn plan_change<'a>(
-    register: Option<&Register>,
-    tag: &Tag,
-    known: bool,
-    applied: u64,
-    content: WireContent<'a>,
-    tombstone: Option<ErasedContribution>,
-) -> RegisterChange<'a> {
-    let mut entries = register
-        .into_iter()
-        .flat_map(|register| register.entries.iter());
-    match content {
-        WireContent::Value { value, expiry } => {
-            let local = entries.find_map(|entry| match entry.content() {
-                Content::Value { expiry, .. } if same_dot(&entry.tag, tag) => Some(expiry),
-                Content::Value { .. } | Content::Count(_) => None,
-            });
-            match (local, expiry) {
-                (Some(ValueExpiry::Never | ValueExpiry::At(_)), WireExpiry::Superseded) => {
-                    RegisterChange::SupersedeExpiry
-                }
-                (Some(_), _) => RegisterChange::Nothing,
-                (None, _) if known => RegisterChange::Nothing,
-                (None, WireExpiry::Superseded) => {
-                    RegisterChange::AddValue(value.0, ValueExpiry::Superseded)
-                }
-                (None, WireExpiry::Never) => RegisterChange::AddValue(value.0, ValueExpiry::Never),
-                (None, WireExpiry::At(at)) => {
-                    RegisterChange::AddValue(value.0, ValueExpiry::At(at))
-                }
-            }
-        }
-        WireContent::Count {
-            epoch,
-            total,
-            erased_through,
-            erased,
-        } => {
-            let remote = Contribution {
-                epoch,
-                total,
-                erased_through,
-                erased,
-            };
-            match find_count(register, tag) {
-                Some((local_tag, local)) if local.epoch == epoch => {
-                    let later = if tag.seq > local_tag.seq {
-                        remote
-                    } else {
-                        *local
-                    };
-                    let erased = if erased_through > local.erased_through {
-                        remote
-                    } else {
-                        *local
-                    };
-                    let joined = Contribution {
-                        erased_through: erased.erased_through,
-                        erased: erased.erased,
-                        ..later
-                    };
-                    if joined == *local && tag.seq <= local_tag.seq {
-                        RegisterChange::Nothing
-                    } else {
-                        RegisterChange::PutCount(joined)
-                    }
-                }
-                Some((_, local)) if local.epoch > epoch => RegisterChange::Nothing,
-                Some(_) => RegisterChange::PutCount(remote),
-                None if known => RegisterChange::Nothing,
-                // Part of it was applied here and erased.
-                None => {
-                    match tombstone.filter(|tombstone| {
-                        tombstone.epoch == epoch && tombstone.seq > erased_through
-                    }) {
-                        Some(tombstone) if applied >= epoch => {
-                            RegisterChange::PutCount(Contribution {
-                                erased_through: tombstone.seq,
-                                erased: tombstone.total,
-                                ..remote
-                            })
-                        }
-                        Some(_) | None => RegisterChange::PutCount(remote),
-                    }
-                }
-            }
-        }
-        WireContent::Tombstone { epoch, total } => match find_count(register, tag) {
-            Some((local_tag, local)) if local.epoch == epoch && local_tag.seq <= tag.seq => {
-                RegisterChange::DropCount
-            }
-            Some((_, local)) if local.epoch == epoch && local.erased_through < tag.seq => {
-                RegisterChange::PutCount(Contribution {
-                    erased_through: tag.seq,
-                    erased: total,
-                    ..*local
-                })
-            }
-            Some((_, local)) if local.epoch < epoch => RegisterChange::DropCount,
-            Some(_) | None => RegisterChange::Nothing,
-        },
-    }
-}
-
-impl RegisterChange<'_> {
-    fn apply(self, register: &mut Register, tag: &Tag, ctx: &mut RegisterContext<'_>) {
-        match self {
-            Self::Nothing => {}
-            Self::AddValue(value, expiry) => {
-                let entry = Entry::value(*tag, value, expiry);
-                ctx.entry_added(&entry);
-                register.entries.push(entry);
-            }
-            Self::SupersedeExpiry => {
-                for entry in register
-                    .entries
-                    .iter_mut()
-                    .filter(|entry| same_dot(&entry.tag, tag))
-                {
-                    entry.supersede_expiry(ctx.key, ctx.ledger);
-                }
-            }
-            Self::PutCount(contribution) => {
-                let local = register
-                    .entries
-                    .iter_mut()
-                    .find(|entry| is_count_of(entry, tag));
-                if let Some(entry) = local {
-                    if tag.seq > entry.tag.seq {
-                        entry.tag = *tag;
-                    }
-                    *entry = Entry::count(entry.tag, contribution);
-                } else {
-                    let entry = Entry::count(*tag, contribution);
-                    ctx.entry_added(&entry);
-                    register.entries.push(entry);
-                }
-            }
-            Self::DropCount => retain_entries(register, |entry| !is_count_of(entry, tag), ctx),
-        }
-    }
-}
-
-pub(super) fn retain_entries(
-    register: &mut Register,
-    keep: impl Fn(&Entry) -> bool,
-    ctx: &mut RegisterContext<'_>,
-) {
-    register.entries.retain(|entry| {
-        let keep = keep(entry);
-        if !keep {
-            ctx.entry_removed(entry);
-        }
-        keep
-    });
-}
-
-fn find_count<'a>(
-    register: Option<&'a Register>,
-    tag: &Tag,
-) -> Option<(&'a Tag, &'a Contribution)> {
-    register?
-        .entries
-        .iter()
-        .find(|entry| is_count_of(entry, tag))
-        .and_then(|entry| match entry.content() {
-            Content::Count(count) => Some((&entry.tag, count)),
-            Content::Value { .. } => None,
-        })
-}
-
-fn is_count_of(entry: &Entry, tag: &Tag) -> bool {
-    entry.tag.origin == tag.origin
-        && entry.tag.owner == tag.owner
-        && matches!(entry.content(), Content::Count(_))
-}
-
-fn same_dot(a: &Tag, b: &Tag) -> bool {
-    a.origin == b.origin && a.seq == b.seq
 }

@@ -7,14 +7,16 @@
 use headcount_cluster::Origin;
 
 use super::conflicting_claims::put_successor_first;
-use super::merge::{EntryId, SnapshotMerge, retain_entries};
+use super::merge::{EntryId, SnapshotMerge};
 use crate::collections::blob::Blob;
+use crate::crdts::deadline::ExpiryEntry;
+use crate::crdts::register::{Content, Entry};
+use crate::crdts::{register, set};
 use crate::format::dot::{OriginIx, Tag};
 use crate::format::element::ElementKey;
 use crate::format::op::{Action, Op};
 use crate::replica::origin::Origins;
-use crate::replica::store::crdts::register::{Content, Entry, Register, RegisterContext};
-use crate::replica::store::expiry::ExpiryEntry;
+use crate::replica::store::containers::register::{Register, RegisterContext};
 use crate::replica::store::keyspace::Keyspace;
 use crate::replica::store::scan::{ScanItem, ScanPosition};
 use crate::replica::store::watching::before_image::WatchedSlot;
@@ -120,11 +122,8 @@ impl Sweep<'_> {
             [first, _, _, ..] if self.should_remove_entry(key, field, first) => Some(first.clone()),
             _ => None,
         };
-        retain_entries(
-            register,
-            |entry| !self.should_remove_entry(key, field, entry),
-            ctx,
-        );
+        let should_remove = |entry: &Entry| self.should_remove_entry(key, field, entry);
+        register::drop_entries(&mut register.entries, should_remove, ctx);
         if let Some(replaced) = replaced {
             put_successor_first(key, &replaced, &mut register.entries);
         }
@@ -136,27 +135,27 @@ impl Sweep<'_> {
             Content::Value { .. } => EntryId::Value(field, origin, entry.tag.seq),
             Content::Count(_) => EntryId::Count(field, origin, entry.tag.owner.0),
         };
-        self.covers(&entry.tag) && self.merge.is_missing(key, &id)
+        self.was_removed(key, &entry.tag, &id)
     }
 
     fn should_remove_member(&self, key: &[u8], member: &[u8], tag: &Tag) -> bool {
         let id = EntryId::Member(member, self.origin(tag), tag.seq, tag.owner.0);
-        self.covers(tag) && self.merge.is_missing(key, &id)
+        self.was_removed(key, tag, &id)
     }
 
     fn should_remove_expiry(&self, key: &[u8], entry: &ExpiryEntry) -> bool {
-        self.covers(&entry.tag)
-            && self.merge.is_missing(
-                key,
-                &EntryId::Expiry(self.origin(&entry.tag), entry.tag.seq),
-            )
+        let id = EntryId::Expiry(self.origin(&entry.tag), entry.tag.seq);
+        self.was_removed(key, &entry.tag, &id)
     }
 
     fn should_remove_element(&self, key: &[u8], name: &ElementKey, tag: &Tag) -> bool {
-        self.covers(tag)
-            && self
-                .merge
-                .is_missing(key, &EntryId::Element(name.origin.0, name.seq, name.index))
+        let id = EntryId::Element(name.origin.0, name.seq, name.index);
+        self.was_removed(key, tag, &id)
+    }
+
+    #[inline]
+    fn was_removed(&self, key: &[u8], tag: &Tag, id: &EntryId<'_>) -> bool {
+        set::merge_removes(self.covers(tag), || !self.merge.is_missing(key, id))
     }
 
     /// Whether the snapshot's lack of an entry means that it was removed. Each node drops the

@@ -10,12 +10,12 @@ use headcount_cluster::{Origin, WallMs};
 
 use crate::collections::blob::Blob;
 use crate::collections::borrowed_bytes::{Raw, RawList};
+use crate::crdts::{Erasure, counter, set};
 use crate::format::dot::Tag;
 use crate::format::encoding;
 use crate::format::op::{Action, Op};
 use crate::replica::Replica;
-use crate::replica::store::crdts::register::{Register, write_order};
-use crate::replica::store::erase::Erasure;
+use crate::replica::store::containers::register::Register;
 use crate::replica::store::key_state::KeyState;
 use crate::replica::writes::observe::Observed;
 
@@ -31,9 +31,9 @@ impl Replica {
         let (key_state, _) = self.lookup(key, now)?;
         let entries = key_state.expiry().iter();
         let renewal = entries
-            .filter(|entry| !removal.covers(&entry.tag))
-            .max_by_key(|entry| write_order(&entry.tag, &self.origins))?;
-        let erases_data = key_state.tags().any(|tag| removal.covers(&tag));
+            .filter(|entry| !set::removes(removal, &entry.tag))
+            .max_by_key(|entry| self.origins.write_order(&entry.tag))?;
+        let erases_data = key_state.tags().any(|tag| set::removes(removal, &tag));
         erases_data.then(|| self.origins.name(renewal.tag.origin))
     }
 
@@ -69,11 +69,11 @@ impl Replica {
         };
         let copy = |field: Option<&Blob>, register: &Register| {
             let visible = register.tags().filter(|tag| self.origins.is_visible(tag));
-            let newest = visible.max_by_key(|tag| write_order(tag, &self.origins))?;
+            let newest = visible.max_by_key(|tag| self.origins.write_order(tag))?;
             let is_erased = register.entries.iter().any(|entry| {
-                let part = |epoch| removal.observed_part(field.map(|it| &**it), &entry.tag, epoch);
-                removal.covers(&entry.tag)
-                    || entry.contribution().and_then(|it| part(it.epoch)).is_some()
+                let field = field.map(|it| &**it);
+                let part = |count| counter::observed_part(removal, field, &entry.tag, count);
+                set::removes(removal, &entry.tag) || entry.contribution().and_then(part).is_some()
             });
             if !is_erased || !self.can_copy(&newest) {
                 return None;
@@ -117,7 +117,7 @@ impl Replica {
             .into_iter()
             .flat_map(|set| set.entries.iter())
             .flat_map(|(member, tags)| tags.iter().map(|tag| (member.clone(), *tag)))
-            .filter(|(_, tag)| removal.covers(tag) && self.can_copy(tag))
+            .filter(|(_, tag)| set::removes(removal, tag) && self.can_copy(tag))
             .collect();
         for (member, tag) in copies {
             let action = Action::Sadd {
@@ -135,7 +135,7 @@ impl Replica {
             .into_iter()
             .flat_map(|list| &list.elements)
             .map(|(name, element)| (*name, element.tag(name), element.value.clone()))
-            .filter(|(_, tag, _)| removal.covers(tag) && self.can_copy(tag))
+            .filter(|(_, tag, _)| set::removes(removal, tag) && self.can_copy(tag))
             .collect();
         self.in_bulk(key, copies.len(), now, |replica| {
             for (name, tag, value) in &copies {

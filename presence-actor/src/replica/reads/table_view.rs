@@ -6,10 +6,12 @@ use headcount_cluster::WallMs;
 use rand::{Rng, RngExt as _};
 
 use crate::collections::blob::Blob;
+use crate::crdts::register::VisibleValue;
+use crate::crdts::set::Tags;
 use crate::replica::Replica;
 use crate::replica::store::authors::OriginStatus;
-use crate::replica::store::crdts::register::{Register, VisibleValue};
-use crate::replica::store::crdts::set::{Members, Tags, any_visible};
+use crate::replica::store::containers::register::Register;
+use crate::replica::store::containers::set::{Members, any_visible};
 use crate::replica::store::key_state::{Fields, KeyState};
 use crate::types::database::Database;
 use crate::types::error::Result;

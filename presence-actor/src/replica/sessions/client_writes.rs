@@ -10,7 +10,7 @@ use crate::format::dot::{Owner, Tag};
 use crate::format::encoding::op::OwnerRestriction;
 use crate::format::op::{Action, ObservedEntries};
 use crate::replica::Replica;
-use crate::replica::store::crdts::register::Register;
+use crate::replica::store::containers::register::Register;
 use crate::replica::writes::observe::Observed;
 use crate::types::database::Database;
 use crate::types::error::{Error, Result};

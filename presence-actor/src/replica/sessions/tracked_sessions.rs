@@ -5,12 +5,13 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use headcount_cluster::{NodeId, WallMs};
 
+use crate::crdts::register::VisibleValue;
 use crate::format::dot::{OriginIx, Owner};
 use crate::replica::Replica;
 use crate::replica::presences::Presences;
 use crate::replica::presences::keys::{parse_field, session_field};
 use crate::replica::presences::{PresenceRef, Present, TopicCopy};
-use crate::replica::store::crdts::register::{Register, VisibleValue};
+use crate::replica::store::containers::register::Register;
 use crate::types::error::Result;
 use crate::types::reply::Type;
 

@@ -3,7 +3,7 @@
 //! Entries refer to their authors by index. Shared entries are always visible. An ephemeral entry
 //! is visible only while its author is Up or, if a client owns it, for a grace period afterwards.
 
-use headcount_cluster::Origin;
+use headcount_cluster::{Hlc, Origin};
 
 use crate::format::dot::{OriginIx, Owner, Tag};
 use crate::telemetry::uptime::Uptime;
@@ -104,6 +104,11 @@ impl Authors {
     /// The cluster-wide identifier of the author with this index.
     pub(crate) fn name(&self, ix: OriginIx) -> Origin {
         self.list[ix.index()].origin
+    }
+
+    /// An entry's [rank among concurrent writes](Tag::write_order).
+    pub(crate) fn write_order(&self, tag: &Tag) -> (Hlc, Origin) {
+        tag.write_order(|ix| self.name(ix))
     }
 
     pub(crate) fn status(&self, ix: OriginIx) -> OriginStatus {

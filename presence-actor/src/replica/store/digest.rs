@@ -3,9 +3,10 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::authors::Authors;
-use super::crdts::register::{Content, Entry, ValueExpiry};
 use super::key_state::KeyState;
 use super::scan::ScanItem;
+use crate::crdts::deadline::ValueExpiry;
+use crate::crdts::register::{Content, Entry};
 use crate::format::dot::Tag;
 
 /// Hashes entries.

@@ -1,9 +1,8 @@
-//! Key expiry: expiry entries and the deadline queue.
+//! Key expiry: the queue of [deadlines](crate::crdts::deadline).
 //!
 //! Every node hides a key at its deadline by its own clock, but does not remove it locally. One node
 //! removes the key with an ordinary operation (`protocol/maintenance/expiry.rs`), so a concurrent write survives on
-//! every node alike. Deadlines are absolute. Among concurrent changes,
-//! removing the expiry wins over setting a deadline, and a later deadline wins over an earlier one.
+//! every node alike. Deadlines are absolute.
 
 use std::collections::BTreeSet;
 
@@ -11,41 +10,7 @@ use headcount_cluster::WallMs;
 
 use crate::collections::blob::Blob;
 use crate::collections::segmented_map::SegmentedMap;
-use crate::format::dot::{OriginIx, Tag};
 use crate::types::database::{Database, KeyCounts};
-
-/// The entry written by an `EXPIRE` or `PERSIST`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ExpiryEntry {
-    pub(crate) tag: Tag,
-    pub(crate) deadline: Option<WallMs>,
-}
-
-/// An effective deadline, and the origin responsible for removing the key when it passes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Deadline {
-    pub(crate) at: WallMs,
-    pub(crate) set_by: OriginIx,
-}
-
-/// Resolves concurrent expiry entries into the effective deadline.
-pub(crate) fn effective_deadline(entries: &[ExpiryEntry]) -> Option<Deadline> {
-    let mut latest: Option<(Deadline, u64)> = None;
-    for entry in entries {
-        let at = entry.deadline?;
-        // Of equal deadlines the later stamp's origin is responsible, so that all agree on one.
-        if latest.is_none_or(|(known, stamp)| (known.at, stamp) < (at, entry.tag.stamp.0)) {
-            latest = Some((
-                Deadline {
-                    at,
-                    set_by: entry.tag.origin,
-                },
-                entry.tag.stamp.0,
-            ));
-        }
-    }
-    latest.map(|(deadline, _)| deadline)
-}
 
 /// Keys by deadline.
 #[derive(Debug)]

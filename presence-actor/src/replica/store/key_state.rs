@@ -12,15 +12,15 @@ use parking_lot::Mutex;
 use super::accounting::ledger::{Ledger, Slot};
 use super::accounting::owner_counts::OwnerCounts;
 use super::authors::Authors;
-use super::crdts::counter_tombstones::CounterTombstones;
-use super::crdts::list::List;
-use super::crdts::register::{Register, RegisterContext, ValueExpiry};
-use super::crdts::set::Members;
-use super::erase::Erasure;
-use super::expiry::{Deadline, ExpiryEntry, effective_deadline};
+use super::containers::counter_tombstones::CounterTombstones;
+use super::containers::list::List;
+use super::containers::register::{Register, RegisterContext};
+use super::containers::set::Members;
 use crate::collections::blob::Blob;
 use crate::collections::inline_vec::InlineVec;
 use crate::collections::segmented_map::SegmentedMap;
+use crate::crdts::deadline::{self, Deadline, ExpiryEntry};
+use crate::crdts::{Erasure, register, set};
 use crate::types::reply::{STREAM_TYPE_NAME, Type};
 
 /// A hash's fields.
@@ -428,11 +428,7 @@ impl KeyState {
             Self::String(string) => string,
             Self::Composite(composite) => &composite.string,
         };
-        match string.expiry(authors) {
-            Some((set_by, ValueExpiry::At(at))) => Some(Deadline { at, set_by }),
-            Some((_, ValueExpiry::Never)) => None,
-            Some((_, ValueExpiry::Superseded)) | None => effective_deadline(self.expiry()),
-        }
+        deadline::resolve(string.expiry(authors), || self.expiry())
     }
 
     /// The tags of all entries.
@@ -483,7 +479,8 @@ impl KeyState {
     ) {
         self.erase_all_except_string(key, erase, ledger, tombstones.as_deref_mut());
         if !self.string().is_empty() {
-            self.string_mut().erase(
+            register::erase(
+                &mut self.string_mut().entries,
                 erase,
                 &mut RegisterContext {
                     key,
@@ -508,12 +505,13 @@ impl KeyState {
             return;
         }
         if let Some(set) = self.set_mut() {
-            set.drop_entries(key, |_, tag| erase.covers(tag), ledger);
+            set.drop_entries(key, |_, tag| set::removes(erase, tag), ledger);
         }
         if let Some(hash) = self.hash_mut() {
             hash.update_all(|field, register| {
                 let tombstones = tombstones.as_deref_mut();
-                register.erase(
+                register::erase(
+                    &mut register.entries,
                     erase,
                     &mut RegisterContext {
                         key,
@@ -525,9 +523,9 @@ impl KeyState {
             });
         }
         if let Some(list) = self.list_mut() {
-            list.drop_entries(key, |_, tag| erase.covers(tag), ledger);
+            list.drop_entries(key, |_, tag| set::removes(erase, tag), ledger);
         }
-        self.drop_expiry(key, |entry| erase.covers(&entry.tag), ledger);
+        self.drop_expiry(key, |entry| set::removes(erase, &entry.tag), ledger);
         self.compact();
     }
 
@@ -560,11 +558,14 @@ impl KeyState {
         if self.string().is_empty() {
             return;
         }
-        for entry in self.string_mut().entries.iter_mut() {
-            if erase.covers(&entry.tag) {
-                entry.supersede_expiry(key, ledger);
-            }
-        }
+        let mut context = RegisterContext {
+            key,
+            field: None,
+            ledger,
+            tombstones: None,
+        };
+        let entries = &mut self.string_mut().entries;
+        register::supersede_expiry(entries, |tag| set::removes(erase, tag), &mut context);
     }
 
     /// Frees empty containers, and returns to a single-type representation if only one type is

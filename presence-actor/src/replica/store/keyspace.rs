@@ -13,18 +13,18 @@ use super::accounting::ledger::{Ledger, Slot};
 use super::accounting::memory_cost;
 use super::accounting::owner_index::OwnedSlot;
 use super::authors::Authors;
-use super::crdts::counter_tombstones::CounterTombstones;
-use super::crdts::list::Element;
-use super::crdts::register::{Register, RegisterContext, ValueExpiry};
+use super::containers::counter_tombstones::CounterTombstones;
+use super::containers::register::{Register, RegisterContext};
 use super::digest::Digest;
-use super::erase::Erasure;
-use super::expiry::{DeadlineQueue, ExpiryEntry};
+use super::expiry::DeadlineQueue;
 use super::key_state::KeyState;
 use super::undo::UndoLog;
 use super::watching::watches::Watches;
 use crate::collections::blob::Blob;
 use crate::collections::borrowed_bytes::RawList;
 use crate::collections::segmented_map::SegmentedMap;
+use crate::crdts::deadline::{self, ExpiryEntry, ValueExpiry};
+use crate::crdts::{Erasure, list, register, set};
 use crate::format::dot::{OriginIx, Owner, Tag};
 use crate::format::element::ElementKey;
 use crate::format::encoding::award_record;
@@ -152,9 +152,8 @@ impl Keyspace {
                         ledger,
                         tombstones,
                     };
-                    state
-                        .string_mut()
-                        .replace(erase, tag(*owner), value.0, expiry, &mut context);
+                    let entries = &mut state.string_mut().entries;
+                    register::write(entries, erase, (tag(*owner), value.0, expiry), &mut context);
                 });
             }
             Action::Del { key, .. } => {
@@ -181,7 +180,7 @@ impl Keyspace {
                 self.update(key.0, authors, |state, ledger, _| {
                     let Some(set) = state.set_mut() else { return };
                     for member in &members.0 {
-                        set.drop_member(key.0, member.0, |tag| erase.covers(tag), ledger);
+                        set.drop_member(key.0, member.0, |tag| set::removes(erase, tag), ledger);
                     }
                 });
             }
@@ -202,7 +201,7 @@ impl Keyspace {
                                 ledger,
                                 tombstones: tombstones.as_deref_mut(),
                             };
-                            register.erase(erase, &mut context);
+                            register::erase(&mut register.entries, erase, &mut context);
                         });
                     }
                 });
@@ -276,9 +275,10 @@ impl Keyspace {
                     };
                     match tag {
                         Some(tag) => {
-                            register.replace(erase, tag, value, ValueExpiry::Never, &mut context);
+                            let value = (tag, value, ValueExpiry::Never);
+                            register::write(&mut register.entries, erase, value, &mut context);
                         }
-                        None => register.erase(erase, &mut context),
+                        None => register::erase(&mut register.entries, erase, &mut context),
                     }
                 });
             }
@@ -295,7 +295,7 @@ impl Keyspace {
         authors: &Authors,
     ) {
         self.update(key, authors, |state, ledger, _| {
-            state.drop_expiry(key, |entry| erase.covers(&entry.tag), ledger);
+            state.drop_expiry(key, |entry| set::removes(erase, &entry.tag), ledger);
             state.supersede_value_expiry(key, erase, ledger);
             if mode == ApplyMode::RemovalsOnly {
                 return;
@@ -306,12 +306,7 @@ impl Keyspace {
                 seq: erase.seq,
                 stamp,
             };
-            // A snapshot may have brought it, or a later one, already.
-            if !state
-                .expiry()
-                .iter()
-                .any(|known| known.tag.origin == erase.author && known.tag.seq >= erase.seq)
-            {
+            if deadline::adds(state.expiry(), &tag) {
                 ledger.entry_added(key, Slot::Expiry, &tag, 0);
                 state.expiry_mut().push(ExpiryEntry { tag, deadline });
             }
@@ -330,23 +325,8 @@ impl Keyspace {
         self.update(key, authors, |state, ledger, _| {
             let list = state.list_or_insert();
             for (index, value) in (0..).zip(&values.0) {
-                let name = ElementKey {
-                    position,
-                    stamp: tag.stamp,
-                    origin,
-                    seq: tag.seq,
-                    index,
-                };
-                list.add(
-                    key,
-                    name,
-                    Element {
-                        origin: tag.origin,
-                        owner: tag.owner,
-                        value: value.0.into(),
-                    },
-                    ledger,
-                );
+                let (name, element) = list::pushed(position, (tag, origin), index, value.0);
+                list.add(key, name, element, ledger);
             }
         });
     }
@@ -368,7 +348,7 @@ impl Keyspace {
                     ledger,
                     tombstones,
                 };
-                register.apply_step(tag, step, &mut context);
+                register::increment(&mut register.entries, tag, step, &mut context);
             };
             state.update_register(field, seed, apply);
         });

@@ -10,12 +10,13 @@ use std::ops::ControlFlow;
 
 use smallvec::SmallVec;
 
-use super::crdts::list::Element;
-use super::crdts::register::{Entry, Register};
-use super::expiry::ExpiryEntry;
+use super::containers::register::Register;
 use super::key_state::KeyState;
 use super::keyspace::Keyspace;
 use crate::collections::blob::Blob;
+use crate::crdts::deadline::ExpiryEntry;
+use crate::crdts::list::Element;
+use crate::crdts::register::Entry;
 use crate::format::dot::{OriginIx, Tag};
 use crate::format::element::ElementKey;
 

@@ -3,15 +3,16 @@
 
 use headcount_cluster::primitives::knobs::Knob;
 use headcount_cluster::{Origin, WallMs};
-use smallvec::SmallVec;
 
 use crate::collections::blob::Blob;
 use crate::collections::borrowed_bytes::{Raw, RawList};
+use crate::crdts::counter::ErasedContribution;
+use crate::crdts::{Dots, register, set};
 use crate::format::atomic::AtomicReply;
 use crate::format::dot::{OriginIx, Owner, Tag};
 use crate::format::op::{Action, ObservedContribution, ObservedEntries};
 use crate::replica::store::authors::{Authors, OriginStatus};
-use crate::replica::store::crdts::register::{Content, Register};
+use crate::replica::store::containers::register::Register;
 use crate::replica::store::key_state::KeyState;
 use crate::replica::{CallContext, Replica};
 use crate::types::limits::{MAX_OBSERVED_BYTES, MAX_OBSERVED_COUNTS};
@@ -22,16 +23,14 @@ struct ObservedCount {
     field: Option<Blob>,
     origin: Origin,
     owner: Owner,
-    epoch: u64,
-    seq: u64,
-    total: i64,
+    part: ErasedContribution,
 }
 
 /// The entries observed so far. This node's own writes are implied and not recorded.
 #[derive(Debug)]
 pub(in crate::replica) struct Observed {
     me: OriginIx,
-    dots: SmallVec<[(OriginIx, u64); 1]>,
+    dots: Dots,
     counts: Vec<ObservedCount>,
     /// The total length of the field names in `counts`.
     field_bytes: usize,
@@ -41,25 +40,18 @@ impl Observed {
     pub(in crate::replica) fn new(me: OriginIx) -> Self {
         Self {
             me,
-            dots: SmallVec::new(),
+            dots: Dots::new(),
             counts: Vec::new(),
             field_bytes: 0,
         }
     }
 
     pub(in crate::replica) fn add(&mut self, tag: &Tag) {
-        self.add_through(tag.origin, tag.seq);
+        self.add_all(std::slice::from_ref(tag));
     }
 
-    /// Observes all of an origin's entries up to `seq`.
-    fn add_through(&mut self, origin: OriginIx, seq: u64) {
-        if origin == self.me {
-            return;
-        }
-        match self.dots.binary_search_by_key(&origin, |(known, _)| *known) {
-            Ok(at) => self.dots[at].1 = seq.max(self.dots[at].1),
-            Err(at) => self.dots.insert(at, (origin, seq)),
-        }
+    pub(in crate::replica) fn add_all(&mut self, tags: &[Tag]) {
+        set::observe(&mut self.dots, self.me, tags);
     }
 
     pub(in crate::replica) fn add_register(
@@ -68,22 +60,15 @@ impl Observed {
         register: &Register,
         authors: &Authors,
     ) {
-        for entry in register.entries.iter() {
-            self.add(&entry.tag);
-            if let Content::Count(count) = entry.content()
-                && entry.tag.origin != self.me
-            {
-                self.field_bytes += field.map_or(0, <[u8]>::len);
-                self.counts.push(ObservedCount {
-                    field: field.map(Blob::from),
-                    origin: authors.name(entry.tag.origin),
-                    owner: entry.tag.owner,
-                    epoch: count.epoch,
-                    seq: entry.tag.seq,
-                    total: count.total,
-                });
-            }
-        }
+        register::observe(&mut self.dots, self.me, &register.entries, |tag, part| {
+            self.field_bytes += field.map_or(0, <[u8]>::len);
+            self.counts.push(ObservedCount {
+                field: field.map(Blob::from),
+                origin: authors.name(tag.origin),
+                owner: tag.owner,
+                part,
+            });
+        });
     }
 
     /// Whether the observations have reached the size limit for one operation.
@@ -104,13 +89,12 @@ impl Observed {
         {
             self.add_register(Some(field), register, authors);
         }
-        for tag in key_state
+        for tags in key_state
             .set()
             .into_iter()
             .flat_map(|set| set.entries.values())
-            .flat_map(|tags| tags.iter())
         {
-            self.add(tag);
+            self.add_all(tags);
         }
         for (key, element) in key_state.list().into_iter().flat_map(|list| &list.elements) {
             self.add(&element.tag(key));
@@ -126,9 +110,9 @@ impl Observed {
             field: count.field.as_deref().map(Raw),
             origin: count.origin,
             owner: count.owner,
-            epoch: count.epoch,
-            seq: count.seq,
-            total: count.total,
+            epoch: count.part.epoch,
+            seq: count.part.seq,
+            total: count.part.total,
         });
         ObservedEntries {
             dots: self
@@ -205,7 +189,7 @@ impl Replica {
         let mut observed = self.observe_key(key, now);
         let is_held = |(ix, _): &(OriginIx, _)| self.origins.status(*ix) != OriginStatus::Gone;
         for (ix, state) in self.origins.written().filter(is_held) {
-            observed.add_through(ix, state.applied);
+            set::observe_through(&mut observed.dots, self.me, ix, state.applied);
         }
         let seen = observed.seen(&self.origins);
         self.commit(

@@ -12,6 +12,7 @@ use headcount_cluster::WallMs;
 use headcount_cluster::primitives::codec;
 
 use crate::collections::borrowed_bytes::{Raw, RawList};
+use crate::crdts::register;
 use crate::format::dot::{Owner, Tag};
 use crate::format::op::{Action, ObservedEntries, Op};
 use crate::replica::Replica;
@@ -112,7 +113,7 @@ impl Replica {
             let KeyState::String(string) = key_state else {
                 return None;
             };
-            string.increment_own(tag, by)
+            register::increment_own(&mut string.entries, tag, by)
         };
         let action = |(_, step)| Action::Incr {
             key: Raw(key),

@@ -4,16 +4,16 @@
 use headcount_cluster::primitives::codec;
 use headcount_cluster::primitives::knobs::Knob;
 use headcount_cluster::{Hlc, Origin, WallMs};
-use smallvec::SmallVec;
 
 use super::transaction::TransactionStage;
+use crate::crdts::counter::{ErasedContribution, ErasedCount};
+use crate::crdts::{Dots, Erasure};
 use crate::format::atomic::{AtomicReply, CallReply, Dot, KeyHash, PoppedElement};
 use crate::format::dot::OriginIx;
 use crate::format::encoding::op::{OpKind, OwnerRestriction};
 use crate::format::op::{Action, ObservedEntries, Op};
 use crate::replica::Replica;
 use crate::replica::origin::Origins;
-use crate::replica::store::erase::{ErasedCount, Erasure};
 use crate::replica::store::keyspace::ApplyMode;
 use crate::types::limits::MAX_OP_BATCH_BYTES;
 
@@ -325,7 +325,7 @@ impl Replica {
             author,
             seq,
             only_owner: None,
-            dots: SmallVec::new(),
+            dots: Dots::new(),
             counts: Vec::new(),
         };
         if let Some(observed @ ObservedEntries { dots, counts }) = action.observed() {
@@ -345,9 +345,11 @@ impl Replica {
                     field: count.field.map(|field| field.0),
                     origin,
                     owner: count.owner,
-                    epoch: count.epoch,
-                    seq: count.seq,
-                    total: count.total,
+                    part: ErasedContribution {
+                        epoch: count.epoch,
+                        seq: count.seq,
+                        total: count.total,
+                    },
                 });
             }
         }

@@ -4,6 +4,7 @@ use headcount_cluster::GoneReason;
 use proptest::prelude::*;
 
 use super::convergence::{perform, step, test_config};
+use crate::crdts::Erasure;
 use crate::format::dot::Owner;
 use crate::format::element::End;
 use crate::format::wire::LINK_PROTOCOL_WITH_DIGESTS;
@@ -11,7 +12,6 @@ use crate::protocol::StateEvent;
 use crate::protocol::replication::comparison::PAUSE_ROUNDS;
 use crate::protocol::tests::data::tombstones::{deleted_in_a_partition, heal};
 use crate::protocol::tests::world::{World, member};
-use crate::replica::store::erase::Erasure;
 use crate::types::batch_sizes::BatchSizes;
 use crate::types::limits::{Limits, SNAPSHOT_CHUNK_ENTRIES, TOMBSTONE_RETENTION};
 

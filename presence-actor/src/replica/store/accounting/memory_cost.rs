@@ -8,7 +8,9 @@
 
 use super::ledger::Slot;
 use crate::collections::blob::Blob;
-use crate::replica::store::crdts::register::{Content, Register, ValueExpiry};
+use crate::crdts::deadline::ValueExpiry;
+use crate::crdts::register::Content;
+use crate::replica::store::containers::register::Register;
 use crate::replica::store::key_state::KeyState;
 
 /// A key, with room for a string.

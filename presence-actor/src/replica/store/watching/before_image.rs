@@ -12,9 +12,9 @@ use headcount_cluster::WallMs;
 
 use super::change::{Author, Change, ChangeKind};
 use crate::collections::blob::Blob;
+use crate::crdts::register::VisibleValue;
 use crate::format::element::ElementKey;
 use crate::replica::store::authors::Authors;
-use crate::replica::store::crdts::register::VisibleValue;
 use crate::replica::store::key_state::KeyState;
 use crate::types::reply::Type;
 

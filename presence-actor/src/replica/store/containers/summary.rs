@@ -9,7 +9,8 @@ use std::cell::OnceCell;
 
 use parking_lot::Mutex;
 
-use super::register::{ValueExpiry, VisibleValue};
+use crate::crdts::deadline::ValueExpiry;
+use crate::crdts::register::VisibleValue;
 use crate::format::dot::OriginIx;
 
 /// Slots with at most this many entries have no summary, because a scan is as cheap. In tests two

@@ -1,4 +1,4 @@
-//! The CRDTs: registers, counters, sets and lists.
+//! The containers that store the entries of the [CRDTs](crate::crdts), with their caches and counts.
 
 pub(crate) mod counter_tombstones;
 pub(crate) mod list;

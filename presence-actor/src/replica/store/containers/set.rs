@@ -1,28 +1,21 @@
-//! The add-wins set CRDT: each member has one entry for each origin and owner whose addition has
-//! not been removed.
+//! The storage of a [`set`]: a table of members, with their counts.
 //!
-//! A member is in the set while any of its entries is visible. Entries of different owners do not
-//! replace each other: a player whom two servers add to a lobby stays until both are gone. The
-//! member list is cached so that repeated reads copy nothing; adding or removing an entry
+//! The member list is cached so that repeated reads copy nothing; adding or removing an entry
 //! invalidates the cache.
 
 use headcount_cluster::primitives::knobs::Knob;
 use headcount_cluster::{Hlc, Origin};
 use parking_lot::Mutex;
 
-use super::register::write_order;
 use crate::collections::blob::Blob;
-use crate::collections::inline_vec::InlineVec;
 use crate::collections::segmented_map::SegmentedMap;
+use crate::crdts::set::{self, Tags};
 use crate::format::dot::Tag;
 use crate::replica::store::accounting::ledger::{Ledger, Slot};
 use crate::replica::store::accounting::owner_counts::OwnerCounts;
 use crate::replica::store::authors::Authors;
 use crate::types::limits::MAX_CACHED_MEMBERS;
 use crate::types::values::Values;
-
-/// The entries of one member.
-pub(crate) type Tags = InlineVec<Tag>;
 
 #[derive(Debug)]
 pub(crate) struct Members {
@@ -108,24 +101,18 @@ impl Members {
             .values()
             .flat_map(|tags| tags.iter())
             .filter(|tag| authors.is_visible(tag))
-            .map(|tag| write_order(tag, authors))
+            .map(|tag| authors.write_order(tag))
             .max()
     }
 
     /// Adds a member; an earlier entry of the same origin and owner is replaced.
     pub(crate) fn add(&mut self, key: &[u8], member: &[u8], tag: Tag, ledger: &mut Ledger) {
         let (member, tags) = self.entries.entry_or_insert_with(member, Tags::default);
-        if let Some(known) = tags
-            .iter_mut()
-            .find(|known| known.origin == tag.origin && known.owner == tag.owner)
-        {
-            if tag.supersedes(known) {
-                *known = tag;
-            }
+        let known = tags.len();
+        if !set::add(tags, tag) {
             return;
         }
-        let before = self.counts.owners(tags.iter().copied());
-        tags.push(tag);
+        let before = self.counts.owners(tags[..known].iter().copied());
         self.counts
             .replace(&before, self.counts.owners(tags.iter().copied()));
         // Even if the member is not new, an entry of another owner may show it again.
@@ -140,8 +127,7 @@ impl Members {
     /// is one.
     pub(crate) fn overwrite(&mut self, member: &[u8], tag: Tag) -> bool {
         let tags = self.entries.get_mut(member);
-        let known = tags.and_then(|tags| tags.iter_mut().find(|known| tag.supersedes(known)));
-        known.map(|known| *known = tag).is_some()
+        tags.is_some_and(|tags| set::overwrite(tags, tag))
     }
 
     /// Removes a member's entries that match `should_remove`.
@@ -201,5 +187,5 @@ impl Members {
 }
 
 pub(crate) fn any_visible(tags: &Tags, authors: &Authors) -> bool {
-    tags.iter().any(|tag| authors.is_visible(tag))
+    set::contains(tags, |tag| authors.is_visible(tag))
 }

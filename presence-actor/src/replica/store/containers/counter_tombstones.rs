@@ -1,15 +1,7 @@
-//! Counter tombstones: records of how far a deleted counter had been incremented.
+//! The storage of [counter tombstones](crate::crdts::counter), which record how far a removed
+//! contribution had been incremented.
 //!
-//! A *contribution* is the amount that one origin has added to a counter, and a *step* is one of
-//! its increments. A tombstone records that a contribution was erased completely, and up to which
-//! step.
-//!
-//! For example, a node on which origin A's contribution is 6 may load a snapshot from a node that
-//! deleted the counter when the contribution was 5. The snapshot has no entry and its vector covers
-//! the deletion, so only the tombstone says that 1 is left. Operations need no tombstones, because
-//! each step carries the total that it continues.
-//!
-//! A tombstone is therefore needed only while its origin may have made steps that have not been
+//! A tombstone is needed only while its origin may have made steps that have not been
 //! applied here. Once they are applied, the entry itself says how much was erased. Only the
 //! tombstones of absent origins are kept for long, and those origins add no contributions
 //! meanwhile, so their number is bounded by the data that was stored.
@@ -27,6 +19,7 @@ use smallvec::SmallVec;
 
 use crate::collections::blob::Blob;
 use crate::collections::segmented_map::SegmentedMap;
+use crate::crdts::counter::{self, ErasedContribution};
 use crate::format::dot::{OriginIx, Owner};
 use crate::replica::store::accounting::memory_cost;
 
@@ -72,14 +65,6 @@ pub(crate) struct TombstoneKey<'a> {
     pub(crate) owner: Owner,
 }
 
-/// How far a contribution was erased.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ErasedContribution {
-    pub(crate) epoch: u64,
-    pub(crate) seq: u64,
-    pub(crate) total: i64,
-}
-
 /// The position of a tombstone, from which a snapshot continues.
 #[derive(Debug, Clone)]
 pub(crate) struct TombstoneCursor(GenerationId, Blob);
@@ -108,7 +93,7 @@ impl CounterTombstones {
         let name = key.encode();
         if self
             .find(key.origin, &name)
-            .is_some_and(|known| known.epoch > count.epoch || known.seq >= count.seq)
+            .is_some_and(|known| !counter::replaces_tombstone(count, known))
         {
             return;
         }

@@ -1,45 +1,20 @@
-//! The list CRDT: one entry for each element.
-//!
-//! The pushing node assigns an element's position once: one beyond the last position that it sees
-//! at that end. The order is therefore the same everywhere and independent of clocks: an element
-//! follows those that its pusher had seen. Concurrent pushes get the same position and are ordered
-//! by timestamp and origin. The elements of one push stay together, as they would on a single node.
+//! The storage of a [`list`]: its elements, with their counts.
 
 use std::ops::Range;
 
 use headcount_cluster::{Hlc, Origin};
 
-use crate::collections::blob::Blob;
-use crate::collections::small_map::SmallMap;
-use crate::format::dot::{OriginIx, Owner, Tag};
+use crate::crdts::list::{self, Element, Elements};
+use crate::format::dot::Tag;
 use crate::format::element::{ElementKey, End};
 use crate::format::encoding::stream::ElementKind;
 use crate::replica::store::accounting::ledger::{Ledger, Slot};
 use crate::replica::store::accounting::owner_counts::{OwnerCounts, Owners};
 use crate::replica::store::authors::Authors;
-use crate::types::limits::MAX_POSITION;
-
-#[derive(Debug, Clone)]
-pub(crate) struct Element {
-    pub(crate) origin: OriginIx,
-    pub(crate) owner: Owner,
-    pub(crate) value: Blob,
-}
-
-impl Element {
-    pub(crate) fn tag(&self, key: &ElementKey) -> Tag {
-        Tag {
-            origin: self.origin,
-            owner: self.owner,
-            seq: key.seq,
-            stamp: key.stamp,
-        }
-    }
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct List {
-    pub(crate) elements: SmallMap<ElementKey, Element>,
+    pub(crate) elements: Elements,
     counts: OwnerCounts,
 }
 
@@ -94,13 +69,11 @@ impl List {
         }
     }
 
-    /// The position for a push at this end. Left pushes always sort before right pushes, even if
-    /// one pusher saw the list and the other saw it as empty.
-    pub(crate) fn push_position(&self, end: End) -> i64 {
-        let at = |found: Option<(&ElementKey, &Element)>| found.map_or(0, |(key, _)| key.position);
-        match end {
-            End::Left => (at(self.elements.first_key_value()).min(0) - 1).max(-MAX_POSITION),
-            End::Right => (at(self.elements.last_key_value()).max(0) + 1).min(MAX_POSITION),
+    /// The position for a push at one end of a list, which need not exist.
+    pub(crate) fn push_position(stored: Option<&Self>, end: End) -> i64 {
+        match stored {
+            Some(stored) => list::push_position(&stored.elements, end),
+            None => list::push_position(&Elements::default(), end),
         }
     }
 
@@ -115,7 +88,7 @@ impl List {
     /// The latest write that readers see; decides between types.
     pub(crate) fn newest(&self, authors: &Authors) -> Option<(Hlc, Origin)> {
         self.iter(authors)
-            .map(|(key, _)| (key.stamp, key.origin))
+            .map(|(key, element)| authors.write_order(&element.tag(key)))
             .max()
     }
 
@@ -129,7 +102,7 @@ impl List {
     ) {
         let tag = element.tag(&name);
         let bytes = element.value.len();
-        if self.elements.insert_new(name, element) {
+        if list::add(&mut self.elements, name, element) {
             ledger.entry_added(key, Slot::Element(&name), &tag, bytes);
             self.counts
                 .replace(&Owners::new(), self.counts.owners([tag]));
@@ -140,7 +113,7 @@ impl List {
     }
 
     pub(crate) fn remove(&mut self, key: &[u8], name: &ElementKey, ledger: &mut Ledger) {
-        if let Some(element) = self.elements.remove(name) {
+        if let Some(element) = list::pop(&mut self.elements, name) {
             let tag = element.tag(name);
             ledger.entry_removed(key, Slot::Element(name), &tag, element.value.len());
             self.counts
