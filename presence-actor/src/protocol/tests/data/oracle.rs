@@ -4,6 +4,8 @@
 //! it, and both must agree after each step. There are two deliberate differences: a field returns
 //! one of the concurrent values that the oracle keeps, and counters are compared without removals,
 //! which a `PNCounter` does not support.
+//!
+//! When a core merges a snapshot, its oracle applies the operations that the snapshot covers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,9 +101,9 @@ struct Harness {
 }
 
 impl Harness {
-    fn new() -> Self {
+    fn new(limits: &Limits) -> Self {
         Self {
-            world: World::with_limits(NODES, &Limits::default()),
+            world: World::with_limits(NODES, limits),
             oracles: (0..NODES).map(|_| Oracle::default()).collect(),
             written: Default::default(),
         }
@@ -179,8 +181,60 @@ impl Harness {
             Step::Cut(..) | Step::Link(..) => {}
             Step::Gossip(node) => self.world.gossip(*node),
         }
+        self.check();
+    }
+
+    fn check(&mut self) {
+        self.complete_snapshots();
         self.sync_oracles();
         self.compare();
+    }
+
+    /// Transfers and merges each snapshot as soon as it is requested. Its entries could otherwise be
+    /// newer than its vector, or visible before it, and no oracle would match them.
+    fn complete_snapshots(&mut self) {
+        let now = self.world.now;
+        for (from, to) in pairs() {
+            let (sender, receiver) = (self.world.origin(from), self.world.origin(to));
+            while let Some(chunk) = self.world.nodes[from].poll_bulk(receiver) {
+                let node = &mut self.world.nodes[to];
+                node.handle_frame(sender, &chunk, now).unwrap();
+                while node.work(now) {}
+            }
+        }
+    }
+
+    /// Links all nodes, and delivers one frame at a time until they have the same vector.
+    fn heal(&mut self) {
+        pairs().for_each(|(a, b)| self.run(&Step::Link(a, b)));
+        for _ in 0..100 {
+            let nodes = &self.world.nodes;
+            if nodes.iter().all(|node| node.vector() == nodes[0].vector()) {
+                return;
+            }
+            (0..NODES).for_each(|node| self.run(&Step::Gossip(node)));
+            for (from, to) in pairs().chain(pairs()) {
+                self.run(&Step::Transmit(from, usize::MAX));
+                while self.world.deliver(from, to, false) {
+                    self.check();
+                }
+            }
+        }
+        panic!("the nodes do not catch up");
+    }
+
+    fn snapshots_loaded(&self) -> u64 {
+        let nodes = self.world.nodes.iter();
+        nodes.map(|node| node.stats().snapshots_loaded).sum()
+    }
+
+    fn assert_converges(&mut self) {
+        pairs().for_each(|(a, b)| self.world.link(a, b));
+        self.world.settle();
+        self.check();
+        self.world.assert_converged();
+        let oracles = &self.oracles;
+        assert!(oracles.iter().all(|it| it.applied == oracles[0].applied));
     }
 
     /// Applies to each oracle the operations that its node has applied since the last call.
@@ -243,20 +297,41 @@ impl Harness {
     }
 }
 
+/// Each node with each other node, in both directions.
+fn pairs() -> impl Iterator<Item = (usize, usize)> {
+    let all = (0..NODES).flat_map(|a| (0..NODES).map(move |b| (a, b)));
+    all.filter(|(a, b)| a != b)
+}
+
 proptest! {
     #[test]
     fn sets_hashes_and_counters_match_the_reference_crdts(steps in prop::collection::vec(step(), 1..150)) {
-        let mut pair = Harness::new();
+        let mut pair = Harness::new(&Limits::default());
         for step in &steps {
             pair.run(step);
         }
-        for a in 0..NODES {
-            (0..a).for_each(|b| pair.world.link(a, b));
+        pair.assert_converges();
+    }
+
+    #[test]
+    fn they_also_match_when_nodes_catch_up_by_snapshots(
+        partitions in prop::collection::vec((0..NODES, prop::collection::vec(step(), 20..60)), 3..6),
+    ) {
+        let mut pair = Harness::new(&Limits { oplog_bytes: 0, ..Limits::default() });
+        for (isolated, steps) in &partitions {
+            let loaded = pair.snapshots_loaded();
+            pair.world.isolate(*isolated);
+            for step in steps.iter().filter(|step| !matches!(step, Step::Link(..))) {
+                pair.run(step);
+            }
+            // Each side misses at least one operation, which the gossip round prunes.
+            for node in 0..NODES {
+                pair.run(&Step::Incrby(node, 1));
+                pair.run(&Step::Gossip(node));
+            }
+            pair.heal();
+            prop_assert!(pair.snapshots_loaded() >= loaded + 2);
         }
-        pair.world.settle();
-        pair.sync_oracles();
-        pair.compare();
-        pair.world.assert_converged();
-        assert!(pair.oracles.windows(2).all(|pair| pair[0].applied == pair[1].applied));
+        pair.assert_converges();
     }
 }
