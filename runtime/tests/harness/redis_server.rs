@@ -113,7 +113,10 @@ impl Server {
 
     /// Starts one with the ACL user from the manual, and returns options for that user.
     pub async fn with_minimal_acl() -> (Self, RedisBuilder) {
-        Self::with_acl(include_str!("../../../docs/guides/backend/redis-backend.md")).await
+        Self::with_acl(include_str!(
+            "../../../docs/guides/backend/redis-backend.md"
+        ))
+        .await
     }
 
     /// Like [`Self::with_minimal_acl`], with the user that a given manual creates.
