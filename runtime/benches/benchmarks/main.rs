@@ -26,7 +26,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use cluster_harness::{ports, wait};
-use runtime_harness::{redis_server, wire};
+use runtime_harness::{redis_server, watchdog, wire};
 
 use harness::measure::{BENCH_FLAG, subprocess};
 

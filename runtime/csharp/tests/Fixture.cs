@@ -18,9 +18,10 @@ sealed class Fixture(string program) : IDisposable
     /// <summary>Starts a node with settings such as <c>RESP_PASSWORD=secret</c>.</summary>
     public Node Node(params string[] settings)
     {
-        var start = new ProcessStartInfo(program, $"node --no-console --name n{processes.Count} --listen 127.0.0.1:0")
+        var start = new ProcessStartInfo(program, $"node --leave-at-eof --name n{processes.Count} --listen 127.0.0.1:0")
         {
             UseShellExecute = false,
+            RedirectStandardInput = true, // so that the node ends if the tests are killed
             RedirectStandardOutput = true,
             RedirectStandardError = true,
         };

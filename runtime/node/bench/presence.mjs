@@ -55,6 +55,7 @@ if (process.argv[2]) {
   const presence = open[kind](kind === "redis" ? Number(where) : where);
   await presence.node;
   await presence.subscribe("ping", (message) => presence.publish("pong", message));
+  process.on("disconnect", () => process.exit());
   process.send("ready");
 } else {
   const redis = await startRedis();

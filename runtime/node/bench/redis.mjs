@@ -3,6 +3,8 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import net from "node:net";
 
+import { endWithThisProcess } from "../test/harness/watchdog.mjs";
+
 const isListening = (port) =>
   new Promise((resolve) =>
     net
@@ -17,9 +19,8 @@ export async function startRedis() {
   const { port } = free.address();
   await once(free.close(), "close");
   const redis = spawn("redis-server", ["--port", port, "--bind", "127.0.0.1", "--save", ""], { stdio: "ignore" });
+  endWithThisProcess(redis);
   await Promise.race([once(redis, "error").then(([error]) => Promise.reject(error)), once(redis, "spawn")]);
   while (!(await isListening(port))) await new Promise((resolve) => setTimeout(resolve, 20));
-  for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
-  process.on("exit", () => redis.kill());
   return { port, pid: redis.pid, end: () => redis.kill() };
 }

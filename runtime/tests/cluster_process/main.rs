@@ -10,6 +10,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod cli;
+mod harness;
 mod hosting;
 #[cfg(all(feature = "resp", target_os = "linux"))]
 mod linearizable;

@@ -14,4 +14,5 @@ pub mod nodes;
 pub mod process;
 #[cfg(feature = "redis")]
 pub mod redis_server;
+pub mod watchdog;
 pub mod wire;

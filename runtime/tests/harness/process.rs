@@ -18,6 +18,8 @@ use cluster_harness::ports::free_port;
 use cluster_harness::wait::{HUNG_AFTER, blocking_poll};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
+use crate::watchdog::Watched as _;
+
 /// The timeout of every wait. It is generous because test machines are sometimes slow.
 pub const PATIENCE: Duration = HUNG_AFTER;
 
@@ -214,7 +216,7 @@ impl Node {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(log.reopen().unwrap());
-        let mut child = command.spawn().unwrap();
+        let mut child = command.ending_with_this_process().spawn().unwrap();
         let (lines, stdout) = channel();
         let out = BufReader::new(child.stdout.take().unwrap());
         thread::spawn(move || {

@@ -10,6 +10,8 @@ use futures::future::{BoxFuture, FutureExt as _};
 use headcount::{Event, RedisBuilder, RedisPresence, Subscription};
 use tempfile::TempDir;
 
+use crate::watchdog::Watched as _;
+
 /// A timeout that only a failing test reaches.
 pub const DEADLINE: Duration = Duration::from_mins(1);
 /// Short, so that a death is noticed soon.
@@ -68,7 +70,7 @@ impl Server {
         let mut command = Command::new(program());
         command.arg(file).arg("--sentinel").stdout(Stdio::null());
         let sentinel = Self {
-            process: command.spawn().unwrap(),
+            process: command.ending_with_this_process().spawn().unwrap(),
             port,
             directory,
             extra_args: Vec::new(),
@@ -259,7 +261,7 @@ fn spawn(port: u16, directory: &TempDir, extra_args: &[String]) -> Child {
         .stderr(Stdio::null());
     let hint = "`redis-server` 6.2 or later is needed for these tests; install it, for example: \
                 apt-get install redis-server";
-    command.spawn().expect(hint)
+    command.ending_with_this_process().spawn().expect(hint)
 }
 
 /// The next event of a subscription.

@@ -6,6 +6,8 @@
 use std::io;
 use std::process::{Child, Command, Stdio};
 
+use crate::watchdog::Watched as _;
+
 /// Why there is nothing to compare with.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unavailable {
@@ -30,7 +32,7 @@ impl Unavailable {
     }
 }
 
-/// A child process that is killed on drop, also during a panic.
+/// A child process that is killed on drop, and if this process is killed.
 #[derive(Debug)]
 pub(crate) struct Competitor(pub(crate) Child);
 
@@ -40,6 +42,7 @@ impl Competitor {
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
+            .ending_with_this_process()
             .spawn()
             .map(Self)
     }

@@ -8,6 +8,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use headcount::{ClusterKey, Config, Node};
 
+use crate::watchdog::Watched as _;
+
 /// The flag that `cargo bench` passes to this executable.
 pub(crate) const BENCH_FLAG: &str = "--bench";
 
@@ -49,7 +51,9 @@ pub(crate) fn resident_bytes() -> u64 {
 /// A command that runs a benchmark of this executable. Further arguments go to that benchmark.
 pub(crate) fn subprocess(benchmark: &str) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("this executable"));
-    command.args([BENCH_FLAG, benchmark]);
+    command
+        .args([BENCH_FLAG, benchmark])
+        .ending_with_this_process();
     command
 }
 

@@ -4,6 +4,7 @@ import { spawn, spawnSync } from "node:child_process";
 
 import { freePorts, isListening } from "./ports.mjs";
 import { until } from "./processes.mjs";
+import { endWithThisProcess } from "./watchdog.mjs";
 
 /** The `skip` option of a test that needs Redis. */
 export const skip = spawnSync("redis-server", ["--version"]).status === 0 ? false : "redis-server is not installed";
@@ -13,6 +14,7 @@ export async function startRedis() {
   const redis = spawn("redis-server", ["--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"], {
     stdio: "ignore",
   });
+  endWithThisProcess(redis);
   await until(() => {
     assert.equal(redis.exitCode, null, "redis-server did not start");
     return isListening(port);

@@ -16,6 +16,7 @@ use crate::harness::competitor::Competitor;
 use crate::harness::measure::{MILLION, median};
 use crate::ports::free_port;
 use crate::wait::blocking_until;
+use crate::watchdog::Watched as _;
 use crate::wire::{Client, encode_command};
 
 const ROUNDS: u64 = 5;
@@ -70,6 +71,7 @@ fn start_node(directory: &Path) -> Option<(Competitor, SocketAddr)> {
         .arg(directory)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
+        .ending_with_this_process()
         .spawn();
     let node = Competitor(node.ok()?);
     wait_until_loaded(addr);

@@ -21,6 +21,7 @@ use crate::harness::competitor::Competitor;
 use crate::harness::measure::{MILLION, expect_ready, median, millions_per_second};
 use crate::ports::free_port;
 use crate::wait::blocking_until;
+use crate::watchdog::Watched as _;
 use crate::wire::Client;
 
 const VALUE: [u8; 32] = [b'x'; 32];
@@ -230,6 +231,7 @@ fn start_redis(directory: &Path) -> Option<(Competitor, SocketAddr)> {
         .args(settings.split(' '))
         .current_dir(directory)
         .stdout(Stdio::null())
+        .ending_with_this_process()
         .spawn();
     let server = Competitor(server.ok()?);
     wait_until_loaded(addr);
