@@ -118,6 +118,20 @@ fn the_line_being_typed_is_redrawn_after_a_log_line_and_after_a_message() {
     session.expect("\"hello\"");
 }
 
+#[test]
+fn messages_are_printed_after_escape() {
+    let plan = Plan::new("a");
+    let mut session = Session::start(plan.command(), "a> ");
+    let mut other = Plan::new("b").seeds([&plan]).start();
+    session.press("SUBSCRIBE chat\r");
+    session.expect("(integer) 1");
+    session.press("PING");
+    session.expect("PING");
+    session.press("\x1b");
+    other.eventually_shows("PUBLISH chat hi", &["(integer) 1"]);
+    session.expect("message chat \"hi\"");
+}
+
 /// Ends a console with keys or with a signal, and returns its exit code.
 fn end(mut session: Session, way: Result<&str, Signal>) -> Option<i32> {
     assert!(session.is_raw());

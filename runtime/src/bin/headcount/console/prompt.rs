@@ -34,6 +34,9 @@ const MAX_QUEUED_LINES: usize = 1 << 20;
 /// command gets a prompt too, so that Ctrl-D still works.
 const REPLY_WAIT: Duration = Duration::from_millis(100);
 
+/// How long the editor waits for the rest of a key sequence after Escape. It prints nothing meanwhile.
+const ESCAPE_WAIT_MS: u16 = 500;
+
 /// Turns off bracketed paste, and erases the line with the prompt.
 const ERASE_PROMPT: &str = if cfg!(unix) {
     "\x1b[?2004l\r\x1b[K"
@@ -70,6 +73,7 @@ impl Prompt {
             return None;
         }
         let config = Config::builder().max_history_size(MAX_HISTORY_LINES).ok()?;
+        let config = config.keyseq_timeout(Some(ESCAPE_WAIT_MS));
         let mut editor = DefaultEditor::with_config(config.build()).ok()?;
         let printer = editor.create_external_printer().ok()?;
         let prompt = Self {
