@@ -212,6 +212,13 @@ groups:
         annotations:
           summary: "A node responds much more slowly than the others. The labels member and cause say which and why."
           description: "The others execute its atomic commands meanwhile. Repair its network, disk or processor, or replace its machine."
+      - alert: HeadcountOverloaded
+        expr: headcount_condition{condition="overloaded"} == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The leader or primary lacks processor time, as its predecessor did, so its commands are slow."
+          description: "Look for long scripts with SLOWLOG GET. If there are none, check its processor limit and its machine's load."
       - alert: HeadcountDiskSlow
         # The syncs of a starved process take long too.
         expr: >-

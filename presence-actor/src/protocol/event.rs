@@ -57,6 +57,8 @@ pub enum StateEvent {
         /// `None` if it has recovered.
         cause: Option<SlowCause>,
     },
+    /// Whether this leader or primary is starved like its predecessor, and so keeps the role.
+    Overloaded(bool),
     /// This node has started a new generation, because the last one had lost its quorum for good.
     Recovered {
         /// The new voters.

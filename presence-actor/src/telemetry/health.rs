@@ -37,6 +37,7 @@ pub enum Condition {
     NodesMissing,
     ExpirySuspended,
     NodeSlow,
+    Overloaded,
     RefusingClients,
     CertificateInvalid,
     DiskSlow,
@@ -97,6 +98,7 @@ impl Health {
             | Condition::NodesMissing
             | Condition::ExpirySuspended
             | Condition::NodeSlow
+            | Condition::Overloaded
             | Condition::RefusingClients
             | Condition::CertificateInvalid
             | Condition::DiskSlow
@@ -121,7 +123,7 @@ impl Health {
 
 impl Condition {
     /// Worst first.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Leaving,
         Self::Joining,
         Self::NoMajority,
@@ -137,6 +139,7 @@ impl Condition {
         Self::NodesMissing,
         Self::ExpirySuspended,
         Self::NodeSlow,
+        Self::Overloaded,
         Self::RefusingClients,
         Self::CertificateInvalid,
         Self::DiskSlow,
@@ -170,6 +173,7 @@ impl Condition {
             Self::NodesMissing => "nodes_missing",
             Self::ExpirySuspended => "expiry_suspended",
             Self::NodeSlow => "node_slow",
+            Self::Overloaded => "overloaded",
             Self::RefusingClients => "refusing_clients",
             Self::CertificateInvalid => "certificate_invalid",
             Self::DiskSlow => "disk_slow",
@@ -208,6 +212,9 @@ impl Condition {
                 "expired keys are hidden but keep their memory, because most nodes are absent and may have renewed them"
             }
             Self::NodeSlow => "a node responds much more slowly than the others",
+            Self::Overloaded => {
+                "this leader or primary lacks processor time, as its predecessor did, so it keeps the role and its commands are slow"
+            }
             Self::RefusingClients => "the node turns new clients away",
             Self::CertificateInvalid => "clients reject the TLS certificate of the Redis port",
             Self::DiskSlow => {
@@ -265,6 +272,9 @@ impl Condition {
             }
             Self::NodeSlow => {
                 "The others execute its atomic commands meanwhile, but its own clients may wait."
+            }
+            Self::Overloaded => {
+                "Look for long scripts and commands with SLOWLOG GET. If there are none, check its processor limit and its machine's load, or restart it to move the role."
             }
             Self::RefusingClients => {
                 "If a limit is reached, close unused connections, spread the clients over more nodes, or raise `resp.max_connections` and the open file limit. If clients reject the certificate, check its names and its issuer."

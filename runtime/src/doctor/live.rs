@@ -136,6 +136,7 @@ fn describe(node: &Node, condition: Condition) -> Vec<Finding> {
         | Condition::LogStalled
         | Condition::NotVoting
         | Condition::NodeSlow
+        | Condition::Overloaded
         | Condition::MemoryFull
         | Condition::DiskFull
         | Condition::DiskFailing => None,

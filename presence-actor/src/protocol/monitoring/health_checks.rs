@@ -45,6 +45,7 @@ impl State {
             Condition::Lagging => self.reported_lag().is_some(),
             Condition::ExpirySuspended => self.is_expiry_suspended(),
             Condition::NodeSlow => !self.slow_nodes().is_empty(),
+            Condition::Overloaded => self.slow_nodes.is_overloaded(),
             // The shell adds these.
             Condition::RefusingClients
             | Condition::CertificateInvalid

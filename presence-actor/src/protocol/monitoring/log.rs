@@ -9,7 +9,7 @@ use tracing::{error, info, warn};
 use crate::protocol::consensus::Shortfall;
 use crate::protocol::monitoring::notices::MemoryPressure;
 use crate::protocol::{Lag, StateEvent};
-use crate::telemetry::health::SlowCause;
+use crate::telemetry::health::{Condition, SlowCause};
 use crate::types::error::TryAgain;
 
 /// Longer keys are truncated in the log.
@@ -33,6 +33,13 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             info!(%node, %leader, term, "the leader is now {leader}");
         }
         StateEvent::SlowNode { node: slow, cause } => log_slow_node(node, slow, *cause),
+        StateEvent::Overloaded(true) => warn!(
+            %node,
+            "this node is overloaded: {}. {}",
+            Condition::Overloaded.description(),
+            Condition::Overloaded.remedy()
+        ),
+        StateEvent::Overloaded(false) => info!(%node, "this node is no longer overloaded"),
         StateEvent::Recovered { voters } => warn!(
             %node,
             "more than half of the voters have lost their state or were removed, so this node has started a new Raft \

@@ -67,6 +67,11 @@ impl SlowNodes {
         matches!(self.own, OwnState::HandingOver { .. } | OwnState::Slow(_))
     }
 
+    /// Whether this node responds slowly, but keeps its role.
+    pub(in crate::protocol) fn is_overloaded(&self) -> bool {
+        self.own == OwnState::Overloaded
+    }
+
     fn announced(&self) -> Option<SlowCause> {
         match self.own {
             OwnState::Slow(cause) => Some(cause),
@@ -171,6 +176,10 @@ impl State {
         }
         if own == before {
             return;
+        }
+        if own == OwnState::Overloaded || before == OwnState::Overloaded {
+            let event = StateEvent::Overloaded(own == OwnState::Overloaded);
+            self.events.push_back(event);
         }
         let announced = self.slow_nodes.announced();
         // Outside the view its requests had no answer, which must not count as a timeout of its peers.

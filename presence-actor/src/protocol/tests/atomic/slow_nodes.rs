@@ -154,7 +154,23 @@ fn a_load_that_slows_down_any_leader_moves_the_lead_once() {
     };
     starve_the_leader(&mut world, 6 * FLAPS);
     assert_eq!(world.leader_changes(), before + 1);
+    let leader = world.nodes.iter().position(State::is_leader).unwrap();
+    let conditions = |world: &World| {
+        let conditions = world.nodes[leader].health(true, false).conditions;
+        conditions
+            .into_iter()
+            .map(Condition::name)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(conditions(&world), ["overloaded"]);
     world.run_rounds(RECOVERY_ROUNDS);
+    assert_eq!(conditions(&world), [""; 0]);
+    let events = std::iter::from_fn(|| world.nodes[leader].poll_event());
+    let reports = events.filter_map(|event| match event {
+        StateEvent::Overloaded(is_overloaded) => Some(is_overloaded),
+        _ => None,
+    });
+    assert_eq!(reports.collect::<Vec<_>>(), [true, false]);
     starve_the_leader(&mut world, FLAPS);
     assert_eq!(world.leader_changes(), before + 2);
 }
