@@ -85,8 +85,9 @@ use crate::types::values::Values;
 /// - With `"majority"`, the voters elect a leader with Raft, which is the home node of every key and
 ///   needs no lease. Atomic commands are then linearizable, and a side without more than half of
 ///   the voters returns [`Error::TryAgain`]. The manual's page on majorities lists the exceptions.
-/// - [`Error::TryAgain`] means that the command had no effect: if an element was popped, it is
-///   returned to its list. After [`Error::OutcomeUnknown`] the command may have been executed.
+/// - [`Error::TryAgain`] means that the command had no effect, except that a pop may have removed an
+///   element. The caller's node returns that to its list, unless it stops first. After
+///   [`Error::OutcomeUnknown`] the command may have been executed.
 /// - A leaving node waits up to five seconds for the results of its pending calls.
 ///   [`Error::Closed`] then means the same as [`Error::TryAgain`], unless the home node of a pop
 ///   did not respond in that time.

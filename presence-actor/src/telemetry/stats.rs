@@ -82,7 +82,7 @@ pub struct Stats {
     pub snapshots_served: u64,
     /// Counter: bytes of snapshots served.
     pub snapshot_bytes_served: u64,
-    /// Counter: atomic commands that failed with `TRYAGAIN` and had no effect.
+    /// Counter: atomic commands that failed with `TRYAGAIN`.
     pub calls_to_try_again: u64,
     /// Counter: atomic commands that may or may not have been executed.
     pub calls_of_unknown_outcome: u64,

@@ -157,8 +157,9 @@ pub enum Error {
         /// The confirmations that were needed.
         wanted: usize,
     },
-    /// The key's home node cannot execute the command now. The command had no effect and can be
-    /// retried.
+    /// The key's home node cannot execute the command now. It can be retried, and had no effect,
+    /// except that a pop may have removed an element. This node then puts the element back, which can
+    /// be after later pops. If this node stops first, the element is lost.
     #[error("TRYAGAIN {0}")]
     TryAgain(TryAgain),
     /// The key's home node stopped responding, was partitioned away or lags far behind, or this node
@@ -290,10 +291,11 @@ pub enum TryAgain {
         known: usize,
     },
     /// The home node was unreachable or could not serve in time, because nodes are joining or
-    /// leaving or disagree about the membership.
+    /// leaving or disagree about the membership. A pop [may have removed an element](Error::TryAgain).
     #[error(
-        "the key's home node could not execute the command in time; nodes are joining or leaving, \
-         or some cannot reach each other"
+        "the key's home node did not serve the command in time; nodes are joining or leaving, or \
+         some cannot reach each other; it had no effect, except that a pop may have removed an \
+         element, which this node puts back unless it stops first"
     )]
     NoAnswer,
     /// Too few peers confirmed a pop in time, and the element was put back.

@@ -19,6 +19,9 @@ export type HeadcountError = Error & {
   /**
    * Set if a failed command has or may have taken effect. `unconfirmed`: the write was applied and is still being
    * replicated, but too few nodes acknowledged it in time. `unknown`: the atomic command may or may not have run.
+   *
+   * It is not set for `TRYAGAIN`, which can always be retried. A pop may then have removed an element, which this node
+   * puts back unless it stops first.
    */
   outcome?: "unconfirmed" | "unknown";
 };

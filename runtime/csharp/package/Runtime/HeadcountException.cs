@@ -25,7 +25,10 @@ namespace Headcount
     {
         /// <summary>A node cannot be used, perhaps because of the password or certificate. The client keeps trying.</summary>
         Connection,
-        /// <summary>The node has replied with an error.</summary>
+        /// <summary>
+        /// The node has replied with an error. After <c>TRYAGAIN</c>, a pop may have removed an element, which the
+        /// node puts back unless it stops first.
+        /// </summary>
         Refused,
         /// <summary>The command was not sent, so it had no effect. It timed out, for example, or 10,000 were waiting.</summary>
         NotSent,

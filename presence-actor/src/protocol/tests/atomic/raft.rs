@@ -422,10 +422,9 @@ fn a_pop_that_is_committed_after_its_caller_has_cancelled_it_is_requeued() {
     world.deliver_all(2, 0);
     world.deliver_all(0, 1);
     world.isolate(0);
-    assert_eq!(
-        world.abandon_call(2, call),
-        Error::TryAgain(TryAgain::NoAnswer)
-    );
+    let error = world.abandon_call(2, call);
+    assert_eq!(error, Error::TryAgain(TryAgain::NoAnswer));
+    assert!(error.to_string().contains("may have removed"), "{error}");
     assert!(!world.nodes[2].is_atomic_drained(), "it may not leave yet");
     heal(&mut world);
     assert_eq!(world.elements(1, "jobs"), ["a"]);
