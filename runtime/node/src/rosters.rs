@@ -75,13 +75,13 @@ pub fn try_track(
     })
 }
 
-/// Waits for a limited time until all reachable nodes have this node's writes.
+/// Waits until all reachable nodes have this node's writes, and fails after `subscribe_wait`.
 #[napi]
 pub fn wait_for_replication(handle_id: u32, call: CallId) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
         let shared = Arc::clone(handle.presence.shared());
         return_or_queue(handle, call, async move {
-            shared.wait_for_replication().await;
+            shared.replicate().await?;
             Ok(ReturnValue::Null)
         })
     })

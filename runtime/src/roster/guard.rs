@@ -30,11 +30,12 @@ impl<M> Guard<M> {
     }
 
     /// Ends the session as a drop does, and waits until Redis or all reachable nodes have removed it.
-    /// Its seat is then free there. In a cluster, it returns `Ok` after `subscribe_wait` even if a slow
-    /// node has not confirmed, and that node may still count the seat as taken.
+    /// Its seat is then free there.
     ///
     /// # Errors
-    /// Only those of Redis. The session then ends in the background.
+    /// [`Error::NotConfirmed`](crate::Error::NotConfirmed) if a reachable node has not confirmed that
+    /// within `subscribe_wait`, [`Error::Closed`](crate::Error::Closed) if this node has stopped, and
+    /// those of Redis. The session still ends, but its seat may count as taken for a while.
     pub async fn end(self) -> Result<()> {
         self.tracked.end().await
     }

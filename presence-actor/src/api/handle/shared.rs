@@ -337,13 +337,32 @@ impl Shared {
     /// Waits for at most `subscribe_wait` until every reachable, ready peer has applied this node's
     /// writes so far.
     pub async fn wait_for_replication(&self) {
+        // After the timeout, the caller continues all the same.
+        drop(self.replicate().await);
+    }
+
+    /// Like [`wait_for_replication`](Self::wait_for_replication), for a caller that reports a timeout.
+    ///
+    /// # Errors
+    /// [`Error::NotConfirmed`](crate::Error::NotConfirmed).
+    pub async fn replicate(&self) -> crate::Result<()> {
         let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
         self.request_acks();
         let mut waiter = self.replication_waiters.register(seq);
-        if !self.read(|state, _| state.peers.is_replicated(&state.replica, seq)) {
-            // After the timeout, the caller continues all the same.
-            let _ = executor::timeout(wait, waiter.woken()).await;
+        let check = |state: &State, _| {
+            let applied = || state.peers.applied_in_reach(&state.replica);
+            let confirmed = applied().filter(|it| *it >= seq).count();
+            let wanted = applied().count();
+            if confirmed < wanted {
+                return Err(crate::Error::NotConfirmed { confirmed, wanted });
+            }
+            Ok(())
+        };
+        if self.read(check).is_ok() {
+            return Ok(());
         }
+        let _ = executor::timeout(wait, waiter.woken()).await;
+        self.read(check)
     }
 
     /// Like [`wait_for_replication`](Self::wait_for_replication), but returns whether the writes

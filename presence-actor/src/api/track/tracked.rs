@@ -1,7 +1,6 @@
 //! The guard that keeps a session present.
 
 use std::fmt;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -117,22 +116,30 @@ impl Tracked {
     }
 
     /// Ends the session as a drop does, and waits until Redis or all reachable nodes have removed it.
-    /// In a cluster, it waits at most `subscribe_wait`.
     ///
     /// # Errors
-    /// Only those of Redis. The session then ends in the background.
+    /// [`Error::NotConfirmed`](crate::Error::NotConfirmed) if a reachable node has not confirmed that
+    /// within `subscribe_wait`, [`Error::Closed`](crate::Error::Closed) if this node has stopped, and
+    /// those of Redis. The session still ends, but may be listed elsewhere for a while.
     pub async fn end(self) -> Result<()> {
-        let shared = match &self.entry {
-            Entry::Replica(entry) => Arc::clone(entry.presence.shared()),
-            Entry::Backend(entry) => return entry.remove().await,
-        };
-        drop(self);
-        shared.wait_for_replication().await;
-        Ok(())
+        match &self.entry {
+            Entry::Replica(entry) => {
+                entry.remove()?;
+                entry.presence.shared().replicate().await
+            }
+            Entry::Backend(entry) => entry.remove().await,
+        }
     }
 }
 
 impl ReplicaEntry {
+    fn remove(&self) -> Result<usize> {
+        self.presence.shared().loop_priority.call(|| {
+            (self.presence)
+                .write(|state, _, now| state.replica.hdel(&self.hash_key, &[&*self.field], now))
+        })
+    }
+
     fn write_meta(&self, meta: &impl Arg) -> Result<PendingWrite<usize>> {
         self.presence.begin_write(|replica, owner, now| {
             let pair: [&[u8]; 2] = [&self.field, &meta.arg_bytes()];
@@ -157,10 +164,7 @@ impl Drop for Tracked {
         };
         // This fails only after the node has left, and its peers then drop its ephemeral entries
         // anyway.
-        let _ = entry.presence.shared().loop_priority.call(|| {
-            (entry.presence)
-                .write(|state, _, now| state.replica.hdel(&entry.hash_key, &[&*entry.field], now))
-        });
+        drop(entry.remove());
     }
 }
 

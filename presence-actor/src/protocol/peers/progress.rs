@@ -57,8 +57,13 @@ impl Peers {
 
     /// The last of this node's operations that [is replicated](Self::is_replicated).
     pub(crate) fn replicated_through(&self, replica: &Replica) -> u64 {
+        self.applied_in_reach(replica).min().unwrap_or(u64::MAX)
+    }
+
+    /// For each ready peer in reach, the last of this node's operations that it has applied.
+    pub(crate) fn applied_in_reach(&self, replica: &Replica) -> impl Iterator<Item = u64> {
         let ready = self.reachable(replica).filter(|peer| peer.ready);
-        ready.map(|peer| peer.applied).min().unwrap_or(u64::MAX)
+        ready.map(|peer| peer.applied)
     }
 
     /// Whether every reachable peer has acknowledged an interest version, or is known to lag.

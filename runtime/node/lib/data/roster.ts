@@ -44,8 +44,11 @@ export interface RosterUpdate<Meta> {
 
 /** A session that takes a seat in a roster. */
 export interface RosterSeat<Meta> extends Omit<Tracked<Meta>, "end"> {
-  /** Ends the session at once. Resolves when all reachable nodes have freed its seat, or after `subscribeWait`. Never rejects. */
-  end(): Promise<void>;
+  /**
+   * Ends the session at once, and resolves with true when all reachable nodes have freed its seat. Resolves with false
+   * after `subscribeWait`, or if this node has stopped; the seat may then count as taken for a while. Never rejects.
+   */
+  end(): Promise<boolean>;
 }
 
 export interface RosterTrackOptions {
@@ -120,12 +123,13 @@ export class Roster<Meta = unknown> {
     const start = (call: number) => native.tryTrack(this.#roster, checkKey(key), encode(meta), limit, call);
     const session = await this.#track(options, start);
     if (!session) return null;
-    const end = async (): Promise<void> => {
+    const end = async (): Promise<boolean> => {
       session.end();
       try {
         await this.#dispatcher.call((call) => native.waitForReplication(this.#roster.handle, call));
+        return true;
       } catch {
-        // The node has stopped, which frees all of its seats.
+        return false;
       }
     };
     return { ...session, end };

@@ -65,6 +65,15 @@ test("a reply that is not valid JSON is an error for its node alone", async (con
   await assert.rejects(node.ask("peer", "load"), { code: "UNKNOWN", message: /not valid JSON/ });
 });
 
+test("the end of a seat says that a node has not confirmed it", async (context) => {
+  const { node, child } = await startPausablePair(context, { limits: { subscribeWait: "50ms", homeWait: "60s" } });
+  const table = node.roster("table");
+  const seat = await table.tryTrack("ann", null, 1);
+  await pause(child);
+  assert.equal(await seat.end(), false);
+  assert.equal(await table.count(), 0);
+});
+
 test("the Colyseus driver keeps a room whose listing is unconfirmed", async (context) => {
   const { node, child } = await startPausablePair(context);
   const driver = new HeadcountDriver(new HeadcountPresence(node));

@@ -157,7 +157,7 @@ test("concurrent callers on two nodes fill the seats exactly", async () => {
   assert.deepEqual(metasOf(await table.list())[key], [0, 2]);
   await tab.end();
   assert.equal(await table.tryTrack("late", 0, 6), null);
-  await seats[index].end();
+  assert.equal(await seats[index].end(), true);
   assert.ok(await tables[1 - (index % 2)].tryTrack("late", 0, 6));
 });
 

@@ -185,6 +185,31 @@ fn over_a_slow_link_a_seat_is_free_when_its_end_returns() {
 }
 
 #[test]
+fn the_end_of_a_seat_fails_without_a_confirmation() {
+    let simulation = cluster(1, Any).configure(|it| it.limits.subscribe_wait = secs(1) / 20);
+    simulation.run(|world| {
+        world.start_all();
+        let mut seated = rush(world, &["n0"]).remove(0);
+        world.slow_link("n0", "n1", secs(1) / 10..secs(1) / 8);
+        world.run_for(secs(1));
+        let seat = seated.pop().unwrap();
+        let leaving = spawn(world, "n0", async |_| seat.end().await);
+        let (confirmed, wanted) = (1, 2);
+        let unconfirmed = Err(Error::NotConfirmed { confirmed, wanted });
+        assert_eq!(wait_for_task(world, leaving), unconfirmed);
+        world.run_for(secs(1));
+        assert_eq!(count(&rush(world, &["n1"])), 1);
+
+        let seat = seated.pop().unwrap();
+        drop(world.leave("n0"));
+        assert_eq!(
+            world.on("n1", async |_| seat.end().await),
+            Err(Error::Closed)
+        );
+    });
+}
+
+#[test]
 #[ignore = "it admits 20,000 players"]
 fn twenty_thousand_players_are_seated_over_links_of_2_ms_and_100_mbit() {
     const TABLES: usize = 3_334;
