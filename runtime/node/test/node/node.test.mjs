@@ -221,7 +221,7 @@ test("nodes send requests to each other", async () => {
     { a: { reply: { from: "b", length: 2 } }, b: { reply: { from: "b", length: 2 } } },
   );
   const warned = nextWarning(/length/);
-  await assert.rejects(a.ask("b", "size"), code("UNKNOWN"));
+  await assert.rejects(a.ask("b", "size"), { code: "UNKNOWN", message: /the handler on b failed or was stopped/ });
   await warned;
   ends.forEach((serving) => serving.end());
   await assert.rejects(a.ask("nobody", "size"), /no node named "nobody"/);
