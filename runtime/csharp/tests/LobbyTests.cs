@@ -110,6 +110,31 @@ static class LobbyTests
         Equal(started.OrderBy(it => it), players.OrderBy(it => it));
     }
 
+    public static void ALoadingMatchAndItsPlayersStatusSurviveACrashOfTheLobbysNode(Fixture test)
+    {
+        var first = test.Node();
+        var second = test.Node($"SEEDS={first.ClusterAddress}");
+        var lobby = test.Client(new ClientOptions { NodeTimeout = Fixture.Timeout, CommandTimeout = Fixture.Timeout }, first, second);
+        var server = test.Client(second);
+        var assignments = new List<Assignment>();
+        server.Serve("arena", "s1", assignment =>
+        {
+            assignment.Extend();
+            assignments.Add(assignment);
+        });
+        var ticket = lobby.Matchmaking("arena").Queue(Duel, ["ann", "bob"]);
+        test.Until(() => assignments.Count > 0);
+        var states = new List<MatchState>();
+        server.Matchmaking("arena").Follow("bob", status => states.Add(status.State));
+        test.Until(() => states.Count > 0);
+
+        first.Kill();
+        test.Wait(Task.Delay(TimeSpan.FromSeconds(15))); // the map loads while the matchmaker fails over
+        Equal(states, [MatchState.Queued]);
+        Equal(test.Wait(assignments[0].Accept())?.Id, assignments[0].MatchId);
+        Equal(test.Wait(ticket).MatchId, assignments.Single().MatchId);
+    }
+
     public static void DuringAnOutageTicketsAndAwardsFailAfterCommandTimeout(Fixture test)
     {
         var node = test.Node();

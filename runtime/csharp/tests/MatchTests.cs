@@ -117,6 +117,18 @@ static class MatchTests
         Equal(test.Wait(assignment.Accept())?.Id, (string?)test.Wait(status)["id"]);
     }
 
+    public static void AMatchThatLoadsCountsOnceTowardsTheCapacity(Fixture test)
+    {
+        var game = new Game(test, test.Node());
+        game.Server.SetCapacity(2);
+        _ = game.Queue("ann");
+        var loading = game.Next();
+        loading.Extend();
+        _ = game.Queue("bob");
+        Equal(game.Next().Players, ["bob"]);
+        Equal(test.Wait(loading.Accept())?.Id, loading.MatchId);
+    }
+
     public static void AServerThatServesOnceGetsBackfillButNoSecondMatch(Fixture test)
     {
         var game = new Game(test, test.Node()) { Kind = "once", Seats = 2 };

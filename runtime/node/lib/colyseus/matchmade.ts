@@ -92,10 +92,19 @@ export function matchmade<Class extends abstract new (...args: never[]) => objec
       throw new Error(NOT_FROM_QUEUE);
     }
 
-    override onCreate({ seatSecret, ...created }: { match?: AssignmentData; seatSecret?: string }): unknown {
+    override async onCreate({
+      seatSecret,
+      ...created
+    }: {
+      match?: AssignmentData;
+      seatSecret?: string;
+    }): Promise<void> {
       if (!created.match) throw new Error(NOT_FROM_QUEUE);
       server.track(this as unknown as Room, created.match.matchId, seatSecret);
-      return super.onCreate?.(created);
+      // Like the state of a room that has moved, this replaces what `onCreate` sets.
+      const wantsBackfill = matchOf(this).storedBackfill();
+      await super.onCreate?.(created);
+      if (wantsBackfill !== null) matchOf(this).setBackfill(wantsBackfill);
     }
 
     override async onDispose(): Promise<void> {

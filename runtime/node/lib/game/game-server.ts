@@ -63,7 +63,7 @@ export class ServerMatch {
     this.#server = server;
   }
 
-  /** Sets whether the queue fills the match's free seats. It is off at first. */
+  /** Sets whether the queue fills the match's free seats. It is off at first, and a durable room keeps it when it moves. */
   setBackfill(isWanted: boolean): void {
     native.setBackfill(this.#server, this.id, isWanted);
   }
@@ -84,6 +84,11 @@ export class ServerMatch {
     // This fails only if the node has stopped, and the match then expires.
     this.#matchmaking.call("end", [this.id]).catch(() => undefined);
     this.release();
+  }
+
+  /** @internal The last value of `setBackfill` in any process, or null. */
+  storedBackfill(): boolean | null {
+    return native.storedBackfill(this.#server, this.id);
   }
 
   /** @internal */

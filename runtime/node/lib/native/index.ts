@@ -175,6 +175,7 @@ export interface Native {
   openServer(kind: ActorKind, server: string, stream: number): void;
   setServerCapacity(stream: number, capacity: number): void;
   setBackfill(stream: number, id: string, isWanted: boolean): void;
+  storedBackfill(stream: number, id: string): boolean | null;
   adoptMatch(stream: number, id: string): string[];
   releaseMatch(stream: number, id: string): void;
   closeServer(stream: number): void;

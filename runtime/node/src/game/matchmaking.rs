@@ -112,6 +112,11 @@ pub fn set_backfill(stream: CallId, id: String, is_wanted: bool) {
 }
 
 #[napi]
+pub fn stored_backfill(stream: CallId, id: String) -> Option<bool> {
+    with_server(stream, |inbox| inbox.stored_backfill(&id)).flatten()
+}
+
+#[napi]
 pub fn adopt_match(stream: CallId, id: String) -> Vec<String> {
     with_server(stream, |inbox| inbox.adopt(&id)).unwrap_or_default()
 }

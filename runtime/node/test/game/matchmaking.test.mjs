@@ -105,6 +105,33 @@ for (const kind of ["plain", "durable"]) {
   });
 }
 
+for (const isWanted of [true, false]) {
+  test(`backfill stays ${isWanted ? "on" : "off"} when a room moves`, async () => {
+    const kind = `backfill-${isWanted}`;
+    const matchmaking = node.matchmaking(kind);
+    class Arena extends Duel {
+      onCreate() {
+        if (!isWanted) super.onCreate();
+      }
+    }
+    define(matchmade(Arena, { matchMaker, matchmaking }), {}, kind);
+    const pool = matchmaking.pool("duel", 2).minPlayers(1, 0);
+    const first = await pool.queue("ann", 0);
+    const ann = await track(sdk.consumeSeatReservation(first.reservations.ann));
+    let room = matchMaker.getLocalRoomById(ann.roomId);
+    await settle(room, ann);
+    matchOf(room).setBackfill(isWanted);
+    for (let moves = 0; moves < 2; moves++) await settle((room = await moveRoom(room)), ann);
+
+    const second = await pool.queue("bob", 0);
+    assert.equal(second.id === first.id, isWanted);
+    const bob = await track(sdk.consumeSeatReservation(second.reservations.bob));
+    await settle(matchMaker.getLocalRoomById(bob.roomId), bob);
+    for (const roomId of new Set([ann.roomId, bob.roomId])) await matchMaker.getLocalRoomById(roomId).disconnect();
+    await until(() => node.presence.get(`headcount:wants_backfill:1:${kind}:${first.id}`), null);
+  });
+}
+
 test("a player keeps the seat if the room replaces client.auth", async () => {
   class Profiles extends Duel {
     onJoin(client) {

@@ -5,6 +5,7 @@ mod engine_json;
 mod fairness;
 mod idle_servers;
 mod latest_result;
+mod loading;
 mod pools;
 mod queues;
 mod replacement;

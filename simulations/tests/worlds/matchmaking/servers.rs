@@ -92,7 +92,7 @@ pub(crate) fn serve(world: &mut World, node: &str, options: ServerOptions) -> Lo
     })
 }
 
-fn follow(world: &mut World, node: &str, player: &'static str) -> Log<Value> {
+pub(super) fn follow(world: &mut World, node: &str, player: &'static str) -> Log<Value> {
     let log = Log::default();
     let states = Rc::clone(&log);
     drop(spawn(world, node, async move |node| {

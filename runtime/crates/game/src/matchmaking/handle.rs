@@ -149,8 +149,12 @@ impl Matchmaking {
         let mut unlisted = cancellation::open_tickets(kind, player)?;
         unlisted.retain(|(id, _)| listed.iter().all(|it| it.ticket != *id));
         // Unlisted tickets may have ended long ago, so they count only if the player has nothing else.
-        let mut has_effect =
-            listed.is_empty() && !unlisted.is_empty() && self.status(player)? == MatchStatus::Idle;
+        let mut has_effect = listed.is_empty()
+            && !unlisted.is_empty()
+            && matches!(
+                self.status(player)?,
+                MatchStatus::Idle | MatchStatus::Queued { .. }
+            );
         for TicketEntry { ticket, pool, .. } in &listed {
             has_effect |= self.answer(pool, ticket, player, false).await?;
         }

@@ -2,7 +2,8 @@
 //!
 //! The client repeats its command, on any node, to keep the ticket alive and to read its state. The
 //! first node submits the ticket. If that submission disappears, the node that gets the next
-//! command continues it under the same id, so the ticket keeps its place and gets one match.
+//! command continues it under the same id, so the ticket keeps its place and gets one match. In
+//! between it is *orphaned*, and its players are still queued.
 //!
 //! The ticket's record is a hash, so that renewals and the outcome do not overwrite each other.
 
@@ -23,11 +24,12 @@ use crate::matchmaking::protocol::Enqueue;
 use crate::matchmaking::servers::PROPOSAL_TTL;
 use crate::matchmaking::{Found, MatchStatus};
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks without a renewal after which a ticket leaves the queue: ten seconds. They are
 /// counted, so that a pause of this node is not blamed on the client.
 const MAX_IDLE_CHECKS: u32 = 40;
+const MAX_IDLE_TIME: Duration = CHECK_INTERVAL.saturating_mul(MAX_IDLE_CHECKS);
 
 #[derive(Clone)]
 struct Record {
@@ -70,6 +72,18 @@ pub(in crate::matchmaking) async fn poll(
     // The client's next command may reach another node.
     kind.services.replicate_to_responsive_peers().await;
     Ok(queued)
+}
+
+/// The pool of an orphaned ticket, for a player whose status lists no ticket.
+pub(super) fn orphaned_pool(kind: &Arc<ActorKind>, player: &str) -> Result<Option<String>, Error> {
+    let is_alive = |ticket: &str| {
+        let record = Record::new(kind, ticket);
+        let renewed = record.get("renewed").and_then(|it| it.parse::<u64>().ok());
+        let silence = |at: u64| Duration::from_millis(at.abs_diff(kind.services.store.now().0));
+        renewed.is_some_and(|at| silence(at) < MAX_IDLE_TIME) && record.get("outcome").is_none()
+    };
+    let mut open = cancellation::open_tickets(kind, player)?.into_iter();
+    Ok(open.find_map(|(ticket, pool)| is_alive(&ticket).then_some(pool)))
 }
 
 /// Ends a ticket that has no submission, if it is a detached one.

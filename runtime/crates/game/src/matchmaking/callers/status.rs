@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::detached;
 use crate::actors::placement::kind::ActorKind;
 use crate::actors::seats::seat_assignment::Seating;
 use crate::actors::{ActorError, json};
@@ -148,6 +149,8 @@ struct Reading {
     status: MatchStatus,
     /// The ticket behind `Queued` or `ReadyCheck`.
     entry: Option<TicketEntry>,
+    /// Whether `Queued` is due to an orphaned ticket, whose end changes none of the player's keys.
+    is_orphaned: bool,
     /// Whether the player's match has ended, or has not been replicated yet.
     lacks_match: bool,
     refused: Option<Refusal>,
@@ -305,32 +308,42 @@ pub(in crate::matchmaking) fn result(kind: &ActorKind, id: &str) -> Option<Value
     kind.read_record(&kind.key("result", id))
 }
 
-pub(in crate::matchmaking) fn read(kind: &ActorKind, player: &str) -> Result<MatchStatus, Error> {
+pub(in crate::matchmaking) fn read(
+    kind: &Arc<ActorKind>,
+    player: &str,
+) -> Result<MatchStatus, Error> {
     Ok(Reading::take(kind, player)?.status)
 }
 
 pub(in crate::matchmaking) fn read_for_client(
-    kind: &ActorKind,
+    kind: &Arc<ActorKind>,
     player: &str,
 ) -> Result<ClientStatus, Error> {
     Ok(Reading::take(kind, player)?.to_client_status())
 }
 
 impl Reading {
-    fn take(kind: &ActorKind, player: &str) -> Result<Self, Error> {
+    fn take(kind: &Arc<ActorKind>, player: &str) -> Result<Self, Error> {
         // The keys are read in the opposite order of their writes.
         let entry = TicketEntry::all(kind, player)?
             .into_iter()
             .max_by_key(|it| it.ready_by_ms);
+        let orphaned = match entry {
+            Some(_) => None,
+            None => detached::orphaned_pool(kind, player)?,
+        };
         let latest = LatestMatch::read(kind, player).map(|it| it.status(kind, player));
         let lacks_match = matches!(latest, Some(None));
         let latest = latest.flatten().unwrap_or(MatchStatus::Idle);
-        let entry = entry
-            .filter(|it| it.ready_by_ms.is_some() || !matches!(latest, MatchStatus::Matched(_)));
-        let status = entry.as_ref().map_or(latest, |it| it.status(kind));
+        let is_matched = matches!(latest, MatchStatus::Matched(_));
+        let entry = entry.filter(|it| it.ready_by_ms.is_some() || !is_matched);
+        let orphaned = orphaned.filter(|_| !is_matched);
+        let is_orphaned = orphaned.is_some();
+        let unlisted = orphaned.map_or(latest, |pool| MatchStatus::Queued { pool });
         Ok(Self {
-            status,
+            status: entry.as_ref().map_or(unlisted, |it| it.status(kind)),
             entry,
+            is_orphaned,
             lacks_match,
             refused: LatestTicket::read(kind, player).and_then(|it| it.refused),
         })
@@ -443,6 +456,8 @@ impl Follower {
                 while timeout(interval(), &mut change).await.is_err()
                     && MatchRecord::is_running(&self.kind, id)
                 {}
+            } else if reading.is_orphaned {
+                let _ = timeout(detached::CHECK_INTERVAL, change).await;
             } else if reading.lacks_match {
                 let _ = timeout(RECHECK_INTERVAL, change).await;
             } else {

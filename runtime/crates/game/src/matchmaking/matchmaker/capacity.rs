@@ -1,9 +1,11 @@
 //! Capacity: where a matchmaker can put new matches and further players.
 //!
 //! Hosts and servers publish their room. The matchmaker subtracts the groups that all pools are still
-//! placing, so it forms no more than can start, and the rest of the queue stays in order.
+//! placing, so it forms no more than can start, and the rest of the queue stays in order. It stops
+//! subtracting a group once its server counts the assignment itself.
 
 use std::collections::{BTreeMap, BinaryHeap};
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +18,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::destination::{Destination, Tally};
 use super::formation::{Failure, MatchPlan, OpenMatch};
+use super::queue::Group;
 use crate::actors::placement::host_status::Hosts;
 use crate::actors::placement::kind::ActorKind;
 use crate::actors::seats::seat_assignment::Seating;
@@ -34,8 +37,8 @@ pub(in crate::matchmaking) struct Capacity {
     /// By id, the record of each server's match that asks for players, with its seats if this pool
     /// can fill any.
     match_records: BTreeMap<String, (Bytes, Option<Seating>)>,
-    /// The number of groups on their way to each destination.
-    reserved: Tally,
+    /// The groups that are on their way, with their destinations.
+    reservations: Vec<(Destination, Weak<Group>)>,
     avoided_until: BTreeMap<Destination, Instant>,
     /// Whether the last survey has found a host without a capacity.
     is_unlimited: bool,
@@ -80,7 +83,7 @@ impl Capacity {
             pool: pool.to_owned(),
             offers: uses_servers.then(|| OfferIndex::of(kind)),
             match_records: BTreeMap::new(),
-            reserved: Tally::default(),
+            reservations: Vec::new(),
             avoided_until: BTreeMap::new(),
             is_unlimited: false,
             has_warned_of_attribute: false,
@@ -91,8 +94,10 @@ impl Capacity {
         self.offers.is_some()
     }
 
-    /// Catches up with the servers' offers.
-    pub(in crate::matchmaking) fn refresh(&self) {
+    /// Catches up with the servers' offers, and with the groups that have arrived or failed.
+    pub(in crate::matchmaking) fn refresh(&mut self) {
+        self.reservations
+            .retain(|(_, group)| group.upgrade().is_some_and(|it| !it.is_counted.get()));
         if let Some(offers) = &self.offers {
             offers.lock().refresh();
         }
@@ -157,9 +162,9 @@ impl Capacity {
     fn unavailable(&mut self, reserved_by_rivals: &Tally) -> Tally {
         self.avoided_until
             .retain(|_, until| *until > Instant::now());
-        let mut unavailable = self.reserved.clone();
-        for (destination, count) in reserved_by_rivals.iter() {
-            unavailable.add(destination.clone(), count);
+        let mut unavailable = reserved_by_rivals.clone();
+        for (destination, _) in &self.reservations {
+            unavailable.add(destination.clone(), 1);
         }
         for destination in self.avoided_until.keys() {
             unavailable.add(destination.clone(), usize::MAX);
@@ -268,25 +273,34 @@ impl Capacity {
     }
 
     /// The reserved room that other pools need to know of.
-    pub(super) fn shared_reservations(&self) -> impl Iterator<Item = (&Destination, usize)> {
-        self.reserved.iter().filter(|(it, _)| match it {
-            Destination::AnyHost => !self.is_unlimited,
-            Destination::Server(_) => true,
-            Destination::Match(_) => false,
-        })
+    pub(super) fn shared_reservations(&self) -> Tally {
+        let mut shared = Tally::default();
+        for (destination, _) in &self.reservations {
+            let is_shared = match destination {
+                Destination::AnyHost => !self.is_unlimited,
+                Destination::Server(_) => true,
+                Destination::Match(_) => false,
+            };
+            if is_shared {
+                shared.add(destination.clone(), 1);
+            }
+        }
+        shared
     }
 
-    pub(in crate::matchmaking) fn reserve(&mut self, plan: &MatchPlan) {
-        self.reserved.add(Destination::of(plan), 1);
+    /// Reserves room until the group is dropped, or its server counts it.
+    pub(super) fn reserve(&mut self, plan: &MatchPlan, group: &Rc<Group>) {
+        self.reservations
+            .push((Destination::of(plan), Rc::downgrade(group)));
     }
 
-    pub(in crate::matchmaking) fn release(&mut self, plan: &MatchPlan, failure: Option<&Failure>) {
+    /// Passes over a destination for a while, if it has caused the failure.
+    pub(super) fn record_failure(&mut self, plan: &MatchPlan, failure: &Failure) {
         let destination = Destination::of(plan);
-        self.reserved.remove_one(&destination);
         let backoff = match failure {
-            None | Some(Failure::PartyLeft | Failure::NoRoom) => return,
-            Some(Failure::Rejected(_)) => REJECTION_BACKOFF,
-            Some(Failure::TimedOut | Failure::Error(_)) => SILENCE_BACKOFF,
+            Failure::PartyLeft | Failure::NoRoom => return,
+            Failure::Rejected(_) => REJECTION_BACKOFF,
+            Failure::TimedOut | Failure::Error(_) => SILENCE_BACKOFF,
         };
         if destination != Destination::AnyHost {
             self.avoided_until

@@ -42,11 +42,4 @@ impl Tally {
         let total = self.0.entry(destination).or_default();
         *total = total.saturating_add(count);
     }
-
-    pub(super) fn remove_one(&mut self, destination: &Destination) {
-        match self.0.get_mut(destination) {
-            Some(count @ 2..) => *count -= 1,
-            _ => drop(self.0.remove(destination)),
-        }
-    }
 }

@@ -190,20 +190,19 @@ impl Handler<Reserve> for Matchmaker {
 impl Handler<Enqueue> for Matchmaker {
     type Result = ResponseFuture<Offer>;
 
-    fn handle(&mut self, mut request: Enqueue, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, mut request: Enqueue, ctx: &mut Context<Self>) -> Self::Result {
         self.used_at = Instant::now();
         let kind = Arc::clone(&self.matches.kind);
-        let mut queue = self.queue.borrow_mut();
-        if !queue.contains(&request.id) {
+        request.credit_transit(kind.services.store.now());
+        if !self.queue.borrow().contains(&request.id) {
             if let Some(proposal) = Proposal::of_ticket(&kind, &request.id) {
-                return Box::pin(async move { proposal.settle(&kind, &request.ticket).await });
+                return self.resume(proposal, request, ctx);
             }
             if let Err(reason) = self.check(&request) {
                 return Box::pin(async { Offer::Refused(reason) });
             }
         }
-        request.credit_transit(kind.services.store.now());
-        let offer = queue.submit(self.here.id(), request);
+        let offer = self.queue.borrow_mut().submit(self.here.id(), request);
         Box::pin(async { offer.await.unwrap_or(Offer::NotYet) })
     }
 }
@@ -223,7 +222,7 @@ impl Handler<Answer> for Matchmaker {
         }
         let kind = Arc::clone(&self.matches.kind);
         if !queue.contains(&ticket) && Proposal::of_ticket(&kind, &ticket).is_some() {
-            // The ticket's next submission settles the proposal, or else the caller does.
+            // The ticket's next submission resumes the proposal, or else the caller settles it.
             return Box::pin(async { None });
         }
         let offer = queue.cancel(&ticket, player);
@@ -250,7 +249,9 @@ impl Handler<Cancel> for Matchmaker {
 /// Handles the end of a formation.
 impl StreamHandler<(MatchPlan, Result<(), Failure>)> for Matchmaker {
     fn handle(&mut self, (plan, outcome): (MatchPlan, Result<(), Failure>), _: &mut Context<Self>) {
-        self.capacity.release(&plan, outcome.as_ref().err());
+        if let Err(failure) = &outcome {
+            self.capacity.record_failure(&plan, failure);
+        }
         let server = plan.server.as_deref().unwrap_or_default();
         match outcome {
             Ok(()) => self.stats.record_match(plan.new_tickets()),
@@ -290,6 +291,36 @@ impl Matchmaker {
             )),
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// Takes a ticket that an earlier matchmaker has proposed to a server. While the server decides,
+    /// the ticket is a group of its own, so that its cancellation or replacement withdraws the proposal.
+    fn resume(
+        &mut self,
+        proposal: Proposal,
+        request: Enqueue,
+        ctx: &mut Context<Self>,
+    ) -> ResponseFuture<Offer> {
+        let kind = Arc::clone(&self.matches.kind);
+        let ticket = Arc::clone(&request.ticket);
+        if !proposal.is_pending() || self.check(&request).is_err() {
+            return Box::pin(async move { proposal.settle(&kind, &ticket).await });
+        }
+        let id: Arc<str> = request.id.as_str().into();
+        let offer = self.queue.borrow_mut().submit(self.here.id(), request);
+        let Some(group) = self.queue.borrow_mut().group(vec![Arc::clone(&id)]) else {
+            return Box::pin(async move { proposal.settle(&kind, &ticket).await });
+        };
+        group.is_placing.set(true);
+        self.capacity.reserve(&proposal.plan, &group);
+        let queue = Rc::clone(&self.queue);
+        ctx.spawn(fut::wrap_future(async move {
+            if let Ok(accepted) = proposal.resume(&kind, &group).await {
+                queue.borrow_mut().end(&id, accepted.offer_for(&ticket));
+            }
+            queue.borrow_mut().release(&group, false);
+        }));
+        Box::pin(async { offer.await.unwrap_or(Offer::NotYet) })
     }
 
     fn rule(&self, name: &str) -> Option<Arc<Rule>> {
@@ -455,7 +486,8 @@ impl Matchmaker {
         for Bid { ids, plan, .. } in self.contest.poll_winners() {
             self.begin_formation(ids, plan);
         }
-        self.contest.publish(self.capacity.shared_reservations());
+        self.contest
+            .publish(self.capacity.shared_reservations().iter());
     }
 
     /// Does nothing if one of the tickets has left since the pass began.
@@ -463,7 +495,7 @@ impl Matchmaker {
         if let Some(formations) = &self.formations
             && let Some(group) = self.queue.borrow_mut().group(ids)
         {
-            self.capacity.reserve(&plan);
+            self.capacity.reserve(&plan, &group);
             drop(formations.unbounded_send(Formation { group, plan }));
         }
     }

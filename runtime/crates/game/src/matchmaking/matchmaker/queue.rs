@@ -74,6 +74,8 @@ pub(in crate::matchmaking) struct Group {
     pub(super) unready: RefCell<BTreeSet<String>>,
     /// Whether an actor or a server may already have seats for it.
     pub(super) is_placing: Cell<bool>,
+    /// Whether its server has subtracted the assignment from the room that it offers.
+    pub(in crate::matchmaking) is_counted: Cell<bool>,
     /// Notified when a player accepts or a ticket comes back.
     pub(super) changed: Notify,
     pub(in crate::matchmaking) dissolved: CancellationToken,

@@ -56,6 +56,8 @@ pub(super) struct ServerState {
 pub struct ServerInbox {
     pub(super) kind: Arc<ActorKind>,
     state: Mutex<ServerState>,
+    /// The matches that may be pending assignments which their matchmakers still count too.
+    unreported: Mutex<Vec<String>>,
     /// Owns the offer.
     session: Store,
     key: String,
@@ -118,6 +120,7 @@ impl ServerInbox {
                 &[key[INBOX_PREFIX.len()..].to_owned()],
             )?,
             kind: Arc::clone(kind),
+            unreported: Mutex::new(state.matches.iter().cloned().collect()),
             state: Mutex::new(state),
             session: services.store.session(),
             key,
@@ -187,12 +190,21 @@ impl ServerInbox {
     /// Sets whether a running match wants players.
     pub fn set_backfill(&self, id: &str, is_wanted: bool) {
         self.update(|state| {
-            if is_wanted && state.matches.contains(id) {
-                state.backfill.insert(id.to_owned())
+            if !state.matches.contains(id) {
+                return;
+            }
+            MatchRecord::store_backfill(&self.kind, id, is_wanted);
+            if is_wanted {
+                state.backfill.insert(id.to_owned());
             } else {
-                state.backfill.remove(id)
+                state.backfill.remove(id);
             }
         });
+    }
+
+    /// The last value that any server has given to `set_backfill`, for a match that has moved.
+    pub fn stored_backfill(&self, id: &str) -> Option<bool> {
+        MatchRecord::stored_backfill(&self.kind, id)
     }
 
     /// Counts a match that has moved here, and returns its players.
@@ -213,6 +225,10 @@ impl ServerInbox {
     /// Waits for an assignment. That of a new match takes up room until it is released.
     pub(super) async fn next(&self) -> Result<Proposal, Error> {
         let store = &self.kind.services.store;
+        // Only now is it known that the server counts them: a Redis client need not list them.
+        for id in std::mem::take(&mut *self.unreported.lock()) {
+            Proposal::mark_counted(&self.kind, &id);
+        }
         while !self.kind.services.leaving.is_cancelled() {
             let change = self.listener.next_change();
             // Ids end in a counter, so this is the oldest of one matchmaker.
@@ -226,6 +242,9 @@ impl ServerInbox {
                 && proposal.is_pending()
             {
                 if self.update(|state| state.admit(&proposal)) {
+                    if proposal.plan.backfill.is_none() {
+                        self.unreported.lock().push(proposal.id.clone());
+                    }
                     return Ok(proposal);
                 }
                 self.reject(proposal.id, None);

@@ -4,7 +4,8 @@
 //!
 //! The server accepts and the matchmaker withdraws with `compare_and_set`, so exactly one of them
 //! succeeds. Each ticket points to its proposal before the server can see that. A later matchmaker
-//! therefore finds the proposal and settles it before it queues the ticket again.
+//! therefore finds the proposal, and does not match the ticket again before that is decided. It
+//! *resumes* the wait for a server that still has time to answer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 
 use super::MatchRecord;
 use super::inbox::Delivery;
+use super::record::time_left;
 use crate::actors::error::{MAX_NAME_BYTES, check_name, excerpt};
 use crate::actors::placement::kind::{ActorKind, MAX_REASON_BYTES};
 use crate::actors::seats::seat_assignment::MAX_SEATS;
@@ -51,7 +53,7 @@ const SETTLE_BACKOFF: Duration = Duration::from_secs(1);
 #[derive(Serialize, Deserialize)]
 pub(in crate::matchmaking) struct Proposal {
     pub(super) id: String,
-    pub(super) plan: MatchPlan,
+    pub(in crate::matchmaking) plan: MatchPlan,
     decision: Decision,
 }
 
@@ -79,10 +81,27 @@ impl Proposal {
             decision: Decision::Pending,
         };
         let cause = proposal.deliver(kind, group).await.map_err(failure)?;
+        proposal.conclude(kind, cause).await
+    }
+
+    /// Like `propose`, for a proposal that an earlier matchmaker has delivered.
+    pub(in crate::matchmaking) async fn resume(
+        self,
+        kind: &ActorKind,
+        group: &Group,
+    ) -> Result<Self, Failure> {
+        let left = time_left(kind, &kind.key("proposal", &self.id)).unwrap_or_default();
+        let age = PROPOSAL_TTL.saturating_sub(left);
+        let cause = self.wait_for_server(kind, group, age, None).await;
+        self.conclude(kind, cause).await
+    }
+
+    /// Withdraws the proposal for this cause, unless the server has decided.
+    async fn conclude(self, kind: &ActorKind, cause: Failure) -> Result<Self, Failure> {
         let decided = loop {
             // The server may have accepted, so the tickets must not be freed without a decision.
-            match Self::decide(kind, &proposal.id, Decision::Withdrawn).await {
-                Ok(decided) => break decided.unwrap_or(proposal),
+            match Self::decide(kind, &self.id, Decision::Withdrawn).await {
+                Ok(decided) => break decided.unwrap_or(self),
                 Err(_) => sleep(SETTLE_BACKOFF).await,
             }
         };
@@ -93,34 +112,67 @@ impl Proposal {
         }
     }
 
-    /// Waits for the server. Returns why the proposal is to be withdrawn if it is still pending.
+    /// Stores the proposal, hands it to the server and waits for that.
     async fn deliver(&self, kind: &ActorKind, group: &Group) -> Result<Failure, Error> {
-        let key = kind.key("proposal", &self.id);
-        kind.write_record(&key, self, PROPOSAL_TTL)?;
-        let stored = || kind.services.store.get(&key);
-        let pending = stored();
+        kind.write_record(&kind.key("proposal", &self.id), self, PROPOSAL_TTL)?;
         for ticket in &group.ids {
             kind.write_record(&kind.key("proposed", ticket), &self.id, POINTER_TTL)?;
         }
         kind.replicate().await;
         let delivery = Delivery::start(kind, self.address(), &self.id)?;
+        Ok(self
+            .wait_for_server(kind, group, Duration::ZERO, Some(&delivery))
+            .await)
+    }
+
+    /// Returns why the proposal is to be withdrawn if it is still pending. The server has already
+    /// had `age` to answer.
+    async fn wait_for_server(
+        &self,
+        kind: &ActorKind,
+        group: &Group,
+        age: Duration,
+        delivery: Option<&Delivery<'_>>,
+    ) -> Failure {
+        let key = kind.key("proposal", &self.id);
+        // Comparing the bytes saves parsing them in each round.
+        let stored = || kind.services.store.get(&key);
+        let first = stored();
+        let is_pending = Self::read(kind, &self.id).is_some_and(|it| it.is_pending());
         let since = Instant::now();
         let mut backoff = RETRY_BACKOFF;
-        while stored() == pending && !group.dissolved.is_cancelled() {
-            if self.is_overdue(kind, since.elapsed()) {
-                return Ok(Failure::TimedOut);
+        while is_pending && stored() == first && !group.dissolved.is_cancelled() {
+            let age = age + since.elapsed();
+            if self.is_overdue(kind, age) {
+                return Failure::TimedOut;
             }
-            if since.elapsed() > DELIVERY_TIMEOUT && delivery.is_unclaimed() {
-                return Ok(Failure::NoRoom);
+            if age > DELIVERY_TIMEOUT && delivery.is_some_and(Delivery::is_unclaimed) {
+                return Failure::NoRoom;
             }
+            group.is_counted.set(Self::is_counted(kind, &self.id));
             sleep(backoff.next_span()).await;
         }
-        Ok(Failure::PartyLeft)
+        Failure::PartyLeft
     }
 
     fn is_overdue(&self, kind: &ActorKind, age: Duration) -> bool {
         let is_extended = || kind.read_record(&kind.key("extended", &self.id)) == Some(true);
         age > EXTENDED_ACCEPT_TIMEOUT || age > ACCEPT_TIMEOUT && !is_extended()
+    }
+
+    /// Tells the matchmaker of a pending assignment that the server's offer now counts it.
+    pub(super) fn mark_counted(kind: &ActorKind, id: &str) {
+        if !MatchRecord::is_running(kind, id)
+            && !Self::is_counted(kind, id)
+            && Self::read(kind, id).is_some_and(|it| it.is_pending())
+        {
+            // A node that is full logs that itself.
+            drop(kind.write_record(&kind.key("counted", id), &true, PROPOSAL_TTL));
+        }
+    }
+
+    fn is_counted(kind: &ActorKind, id: &str) -> bool {
+        kind.read_record(&kind.key("counted", id)) == Some(true)
     }
 
     /// Restarts the time that the server has to answer, so that the death of one that is loading a
@@ -307,7 +359,7 @@ impl Proposal {
         self.plan.server.as_deref().unwrap_or_default()
     }
 
-    pub(super) fn is_pending(&self) -> bool {
+    pub(in crate::matchmaking) fn is_pending(&self) -> bool {
         self.decision == Decision::Pending
     }
 

@@ -67,6 +67,18 @@ impl MatchRecord {
         Self::renew(kind, id)
     }
 
+    /// It has a key of its own, because a server may set it before the record exists.
+    pub(super) fn stored_backfill(kind: &ActorKind, id: &str) -> Option<bool> {
+        kind.read_record(&kind.key("wants_backfill", id))
+    }
+
+    pub(super) fn store_backfill(kind: &ActorKind, id: &str, is_wanted: bool) {
+        if Self::stored_backfill(kind, id) != Some(is_wanted) {
+            // A node that is full logs that itself.
+            drop(kind.write_record(&kind.key("wants_backfill", id), &is_wanted, MATCH_TTL));
+        }
+    }
+
     /// How long the match counts as running without another heartbeat.
     pub(in crate::matchmaking) fn heartbeat_left(kind: &ActorKind, id: &str) -> Duration {
         time_left(kind, &kind.key("running", id)).unwrap_or_default()
@@ -81,9 +93,10 @@ impl MatchRecord {
             return Ok(());
         };
         if MATCH_TTL.saturating_sub(left) > RECORD_RENEWAL_INTERVAL {
-            kind.services
-                .store
-                .expire(key, MATCH_TTL.as_secs() as i64)?;
+            for key in [key, kind.key("wants_backfill", id)] {
+                let store = &kind.services.store;
+                store.expire(key, MATCH_TTL.as_secs() as i64)?;
+            }
         }
         kind.write_record(
             &kind.key("running", id),
@@ -143,6 +156,7 @@ impl MatchRecord {
     /// Returns false if the match had ended before.
     pub(crate) fn end(kind: &ActorKind, id: &str) -> bool {
         let _guard = UPDATES.lock();
+        kind.delete_record(&kind.key("wants_backfill", id));
         let Some(record) = Self::read(kind, id) else {
             return false;
         };
@@ -156,7 +170,7 @@ impl MatchRecord {
 }
 
 /// `None` if the key is missing. A key without an expiry is due for one.
-fn time_left(kind: &ActorKind, key: &str) -> Option<Duration> {
+pub(super) fn time_left(kind: &ActorKind, key: &str) -> Option<Duration> {
     match kind.services.store.ttl(key).ok()? {
         Ttl::Missing => None,
         Ttl::Never => Some(Duration::ZERO),
