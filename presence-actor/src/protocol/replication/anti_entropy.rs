@@ -20,6 +20,7 @@ use rand::seq::SliceRandom as _;
 use super::pulls::{Arrival, Push, RequestKind, Source, Stream};
 use crate::format::atomic::Dot;
 use crate::format::dot::OriginIx;
+use crate::format::term_origin;
 use crate::format::wire::{
     self, ExpiryReport, Frame, LINK_PROTOCOL_WITH_EXPIRY_CHECKS, LINK_PROTOCOL_WITH_REFUSALS,
 };
@@ -123,6 +124,11 @@ impl State {
         let is_author = self.node_behind(origin) == peer;
         let stream = self.pulls.stream(origin);
         stream.advance(received, round);
+        // A leader stops its push without notice when this node becomes a voter, and does not make up
+        // for that when it ceases to be one. So an earlier backlog is no reason to wait.
+        if term_origin::is_term(origin) && !stream.is_behind() {
+            stream.reset_patience();
+        }
         stream.record_lag(Source { peer, last }, is_author, round);
         if !self.readiness.is_ready() {
             self.pulls.review(origin);

@@ -359,6 +359,10 @@ impl Stream {
         self.extra_patience = STALL_TIMEOUT_ROUNDS;
     }
 
+    pub(super) fn reset_patience(&mut self) {
+        self.extra_patience = 0;
+    }
+
     fn record_push(&mut self, arrival: Arrival, round: u64) {
         self.record_activity(round);
         self.push = match (arrival, self.push) {

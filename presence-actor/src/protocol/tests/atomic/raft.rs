@@ -289,6 +289,31 @@ fn nodes_beyond_five_do_not_vote_until_a_voter_fails() {
 }
 
 #[test]
+fn a_node_that_has_just_caught_up_soon_asks_for_a_round_that_the_leader_has_not_pushed() {
+    let mut world = cluster(6);
+    let non_voter = world.origin(5);
+    // The same happens to the rounds that are committed while it is briefly a voter.
+    let commit_without_push = |world: &mut World, value| {
+        let peer = world.nodes[0].peers.get_mut(non_voter).unwrap();
+        let cursor = peer.link.cursor.take();
+        drop(set_in_round(world, 0, value));
+        world.flush();
+        world.nodes[0].peers.get_mut(non_voter).unwrap().link.cursor = cursor;
+    };
+    commit_without_push(&mut world, b"1");
+    drop(set_in_round(&mut world, 0, b"2"));
+    world.flush();
+    assert_eq!(world.get_on_all("k").as_deref(), Some("2"));
+
+    commit_without_push(&mut world, b"3");
+    assert_eq!(world.get(5, "k").as_deref(), Some("2"));
+    world.nodes[0].send_vector(non_voter, false);
+    world.flush();
+    world.run_rounds(3);
+    assert_eq!(world.get_on_all("k").as_deref(), Some("3"));
+}
+
+#[test]
 fn a_cluster_shrinks_to_one_node_without_a_timer() {
     let mut world = cluster(4);
     for (count, node) in (1..).zip([0, 2, 1]) {
