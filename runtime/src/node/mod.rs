@@ -43,7 +43,6 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use self::builder::NodeBuilder;
-#[cfg(feature = "redis")]
 pub(crate) use self::builder::warn_of_lost_settings;
 pub use self::lifecycle_results::{LeaveReport, NodeError, Ready, SaveError, StopReason};
 pub(crate) use self::members::MembershipCache;
