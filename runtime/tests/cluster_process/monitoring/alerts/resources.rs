@@ -80,6 +80,30 @@ fn a_starved_leader_is_replaced_and_its_disk_is_not_blamed() {
 }
 
 #[test]
+#[ignore = "needs promtool"]
+fn a_successor_that_is_starved_too_keeps_the_lead_and_is_overloaded() {
+    let all = servers([MAJORITY; 3]);
+    all[0].until_diagnosed("no problems");
+    // The condition ends with the load, so each scrape follows a pause at once.
+    for _ in 0..200 {
+        let Some(leader) = all.iter().find(|it| it.metric("headcount_primary") == 1) else {
+            std::thread::sleep(Duration::from_millis(100));
+            continue;
+        };
+        leader.node.pause();
+        std::thread::sleep(Duration::from_millis(700));
+        leader.node.signal(Signal::CONT);
+        let metrics = scrape(leader);
+        if metrics[r#"headcount_condition{condition="overloaded"}"#] > 0.0 {
+            assert!(fires("Overloaded", &metrics, &metrics));
+            assert!(!leader.node.log_lines("this node is overloaded").is_empty());
+            return;
+        }
+    }
+    panic!("no leader has reported that it is overloaded");
+}
+
+#[test]
 #[ignore = "needs promtool and namespaces"]
 fn low_disk_space_is_reported_while_writes_still_succeed() {
     in_namespaces(|| {
