@@ -238,7 +238,7 @@ test(
   },
 );
 
-test("allowReconnection for a player's former client does not end the placeholder of the current one", async () => {
+test("allowReconnection for a player's former client applies to the placeholder of the current one", async () => {
   const { Game, log } = logging();
   const room = await create(Game);
   const ann = await join(room);
@@ -254,7 +254,6 @@ test("allowReconnection for a player's former client does not end the placeholde
   assert.deepEqual([idsOf(room.clients), messagesOf(ann), log], [idsOf([ann]), [1], []]);
 
   await drop(room, ann);
-  room.allowReconnection(former, 60);
-  room.clients[0].leave(4321);
-  await until(() => log, [4321, "disposed"]);
+  room.allowReconnection(former, 0);
+  await until(() => log, [4003, "disposed"]);
 });

@@ -260,8 +260,9 @@ export class Sessions {
     const { lastHook: hook, heldSince = Infinity } = this.#historyOf(client);
     // A refusal would make the game give up a player whose seat has moved with the room.
     if (this.#isUnloaded && hook?.name !== "onLeave") return createReconnection();
-    const placeholder = this.#seats.stateOf(client, "placeholder");
-    if (placeholder) return this.#allowForPlaceholder(placeholder, seconds);
+    // The game may pass any of the player's former clients.
+    const state = this.#seats.get(client.sessionId)?.state;
+    if (state?.name === "placeholder") return this.#allowForPlaceholder(state, seconds);
     if (hook?.name === "onLeave") this.#noteReconnectionInOnLeave();
     const heldFor = (Date.now() - heldSince) / 1000;
     const reconnection = this.#hold(
@@ -312,8 +313,8 @@ export class Sessions {
     const { sessionId } = client;
     const reconnection = holdSeat(this.#room, client, seconds);
     const state = this.#seats.get(sessionId)?.state;
-    // A plain promise is a refusal. The game may also pass a former client of a player who is a placeholder by now.
-    if (!reconnection.reject || state?.name === "placeholder") return reconnection;
+    // A plain promise is a refusal.
+    if (!reconnection.reject) return reconnection;
     if (state && "reconnection" in state && state.reconnection === reconnection) return reconnection;
     const code = this.#historyOf(client).lastHook?.code;
     const held: Held = { name: "held", client, code, reconnection, isDefault, until: deadlineAfter(seconds) };
