@@ -1,6 +1,7 @@
 //! Backup nodes: where snapshots go, and each combination of failures of a host and its backups.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use headcount::HomeRequires::{Any, Majority};
 use headcount::actors::ActorError;
@@ -86,6 +87,33 @@ fn an_actor_survives_its_host_and_either_backup_node() {
             world.power_off(&backups[seed as usize % 2]);
             let caller = other_than(world, &[&backups[0], &backups[1]]);
             assert_eq!(gold(world, &caller), 15);
+        });
+    }
+}
+
+/// The second node acknowledges an actor's first copy later than the first, or too late to wait for.
+#[test]
+fn the_first_copies_are_confirmed_together_unless_a_backup_node_is_slow() {
+    for (delay_ms, is_awaited) in [(300, true), (900, false)] {
+        run_scenario(cluster::<false>(1, 6), |world| {
+            let [host, first, second] = create_with_copies(world);
+            let mut ids = (0..50).map(|number| format!("b{number}"));
+            let id = ids.find(|id| create(world, "n0", id) == host).unwrap();
+            let delay = Duration::from_millis(delay_ms);
+            world.slow_link(&second, &host, delay..delay + secs(1) / 100);
+            order(world, &host, &id, Order::Add(5));
+            world.until("a confirmed copy", secs(2), |world| {
+                !backups_of(world, &first, &id).is_empty()
+            });
+            if is_awaited {
+                world.run_for(secs(1) / 50);
+                world.power_off(&host);
+                world.power_off(&first);
+                world.run_for(secs(8));
+                assert_eq!(order(world, &second, &id, Order::Read).gold, 5);
+            } else {
+                assert_eq!(backups_of(world, &first, &id), [first]);
+            }
         });
     }
 }

@@ -22,6 +22,9 @@ use crate::copies::record::{self, CopyId, Record};
 /// what three failures can lose, and puts the state of an idle actor on every node.
 const MAX_COPY_AGE: Duration = Duration::from_mins(10);
 
+/// How long an actor's first copy waits for the other backup nodes before it is confirmed alone.
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(500);
+
 /// Where a snapshot goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
@@ -98,12 +101,21 @@ impl OutgoingCopy {
         })
     }
 
+    /// Whether no node is confirmed yet. A restore needs a confirmed node if there is one, so the
+    /// actor would not survive the failure of its host and of a node that was confirmed alone.
+    fn delays_confirmation(&self) -> bool {
+        self.started_at.elapsed() < CONFIRMATION_DELAY
+            && self.nodes.iter().any(|(_, acked)| acked.is_none())
+    }
+
     /// Returns the size of the pointer, or zero if it has not changed.
     fn write_pointer(&self, kind: &ActorKind, claim: &PlacementClaim) -> Result<usize, Error> {
-        let named = self.nodes.iter();
+        let may_confirm = !self.delays_confirmation();
+        let nodes = (self.nodes.iter())
+            .map(|(node, acked)| (node.name.clone(), may_confirm && acked.is_some()));
         let pointer = Pointer {
             epoch: claim.epoch,
-            nodes: (named.map(|(node, acked)| (node.name.clone(), acked.is_some()))).collect(),
+            nodes: nodes.collect(),
         };
         let pointer = pointer.encode(&self.snapshot);
         if kind.own_snapshot(claim).is_some_and(|it| it == pointer) {
@@ -235,6 +247,12 @@ impl ActorCell {
 
     pub(super) fn has_copies(&self) -> bool {
         self.outgoing.lock().copy.is_some()
+    }
+
+    /// Whether the pointer must be updated again, even without another acknowledgement.
+    pub(super) fn delays_confirmation(&self) -> bool {
+        let outgoing = self.outgoing.lock();
+        (outgoing.copy.as_deref()).is_some_and(OutgoingCopy::delays_confirmation)
     }
 
     pub(super) fn has_old_copies(&self) -> bool {

@@ -205,15 +205,20 @@ impl Sender {
             return;
         }
         let plan = self.kind.outbox.plan();
-        let mut paused = Vec::new();
+        let mut postponed = Vec::new();
         let mut bytes = 0;
         for _ in 0..MAX_UPDATES_PER_TICK {
             let Some(id) = self.outdated.pop_first() else {
                 break;
             };
             match self.cells.get(&id) {
-                Some(cell) if cell.can_act() => bytes += cell.update_pointer(&plan),
-                Some(cell) if cell.exit().is_none() => paused.push(Arc::clone(&id)),
+                Some(cell) if cell.can_act() => {
+                    if cell.delays_confirmation() {
+                        postponed.push(Arc::clone(&id));
+                    }
+                    bytes += cell.update_pointer(&plan);
+                }
+                Some(cell) if cell.exit().is_none() => postponed.push(Arc::clone(&id)),
                 Some(_) | None => continue,
             }
             self.queues.values_mut().for_each(|queue| queue.push(&id));
@@ -221,7 +226,7 @@ impl Sender {
                 break;
             }
         }
-        self.outdated.extend(paused);
+        self.outdated.extend(postponed);
     }
 
     fn handle_reply(&mut self, completed: Completed) {
