@@ -113,7 +113,8 @@ fn the_survivor_of_a_cluster_of_two_resumes_the_actors_within_a_second() {
 
 #[test]
 fn a_new_incarnation_ends_the_lease_of_a_host_that_failed_silently() {
-    for seed in seeds(0..3) {
+    // With seed 19, the preferred host does not see that the new incarnation is a new process.
+    for seed in seeds(0..3).chain([19]) {
         run_scenario(cluster(seed, Any), |world| {
             let [host, other, _] = create(world, "a");
             world.run_for(secs(1));

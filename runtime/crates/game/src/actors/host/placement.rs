@@ -40,6 +40,9 @@ use crate::lease::renewal::LeaseTerm;
 /// wait twice as long.
 const PREFERRED_HOST_WAIT: Duration = Duration::from_secs(2);
 
+/// How long a restarted host waits for another to take over the actors of its former process.
+const RESTARTED_HOST_WAIT: Duration = Duration::from_millis(500);
+
 /// How long hosts may need to see each other's claims after a partition heals.
 pub(super) const HEAL_WINDOW: Duration = Duration::from_secs(30);
 
@@ -400,7 +403,15 @@ impl ActorHost {
         }
         let hosts = self.hosts();
         let has_room = self.status().room() > 0;
-        if since.elapsed() >= PREFERRED_HOST_WAIT * if has_room { 1 } else { 2 } {
+        let wait = if !has_room {
+            2 * PREFERRED_HOST_WAIT
+        } else if claim.has_host() && claim.node == *me {
+            // A host that has missed a quick restart waits for this node to resume its instance.
+            RESTARTED_HOST_WAIT
+        } else {
+            PREFERRED_HOST_WAIT
+        };
+        if since.elapsed() >= wait {
             return true;
         }
         // A released claim names the host that is to take over. Otherwise its node has failed, but
