@@ -73,7 +73,7 @@ async fn come_and_go(node: Node, player: u32, mut random: SmallRng) {
             table.most_players = table.most_players.max(players.len());
             table.admissions += 1;
         });
-        sleep(2 * pause()).await;
+        sleep(4 * pause()).await;
         with_state(|table: &mut Table| {
             let position = table.seated.iter().position(|it| *it == player);
             table.seated.swap_remove(position.unwrap());
