@@ -106,7 +106,8 @@ fn spawn_task(
     let queue = Arc::clone(queue);
     // An `async` block that awaited `work` would have room for it twice.
     let task = runtime.spawn(work.map(move |result| match result {
-        Ok(()) => queue.push(stream, QueuedEvent::End),
+        // A subscription's last messages may still be held.
+        Ok(()) => queue.push_in_turn(stream, QueuedEvent::End),
         Err(error) => queue.complete(stream, Err(error)),
     }));
     let spawned = Stream {

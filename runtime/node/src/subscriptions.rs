@@ -1,8 +1,7 @@
 //! Subscriptions to topics and patterns.
 //!
 //! The thread that delivers a message also moves it to JavaScript's queue. A task would cost a
-//! wake-up of the node's thread for each local message. It takes over only if that queue is full, or
-//! if another stream has events that came first.
+//! wake-up of the node's thread for each local message. It takes over only if that queue is full.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -127,7 +126,7 @@ impl Drop for Forwarding {
 
 impl Wake for Forwarder {
     fn wake(self: Arc<Self>) {
-        if self.queue.has_woken_streams() || self.forward().is_ready() {
+        if self.forward().is_ready() {
             self.task.wake();
         }
     }
@@ -146,7 +145,7 @@ impl Forwarder {
                 return Poll::Ready(Stop::Ended);
             };
             let item = QueuedEvent::Item(self.to_value(event));
-            self.queue.push(self.stream, item);
+            self.queue.push_in_turn(self.stream, item);
         }
         Poll::Ready(Stop::QueueFull)
     }

@@ -5,13 +5,13 @@
 //! only when the application stops it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use napi::Status;
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::bridge::held_events::{HeldEvents, Turn};
 use crate::bridge::js_values::{CodedError, ReturnValue};
 
 /// Wakes JavaScript.
@@ -35,6 +35,16 @@ pub(crate) enum QueuedEvent {
     End,
 }
 
+impl QueuedEvent {
+    /// The approximate size of its value in memory.
+    pub(super) fn memory_size(&self) -> usize {
+        match self {
+            Self::Reply(value) | Self::Item(value) => value.memory_size(),
+            Self::Failure(_) | Self::FailureWithOutcome(..) | Self::End => 0,
+        }
+    }
+}
+
 /// Limits on queued stream items. While the queue is below both, it accepts another item of any
 /// size. Beyond them, each stream drops events and reports the gap, as it would for any slow
 /// reader.
@@ -45,11 +55,18 @@ const MAX_QUEUED_BYTES: usize = 64 << 20;
 struct PendingEvents {
     events: Vec<(CallId, QueuedEvent)>,
     bytes: usize,
+    held: HeldEvents,
 }
 
 impl PendingEvents {
     fn is_full(&self) -> bool {
-        self.events.len() >= MAX_QUEUED_EVENTS || self.bytes >= MAX_QUEUED_BYTES
+        self.events.len() + self.held.len() >= MAX_QUEUED_EVENTS
+            || self.bytes + self.held.bytes() >= MAX_QUEUED_BYTES
+    }
+
+    fn push(&mut self, to: CallId, event: QueuedEvent) {
+        self.bytes += event.memory_size();
+        self.events.push((to, event));
     }
 }
 
@@ -58,8 +75,6 @@ pub(crate) struct EventQueue {
     wake: Mutex<Option<Wake>>,
     /// Notified when JavaScript drains a full queue.
     drained: Notify,
-    /// The streams whose tasks are about to run.
-    pub(super) woken_streams: AtomicUsize,
 }
 
 impl EventQueue {
@@ -68,7 +83,6 @@ impl EventQueue {
             pending: Mutex::default(),
             wake: Mutex::new(Some(wake)),
             drained: Notify::new(),
-            woken_streams: AtomicUsize::new(0),
         })
     }
 
@@ -76,19 +90,34 @@ impl EventQueue {
         self.pending.lock().is_full()
     }
 
-    pub(crate) fn has_woken_streams(&self) -> bool {
-        self.woken_streams.load(Ordering::Acquire) != 0
+    pub(crate) fn push(&self, to: CallId, event: QueuedEvent) {
+        self.update(|pending| pending.push(to, event));
     }
 
-    pub(crate) fn push(&self, to: CallId, event: QueuedEvent) {
+    /// Queues an event after those of the streams that have been woken so far.
+    pub(crate) fn push_in_turn(&self, to: CallId, event: QueuedEvent) {
+        self.update(|pending| pending.held.push(to, event));
+    }
+
+    pub(super) fn begin_turn(&self) -> Turn {
+        self.pending.lock().held.begin_turn()
+    }
+
+    pub(super) fn end_turn(&self, turn: Turn) {
+        self.update(|pending| pending.held.end_turn(turn));
+    }
+
+    /// Makes a change, releases the events that no longer wait, and wakes JavaScript for a new batch.
+    fn update(&self, change: impl FnOnce(&mut PendingEvents)) {
         let mut pending = self.pending.lock();
-        if let QueuedEvent::Reply(value) | QueuedEvent::Item(value) = &event {
-            pending.bytes += value.memory_size();
+        let was_empty = pending.events.is_empty();
+        change(&mut pending);
+        while let Some((to, event)) = pending.held.pop() {
+            pending.push(to, event);
         }
-        pending.events.push((to, event));
-        let is_first = pending.events.len() == 1;
+        let is_new_batch = was_empty && !pending.events.is_empty();
         drop(pending);
-        if is_first && let Some(wake) = &*self.wake.lock() {
+        if is_new_batch && let Some(wake) = &*self.wake.lock() {
             wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
         }
     }
@@ -114,8 +143,12 @@ impl EventQueue {
 
     /// Drains the queue. Each event has four elements: its address, its kind and up to two values.
     pub(crate) fn drain(&self) -> Vec<ReturnValue> {
-        let pending = std::mem::take(&mut *self.pending.lock());
-        if pending.is_full() {
+        let mut pending = self.pending.lock();
+        let was_full = pending.is_full();
+        let events = std::mem::take(&mut pending.events);
+        pending.bytes = 0;
+        drop(pending);
+        if was_full {
             self.drained.notify_waiters();
         }
         let encode = |(to, event): (CallId, QueuedEvent)| {
@@ -147,11 +180,12 @@ impl EventQueue {
                 second,
             ]
         };
-        pending.events.into_iter().flat_map(encode).collect()
+        events.into_iter().flat_map(encode).collect()
     }
 
     /// Allows the process to exit. Queued events can still be taken.
     pub(crate) fn close(&self) {
+        self.update(|pending| pending.held.end_all_turns());
         self.wake.lock().take();
     }
 }

@@ -438,3 +438,20 @@ test("a message does not overtake the events of earlier calls", TIMEOUT, async (
     assert.deepEqual(events.splice(0), [`${name} arrived`, `${name} spoke`]);
   }
 });
+
+test("a message does not overtake the events of earlier calls in a burst", TIMEOUT, async () => {
+  const arrivals = new Set();
+  const speakers = [];
+  await presence.watchPresences("square", ({ arrived }) => arrived.forEach((name) => arrivals.add(name)));
+  await presence.subscribe("square", (name) => speakers.push({ name, hasArrived: arrivals.has(name) }));
+  const names = range(5000).map(String);
+  for (const name of names) {
+    void presence.track("square", name);
+    void presence.publish("square", name);
+  }
+  await until(() => speakers.length === names.length);
+  assert.deepEqual(
+    speakers,
+    names.map((name) => ({ name, hasArrived: true })),
+  );
+});
