@@ -534,3 +534,40 @@ fn no_server_gets_a_player_twice_when_the_matchmaker_fails() {
         );
     }
 }
+
+#[test]
+fn a_matchmaker_that_was_just_cut_off_starts_no_second_match_at_the_heal() {
+    let simulation = simulation(1).configure(|it| it.home_requires = HomeRequires::Majority);
+    run_scenario(simulation, |world| {
+        poll_detached(world, "n0", "ann");
+        world.run_for(secs(1));
+        assert_eq!(matchmaker_first(world)[0], "n0");
+        let start = |world: &mut World, node: &str| {
+            serve_with(world, node, ServerOptions::new(node), async |it| {
+                let players = it.teams().concat();
+                it.accept().await.map(|_| players).ok()
+            })
+        };
+        let cut_off = start(world, "n0");
+        world.run_for(secs(1));
+
+        world.partition(&["n0"], &["n1", "n2"]);
+        let _bob = queue(world, "n0", duel, "bob");
+        let connected = start(world, "n2");
+        let cat = queue(world, "n1", duel, "cat");
+        for _ in 0..10 {
+            poll_detached(world, "n1", "ann");
+            world.run_for(secs(1));
+        }
+        wait_for_task(world, cat).unwrap();
+        world.heal();
+        world.run_for(secs(10));
+
+        let started: Vec<_> = [cut_off, connected]
+            .iter()
+            .flat_map(|it| it.take())
+            .flatten()
+            .collect();
+        assert_eq!(started, [["ann", "cat"]]);
+    });
+}

@@ -18,10 +18,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::queue::{Group, Queue};
-use super::seating;
-use crate::actors::ActorError;
+use super::{Matchmaker, seating};
 use crate::actors::calls::router::ActorRouter;
 use crate::actors::seats::seat_assignment::Seating;
+use crate::actors::{ActorError, Here};
 use crate::matchmaking::protocol::Offer;
 use crate::matchmaking::servers::Proposal;
 use crate::matchmaking::{Criteria, Found, Ticket};
@@ -75,14 +75,20 @@ pub(in crate::matchmaking) enum Failure {
 
 /// What the formations of a matchmaker share.
 pub(in crate::matchmaking) struct Formations {
+    here: Here<Matchmaker>,
     matches: ActorRouter,
     queue: Rc<RefCell<Queue>>,
     placements: Semaphore,
 }
 
 impl Formations {
-    pub(in crate::matchmaking) fn new(matches: ActorRouter, queue: Rc<RefCell<Queue>>) -> Self {
+    pub(in crate::matchmaking) fn new(
+        here: Here<Matchmaker>,
+        matches: ActorRouter,
+        queue: Rc<RefCell<Queue>>,
+    ) -> Self {
         Self {
+            here,
             matches,
             queue,
             placements: Semaphore::new(MAX_CONCURRENT_PLACEMENTS),
@@ -139,7 +145,8 @@ impl Formations {
     async fn place(&self, group: &Group, plan: &MatchPlan) -> Result<(), Failure> {
         let kind = &self.matches.kind;
         if plan.server.is_some() {
-            let accepted = Proposal::propose(kind, group, plan).await?;
+            let has_lease = || self.here.0.cell.can_act();
+            let accepted = Proposal::propose(kind, group, plan, has_lease).await?;
             for (id, ticket) in group.ids.iter().zip(plan.new_tickets()) {
                 self.queue.borrow_mut().end(id, accepted.offer_for(ticket));
             }

@@ -148,6 +148,7 @@ impl Actor for Matchmaker {
         let (sender, receiver) = mpsc::unbounded();
         self.formations = Some(sender);
         let formations = Rc::new(Formations::new(
+            self.here.clone(),
             self.matches.clone(),
             Rc::clone(&self.queue),
         ));

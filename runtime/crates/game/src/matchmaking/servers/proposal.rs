@@ -6,6 +6,9 @@
 //! succeeds. Each ticket points to its proposal before the server can see that. A later matchmaker
 //! therefore finds the proposal, and does not match the ticket again before that is decided. It
 //! *resumes* the wait for a server that still has time to answer.
+//!
+//! With `majority`, the pointers are committed first. Otherwise a server beside a matchmaker that has
+//! just been cut off could accept at the heal what the successor has never seen.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,6 +76,7 @@ impl Proposal {
         kind: &ActorKind,
         group: &Group,
         plan: &MatchPlan,
+        has_lease: impl Fn() -> bool,
     ) -> Result<Self, Failure> {
         let failure = |error: Error| Failure::Error(error.into());
         let proposal = Self {
@@ -80,7 +84,13 @@ impl Proposal {
             plan: plan.clone(),
             decision: Decision::Pending,
         };
-        let cause = proposal.deliver(kind, group).await.map_err(failure)?;
+        proposal.store(kind, group).map_err(failure)?;
+        let cause = match proposal.commit(kind, group).await {
+            // A successor can only start after the commit, so it finds the pointers.
+            Ok(true) if has_lease() => proposal.deliver(kind, group).await.map_err(failure)?,
+            Ok(_) => Failure::PartyLeft,
+            Err(error) => failure(error),
+        };
         proposal.conclude(kind, cause).await
     }
 
@@ -112,13 +122,33 @@ impl Proposal {
         }
     }
 
-    /// Stores the proposal, hands it to the server and waits for that.
-    async fn deliver(&self, kind: &ActorKind, group: &Group) -> Result<Failure, Error> {
+    fn store(&self, kind: &ActorKind, group: &Group) -> Result<(), Error> {
         kind.write_record(&kind.key("proposal", &self.id), self, PROPOSAL_TTL)?;
         for ticket in &group.ids {
             kind.write_record(&kind.key("proposed", ticket), &self.id, POINTER_TTL)?;
         }
+        Ok(())
+    }
+
+    /// Replicates what `store` has written. Returns false if another matchmaker has taken over.
+    async fn commit(&self, kind: &ActorKind, group: &Group) -> Result<bool, Error> {
         kind.replicate().await;
+        let services = &kind.services;
+        let Some(ticket) = group.ids.last().filter(|_| services.requires_majority()) else {
+            return Ok(true);
+        };
+        // A node applies this after the write that it replaces, and so after all earlier ones.
+        let key = kind.key("proposed", ticket);
+        let pointer = json::record(&self.id);
+        let seconds = POINTER_TTL.as_secs() as i64;
+        services
+            .store
+            .compare_and_set_ex(&key, Some(pointer.as_bytes()), &pointer, seconds)
+            .await
+    }
+
+    /// Hands the proposal to the server and waits for that.
+    async fn deliver(&self, kind: &ActorKind, group: &Group) -> Result<Failure, Error> {
         let delivery = Delivery::start(kind, self.address(), &self.id)?;
         Ok(self
             .wait_for_server(kind, group, Duration::ZERO, Some(&delivery))
