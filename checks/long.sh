@@ -103,7 +103,7 @@ long_manual() {
 long_processes() {
     step "a hundred rolling restarts, ten kills among fifty nodes, and forty full cluster shutdowns" \
         cargo test "${optimised_flags[@]}" --test cluster_process -- --ignored --test-threads 1 \
-        restarts:: log:: full_shutdown::
+        membership::restarts:: membership::log:: full_shutdown::
     step "300 matches on three processes, under kills, pauses and restarts" \
         cargo test "${optimised_flags[@]}" --test cluster_process -- --ignored soak::
     if has_namespaces; then
