@@ -116,6 +116,11 @@ impl ReplyCache {
     }
 
     pub(crate) fn acknowledge(&mut self, caller: Origin, through: u64) {
+        // Each snapshot acknowledges its sender's calls. A sender that has made none must not become a
+        // caller, or a node that restores the snapshot from its file would wait for it.
+        if through == 0 {
+            return;
+        }
         let caller = self.callers.entry(caller).or_default();
         caller.acked = caller.acked.max(through);
         let acked = caller.acked;

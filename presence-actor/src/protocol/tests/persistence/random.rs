@@ -121,6 +121,15 @@ fn run(oplog_bytes: usize, steps: &[Step]) {
     assert_eq!(cluster.smembers_on_all("counted").len(), counted.min(1));
 }
 
+/// The second run of node 0 sends node 1 a snapshot, and leaves without having written anything.
+#[test]
+fn a_restored_node_does_not_wait_for_the_forgotten_sender_of_a_snapshot() {
+    use Step::{Crash, Increment, Leave, Restart, Rounds};
+    let restarts = [Increment(0), Restart(0), Restart(1), Restart(2)];
+    let leave_and_crash = [Leave(0), Restart(0), Rounds(17), Crash(1)];
+    run(0, &[restarts, leave_and_crash].concat());
+}
+
 proptest! {
     #![proptest_config(test_config())]
 
