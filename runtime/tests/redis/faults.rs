@@ -685,7 +685,8 @@ async fn idle_connections_that_are_closed_are_reopened_before_use() {
     for n in 1..=5 {
         for proxy in [&data, &publish] {
             let before = proxy.accepted();
-            proxy.close_idle_after(Duration::from_millis(20));
+            // Long enough for the probe after a reconnect, whose failure would cause a gap.
+            proxy.close_idle_after(Duration::from_millis(250));
             until("there is another connection", || async {
                 proxy.accepted() > before
             })
