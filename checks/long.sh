@@ -403,6 +403,8 @@ long_deploy() {
 }
 
 long_benchmarks() {
+    install_from_conda_forge valkey-server 9.1
+    needs "the benchmarks" valkey-server redis-benchmark node npm || return
     step "benchmarks" cargo bench --locked -p headcount --all-features
     step "benchmark of the simulator" cargo bench --profile long --locked -p headcount-simulations --bench virtual_minute
 }
