@@ -2,6 +2,8 @@
 //!
 //! A watch queues its events from a task, and a message needs none. So that the message does not
 //! overtake them, it is held until those tasks have run. Streams that are woken later do not delay it.
+//! Nor does a stream that waits for room in a full queue, because a busy watch could then starve all
+//! subscriptions.
 
 use std::collections::{BTreeSet, VecDeque};
 

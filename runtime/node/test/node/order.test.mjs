@@ -455,3 +455,40 @@ test("a message does not overtake the events of earlier calls in a burst", TIMEO
     names.map((name) => ({ name, hasArrived: true })),
   );
 });
+
+test("a message does not overtake the key changes of earlier calls in a burst", TIMEOUT, async () => {
+  let score;
+  const scores = [];
+  await presence.watch("score", (change) => (score = Number(change.new)));
+  await presence.subscribe("goals", (goal) => scores.push({ goal, isCounted: score >= Number(goal) }));
+  const goals = range(500).map(String);
+  for (const goal of goals) {
+    void presence.set("score", goal);
+    void presence.publish("goals", goal);
+  }
+  await until(() => scores.length === goals.length);
+  assert.deepEqual(
+    scores,
+    goals.map((goal) => ({ goal, isCounted: true })),
+  );
+});
+
+test("messages that wait for earlier events count towards the event queue's limit", TIMEOUT, async (t) => {
+  const behind = await startNode({ limits: { subscriberQueue: 1 } });
+  t.after(() => behind.kill());
+  const { presence } = behind;
+  const [arrivals, speakers] = [[], []];
+  let missed = 0;
+  await presence.watchPresences("stage", ({ arrived }) => arrivals.push(...arrived));
+  await presence.subscribe("stage", (text) => speakers.push(Number(text)), { gap: (count) => (missed += count) });
+  for (const name of range(150).map(String)) {
+    void presence.track("stage", name);
+    void presence.publish("stage", name.padEnd(1 << 20));
+  }
+  await until(() => [arrivals.length, speakers.length + missed], [150, 150]);
+  assert.ok(speakers.length <= 70, `${speakers.length} messages of 1 MiB were queued`);
+  assert.deepEqual(
+    speakers,
+    speakers.toSorted((a, b) => a - b),
+  );
+});
