@@ -19,7 +19,8 @@ use crate::harness::process::{cpu_micros, resident_mb};
 use crate::harness::servers::{PROGRAM, connect};
 use crate::ports::free_port;
 
-const SIZES: [usize; 4] = [10, 30, 60, 100];
+/// With the default settings, 100 nodes overload two cores, and the benchmark then takes many minutes.
+const SIZES: [usize; 3] = [10, 30, 60];
 const SEEDS: usize = 3;
 const FORMING_TIMEOUT: Duration = Duration::from_mins(2);
 const WINDOW: Duration = Duration::from_secs(5);
