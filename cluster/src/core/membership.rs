@@ -13,7 +13,7 @@
 //!    the grace period passes *while this node runs*.
 //!
 //! On the minority side of a partition, a member that times out is only
-//! [suspended](super::keep_majority), and may return.
+//! suspended (`keep_majority.rs`), and may return.
 //!
 //! In invariant 4, a pause of this process does not count towards the grace period, because the
 //! process received nothing during it. After a pause, it suspects no other node until it has been

@@ -4,7 +4,7 @@
 //! joins rooms, and receives the packets that any node sends to those rooms. Room membership is
 //! stored in ephemeral entries owned by the socket's session, so every node can answer queries from
 //! its own replica, and a failed node's sockets disappear everywhere. A packet is sent once to each
-//! node that [may have](routing) a selected socket, and is held through an outage like any message.
+//! node that may have a selected socket (`routing`), and is held through an outage like any message.
 //! With the Redis backend, the same entries are stored in Redis and packets go to all nodes.
 //!
 //! Invariant: the stored entries match the local sockets' room membership, because both change in
