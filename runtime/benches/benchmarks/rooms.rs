@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use headcount::{Node, Rooms, Socket};
+use headcount::{Node, RedisPresence, Rooms, Socket};
 
 use crate::harness::measure::{ROUNDS, median, start};
 use crate::redis_server::Server;
@@ -59,7 +59,7 @@ pub(crate) fn run() {
         let (mut nodes, mut rooms) = (Vec::new(), Vec::new());
         for name in ["a", "b", "c"] {
             let node = Node::builder(name)
-                .redis(server.options())
+                .redis(RedisPresence::builder().host("127.0.0.1", server.port))
                 .start()
                 .await
                 .expect("a node");
