@@ -403,6 +403,8 @@ long_deploy() {
 }
 
 long_benchmarks() {
+    # The manual's figures compare with Valkey, whose package also has a `redis-server`.
+    local PATH=$tools/valkey-server/bin:$PATH
     install_from_conda_forge valkey-server 9.1
     needs "the benchmarks" valkey-server redis-benchmark node npm || return
     step "benchmarks" cargo bench --locked -p headcount --all-features
