@@ -473,7 +473,7 @@ test("a message does not overtake the key changes of earlier calls in a burst", 
   );
 });
 
-test("messages that wait for earlier events count towards the event queue's limit", TIMEOUT, async (t) => {
+test("a full event queue drops messages, counts them, and keeps a topic's order", TIMEOUT, async (t) => {
   const behind = await startNode({ limits: { subscriberQueue: 1 } });
   t.after(() => behind.kill());
   const { presence } = behind;
