@@ -40,6 +40,15 @@ async fn rolling_restart(requires: HomeRequires, restarts: usize) {
         .connect("alice", "")
         .await
         .unwrap();
+    // `connect` does not wait for replication, and the emitter may fail over to any node.
+    for address in &addresses {
+        let emitter = Emitter::connect_to("test", address).await.unwrap();
+        until("the node knows the socket", async || {
+            let sockets = emitter.to("alice").fetch_sockets().await.unwrap();
+            !sockets.is_empty()
+        })
+        .await;
+    }
     let emitter = Emitter::connect_to("test", &addresses[..]).await.unwrap();
 
     let is_over = Cell::new(false);
@@ -67,13 +76,10 @@ async fn rolling_restart(requires: HomeRequires, restarts: usize) {
         }
     }));
     let emitting = async {
-        until("the socket is known", async || {
-            let sockets = emitter.to("alice").fetch_sockets().await.unwrap();
-            !sockets.is_empty()
-        })
-        .await;
         for turn in turns() {
-            assert_eq!(emitter.to("alice").broadcast(turn.to_string()).await, Ok(1));
+            let reached = emitter.to("alice").broadcast(turn.to_string()).await;
+            let node = emitter.node();
+            assert_eq!(reached, Ok(1), "{requires}: packet {turn} through {node:?}");
             let received = socket.recv().await;
             assert!(
                 matches!(&received, Some(SocketEvent::Packet(it)) if it.payload == turn.to_string()),
