@@ -50,9 +50,9 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A call that the failed node may have received returns an error, because its outcome is unknown.
 /// Use [`ClientError::may_have_been_executed`] to distinguish it from a call that is safe to retry.
 ///
-/// A node's graceful leave fails no call. If a node with selected sockets crashes, calls reach the
-/// other sockets but return an error, until the crash is detected. Once a node is Down or has no
-/// link, calls no longer wait for it.
+/// A node's graceful leave fails only the calls that it cannot answer within a second. If a node
+/// with selected sockets crashes, calls reach the other sockets but return an error, until the crash
+/// is detected. Once a node is Down or has no link, calls no longer wait for it.
 #[derive(Clone)]
 pub struct Emitter {
     client: Arc<RpcClient>,
