@@ -5,14 +5,17 @@
 //! message on each link after all of its writes, and its peers drop its ephemeral entries. (A node
 //! that is merely silent stays Down for the whole grace period instead.) A leave is not checked if
 //! the leaving node may have an unanswered pop at a home node that it considers Down, or while the
-//! majority is lost, because the leave waits for the pop's outcome.
+//! majority is lost, because the leave waits for the pop's outcome. It may take longer if the node
+//! holds a message for one that has lost power, because that looks like a partition.
 
 use headcount::MemberState;
+use headcount::node::LEAVE_DEADLINE;
 use headcount_cluster::Origin;
 
-use crate::shared::plan::commands;
+use crate::shared::plan::{Fault, commands};
 use crate::verification::checkers::Verdict;
 use crate::verification::checkers::atomic::pops_in_doubt::is_pop_in_doubt;
+use crate::verification::checkers::messages::topics::publication;
 use crate::verification::checkers::stable_periods::Stability;
 use crate::verification::history::{
     History, NodeSample, Process, ProcessEnd, RequestRecord, Sample,
@@ -21,6 +24,15 @@ use crate::verification::history::{
 /// The time limit for a leave. It covers flushing writes, their acknowledgement and the leave
 /// message, at up to half a second for each message, plus the delay until the next sample.
 const LEAVE_TIMEOUT_MS: u64 = 2_500;
+
+/// How long a leaving node waits to deliver the messages that it holds.
+const FLUSH_TIMEOUT_MS: u64 = LEAVE_DEADLINE.as_millis() as u64 / 2;
+
+/// How long messages are held for a node that has lost power: 40 s after its link has timed out.
+const HOLD_MS: u64 = 45_000;
+
+/// A message that was published this long before a power loss may not have been acknowledged.
+const RECEIPT_DELAY_MS: u64 = 1_000;
 
 /// No other node may have started or stopped within this time before a checked leave.
 const ISOLATION_MS: u64 = 5_000;
@@ -42,10 +54,13 @@ fn check_leave(stability: &Stability, history: &History, leaver: &Process, verdi
     let Some((left_at, ProcessEnd::Left)) = leaver.until else {
         return;
     };
-    let gone_by = left_at + LEAVE_TIMEOUT_MS;
     let Some(before) = history.samples.iter().rfind(|sample| sample.at < left_at) else {
         return;
     };
+    let mut gone_by = left_at + LEAVE_TIMEOUT_MS;
+    if may_hold_message(history, leaver, before) {
+        gone_by += FLUSH_TIMEOUT_MS;
+    }
     let Some(after) = history.samples.iter().find(|sample| sample.at >= gone_by) else {
         return;
     };
@@ -103,6 +118,22 @@ fn check_leave(stability: &Stability, history: &History, leaver: &Process, verdi
             )
         });
     }
+}
+
+/// Whether the leaving node has published since another lost power, which has not started again.
+fn may_hold_message(history: &History, leaver: &Process, before: &Sample) -> bool {
+    let has_published_since = |since: u64| {
+        let requests = history.asked.iter();
+        requests
+            .filter(|request| request.process == Some(leaver.origin))
+            .filter_map(publication)
+            .any(|published| published.at + RECEIPT_DELAY_MS >= since)
+    };
+    history.plan.faults().any(|(at, fault)| {
+        matches!(fault, Fault::PowerOff { node } if before.nodes[*node].is_none())
+            && (at..=at + HOLD_MS).contains(&before.at)
+            && has_published_since(at)
+    })
 }
 
 /// Whether the leaving node may have an unanswered pop at a node that it considers Down.

@@ -323,6 +323,36 @@ fn a_leaving_node_must_be_gone_promptly_and_its_writes_must_survive() {
 }
 
 #[test]
+fn a_leave_may_take_longer_only_while_it_holds_a_message_for_a_vanished_node() {
+    let mut steps = StepList(Vec::new());
+    let topic = "news".to_owned();
+    steps.request(6_000, 1, 1, ClientRequest::Subscribe { topic });
+    steps.0.push(Step {
+        at_ms: 8_000,
+        event: plan::Event::Fault(Fault::PowerOff { node: 1 }),
+    });
+    steps.command(13_000, 0, 2, HandleKind::Shared, "PUBLISH news held");
+    let mut plan = leave_plan();
+    plan.steps.splice(..0, steps.0);
+    let history = play(&plan, &mut CoreWorld::of(&plan));
+    let verdict = leave::check(&history);
+    assert!(verdict.is_kept() && verdict.judged > 0, "{verdict:?}");
+
+    let mut published_before = history.clone();
+    let publish = find_request(&mut published_before, "PUBLISH news held");
+    (publish.at, publish.answer) = (6_500, Some((6_500, Ok(Reply::Integer(1)))));
+    assert!(!leave::check(&published_before).is_kept());
+
+    let mut never_gone = history;
+    let leaver = find_request(&mut never_gone, "PUBLISH news held").process;
+    for sample in never_gone.samples.iter_mut().filter(|it| it.at > 15_000) {
+        let members = &mut node_mut(sample, 0).members;
+        members.insert(leaver.unwrap(), MemberState::Up);
+    }
+    assert!(!leave::check(&never_gone).is_kept());
+}
+
+#[test]
 fn without_a_majority_only_an_unresolved_pop_excuses_a_slow_leave() {
     let mut history = play(&leave_plan(), &mut CoreWorld::of(&leave_plan()));
     history.plan.settings.home_requires = HomeRequires::Majority;
