@@ -27,17 +27,32 @@ after(() => {
   node.kill();
 });
 
-/** Returns a new key whose atomic commands do not complete on the calling node. */
-async function remoteKey(from = presence) {
+/**
+ * Returns a new key whose home is another node. Unless that is paused, a call may still complete at once: the reply can
+ * arrive before the native call returns.
+ */
+async function remoteKey(caller = node) {
+  const countWrites = () => caller.stats().presence.local_ops;
   let key;
   await until(async () => {
     key = `key:${Math.random()}`;
-    await from.atomic().incr(key);
-    const isRemote = from.atomic().increment(key, 1) instanceof Promise;
-    await from.del(key);
+    const before = countWrites();
+    await caller.presence.atomic().incr(key);
+    const isRemote = countWrites() === before;
+    await caller.presence.del(key);
     return isRemote;
   });
   return key;
+}
+
+/** Starts a pop that holds its key, which only a later turn of the event loop can release. Returns both. */
+function startPendingPop(from) {
+  for (const deadline = performance.now() + HUNG_MS; performance.now() < deadline;) {
+    const key = `key:${Math.random()}`;
+    const pop = from.lpop(key);
+    if (!from.isFree(key)) return [key, pop];
+  }
+  assert.fail("every pop completed at once");
 }
 
 async function whilePaused(action) {
@@ -375,7 +390,7 @@ test("save and leave follow the waiting calls, and a kill rejects them", TIMEOUT
   t.after(() => fs.rmSync(dataDir, { recursive: true }));
   const leaving = await startNode({ ...PATIENT, name: "leaving", dataDir }, [node]);
   t.after(() => leaving.kill());
-  const key = await remoteKey(leaving.presence);
+  const key = await remoteKey(leaving);
   const rateLimit = (caller) => range(3).flatMap(() => [caller.atomic().incr(key), caller.expire(key, 1000)]);
 
   const calls = rateLimit(leaving.presence);
@@ -388,12 +403,8 @@ test("save and leave follow the waiting calls, and a kill rejects them", TIMEOUT
   await until(() => presence.get(key), "6");
 
   const killed = await startNode(PATIENT, [node]);
-  const stalled = await remoteKey(killed.presence);
-  const rejected = [
-    killed.presence.lpop(stalled),
-    killed.presence.set(stalled, "never"),
-    killed.presence.lpop(stalled),
-  ];
+  const [stalled, pop] = startPendingPop(killed.presence);
+  const rejected = [pop, killed.presence.set(stalled, "never"), killed.presence.lpop(stalled)];
   killed.kill();
   await Promise.all(rejected.map((call) => assert.rejects(call, { code: "CLOSED" })));
 });
