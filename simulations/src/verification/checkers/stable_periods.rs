@@ -29,6 +29,10 @@ pub(super) const SAMPLE_INTERVAL_MS: u64 = 1_000;
 /// How long a leaving process may keep running.
 const LEAVE_TIMEOUT_MS: u64 = LEAVE_DEADLINE.as_millis() as u64;
 
+/// The longest time that a leaving process waits for replies from home nodes, and to deliver the
+/// messages that it holds.
+pub(super) const FLUSH_TIMEOUT_MS: u64 = LEAVE_TIMEOUT_MS / 2;
+
 /// The longest message delay that affects neither links nor the failure detector.
 pub(super) const MAX_HARMLESS_DELAY_MS: u32 = 500;
 

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use headcount::node::LEAVE_DEADLINE;
 use headcount::{Command, Error, Reply};
 
 use super::anomalies::{Anomalies, span};
@@ -11,13 +10,11 @@ use super::{Executed, KeyRequests, check_distinct, describe, executed, is_read};
 use crate::shared::plan::HomeRequires;
 use crate::shared::plan::commands;
 use crate::verification::checkers::Verdict;
+use crate::verification::checkers::stable_periods::FLUSH_TIMEOUT_MS;
 use crate::verification::history::{KeyContents, RequestRecord};
 
 /// How long a home node may take to learn that a caller has cancelled.
 const CANCEL_DELAY_MS: u64 = 2_000;
-
-/// The longest time that a leaving process waits for replies from home nodes.
-const FLUSH_TIMEOUT_MS: u64 = LEAVE_DEADLINE.as_millis() as u64 / 2;
 
 /// A list that is only pushed to and popped from, with the results.
 struct Queue<'a> {

@@ -9,14 +9,13 @@
 //! holds a message for one that has lost power, because that looks like a partition.
 
 use headcount::MemberState;
-use headcount::node::LEAVE_DEADLINE;
 use headcount_cluster::Origin;
 
 use crate::shared::plan::{Fault, commands};
 use crate::verification::checkers::Verdict;
 use crate::verification::checkers::atomic::pops_in_doubt::is_pop_in_doubt;
-use crate::verification::checkers::messages::topics::publication;
-use crate::verification::checkers::stable_periods::Stability;
+use crate::verification::checkers::messages::topics::{publication, subscriptions};
+use crate::verification::checkers::stable_periods::{FLUSH_TIMEOUT_MS, Stability};
 use crate::verification::history::{
     History, NodeSample, Process, ProcessEnd, RequestRecord, Sample,
 };
@@ -24,9 +23,6 @@ use crate::verification::history::{
 /// The time limit for a leave. It covers flushing writes, their acknowledgement and the leave
 /// message, at up to half a second for each message, plus the delay until the next sample.
 const LEAVE_TIMEOUT_MS: u64 = 2_500;
-
-/// How long a leaving node waits to deliver the messages that it holds.
-const FLUSH_TIMEOUT_MS: u64 = LEAVE_DEADLINE.as_millis() as u64 / 2;
 
 /// How long messages are held for a node that has lost power: 40 s after its link has timed out.
 const HOLD_MS: u64 = 45_000;
@@ -57,19 +53,28 @@ fn check_leave(stability: &Stability, history: &History, leaver: &Process, verdi
     let Some(before) = history.samples.iter().rfind(|sample| sample.at < left_at) else {
         return;
     };
-    let mut gone_by = left_at + LEAVE_TIMEOUT_MS;
-    if may_hold_message(history, leaver, before) {
-        gone_by += FLUSH_TIMEOUT_MS;
-    }
-    let Some(after) = history.samples.iter().find(|sample| sample.at >= gone_by) else {
+    let sample_after = |delay_ms: u64| {
+        let mut samples = history.samples.iter();
+        samples.find(|sample| sample.at >= left_at + delay_ms)
+    };
+    let wait_ms = if may_hold_message(history, leaver, before) {
+        FLUSH_TIMEOUT_MS
+    } else {
+        0
+    };
+    let (Some(usual), Some(after)) = (
+        sample_after(LEAVE_TIMEOUT_MS),
+        sample_after(LEAVE_TIMEOUT_MS + wait_ms),
+    ) else {
         return;
     };
+    // A process that starts or ends during the wait does not prolong it, so it excuses nothing.
     let is_isolated = history
         .processes
         .iter()
         .filter(|other| other.origin != leaver.origin)
         .all(|other| {
-            let is_near = |at: u64| (left_at.saturating_sub(ISOLATION_MS)..=after.at).contains(&at);
+            let is_near = |at: u64| (left_at.saturating_sub(ISOLATION_MS)..=usual.at).contains(&at);
             !is_near(other.from) && other.until.is_none_or(|(until, _)| !is_near(until))
         });
     if !is_isolated
@@ -120,20 +125,34 @@ fn check_leave(stability: &Stability, history: &History, leaver: &Process, verdi
     }
 }
 
-/// Whether the leaving node has published since another lost power, which has not started again.
+/// Whether the leaving node has published for a node that has lost power and not started again.
 fn may_hold_message(history: &History, leaver: &Process, before: &Sample) -> bool {
-    let has_published_since = |since: u64| {
-        let requests = history.asked.iter();
-        requests
-            .filter(|request| request.process == Some(leaver.origin))
-            .filter_map(publication)
-            .any(|published| published.at + RECEIPT_DELAY_MS >= since)
-    };
     history.plan.faults().any(|(at, fault)| {
-        matches!(fault, Fault::PowerOff { node } if before.nodes[*node].is_none())
-            && (at..=at + HOLD_MS).contains(&before.at)
-            && has_published_since(at)
+        matches!(*fault, Fault::PowerOff { node }
+            if before.nodes[node].is_none()
+                && (at..=at + HOLD_MS).contains(&before.at)
+                && has_published_for(history, leaver, node, at))
     })
+}
+
+/// Whether the leaving node has published, since a node lost power, on a topic to which that node's
+/// last process had subscribed.
+fn has_published_for(history: &History, leaver: &Process, node: usize, lost_at: u64) -> bool {
+    let mut vanished = subscriptions(history);
+    vanished.retain(|subscription| {
+        let request = subscription.request;
+        let ended_at = request.process.and_then(|it| history.ended_at(it));
+        request.node == node && request.at <= lost_at && ended_at >= Some(lost_at)
+    });
+    let requests = history.asked.iter();
+    requests
+        .filter(|request| request.process == Some(leaver.origin))
+        .filter_map(publication)
+        .filter(|published| published.at + RECEIPT_DELAY_MS >= lost_at)
+        .any(|published| {
+            let mut targets = vanished.iter().map(|subscription| subscription.target);
+            targets.any(|target| target.matches_topic(&published.topic))
+        })
 }
 
 /// Whether the leaving node may have an unanswered pop at a node that it considers Down.

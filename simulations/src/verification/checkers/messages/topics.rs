@@ -118,7 +118,7 @@ impl<'a> SubscriptionTarget<'a> {
     }
 
     /// Whether it matches a topic.
-    pub(super) fn matches_topic(self, topic: &[u8]) -> bool {
+    pub(crate) fn matches_topic(self, topic: &[u8]) -> bool {
         match self {
             Self::Topic(name) => name.as_bytes() == topic,
             Self::Pattern(pattern) => glob::matches(pattern.as_bytes(), topic),

@@ -2,6 +2,7 @@
 //! complete.
 
 use super::*;
+use crate::verification::history::Process;
 
 #[test]
 fn acknowledged_writes_must_survive() {
@@ -343,12 +344,28 @@ fn a_leave_may_take_longer_only_while_it_holds_a_message_for_a_vanished_node() {
     (publish.at, publish.answer) = (6_500, Some((6_500, Ok(Reply::Integer(1)))));
     assert!(!leave::check(&published_before).is_kept());
 
+    let mut other_topic = history.clone();
+    find_request(&mut other_topic, "PUBLISH news held").ask = ClientRequest::Command {
+        via: HandleKind::Shared,
+        words: "PUBLISH sports held".to_owned(),
+    };
+    assert!(!leave::check(&other_topic).is_kept());
+
     let mut never_gone = history;
     let leaver = find_request(&mut never_gone, "PUBLISH news held").process;
     for sample in never_gone.samples.iter_mut().filter(|it| it.at > 15_000) {
         let members = &mut node_mut(sample, 0).members;
         members.insert(leaver.unwrap(), MemberState::Up);
     }
+    assert!(!leave::check(&never_gone).is_kept());
+
+    // A start during the wait does not exempt the leave from the check.
+    never_gone.processes.push(Process {
+        node: 1,
+        origin: Origin(77),
+        from: 19_000,
+        until: None,
+    });
     assert!(!leave::check(&never_gone).is_kept());
 }
 
