@@ -5,24 +5,19 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::join_all;
-use headcount::HomeRequires;
-use headcount::actors::{ActorError, Found};
+use headcount::actors::ActorError;
+use headcount::{HomeRequires, Presence as _};
 use headcount_simulations::{World, seeds};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use super::servers::Queued;
 use crate::actors::tally::{
     NODES, cluster, collect_updates, on, run_default, run_scenario, spawn, tallies, wait_for_task,
 };
 use crate::inspect::{secs, value};
 
-fn queue(
-    world: &mut World,
-    node: &str,
-    seats: usize,
-    party: &str,
-    rating: i32,
-) -> JoinHandle<Result<Found, ActorError>> {
+fn queue(world: &mut World, node: &str, seats: usize, party: &str, rating: i32) -> Queued {
     let party: Vec<String> = party.split(' ').map(str::to_owned).collect();
     spawn(world, node, async move |node| {
         tallies(&node)
@@ -174,4 +169,63 @@ fn each_player_of_a_crowd_is_in_one_group_or_waits() {
 #[ignore = "for ./test --long"]
 fn each_of_ten_thousand_players_is_in_one_group_or_waits() {
     check_crowd(0, 10_000);
+}
+
+/// Queues ann and bob on the matchmaker's node, and cuts that off before the others have their offer.
+/// Returns that node first, and ann's call.
+fn cut_off_with_an_offer(world: &mut World) -> ([&'static str; 3], Queued) {
+    let nodes @ [host, others @ ..] = matchmaker_first(world);
+    let ann = queue(world, host, 2, "ann", 0);
+    world.run_for(secs(1));
+    let tickets = world.read(host, async |it| {
+        let key = "headcount:open_tickets:1:tally:ann";
+        it.hgetall(key).await.unwrap().into_iter().next()
+    });
+    let ticket = String::from_utf8_lossy(&tickets.unwrap().0).into_owned();
+    let offer = format!("headcount:offer:1:tally:{ticket}");
+
+    drop(queue(world, host, 2, "bob", 0));
+    world.until("an offer", secs(5), |it| value(it, host, &offer).is_some());
+    world.partition(&[host], &others);
+    world.run_for(secs(1));
+    assert_eq!(value(world, others[0], &offer), None);
+    (nodes, ann)
+}
+
+fn cancel_ann(world: &mut World, node: &str) -> JoinHandle<Result<bool, ActorError>> {
+    spawn(world, node, async |node| {
+        node.matchmaking("tally").cancel("ann").await
+    })
+}
+
+#[test]
+fn with_majority_a_cancellation_holds_against_the_offer_of_a_matchmaker_that_was_cut_off() {
+    run_scenario(cluster(1, HomeRequires::Majority), |world| {
+        let ([host, other, _], ann) = cut_off_with_an_offer(world);
+        let on_minority_side = cancel_ann(world, host);
+        world.run_for(secs(7));
+        assert!(!on_minority_side.is_finished() || wait_for_task(world, on_minority_side).is_err());
+        let cancelling = cancel_ann(world, other);
+        assert_eq!(wait_for_task(world, cancelling), Ok(true));
+        world.heal();
+        let player = "ann".into();
+        assert_eq!(
+            wait_for_task(world, ann),
+            Err(ActorError::Cancelled { player })
+        );
+    });
+}
+
+#[test]
+fn with_majority_an_offer_that_was_cut_off_is_made_after_the_heal() {
+    // The matchmaker keeps its lease through the short partition only.
+    for seconds in [1, 8] {
+        run_scenario(cluster(1, HomeRequires::Majority), |world| {
+            let (_, ann) = cut_off_with_an_offer(world);
+            world.run_for(secs(seconds));
+            assert!(!ann.is_finished());
+            world.heal();
+            assert_eq!(wait_for_task(world, ann).unwrap().players, ["ann", "bob"]);
+        });
+    }
 }

@@ -186,6 +186,28 @@ impl ActorKind {
         let _ = timeout(REPLICATION_TIMEOUT, store.confirm_replication()).await;
     }
 
+    /// Like [`replicate`](Self::replicate). With `majority`, it then commits this node's writes up to
+    /// the one of this record, so that every later lease holder has them. Returns false if the key
+    /// holds something else.
+    pub(crate) async fn commit_record(
+        &self,
+        key: &str,
+        record: &impl Serialize,
+        ttl: Duration,
+    ) -> Result<bool, Error> {
+        self.replicate().await;
+        if !self.services.requires_majority() {
+            return Ok(true);
+        }
+        // A node applies this after the write that it replaces, and so after all earlier ones.
+        let record = json::record(record);
+        let seconds = ttl.as_secs() as i64;
+        self.services
+            .store
+            .compare_and_set_ex(key, Some(record.as_bytes()), &record, seconds)
+            .await
+    }
+
     pub(crate) fn is_linked(&self, node: &NodeId) -> bool {
         let store = &self.services.store;
         *node == self.services.me || store.read(|view| view.is_linked(node)) == Some(true)

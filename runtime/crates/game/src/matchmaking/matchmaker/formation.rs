@@ -11,17 +11,19 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use headcount_cluster::platform::executor::timeout_at;
+use headcount_cluster::platform::executor::{sleep, timeout_at};
+use headcount_presence::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use super::queue::{Group, Queue};
+use super::queue::{Group, OFFER_TTL, Queue};
 use super::{Matchmaker, seating};
 use crate::actors::calls::router::ActorRouter;
 use crate::actors::seats::seat_assignment::Seating;
 use crate::actors::{ActorError, Here};
+use crate::lease::RETRY_BACKOFF;
 use crate::matchmaking::protocol::Offer;
 use crate::matchmaking::servers::Proposal;
 use crate::matchmaking::{Criteria, Found, Ticket};
@@ -170,11 +172,33 @@ impl Formations {
             found.teams.clear();
         }
         self.queue.borrow().store_offer(group, &found);
-        kind.replicate().await;
+        self.commit_offer(group, &found).await;
         for id in &group.ids {
             self.queue.borrow_mut().end(id, Offer::Match(found.clone()));
         }
         Ok(())
+    }
+
+    /// Waits until a successor would find the stored offer. With `majority`, a matchmaker that has
+    /// been cut off waits until it has its lease again, or is stopped.
+    async fn commit_offer(&self, group: &Group, found: &Found) {
+        let kind = &self.matches.kind;
+        let Some(ticket) = group.ids.last() else {
+            return;
+        };
+        let key = kind.key("offer", ticket);
+        let mut backoff = RETRY_BACKOFF;
+        loop {
+            // An offer that exceeds a limit is not stored at all, and its match starts without that.
+            let is_settled = matches!(
+                kind.commit_record(&key, found, OFFER_TTL).await,
+                Ok(_) | Err(Error::OutOfMemory { .. } | Error::TooLarge { .. })
+            );
+            if is_settled && self.here.0.cell.can_act() {
+                return;
+            }
+            sleep(backoff.next_span()).await;
+        }
     }
 
     fn is_complete(&self, group: &Group) -> bool {

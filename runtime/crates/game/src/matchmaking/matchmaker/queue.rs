@@ -29,7 +29,7 @@ pub(super) const TICKET_TIMEOUT: Duration = Duration::from_secs(5);
 const RETURN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a ticket's final offer is kept for its resubmission.
-const OFFER_TTL: Duration = Duration::from_mins(1);
+pub(super) const OFFER_TTL: Duration = Duration::from_mins(1);
 
 /// How long players are not asked again if all had accepted a match that then failed to start.
 const ACCEPTANCE_TTL: Duration = Duration::from_secs(30);
@@ -222,11 +222,14 @@ impl Queue {
         Some(Offer::Refused(disagreement(pool, in_use, criteria)))
     }
 
+    /// This matchmaker's own decision comes first, because an offer that its predecessor could not
+    /// commit arrives when a partition heals.
     fn final_offer(&self, id: &str) -> Option<Offer> {
-        let stored = self.kind.read_record(&self.kind.key("offer", id));
-        stored
-            .map(Offer::Match)
-            .or_else(|| Some(self.ended.get(id)?.0.clone()))
+        let stored = || self.kind.read_record(&self.kind.key("offer", id));
+        self.ended
+            .get(id)
+            .map(|(offer, _)| offer.clone())
+            .or_else(|| stored().map(Offer::Match))
             .or_else(|| cancellation::read(&self.kind, id))
     }
 
@@ -259,7 +262,9 @@ impl Queue {
 
     /// Returns the ticket's final offer, which may be a match, or `None` while that is undecided.
     pub(in crate::matchmaking) fn cancel(&mut self, id: &str, player: String) -> Option<Offer> {
-        if let Some(offer) = self.final_offer(id)
+        // During a placement, a stored offer may not be committed yet.
+        if !self.waiting.get(id).is_some_and(PendingTicket::is_placing)
+            && let Some(offer) = self.final_offer(id)
             && (matches!(offer, Offer::Match(_)) || !self.contains(id))
         {
             return Some(offer);

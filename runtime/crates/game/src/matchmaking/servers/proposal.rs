@@ -132,19 +132,11 @@ impl Proposal {
 
     /// Replicates what `store` has written. Returns false if another matchmaker has taken over.
     async fn commit(&self, kind: &ActorKind, group: &Group) -> Result<bool, Error> {
-        kind.replicate().await;
-        let services = &kind.services;
-        let Some(ticket) = group.ids.last().filter(|_| services.requires_majority()) else {
+        let Some(ticket) = group.ids.last() else {
             return Ok(true);
         };
-        // A node applies this after the write that it replaces, and so after all earlier ones.
         let key = kind.key("proposed", ticket);
-        let pointer = json::record(&self.id);
-        let seconds = POINTER_TTL.as_secs() as i64;
-        services
-            .store
-            .compare_and_set_ex(&key, Some(pointer.as_bytes()), &pointer, seconds)
-            .await
+        kind.commit_record(&key, &self.id, POINTER_TTL).await
     }
 
     /// Hands the proposal to the server and waits for that.
