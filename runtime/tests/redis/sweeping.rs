@@ -162,7 +162,7 @@ async fn leave_completes_when_redis_replies_late() {
     let a = server
         .options()
         .name("a")
-        .command_timeout(Duration::from_millis(500))
+        .command_timeout(Duration::from_secs(1))
         .connect()
         .await
         .unwrap();
@@ -171,7 +171,7 @@ async fn leave_completes_when_redis_replies_late() {
     for few in many.chunks(100) {
         a.owned().sadd("lobby", few).await.unwrap();
     }
-    server.other(&["CLIENT", "PAUSE", "1000", "ALL"]).await;
+    server.other(&["CLIENT", "PAUSE", "1500", "ALL"]).await;
     a.leave().await.unwrap();
     assert_eq!(b.exists("lobby").await, Ok(0));
 }

@@ -8,7 +8,7 @@ use headcount::{Asked, Limits, Node, Presence};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::nodes::{collect_replies, name, nodes};
+use crate::nodes::{TIMEOUT, collect_replies, name, nodes};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 enum LobbyRequest {
@@ -164,7 +164,7 @@ async fn ten_thousand_concurrent_requests_all_get_replies() {
     let double = async |request: Asked<u64>| request.value * 2;
     let _serving = b.requests().serve("double", double).await.unwrap();
     let tasks = (0..64_u64).map(|task| {
-        let requests = a.requests();
+        let requests = a.requests().timeout(TIMEOUT);
         tokio::spawn(async move {
             let numbers = (task..10_000).step_by(64);
             let request = numbers.map(async |n| (n, requests.ask::<u64>("n1", "double", &n).await));

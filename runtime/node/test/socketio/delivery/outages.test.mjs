@@ -7,6 +7,7 @@ import { Emitter } from "headcount/socket.io";
 
 import { nodeTopic } from "../../../dist/socketio/protocol/names.js";
 import { hasStalled } from "../../../dist/socketio/delivery/stalls.js";
+import { REQUEST_TIMEOUT_MS } from "../../../dist/socketio/emitter/call-queue.js";
 import { startNode, waitUntilAlone } from "../../harness/nodes.mjs";
 import { TIMEOUT, pause, stopAll as stopProcesses, until } from "../../harness/processes.mjs";
 import { client, closeAll, join, news, range, server } from "../harness/cluster.mjs";
@@ -103,8 +104,10 @@ describe("a paused server", { concurrency: true }, () => {
     context.after(() => (emitter.close(), relay.kill()));
     await until(async () => (await emitter.serverSideEmit("note", "first"), (await paused.ask("notes")).length > 0));
     await pause(paused.child);
+    const calledAt = performance.now();
     await assert.rejects(emitter.serverSideEmit("note", "late"), { code: "UNKNOWN" });
-    await setTimeout(100);
+    // The call fails before its timeout if the relay finds the server down, and may then still be executed.
+    await setTimeout(performance.now() - calledAt < REQUEST_TIMEOUT_MS ? REQUEST_TIMEOUT_MS : 100);
     paused.child.kill("SIGCONT");
     await until(
       async () => (
