@@ -79,6 +79,7 @@ fn check_leave(stability: &Stability, history: &History, leaver: &Process, verdi
         });
     if !is_isolated
         || leaver.from + ISOLATION_MS > left_at
+        || is_killed(history, leaver.node, left_at, after.at)
         || !before.is_connected()
         || awaits_down_home(history, leaver, before)
         || awaits_majority(history, leaver, before)
@@ -123,6 +124,14 @@ fn check_leave(stability: &Stability, history: &History, leaver: &Process, verdi
             )
         });
     }
+}
+
+/// Whether a node crashes or loses power in this period, which ends its leave unannounced.
+fn is_killed(history: &History, leaver: usize, from: u64, to: u64) -> bool {
+    history.plan.faults().any(|(at, fault)| {
+        (from..to).contains(&at)
+            && matches!(*fault, Fault::Crash { node } | Fault::PowerOff { node } if node == leaver)
+    })
 }
 
 /// Whether the leaving node has published for a node that has lost power and not started again.

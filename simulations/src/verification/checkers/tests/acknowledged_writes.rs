@@ -59,7 +59,7 @@ fn acknowledged_writes_must_survive_a_new_incarnation_of_their_author() {
             },
         ));
         if survives {
-            let again = crate::verification::history::Process {
+            let again = Process {
                 node: 0,
                 origin: new,
                 from: at,
@@ -367,6 +367,22 @@ fn a_leave_may_take_longer_only_while_it_holds_a_message_for_a_vanished_node() {
         until: None,
     });
     assert!(!leave::check(&never_gone).is_kept());
+}
+
+#[test]
+fn only_a_crash_of_the_leaving_node_during_its_leave_excuses_it() {
+    let mut history = play(&leave_plan(), &mut CoreWorld::of(&leave_plan()));
+    let leaver = find_request(&mut history, "SADD set a").process.unwrap();
+    for sample in history.samples.iter_mut().filter(|it| it.at > 15_000) {
+        let members = &mut node_mut(sample, 0).members;
+        members.insert(leaver, MemberState::Down);
+    }
+    for (at_ms, node, passes) in [(15_400, 2, true), (20_000, 2, false), (15_400, 1, false)] {
+        let mut history = history.clone();
+        let event = plan::Event::Fault(Fault::Crash { node });
+        history.plan.steps.push(Step { at_ms, event });
+        assert_eq!(leave::check(&history).is_kept(), passes, "{at_ms} {node}");
+    }
 }
 
 #[test]
