@@ -171,8 +171,8 @@ fn each_of_ten_thousand_players_is_in_one_group_or_waits() {
     check_crowd(0, 10_000);
 }
 
-/// Queues ann and bob on the matchmaker's node, and cuts that off before the others have their offer.
-/// Returns that node first, and ann's call.
+/// Queues ann on the matchmaker's node and bob on another, and cuts the former off before the others
+/// have their offer. Returns that node first, and ann's call.
 fn cut_off_with_an_offer(world: &mut World) -> ([&'static str; 3], Queued) {
     let nodes @ [host, others @ ..] = matchmaker_first(world);
     let ann = queue(world, host, 2, "ann", 0);
@@ -184,7 +184,7 @@ fn cut_off_with_an_offer(world: &mut World) -> ([&'static str; 3], Queued) {
     let ticket = String::from_utf8_lossy(&tickets.unwrap().0).into_owned();
     let offer = format!("headcount:offer:1:tally:{ticket}");
 
-    drop(queue(world, host, 2, "bob", 0));
+    drop(queue(world, others[0], 2, "bob", 0));
     world.until("an offer", secs(5), |it| value(it, host, &offer).is_some());
     world.partition(&[host], &others);
     world.run_for(secs(1));
@@ -192,9 +192,13 @@ fn cut_off_with_an_offer(world: &mut World) -> ([&'static str; 3], Queued) {
     (nodes, ann)
 }
 
-fn cancel_ann(world: &mut World, node: &str) -> JoinHandle<Result<bool, ActorError>> {
-    spawn(world, node, async |node| {
-        node.matchmaking("tally").cancel("ann").await
+fn cancel(
+    world: &mut World,
+    node: &str,
+    player: &'static str,
+) -> JoinHandle<Result<bool, ActorError>> {
+    spawn(world, node, async move |node| {
+        node.matchmaking("tally").cancel(player).await
     })
 }
 
@@ -202,10 +206,10 @@ fn cancel_ann(world: &mut World, node: &str) -> JoinHandle<Result<bool, ActorErr
 fn with_majority_a_cancellation_holds_against_the_offer_of_a_matchmaker_that_was_cut_off() {
     run_scenario(cluster(1, HomeRequires::Majority), |world| {
         let ([host, other, _], ann) = cut_off_with_an_offer(world);
-        let on_minority_side = cancel_ann(world, host);
+        let on_minority_side = cancel(world, host, "ann");
         world.run_for(secs(7));
         assert!(!on_minority_side.is_finished() || wait_for_task(world, on_minority_side).is_err());
-        let cancelling = cancel_ann(world, other);
+        let cancelling = cancel(world, other, "ann");
         assert_eq!(wait_for_task(world, cancelling), Ok(true));
         world.heal();
         let player = "ann".into();
@@ -228,4 +232,16 @@ fn with_majority_an_offer_that_was_cut_off_is_made_after_the_heal() {
             assert_eq!(wait_for_task(world, ann).unwrap().players, ["ann", "bob"]);
         });
     }
+}
+
+#[test]
+fn with_majority_an_offer_that_arrives_at_the_heal_does_not_keep_a_player_in_the_queue() {
+    run_scenario(cluster(1, HomeRequires::Majority), |world| {
+        let ([_, other, _], ann) = cut_off_with_an_offer(world);
+        world.run_for(secs(8));
+        world.heal();
+        wait_for_task(world, ann).unwrap();
+        let cancelling = cancel(world, other, "bob");
+        assert_eq!(wait_for_task(world, cancelling), Ok(true));
+    });
 }

@@ -262,10 +262,10 @@ impl Queue {
 
     /// Returns the ticket's final offer, which may be a match, or `None` while that is undecided.
     pub(in crate::matchmaking) fn cancel(&mut self, id: &str, player: String) -> Option<Offer> {
-        // During a placement, a stored offer may not be committed yet.
-        if !self.waiting.get(id).is_some_and(PendingTicket::is_placing)
-            && let Some(offer) = self.final_offer(id)
-            && (matches!(offer, Offer::Match(_)) || !self.contains(id))
+        // With `majority`, a ticket that is still in the queue has been told of no stored offer.
+        let may_know_offer = !self.kind.services.requires_majority();
+        if let Some(offer) = self.final_offer(id)
+            && (!self.contains(id) || (may_know_offer && matches!(offer, Offer::Match(_))))
         {
             return Some(offer);
         }
