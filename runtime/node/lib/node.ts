@@ -110,6 +110,9 @@ export class Node extends EventEmitter<NodeEvents> {
   readonly #dispatcher: Dispatcher;
   /** The work that `leave` waits for. */
   readonly #delays = new Set<Promise<unknown>>();
+  #resolveWasReady: (() => void) | undefined;
+  /** Resolves with the first call of `ready` that succeeds. */
+  readonly #wasReady = new Promise<void>((resolve) => (this.#resolveWasReady = resolve));
   #leaving?: Promise<string>;
 
   private constructor(id: number, dispatcher: Dispatcher) {
@@ -159,7 +162,18 @@ export class Node extends EventEmitter<NodeEvents> {
   async ready(): Promise<string> {
     const call = nextCallId();
     native.ready(this.#id, call);
-    return (await this.#dispatcher.waitFor(call)) as string;
+    const source = (await this.#dispatcher.waitFor(call)) as string;
+    this.#resolveWasReady?.();
+    return source;
+  }
+
+  /**
+   * @internal Like `ready`, but once any call of `ready` has resolved, it needs no reply from the node's thread. It
+   * therefore resolves before the application, which has seen that the node is ready, can accept a connection.
+   */
+  async readyWithoutDelay(): Promise<void> {
+    this.#dispatcher.throwIfClosed();
+    await Promise.race([this.ready(), this.#wasReady]);
   }
 
   /** Returns the members that are up or down, with this node first. */

@@ -207,6 +207,7 @@ export function createAdapter(
  * however old that event is, even if every server has been replaced since. A client starts a new session if:
  *
  * - its server was killed, or the node left before `io.close()` had finished;
+ * - it disconnects from a server, or reconnects to one, whose node is not ready yet;
  * - its previous server has not yet noticed the disconnect and replicated the session;
  * - it reconnects after a server has failed, and that failure is not detected within the 1 s that the client waits;
  * - its `socket.data` cannot be serialized as JSON;

@@ -21,7 +21,7 @@ export class SharedNode {
 
   async start(): Promise<Node> {
     const node = await this.#node;
-    await node.ready();
+    await node.readyWithoutDelay();
     return (this.ready = node);
   }
 

@@ -4,10 +4,11 @@ import { afterEach, describe, test } from "node:test";
 
 import { encode } from "../../dist/socketio/protocol/codec.js";
 import { PacketLog } from "../../dist/socketio/recovery/packet-log.js";
+import { startNode } from "../harness/nodes.mjs";
 import { HUNG_MS, TIMEOUT, until } from "../harness/processes.mjs";
 import { nextWarning } from "../harness/warnings.mjs";
 import { dropConnection, client, closeAll, reconnect, join } from "./harness/cluster.mjs";
-import { stopAll, waitForPeers, startServer } from "./harness/servers.mjs";
+import { stopAll, waitForPeers, startServer, startServerOn } from "./harness/servers.mjs";
 
 const to = (...rooms) => ({ rooms: new Set(rooms), except: new Set() });
 /** Encodes an event as it is sent between servers. */
@@ -278,6 +279,17 @@ describe("a reconnecting client", () => {
     const { socket, next } = await dropButKeepRegistered(context);
     await reconnect(socket, next);
     assert.equal(socket.recovered, false);
+  });
+
+  test("recovers on a server whose node was ready, however slow the node's thread is", TIMEOUT, async (context) => {
+    const node = await startNode();
+    context.after(() => node.kill());
+    context.mock.method(node, "ready", () => new Promise(() => {}));
+    const server = await startServerOn(node, recovery);
+    const socket = await connectedClient(server);
+    await dropConnection(socket);
+    await reconnect(socket, server);
+    assert.equal(socket.recovered, true);
   });
 
   test("receives packets that are sent while a middleware is running", TIMEOUT, async () => {
