@@ -44,7 +44,20 @@ async function lobbyWith(t, roomId) {
   return { peer, peerDriver, isOffered };
 }
 
-// This test is first, because the crash at the end of each is a gap, after which lobbies follow the listings.
+// These two tests come before any crash, which is a gap, after which lobbies follow the listings.
+test("a removal does not overtake the update that was published just before it", async (t) => {
+  await driver.insert(initializeRoomCache({ name: "duel", roomId: "hidden", processId: matchMaker.processId }));
+  t.after(() => driver.remove("hidden"));
+  const offers = [];
+  t.after(await subscribeLobby((roomId, room) => roomId === "hidden" && offers.push(Boolean(room))));
+  // What a room publishes when a player joins and it then makes itself private.
+  for (const message of ["hidden,0", "hidden,1"]) void presence.publish("$lobby", message);
+  // Block the event loop, so that both messages arrive in one batch.
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50);
+  await until(() => offers.length === 2);
+  assert.deepEqual(offers, [true, false]);
+});
+
 test("a running process's removal of a room is left for that process to publish", async (t) => {
   const { peerDriver, isOffered } = await lobbyWith(t, "running");
   await peerDriver.remove("running");
@@ -70,21 +83,8 @@ test("a lobby offers a room again when its stalled process lists it again", asyn
   assert.ok(isOffered());
 });
 
-test("a removal does not overtake the update that was published just before it", async (t) => {
-  await driver.insert(initializeRoomCache({ name: "game", roomId: "hidden", processId: matchMaker.processId }));
-  t.after(() => driver.remove("hidden"));
-  const offers = [];
-  t.after(await subscribeLobby((roomId, room) => roomId === "hidden" && offers.push(Boolean(room))));
-  // What a room publishes when a player joins and it then makes itself private.
-  for (const message of ["hidden,0", "hidden,1"]) void presence.publish("$lobby", message);
-  // Block the event loop, so that both messages arrive in one batch.
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50);
-  await until(() => offers.length === 2);
-  assert.deepEqual(offers, [true, false]);
-});
-
 test("after a gap, a lobby catches up with the changes whose messages were lost", async (t) => {
-  // The crashes of the earlier tests were gaps too, whose repair must be over.
+  // The crashes of the earlier tests were gaps too. A repair that is already scheduled may offer the first rooms again.
   const now = performance.now.bind(performance);
   t.mock.method(performance, "now", () => now() + 60_000);
   const { peer, peerDriver, isOffered } = await lobbyWith(t, "removed");
@@ -107,10 +107,11 @@ test("after a gap, a lobby catches up with the changes whose messages were lost"
   // A change that is replicated only after the gap.
   await list("game", "late");
   await until(
-    () => offers.filter(([roomId, name]) => name && roomId !== "announced"),
+    () => offers.filter(([roomId, name]) => name && !["removed", "announced"].includes(roomId)),
     [
       ["missed", "game"],
       ["late", "game"],
     ],
   );
+  assert.ok(!isOffered());
 });

@@ -57,7 +57,7 @@ for (const [name, options] of Object.entries({
   test(
     `a namespace that was cleaned up still reaches all servers, also those that join later, ${name}`,
     TIMEOUT,
-    async () => {
+    async (context) => {
       const one = await startServer("one", [], { ...options, cleanupEmptyChildNamespaces: true });
       const two = await startServer("two", [one], options);
       one.io.of(/^\/game-/).on("connection", announce);
@@ -72,7 +72,11 @@ for (const [name, options] of Object.entries({
       const successor = await client(one, "/game-1");
       let losses = 0;
       one.io.of("/game-1").adapter.on("missed-packets", () => losses++);
+      // Its greeting gives the age of the earlier packets, which must predate the successor however late it arrives.
+      const minuteLater = performance.now() + 60_000;
+      const clock = context.mock.method(performance, "now", () => minuteLater);
       for (const number of range(3)) closed.emit("news", number);
+      clock.mock.restore();
       await until(() => news(successor), range(3));
       assert.deepEqual([(await closed.fetchSockets()).map(({ id }) => id), losses], [[successor.id], 0]);
     },
