@@ -284,10 +284,13 @@ test("a crash removes a node's players, and ends its own streams and calls", asy
   await Promise.all([room.watch(mirror(), { end }), room.watch(mirror(), { end }), room.follow([], mirror(), { end })]);
   await c.channel("crash").subscribe(() => {}, { end });
 
-  const pending = [room.watch(mirror(), { end }), room.follow([], mirror()), room.tryTrack("bob", 1, 6)];
+  const pending = [room.watch(mirror(), { end }), room.follow([], mirror())];
+  // This call completes at once if its reply arrives before the native call returns.
+  const seating = room.tryTrack("bob", 1, 6).then(assert.ok, (error) => assert.equal(error.code, "CLOSED"));
   c.kill();
   const later = [alice.update(2), room.count(), room.watch(mirror())];
   await Promise.all([...pending, ...later].map((call) => assert.rejects(call, { code: "CLOSED" })));
+  await seating;
   assert.equal(end.mock.callCount(), 4);
   await until(() => [seen.metas(), gap.mock.callCount() > 0], [{}, true]);
 });
