@@ -5,6 +5,7 @@ import { setTimeout } from "node:timers/promises";
 
 import { Emitter } from "headcount/socket.io";
 
+import { native } from "../../../dist/native/index.js";
 import { nodeTopic } from "../../../dist/socketio/protocol/names.js";
 import { hasStalled } from "../../../dist/socketio/delivery/stalls.js";
 import { REQUEST_TIMEOUT_MS } from "../../../dist/socketio/emitter/call-queue.js";
@@ -104,10 +105,15 @@ describe("a paused server", { concurrency: true }, () => {
     context.after(() => (emitter.close(), relay.kill()));
     await until(async () => (await emitter.serverSideEmit("note", "first"), (await paused.ask("notes")).length > 0));
     await pause(paused.child);
-    const calledAt = performance.now();
+    const { askServer } = native;
+    let sentAt;
+    context.mock.method(native, "askServer", (handle, name, request, ...rest) => {
+      if (request.includes('"late"')) sentAt = Date.now();
+      return askServer(handle, name, request, ...rest);
+    });
     await assert.rejects(emitter.serverSideEmit("note", "late"), { code: "UNKNOWN" });
-    // The call fails before its timeout if the relay finds the server down, and may then still be executed.
-    await setTimeout(performance.now() - calledAt < REQUEST_TIMEOUT_MS ? REQUEST_TIMEOUT_MS : 100);
+    // The timeout starts after the probes. If the relay finds the server down, the call fails earlier, and may still run.
+    await until(() => Date.now() > sentAt + REQUEST_TIMEOUT_MS);
     paused.child.kill("SIGCONT");
     await until(
       async () => (
