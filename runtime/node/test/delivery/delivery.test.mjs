@@ -52,7 +52,9 @@ async function run(t, cluster, fault) {
   t.after(() => cells.forEach((cell) => cell.close()));
   await cluster.start(fault);
   await Promise.all(cells.map((cell) => cell.open()));
-  assert.deepEqual(await waitFor(cells, (cell) => !cell.greet(), HUNG_MS), [], "all work without a fault");
+  // One at a time: if the greetings stalled the sender for a second, its emitter would move to the receiver's server.
+  for (const cell of cells)
+    assert.deepEqual(await waitFor([cell], () => !cell.greet(), HUNG_MS), [], "all work without a fault");
   await setTimeout(QUIET_MS);
 
   const traffic = startTraffic(cells);
