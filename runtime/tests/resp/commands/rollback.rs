@@ -193,8 +193,28 @@ mod scripts {
 
     #[test]
     fn nothing_of_a_stopped_script_is_stored_replicated_published_or_notified() {
+        let endless = "while true do pcall(function() while true do end end) end";
+        assert_rolled_back(Duration::from_secs(2), &[(endless, "script_timeout")]);
+        // On a busy machine, these would reach a short timeout before their own limit.
+        let endings = [
+            ("pcall(string.rep, 'a', 2^30)", "Lua memory"),
+            ("redis.pcall('SET', ('k'):rep(5000), 1)", "max_key_bytes"),
+            (
+                "redis.call('SET', 'log', ('x'):rep(2^22)) for i = 1, 20 do redis.pcall('APPEND', 'log', 'x') end",
+                "64 MiB",
+            ),
+            ("local t = {} t[1] = t return t", "nested tables"),
+            ("local t = {} t[1] = t cjson.encode(t)", "excessive nesting"),
+            ("return ('x'):rep(2^21)", "max_message_bytes"),
+            ("unpack({}, 1, 9000)", "in batches"),
+        ];
+        assert_rolled_back(Duration::from_secs(10), &endings);
+    }
+
+    /// Runs a script that writes, with each of these endings and the cause that its error must name.
+    fn assert_rolled_back(timeout: Duration, endings: &[(&str, &str)]) {
         let [a, b] = two_nodes(|config| {
-            config.resp.script_timeout = Duration::from_secs(2);
+            config.resp.script_timeout = timeout;
             config.limits.max_message_bytes = 1 << 20;
         });
         let (mut client, mut subscriber, mut watcher) = (connect(&b), connect(&b), connect(&a));
@@ -209,22 +229,7 @@ mod scripts {
         let writes = "redis.call('LPOP', 'jobs') redis.call('PUBLISH', 'news', 'x')
             redis.call('ZADD', 'top', -1, 'new') redis.call('ZREM', 'top', 'p0')
             assert(redis.call('ZRANGE', 'top', 0, 0)[1] == 'new')";
-        for (ending, cause) in [
-            (
-                "while true do pcall(function() while true do end end) end",
-                "script_timeout",
-            ),
-            ("pcall(string.rep, 'a', 2^30)", "Lua memory"),
-            ("redis.pcall('SET', ('k'):rep(5000), 1)", "max_key_bytes"),
-            (
-                "redis.call('SET', 'log', ('x'):rep(2^22)) for i = 1, 20 do redis.pcall('APPEND', 'log', 'x') end",
-                "64 MiB",
-            ),
-            ("local t = {} t[1] = t return t", "nested tables"),
-            ("local t = {} t[1] = t cjson.encode(t)", "excessive nesting"),
-            ("return ('x'):rep(2^21)", "max_message_bytes"),
-            ("unpack({}, 1, 9000)", "in batches"),
-        ] {
+        for (ending, cause) in endings {
             let reply = eval(&mut client, &format!("{writes} {ending}"));
             assert!(
                 reply.contains(cause) && reply.ends_with("were rolled back."),
