@@ -10,7 +10,7 @@ import { nodeTopic } from "../../../dist/socketio/protocol/names.js";
 import { hasStalled } from "../../../dist/socketio/delivery/stalls.js";
 import { REQUEST_TIMEOUT_MS } from "../../../dist/socketio/emitter/call-queue.js";
 import { startNode, waitUntilAlone } from "../../harness/nodes.mjs";
-import { TIMEOUT, pause, stopAll as stopProcesses, until } from "../../harness/processes.mjs";
+import { HUNG_MS, TIMEOUT, pause, stopAll as stopProcesses, until } from "../../harness/processes.mjs";
 import { client, closeAll, join, news, range, server } from "../harness/cluster.mjs";
 import { dropMessages, startServer, startServerOn, stopAll, synchronize, waitForPeers } from "../harness/servers.mjs";
 
@@ -223,7 +223,8 @@ describe("two servers", () => {
   }
 
   test("lose nothing of a burst, in which each message is published on its own", TIMEOUT, async () => {
-    const { sender, receiver, socket } = await startPair();
+    // The burst blocks the event loop, which must not cost the client its connection on a starved machine.
+    const { sender, receiver, socket } = await startPair({ pingTimeout: HUNG_MS });
     const events = [];
     receiver.io.on("note", (number) => events.push(number));
     for (const number of range(20_000)) sender.io.serverSideEmit("note", number);
