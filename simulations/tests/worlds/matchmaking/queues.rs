@@ -17,6 +17,8 @@ use crate::actors::tally::{
 };
 use crate::inspect::{secs, value};
 
+const MATCHMAKER_CLAIM: &str = "headcount:actor:1:tally%pools:ranked";
+
 fn queue(world: &mut World, node: &str, seats: usize, party: &str, rating: i32) -> Queued {
     let party: Vec<String> = party.split(' ').map(str::to_owned).collect();
     spawn(world, node, async move |node| {
@@ -32,10 +34,7 @@ fn matchmaker_first(world: &mut World) -> [&'static str; 3] {
     on(world, "n0", async |tallies| {
         tallies.pool("ranked", 1).queue("first", 0).await.unwrap()
     });
-    let (claim, mut nodes) = (
-        value(world, "n0", "headcount:actor:1:tally%pools:ranked").unwrap(),
-        NODES,
-    );
+    let (claim, mut nodes) = (value(world, "n0", MATCHMAKER_CLAIM).unwrap(), NODES);
     nodes.sort_by_key(|node| !claim.starts_with(node));
     nodes
 }
@@ -171,17 +170,21 @@ fn each_of_ten_thousand_players_is_in_one_group_or_waits() {
     check_crowd(0, 10_000);
 }
 
+fn open_ticket(world: &mut World, node: &str, player: &str) -> String {
+    let key = format!("headcount:open_tickets:1:tally:{player}");
+    let first = world.read(node, async move |it| {
+        it.hgetall(key).await.unwrap().into_iter().next()
+    });
+    String::from_utf8_lossy(&first.unwrap().0).into_owned()
+}
+
 /// Queues ann on the matchmaker's node and bob on another, and cuts the former off before the others
 /// have their offer. Returns that node first, and ann's call.
 fn cut_off_with_an_offer(world: &mut World) -> ([&'static str; 3], Queued) {
     let nodes @ [host, others @ ..] = matchmaker_first(world);
     let ann = queue(world, host, 2, "ann", 0);
     world.run_for(secs(1));
-    let tickets = world.read(host, async |it| {
-        let key = "headcount:open_tickets:1:tally:ann";
-        it.hgetall(key).await.unwrap().into_iter().next()
-    });
-    let ticket = String::from_utf8_lossy(&tickets.unwrap().0).into_owned();
+    let ticket = open_ticket(world, host, "ann");
     let offer = format!("headcount:offer:1:tally:{ticket}");
 
     drop(queue(world, others[0], 2, "bob", 0));
@@ -218,6 +221,47 @@ fn with_majority_a_cancellation_holds_against_the_offer_of_a_matchmaker_that_was
             Err(ActorError::Cancelled { player })
         );
     });
+}
+
+#[test]
+fn with_majority_a_cancellation_holds_against_that_offer_after_a_second_failover() {
+    run_scenario(cluster(1, HomeRequires::Majority), |world| {
+        let ([_, others @ ..], ann) = cut_off_with_an_offer(world);
+        world.run_for(secs(7));
+        let cancelling = cancel(world, others[0], "ann");
+        assert_eq!(wait_for_task(world, cancelling), Ok(true));
+        let claim = value(world, others[0], MATCHMAKER_CLAIM).unwrap();
+        world.crash(others.iter().find(|it| claim.starts_with(**it)).unwrap());
+        world.heal();
+        let player = "ann".into();
+        assert_eq!(
+            wait_for_task(world, ann),
+            Err(ActorError::Cancelled { player })
+        );
+    });
+}
+
+#[test]
+fn with_majority_an_offer_holds_against_the_cancellation_of_a_matchmaker_that_was_cut_off() {
+    for clock_ahead_ms in [0, 30_000] {
+        run_scenario(cluster(1, HomeRequires::Majority), |world| {
+            let [host, others @ ..] = matchmaker_first(world);
+            world.set_clock(host, clock_ahead_ms);
+            let ann = queue(world, others[0], 2, "ann", 0);
+            world.run_for(secs(10));
+            let ticket = open_ticket(world, host, "ann");
+            world.partition(&[host], &others);
+            let cancelling = cancel(world, host, "ann");
+            world.run_for(secs(7));
+            let record = format!("headcount:cancelled:1:tally:{ticket}");
+            assert!(value(world, host, &record).is_some());
+
+            drop(queue(world, others[1], 2, "bob", 0));
+            assert_eq!(wait_for_task(world, ann).unwrap().players, ["ann", "bob"]);
+            world.heal();
+            assert_eq!(wait_for_task(world, cancelling), Ok(false));
+        });
+    }
 }
 
 #[test]

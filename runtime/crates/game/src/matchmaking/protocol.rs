@@ -19,6 +19,9 @@ use crate::actors::error::{check_name, excerpt};
 use crate::actors::seats::seat_assignment::MAX_SEATS;
 use crate::actors::{ActorError, json};
 
+/// How long a ticket's final offer is kept for its resubmission.
+pub(super) const OFFER_TTL: Duration = Duration::from_mins(1);
+
 /// The maximum size of a ticket's attributes as JSON.
 const MAX_ATTRIBUTE_BYTES: usize = 1024;
 

@@ -12,7 +12,8 @@ use headcount_presence::Error;
 
 use crate::actors::json;
 use crate::actors::placement::kind::ActorKind;
-use crate::matchmaking::protocol::{Enqueue, Offer};
+use crate::matchmaking::Found;
+use crate::matchmaking::protocol::{Enqueue, OFFER_TTL, Offer};
 
 /// How long a ticket's node can be away without missing a cancellation.
 const TTL_SECS: i64 = 3600;
@@ -76,7 +77,18 @@ pub(in crate::matchmaking) async fn commit(kind: &ActorKind, ticket: &str, offer
     let key = record_key(kind, ticket);
     let record = json::record(offer);
     let written = store.write(|writer| {
-        writer.beyond_memory_limit(|it| it.setex(key.as_bytes(), record.as_bytes(), TTL_SECS))
+        writer.beyond_memory_limit(|it| {
+            if kind.services.requires_majority() {
+                // A predecessor's uncommitted offer may still arrive. It loses against this later
+                // write, whereas a deletion removes only what this node has received.
+                it.setex(
+                    kind.key("offer", ticket).as_bytes(),
+                    json::record(&None::<Found>).as_bytes(),
+                    OFFER_TTL.as_secs() as i64,
+                )?;
+            }
+            it.setex(key.as_bytes(), record.as_bytes(), TTL_SECS)
+        })
     });
     if written.is_err() {
         return false;

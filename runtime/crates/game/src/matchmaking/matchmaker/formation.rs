@@ -18,13 +18,13 @@ use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use super::queue::{Group, OFFER_TTL, Queue};
+use super::queue::{Group, Queue};
 use super::{Matchmaker, seating};
 use crate::actors::calls::router::ActorRouter;
 use crate::actors::seats::seat_assignment::Seating;
 use crate::actors::{ActorError, Here};
 use crate::lease::RETRY_BACKOFF;
-use crate::matchmaking::protocol::Offer;
+use crate::matchmaking::protocol::{OFFER_TTL, Offer};
 use crate::matchmaking::servers::Proposal;
 use crate::matchmaking::{Criteria, Found, Ticket};
 

@@ -20,16 +20,13 @@ use tokio_util::sync::CancellationToken;
 use crate::actors::placement::kind::ActorKind;
 use crate::matchmaking::Found;
 use crate::matchmaking::callers::{cancellation, exclusive};
-use crate::matchmaking::protocol::{Enqueue, Offer, disagreement};
+use crate::matchmaking::protocol::{Enqueue, OFFER_TTL, Offer, disagreement};
 
 /// How long a ticket waits before it is returned. Also the timeout for creating a match and for a
 /// join's turn.
 pub(super) const TICKET_TIMEOUT: Duration = Duration::from_secs(5);
 
 const RETURN_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long a ticket's final offer is kept for its resubmission.
-pub(super) const OFFER_TTL: Duration = Duration::from_mins(1);
 
 /// How long players are not asked again if all had accepted a match that then failed to start.
 const ACCEPTANCE_TTL: Duration = Duration::from_secs(30);
@@ -225,7 +222,7 @@ impl Queue {
     /// This matchmaker's own decision comes first, because an offer that its predecessor could not
     /// commit arrives when a partition heals.
     fn final_offer(&self, id: &str) -> Option<Offer> {
-        let stored = || self.kind.read_record(&self.kind.key("offer", id));
+        let stored = || self.kind.read_record(&self.kind.key("offer", id)).flatten();
         self.ended
             .get(id)
             .map(|(offer, _)| offer.clone())
