@@ -705,6 +705,7 @@ export class HeadcountAdapter extends ClusterAdapter {
         if (message.type === "greeting") {
           if (message.data.ended?.includes(envelope[0])) this.#servers.markClosed(envelope[0]);
           this.#inbox.compare(message, (runId) => this.#departures.isAwaited(runId));
+          this.#departures.recordReport(envelope[0], message.data.departed);
         }
         // The logs share one buffer.
         this.#inbox.receive(envelope, this.#sessions ? toBuffer(payload) : payload);

@@ -30,6 +30,8 @@ interface Departure {
   at: number;
   /** The runs of the servers that remained. */
   witnesses: Set<string | undefined>;
+  /** Whether one of them has sent its positions after seeing the run disappear. It may have ended since. */
+  hasReport: boolean;
   /** Whether this server had just been paused. */
   wasPaused: boolean;
   hasGap: boolean;
@@ -87,6 +89,7 @@ export class Departures {
       server,
       at,
       witnesses: this.#servers.runIds(),
+      hasReport: false,
       wasPaused,
       hasGap,
       isCrash: hasGap && !wasPaused,
@@ -109,6 +112,12 @@ export class Departures {
       departure.hasGap = true;
       departure.isCrash ||= !departure.wasPaused && this.#lastGapAt - departure.at <= CRASH_GAP_MS;
     }
+  }
+
+  /** Records that another server has sent its positions, and no longer lists the `departed` runs. */
+  recordReport(witness: string, departed: Record<string, number> = {}): void {
+    for (const [runId, departure] of this.#pending)
+      departure.hasReport ||= departure.witnesses.has(witness) && Object.hasOwn(departed, runId);
   }
 
   /** Records that the last positions of these runs are known. */
@@ -135,7 +144,7 @@ export class Departures {
       this.#pending.delete(runId);
       const hasWitness = [...departure.witnesses].some((witness) => running.has(witness));
       if (this.#ended.has(runId) || (departure.isCrash && hasWitness)) this.confirm([runId]);
-      else if (departure.hasGap) losses.push(departure.wasPaused && !hasWitness);
+      else if (departure.hasGap) losses.push(departure.wasPaused && !hasWitness && !departure.hasReport);
     }
     if (this.#pending.size === 0) this.close();
     if (losses.length > 0) this.#host.lost(losses.includes(true));
