@@ -305,7 +305,7 @@ long_redis() {
     done
 }
 
-releases=(913a2d2 8e51a8f 813fd2a 28a0c01b c76576fe d810fc1e fbc877f1)
+releases=(913a2d2 8e51a8f 813fd2a 28a0c01b c76576fe d810fc1e fbc877f1 66d5626e)
 
 has_release() {
     git cat-file -e "$1^{commit}" 2>/dev/null && return
