@@ -4,8 +4,11 @@
 //! Replies have no length prefix and pub/sub messages may be interleaved, so each command is
 //! followed by a `PING` with a unique marker, whose echo ends the reply. A failing test prints the
 //! log of each of its processes.
+//!
+//! A node's timers are long, so that a busy machine does not look like a fault. A test shortens only
+//! the timer that it tests.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::env;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
@@ -23,6 +26,17 @@ use crate::watchdog::Watched as _;
 /// The timeout of every wait. It is generous because test machines are sometimes slow.
 pub const PATIENCE: Duration = HUNG_AFTER;
 
+/// The timers of a cluster node, by setting. `detection_time` and `script_timeout` are at their maximum.
+const LONG_TIMERS: [(&str, &str); 7] = [
+    ("detection_time", "20s"),
+    ("join_timeout", "1m"),
+    ("client_grace", "10m"),
+    ("limits.home_wait", "1m"),
+    ("limits.subscribe_wait", "1m"),
+    ("resp.script_timeout", "10s"),
+    ("resp.liveness_timeout", "1h"),
+];
+
 /// How a process is started.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -30,6 +44,8 @@ pub struct Plan {
     pub name: String,
     /// Its listen address.
     pub address: String,
+    /// Its timers, by setting. They are passed as variables, which override a file but not a flag.
+    pub timers: BTreeMap<&'static str, &'static str>,
     cluster: String,
     seeds: Vec<String>,
     redis: Option<String>,
@@ -39,13 +55,14 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// A node with a free address, and no seeds.
+    /// A node with a free address, long timers and no seeds.
     pub fn new(name: &str) -> Self {
         let address = free_address();
         let (cluster, seeds) = ("test".to_owned(), Vec::new());
         Self {
             name: name.to_owned(),
             address,
+            timers: LONG_TIMERS.into(),
             cluster,
             seeds,
             redis: None,
@@ -54,11 +71,11 @@ impl Plan {
         }
     }
 
-    /// A node with the Redis backend.
+    /// A node with the Redis backend, which would warn of a cluster's timers.
     pub fn over(name: &str, url: &str) -> Self {
         Self {
             redis: Some(url.to_owned()),
-            ..Self::new(name)
+            ..Self::new(name).default_timers()
         }
     }
 
@@ -94,11 +111,26 @@ impl Plan {
         self
     }
 
-    /// Uses a different `headcount` binary.
+    /// Sets one timer, such as `detection_time`.
+    #[must_use]
+    pub fn timer(mut self, setting: &'static str, duration: &'static str) -> Self {
+        self.timers.insert(setting, duration);
+        self
+    }
+
+    /// Leaves all timers at the product's defaults.
+    #[must_use]
+    pub fn default_timers(mut self) -> Self {
+        self.timers.clear();
+        self
+    }
+
+    /// Uses a different `headcount` binary, with its default timers: an old release refuses the
+    /// settings that it does not know.
     #[must_use]
     pub fn binary(mut self, program: PathBuf) -> Self {
         self.binary = Some(program);
-        self
+        self.default_timers()
     }
 
     /// Starts the process and does not wait for anything.
@@ -121,6 +153,7 @@ impl Plan {
             command.args(["--seeds", &self.seeds.join(",")]);
         }
         command.args(&self.flags);
+        set_timers(&mut command, self.timers.clone());
         command
     }
 
@@ -144,9 +177,14 @@ pub fn plans<const N: usize>(names: [&str; N]) -> [Plan; N] {
     })
 }
 
-/// Starts nodes and waits until all are ready and see each other as Up.
+/// Starts nodes and waits until all are ready and linked, and see each other as Up.
 pub fn cluster<const N: usize>(names: [&str; N]) -> [Node; N] {
-    let mut nodes = plans(names).map(|plan| plan.spawn());
+    cluster_with(names, |plan| plan)
+}
+
+/// Like [`cluster`], with a change to each plan.
+pub fn cluster_with<const N: usize>(names: [&str; N], change: impl Fn(Plan) -> Plan) -> [Node; N] {
+    let mut nodes = plans(names).map(|plan| change(plan).spawn());
     for node in &mut nodes {
         node.ready();
     }
@@ -156,6 +194,13 @@ pub fn cluster<const N: usize>(names: [&str; N]) -> [Node; N] {
                 state_of(lines, name) == Some("up")
             });
         }
+        node.eventually("MEMBERS", "all are linked", |lines| {
+            lines
+                .iter()
+                .filter(|line| line.contains(" linked "))
+                .count()
+                == N - 1
+        });
     }
     nodes
 }
@@ -163,6 +208,20 @@ pub fn cluster<const N: usize>(names: [&str; N]) -> [Node; N] {
 /// A command for the `headcount` binary, with all `HEADCOUNT_*` variables removed.
 pub fn program() -> Command {
     without_settings(Command::new(program_path()))
+}
+
+/// Like [`program`], with the long timers of a [`Plan`], for a command that joins a cluster.
+pub fn patient_program() -> Command {
+    let mut command = program();
+    set_timers(&mut command, LONG_TIMERS.into());
+    command
+}
+
+fn set_timers(command: &mut Command, timers: BTreeMap<&str, &str>) {
+    for (setting, duration) in timers {
+        let name = setting.replace('.', "_").to_uppercase();
+        command.env(format!("HEADCOUNT_{name}"), duration);
+    }
 }
 
 /// Cargo passes the path to the tests that it runs. Without cargo, the binary is found beside the

@@ -159,7 +159,10 @@ fn a_message_reaches_every_subscriber_once_and_in_order() {
             node.ask("SUBSCRIBE chat"),
             ["1) \"subscribe\"", "2) \"chat\"", "3) (integer) 1"]
         );
+        node.ask(&format!("SUBSCRIBE {}", node.plan.name));
     }
+    // `SUBSCRIBE` does not wait for a stalled peer, but peers learn of subscriptions in order.
+    nodes[0].eventually_shows("CHANNELS", &["\"a\"", "\"b\"", "\"c\"", "\"chat\""]);
     for number in 0..100 {
         assert_eq!(
             nodes[0].ask(&format!("PUBLISH chat \"hello all {number}\"")),
@@ -183,7 +186,9 @@ fn patterns_and_channels_are_known_across_the_cluster() {
     let mut nodes = cluster(["a", "b"]);
     nodes[0].ask("PSUBSCRIBE chat:*");
     nodes[0].ask("SUBSCRIBE news");
-    assert_eq!(nodes[1].ask("CHANNELS"), ["1) \"news\""]);
+    nodes[1].eventually("CHANNELS", "it has only news", |lines| {
+        lines == ["1) \"news\""]
+    });
     assert_eq!(nodes[1].ask("PUBLISH chat:arena hi"), ["(integer) 1"]);
     assert_eq!(nodes[0].message(), "pmessage chat:* chat:arena \"hi\"");
     assert_eq!(
@@ -251,15 +256,15 @@ fn lists_locks_and_atomic_counters_work_from_every_console() {
         "the popping node sees it at once"
     );
     assert_eq!(
-        c.ask("BRPOP empty jobs 2.5"),
+        c.ask("BRPOP empty jobs 60.5"),
         ["1) \"jobs\"", "2) \"three\""]
     );
-    assert_eq!(a.ask("BLPOP jobs 5"), ["1) \"jobs\"", "2) \"two\""]);
+    assert_eq!(a.ask("BLPOP jobs 60"), ["1) \"jobs\"", "2) \"two\""]);
     assert_eq!(a.ask("BLPOP jobs 0.01"), ["(nil)"]);
     c.send("BLPOP jobs 0\n");
     a.ask("LPUSH jobs late");
     assert_eq!([c.message(), c.message()], ["1) \"jobs\"", "2) \"late\""]);
-    assert_eq!(a.ask("SET lock a NX EX 60"), ["OK"]);
+    assert_eq!(a.ask("SET lock a NX EX 600"), ["OK"]);
     assert_eq!(b.ask("SET lock b NX"), ["(nil)"]);
     assert_eq!(c.ask("SETNX lock c"), ["(integer) 0"]);
     assert_eq!(c.ask("GETSET lock c"), ["\"a\""]);

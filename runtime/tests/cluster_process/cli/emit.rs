@@ -3,7 +3,8 @@
 use std::process::Output;
 use std::time::Duration;
 
-use headcount::{Node, SocketEvent};
+use headcount::SocketEvent;
+use runtime_harness::nodes;
 
 use crate::process::{free_address, program};
 
@@ -19,13 +20,7 @@ fn emit(args: &[&str]) -> (Option<i32>, String, String) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_emitted_packet_reaches_a_room_and_errors_are_reported() {
-    let node = Node::builder("a")
-        .listen("127.0.0.1:0")
-        .cluster("demo")
-        .start()
-        .await
-        .unwrap();
-    node.ready().await.unwrap();
+    let node = nodes::start(nodes::builder("a").cluster("demo")).await;
     let mut alice = node
         .rooms("/")
         .await

@@ -164,16 +164,7 @@ fn without_a_console_standard_input_is_not_read() {
 #[test]
 fn a_closed_standard_output_does_not_end_the_node() {
     let a = Plan::new("a");
-    let mut command = program();
-    command.args([
-        "node",
-        "--name",
-        "a",
-        "--listen",
-        &a.address,
-        "--cluster",
-        "test",
-    ]);
+    let mut command = a.command();
     command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

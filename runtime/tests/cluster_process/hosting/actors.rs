@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use actix::{Actor, AsyncContext as _, Context};
 use headcount::actors::{Calls, Here, Hosted};
+use runtime_harness::nodes;
 use rustix::process::Signal;
 
 use crate::process::{Node, Plan, free_address};
@@ -146,7 +147,7 @@ async fn a_restore_into_a_new_cluster_resumes_actors_and_counts_no_award_twice()
         directory.path().join("ticks"),
     );
     let run = |tool: &str, node: &headcount::Node| {
-        let mut command = crate::process::program();
+        let mut command = crate::process::patient_program();
         let output = command
             .args([tool, "--seeds", &node.me().addr.to_string()])
             .arg(&backup)
@@ -155,12 +156,7 @@ async fn a_restore_into_a_new_cluster_resumes_actors_and_counts_no_award_twice()
         assert!(output.status.success(), "{output:?}");
     };
     for name in ["0", "1"] {
-        let node = headcount::Node::builder(name)
-            .listen("127.0.0.1:0")
-            .start()
-            .await
-            .unwrap();
-        node.ready().await.unwrap();
+        let node = nodes::start(nodes::builder(name)).await;
         if name == "1" {
             run("restore", &node);
         }

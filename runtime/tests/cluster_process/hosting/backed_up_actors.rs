@@ -5,9 +5,10 @@ use std::path::Path;
 use actix::{Actor, ActorContext as _, Context, Handler, Message};
 use headcount::actors::{Actors, Calls, Here, Hosted};
 use headcount::{Node, Presence as _};
+use runtime_harness::nodes;
 use serde::{Deserialize, Serialize};
 
-use crate::process::program;
+use crate::process::patient_program;
 use crate::wait::until;
 
 struct Purse {
@@ -63,11 +64,7 @@ impl Handler<Order> for Purse {
 }
 
 async fn start(name: &str, seed: Option<&Node>) -> Node {
-    let node = Node::builder(name).listen("127.0.0.1:0");
-    let node = node.seeds(seed.map(|it| it.me().addr.to_string()));
-    let node = node.start().await.unwrap();
-    node.ready().await.unwrap();
-    node
+    nodes::join(nodes::builder(name), seed).await
 }
 
 fn purses(node: &Node) -> Actors<Purse> {
@@ -95,7 +92,7 @@ async fn end(node: &Node, id: &str) {
 
 #[track_caller]
 fn run(tool: &str, file: &Path, node: &Node, code: i32, expected: &str) {
-    let mut command = program();
+    let mut command = patient_program();
     command.args(tool.split(' ')).arg(file);
     command.args(["--seeds", &node.me().addr.to_string()]);
     let output = command.output().unwrap();

@@ -65,7 +65,7 @@ async fn run_host(http: &str) {
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .init();
-    let node = headcount::Node::builder("host").listen("127.0.0.1:0");
+    let node = runtime_harness::nodes::builder("host");
     let node = node.http(http).start().await.unwrap();
     let workers = node.actors::<Worker>("a:\"b\"");
     let workers = workers.timeout(Duration::from_secs(30));

@@ -6,7 +6,7 @@
 
 use rustix::process::Signal;
 
-use crate::process::{cluster, state_of};
+use crate::process::{cluster, cluster_with, state_of};
 use crate::wait::blocking_until;
 
 /// The part of the log line for a Down node that only crash detection writes.
@@ -102,7 +102,8 @@ fn a_restarted_node_continues_a_counter_from_its_replicated_increments() {
 
 #[test]
 fn a_paused_node_is_down_and_resumes_without_lost_or_duplicated_writes() {
-    let [mut a, mut b, mut c] = cluster(["a", "b", "c"]);
+    let [mut a, mut b, mut c] =
+        cluster_with(["a", "b", "c"], |plan| plan.timer("detection_time", "3s"));
     c.ask("OWNED SADD online chris");
     for node in [&mut a, &mut b] {
         node.eventually_shows("SMEMBERS online", &["\"chris\""]);
@@ -205,7 +206,7 @@ fn simultaneous_leaves_beside_a_dead_node_log_no_false_timeout_or_loss() {
 
 #[test]
 fn a_leave_beside_a_paused_peer_logs_the_unreplicated_writes() {
-    let [mut a, b] = cluster(["a", "b"]);
+    let [mut a, b] = cluster_with(["a", "b"], |plan| plan.timer("detection_time", "3s"));
     b.pause();
     a.ask("SADD lobby alice");
     a.signal(Signal::TERM);

@@ -10,11 +10,18 @@ pub(crate) fn keygen() -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-/// A plan whose settings come from a file.
+/// A plan whose settings come from a file. Its timers move there too, so that `settings` can
+/// replace them, and so that a tool that reads the file has them.
 pub(crate) fn with_config(plan: Plan, settings: &str, directory: &tempfile::TempDir) -> Plan {
     let file = directory.path().join(format!("{}.toml", plan.name));
-    fs::write(&file, settings).unwrap();
-    plan.flags(&["--config", file.to_str().unwrap()])
+    let timers = plan.timers.iter();
+    let timers = timers.filter(|(timer, _)| !settings.contains(**timer));
+    let timers: Vec<_> = timers
+        .map(|(timer, value)| format!("{timer} = '{value}'\n"))
+        .collect();
+    fs::write(&file, timers.concat() + settings).unwrap();
+    plan.default_timers()
+        .flags(&["--config", file.to_str().unwrap()])
 }
 
 #[test]
@@ -27,6 +34,9 @@ fn nodes_with_no_key_or_a_wrong_key_are_refused_with_the_reason() {
     let mut nodes = members.each_ref().map(Plan::spawn);
     for node in &mut nodes {
         node.ready();
+        node.eventually("MEMBERS", "b is up", |lines| {
+            state_of(lines, "b") == Some("up")
+        });
     }
     nodes[0].ask("SADD lobby alice");
     nodes[2].eventually_shows("SMEMBERS lobby", &["\"alice\""]);

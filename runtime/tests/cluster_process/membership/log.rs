@@ -13,7 +13,7 @@ const NETWORK_WARNINGS: [&str; 4] = [
 
 fn check_failure_logs(count: usize, killed: usize) {
     let plans: Vec<Plan> = (0..count)
-        .map(|index| Plan::new(&format!("n{index}")))
+        .map(|index| Plan::new(&format!("n{index}")).timer("detection_time", "3s"))
         .collect();
     let mut nodes: Vec<Node> = plans
         .iter()

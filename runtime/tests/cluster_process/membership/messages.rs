@@ -8,7 +8,8 @@ use crate::wire::Client;
 /// Starts two nodes, and subscribes a Redis client and the console of the second to `chat`.
 fn start() -> (Node, Node, Client) {
     let flags = ["--resp-listen", "127.0.0.1:0"];
-    let [mut a, mut b] = plans(["a", "b"]).map(|plan| plan.flags(&flags).spawn());
+    let [mut a, mut b] =
+        plans(["a", "b"]).map(|plan| plan.flags(&flags).timer("detection_time", "3s").spawn());
     a.ready();
     let line = b.ready();
     let mut client = Client::connect(line.split_once(" resp=").unwrap().1.parse().unwrap());

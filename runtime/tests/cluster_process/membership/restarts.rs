@@ -8,29 +8,39 @@ use futures::future::join_all;
 use headcount::{Emitter, HomeRequires, Presence, RemoteConsole, SocketEvent};
 use rustix::process::Signal;
 
-use crate::process::{Node, plans};
+use crate::process::{Node, Plan, plans};
 use crate::wait::until;
 
 /// The delay between two calls of one client.
 const PAUSE: Duration = Duration::from_millis(2);
 
-async fn rolling_restart(requires: HomeRequires, restarts: usize) {
+#[derive(Clone, Copy)]
+enum Timers {
+    Long,
+    Default,
+}
+
+async fn rolling_restart(requires: HomeRequires, restarts: usize, timers: Timers) {
     let flags = [
         "--cluster-size",
         "5",
         "--home-requires",
         &requires.to_string(),
     ];
-    let mut nodes: [Node; 5] =
-        plans(["a", "b", "c", "d", "e"]).map(|plan| plan.flags(&flags).spawn());
+    let plans = plans(["a", "b", "c", "d", "e"]);
+    let (plans, game) = match timers {
+        Timers::Long => (plans, runtime_harness::nodes::builder("game")),
+        Timers::Default => (
+            plans.map(Plan::default_timers),
+            headcount::Node::builder("game").listen("127.0.0.1:0"),
+        ),
+    };
+    let mut nodes: [Node; 5] = plans.map(|plan| plan.flags(&flags).spawn());
     for node in &mut nodes {
         node.ready();
     }
     let addresses = nodes.each_ref().map(|node| node.address().to_owned());
-    let game = headcount::Node::builder("game")
-        .cluster("test")
-        .listen("127.0.0.1:0")
-        .seeds(&addresses);
+    let game = game.cluster("test").seeds(&addresses);
     let game = game.home_requires(requires).start().await.unwrap();
     game.ready().await.unwrap();
     let mut socket = game
@@ -105,13 +115,13 @@ async fn rolling_restart(requires: HomeRequires, restarts: usize) {
 
 #[tokio::test]
 async fn no_call_fails_while_each_node_is_restarted() {
-    rolling_restart(HomeRequires::Any, 5).await;
-    rolling_restart(HomeRequires::Majority, 5).await;
+    rolling_restart(HomeRequires::Any, 5, Timers::Long).await;
+    rolling_restart(HomeRequires::Majority, 5, Timers::Long).await;
 }
 
 #[tokio::test]
 #[ignore = "takes minutes; ./test --long runs it"]
 async fn no_call_fails_during_a_hundred_rolling_restarts() {
-    rolling_restart(HomeRequires::Any, 250).await;
-    rolling_restart(HomeRequires::Majority, 250).await;
+    rolling_restart(HomeRequires::Any, 250, Timers::Default).await;
+    rolling_restart(HomeRequires::Majority, 250, Timers::Default).await;
 }

@@ -18,7 +18,6 @@ fn start() -> (Node, SocketAddr) {
     let (mut node, port) = spawn(&[
         ("HEADCOUNT_RESP_MODE", "primary"),
         ("HEADCOUNT_LIMITS_MAX_MEMORY_BYTES", "512MiB"),
-        ("HEADCOUNT_RESP_LIVENESS_TIMEOUT", "1h"),
     ]);
     node.ready();
     (node, port)

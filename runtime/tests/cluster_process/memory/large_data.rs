@@ -194,7 +194,7 @@ impl Pair {
 #[test]
 #[ignore = "writes twelve million entries on two nodes"]
 fn no_command_on_two_million_entries_makes_a_node_miss_its_heartbeats() {
-    let [(a, client), (b, _)] = plans(["a", "b"]).map(start);
+    let [(a, client), (b, _)] = plans(["a", "b"]).map(Plan::default_timers).map(start);
     let mut pair = Pair {
         nodes: [a, b],
         client,

@@ -11,7 +11,7 @@ use crate::wait::blocking_until;
 
 #[test]
 fn a_node_without_a_majority_sends_its_clients_elsewhere_until_it_has_one() {
-    let settings = format!("{MAJORITY}\nresp.liveness_timeout = '10m'");
+    let settings = format!("{MAJORITY}\ndetection_time = '3s'");
     let [a, b, c] = servers([&*settings; 3]);
     a.until_diagnosed("no problems");
     let [mut owner, mut subscriber] = [a.connect(), a.connect()];
@@ -88,8 +88,7 @@ fn sentinel_lists_the_other_nodes_under_their_advertised_names() {
 
 #[test]
 fn sentinel_flags_a_crashed_primary_before_it_is_declared_down() {
-    let settings = format!("{PRIMARY}\ndetection_time = '20s'");
-    let [mut a, b, c] = servers([&*settings; 3]);
+    let [mut a, b, c] = servers([PRIMARY; 3]);
     // A paused node cannot confirm the crash.
     c.node.pause();
     a.crash();

@@ -228,6 +228,7 @@ fn one_node_reports_on_all_nodes_that_are_up() {
     }
     a.kill();
     b.eventually_shows("SCARD lobby", &["(integer) 0"]);
+    b.logs("is not responding;");
     let degraded = json(&http_address, "/all/overview");
     assert_eq!(
         degraded["b"]["answer"]["troubles"]["a"], "silent",

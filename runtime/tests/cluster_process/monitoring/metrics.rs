@@ -46,7 +46,7 @@ fn each_command_is_timed_once_on_its_clients_node() {
 
 #[test]
 fn latency_includes_waiting_for_a_majority_or_a_disk() {
-    let settings = format!("{MAJORITY}\nvoters = ['a', 'b']\ndetection_time = '20s'");
+    let settings = format!("{MAJORITY}\nvoters = ['a', 'b']");
     let [a, b] = servers([&*settings; 2]);
     for (near, far, command) in [
         (&a, &b, "INCR n"),
@@ -165,7 +165,7 @@ impl Hosted for Sleeper {
 #[tokio::test]
 async fn sleeping_actors_are_counted_also_by_a_host_that_starts_later() {
     let http = free_address();
-    let node = headcount::Node::builder("host").listen("127.0.0.1:0");
+    let node = runtime_harness::nodes::builder("host");
     let node = node.http(&http).start().await.unwrap();
     let until_asleep = async |count: u64| {
         let line = format!("headcount_actors_asleep{{kind=\"guild\"}} {count}\n");

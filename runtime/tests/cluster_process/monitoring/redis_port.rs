@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use rustix::process::Signal;
 
-use crate::process::{Node, Plan, free_address, program};
+use crate::process::{Node, Plan, free_address, patient_program};
 use crate::wire::Client;
 
 /// A lone node with these environment variables, and the address of its Redis port.
 pub(crate) fn spawn(variables: &[(&str, &str)]) -> (Node, SocketAddr) {
     let plan = Plan::new("a");
     let port = free_address();
-    let mut command = program();
+    let mut command = patient_program();
     command.args([
         "node",
         "--name",

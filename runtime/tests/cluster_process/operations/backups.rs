@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::process::program;
+use crate::process::patient_program;
 use crate::redis_cluster::{MAJORITY, PRIMARY, Server, servers};
 use crate::wire::Client;
 
@@ -217,7 +217,7 @@ fn simultaneous_backups_write_to_one_file_and_to_a_pipe() {
     let [a] = servers([""]);
     fill(&a);
     let start = |file: &str| {
-        let mut command = program();
+        let mut command = patient_program();
         command.args(["backup", file, "--replace", "--cluster", "test"]);
         command
             .args(["--seeds", a.node.address()])
@@ -229,7 +229,7 @@ fn simultaneous_backups_write_to_one_file_and_to_a_pipe() {
             .unwrap()
     };
     let mut backups = ["-", "copy", "copy", "copy"].map(start);
-    let mut reader = program();
+    let mut reader = patient_program();
     reader.args(["restore", "-", "--dry-run"]);
     let read = reader
         .stdin(backups[0].stdout.take().unwrap())
@@ -255,7 +255,7 @@ fn an_import_excludes_a_restore_but_no_backup() {
 
     let [a] = servers([""]);
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut import = program();
+    let mut import = patient_program();
     import.args([
         "import",
         &format!("redis://{}", silent.local_addr().unwrap()),
@@ -287,6 +287,7 @@ fn a_flush_is_logged_disconnects_owners_and_can_be_undone() {
         [owner.read_reply(), bystander.call("DBSIZE")],
         ["closed", ":0"]
     );
+    b.node.logs("brings the data back");
     let advice = b.node.log_lines("brings the data back").remove(0);
     let command = advice
         .split('`')

@@ -11,7 +11,7 @@ use serde_yaml_ng::{Deserializer, Value};
 
 use crate::membership::keys::keygen;
 use crate::monitoring::http::get;
-use crate::process::{Node, Plan, free_address, program};
+use crate::process::{Node, Plan, free_address, patient_program};
 use crate::wait::blocking_until;
 
 const SETTINGS: &str = include_str!("../../../../examples/deploy/headcount.toml");
@@ -54,7 +54,7 @@ fn the_systemd_unit_starts_a_node_that_leaves_on_sigterm() {
         .find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/headcount "))
         .unwrap();
     let line = line.replace("/etc/headcount/headcount.toml", settings.to_str().unwrap());
-    let mut command = program();
+    let mut command = patient_program();
     command.args(line.split(' '));
     let mut node = Node::spawn(plan, command);
     node.ready();
@@ -151,7 +151,7 @@ fn the_services_of_the_compose_file_are_healthy_only_with_a_majority() {
                 directory.path().to_str().unwrap().to_owned(),
             ),
         ]);
-        let mut command = program();
+        let mut command = patient_program();
         let arguments = DOCKERFILE
             .lines()
             .find_map(|line| line.strip_prefix("CMD "))
@@ -182,7 +182,12 @@ fn the_services_of_the_compose_file_are_healthy_only_with_a_majority() {
                 .unwrap()
                 .replace("127.0.0.1:7946", &plan.address)
         });
-        program().args(parts).output().unwrap().status.success()
+        patient_program()
+            .args(parts)
+            .output()
+            .unwrap()
+            .status
+            .success()
     };
     let mut nodes = vec![start(&plans[0])];
     assert!(!is_healthy(&plans[0]), "one node of three is not ready");
@@ -272,7 +277,7 @@ fn start_pod(
         .filter_map(Value::as_str)
         .collect();
     assert_eq!(parts[0], "/usr/local/bin/headcount");
-    let mut command: Command = program();
+    let mut command: Command = patient_program();
     command.args(&parts[1..]).envs(variables);
     Node::spawn(plan, command)
 }

@@ -10,6 +10,11 @@ use crate::membership::faults::CRASH_DETECTED;
 use crate::operations::voters::{assert_next_ticket, wait_for_voters, with_majority};
 use crate::process::{Node, Plan, plans, state_of};
 
+/// A plan with the default timers, which the released nodes have too.
+fn new_plan(name: &str) -> Plan {
+    Plan::new(name).default_timers()
+}
+
 /// The released binary, which `./test --long` builds.
 fn released_binary() -> PathBuf {
     std::env::var_os("HEADCOUNT_RELEASED")
@@ -70,7 +75,7 @@ fn assert_healthy(nodes: &mut [Node], entries: &[String], ticket: &mut u64) {
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn a_rolling_upgrade_loses_no_entries_or_messages() {
-    let bare = ["a", "b", "c"].map(Plan::new);
+    let bare = ["a", "b", "c"].map(new_plan);
     let plans = bare.clone().map(|plan| plan.seeds(&bare));
     let mut nodes: Vec<Node> = plans
         .iter()
@@ -107,9 +112,9 @@ fn a_rolling_upgrade_loses_no_entries_or_messages() {
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn an_idle_released_node_keeps_its_links_in_a_large_cluster() {
-    let seed = Plan::new("old").binary(released_binary());
+    let seed = new_plan("old").binary(released_binary());
     let mut nodes = vec![seed.start()];
-    nodes.extend((0..18).map(|number| Plan::new(&format!("n{number}")).seeds([&seed]).start()));
+    nodes.extend((0..18).map(|number| new_plan(&format!("n{number}")).seeds([&seed]).start()));
     for node in &mut nodes {
         node.ask("SUBSCRIBE chat");
     }
@@ -127,7 +132,7 @@ fn an_idle_released_node_keeps_its_links_in_a_large_cluster() {
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
     let directory = tempfile::tempdir().unwrap();
-    let plan = Plan::new("new").flags(&["--data-dir", directory.path().to_str().unwrap()]);
+    let plan = new_plan("new").flags(&["--data-dir", directory.path().to_str().unwrap()]);
     for _ in 0..3 {
         plan.start().ask("INCRBY total 10\nSAVE");
     }
@@ -135,7 +140,7 @@ fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
     new.eventually("STATS", "old origins are forgotten", |lines| {
         lines.contains(&"origins:1".to_owned())
     });
-    let mut old = Plan::new("old")
+    let mut old = new_plan("old")
         .seeds([&plan])
         .binary(released_binary())
         .start();
@@ -153,9 +158,9 @@ fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
-    let plan = Plan::new("old").binary(released_binary());
+    let plan = new_plan("old").binary(released_binary());
     let mut old = plan.start();
-    let mut new = Plan::new("new")
+    let mut new = new_plan("new")
         .seeds([&plan])
         .flags(&["--resp-listen", "127.0.0.1:0"])
         .spawn();
@@ -199,9 +204,9 @@ fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn a_home_node_before_0_1_3_is_never_sent_a_fractional_increment() {
-    let plan = Plan::new("old").binary(released_binary());
+    let plan = new_plan("old").binary(released_binary());
     let mut old = plan.start();
-    let mut new = Plan::new("new")
+    let mut new = new_plan("new")
         .seeds([&plan])
         .flags(&["--resp-listen", "127.0.0.1:0"])
         .spawn();
@@ -224,11 +229,11 @@ fn a_home_node_before_0_1_3_is_never_sent_a_fractional_increment() {
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn primary_mode_waits_for_a_released_node_which_replicates_all_of_its_data() {
-    let plan = Plan::new("old").binary(released_binary());
+    let plan = new_plan("old").binary(released_binary());
     let mut old = plan.start();
     let flags = ["--resp-listen", "127.0.0.1:0", "--resp-mode", "primary"];
-    let new_plan = Plan::new("new").seeds([&plan]).flags(&flags);
-    let mut new = new_plan.spawn();
+    let upgraded = new_plan("new").seeds([&plan]).flags(&flags);
+    let mut new = upgraded.spawn();
     let mut client = connect_when_ready(&mut new);
     let script = "EVAL redis.call('SET','x',1);return(redis.call('INCR','n')) 0";
     if is_before_0_1_3() {
@@ -252,7 +257,7 @@ fn primary_mode_waits_for_a_released_node_which_replicates_all_of_its_data() {
     old.signal(Signal::CONT);
     for is_restarted in [false, true] {
         if is_restarted {
-            old = old.kill().seeds([&new_plan]).start();
+            old = old.kill().seeds([&upgraded]).start();
         }
         old.eventually_shows("GET y", &["\"1\""]);
         old.eventually_shows("GET n", &["\"2\""]);
@@ -265,7 +270,7 @@ fn primary_mode_waits_for_a_released_node_which_replicates_all_of_its_data() {
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn a_crash_takes_the_detection_time_only_beside_a_node_before_0_1_3() {
-    let bare = ["a", "b", "old"].map(Plan::new);
+    let bare = ["a", "b", "old"].map(new_plan);
     let [a, b, old] = bare.clone().map(|plan| plan.seeds(&bare));
     let mut nodes = vec![a.spawn(), b.spawn(), old.binary(released_binary()).spawn()];
     for node in &mut nodes {
@@ -293,9 +298,9 @@ fn a_crash_takes_the_detection_time_only_beside_a_node_before_0_1_3() {
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn beside_a_released_node_keys_expire_and_large_values_are_refused() {
-    let plan = Plan::new("old").binary(released_binary());
+    let plan = new_plan("old").binary(released_binary());
     let mut old = plan.start();
-    let mut new = Plan::new("new")
+    let mut new = new_plan("new")
         .seeds([&plan])
         .flags(&["--resp-listen", "127.0.0.1:0"])
         .spawn();
@@ -332,7 +337,7 @@ fn a_sorted_set_that_a_release_has_stored_keeps_its_type() {
     }
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_str().unwrap();
-    let plan = Plan::new("a").flags(&[
+    let plan = new_plan("a").flags(&[
         "--resp-listen",
         "127.0.0.1:0",
         "--resp-mode",
@@ -365,8 +370,9 @@ fn a_rolling_upgrade_with_a_majority_fails_no_command() {
         (&["--voters", "a,b,c"], [0, 1, 2]),
     ] {
         let directory = tempfile::tempdir().unwrap();
-        let plans =
-            plans(["a", "b", "c"]).map(|it| with_majority(it, directory.path()).flags(voters));
+        let plans = plans(["a", "b", "c"])
+            .map(Plan::default_timers)
+            .map(|it| with_majority(it, directory.path()).flags(voters));
         let mut nodes = plans.clone().map(|it| it.binary(released_binary()).spawn());
         for node in &mut nodes {
             node.ready();
@@ -408,7 +414,7 @@ fn a_rollback_keeps_what_the_new_version_has_written() {
     let redis = ["--resp-listen", "127.0.0.1:0", "--resp-mode", "primary"];
     for is_rolling in [true, false] {
         let directory = tempfile::tempdir().unwrap();
-        let plans = plans(["a", "b", "c"]).map(|it| {
+        let plans = plans(["a", "b", "c"]).map(Plan::default_timers).map(|it| {
             let plan = with_majority(it, directory.path());
             plan.flags(&["--voters", "a,b,c"]).flags(&redis)
         });
@@ -458,9 +464,9 @@ fn a_restarted_first_node_is_found_across_releases() {
     for (is_first_released, is_own_seed) in
         [(false, false), (false, true), (true, false), (true, true)]
     {
-        let bare = Plan::new("first");
+        let bare = new_plan("first");
         let own = bare.clone().seeds(is_own_seed.then_some(&bare));
-        let other = Plan::new("other").seeds([&bare]);
+        let other = new_plan("other").seeds([&bare]);
         let (first, other) = if is_first_released {
             (own.binary(released_binary()), other)
         } else {

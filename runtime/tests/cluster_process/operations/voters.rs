@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
-use crate::process::{Node, Plan, plans, program};
+use crate::process::{Node, Plan, patient_program, plans};
 use crate::wait::blocking_until;
 
 const OPERATIONS: &str = include_str!("../../../../docs/guides/operate/operations.md");
@@ -56,7 +56,7 @@ fn named_voters_move_to_other_machines_as_the_manual_says_without_a_failed_comma
                 &format!("{} --listen {}", plan.name, plan.address),
             )
             .replace("new-data", data_dir);
-        let mut command = program();
+        let mut command = patient_program();
         command
             .arg("node")
             .args(line.split(' '))
@@ -97,7 +97,7 @@ fn the_commands_that_doctor_prints_end_the_loss_of_the_majority() {
     c.kill();
     a.logs("no majority: at most half");
     let run = |line: &str| {
-        program()
+        patient_program()
             .env("HEADCOUNT_CLUSTER", "test")
             .args(line.split(' '))
             .output()
@@ -133,7 +133,7 @@ fn five_voters_become_three_as_the_manual_says_without_a_failed_command() {
             .replace("127.0.0.1:7946", &plan.address)
             .replace("--name a", &format!("--name {}", plan.name))
             .replace(" --no-console", "");
-        let mut command = program();
+        let mut command = patient_program();
         command
             .args(line.split(' ').skip(1))
             .current_dir(&directory);

@@ -16,8 +16,15 @@ use std::time::Duration;
 use self::promtool::{RULES, Recording, Scrape, fires, firing, scrape};
 use crate::membership::keys::keygen;
 use crate::process::Plan;
-use crate::redis_cluster::{MAJORITY, PRIMARY, Server, servers};
+use crate::redis_cluster::{MAJORITY, PRIMARY, Server};
 use crate::wait::blocking_until;
+
+/// Servers that notice an outage after the default times, for which the rules are written.
+fn servers<const N: usize>(settings: [&str; N]) -> [Server; N] {
+    let timers = "detection_time = '3s'\njoin_timeout = '10s'\nlimits.home_wait = '10s'";
+    let settings = settings.map(|it| format!("{timers}\n{it}"));
+    crate::redis_cluster::servers(settings.each_ref().map(String::as_str))
+}
 
 #[track_caller]
 fn until_fires_under_load(server: &Server, alert: &str, mut load: impl FnMut()) {
@@ -171,7 +178,7 @@ fn a_node_that_missed_a_key_rotation_is_reported() {
 #[test]
 #[ignore = "needs promtool"]
 fn a_slow_peer_is_reported() {
-    let [a, mut b] = servers(["detection_time = '20s'"; 2]);
+    let [a, mut b] = crate::redis_cluster::servers([""; 2]);
     b.node.ask("SUBSCRIBE news");
     b.node.pause();
     let message = format!("PUBLISH news {}", "x".repeat(200_000));

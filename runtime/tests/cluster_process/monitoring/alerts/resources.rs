@@ -6,9 +6,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::promtool::{fires, scrape};
-use super::{in_namespaces, shell, until_fires_under_load, until_reported};
+use super::{in_namespaces, servers, shell, until_fires_under_load, until_reported};
 use crate::process::Node;
-use crate::redis_cluster::{MAJORITY, Server, servers};
+use crate::redis_cluster::{MAJORITY, Server};
 
 /// Restarts a node, whose syncs are then slow while the file `slow` is in its `data_dir`.
 fn preload_slow_sync(server: &mut Server) {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::promtool::{Recording, scrape};
-use crate::redis_cluster::{MAJORITY, Server, servers};
+use super::servers;
+use crate::redis_cluster::{MAJORITY, Server};
 use crate::wait::{blocking_poll, blocking_until};
 
 /// A scrape that stands for minutes must not be from the moment of a join.
