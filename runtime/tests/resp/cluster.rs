@@ -177,6 +177,7 @@ fn channels_patterns_and_shard_channels_are_separate_but_share_one_order() {
          Cluster..",
     );
     assert_replies(&mut new, "GET a -> _\nPING -> +PONG");
+    until_subscriptions_are_known(&nodes);
     assert_replies(
         &mut publisher,
         r#"
@@ -215,6 +216,7 @@ fn a_push_at_one_node_serves_a_pop_that_is_blocked_at_another() {
     popper
         .send_command("BLMPOP 0 2 none jobs LEFT COUNT 5")
         .send_command("PING");
+    until_blocked(&nodes[1], 1);
     pusher.call("RPUSH jobs a b");
     assert_eq!(
         [popper.read_reply(), popper.read_reply()],

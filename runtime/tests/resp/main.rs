@@ -20,12 +20,17 @@ use futures::executor::block_on;
 use headcount::{Config, Node, NodeBuilder, NodeError};
 use runtime_harness::wire::{self, Client, DEADLINE};
 
+const MAX_SCRIPT_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Held by the tests that open thousands of sockets, which together exceed the file limit.
 static MANY_SOCKETS: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
+/// Starts a node on which no timer ends during a test, unless `change` shortens it.
 fn try_start(name: &str, change: impl FnOnce(&mut Config)) -> Result<Node, NodeError> {
-    let mut config = Config::default();
-    (config.name, config.listen) = (Some(name.to_owned()), "127.0.0.1:0".to_owned());
+    let mut config = runtime_harness::nodes::config(name);
+    config.client_grace = Duration::from_mins(10);
+    config.resp.liveness_timeout = Duration::from_hours(1);
+    config.resp.script_timeout = MAX_SCRIPT_TIMEOUT;
     config.resp.listen = Some("127.0.0.1:0".to_owned());
     change(&mut config);
     block_on(NodeBuilder::from(config).start())
@@ -62,6 +67,23 @@ fn until_in_view(node: &Node, peers: usize) {
     until("the peers are in the view", || {
         shared.read(|state, _| state.redis_addresses().count()) == peers
     });
+}
+
+/// Waits until the nodes know each other's subscriptions, because `SUBSCRIBE` waits only half a
+/// second for a stalled peer. A node that knows a later subscription knows the earlier ones too.
+fn until_subscriptions_are_known<'a>(nodes: impl IntoIterator<Item = &'a Node>) {
+    let pairs = nodes.into_iter().map(|node| (connect(node), connect(node)));
+    let (mut subscribers, mut observers): (Vec<_>, Vec<_>) = pairs.unzip();
+    for (command, count) in [("SUBSCRIBE later", subscribers.len()), ("UNSUBSCRIBE", 0)] {
+        for subscriber in &mut subscribers {
+            subscriber.call(command);
+        }
+        for observer in &mut observers {
+            until("the subscriptions are known", || {
+                observer.call("PUBSUB NUMSUB later") == format!(r#"*["later" :{count}]"#)
+            });
+        }
+    }
 }
 
 fn until_blocked(node: &Node, clients: usize) {

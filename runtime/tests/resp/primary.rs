@@ -57,10 +57,11 @@ fn clients_at_different_nodes_see_one_order() {
 
 #[test]
 fn a_forwarded_pipeline_keeps_its_order_around_local_commands() {
-    let nodes = cluster_with(|config| config.limits.subscribe_wait = DEADLINE);
+    let nodes = cluster();
     let mut client = connect(&nodes[1]);
     let mut subscriber = connect(&nodes[2]);
     subscriber.call("SUBSCRIBE news");
+    until_subscriptions_are_known(&nodes);
     client.send("INCR n\r\nGET n\r\nNOSUCH\r\nPING\r\nSADD n x\r\nPUBLISH news x\r\n".repeat(300));
     for round in 1..=300 {
         let replies = [(); 6].map(|()| client.read_reply());

@@ -27,6 +27,7 @@ fn the_setting_applies_to_all_nodes_and_each_event_is_published_once() {
         });
         let nodes = [first, second];
         let mut listeners = nodes.each_ref().map(|node| listen(node, "__key*"));
+        until_subscriptions_are_known(&nodes);
         let mut clients = nodes.each_ref().map(connect);
         assert_replies(
             &mut clients[0],
@@ -65,6 +66,7 @@ fn the_setting_applies_to_all_nodes_and_each_event_is_published_once() {
 fn expired_is_published_once_for_keys_of_clients_and_of_programs() {
     let nodes = three_nodes();
     let mut listener = listen(&nodes[2], "__key*");
+    until_subscriptions_are_known(&nodes);
     let mut client = connect(&nodes[1]);
     connect(&nodes[0]).call("CONFIG SET notify-keyspace-events Ex");
     until("the node has the setting", || {

@@ -8,7 +8,6 @@ use crate::wire::encode_command;
 fn start_in(mode: RespMode, name: &str, change: impl FnOnce(&mut Config)) -> Node {
     start_with(name, |config| {
         config.resp.mode = mode;
-        config.resp.script_timeout = Duration::from_secs(10);
         change(config);
     })
 }
@@ -208,7 +207,7 @@ mod scripts {
             ("return ('x'):rep(2^21)", "max_message_bytes"),
             ("unpack({}, 1, 9000)", "in batches"),
         ];
-        assert_rolled_back(Duration::from_secs(10), &endings);
+        assert_rolled_back(MAX_SCRIPT_TIMEOUT, &endings);
     }
 
     /// Runs a script that writes, with each of these endings and the cause that its error must name.
@@ -225,6 +224,7 @@ mod scripts {
         let lowest = client.call("ZRANGE top 0 0");
         client.call("CONFIG SET notify-keyspace-events KA");
         subscriber.call("PSUBSCRIBE *");
+        until_subscriptions_are_known([&a, &b]);
         watcher.call("WATCH jobs top");
         let writes = "redis.call('LPOP', 'jobs') redis.call('PUBLISH', 'news', 'x')
             redis.call('ZADD', 'top', -1, 'new') redis.call('ZREM', 'top', 'p0')

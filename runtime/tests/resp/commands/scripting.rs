@@ -11,7 +11,6 @@ const NO_SCRIPT: &str = "-NOSCRIPT No matching script. Please use EVAL.";
 fn start_primary(name: &str, change: impl FnOnce(&mut Config)) -> Node {
     start_with(name, |config| {
         config.resp.mode = RespMode::Primary;
-        config.resp.script_timeout = Duration::from_secs(10);
         change(config);
     })
 }

@@ -49,6 +49,7 @@ fn a_subscriber_that_stops_reading_blocks_no_thread_and_later_gets_every_message
 fn messages_and_a_subscribers_own_replies_keep_their_orders() {
     let [a, b, _c] = &three_nodes();
     let (mut publisher, mut client) = (connect(a), subscriber(b));
+    until_subscriptions_are_known([a, b]);
     for number in 0..MESSAGES {
         publisher.call(&format!("PUBLISH news {number}"));
         client.send_command(&format!("PING {number}"));

@@ -72,6 +72,7 @@ fn a_large_binary_message_keeps_its_place_between_small_ones() {
     let nodes = three_nodes();
     let [mut subscriber, mut publisher, _] = nodes.each_ref().map(connect);
     subscriber.call("SUBSCRIBE news");
+    until_subscriptions_are_known(&nodes);
     let payloads = [
         vec![0],
         (0..=255).cycle().take(10_000_000).collect(),

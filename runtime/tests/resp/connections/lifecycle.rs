@@ -76,6 +76,7 @@ fn a_killed_nodes_subscribers_are_uncounted_and_other_clients_continue() {
     for subscriber in &mut subscribers {
         subscriber.call("SUBSCRIBE news");
     }
+    until_subscriptions_are_known(&nodes);
     let [killed, b, _c] = nodes;
     let mut client = connect(&b);
     let count_all = |client: &mut Client| {

@@ -9,8 +9,6 @@ use serde_json::{Value, json};
 
 use super::*;
 
-const HOUR: Duration = Duration::from_hours(1);
-
 /// What a game server writes, without the prefix `OWNED` or `RECLAIM`.
 const WRITES: [&str; 4] = [
     "SADD free s1",
@@ -20,12 +18,9 @@ const WRITES: [&str; 4] = [
 ];
 const COUNT_KEYS: &str = "EXISTS free servers address:s1 load headcount:presence:room";
 
-/// Starts a node on which no timeout ends during a test, unless `change` shortens it.
 fn start(name: &str, seed: Option<&Node>, change: impl FnOnce(&mut Config)) -> Node {
     start_with(name, |config| {
         config.seeds.extend(seed.map(|it| it.me().addr.to_string()));
-        config.client_grace = Duration::from_mins(10);
-        config.resp.liveness_timeout = HOUR;
         change(config);
     })
 }
@@ -355,7 +350,7 @@ fn a_node_that_was_declared_gone_disconnects_the_owners_of_entries() {
 fn two_thousand_clients_reconnect_at_once_and_no_node_is_marked_down() {
     const CLIENTS: usize = 2000;
     let _exclusive = MANY_SOCKETS.lock();
-    let [a, b] = cluster(|_| {});
+    let [a, b] = cluster(|config| config.detection_time = Config::default().detection_time);
     let write_all = |node: &Node, prefix: &str| {
         let mut clients: Vec<Client> = (0..CLIENTS).map(|_| connect(node)).collect();
         for (number, client) in clients.iter_mut().enumerate() {
