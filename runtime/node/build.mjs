@@ -69,7 +69,7 @@ function stageSources() {
   remove(parent, fs.readdirSync(parent).filter((name) => name.endsWith(".tgz")));
   copy(source, sources, staging);
   // The frozen programs of earlier releases run with the package's own tests.
-  for (const release of ["fourth", "fifth", "sixth", "seventh"]) {
+  for (const release of ["fourth", "fifth", "sixth", "seventh", "eighth"]) {
     fs.cpSync(path.join(root, "runtime/tests/released", release, "npm"), path.join(staging, `test/released-${release}`), { recursive: true });
   }
   copy(root, ["LICENSE-APACHE", "LICENSE-MIT"], staging);

@@ -15,6 +15,7 @@
 //! - `fifth`: users of the release `c76576fe`, and data directories and a backup that it wrote
 //! - `sixth`: users of the release `d810fc1e`, and data directories and plans that it wrote
 //! - `seventh`: users of the release `fbc877f1`, and data directories, entries and plans that it wrote
+//! - `eighth`: users of the release `66d5626e`, and entries and a data file that it wrote
 //! - `api/`: the released Rust API, which `../api/check.py` compares with the current one
 
 #![cfg(unix)]
@@ -25,6 +26,7 @@
 extern crate self as headcount_examples;
 
 mod console;
+mod eighth;
 mod fifth;
 mod fourth;
 mod library;
