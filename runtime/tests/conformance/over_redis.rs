@@ -1,19 +1,23 @@
 //! Three nodes on one real Redis, with only the ACL permissions that the manual lists.
 
-use headcount::{Limits, RedisPresence};
+use headcount::{Limits, RedisBuilder, RedisPresence};
+use headcount_cluster::platform::executor::with_runtime;
 
 use crate::backend::Backend;
 use crate::behaviour::{
     AckLevels, AtomicCommands, AtomicMode, Behaviour, BlockingPops, Increments, Owned,
     OwnedElements, PresenceQueries, PublishCount, Watches, Writes,
 };
-use crate::redis_server::Server;
+use crate::redis_server::{SHORT_LEASE, Server};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 pub(crate) struct OverRedis {
     nodes: Vec<RedisPresence>,
-    _server: Server,
+    /// Removes the entries of crashed nodes, which the others would do only after a long lease.
+    sweeper: Option<RedisPresence>,
+    options: RedisBuilder,
+    server: Server,
 }
 
 impl Backend for OverRedis {
@@ -36,8 +40,7 @@ impl Backend for OverRedis {
     };
 
     async fn start(limits: Limits) -> Self {
-        let (server, options) =
-            headcount_cluster::platform::executor::with_runtime(Server::with_minimal_acl()).await;
+        let (server, options) = with_runtime(Server::with_minimal_acl()).await;
         let mut nodes = Vec::new();
         for name in NAMES {
             let node = options
@@ -50,7 +53,9 @@ impl Backend for OverRedis {
         }
         Self {
             nodes,
-            _server: server,
+            sweeper: None,
+            options,
+            server,
         }
     }
 
@@ -67,5 +72,8 @@ impl Backend for OverRedis {
     async fn crash(&mut self) {
         // Dropping the last handle stops the heartbeat without a graceful leave.
         self.nodes.pop().expect("a node");
+        let sweeper = self.options.clone().lease(SHORT_LEASE).connect();
+        self.sweeper = Some(sweeper.await.expect("it connects"));
+        with_runtime(self.server.expire_lease(NAMES[self.nodes.len()])).await;
     }
 }

@@ -1,4 +1,7 @@
 //! A real Redis for one test.
+//!
+//! Its nodes have long timers, so that a busy machine does not look like a fault. A test shortens
+//! only the timer that it tests.
 
 use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
@@ -8,14 +11,21 @@ use cluster_harness::ports::free_port;
 pub use cluster_harness::wait::until;
 use futures::future::{BoxFuture, FutureExt as _};
 use headcount::{Event, RedisBuilder, RedisPresence, Subscription};
+use redis::aio::MultiplexedConnection;
 use tempfile::TempDir;
 
 use crate::watchdog::Watched as _;
 
 /// A timeout that only a failing test reaches.
 pub const DEADLINE: Duration = Duration::from_mins(1);
-/// Short, so that a death is noticed soon.
-pub const LEASE: Duration = Duration::from_millis(900);
+/// So long that a node sends a heartbeat only when it connects or a write finds its lease lost. It
+/// neither sweeps nor polls the members during a test.
+pub const LEASE: Duration = Duration::from_mins(10);
+/// For a node that must send heartbeats, sweep or poll the members.
+///
+/// Give it to one live node at a time. An expired lease can be renewed until another node sweeps it,
+/// so that node survives any stall, whereas two could revoke each other's leases.
+pub const SHORT_LEASE: Duration = Duration::from_millis(900);
 
 /// A running Redis, without persistence.
 #[derive(Debug)]
@@ -53,7 +63,7 @@ impl Server {
         }
     }
 
-    /// Starts a Sentinel that monitors `primary` as `game`, and fails over with a quorum of two.
+    /// Starts a Sentinel that monitors `primary` as `game`, with a quorum of two and long timers.
     pub async fn start_sentinel(primary: &Self) -> Self {
         let (port, directory) = (free_port(), tempfile::tempdir().unwrap());
         let file = directory.path().join("sentinel.conf");
@@ -63,8 +73,10 @@ impl Server {
                 directory.path().display()
             ),
             format!("sentinel monitor game 127.0.0.1 {} 2", primary.port),
-            "sentinel down-after-milliseconds game 2000\nsentinel failover-timeout game 4000"
-                .into(),
+            format!(
+                "sentinel down-after-milliseconds game {}",
+                DEADLINE.as_millis()
+            ),
         ];
         std::fs::write(&file, settings.join("\n")).unwrap();
         let mut command = Command::new(program());
@@ -104,13 +116,9 @@ impl Server {
         .await;
     }
 
-    /// Options for it.
+    /// Options for it, with long timers.
     pub fn options(&self) -> RedisBuilder {
-        RedisPresence::builder()
-            .host("127.0.0.1", self.port)
-            .lease(LEASE)
-            // On a busy machine, a command with 10,000 values can exceed the default.
-            .command_timeout(Duration::from_secs(15))
+        builder().host("127.0.0.1", self.port)
     }
 
     /// Starts one with the ACL user from the manual, and returns options for that user.
@@ -143,20 +151,30 @@ impl Server {
         async move { options.connect().await.unwrap() }.boxed()
     }
 
+    /// Connects a node with this name and a [`SHORT_LEASE`].
+    pub fn with_short_lease(&self, name: &str) -> BoxFuture<'static, RedisPresence> {
+        let options = self.options().name(name).lease(SHORT_LEASE);
+        async move { options.connect().await.unwrap() }.boxed()
+    }
+
     /// Runs a command as another client.
     pub fn other(&self, args: &[&str]) -> BoxFuture<'static, redis::Value> {
         let mut command = redis::cmd(args[0]);
         command.arg(&args[1..]);
+        let connecting = self.connection();
+        async move { command.query_async(&mut connecting.await).await.unwrap() }.boxed()
+    }
+
+    /// Opens a connection as another client, with long timeouts.
+    pub fn connection(&self) -> BoxFuture<'static, MultiplexedConnection> {
         let client = redis::Client::open(("127.0.0.1", self.port)).unwrap();
-        // Redis may be paused for longer than the client's default timeout.
         let config = redis::AsyncConnectionConfig::new().set_connection_timeout(Some(DEADLINE));
         let config = config.set_response_timeout(Some(DEADLINE));
         async move {
-            let mut connection = client
+            client
                 .get_multiplexed_async_connection_with_config(&config)
                 .await
-                .unwrap();
-            command.query_async(&mut connection).await.unwrap()
+                .unwrap()
         }
         .boxed()
     }
@@ -166,7 +184,34 @@ impl Server {
         redis::from_redis_value(self.other(&["HGET", "headcount:names", name]).await).unwrap()
     }
 
-    /// Waits for two more heartbeats of a node, after which it knows of all earlier changes.
+    /// Lets the lease of a crashed node expire now, and waits until a sweeper has revoked it.
+    pub async fn expire_lease(&self, name: &str) {
+        self.expire_prefixed_lease("", name).await;
+    }
+
+    /// Like [`Self::expire_lease`], for a node with a key prefix.
+    pub async fn expire_prefixed_lease(&self, key_prefix: &str, name: &str) {
+        let [names, leases] = ["names", "leases"].map(|it| format!("{key_prefix}headcount:{it}"));
+        let origin = self.other(&["HGET", &names, name]).await;
+        let origin: String = redis::from_redis_value(origin).unwrap();
+        until("the expired lease is revoked", || async {
+            // A heartbeat that was in flight at the crash may have renewed it.
+            self.other(&["ZADD", &leases, "XX", "0", &origin]).await;
+            self.other(&["ZSCORE", &leases, &origin]).await == redis::Value::Nil
+        })
+        .await;
+    }
+
+    /// Revokes the lease of a node as a sweeper does, but removes none of its entries.
+    pub fn revoke_lease(&self, name: &str) -> BoxFuture<'static, ()> {
+        let script = "local origin = redis.call('HGET', 'headcount:names', ARGV[1])
+            redis.call('ZREM', 'headcount:leases', origin)
+            redis.call('SADD', 'headcount:dead', origin)";
+        self.other(&["EVAL", script, "0", name]).map(drop).boxed()
+    }
+
+    /// Waits for two more heartbeats of a node with a short lease, after which it knows of all
+    /// earlier changes.
     pub async fn wait_for_heartbeats(&self, name: &str) {
         let origin = self.origin(name).await.unwrap();
         for _ in 0..2 {
@@ -228,6 +273,19 @@ impl Drop for Server {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
+}
+
+/// Options with long timers, for a test that sets the address.
+pub fn builder() -> RedisBuilder {
+    with_long_timers(RedisPresence::builder())
+}
+
+/// Replaces all timers with long ones.
+pub fn with_long_timers(options: RedisBuilder) -> RedisBuilder {
+    options
+        .lease(LEASE)
+        .connect_timeout(DEADLINE)
+        .command_timeout(DEADLINE)
 }
 
 /// The variable selects another server binary, for example a different version.

@@ -6,7 +6,7 @@ use headcount::{Import, LocalPresence, Node, Presence};
 
 use redis::Value;
 
-use crate::redis_server::{Server, until};
+use crate::redis_server::{LEASE, SHORT_LEASE, Server, until};
 
 #[macro_harness::needs_redis]
 #[tokio::test]
@@ -24,14 +24,14 @@ async fn the_documented_acl_allows_restore_sweep_and_import_within_a_prefix() {
             "&game:*",
         ])
         .await;
-    let start = async |name| {
+    let start = async |name, lease| {
         Node::builder(name)
-            .redis(options.clone())
+            .redis(options.clone().lease(lease))
             .start()
             .await
             .unwrap()
     };
-    let (a, b) = (start("a").await, start("b").await);
+    let (a, b) = (start("a", LEASE).await, start("b", SHORT_LEASE).await);
     let socket = b
         .rooms("/")
         .await
@@ -50,7 +50,8 @@ async fn the_documented_acl_allows_restore_sweep_and_import_within_a_prefix() {
     })
     .await;
     b.kill();
-    until("a sweeps them", || async {
+    let _sweeper = start("c", SHORT_LEASE).await;
+    until("c sweeps them", || async {
         presence.scard("online").await == Ok(0)
     })
     .await;

@@ -1,11 +1,11 @@
 //! Addresses as other clients write them: ignored options are reported, and passwords never are.
 
+use headcount::Presence as _;
 use headcount::config::{Config, Layers};
-use headcount::{Presence as _, RedisPresence};
 
 #[cfg(feature = "cli")]
 use crate::cli::Cli;
-use crate::redis_server::Server;
+use crate::redis_server::{Server, builder};
 
 /// Addresses with the password `sesame`, or one that contains it. Nothing listens on their port.
 fn with_passwords() -> Vec<String> {
@@ -29,7 +29,6 @@ fn with_passwords() -> Vec<String> {
 
 #[tokio::test]
 async fn no_connection_error_shows_a_password() {
-    let builder = RedisPresence::builder;
     for address in with_passwords() {
         for options in [
             builder().url(&address),
@@ -83,7 +82,7 @@ fn no_setting_shows_a_password() {
 async fn a_server_that_repeats_an_unknown_login_command_does_not_reveal_the_password() {
     let server = Server::start_with(&["--rename-command", "HELLO", ""]).await;
     let url = format!("redis://:sesame@127.0.0.1:{}?protocol=3", server.port);
-    let connected = RedisPresence::builder().url(url).connect().await;
+    let connected = builder().url(url).connect().await;
     let error = connected.unwrap_err().to_string();
     assert!(
         error.contains("protocol=3") && !error.contains("sesame"),
@@ -151,6 +150,6 @@ async fn an_ignored_option_does_not_move_a_program_to_another_database() {
     let server = Server::start().await;
     server.other(&["SET", "database", "0"]).await;
     let url = format!("redis://127.0.0.1:{}?db=3&ssl=true", server.port);
-    let presence = RedisPresence::builder().url(url).connect().await.unwrap();
+    let presence = builder().url(url).connect().await.unwrap();
     assert_eq!(presence.get("database").await, Ok(Some("0".into())));
 }

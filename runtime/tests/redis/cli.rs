@@ -18,6 +18,9 @@ impl Cli {
             .args(args)
             // It selects the tests' server, and the CLI refuses variables that it does not know.
             .env_remove("HEADCOUNT_REDIS_SERVER")
+            .env("HEADCOUNT_REDIS_LEASE", "10m")
+            .env("HEADCOUNT_REDIS_CONNECT_TIMEOUT", "1m")
+            .env("HEADCOUNT_REDIS_COMMAND_TIMEOUT", "1m")
             .envs(variables.iter().copied())
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -3,11 +3,9 @@
 
 use std::time::Duration;
 
-use headcount::{
-    Ack, Error, Event, Import, LocalPresence, Presence, RedisClients, RedisPresence, Type,
-};
+use headcount::{Ack, Error, Event, Import, LocalPresence, Presence, RedisClients, Type};
 
-use crate::redis_server::{DEADLINE, Server, next};
+use crate::redis_server::{DEADLINE, Server, builder, next};
 
 #[macro_harness::needs_redis]
 #[tokio::test]
@@ -84,7 +82,7 @@ async fn connects_by_unix_socket_database_number_and_supplied_clients() {
     let server = Server::start().await;
     // Redis opens its port before its socket, but replies only once it has both.
     server.presence("first").await.get("k").await.unwrap();
-    let by_socket = RedisPresence::builder()
+    let by_socket = builder()
         .unix_socket(server.socket())
         .database(3)
         .connect()
@@ -97,11 +95,7 @@ async fn connects_by_unix_socket_database_number_and_supplied_clients() {
         subscribe: client.clone(),
         data: client,
     };
-    let supplied = RedisPresence::builder()
-        .clients(clients)
-        .connect()
-        .await
-        .unwrap();
+    let supplied = builder().clients(clients).connect().await.unwrap();
     assert_eq!(supplied.get("k").await.unwrap().unwrap(), "in 3");
     let mut subscription = by_socket.subscribe("t").await.unwrap();
     assert_eq!(supplied.publish("t", "m").await, Ok(1));
@@ -208,7 +202,7 @@ async fn every_reply_type_is_parsed_in_resp2_and_resp3() {
     let server = Server::start().await;
     for protocol in ["resp2", "resp3"] {
         let url = format!("redis://127.0.0.1:{}/0?protocol={protocol}", server.port);
-        let redis = RedisPresence::builder()
+        let redis = builder()
             .url(url.as_str())
             .name(protocol)
             .key_prefix(protocol)
@@ -239,7 +233,7 @@ async fn every_reply_type_is_parsed_in_resp2_and_resp3() {
             Ok(Some(("jobs".into(), "one".into())))
         );
         let copy = LocalPresence::new();
-        let import = Import::from(RedisPresence::builder().url(url).key_prefix(protocol));
+        let import = Import::from(builder().url(url).key_prefix(protocol));
         assert_eq!(import.run(&copy, |_| {}).await.unwrap().copied(), 3);
         assert_eq!(copy.scard("set").await, Ok(2));
         redis.leave().await.unwrap();
@@ -254,7 +248,7 @@ async fn every_reply_type_is_parsed_in_resp2_and_resp3() {
 #[tokio::test]
 async fn the_concurrent_calls_of_a_task_keep_their_order() {
     let server = Server::start().await;
-    let presence = server.options().lease(DEADLINE).connect().await.unwrap();
+    let presence = server.options().connect().await.unwrap();
     for handle in [presence.clone(), presence.owned()] {
         // Loads the script.
         handle.hset("hash", "field", "first").await.unwrap();

@@ -3,17 +3,11 @@
 use actix::Actor as _;
 use futures::future::{join_all, try_join_all};
 use headcount::service::{PresenceService, Track};
-use headcount::{Command, Error, Event, Node, Presence as _, RedisBuilder, Reply};
+use headcount::{Command, Error, Event, Node, Presence as _, Reply};
 use tokio::task::LocalSet;
 
 use crate::proxy::Proxy;
-use crate::redis_server::{DEADLINE, Server, next, until};
-
-/// Options with heartbeats that are too rare to count among the commands.
-fn quiet_options(server: &Server, port: u16) -> RedisBuilder {
-    let options = server.options().host("127.0.0.1", port);
-    options.lease(30 * DEADLINE).command_timeout(DEADLINE)
-}
+use crate::redis_server::{Server, next, until};
 
 fn publish(topic: &str, message: impl Into<String>) -> Command {
     Command::Publish {
@@ -26,7 +20,7 @@ fn publish(topic: &str, message: impl Into<String>) -> Command {
 #[tokio::test]
 async fn concurrent_calls_send_the_text_of_their_script_once() {
     let server = Server::start().await;
-    let presence = quiet_options(&server, server.port).connect().await.unwrap();
+    let presence = server.options().connect().await.unwrap();
     for _ in 0..2 {
         server.other(&["SCRIPT", "FLUSH"]).await;
         let before = server.call_count("eval").await;
@@ -41,7 +35,7 @@ async fn concurrent_calls_send_the_text_of_their_script_once() {
 #[tokio::test]
 async fn writes_that_find_the_lease_lost_share_a_heartbeat() {
     let server = Server::start().await;
-    let presence = quiet_options(&server, server.port).connect().await.unwrap();
+    let presence = server.options().connect().await.unwrap();
     let session = presence.session();
     session.sadd("lobby", "first").await.unwrap();
     server.other(&["DEL", "headcount:leases"]).await;
@@ -63,7 +57,7 @@ async fn writes_that_find_the_lease_lost_share_a_heartbeat() {
 async fn a_selection_queries_all_its_rooms_before_the_first_reply() {
     let server = Server::start().await;
     let proxy = Proxy::start(&server).await;
-    let node = Node::builder("a").redis(quiet_options(&server, proxy.port));
+    let node = Node::builder("a").redis(proxy.options());
     let node = node.start().await.unwrap();
     let rooms = node.rooms("/").await.unwrap();
     let names: Vec<String> = (0..100).map(|room| format!("room-{room}")).collect();
@@ -90,7 +84,7 @@ async fn a_selection_queries_all_its_rooms_before_the_first_reply() {
 async fn a_service_pipelines_consecutive_publishes_and_nothing_overtakes_them() {
     let server = Server::start().await;
     let proxy = Proxy::start(&server).await;
-    let presence = quiet_options(&server, proxy.port).connect().await.unwrap();
+    let presence = proxy.options().connect().await.unwrap();
     let mut chat = presence.subscribe("chat").await.unwrap();
     let scenario = async {
         let service = PresenceService::new(presence.clone()).start();
@@ -128,7 +122,7 @@ async fn a_service_pipelines_consecutive_publishes_and_nothing_overtakes_them() 
 #[tokio::test]
 async fn each_pipelined_publish_gets_its_own_result() {
     let server = Server::start().await;
-    let options = quiet_options(&server, server.port).key_prefix("game:");
+    let options = server.options().key_prefix("game:");
     let presence = options.connect().await.unwrap();
     let only_chat = ["ACL", "SETUSER", "default", "resetchannels", "&game:chat*"];
     server.other(&only_chat).await;
@@ -156,7 +150,7 @@ async fn each_pipelined_publish_gets_its_own_result() {
 async fn all_publishes_of_a_batch_report_a_lost_connection() {
     let server = Server::start().await;
     let proxy = Proxy::start(&server).await;
-    let presence = quiet_options(&server, proxy.port).connect().await.unwrap();
+    let presence = proxy.options().connect().await.unwrap();
     let scenario = async {
         let service = PresenceService::new(presence).start();
         proxy.cut_at("PUBLISH");

@@ -6,14 +6,18 @@ use std::time::Duration;
 
 use headcount::{Error, Node, Presence, Ttl};
 
-use crate::ownership::{sorted_members, wait_for_sweep};
-use crate::redis_server::{DEADLINE, Server, until};
+use crate::clock::skip;
+use crate::ownership::{restore, skip_two_heartbeats, sorted_members, wait_for_sweep};
+use crate::redis_server::{DEADLINE, LEASE, SHORT_LEASE, Server, until};
 
 #[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_are_restored_after_a_rollback() {
     let mut server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.presence("a").await,
+        server.with_short_lease("b").await,
+    );
     let (owned, other_owned) = (a.owned(), b.owned());
     owned.sadd("lobby", ["alice", "gone"]).await.unwrap();
     owned.hset("at", "alice", "1").await.unwrap();
@@ -65,6 +69,7 @@ async fn acknowledged_writes_are_restored_after_a_rollback() {
     wait_for_sweep(&server, 2).await;
     assert_eq!(sorted_members(&b, "lobby").await, ["alice", "bob"]);
     drop((a, owned));
+    server.expire_lease("a").await;
     wait_for_sweep(&server, 1).await;
     assert_eq!(b.exists(["lobby", "leader"]).await, Ok(0));
     assert_eq!(b.get("players").await.unwrap().unwrap(), "30");
@@ -82,7 +87,7 @@ async fn acknowledged_writes_are_restored_after_a_rollback() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_after_a_rollback_are_newer_than_all_earlier_ones() {
     let mut server = Server::start().await;
-    let a = server.presence("a").await;
+    let a = server.with_short_lease("a").await;
     let owned = a.owned();
     server.other(&["SAVE"]).await;
     for n in 0..50 {
@@ -154,7 +159,7 @@ async fn a_rollback_under_load_loses_no_acknowledged_write() {
 async fn a_takeover_holds_even_if_the_former_owner_was_not_notified() {
     let server = Server::start().await;
     let a = Node::builder("a")
-        .redis(server.options())
+        .redis(server.options().lease(SHORT_LEASE))
         .start()
         .await
         .unwrap();
@@ -169,6 +174,7 @@ async fn a_takeover_holds_even_if_the_former_owner_was_not_notified() {
     })
     .await;
     drop(b);
+    server.expire_lease("b").await;
     wait_for_sweep(&server, 1).await;
     assert_eq!(
         a.presence().exists("at").await,
@@ -181,7 +187,10 @@ async fn a_takeover_holds_even_if_the_former_owner_was_not_notified() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expired_entries_are_not_restored_but_later_writes_are() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.with_short_lease("a").await,
+        server.presence("b").await,
+    );
     let owned = a.owned();
     owned.hincrby("rooms", "expired", 3).await.unwrap();
     owned.sadd("lobby", "expired").await.unwrap();
@@ -217,11 +226,15 @@ async fn expired_entries_are_not_restored_but_later_writes_are() {
 async fn a_value_and_other_nodes_increments_are_restored_in_either_order() {
     let server = Server::start().await;
     for (first, second) in [("a", "b"), ("d", "c")] {
-        let (a, b) = (server.presence(first).await, server.presence(second).await);
+        let (a, b) = (
+            server.presence(first).await,
+            server.with_short_lease(second).await,
+        );
         a.owned().hset("clients", "r1", "4").await.unwrap();
         b.owned().hincrby("clients", "r1", 2).await.unwrap();
         for _ in 0..3 {
             server.other(&["FLUSHALL"]).await;
+            restore(if first < second { [&a, &b] } else { [&b, &a] }).await;
             until("both are there", || async {
                 a.hget("clients", "r1")
                     .await
@@ -233,6 +246,7 @@ async fn a_value_and_other_nodes_increments_are_restored_in_either_order() {
             assert_eq!(a.hget("clients", "r1").await.unwrap().unwrap(), "6");
         }
         drop(a);
+        server.expire_lease(first).await;
         wait_for_sweep(&server, 1).await;
         assert_eq!(b.hget("clients", "r1").await.unwrap().unwrap(), "2");
         b.leave().await.unwrap();
@@ -243,7 +257,10 @@ async fn a_value_and_other_nodes_increments_are_restored_in_either_order() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_later_writer_of_a_field_wins_even_if_the_earlier_was_not_notified() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.with_short_lease("a").await,
+        server.presence("b").await,
+    );
     for round in 0..6 {
         let (first, second) = if round % 2 == 0 { (&a, &b) } else { (&b, &a) };
         first
@@ -257,10 +274,10 @@ async fn the_later_writer_of_a_field_wins_even_if_the_earlier_was_not_notified()
             .await
             .unwrap();
         server.other(&["FLUSHALL"]).await;
+        restore(if round < 3 { [&a, &b] } else { [&b, &a] }).await;
         wait_for_sweep(&server, 2).await;
         until("it is there", || async { a.exists("at").await == Ok(1) }).await;
         server.wait_for_heartbeats("a").await;
-        server.wait_for_heartbeats("b").await;
         assert_eq!(
             a.hget("at", "alice").await.unwrap().unwrap(),
             format!("{round} second")
@@ -273,7 +290,7 @@ async fn the_later_writer_of_a_field_wins_even_if_the_earlier_was_not_notified()
 async fn a_foreign_key_type_blocks_only_the_restore_of_that_key() {
     let server = Server::start().await;
     let a = Node::builder("a")
-        .redis(server.options())
+        .redis(server.options().lease(SHORT_LEASE))
         .start()
         .await
         .unwrap();
@@ -305,33 +322,23 @@ async fn a_foreign_key_type_blocks_only_the_restore_of_that_key() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removal_during_a_restore_is_not_undone() {
     let server = Server::start().await;
-    let a = server.presence("a").await;
+    let a = server.with_short_lease("a").await;
     // b's lease is so long that it does not sweep before its removal.
-    let b = server
-        .options()
-        .name("b")
-        .lease(DEADLINE)
-        .connect()
-        .await
-        .unwrap();
+    let b = server.presence("b").await;
     let many: Vec<String> = (0..10_000).map(|n| n.to_string()).collect();
     for key in ["lobby:1", "lobby:2", "lobby:3"] {
         a.owned().sadd(key, &many).await.unwrap();
     }
     a.owned().sadd("z", ["removed", "stays"]).await.unwrap();
     let origin = server.origin("a").await.unwrap();
-    server.other(&["ZREM", "headcount:leases", &origin]).await;
-    server.other(&["SADD", "headcount:dead", &origin]).await;
+    server.revoke_lease("a").await;
     until("a has another lease", || async {
         server.origin("a").await.is_some_and(|now| now != origin)
     })
     .await;
     assert_eq!(b.srem("z", "removed").await, Ok(1));
-    // On a busy machine, the new lease also expires before all entries are restored.
-    until("a writes under its lease", || async {
-        a.owned().sadd("after", "all").await.is_ok()
-    })
-    .await;
+    // This waits until all entries are restored.
+    a.owned().sadd("after", "all").await.unwrap();
     wait_for_sweep(&server, 2).await;
     server.wait_for_heartbeats("a").await;
     assert_eq!(b.smembers("z").await.unwrap(), ["stays"]);
@@ -341,7 +348,10 @@ async fn a_removal_during_a_restore_is_not_undone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_is_restored_with_its_ttl_whoever_set_it() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.with_short_lease("a").await,
+        server.presence("b").await,
+    );
     let owned = a.owned();
     let keys = ["by-other", "by-program", "by-itself", "twice", "persisted"];
     for key in keys {
@@ -360,6 +370,7 @@ async fn a_key_is_restored_with_its_ttl_whoever_set_it() {
         b.exists(keys).await == Ok(5)
     })
     .await;
+    restore([&b]).await;
     wait_for_sweep(&server, 2).await;
     for key in &keys[..4] {
         let ttl = b.ttl(*key).await.unwrap();
@@ -375,20 +386,23 @@ async fn a_key_is_restored_with_its_ttl_whoever_set_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_with_several_owners_is_restored_with_its_latest_ttl() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.presence("a").await,
+        server.with_short_lease("b").await,
+    );
     for round in 0..6 {
         let expiring = if round % 2 == 0 { &a } else { &b };
         a.owned().sadd("lobby", "alice").await.unwrap();
         b.owned().sadd("lobby", "bob").await.unwrap();
         expiring.expire("lobby", 1000).await.unwrap();
         server.other(&["FLUSHALL"]).await;
+        restore(if round < 3 { [&a, &b] } else { [&b, &a] }).await;
         until("both are there", || async {
             a.scard("lobby").await == Ok(2)
         })
         .await;
         assert_ne!(a.ttl("lobby").await, Ok(Ttl::Never), "round {round}");
         a.persist("lobby").await.unwrap();
-        server.wait_for_heartbeats("a").await;
         server.wait_for_heartbeats("b").await;
     }
 }
@@ -397,7 +411,7 @@ async fn a_key_with_several_owners_is_restored_with_its_latest_ttl() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_stay_owned_after_a_rejected_command() {
     let server = Server::start().await;
-    let a = server.presence("a").await;
+    let a = server.with_short_lease("a").await;
     let owned = a.owned();
     owned.sadd("lobby", "alice").await.unwrap();
     owned.hset("at", "alice", "1").await.unwrap();
@@ -434,7 +448,7 @@ async fn data_loss_is_detected_without_permission_for_info() {
     let mut server = Server::start().await;
     let acl = ["ACL", "SETUSER", "default", "-info"];
     server.other(&acl).await;
-    let a = server.presence("a").await;
+    let a = server.with_short_lease("a").await;
     a.owned().sadd("lobby", "before").await.unwrap();
     server.other(&["SAVE"]).await;
     a.owned().sadd("lobby", "after").await.unwrap();
@@ -462,14 +476,8 @@ async fn a_rollback_is_detected_when_the_same_process_is_primary_again() {
             Server::start_with(&NO_SYNC_DELAY).await,
             Server::start_with(&NO_SYNC_DELAY).await,
         );
-        // A long lease, so that no heartbeat contacts Redis meanwhile.
-        let a = first
-            .options()
-            .name("a")
-            .lease(DEADLINE)
-            .connect()
-            .await
-            .unwrap();
+        // No heartbeat contacts Redis meanwhile.
+        let a = first.presence("a").await;
         let owned = a.owned();
         owned.sadd("lobby", "old").await.unwrap();
         second.replicate_from(&first).await;
@@ -498,13 +506,15 @@ async fn two_nodes_detect_data_loss_without_permission_for_info() {
     let mut server = Server::start().await;
     let acl = ["ACL", "SETUSER", "default", "-info"];
     server.other(&acl).await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.with_short_lease("a").await,
+        server.presence("b").await,
+    );
     a.owned().sadd("lobby", "a before").await.unwrap();
     server.other(&["SAVE"]).await;
     a.owned().sadd("lobby", "a after").await.unwrap();
     b.owned().sadd("lobby", "b after").await.unwrap();
     server.wait_for_heartbeats("a").await;
-    server.wait_for_heartbeats("b").await;
     server.kill();
     server.restart().await;
     server.other(&acl).await;
@@ -520,7 +530,7 @@ async fn two_nodes_detect_data_loss_without_permission_for_info() {
 }
 
 #[macro_harness::needs_redis]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn nodes_keep_their_leases_when_only_one_may_call_info() {
     let server = Server::start().await;
     server
@@ -528,9 +538,10 @@ async fn nodes_keep_their_leases_when_only_one_may_call_info() {
             "ACL", "SETUSER", "blind", "on", ">p", "~*", "&*", "+@all", "-info",
         ])
         .await;
-    let a = server.presence("a").await;
-    let blind = server
-        .options()
+    // Skipping to the next heartbeat must not time a command out.
+    let options = server.options().lease(DEADLINE);
+    let a = options.clone().name("a").connect().await.unwrap();
+    let blind = options
         .name("b")
         .user("blind")
         .password("p")
@@ -538,13 +549,9 @@ async fn nodes_keep_their_leases_when_only_one_may_call_info() {
         .await
         .unwrap();
     let _both = (a, blind);
-    for name in ["a", "b"] {
-        server.wait_for_heartbeats(name).await;
-    }
+    skip_two_heartbeats(&server, 2).await;
     let before = (server.origin("a").await, server.origin("b").await);
-    for name in ["a", "b"] {
-        server.wait_for_heartbeats(name).await;
-    }
+    skip_two_heartbeats(&server, 2).await;
     assert_eq!((server.origin("a").await, server.origin("b").await), before);
 }
 
@@ -556,6 +563,7 @@ async fn writes_after_a_rollback_survive_the_former_owners_return() {
     server.other(&user).await;
     let a = server
         .options()
+        .lease(SHORT_LEASE)
         .name("a")
         .user("a")
         .password("p")
@@ -606,13 +614,7 @@ async fn writes_after_a_rollback_survive_the_former_owners_return() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_is_not_locked_out_by_its_own_lease_from_a_snapshot() {
     let mut server = Server::start().await;
-    let a = server
-        .options()
-        .name("a")
-        .lease(DEADLINE * 10)
-        .connect()
-        .await
-        .unwrap();
+    let a = server.presence("a").await;
     a.owned().sadd("lobby", "alice").await.unwrap();
     server.other(&["SAVE"]).await;
     for round in 0..2 {
@@ -627,7 +629,7 @@ async fn a_node_is_not_locked_out_by_its_own_lease_from_a_snapshot() {
 }
 
 #[macro_harness::needs_redis]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn an_expired_lease_is_not_reported_as_held() {
     let mut server = Server::start().await;
     let a = Node::builder("a")
@@ -637,6 +639,7 @@ async fn an_expired_lease_is_not_reported_as_held() {
         .unwrap();
     assert!(a.stats().lease_held);
     server.kill();
+    skip(LEASE).await;
     until("the lease expires", || async { !a.stats().lease_held }).await;
     server.restart().await;
     until("it is taken again", || async { a.stats().lease_held }).await;

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use headcount::config::Layers;
-use headcount::{Event, Presence as _, RedisBuilder, RedisClients, RedisPresence, Subscription};
+use headcount::{Event, Presence as _, RedisBuilder, RedisClients, Subscription};
 
 use crate::proxy::Proxy;
-use crate::redis_server::{DEADLINE, Server, next, until};
+use crate::redis_server::{SHORT_LEASE, Server, builder, next, until, with_long_timers};
 use crate::tracking::Room;
 
 const FAST_SYNC: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
@@ -35,11 +35,9 @@ async fn gaps_before(chat: &mut Subscription, message: &str) -> usize {
 async fn subscribers_leave_a_demoted_primary_and_get_a_gap_for_a_late_publisher() {
     let (old, new) = (Server::start().await, Server::start_with(&FAST_SYNC).await);
     let (first, second) = (Proxy::start(&old).await, Proxy::start(&old).await);
-    let connect = |proxy: &Proxy| old.options().host("127.0.0.1", proxy.port).connect();
-    let (subscriber, publisher) = (
-        connect(&first).await.unwrap(),
-        connect(&second).await.unwrap(),
-    );
+    // It does not write, so only a heartbeat can find that its server is a replica.
+    let subscriber = first.options().lease(SHORT_LEASE).connect().await.unwrap();
+    let publisher = second.options().connect().await.unwrap();
     let mut chat = subscriber.subscribe("chat").await.unwrap();
 
     first.redirect_to(&new);
@@ -68,7 +66,7 @@ async fn a_client_for_publishing_follows_a_failover_although_its_first_attempt_f
     let (old, new) = (Server::start().await, Server::start_with(&FAST_SYNC).await);
     let (publishing, other) = (Proxy::start(&old).await, Proxy::start(&old).await);
     let client = |proxy: &Proxy| redis::Client::open(("127.0.0.1", proxy.port)).unwrap();
-    let publisher = RedisPresence::builder().clients(RedisClients {
+    let publisher = builder().clients(RedisClients {
         publish: client(&publishing),
         subscribe: client(&other),
         data: client(&other),
@@ -112,9 +110,8 @@ async fn start_sentinels() -> (Server, Server, Vec<Server>, RedisBuilder) {
         .into_iter()
         .chain(sentinels.iter().map(|it| it.port));
     let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
-    let settings = format!(
-        "backend = 'redis'\n[redis]\nsentinels = {addresses:?}\nprimary_name = 'game'\nlease = '3s'"
-    );
+    let settings =
+        format!("backend = 'redis'\n[redis]\nsentinels = {addresses:?}\nprimary_name = 'game'");
     let config = Layers::new()
         .text("h.toml", &settings)
         .unwrap()
@@ -124,7 +121,7 @@ async fn start_sentinels() -> (Server, Server, Vec<Server>, RedisBuilder) {
         primary,
         replica,
         sentinels,
-        config.redis_options().unwrap().unwrap(),
+        with_long_timers(config.redis_options().unwrap().unwrap()),
     )
 }
 
@@ -223,9 +220,14 @@ async fn fail_over_under_load(
 #[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_follow_sentinel_after_a_crash_of_the_primary() {
-    let (mut primary, replica, _sentinels, options) = start_sentinels().await;
+    let (mut primary, replica, sentinels, options) = start_sentinels().await;
     Box::pin(fail_over_under_load(options, &replica, async {
         primary.kill();
+        // The second timer determines how soon an election without a winner is repeated.
+        let timers = "SENTINEL SET game down-after-milliseconds 2000 failover-timeout 4000";
+        for sentinel in &sentinels {
+            sentinel.other(&timers.split(' ').collect::<Vec<_>>()).await;
+        }
     }))
     .await;
 }
@@ -254,11 +256,7 @@ async fn mistakes_in_the_settings_of_sentinel_are_explained() {
     let primary = Server::start().await;
     let sentinel = Server::start_sentinel(&primary).await;
     let address = format!("127.0.0.1:{}", sentinel.port);
-    let through = |name: &str, address: &str| {
-        RedisPresence::builder()
-            .connect_timeout(DEADLINE)
-            .sentinel(name, [address])
-    };
+    let through = |name: &str, address: &str| builder().sentinel(name, [address]);
     through("game", &format!("redis://{address}"))
         .connect()
         .await

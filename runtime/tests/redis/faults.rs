@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headcount::config::Layers;
-use headcount::{Error, Event, Presence, RedisClients, RedisPresence};
+use headcount::{Error, Event, Presence, RedisClients};
 use tokio::time::Instant;
 
+use crate::clock::{fast_forward, fast_forward_until};
 use crate::ports::free_port;
 use crate::proxy::Proxy;
-use crate::redis_server::{DEADLINE, Server, next, until};
+use crate::redis_server::{DEADLINE, SHORT_LEASE, Server, builder, next, until, with_long_timers};
 
 /// The message of a backend error.
 fn message(error: Error) -> String {
@@ -30,7 +31,7 @@ fn message(error: Error) -> String {
 #[tokio::test]
 async fn connecting_without_redis_fails_at_once_and_names_the_address() {
     let port = free_port();
-    let error = RedisPresence::builder()
+    let error = builder()
         .host("127.0.0.1", port)
         .connect()
         .await
@@ -41,11 +42,7 @@ async fn connecting_without_redis_fails_at_once_and_names_the_address() {
             && message.contains("wait_for_redis"),
         "{message}"
     );
-    let error = RedisPresence::builder()
-        .url("http://nowhere")
-        .connect()
-        .await
-        .unwrap_err();
+    let error = builder().url("http://nowhere").connect().await.unwrap_err();
     assert!(
         error.to_string().contains("its address cannot be used"),
         "{error}"
@@ -56,7 +53,7 @@ async fn connecting_without_redis_fails_at_once_and_names_the_address() {
 #[tokio::test]
 async fn wait_for_redis_connects_when_redis_starts() {
     let port = free_port();
-    let waiting = RedisPresence::builder()
+    let waiting = builder()
         .host("127.0.0.1", port)
         .wait_for_redis(DEADLINE)
         .connect();
@@ -106,13 +103,10 @@ async fn a_missing_database_fails_at_once_despite_wait_for_redis() {
 }
 
 #[macro_harness::needs_redis]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
     let mut server = Server::start().await;
-    let options = server
-        .options()
-        .name("a")
-        .command_timeout(Duration::from_millis(500));
+    let options = server.options().name("a").command_timeout(DEADLINE / 4);
     let a = options.connect().await.unwrap();
     let b = server.presence("b").await;
     let session = b.session();
@@ -153,9 +147,9 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
     })
     .await;
     server.kill();
-    let gone = a.set("k", "v").await;
+    let gone = fast_forward("the call fails", a.set("k", "v")).await;
     assert!(matches!(gone, Err(Error::Backend { .. })), "{gone:?}");
-    until("the load meets the outage", || async {
+    fast_forward_until("the load meets the outage", || async {
         has_failed.load(Ordering::Relaxed)
     })
     .await;
@@ -216,8 +210,10 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_redis_times_calls_out_and_loses_no_owned_entries() {
     let server = Server::start().await;
+    // The pause outlasts both leases.
     let a = server
         .options()
+        .lease(SHORT_LEASE)
         .name("a")
         .command_timeout(Duration::from_millis(500))
         .connect()
@@ -225,8 +221,8 @@ async fn a_slow_redis_times_calls_out_and_loses_no_owned_entries() {
         .unwrap();
     let b = server
         .options()
+        .lease(SHORT_LEASE)
         .name("b")
-        .command_timeout(Duration::from_millis(500))
         .connect()
         .await
         .unwrap();
@@ -312,7 +308,7 @@ async fn an_unusable_redis_is_reported_with_the_cause_and_the_remedy() {
         ),
     ];
     for (error_reply, expected) in table {
-        let error = RedisPresence::builder()
+        let error = builder()
             .host("127.0.0.1", start_rejecting_server(error_reply))
             .connect()
             .await
@@ -339,7 +335,7 @@ async fn an_unusable_redis_is_reported_with_the_cause_and_the_remedy() {
 async fn connecting_to_a_silent_server_times_out() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
-    let options = RedisPresence::builder()
+    let options = builder()
         .host("127.0.0.1", port)
         .connect_timeout(Duration::from_millis(100));
     let connected = tokio::time::timeout(DEADLINE, options.connect())
@@ -401,23 +397,21 @@ async fn real_acl_maxmemory_and_replica_errors_are_explained() {
 }
 
 #[macro_harness::needs_redis]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn flushed_scripts_are_reloaded_and_a_changed_password_is_reported() {
     let server = Server::start().await;
-    let a = server
-        .options()
-        .name("a")
-        .command_timeout(Duration::from_millis(500))
-        .connect()
-        .await
-        .unwrap();
+    let a = server.presence("a").await;
     a.owned().sadd("lobby", "alice").await.unwrap();
     server.other(&["SCRIPT", "FLUSH"]).await;
     assert_eq!(a.owned().sadd("lobby", "bob").await, Ok(1));
     // Set a password and close the connections, so that reconnects are rejected.
+    let mut admin = server.connection().await;
     server.other(&["CONFIG", "SET", "requirepass", "new"]).await;
-    let client = redis::Client::open(format!("redis://:new@127.0.0.1:{}", server.port)).unwrap();
-    let mut admin = client.get_multiplexed_async_connection().await.unwrap();
+    redis::cmd("AUTH")
+        .arg("new")
+        .exec_async(&mut admin)
+        .await
+        .unwrap();
     redis::cmd("CLIENT")
         .arg("KILL")
         .arg("TYPE")
@@ -425,7 +419,7 @@ async fn flushed_scripts_are_reloaded_and_a_changed_password_is_reported() {
         .exec_async(&mut admin)
         .await
         .unwrap();
-    until("the error names the cause", || async {
+    fast_forward_until("the error names the cause", || async {
         let text = a.get("k").await.map_err(message);
         text.is_err_and(|text| {
             text.contains("NOAUTH") && text.contains("check the user and password")
@@ -513,10 +507,11 @@ struct WriterState {
 async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
     const WRITERS: usize = 16;
     let mut server = Server::start().await;
+    // The test waits for this timeout only if no write is in flight at a crash.
     let options = server
         .options()
         .name("a")
-        .command_timeout(Duration::from_millis(500));
+        .command_timeout(Duration::from_secs(10));
     let a = options.connect().await.unwrap();
     let b = server.presence("b").await;
     let mut received = b.subscribe("news").await.unwrap();
@@ -673,14 +668,7 @@ async fn idle_connections_that_are_closed_are_reopened_before_use() {
         subscribe: redis::Client::open(("127.0.0.1", server.port)).unwrap(),
         data: client(&data),
     };
-    // A long lease, so that no heartbeats are sent.
-    let redis = server
-        .options()
-        .lease(Duration::from_hours(1))
-        .clients(clients)
-        .connect()
-        .await
-        .unwrap();
+    let redis = server.options().clients(clients).connect().await.unwrap();
     let mut received = redis.subscribe("t").await.unwrap();
     for n in 1..=5 {
         for proxy in [&data, &publish] {
@@ -733,14 +721,14 @@ async fn any_password_works_and_an_unescaped_one_in_a_url_is_explained() {
     let presence = server.options().password(password).connect().await.unwrap();
     assert_eq!(presence.incr("n").await, Ok(1));
     let address = |password: &str| format!("redis://:{password}@127.0.0.1:{}/0", server.port);
-    let escaped = RedisPresence::builder()
+    let escaped = builder()
         .url(address("p%23a%2Fs%3Fs%2541w%40rd"))
         .connect()
         .await
         .unwrap();
     assert_eq!(escaped.incr("n").await, Ok(2));
     let text = message(
-        RedisPresence::builder()
+        builder()
             .url(address(password))
             .connect()
             .await
@@ -760,10 +748,7 @@ async fn any_password_works_and_an_unescaped_one_in_a_url_is_explained() {
         .unwrap()
         .finish()
         .unwrap();
-    let presence = config
-        .redis_options()
-        .unwrap()
-        .unwrap()
+    let presence = with_long_timers(config.redis_options().unwrap().unwrap())
         .connect()
         .await
         .unwrap();
@@ -780,7 +765,7 @@ async fn any_password_works_and_an_unescaped_one_in_a_url_is_explained() {
         );
     }
     let text = message(
-        RedisPresence::builder()
+        builder()
             .url("redis://localhost:26991?ab@127.0.0.1:1/0")
             .connect()
             .await
@@ -814,10 +799,7 @@ async fn settings_select_the_redis_to_connect_to() {
         .unwrap()
         .finish()
         .unwrap();
-    let presence = config
-        .redis_options()
-        .unwrap()
-        .unwrap()
+    let presence = with_long_timers(config.redis_options().unwrap().unwrap())
         .connect()
         .await
         .unwrap();
@@ -833,10 +815,7 @@ async fn settings_select_the_redis_to_connect_to() {
         .unwrap()
         .finish()
         .unwrap();
-    let presence = config
-        .redis_options()
-        .unwrap()
-        .unwrap()
+    let presence = with_long_timers(config.redis_options().unwrap().unwrap())
         .connect()
         .await
         .unwrap();

@@ -23,8 +23,7 @@ pub(crate) async fn run(import: &Import, target: &impl Presence) -> ImportReport
 
 /// Runs commands in one pipeline.
 async fn write(server: &Server, commands: impl IntoIterator<Item = Vec<Vec<u8>>>) {
-    let client = redis::Client::open(("127.0.0.1", server.port)).unwrap();
-    let mut connection = client.get_multiplexed_async_connection().await.unwrap();
+    let mut connection = server.connection().await;
     let mut pipe = redis::pipe();
     for args in commands {
         pipe.cmd(std::str::from_utf8(&args[0]).unwrap())

@@ -8,6 +8,7 @@ mod addresses;
 mod benchmark;
 #[cfg(feature = "cli")]
 mod cli;
+mod clock;
 mod commands;
 mod concurrent_calls;
 mod data_loss;

@@ -1,15 +1,18 @@
 //! A node on the Redis backend: membership and shutdown.
 
+use std::time::Duration;
+
 use headcount::config::Config;
 use headcount::{
     Error, MemberState, Node, NodeBuilder, NodeError, Presence, RedisMembers, RedisNode,
 };
 
-use crate::redis_server::{DEADLINE, LEASE, Server, next, until};
+use crate::clock::skip;
+use crate::redis_server::{DEADLINE, LEASE, SHORT_LEASE, Server, next, until};
 
-async fn start(server: &Server, name: &str) -> RedisNode {
+async fn start(server: &Server, name: &str, lease: Duration) -> RedisNode {
     Node::builder(name)
-        .redis(server.options())
+        .redis(server.options().lease(lease))
         .start()
         .await
         .unwrap()
@@ -24,35 +27,46 @@ async fn next_change(members: &mut RedisMembers) -> (String, MemberState) {
     (event.member.name, event.state)
 }
 
+/// Like [`next_change`], but ignores `a`, whose short lease makes it Down during a stall.
+async fn next_peer_change(members: &mut RedisMembers) -> (String, MemberState) {
+    loop {
+        let (name, state) = next_change(members).await;
+        if name != "a" || state == MemberState::Gone {
+            return (name, state);
+        }
+    }
+}
+
 #[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_come_and_go_with_their_leases() {
     let server = Server::start().await;
-    let a = start(&server, "a").await;
+    let a = start(&server, "a", SHORT_LEASE).await;
     let mut members = a.members();
     assert_eq!(member_names(&members), ["a"]);
-    let b = start(&server, "b").await;
+    let b = start(&server, "b", LEASE).await;
     assert_eq!(
-        next_change(&mut members).await,
+        next_peer_change(&mut members).await,
         ("b".into(), MemberState::Up)
     );
     assert_eq!(member_names(&b.members()), ["a", "b"]);
     b.leave().await.unwrap();
     assert_eq!(
-        next_change(&mut members).await,
+        next_peer_change(&mut members).await,
         ("b".into(), MemberState::Gone)
     );
-    let c = start(&server, "c").await;
+    let c = start(&server, "c", LEASE).await;
     c.presence().owned().sadd("lobby", "chris").await.unwrap();
     assert_eq!(
-        next_change(&mut members).await,
+        next_peer_change(&mut members).await,
         ("c".into(), MemberState::Up)
     );
     c.kill();
+    server.expire_lease("c").await;
     // Whether Down is observed between the lease's expiry and the sweep depends on timing.
-    let mut last = next_change(&mut members).await;
+    let mut last = next_peer_change(&mut members).await;
     if last == ("c".into(), MemberState::Down) {
-        last = next_change(&mut members).await;
+        last = next_peer_change(&mut members).await;
     }
     assert_eq!(last, ("c".into(), MemberState::Gone));
     until("what c owned is gone", || async {
@@ -75,7 +89,10 @@ fn member_names(members: &RedisMembers) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_stops_with_its_last_handle_even_if_presence_handles_remain() {
     let server = Server::start().await;
-    let (a, b) = (start(&server, "a").await, start(&server, "b").await);
+    let (a, b) = (
+        start(&server, "a", LEASE).await,
+        start(&server, "b", SHORT_LEASE).await,
+    );
     let presence = a.presence();
     let mut subscription = presence.subscribe("t").await.unwrap();
     let mut members = a.members();
@@ -94,6 +111,7 @@ async fn a_node_stops_with_its_last_handle_even_if_presence_handles_remain() {
     tokio::time::timeout(DEADLINE, ended)
         .await
         .expect("the stream of members ends with the node");
+    server.expire_lease("a").await;
     until("its lease ends", || async {
         b.presence().exists("lobby").await == Ok(0)
     })
@@ -105,19 +123,22 @@ async fn a_node_stops_with_its_last_handle_even_if_presence_handles_remain() {
 }
 
 #[macro_harness::needs_redis]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_node_whose_redis_lost_its_data_is_not_ready_until_it_has_a_lease_again() {
     let server = Server::start().await;
-    let a = start(&server, "a").await;
+    // Skipping to the next heartbeat or poll must not time a command out.
+    let a = start(&server, "a", DEADLINE).await;
     let mut members = a.members();
     a.presence().owned().sadd("lobby", "alice").await.unwrap();
     server.other(&["FLUSHALL"]).await;
+    skip(DEADLINE / 3).await;
     until("it has noticed", || async {
         a.presence().exists("lobby").await == Ok(1)
     })
     .await;
     a.ready().await.unwrap();
     assert!(a.stats().lease_held && a.stats().connected);
+    skip(DEADLINE / 3).await;
     // Under another origin it is another member of the same name.
     let mut seen = vec![
         next_change(&mut members).await,

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use headcount::{Presence, RedisPresence, Values};
 
+use crate::clock::skip;
 use crate::proxy::Proxy;
-use crate::redis_server::{Server, next, until};
+use crate::redis_server::{DEADLINE, SHORT_LEASE, Server, next, until};
 
 pub(crate) async fn sorted_members(presence: &RedisPresence, key: &str) -> Vec<bytes::Bytes> {
     let mut members: Vec<_> = presence.smembers(key).await.unwrap().to_vec();
@@ -25,11 +26,43 @@ pub(crate) async fn wait_for_sweep(server: &Server, live_nodes: usize) {
     .await;
 }
 
+/// Sweeps a crashed node that had the short lease, once that has expired in real time.
+async fn sweep_with_new_node(server: &Server, live_nodes: usize) {
+    let sweeper = server.with_short_lease("sweeper").await;
+    wait_for_sweep(server, live_nodes + 1).await;
+    sweeper.leave().await.unwrap();
+}
+
+/// Lets all nodes send two heartbeats in virtual time. Their leases must last for [`DEADLINE`].
+pub(crate) async fn skip_two_heartbeats(server: &Server, nodes: u64) {
+    // Only heartbeats use this command.
+    let heartbeats = || server.call_count("zrevrangebyscore");
+    for _ in 0..2 {
+        let before = heartbeats().await;
+        skip(DEADLINE / 3).await;
+        until("each node sends a heartbeat", || async {
+            heartbeats().await >= before + nodes
+        })
+        .await;
+    }
+}
+
+/// Makes each node in turn restore its entries after a loss of data, unless it already has.
+pub(crate) async fn restore<const N: usize>(nodes: [&RedisPresence; N]) {
+    for node in nodes {
+        // An owned write finds the lease lost, and waits for the restore.
+        node.owned().sadd("restored", node.name()).await.unwrap();
+    }
+}
+
 #[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_nodes_entries_are_removed_and_other_entries_stay() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.with_short_lease("a").await,
+        server.presence("b").await,
+    );
     let owner = a.owned();
     owner
         .sadd("lobby", ["only-a", "both", "shared", "shared-later"])
@@ -53,7 +86,7 @@ async fn a_dead_nodes_entries_are_removed_and_other_entries_stay() {
     b.hincrby("clients", "r1", 2).await.unwrap();
     a.sadd("lobby", "shared").await.unwrap();
     drop((a, owner)); // without leaving, as in a crash
-    wait_for_sweep(&server, 1).await;
+    sweep_with_new_node(&server, 1).await;
     assert_eq!(
         sorted_members(&b, "lobby").await,
         ["both", "only-b", "shared", "shared-later"]
@@ -147,13 +180,7 @@ async fn dropping_a_sessions_last_handle_removes_only_its_entries() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_end_at_once_and_without_a_heartbeat_for_each() {
     let server = Server::start().await;
-    let a = server
-        .options()
-        .name("a")
-        .lease(Duration::from_hours(1))
-        .connect()
-        .await
-        .unwrap();
+    let a = server.presence("a").await;
     // Only three things write the lease table, once each: acquiring the lease, identifying the
     // Redis process, and the first heartbeat.
     until("the first heartbeat", || async {
@@ -176,7 +203,10 @@ async fn sessions_end_at_once_and_without_a_heartbeat_for_each() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_owned_value_overwritten_by_another_client_is_not_removed() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.presence("a").await,
+        server.with_short_lease("b").await,
+    );
     a.owned().hset("roomcaches", "r1", "ours").await.unwrap();
     a.owned().set("k", "ours").await.unwrap();
     a.owned().setex("short", "ours", 1).await.unwrap();
@@ -188,6 +218,7 @@ async fn an_owned_value_overwritten_by_another_client_is_not_removed() {
     .await;
     server.other(&["SET", "short", "theirs"]).await;
     drop(a);
+    server.expire_lease("a").await;
     wait_for_sweep(&server, 1).await;
     assert_eq!(b.hget("roomcaches", "r1").await.unwrap().unwrap(), "theirs");
     assert_eq!(b.get("k").await.unwrap().unwrap(), "theirs");
@@ -198,7 +229,10 @@ async fn an_owned_value_overwritten_by_another_client_is_not_removed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_entries_leave_no_records_and_are_not_restored() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.with_short_lease("a").await,
+        server.presence("b").await,
+    );
     let owner = a.owned();
     owner
         .sadd("lobby", ["by-me", "by-other", "stays"])
@@ -209,6 +243,7 @@ async fn removed_entries_leave_no_records_and_are_not_restored() {
     owner.srem("lobby", "by-me").await.unwrap();
     b.srem("lobby", "by-other").await.unwrap();
     b.del("h").await.unwrap();
+    server.wait_for_heartbeats("a").await;
     until("only one entry is owned", || async {
         let record = server
             .ownership_keys()
@@ -234,7 +269,10 @@ async fn removed_entries_leave_no_records_and_are_not_restored() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.with_short_lease("a").await,
+        server.presence("b").await,
+    );
     let owner = a.owned();
     owner.sadd("lobby", ["alice", "bob"]).await.unwrap();
     owner.hset("at", "alice", "1").await.unwrap();
@@ -246,8 +284,7 @@ async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
     // Simulate that a's lease has expired and that b has swept some of its entries.
     let origin: String =
         redis::from_redis_value(server.other(&["HGET", "headcount:names", "a"]).await).unwrap();
-    server.other(&["ZREM", "headcount:leases", &origin]).await;
-    server.other(&["SADD", "headcount:dead", &origin]).await;
+    server.revoke_lease("a").await;
     b.hset("at", "taken", "2").await.unwrap();
     until("a has another lease", || async {
         let now: Option<String> =
@@ -278,7 +315,7 @@ async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
     })
     .await;
     drop((a, owner));
-    wait_for_sweep(&server, 1).await;
+    sweep_with_new_node(&server, 1).await;
     assert_eq!(b.smembers("lobby").await.unwrap(), Values::default());
     assert_eq!(b.get("players").await.unwrap().unwrap(), "40");
 }
@@ -287,15 +324,7 @@ async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_with_many_owned_entries_is_deleted_in_few_steps() {
     let server = Server::start().await;
-    // A long lease, so that no heartbeat interferes.
-    let options = |name: &str| {
-        server
-            .options()
-            .name(name)
-            .lease(Duration::from_hours(1))
-            .connect()
-    };
-    let (a, b) = (options("a").await.unwrap(), options("b").await.unwrap());
+    let (a, b) = (server.presence("a").await, server.presence("b").await);
     let many: Vec<String> = (0..5_000).map(|n| n.to_string()).collect();
     a.owned().sadd("lobby", &many).await.unwrap();
     let session = b.session();
@@ -313,16 +342,20 @@ async fn a_key_with_many_owned_entries_is_deleted_in_few_steps() {
 }
 
 #[macro_harness::needs_redis]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn all_owners_are_notified_of_a_deletion_and_keep_their_later_writes() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    // Skipping to the next heartbeat must not time a command out.
+    let connect = |name| server.options().name(name).lease(DEADLINE).connect();
+    let (a, b) = (connect("a").await.unwrap(), connect("b").await.unwrap());
     let (owner, session) = (b.owned(), b.session());
     owner.sadd("lobby", ["alice", "carol"]).await.unwrap();
     session.sadd("lobby", ["bob", "dave"]).await.unwrap();
     a.owned().sadd("lobby", "bob").await.unwrap();
     a.del("lobby").await.unwrap();
     session.sadd("lobby", "bob").await.unwrap();
+    // The first reports the deletion, and the second confirms the report.
+    skip_two_heartbeats(&server, 2).await;
     until("b is notified", || async {
         !server
             .ownership_keys()
@@ -332,6 +365,7 @@ async fn all_owners_are_notified_of_a_deletion_and_keep_their_later_writes() {
     })
     .await;
     server.other(&["FLUSHALL"]).await;
+    restore([&a, &b]).await;
     until("b's entries are restored", || async {
         b.scard("lobby").await != Ok(0)
     })
@@ -344,6 +378,7 @@ async fn all_owners_are_notified_of_a_deletion_and_keep_their_later_writes() {
 async fn lose_lease_reply(server: &Server, proxy: &Proxy) -> (RedisPresence, String) {
     let a = server
         .options()
+        .lease(SHORT_LEASE)
         .host("127.0.0.1", proxy.port)
         .name("a")
         .connect()
@@ -428,10 +463,12 @@ async fn connecting_survives_a_disconnect_during_the_lease_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn owned_entries_are_restored_after_repeated_data_loss() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.with_short_lease("a").await,
+        server.presence("b").await,
+    );
     a.owned().sadd("lobby", ["alice", "bob"]).await.unwrap();
-    let client = redis::Client::open(("127.0.0.1", server.port)).unwrap();
-    let mut connection = client.get_multiplexed_async_connection().await.unwrap();
+    let mut connection = server.connection().await;
 
     for round in 0..12 {
         let flushed = async {
@@ -449,7 +486,7 @@ async fn owned_entries_are_restored_after_repeated_data_loss() {
                 .await
                 .unwrap();
         };
-        let flushed = tokio::time::timeout(crate::redis_server::DEADLINE, flushed).await;
+        let flushed = tokio::time::timeout(DEADLINE, flushed).await;
         flushed.unwrap_or_else(|_| panic!("round {round}: a owns nothing any more"));
     }
     until("a's entries are restored", || async {
@@ -463,7 +500,10 @@ async fn owned_entries_are_restored_after_repeated_data_loss() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sweeping_an_expired_counter_leaves_its_key_unchanged() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.presence("a").await,
+        server.with_short_lease("b").await,
+    );
     b.incr("hits").await.unwrap();
     b.hincrby("rooms", "r1", 1).await.unwrap();
     a.owned().incrby("hits", 3).await.unwrap();
@@ -478,6 +518,7 @@ async fn sweeping_an_expired_counter_leaves_its_key_unchanged() {
     })
     .await;
     b.sadd("games", "chess").await.unwrap();
+    server.expire_lease("a").await;
     wait_for_sweep(&server, 1).await;
     assert_eq!(b.exists(["hits", "rooms"]).await, Ok(0));
     assert_eq!(b.smembers("games").await.unwrap(), ["chess"]);
@@ -487,7 +528,10 @@ async fn sweeping_an_expired_counter_leaves_its_key_unchanged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_by_others_after_data_loss_survive_the_owners_restore() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.with_short_lease("a").await,
+        server.presence("b").await,
+    );
     let owner = a.owned();
     owner.sadd("lobby", ["alice", "bob"]).await.unwrap();
     owner.hset("at", "alice", "old").await.unwrap();
@@ -500,9 +544,10 @@ async fn writes_by_others_after_data_loss_survive_the_owners_restore() {
         b.scard("lobby").await == Ok(2)
     })
     .await;
-    wait_for_sweep(&server, 2).await; // b has a lease again too
+    restore([&b]).await;
+    wait_for_sweep(&server, 2).await;
     drop((a, owner));
-    wait_for_sweep(&server, 1).await;
+    sweep_with_new_node(&server, 1).await;
     assert_eq!(sorted_members(&b, "lobby").await, ["alice"]);
     assert_eq!(b.hget("at", "alice").await.unwrap().unwrap(), "new");
     assert_eq!(b.get("leader").await.unwrap().unwrap(), "b");
@@ -512,7 +557,10 @@ async fn writes_by_others_after_data_loss_survive_the_owners_restore() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removal_is_reported_by_heartbeat_however_many_entries_are_owned() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.with_short_lease("a").await,
+        server.presence("b").await,
+    );
     let many: Vec<String> = (0..10_000).map(|n| n.to_string()).collect();
     for key in ["lobby:1", "lobby:2"] {
         a.owned().sadd(key, &many).await.unwrap();
@@ -539,8 +587,10 @@ async fn a_removal_is_reported_by_heartbeat_however_many_entries_are_owned() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_name_is_exclusive_until_its_lease_expires() {
     let server = Server::start().await;
-    let a = server.presence("a").await;
-    let error = server.options().name("a").connect().await.unwrap_err();
+    // The second process is refused when it sees a heartbeat, which takes a third of this lease.
+    let connect = |lease| server.options().name("a").lease(lease).connect();
+    let a = connect(Duration::from_secs(9)).await.unwrap();
+    let error = connect(SHORT_LEASE).await.unwrap_err();
     assert!(
         error
             .to_string()
@@ -549,7 +599,12 @@ async fn a_name_is_exclusive_until_its_lease_expires() {
     );
     a.owned().sadd("lobby", "old").await.unwrap();
     drop(a);
-    let again = server.presence("a").await;
+    // About a second of its lease remains.
+    let origin = origin_of_a(&server).await;
+    server
+        .other(&["ZINCRBY", "headcount:leases", "-8000", &origin])
+        .await;
+    let again = server.with_short_lease("a").await;
     until("what the first owned is gone", || async {
         again.exists("lobby").await == Ok(0)
     })

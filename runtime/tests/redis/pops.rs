@@ -9,6 +9,7 @@ use futures::FutureExt;
 use headcount::{Limits, Presence, RedisPresence};
 use tokio::sync::Notify;
 
+use crate::clock::skip;
 use crate::proxy::Proxy;
 use crate::redis_server::{DEADLINE, Server, until};
 
@@ -40,6 +41,21 @@ async fn poll_until_reply<F: Future>(mut popping: Pin<&mut F>, server: &Server, 
 
 async fn jobs(server: &Server) -> Vec<String> {
     redis::from_redis_value(server.other(&["LRANGE", "jobs", "0", "-1"]).await).unwrap()
+}
+
+/// Waits until a pop blocks, and returns the ID of its connection.
+async fn blocked_client(server: &Server) -> String {
+    let mut id = None;
+    until("a pop blocks", async || {
+        let clients = server.clients().await;
+        let blocked = clients.lines().find(|line| line.contains(" flags=b "));
+        id = blocked
+            .and_then(|line| line.split(['=', ' ']).nth(1))
+            .map(str::to_owned);
+        id.is_some()
+    })
+    .await;
+    id.unwrap()
 }
 
 #[macro_harness::needs_redis]
@@ -115,7 +131,7 @@ async fn an_element_on_a_connection_that_answers_late_is_put_back_however_late_i
     let options = server
         .options()
         .host("127.0.0.1", proxy.port)
-        .command_timeout(Duration::from_millis(500));
+        .command_timeout(DEADLINE / 4);
     let redis = options.name("a").connect().await.unwrap();
     proxy.hold_at("BLPOP");
     let waiting = tokio::spawn({
@@ -132,6 +148,8 @@ async fn an_element_on_a_connection_that_answers_late_is_put_back_however_late_i
         server.call_count("client|unblock").await >= 3
     })
     .await;
+    // Longer than the command timeout.
+    skip(DEADLINE / 3).await;
     assert_eq!(jobs(&server).await, [""; 0]);
     proxy.release();
     until("it is there again", || async {
@@ -185,20 +203,14 @@ async fn the_first_pops_after_a_restart_of_the_redis_work() {
 async fn demotion_fails_a_pop_and_the_next_pop_uses_the_new_primary() {
     let (old, new) = (Server::start().await, Server::start().await);
     let proxy = Proxy::start(&old).await;
-    let options = old
-        .options()
-        .host("127.0.0.1", proxy.port)
-        .lease(Duration::from_hours(1));
+    let options = old.options().host("127.0.0.1", proxy.port);
     let redis = options.name("a").connect().await.unwrap();
     pop_concurrently(&redis, 2).await;
     let waiting = tokio::spawn({
         let redis = redis.clone();
         async move { redis.blpop("jobs", Duration::ZERO).await }
     });
-    until("it waits", || async {
-        old.clients().await.contains("cmd=blpop")
-    })
-    .await;
+    blocked_client(&old).await;
     old.other(&["REPLICAOF", "127.0.0.1", &new.port.to_string()])
         .await;
     let error = waiting.await.unwrap().unwrap_err().to_string();
@@ -224,16 +236,24 @@ async fn a_pop_on_a_silent_connection_times_out_and_frees_its_slot() {
     let proxy = Proxy::start(&server).await;
     let mut limits = Limits::default();
     limits.max_blocked_pops = 1;
-    let options = server
-        .options()
-        .host("127.0.0.1", proxy.port)
-        .command_timeout(Duration::from_millis(500));
+    let options = server.options().host("127.0.0.1", proxy.port);
     let redis = options.name("a").limits(limits).connect().await.unwrap();
     proxy.hold_at("BLPOP");
-    let error = tokio::time::timeout(DEADLINE, redis.blpop("jobs", Duration::ZERO))
+    let mut popping = Box::pin(redis.blpop("jobs", Duration::ZERO));
+    tokio::select! {
+        popped = &mut popping => panic!("{popped:?}"),
+        _ = blocked_client(&server) => {}
+    }
+    // A call blocks for ten command timeouts, and its reply may take another.
+    skip(12 * DEADLINE).await;
+    let error = tokio::time::timeout(DEADLINE, popping)
         .await
         .expect("it times out");
     assert!(error.unwrap_err().to_string().contains("did not reply"));
+    until("the call has ended in Redis too", || async {
+        server.info("clients").await.contains("blocked_clients:0")
+    })
+    .await;
     redis.rpush("jobs", "one").await.unwrap();
     assert_eq!(
         redis.blpop("jobs", DEADLINE).await,
@@ -246,16 +266,15 @@ async fn a_pop_on_a_silent_connection_times_out_and_frees_its_slot() {
 #[tokio::test]
 async fn a_pop_can_block_for_longer_than_one_redis_call() {
     let server = Server::start().await;
-    let redis = server
-        .options()
-        .command_timeout(Duration::from_millis(500))
-        .connect()
-        .await
-        .unwrap();
+    let redis = server.options().connect().await.unwrap();
     let waiting = tokio::spawn({
         let redis = redis.clone();
         async move { redis.blpop("jobs", Duration::ZERO).await }
     });
+    for _ in 0..2 {
+        let id = blocked_client(&server).await;
+        server.other(&["CLIENT", "UNBLOCK", &id, "TIMEOUT"]).await;
+    }
     until("BLPOP has been sent three times", || async {
         server.call_count("blpop").await >= 3
     })

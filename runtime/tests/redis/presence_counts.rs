@@ -8,8 +8,9 @@ use headcount::tracking::CountUpdates;
 use headcount::{AnyPresence, Bytes, Error, LocalPresence, Presence as _, RedisBuilder};
 use redis::Value;
 
+use crate::clock::fast_forward_until;
 use crate::proxy::Proxy;
-use crate::redis_server::{DEADLINE, Server, until};
+use crate::redis_server::{DEADLINE, SHORT_LEASE, Server, until};
 
 /// The numbers of players that a stream has reported.
 struct RoomList(CountUpdates, BTreeMap<Bytes, usize>);
@@ -35,7 +36,7 @@ impl RoomList {
 
 /// No comparison of lengths hides a missing notification.
 async fn connect_with_long_lease(options: RedisBuilder) -> AnyPresence {
-    options.lease(10 * DEADLINE).connect().await.unwrap().into()
+    options.connect().await.unwrap().into()
 }
 
 async fn patterns(server: &Server) -> i64 {
@@ -120,7 +121,8 @@ async fn a_room_list_follows_other_nodes_and_rescans_only_after_a_gap() {
 #[tokio::test]
 async fn a_room_list_notices_an_unannounced_removal_and_fails_during_an_outage() {
     let mut server = Server::start().await;
-    let options = server.options().command_timeout(Duration::from_secs(2));
+    // Lengths are compared once in each lease period.
+    let options = server.options().lease(SHORT_LEASE);
     let presence = AnyPresence::from(options.connect().await.unwrap());
     let key = "headcount:presence:room:1";
     server.other(&["HSET", key, &"0".repeat(33), ""]).await;
@@ -130,7 +132,7 @@ async fn a_room_list_notices_an_unannounced_removal_and_fails_during_an_outage()
     rooms.until_it_shows(&[]).await;
 
     server.kill();
-    until("the query fails", || async {
+    fast_forward_until("the query fails", || async {
         let counts = presence.presence_counts("room:").await;
         matches!(counts, Err(Error::Backend { .. }))
     })

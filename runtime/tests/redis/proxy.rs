@@ -4,12 +4,13 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use headcount::RedisBuilder;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 
-use crate::redis_server::{DEADLINE, Server};
+use crate::redis_server::{DEADLINE, Server, builder};
 
 /// What happens to the replies on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,6 +104,11 @@ impl Proxy {
             }
         });
         proxy
+    }
+
+    /// Options for a node that connects through it.
+    pub(crate) fn options(&self) -> RedisBuilder {
+        builder().host("127.0.0.1", self.port)
     }
 
     /// Sends new connections to `server`, as after a DNS change.

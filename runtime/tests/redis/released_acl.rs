@@ -8,7 +8,7 @@ use futures::future::try_join_all;
 use headcount::{Asked, Bytes, Command, Event, Node, Presence as _, RedisNode, RedisPresence};
 use redis::Value;
 
-use crate::redis_server::{Server, next, until};
+use crate::redis_server::{LEASE, SHORT_LEASE, Server, next, until};
 use crate::tracking::Room;
 
 /// Never edit this. It lacks `HKEYS`, `HMGET`, `SCAN` and `SCRIPT`, among others.
@@ -25,11 +25,11 @@ const ACL: &str = r"redis-cli ACL SETUSER headcount on '>PASSWORD' '~*' '&*' \
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn released_calls_need_no_further_permission() {
     let (server, options) = Server::with_acl(ACL).await;
-    let start = async |name| {
-        let node = Node::builder(name).redis(options.clone());
+    let start = async |name, lease| {
+        let node = Node::builder(name).redis(options.clone().lease(lease));
         node.start().await.unwrap()
     };
-    let (a, b) = (start("a").await, start("b").await);
+    let (a, b) = (start("a", SHORT_LEASE).await, start("b", LEASE).await);
     let presence = a.presence();
     use_keys(&server, &presence).await;
     use_topics(&server, &presence).await;
@@ -149,6 +149,7 @@ async fn use_tracking_through_failures(server: &Server, presence: &RedisPresence
     presence.presence_page("lobby", None, 10).await.unwrap();
 
     b.kill();
+    server.expire_lease("b").await;
     room.until_it_shows(&["alice"]).await;
     server.other(&["FLUSHALL"]).await;
     until("alice is restored", || async {

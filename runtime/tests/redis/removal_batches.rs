@@ -4,15 +4,14 @@ use futures::future::try_join_all;
 use headcount::{Presence as _, RedisPresence, Tracked};
 
 use crate::ownership::wait_for_sweep;
-use crate::redis_server::{DEADLINE, Server, until};
+use crate::redis_server::{Server, until};
 
 const PLAYERS: u64 = 1_500;
 const LOBBY: &str = "headcount:presence:lobby";
 
 /// A node whose heartbeats are too rare to count among the scripts.
 async fn quiet_node(server: &Server) -> RedisPresence {
-    let options = server.options().lease(30 * DEADLINE);
-    options.connect().await.unwrap()
+    server.options().connect().await.unwrap()
 }
 
 async fn track(presence: &RedisPresence, players: u64, meta: &str) -> Vec<Tracked> {
@@ -82,7 +81,7 @@ async fn a_sweep_removes_many_players_with_each_script() {
     // Its next heartbeat is minutes away, so this is like a crash.
     let expire = ["ZADD", "headcount:leases", "0", &origin];
     server.other(&expire).await;
-    let sweeper = server.presence("sweeper").await;
+    let sweeper = server.with_short_lease("sweeper").await;
     wait_for_sweep(&server, 1).await;
     // A script picks an origin and then its owners. Heartbeats do neither.
     assert_batched(server.call_count("srandmember").await / 2);

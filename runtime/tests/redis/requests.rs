@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headcount::{Asked, Node, RedisNode, RequestError};
 
-use crate::redis_server::{DEADLINE, Server, until};
+use crate::redis_server::{DEADLINE, SHORT_LEASE, Server, until};
 
 async fn start_nodes<const N: usize>(server: &Server) -> [RedisNode; N] {
     let mut nodes = Vec::new();
@@ -70,7 +70,10 @@ async fn every_node_that_serves_a_name_replies_and_is_known_once_it_serves() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_to_a_node_that_died_or_left_fails_before_the_deadline() {
     let server = Server::start().await;
-    let [caller, leaver, killed] = start_nodes(&server).await;
+    let [leaver, killed] = start_nodes(&server).await;
+    // It starts last, so that its first poll of the members finds both.
+    let caller = Node::builder("caller").redis(server.options().lease(SHORT_LEASE));
+    let caller = caller.start().await.unwrap();
     let mut serving = Vec::new();
     for node in [&leaver, &killed] {
         serving.push(
@@ -86,6 +89,7 @@ async fn a_request_to_a_node_that_died_or_left_fails_before_the_deadline() {
     assert_eq!(replies.expected(), 2);
     leaver.leave().await.unwrap();
     killed.kill();
+    server.expire_lease("n1").await;
     for _ in 0..2 {
         let (node, lost) = tokio::time::timeout(DEADLINE, replies.recv())
             .await

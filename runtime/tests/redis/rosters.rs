@@ -1,9 +1,8 @@
 //! What rosters do only on Redis: their local copy, and seats after a loss of data.
 
-use std::time::Duration;
-
 use headcount::{Error, Node, Presence as _, RedisBuilder, RedisNode};
 
+use crate::clock::fast_forward_until;
 use crate::redis_server::{Server, until};
 
 async fn start(name: &str, options: RedisBuilder) -> RedisNode {
@@ -14,8 +13,7 @@ async fn start(name: &str, options: RedisBuilder) -> RedisNode {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hundred_reads_and_followers_load_a_roster_once() {
     let server = Server::start().await;
-    // Each lease period, a copy compares its length, and loads the topic again if that has changed.
-    let node = start("a", server.options().lease(Duration::from_mins(5))).await;
+    let node = start("a", server.options()).await;
     let online = node.roster::<u32>("online");
     assert_eq!(online.count().await, Ok(0));
     let loads = server.call_count("hgetall").await;
@@ -32,22 +30,21 @@ async fn a_hundred_reads_and_followers_load_a_roster_once() {
 }
 
 #[macro_harness::needs_redis]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn reads_fail_during_an_outage_and_only_admitted_players_are_restored() {
     let mut server = Server::start().await;
-    let options = server.options().command_timeout(Duration::from_secs(2));
-    let node = start("a", options).await;
+    let node = start("a", server.options()).await;
     let room = node.roster::<()>("room");
     let mut friends = room.follow(["alice", "bob", "carol"]).await.unwrap();
     let _alice = room.try_track("alice", &(), 1).await.unwrap().unwrap();
     assert!(room.try_track("bob", &(), 1).await.unwrap().is_none());
 
     server.kill();
-    until("reads fail", async || {
+    fast_forward_until("reads fail", async || {
         matches!(room.count().await, Err(Error::Backend { .. }))
     })
     .await;
-    until("a call is known not to have run", async || {
+    fast_forward_until("a call is known not to have run", async || {
         let error = node.presence().incr("visits").await.unwrap_err();
         !error.may_have_been_executed()
     })

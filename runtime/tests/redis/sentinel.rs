@@ -10,8 +10,9 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
+use crate::clock::fast_forward_until;
 use crate::ports::free_port;
-use crate::redis_server::{DEADLINE, Server, until};
+use crate::redis_server::{DEADLINE, Server, builder, until};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Reply {
@@ -92,9 +93,7 @@ async fn three_sentinels(epoch: u64, primary: &Server) -> Vec<MockSentinel> {
 }
 
 fn through(sentinels: &[MockSentinel]) -> RedisBuilder {
-    RedisPresence::builder()
-        .connect_timeout(DEADLINE)
-        .sentinel("game", sentinels.iter().map(|it| &it.address))
+    builder().sentinel("game", sentinels.iter().map(|it| &it.address))
 }
 
 /// Starts a server whose key `server` has this name.
@@ -112,7 +111,7 @@ async fn until_on(node: &RedisPresence, name: &'static str) {
 }
 
 async fn until_refused(node: &RedisPresence, reason: &str) {
-    until(reason, || async {
+    fast_forward_until(reason, || async {
         let read = node.get("server").await;
         read.is_err_and(|error| error.to_string().contains(reason))
     })
@@ -124,8 +123,7 @@ async fn until_refused(node: &RedisPresence, reason: &str) {
 async fn a_node_does_not_return_to_the_old_primary_on_a_stale_answer() {
     let (old, mut new) = (named_server("old").await, named_server("new").await);
     let sentinels = three_sentinels(0, &old).await;
-    let options = through(&sentinels).command_timeout(Duration::from_millis(500));
-    let node = options.connect().await.unwrap();
+    let node = through(&sentinels).connect().await.unwrap();
     sentinels[1].names(1, &new);
     until_on(&node, "new").await;
 
@@ -147,8 +145,7 @@ async fn a_node_does_not_return_to_the_old_primary_on_a_stale_answer() {
 async fn one_sentinel_address_leads_back_only_if_the_primary_confirms_it() {
     let (old, mut new) = (named_server("old").await, named_server("new").await);
     let sentinels = [MockSentinel::start(0, old.port).await];
-    let options = through(&sentinels).command_timeout(Duration::from_millis(500));
-    let node = options.connect().await.unwrap();
+    let node = through(&sentinels).connect().await.unwrap();
     sentinels[0].names(1, &new);
     until_on(&node, "new").await;
 
@@ -187,8 +184,7 @@ async fn a_node_follows_sentinels_that_were_reset_or_replaced() {
 async fn a_node_leaves_the_old_primary_even_if_it_cannot_reach_the_new_one() {
     let old = named_server("old").await;
     let sentinels = [MockSentinel::start(0, old.port).await];
-    let options = through(&sentinels).command_timeout(Duration::from_millis(500));
-    let node = options.connect().await.unwrap();
+    let node = through(&sentinels).connect().await.unwrap();
     old.other(&["RPUSH", "jobs", "one", "two"]).await;
     until("a pop leaves an idle connection", || async {
         node.blpop("jobs", DEADLINE).await.is_ok()
@@ -221,7 +217,7 @@ async fn with_tls_a_sentinel_never_gets_its_password_in_clear_text() {
     for scheme in ["", "redis://", "valkey://", "rediss://"] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("{scheme}:sesame@{}", listener.local_addr().unwrap());
-        let options = RedisPresence::builder().tls(true).connect_timeout(DEADLINE);
+        let options = builder().tls(true);
         let (connected, first_byte) =
             tokio::join!(options.sentinel("game", [address]).connect(), async {
                 listener.accept().await.unwrap().0.read_u8().await.unwrap()
@@ -243,10 +239,7 @@ async fn the_loss_of_all_sentinels_is_logged_once_with_its_cause() {
     let sentinel = MockSentinel::start(0, primary.port).await;
     let node = crate::cli::Cli::start(
         &["node", "--no-console", "--backend", "redis"],
-        &[
-            ("HEADCOUNT_REDIS_SENTINELS", &sentinel.address),
-            ("HEADCOUNT_REDIS_COMMAND_TIMEOUT", "1m"),
-        ],
+        &[("HEADCOUNT_REDIS_SENTINELS", &sentinel.address)],
     );
     sentinel.wait_for_queries(3).await;
     sentinel.reply.send_replace(Reply::Error);

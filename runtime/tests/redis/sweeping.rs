@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use headcount::{Error, Presence};
 
+use crate::clock::{fast_forward, skip};
 use crate::ownership::wait_for_sweep;
+use crate::proxy::Proxy;
 use crate::redis_server::{DEADLINE, Server, until};
 
 /// A Lua script as the backend sends it.
@@ -22,7 +24,6 @@ macro_rules! script {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn live_nodes_renew_their_leases_during_a_large_sweep() {
     let server = Server::start().await;
-    let nodes = [server.presence("a").await, server.presence("b").await];
     let dead = server.presence("dead").await;
     let many: Vec<String> = (0..10_000).map(|n| n.to_string()).collect();
     for key in 0..12 {
@@ -31,6 +32,10 @@ async fn live_nodes_renew_their_leases_during_a_large_sweep() {
             .await
             .unwrap();
     }
+    let nodes = [
+        server.with_short_lease("a").await,
+        server.with_short_lease("b").await,
+    ];
     for node in &nodes {
         node.owned().sadd("living", node.name()).await.unwrap();
     }
@@ -41,6 +46,7 @@ async fn live_nodes_renew_their_leases_during_a_large_sweep() {
     let origins = async || [server.origin("a").await, server.origin("b").await];
     let before = origins().await;
     drop((dead, session));
+    server.expire_lease("dead").await;
     wait_for_sweep(&server, 2).await;
     server.wait_for_heartbeats("a").await;
     server.wait_for_heartbeats("b").await;
@@ -137,13 +143,7 @@ async fn a_redis_pause_of_a_third_of_a_lease_expires_no_lease() {
         .connect()
         .await
         .unwrap();
-    let _c = server
-        .options()
-        .name("c")
-        .lease(DEADLINE)
-        .connect()
-        .await
-        .unwrap();
+    let _c = server.presence("c").await;
     a.owned().sadd("lobby", "alice").await.unwrap();
     let origins = async || [server.origin("a").await, server.origin("b").await];
     let before = origins().await;
@@ -156,23 +156,29 @@ async fn a_redis_pause_of_a_third_of_a_lease_expires_no_lease() {
 }
 
 #[macro_harness::needs_redis]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn leave_completes_when_redis_replies_late() {
     let server = Server::start().await;
-    let a = server
-        .options()
-        .name("a")
-        .command_timeout(Duration::from_secs(1))
-        .connect()
-        .await
-        .unwrap();
+    let proxy = Proxy::start(&server).await;
+    let a = proxy.options().name("a").connect().await.unwrap();
     let b = server.presence("b").await;
     let many: Vec<String> = (0..5_000).map(|n| n.to_string()).collect();
     for few in many.chunks(100) {
         a.owned().sadd("lobby", few).await.unwrap();
     }
-    server.other(&["CLIENT", "PAUSE", "1500", "ALL"]).await;
-    a.leave().await.unwrap();
+    let scripts = || server.call_count("evalsha");
+    let before = scripts().await;
+    proxy.hold_at("EVALSHA");
+    let (left, ()) = tokio::join!(a.leave(), async {
+        until("it begins to leave", || async { scripts().await > before }).await;
+        skip(DEADLINE).await;
+        until("it repeats the call that timed out", || async {
+            scripts().await > before + 1
+        })
+        .await;
+        proxy.release();
+    });
+    left.unwrap();
     assert_eq!(b.exists("lobby").await, Ok(0));
 }
 
@@ -180,7 +186,10 @@ async fn leave_completes_when_redis_replies_late() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leave_removes_owned_entries_while_the_lease_is_being_reacquired() {
     let server = Server::start().await;
-    let (a, b) = (server.presence("a").await, server.presence("b").await);
+    let (a, b) = (
+        server.with_short_lease("a").await,
+        server.presence("b").await,
+    );
     let many: Vec<String> = (0..10_000).map(|n| n.to_string()).collect();
     for key in ["lobby:1", "lobby:2"] {
         a.owned().sadd(key, &many).await.unwrap();
@@ -199,16 +208,10 @@ async fn leave_removes_owned_entries_while_the_lease_is_being_reacquired() {
 #[tokio::test]
 async fn a_failed_leave_reports_what_remains_and_when_it_is_removed() {
     let mut server = Server::start().await;
-    let a = server
-        .options()
-        .name("a")
-        .command_timeout(Duration::from_millis(500))
-        .connect()
-        .await
-        .unwrap();
+    let a = server.options().name("a").connect().await.unwrap();
     a.owned().sadd("lobby", ["alice", "bob"]).await.unwrap();
     server.kill();
-    let Err(Error::Backend { message, .. }) = a.leave().await else {
+    let Err(Error::Backend { message, .. }) = fast_forward("it gives up", a.leave()).await else {
         panic!("it cannot have left")
     };
     assert!(

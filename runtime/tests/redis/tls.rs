@@ -1,11 +1,11 @@
 //! Redis over TLS, with generated certificates.
 
 use headcount::config::{Config, Layers};
-use headcount::{Error, Event, Node, Presence, RedisPresence};
+use headcount::{Error, Event, Node, Presence};
 use tempfile::TempDir;
 
 use crate::ports::free_port;
-use crate::redis_server::{Server, next};
+use crate::redis_server::{Server, builder, next, with_long_timers};
 use crate::sentinel::MockSentinel;
 
 /// A certificate without extensions, as `openssl x509 -req` writes it, and its key.
@@ -72,8 +72,11 @@ async fn start_presenting(pem: &str, key_pem: &str, client: Option<&str>) -> Tls
         .map(String::as_str)
         .chain(file_args)
         .collect();
+    let server = Server::start_with(&extra).await;
+    // Redis opens its plain port first, but replies only once it has both.
+    server.other(&["PING"]).await;
     TlsServer {
-        server: Server::start_with(&extra).await,
+        server,
         port,
         certificate: pem.to_owned(),
         files,
@@ -95,7 +98,7 @@ fn message(error: &Error) -> &str {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_messages_and_pops_go_over_tls() {
     let tls = start_tls_server().await;
-    let options = RedisPresence::builder()
+    let options = builder()
         .host("127.0.0.1", tls.port)
         .root_certificates(tls.certificate.as_str());
     let presence = options.name("a").connect().await.unwrap();
@@ -120,20 +123,20 @@ async fn commands_messages_and_pops_go_over_tls() {
 async fn an_untrusted_certificate_or_a_tls_mismatch_is_rejected() {
     let tls = start_tls_server().await;
     let other = certificate().cert.pem();
-    let error = RedisPresence::builder()
+    let error = builder()
         .host("127.0.0.1", tls.port)
         .root_certificates(other)
         .connect()
         .await;
     let error = error.unwrap_err();
     assert!(message(&error).contains("certificate"), "{error}");
-    let system_roots = RedisPresence::builder()
+    let system_roots = builder()
         .url(format!("rediss://127.0.0.1:{}", tls.port))
         .connect()
         .await;
     let error = system_roots.unwrap_err();
     assert!(message(&error).contains("certificate"), "{error}");
-    let plain = RedisPresence::builder()
+    let plain = builder()
         .host("127.0.0.1", tls.port)
         .connect()
         .await
@@ -142,9 +145,11 @@ async fn an_untrusted_certificate_or_a_tls_mismatch_is_rejected() {
         message(&plain).contains(&format!("127.0.0.1:{}", tls.port)),
         "{plain}"
     );
-    let to_plain_port = RedisPresence::builder()
+    let to_plain_port = builder()
         .host("127.0.0.1", tls.server.port)
         .tls(true)
+        // Redis may wait for the rest of what it takes for a command.
+        .connect_timeout(std::time::Duration::from_millis(500))
         .connect()
         .await;
     let error = to_plain_port.unwrap_err();
@@ -153,7 +158,7 @@ async fn an_untrusted_certificate_or_a_tls_mismatch_is_rejected() {
             && message(&error).contains("`rediss://` is TLS"),
         "{error}"
     );
-    let garbage = RedisPresence::builder()
+    let garbage = builder()
         .root_certificates("no certificate")
         .connect()
         .await
@@ -168,8 +173,7 @@ async fn a_node_takes_the_certificates_from_the_file_that_its_settings_name() {
     let settings = |file: &str| -> Config {
         let file = tls.files.path().join(file);
         let text = format!(
-            "backend = \"rediss://127.0.0.1:{}/0\"\n[redis]\nroot_certificates = {file:?}\nlease \
-             = \"1s\"\n",
+            "backend = \"rediss://127.0.0.1:{}/0\"\n[redis]\nroot_certificates = {file:?}\n",
             tls.port
         );
         Layers::new()
@@ -179,7 +183,7 @@ async fn a_node_takes_the_certificates_from_the_file_that_its_settings_name() {
             .unwrap()
     };
     let config = settings("certificate.pem");
-    let options = config.redis_options().unwrap().unwrap();
+    let options = with_long_timers(config.redis_options().unwrap().unwrap());
     let node = Node::builder("a").redis(options).start().await.unwrap();
     assert_eq!(node.presence().incr("n").await, Ok(1));
     let error = settings("nowhere.pem")
@@ -212,7 +216,10 @@ async fn a_client_certificate_is_presented_and_a_missing_one_is_named() {
         config.redis.client_key = path("client.key").filter(|_| with_key);
         config.redis_options()
     };
-    let presence = settings(true).unwrap().unwrap().connect().await.unwrap();
+    let presence = with_long_timers(settings(true).unwrap().unwrap())
+        .connect()
+        .await
+        .unwrap();
     let _chat = presence.subscribe("chat").await.unwrap();
     assert_eq!(presence.publish("chat", "hello").await, Ok(1));
     assert!(
@@ -222,7 +229,7 @@ async fn a_client_certificate_is_presented_and_a_missing_one_is_named() {
             .contains("both settings, or neither")
     );
 
-    let options = RedisPresence::builder()
+    let options = builder()
         .host("127.0.0.1", tls.port)
         .root_certificates(tls.certificate.as_str());
     let present = |chain: String, key: String| options.clone().client_certificate(chain, key);
@@ -250,7 +257,7 @@ async fn a_client_certificate_is_presented_and_a_missing_one_is_named() {
 #[tokio::test]
 async fn a_client_certificate_without_extensions_works() {
     let tls = start_trusting(Some(VERSION_1)).await;
-    let options = RedisPresence::builder()
+    let options = builder()
         .host("127.0.0.1", tls.port)
         .root_certificates(tls.certificate.as_str());
     let with_key = |key: &str| options.clone().client_certificate(VERSION_1, key);
@@ -286,7 +293,7 @@ async fn a_refused_server_certificate_is_reported_with_its_cause() {
         (VERSION_1.to_owned(), "version 1"),
     ] {
         let tls = start_presenting(&pem, &pem, None).await;
-        let options = RedisPresence::builder().host("127.0.0.1", tls.port);
+        let options = builder().host("127.0.0.1", tls.port);
         let error = options.root_certificates(pem).connect().await.unwrap_err();
         assert!(
             message(&error).contains(cause) && !message(&error).contains("start it"),
@@ -300,7 +307,7 @@ async fn a_refused_server_certificate_is_reported_with_its_cause() {
 async fn a_plain_sentinel_can_name_a_primary_with_tls() {
     let tls = start_tls_server().await;
     let sentinel = MockSentinel::start(0, tls.port).await;
-    let presence = RedisPresence::builder()
+    let presence = builder()
         .root_certificates(tls.certificate.as_str())
         .sentinel("game", [format!("redis://{}?tls=false", sentinel.address)]);
     assert_eq!(presence.connect().await.unwrap().incr("n").await, Ok(1));

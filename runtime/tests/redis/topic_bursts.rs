@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::redis_server::{DEADLINE, Server, next, until};
+use crate::redis_server::{Server, next, until};
 use crate::tracking::Room;
 
 const GAP: Option<Event> = Some(Event::Gap { missed: None });
@@ -43,7 +43,7 @@ async fn connect_with_stalls(server: &Server) -> (RedisPresence, watch::Sender<S
         }
     });
     let options = server.options().host("127.0.0.1", port);
-    let presence = options.command_timeout(DEADLINE).connect().await.unwrap();
+    let presence = options.connect().await.unwrap();
     (presence, stall)
 }
 
@@ -201,8 +201,7 @@ async fn a_watcher_follows_thousands_of_leaves_without_reloading_the_topic() {
     for hmget in ["+hmget", "-hmget"] {
         let (server, options) = Server::with_minimal_acl().await;
         server.other(&["ACL", "SETUSER", "headcount", hmget]).await;
-        // A comparison of lengths in the middle of the burst would reload it.
-        let presence = options.lease(10 * DEADLINE).connect().await.unwrap();
+        let presence = options.connect().await.unwrap();
         let players: Vec<String> = (0..3_000).map(|number| number.to_string()).collect();
         let fields: Vec<String> = players.iter().map(|it| format!("{:032}{it}", 0)).collect();
         let pairs: Vec<_> = fields.iter().map(|field| (field, "")).collect();

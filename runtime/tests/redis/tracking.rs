@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use headcount::config::Layers;
 use headcount::{AnyNode, Bytes, Presence as _, PresenceDiffs};
 
-use crate::redis_server::{DEADLINE, Server, until};
+use crate::redis_server::{DEADLINE, Server, until, with_long_timers};
 
 /// The players that a stream has reported.
 pub(crate) struct Room(pub(crate) PresenceDiffs, pub(crate) BTreeSet<Bytes>);
@@ -29,7 +29,7 @@ impl Room {
 async fn a_watcher_follows_a_crash_an_unannounced_removal_and_a_restart_of_redis() {
     let mut server = Server::start().await;
     let settings = format!(
-        "backend = 'valkey://127.0.0.1:{}'\n[redis]\nlease = '900ms'\nkey_prefix = 'g*:'\ncommand_timeout = '15s'",
+        "backend = 'valkey://127.0.0.1:{}'\n[redis]\nlease = '900ms'\nkey_prefix = 'g*:'\ncommand_timeout = '1m'\nconnect_timeout = '1m'",
         server.port
     );
     let config = Layers::new()
@@ -39,7 +39,8 @@ async fn a_watcher_follows_a_crash_an_unannounced_removal_and_a_restart_of_redis
         .unwrap();
     let node = AnyNode::start(config.clone()).await.unwrap();
     assert!(node.cluster().is_none() && node.rooms("/").await.is_ok());
-    let crashing = headcount::Node::builder("b").redis(config.redis_options().unwrap().unwrap());
+    let crashing = headcount::Node::builder("b")
+        .redis(with_long_timers(config.redis_options().unwrap().unwrap()));
     let crashing = crashing.start().await.unwrap();
     let presence = node.presence();
     let mut room = Room(
@@ -53,6 +54,7 @@ async fn a_watcher_follows_a_crash_an_unannounced_removal_and_a_restart_of_redis
     assert_eq!(presence.channels(Some("*presence*")).await, Ok(Vec::new()));
 
     crashing.kill();
+    server.expire_prefixed_lease("g*:", "b").await;
     room.until_it_shows(&["alice", "carol"]).await;
 
     // A node of 0.1.5 sweeps like this.
@@ -82,8 +84,8 @@ async fn a_watcher_follows_a_crash_an_unannounced_removal_and_a_restart_of_redis
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_reaches_a_watcher_and_leaves_nothing_behind() {
     let server = Server::start().await;
-    // No comparison of lengths may hide a missing notification.
-    let connect = || server.options().lease(10 * DEADLINE).connect();
+    // With a long lease, no comparison of lengths hides a missing notification.
+    let connect = || server.options().connect();
     let (a, b) = (connect().await.unwrap(), connect().await.unwrap());
     let mut room = Room(b.watch_presences("room").await.unwrap(), BTreeSet::new());
     let players: Vec<String> = (0..3_000).map(|number| number.to_string()).collect();

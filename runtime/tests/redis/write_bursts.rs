@@ -2,7 +2,6 @@
 //! tested in virtual time, in `write_queue.rs`.
 
 use std::pin::pin;
-use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use futures::stream::FuturesUnordered;
@@ -11,22 +10,21 @@ use headcount::{Error, Presence as _, RedisPresence, Tracked};
 use redis::Value;
 use tokio::task::unconstrained;
 
+use crate::clock::fast_forward;
 use crate::proxy::Proxy;
-use crate::redis_server::{DEADLINE, Server, until};
+use crate::redis_server::{Server, until};
 
 const BURST: usize = 1_500;
 const LOBBY: &str = "headcount:presence:lobby";
 
 /// A node whose heartbeats are rare, and whose scripts Redis has cached.
-async fn start(command_timeout: Duration) -> (Server, Proxy, RedisPresence) {
+async fn start() -> (Server, Proxy, RedisPresence) {
     let server = Server::start().await;
     let proxy = Proxy::start(&server).await;
-    let options = server.options().lease(30 * DEADLINE);
-    let direct = options.clone().connect().await.unwrap();
+    let direct = server.options().connect().await.unwrap();
     direct.hset("cached", "field", "").await.unwrap();
     direct.incr("count").await.unwrap();
-    let options = options.host("127.0.0.1", proxy.port);
-    let presence = options.command_timeout(command_timeout).connect().await;
+    let presence = proxy.options().connect().await;
     (server, proxy, presence.unwrap())
 }
 
@@ -42,7 +40,7 @@ async fn stored_players(server: &Server) -> usize {
 #[macro_harness::needs_redis]
 #[tokio::test]
 async fn reads_and_other_writes_overtake_a_burst_of_joins() {
-    let (server, proxy, presence) = start(DEADLINE).await;
+    let (server, proxy, presence) = start().await;
     proxy.hold_at(LOBBY);
     let mut burst = pin!(track_all(&presence));
     assert!(poll!(&mut burst).is_pending());
@@ -68,7 +66,7 @@ async fn reads_and_other_writes_overtake_a_burst_of_joins() {
 #[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_burst_of_other_writes_is_queued_in_order() {
-    let (_server, _proxy, presence) = start(DEADLINE).await;
+    let (_server, _proxy, presence) = start().await;
     let mut burst = pin!(try_join_all((0..BURST).map(|_| presence.incr("burst"))));
     assert!(poll!(&mut burst).is_pending());
     let (ahead, counts) = tokio::join!(presence.get("burst"), burst);
@@ -83,11 +81,19 @@ async fn a_burst_of_other_writes_is_queued_in_order() {
 #[macro_harness::needs_redis]
 #[tokio::test]
 async fn queued_writes_fail_unsent_if_redis_stops_replying() {
-    let (_server, proxy, presence) = start(Duration::from_secs(2)).await;
+    let (server, proxy, presence) = start().await;
     proxy.hold_at("late");
     let meta = |player| if player < BURST / 2 { "" } else { "late" };
     let tracked = (0..BURST).map(|player| presence.track("lobby", "alice", meta(player)));
-    let last = unconstrained(join_all(tracked)).await.pop().unwrap();
+    let mut burst = pin!(unconstrained(join_all(tracked)));
+    let held = until("the replies are held", || async {
+        stored_players(&server).await > BURST / 2
+    });
+    tokio::select! {
+        _ = &mut burst => panic!("the burst has ended early"),
+        () = held => {}
+    }
+    let last = fast_forward("the burst fails", burst).await.pop().unwrap();
     let error = last.unwrap_err().to_string();
     assert!(error.contains("was not sent"), "{error}");
     proxy.release();
@@ -100,7 +106,7 @@ async fn queued_writes_fail_unsent_if_redis_stops_replying() {
 #[macro_harness::needs_redis]
 #[tokio::test]
 async fn calls_that_are_not_polled_do_not_block_others() {
-    let (_server, _proxy, presence) = start(DEADLINE).await;
+    let (_server, _proxy, presence) = start().await;
     let mut writes: FuturesUnordered<_> = (0..BURST).map(|_| presence.incr("burst")).collect();
     assert!(poll!(writes.next()).is_pending());
     assert_eq!(presence.incr("burst").await, Ok(BURST as i64 + 1));
@@ -109,7 +115,7 @@ async fn calls_that_are_not_polled_do_not_block_others() {
 #[macro_harness::needs_redis]
 #[tokio::test]
 async fn joins_that_are_queued_when_the_node_leaves_fail_as_closed() {
-    let (server, _proxy, presence) = start(DEADLINE).await;
+    let (server, _proxy, presence) = start().await;
     let mut burst = pin!(track_all(&presence));
     assert!(poll!(&mut burst).is_pending());
     let (left, mut players) = tokio::join!(presence.clone().leave(), burst);

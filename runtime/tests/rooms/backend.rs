@@ -50,8 +50,7 @@ mod over_redis {
     use headcount::{Limits, Node, RedisNode, Rooms, RoomsError};
 
     use super::Backend;
-    use crate::nodes::TIMEOUT;
-    use crate::redis_server::Server;
+    use crate::redis_server::{LEASE, SHORT_LEASE, Server};
 
     pub(crate) struct OverRedis {
         pub(crate) nodes: Vec<RedisNode>,
@@ -64,13 +63,11 @@ mod over_redis {
         async fn start(limits: Limits) -> Self {
             let (server, options) = Server::with_minimal_acl().await;
             let mut nodes = Vec::new();
-            for index in 0..3 {
-                // A long timeout, so that an overloaded test machine does not fail the test.
-                let options = options
-                    .clone()
-                    .limits(limits.clone())
-                    .command_timeout(TIMEOUT);
-                nodes.push(
+            // Only `n0` sweeps and polls the members. It starts last, so that it knows the others.
+            for (index, lease) in [(2, LEASE), (1, LEASE), (0, SHORT_LEASE)] {
+                let options = options.clone().limits(limits.clone()).lease(lease);
+                nodes.insert(
+                    0,
                     Node::builder(format!("n{index}"))
                         .redis(options)
                         .start()
@@ -87,6 +84,7 @@ mod over_redis {
 
         fn kill_last(&mut self) {
             self.nodes.pop().unwrap().kill();
+            tokio::spawn(self.server.revoke_lease(&format!("n{}", self.nodes.len())));
         }
 
         async fn leave_last(&mut self) {

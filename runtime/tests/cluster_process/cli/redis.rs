@@ -7,21 +7,35 @@ use crate::ports::free_port;
 use crate::process::{Node, Plan, program, state_of, values};
 use crate::redis_server::Server;
 
-/// A short lease, so that a crash is detected quickly.
-const LEASE: (&str, &str) = ("HEADCOUNT_REDIS_LEASE", "900ms");
+/// An environment variable and its value.
+type Setting<'a> = (&'a str, &'a str);
 
-/// Spawns a node with the Redis backend and a short lease.
-fn spawn(name: &str, server: &Server) -> Node {
-    let plan = Plan::over(name, &url(server));
+const LONG_TIMERS: [Setting; 3] = [
+    ("HEADCOUNT_REDIS_LEASE", "10m"),
+    ("HEADCOUNT_REDIS_CONNECT_TIMEOUT", "1m"),
+    ("HEADCOUNT_REDIS_COMMAND_TIMEOUT", "1m"),
+];
+/// For one live node at a time, as [`crate::redis_server::SHORT_LEASE`] explains.
+const SHORT_LEASE: Setting = ("HEADCOUNT_REDIS_LEASE", "900ms");
+/// For a node whose commands must time out.
+const SHORT_TIMEOUT: Setting = ("HEADCOUNT_REDIS_COMMAND_TIMEOUT", "3s");
+
+/// Spawns a node with the Redis backend. Its timers are long, unless the settings shorten them.
+fn spawn(name: &str, url: &str, settings: &[Setting]) -> Node {
     let mut command = program();
     command
-        .args(["node", "--name", name, "--backend", &url(server)])
-        .env(LEASE.0, LEASE.1);
-    Node::spawn(plan, command)
+        .args(["node", "--name", name, "--backend", url])
+        .envs(LONG_TIMERS)
+        .envs(settings.iter().copied());
+    Node::spawn(Plan::over(name, url), command)
 }
 
 fn start(name: &str, server: &Server) -> Node {
-    let mut node = spawn(name, server);
+    start_with(name, &url(server), &[])
+}
+
+fn start_with(name: &str, url: &str, settings: &[Setting]) -> Node {
+    let mut node = spawn(name, url, settings);
     node.ready();
     node
 }
@@ -34,7 +48,10 @@ fn url(server: &Server) -> String {
 #[tokio::test]
 async fn sigkill_removes_only_the_killed_nodes_ephemeral_entries() {
     let server = Server::start().await;
-    let (mut a, mut b) = (start("a", &server), start("b", &server));
+    let (mut a, mut b) = (
+        start("a", &server),
+        start_with("b", &url(&server), &[SHORT_LEASE]),
+    );
     for (node, player) in [(&mut a, "alice"), (&mut b, "bob")] {
         node.ask(&format!("OWNED SADD lobby {player}"));
         node.ask("OWNED SADD lobby both");
@@ -47,6 +64,7 @@ async fn sigkill_removes_only_the_killed_nodes_ephemeral_entries() {
         &["\"alice\"", "\"bob\"", "\"both\"", "\"shared\""],
     );
     b.kill();
+    let _sweeper = start_with("c", &url(&server), &[SHORT_LEASE]);
     // The entries of `a` and the shared entries must be present in every intermediate reply.
     a.eventually("SMEMBERS lobby", "bob is gone", |lines| {
         let lobby = values(lines);
@@ -76,7 +94,7 @@ async fn sigkill_removes_only_the_killed_nodes_ephemeral_entries() {
 #[tokio::test]
 async fn the_console_works_over_redis_and_reports_unsupported_commands() {
     let server = Server::start().await;
-    let mut a = spawn("a", &server);
+    let mut a = spawn("a", &url(&server), &[]);
     assert_eq!(
         a.ready(),
         format!(
@@ -157,9 +175,10 @@ async fn the_console_works_over_redis_and_reports_unsupported_commands() {
 #[tokio::test]
 async fn a_duplicate_node_name_is_refused_and_the_first_node_continues() {
     let server = Server::start().await;
-    let mut first = start("a", &server);
+    // The second process is refused when it sees a heartbeat, which takes a third of this lease.
+    let mut first = start_with("a", &url(&server), &[("HEADCOUNT_REDIS_LEASE", "9s")]);
     first.ask("OWNED SADD lobby alice");
-    let mut second = spawn("a", &server);
+    let mut second = spawn("a", &url(&server), &[SHORT_LEASE]);
     assert_eq!(second.exit().code(), Some(1));
     let error = second.error();
     assert!(
@@ -188,16 +207,8 @@ async fn without_redis_a_node_exits_with_an_error_or_waits_as_configured() {
         "a password is in the log: {}",
         failing.log()
     );
-    let mut command = program();
-    command.args([
-        "node",
-        "--name",
-        "a",
-        "--backend",
-        &format!("redis://127.0.0.1:{port}"),
-    ]);
-    command.env("HEADCOUNT_REDIS_WAIT_FOR_REDIS", "10m");
-    let mut waiting = Node::spawn(Plan::over("a", "waits"), command);
+    let wait = ("HEADCOUNT_REDIS_WAIT_FOR_REDIS", "10m");
+    let mut waiting = spawn("a", &format!("redis://127.0.0.1:{port}"), &[wait]);
     waiting.logs("cannot be reached yet; retrying");
     let _server = Server::start_without_waiting(port, &[]);
     waiting.ready();
@@ -220,7 +231,7 @@ async fn a_wrong_password_or_invalid_url_is_a_fatal_error() {
         ),
     ];
     for (address, reason) in table {
-        let mut node = Plan::over("a", &address).spawn();
+        let mut node = spawn("a", &address, &[]);
         assert_eq!(node.exit().code(), Some(1), "{address}");
         let error = node.error();
         assert!(error.contains(reason), "{address}: {error}");
@@ -230,11 +241,11 @@ async fn a_wrong_password_or_invalid_url_is_a_fatal_error() {
             node.log()
         );
     }
-    let mut right = Plan::over(
+    let mut right = start_with(
         "a",
         &format!("redis://default:secret@127.0.0.1:{}/0", server.port),
-    )
-    .start();
+        &[],
+    );
     assert_eq!(right.ask("INCR n"), ["(integer) 1"]);
 }
 
@@ -242,7 +253,10 @@ async fn a_wrong_password_or_invalid_url_is_a_fatal_error() {
 #[tokio::test]
 async fn ephemeral_entries_and_subscriptions_are_restored_after_redis_restarts() {
     let mut server = Server::start().await;
-    let (mut a, mut b) = (start("a", &server), start("b", &server));
+    let (mut a, mut b) = (
+        start_with("a", &url(&server), &[SHORT_TIMEOUT]),
+        start("b", &server),
+    );
     a.ask("OWNED SADD lobby alice");
     b.ask("OWNED SADD lobby bob");
     b.ask("SUBSCRIBE chat");
@@ -293,11 +307,11 @@ async fn only_a_policy_known_to_evict_causes_a_startup_warning() {
             "ACL", "SETUSER", "player", "on", ">pw", "~*", "&*", "+@all", "-info", "-config",
         ])
         .await;
-    let player = Plan::over(
+    let player = start_with(
         "b",
         &format!("redis://player:pw@127.0.0.1:{}/0", server.port),
-    )
-    .start();
+        &[],
+    );
     assert!(!player.log().contains("WARN"), "{}", player.log());
     for (policy, maxmemory) in [("noeviction", "100mb"), ("allkeys-lru", "0")] {
         server
@@ -325,7 +339,7 @@ async fn only_a_policy_known_to_evict_causes_a_startup_warning() {
 #[tokio::test]
 async fn a_failing_lease_renewal_is_logged_once_with_the_reason() {
     let server = Server::start().await;
-    let mut node = start("a", &server);
+    let mut node = start_with("a", &url(&server), &[SHORT_LEASE]);
     node.ask("OWNED SADD lobby alice");
     server.other(&["CONFIG", "SET", "maxmemory", "1"]).await;
     node.logs("it has reached its maxmemory");
@@ -347,7 +361,7 @@ async fn a_failing_lease_renewal_is_logged_once_with_the_reason() {
 #[tokio::test]
 async fn a_node_whose_name_was_taken_logs_once_and_refuses_only_owned_writes() {
     let server = Server::start().await;
-    let mut node = start("a", &server);
+    let mut node = start_with("a", &url(&server), &[SHORT_LEASE, SHORT_TIMEOUT]);
     let take = "redis.call('FLUSHALL') redis.call('HSET', 'headcount:names', 'a', 'another')
         redis.call('ZADD', 'headcount:leases', '9e15', 'another')";
     server.other(&["EVAL", take, "0"]).await;
@@ -382,13 +396,8 @@ async fn a_node_whose_name_was_taken_logs_once_and_refuses_only_owned_writes() {
 async fn a_nonzero_database_without_a_key_prefix_warns_that_topics_are_shared() {
     let server = Server::start().await;
     let log = |prefix: &str| {
-        let mut command = program();
         let backend = format!("redis://127.0.0.1:{}/3", server.port);
-        command
-            .args(["node", "--name", "a", "--backend", &backend])
-            .env("HEADCOUNT_REDIS_KEY_PREFIX", prefix);
-        let mut node = Node::spawn(Plan::over("a", &backend), command);
-        node.ready();
+        let mut node = start_with("a", &backend, &[("HEADCOUNT_REDIS_KEY_PREFIX", prefix)]);
         node.signal(Signal::TERM);
         node.exit();
         node.log()
