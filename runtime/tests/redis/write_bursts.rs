@@ -82,8 +82,9 @@ async fn a_burst_of_other_writes_is_queued_in_order() {
 #[tokio::test]
 async fn queued_writes_fail_unsent_if_redis_stops_replying() {
     let (server, proxy, presence) = start().await;
-    proxy.hold_at("late");
-    let meta = |player| if player < BURST / 2 { "" } else { "late" };
+    // The word must not occur in the text of a script, which a heartbeat may send meanwhile.
+    proxy.hold_at("unanswered");
+    let meta = |player| if player < BURST / 2 { "" } else { "unanswered" };
     let tracked = (0..BURST).map(|player| presence.track("lobby", "alice", meta(player)));
     let mut burst = pin!(unconstrained(join_all(tracked)));
     let held = until("the replies are held", || async {
