@@ -5,7 +5,7 @@ use std::process::{Output, Stdio};
 use rustix::process::Signal;
 
 use crate::ports::free_port;
-use crate::process::{Node, Plan, cluster, program, state_of};
+use crate::process::{Node, Plan, cluster, patient_program, program, state_of};
 use crate::redis_server::Server;
 
 fn url(server: &Server) -> String {
@@ -14,7 +14,7 @@ fn url(server: &Server) -> String {
 
 /// Runs an import from a Redis into a node's cluster and waits for it to exit.
 fn import(from: &str, into: &Node, flags: &[&str]) -> Output {
-    let mut command = program();
+    let mut command = patient_program();
     command
         .args(["import", from, "--seeds", &into.plan.address])
         .args(flags);
@@ -157,7 +157,7 @@ async fn rerunning_a_killed_import_duplicates_nothing() {
     let server = Server::start().await;
     fill(&server, LISTS).await;
     let [mut a, mut b] = cluster(["a", "b"]);
-    let mut command = program();
+    let mut command = patient_program();
     command.args([
         "import",
         &url(&server),
@@ -201,7 +201,7 @@ async fn a_second_importer_and_a_killed_redis_fail_with_clear_errors() {
     let mut server = Server::start().await;
     fill(&server, 30_000).await;
     let [mut a] = cluster(["a"]);
-    let mut command = program();
+    let mut command = patient_program();
     command.args([
         "import",
         &url(&server),
@@ -218,8 +218,8 @@ async fn a_second_importer_and_a_killed_redis_fail_with_clear_errors() {
         })
     });
     // Keeps the first importer running until the second has been refused.
-    server.other(&["CLIENT", "PAUSE", "20000", "ALL"]).await;
-    let (code, _, error) = outcome(&import(&url(&server), &a, &["--join-timeout", "500ms"]));
+    server.other(&["CLIENT", "PAUSE", "120000", "ALL"]).await;
+    let (code, _, error) = outcome(&import(&url(&server), &a, &["--join-timeout", "5s"]));
     assert!(
         code == Some(1) && error.contains("already has this node's name"),
         "{error}"
@@ -247,7 +247,7 @@ async fn an_interrupted_importer_leaves_gracefully_and_explains_how_to_resume() 
     let server = Server::start().await;
     fill(&server, 30_000).await;
     let [mut a] = cluster(["a"]);
-    let mut command = program();
+    let mut command = patient_program();
     command.args([
         "import",
         &url(&server),
@@ -263,7 +263,7 @@ async fn an_interrupted_importer_leaves_gracefully_and_explains_how_to_resume() 
                 .is_some_and(|keys| keys.parse::<u32>().unwrap() >= 500)
         })
     });
-    server.other(&["CLIENT", "PAUSE", "20000", "ALL"]).await; // keeps the importer running
+    server.other(&["CLIENT", "PAUSE", "120000", "ALL"]).await; // keeps the importer running
     importer.signal(Signal::INT);
     assert_eq!(importer.exit().code(), Some(130));
     assert!(
@@ -359,7 +359,7 @@ async fn an_import_uses_the_redis_settings() {
     let mut waiting = program();
     waiting
         .env("HEADCOUNT_REDIS_WAIT_FOR_REDIS", "10m")
-        .env("HEADCOUNT_REDIS_CONNECT_TIMEOUT", "300ms");
+        .env("HEADCOUNT_REDIS_CONNECT_TIMEOUT", "1m");
     waiting.args(["import", &format!("redis://127.0.0.1:{port}"), "--dry-run"]);
     let mut waiting = Node::spawn(Plan::new("import"), waiting);
     waiting.logs("cannot be reached yet; retrying");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use headcount::{Config, NodeBuilder};
+use headcount::NodeBuilder;
 
 use super::*;
 
@@ -58,15 +58,9 @@ fn with_users(redis: &Redis, rules: &[impl std::fmt::Display]) -> (Node, [RefCel
         ),
     )
     .unwrap();
-    let mut config = Config::default();
+    let mut config = nodes::config("one");
     config.resp.acl_file = Some(file.path().into());
-    let node = block_on(
-        NodeBuilder::from(config)
-            .listen("127.0.0.1:0")
-            .resp("127.0.0.1:0")
-            .start(),
-    )
-    .unwrap();
+    let node = block_on(NodeBuilder::from(config).resp("127.0.0.1:0").start()).unwrap();
     let pair = clients(&node, redis, "2");
     for user in &users {
         assert_eq!(

@@ -13,12 +13,7 @@ const PROBES: &str = "a|a b|a b c|a b c d|a b c d e|2 a b|2 a b LEFT|a 2 b c|a 2
 #[test]
 fn every_command_has_its_keys_where_redis_has_them() {
     let redis = Redis::start();
-    let node = block_on(
-        Node::builder("one")
-            .listen("127.0.0.1:0")
-            .resp("127.0.0.1:0")
-            .start(),
-    );
+    let node = block_on(nodes::builder("one").resp("127.0.0.1:0").start());
     let node = node.unwrap();
     let [mut ours, mut theirs] = clients(&node, &redis, "2").map(RefCell::into_inner);
     let names = ours.send_command("COMMAND LIST").read_frame().unwrap();
@@ -58,8 +53,7 @@ fn commands_of_primary_mode_cause_the_events_of_redis() {
 }
 
 fn primary() -> Node {
-    let mut config = headcount::Config::default();
-    "127.0.0.1:0".clone_into(&mut config.listen);
+    let mut config = nodes::config("one");
     config.resp.listen = Some("127.0.0.1:0".to_owned());
     config.resp.mode = headcount::RespMode::Primary;
     let node = block_on(headcount::NodeBuilder::from(config).start()).unwrap();

@@ -11,9 +11,11 @@ mod templates;
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use cluster_harness::wait::blocking_until;
 use futures::executor::block_on;
 use headcount::Node;
 use proptest::test_runner::TestCaseError;
+use runtime_harness::nodes;
 use runtime_harness::wire::{Client, Frame, encode_command};
 
 use crate::differences::is_documented;
@@ -25,15 +27,17 @@ use crate::sequence::{Step, sequences};
 /// A node, and another that is the home of about half of the keys.
 fn two_nodes() -> [Node; 2] {
     let start = |name: &str, seed: Option<&Node>| {
-        let builder = Node::builder(name)
-            .listen("127.0.0.1:0")
-            .seeds(seed.map(|seed| seed.me().addr.to_string()));
+        let builder = nodes::builder(name).seeds(seed.map(|seed| seed.me().addr.to_string()));
         let node = block_on(builder.resp("127.0.0.1:0").start()).unwrap();
         block_on(node.ready()).unwrap();
         node
     };
     let first = start("one", None);
-    [start("two", Some(&first)), first]
+    let nodes = [start("two", Some(&first)), first];
+    blocking_until("both are linked", || {
+        nodes.iter().all(|node| node.linked().len() == 1)
+    });
+    nodes
 }
 
 /// Flushes the server, sends the commands and returns the normalised replies.

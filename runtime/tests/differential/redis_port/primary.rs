@@ -6,8 +6,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use cluster_harness::wait::blocking_until;
 use futures::executor::block_on;
-use headcount::{Config, Node, NodeBuilder, RespMode};
+use headcount::{Node, NodeBuilder, RespMode};
 use proptest::prelude::*;
+use runtime_harness::nodes;
 use runtime_harness::wire::{Client, Frame};
 
 use super::{normalise, templates};
@@ -46,9 +47,7 @@ pub(super) fn assert_same_replies(cases: u32, sequences: impl Strategy<Value = V
 #[allow(clippy::disallowed_methods)] // real nodes link in real time
 fn three_nodes() -> [Node; 3] {
     let start = |name: &str, seed: Option<&Node>| {
-        let mut config = Config::default();
-        config.name = Some(name.to_owned());
-        "127.0.0.1:0".clone_into(&mut config.listen);
+        let mut config = nodes::config(name);
         config.seeds = Vec::from_iter(seed.map(|seed| seed.me().addr.to_string()));
         config.resp.listen = Some("127.0.0.1:0".to_owned());
         config.resp.mode = RespMode::Primary;

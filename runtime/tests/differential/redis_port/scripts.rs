@@ -3,9 +3,10 @@
 use std::cell::RefCell;
 
 use futures::executor::block_on;
-use headcount::{Config, Node, NodeBuilder, RespMode};
+use headcount::{Node, NodeBuilder, RespMode};
 use proptest::prelude::*;
 use proptest::sample::select;
+use runtime_harness::nodes;
 use runtime_harness::wire::{Client, encode_command};
 
 use super::clients;
@@ -34,8 +35,7 @@ const MATCH_ALL_WAYS: &str = "
     }";
 
 fn primary() -> Node {
-    let mut config = Config::default();
-    "127.0.0.1:0".clone_into(&mut config.listen);
+    let mut config = nodes::config("one");
     config.resp.listen = Some("127.0.0.1:0".to_owned());
     config.resp.mode = RespMode::Primary;
     config.resp.script_timeout = std::time::Duration::from_secs(10);
