@@ -57,6 +57,7 @@ export type { Tracked } from "./data/tracked.js";
 export {
   Chosen,
   type Hears,
+  type RoomNames,
   Rooms,
   type RoomsOptions,
   RoomSocket,

@@ -32,6 +32,9 @@ export interface RoomsOptions {
 /** A room name. A number is converted to a string. */
 export type Room = string | number;
 
+/** A room, or a list of rooms, such as an array or a set. */
+export type RoomNames = Room | Iterable<Room>;
+
 /** A client that is connected to this node. */
 export class RoomSocket {
   readonly id: string;
@@ -47,12 +50,12 @@ export class RoomSocket {
     this.#dispatcher = dispatcher;
   }
 
-  join(...rooms: Room[]): void {
-    native.joinRooms(this.#handle, rooms.map(String));
+  join(...rooms: RoomNames[]): void {
+    native.joinRooms(this.#handle, flatten(rooms).map(String));
   }
 
-  leave(...rooms: Room[]): void {
-    native.leaveRooms(this.#handle, rooms.map(String));
+  leave(...rooms: RoomNames[]): void {
+    native.leaveRooms(this.#handle, flatten(rooms).map(String));
   }
 
   /** Disconnects the socket and removes it from all its rooms, on all nodes. */
@@ -68,11 +71,12 @@ export class Chosen {
   protected readonly handle: number;
   /** @internal */
   protected readonly dispatcher: Dispatcher;
-  readonly #to: string[];
+  /** Without a call of `to`, it is undefined, which selects all sockets. */
+  readonly #to: string[] | undefined;
   readonly #except: string[];
 
   /** @internal */
-  constructor(handle: number, dispatcher: Dispatcher, to: string[] = [], except: string[] = []) {
+  constructor(handle: number, dispatcher: Dispatcher, to?: string[], except: string[] = []) {
     this.handle = handle;
     this.dispatcher = dispatcher;
     this.#to = to;
@@ -81,14 +85,16 @@ export class Chosen {
 
   /**
    * Selects the sockets in these rooms or in previously selected ones. Each socket is also in a room named by its id.
+   *
+   * Unlike in Socket.IO, an empty list selects nobody, so `rooms.to(friends)` is safe for a player without friends.
    */
-  to(...rooms: Room[]): Chosen {
-    return new Chosen(this.handle, this.dispatcher, [...this.#to, ...rooms.map(String)], this.#except);
+  to(...rooms: RoomNames[]): Chosen {
+    return new Chosen(this.handle, this.dispatcher, [...(this.#to ?? []), ...flatten(rooms).map(String)], this.#except);
   }
 
-  /** Excludes the sockets that are in any of these rooms. */
-  except(...rooms: Room[]): Chosen {
-    return new Chosen(this.handle, this.dispatcher, this.#to, [...this.#except, ...rooms.map(String)]);
+  /** Excludes the sockets that are in any of these rooms. An empty list excludes nobody. */
+  except(...rooms: RoomNames[]): Chosen {
+    return new Chosen(this.handle, this.dispatcher, this.#to, [...this.#except, ...flatten(rooms).map(String)]);
   }
 
   async broadcast(packet: Data): Promise<void> {
@@ -96,12 +102,12 @@ export class Chosen {
   }
 
   /** Adds the selected sockets to these rooms. Resolves once they have joined on every node. */
-  async join(...rooms: Room[]): Promise<void> {
-    await this.#execute("join", rooms);
+  async join(...rooms: RoomNames[]): Promise<void> {
+    await this.#execute("join", flatten(rooms));
   }
 
-  async leave(...rooms: Room[]): Promise<void> {
-    await this.#execute("leave", rooms);
+  async leave(...rooms: RoomNames[]): Promise<void> {
+    await this.#execute("leave", flatten(rooms));
   }
 
   async disconnect(): Promise<void> {
@@ -109,12 +115,15 @@ export class Chosen {
   }
 
   async sockets(): Promise<SocketInfo[]> {
-    return JSON.parse((await this.#execute("fetch", [])) as string) as SocketInfo[];
+    const json = await this.#execute("fetch", []);
+    return json === null ? [] : (JSON.parse(json as string) as SocketInfo[]);
   }
 
   #execute(operation: string, args: Data[]): Promise<NativeValue> {
+    // The native module also serves Socket.IO, so it takes an empty list to mean all sockets.
+    if (this.#to?.length === 0) return Promise.resolve(null);
     const call = nextCallId();
-    native.orderIn(this.handle, this.#to, this.#except, operation, args, call);
+    native.orderIn(this.handle, this.#to ?? [], this.#except, operation, args, call);
     return this.dispatcher.waitFor(call);
   }
 }
@@ -151,4 +160,13 @@ export class Rooms extends Chosen {
       );
     this.#hasWarned = true;
   }
+}
+
+function flatten(rooms: RoomNames[]): Room[] {
+  return rooms.flatMap((names) => (isList(names) ? [...names] : names));
+}
+
+/** A string or a buffer is iterable too, but names one room. */
+function isList(names: unknown): names is Iterable<Room> & object {
+  return typeof names === "object" && names !== null && Symbol.iterator in names && !ArrayBuffer.isView(names);
 }

@@ -27,6 +27,14 @@ await me.update({ level: "8" });
 );
 await node.channel("chat", { parse: String }).subscribe((line) => line.toUpperCase());
 
+const rooms = await node.rooms("/");
+const friends: readonly string[] = ["bob"];
+await rooms.to(friends, 7).except(new Set(friends)).join(friends);
+await rooms.to(...friends).leave(["red", 7]);
+rooms.connect("alice", { packet() {} }).join(friends, "red");
+// @ts-expect-error -- lists cannot be nested
+rooms.to([friends]);
+
 new HeadcountDriver(new HeadcountPresence(node));
 new Server({ adapter: createAdapter(node) });
 

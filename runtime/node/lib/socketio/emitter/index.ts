@@ -143,7 +143,11 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
     });
   }
 
-  /** Selects the sockets in any of these rooms. Each socket is also in a room named by its id. */
+  /**
+   * Selects the sockets in any of these rooms. Each socket is also in a room named by its id.
+   *
+   * As in Socket.IO, an emitter without a room selects all sockets, and so does `emitter.to([])`.
+   */
   to(rooms: Room | Room[]): Emitter<Events, ServerEvents> {
     return this.#with({ rooms: this.#target.rooms.concat([rooms].flat().map(String)) });
   }
