@@ -4,6 +4,7 @@ import { WebSocketTransport } from "@colyseus/ws-transport";
 import { HeadcountDriver, HeadcountPresence, forwardWebSockets } from "headcount/colyseus";
 
 import { serveCommands } from "../harness/child.mjs";
+import { nodeOptions } from "../harness/nodes.mjs";
 
 const { forwarding, ...options } = JSON.parse(process.argv[2]);
 const warnings = [];
@@ -24,7 +25,7 @@ class Game extends Room {
   }
 }
 
-const presence = new HeadcountPresence({ listen: "127.0.0.1:0", ...options });
+const presence = new HeadcountPresence(nodeOptions(options));
 // Pings would disconnect a client that a test keeps from reading for nine seconds.
 const transport = new WebSocketTransport({ pingInterval: 0 });
 const server = defineServer({

@@ -6,11 +6,11 @@ import net from "node:net";
 import { after, test } from "node:test";
 
 import { Client } from "@colyseus/sdk";
-import { Node } from "headcount";
 import { HeadcountDriver, HeadcountPresence, forwardWebSockets } from "headcount/colyseus";
 import { WebSocket } from "ws";
 
 import { FrameTracker } from "../../dist/colyseus/forwarding/frames.js";
+import { startNode } from "../harness/nodes.mjs";
 import { start, stopAll, until } from "../harness/processes.mjs";
 
 const ROOMS = "headcount:colyseus:rooms";
@@ -19,7 +19,7 @@ const ANNOUNCEMENTS = "headcount:colyseus:forwarding";
 // Colyseus gives another process two seconds to reply, which a loaded machine may exceed.
 process.env.COLYSEUS_PRESENCE_SHORT_TIMEOUT = "30000";
 
-const node = await Node.start({ name: "test", listen: "127.0.0.1:0", detectionTime: "20s" });
+const node = await startNode({ name: "test", detectionTime: "20s" });
 after(() => (stopAll(), node.kill()));
 
 const server = (name, forwarding) =>
@@ -27,7 +27,7 @@ const server = (name, forwarding) =>
 const [entry, owner, strict] = await Promise.all([
   server("entry", { timeout: 120_000, drainTimeout: 120_000 }),
   server("owner", { timeout: 120_000, maxWaiting: 2, drainTimeout: 1 }),
-  server("strict", { timeout: 50 }),
+  server("strict", { timeout: 1_500 }),
 ]);
 await until(async () => (await node.presence.hlen(ANNOUNCEMENTS)) === 3);
 
@@ -190,7 +190,7 @@ test("waiting is bounded in time and in the number of clients", async () => {
   assert.deepEqual(await Promise.all([wait(strict).outcome, wait(strict).outcome]), [REFUSED, REFUSED]);
   assert.match(
     String(await strict.ask("warnings")),
-    /^refused a client of the room stuck after 50 ms: its process crashed is down, or has not called forwardWebSockets, and no other has restored it$/,
+    /^refused a client of the room stuck after 1500 ms: its process crashed is down, or has not called forwardWebSockets, and no other has restored it$/,
   );
 
   const sockets = [wait(owner), wait(owner), wait(owner)];

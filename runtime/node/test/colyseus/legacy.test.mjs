@@ -77,6 +77,7 @@ for (const [version, schema] of [
       for (const port of await freePorts(2))
         servers.push(await start(script, { ...NODE_OPTIONS, port, seeds: servers.map(({ address }) => address) }));
       [a, b] = servers;
+      await until(() => a.ask("presence", "channels", `p:${b.processId}`), [`p:${b.processId}`]);
     });
 
     test("players on both processes find rooms by filter, by order and by id", async () => {

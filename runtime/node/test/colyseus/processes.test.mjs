@@ -36,6 +36,7 @@ for (const version of COLYSEUS_CORES) {
       for (const map of ["desert", "forest", "sea"]) {
         assert.equal(new Set(await join(all, map)).size, 1, `${map}: racing processes make one room`);
       }
+      for (const one of all) await until(async () => (await one.ask("rooms", {})).length >= 3);
       const rooms = await all[0].ask("rooms", {});
       assert.equal(rooms.length, 3);
       for (const { roomId, processId } of rooms) {
@@ -52,18 +53,18 @@ for (const version of COLYSEUS_CORES) {
       // Its counters fail over to the other nodes.
       for (const map of ["river", "city", "moon"]) {
         const created = await join(survivors, map);
-        const listed = (await survivors[0].ask("rooms", { map })).map(({ roomId }) => roomId);
-        assert.deepEqual([...new Set(created)], listed, map);
+        const listed = async () => (await survivors[0].ask("rooms", { map })).map(({ roomId }) => roomId);
+        await until(listed, [...new Set(created)]);
       }
       for (const server of survivors) {
         await until(async () => (await server.ask("rooms", {})).every((room) => room.processId !== processId));
-        assert.ok(!(await server.ask("processes")).includes(processId));
+        await until(async () => !(await server.ask("processes")).includes(processId));
       }
 
       const [leaving, last] = survivors;
       await leaving.ask("end");
-      assert.deepEqual(await last.ask("processes"), [last.processId]);
-      assert.ok((await last.ask("rooms", {})).every((room) => room.processId === last.processId));
+      await until(() => last.ask("processes"), [last.processId]);
+      await until(async () => (await last.ask("rooms", {})).every((room) => room.processId === last.processId));
       assert.deepEqual(await exited(leaving.child), [0, null], "the process exits after shutdown");
       last.child.kill("SIGKILL");
     },

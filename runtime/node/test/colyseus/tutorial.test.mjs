@@ -21,7 +21,11 @@ const PORTS = /\b(2567|2568|3000|400[0-2]|9[01]0[09])\b/g;
 const READS = ["/who", "/top"];
 
 /** Makes two servers wait for each other. A person types slowly enough not to need this. */
-const CONNECTED = { CLUSTER_SIZE: "2" };
+const CONNECTED = {
+  CLUSTER_SIZE: "2",
+  // Colyseus takes a process for dead if it does not reply for two seconds, which a loaded machine may exceed.
+  COLYSEUS_PRESENCE_SHORT_TIMEOUT: "60000",
+};
 
 /** Stack traces, and the warnings that the game's code can cause. An overloaded machine may cause others. */
 const NOISE = /CLOSED|onAuth|loses these|of the room \S+ threw|onMessage\(\) not registered/;
@@ -205,7 +209,7 @@ describe("the tutorial", { concurrency: 2 }, () => {
     const ann = reader.terminal("ann");
 
     reader.nextStep();
-    await reader.startAll();
+    await reader.startAll(CONNECTED);
     await reader.replay();
     await reader.startAll();
     await ann.expect("* you have logged in elsewhere");
@@ -215,8 +219,7 @@ describe("the tutorial", { concurrency: 2 }, () => {
 
   test("step 3: a duel continues after its server is killed", LONG, async (t) => {
     const reader = await Reader.at(3, t);
-    // Colyseus creates a second duel if a process does not reply for two seconds, which a loaded machine may exceed.
-    await reader.startAll({ ...CONNECTED, COLYSEUS_PRESENCE_SHORT_TIMEOUT: "60000" });
+    await reader.startAll(CONNECTED);
     await reader.replay();
     const host = () => [...reader.terminal("ann").output.matchAll(/bob 0 on server (\d+)\n/g)].at(-1)[1];
     const killed = host();

@@ -34,7 +34,11 @@ const roomOperations = (io) => ({
 
 async function openSocketIo({ channel, report }, serverOptions, adapterOptions) {
   const http = createServer();
-  const io = new Server(http, { adapter: createAdapter(node, { key: channel, ...adapterOptions }), ...serverOptions });
+  const io = new Server(http, {
+    adapter: createAdapter(node, { key: channel, ...adapterOptions }),
+    pingTimeout: TIMEOUT_MS,
+    ...serverOptions,
+  });
   io.on("connection", (socket) => socket.join("all"));
   io.of("/").adapter.on("missed-packets", () => report("gap"));
   await once(http.listen(0, "127.0.0.1"), "listening");

@@ -37,7 +37,7 @@ test("two players join, steer and leave, and a follower receives events until th
     .join("ann", { event: (court) => received.push([ann.id, court.sides[0].player]) });
   await until(() => received.length > 0);
   assert.deepEqual(received[0], [ann.id, "ann"]);
-  assert.deepEqual(duels.list("friendly"), [{ id: ann.id, node: node.members()[1].name, free: 1 }]);
+  await until(() => duels.list("friendly"), [{ id: ann.id, node: node.members()[1].name, free: 1 }]);
   await duels
     .get(ann.id)
     .follow({ event: (court) => followed.push(court), end: (error) => followed.push(error ?? "end") });

@@ -4,10 +4,11 @@ import { after, describe, test } from "node:test";
 
 import { Node } from "headcount";
 
+import { nodeOptions } from "../harness/nodes.mjs";
 import { until } from "../harness/until.mjs";
 import { nextWarning } from "../harness/warnings.mjs";
 
-const OPTIONS = { listen: "127.0.0.1:0", detectionTime: "20s" };
+const OPTIONS = nodeOptions({ detectionTime: "20s" });
 
 const node = await Node.start(OPTIONS);
 after(() => node.leave());

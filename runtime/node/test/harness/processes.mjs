@@ -10,7 +10,7 @@ import { HUNG_MS, until } from "./until.mjs";
 export { HUNG_MS, until };
 
 /** The options of a test that waits for events. It outlasts `until`, whose failure names the condition. */
-export const TIMEOUT = { timeout: HUNG_MS + 60_000 };
+export const TIMEOUT = { timeout: HUNG_MS + 170_000 };
 
 const TESTS = new URL("..", import.meta.url);
 

@@ -13,13 +13,9 @@ import { HUNG_MS } from "../harness/until.mjs";
 /** Runs code that has `start(name, options)`. Resolves with the names of the nodes that have warned. */
 async function warnersOf(code, pattern = "the cluster's data is lost") {
   const script = `
-    import { Node } from "headcount";
+    import { startNode } from "../harness/nodes.mjs";
     import { until } from "../harness/until.mjs";
-    async function start(name, options, ...seeds) {
-      const node = await Node.start({ name, listen: "127.0.0.1:0", detectionTime: "20s", seeds: seeds.map((seed) => seed.me().address), ...options });
-      await node.ready();
-      return node;
-    }
+    const start = (name, options, ...seeds) => startNode({ name, detectionTime: "20s", ...options }, seeds);
     ${code}
     process.exit();`;
   const options = {

@@ -6,7 +6,7 @@ import { Worker } from "node:worker_threads";
 
 import { Node } from "headcount";
 
-import { startNode } from "../harness/nodes.mjs";
+import { startNode, waitForReplication } from "../harness/nodes.mjs";
 import { HUNG_MS, until } from "../harness/processes.mjs";
 import { nextWarning } from "../harness/warnings.mjs";
 
@@ -76,6 +76,7 @@ test("topic and pattern subscribers receive messages in order until they unsubsc
   const [received, matched] = [[], []];
   const chat = await b.presence.subscribe("chat:1", (message) => received.push(message));
   const all = await b.presence.psubscribe("chat:*", (message, topic) => matched.push([topic, message]));
+  await waitForReplication(b);
   for (let n = 0; n < 1000; n++) await a.presence.publish("chat:1", n);
   await until(() => received.length === 1000 && matched.length === 1000);
   assert.deepEqual(
@@ -215,13 +216,17 @@ test("a watcher that delays leaves reports no player who returns in time", async
 test("nodes send requests to each other", async () => {
   const ends = [];
   for (const node of [a, b]) ends.push(await node.serve("size", (value, from) => ({ from, length: value.length })));
-  assert.deepEqual(await a.ask("b", "size", "arena"), { from: "a", length: 5 });
+  await Promise.all([a, b].map(waitForReplication));
+  assert.deepEqual(await a.ask("b", "size", "arena", HUNG_MS), { from: "a", length: 5 });
   assert.deepEqual(
-    { ...(await b.askAll("size", [1, 2])) },
+    { ...(await b.askAll("size", [1, 2], HUNG_MS)) },
     { a: { reply: { from: "b", length: 2 } }, b: { reply: { from: "b", length: 2 } } },
   );
   const warned = nextWarning(/length/);
-  await assert.rejects(a.ask("b", "size"), { code: "UNKNOWN", message: /the handler on b failed or was stopped/ });
+  await assert.rejects(a.ask("b", "size", null, HUNG_MS), {
+    code: "UNKNOWN",
+    message: /the handler on b failed or was stopped/,
+  });
   await warned;
   ends.forEach((serving) => serving.end());
   await assert.rejects(a.ask("nobody", "size"), /no node named "nobody"/);
@@ -236,7 +241,7 @@ test("sockets of a custom protocol join cluster-wide rooms", async () => {
     ann.join("red", "blue");
   });
   await until(async () => (await there.to("red").sockets()).length === 1);
-  assert.deepEqual(await there.sockets(), [{ id: "ann", server: "a", rooms: ["blue", "red"], data: "level 7" }]);
+  await until(() => there.sockets(), [{ id: "ann", server: "a", rooms: ["blue", "red"], data: "level 7" }]);
   await there.to("red").broadcast("to red");
   await there.except("blue").broadcast("not to ann");
   await there.to("ann").leave("red");
@@ -309,7 +314,7 @@ test("a killed node is reported as down, and its ephemeral entries are removed",
   await until(async () => !(await a.presence.sismember("online", "cat")));
   await until(() => states.length > 1);
   assert.deepEqual(states, ["up", "down"]);
-  assert.equal(a.stats().presence.subscriptions, 0);
+  await until(() => a.stats().presence.subscriptions, 0);
 });
 
 test("a node stays up while its event loop is blocked", async (context) => {

@@ -5,7 +5,7 @@ import { after, before, test } from "node:test";
 
 import { createClient } from "redis";
 
-import { startNode } from "../harness/nodes.mjs";
+import { startNode, waitForReplication } from "../harness/nodes.mjs";
 import { until } from "../harness/until.mjs";
 import { nextWarning } from "../harness/warnings.mjs";
 
@@ -143,24 +143,6 @@ for (const [name, watch, keysOf] of [
   });
 }
 
-test("concurrent callers on two nodes fill the seats exactly", async () => {
-  const tables = [a.roster("table"), b.roster("table")];
-  const seats = await Promise.all(
-    Array.from({ length: 20 }, (_, index) => tables[index % 2].tryTrack(`p${index}`, 0, 6)),
-  );
-  assert.equal(seats.filter(Boolean).length, 6);
-  const index = seats.findIndex(Boolean);
-  const [table, key] = [tables[index % 2], `p${index}`];
-
-  const tab = await table.tryTrack(key, 1, 6);
-  await tab.update(2);
-  assert.deepEqual(metasOf(await table.list())[key], [0, 2]);
-  await tab.end();
-  assert.equal(await table.tryTrack("late", 0, 6), null);
-  assert.equal(await seats[index].end(), true);
-  assert.ok(await tables[1 - (index % 2)].tryTrack("late", 0, 6));
-});
-
 for (const moment of ["before the calls", "while they are pending", "afterwards"]) {
   test(`a signal that aborts ${moment} leaves nothing behind`, async (context) => {
     const [room, chat] = [a.roster(moment), a.channel(moment)];
@@ -223,6 +205,7 @@ test("a subscription continues after an undecodable message", async () => {
   const undecodable = (bytes, error) => parsed.push([bytes.toString("latin1"), error.name]);
   await b.channel("levels").subscribe((message) => plain.push(message));
   await b.channel("levels", { parse: parseLevel }).subscribe((level) => parsed.push(level), { undecodable });
+  await waitForReplication(b);
   const warned = nextWarning(/a value in the channel "levels" cannot be decoded/);
   for (const message of ["{", Buffer.from([0x22, 0xff, 0x22]), ""]) await a.presence.publish("levels", message);
   await a.channel("levels").publish({ level: 7 });

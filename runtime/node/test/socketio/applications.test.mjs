@@ -13,7 +13,7 @@ import { TIMEOUT, until } from "../harness/processes.mjs";
 import { nextWarning } from "../harness/warnings.mjs";
 import { client, closeAll, dropConnection, news, range, reconnect } from "./harness/cluster.mjs";
 import { buildRelease, skipWithout } from "./harness/release.mjs";
-import { startServer, startServerOn, stopAll, synchronize } from "./harness/servers.mjs";
+import { emitWithAck, startServer, startServerOn, stopAll, synchronize } from "./harness/servers.mjs";
 
 const recovery = { connectionStateRecovery: {} };
 const connection = (socket) => socket.join("red");
@@ -136,9 +136,6 @@ test("the other options of socket.io-redis get a warning that names their replac
 
 const RELEASE_0_1_5 = "d810fc1e";
 
-/** Socket.IO's cluster adapter keeps the process alive for this long, even if all clients have answered. */
-const ACK_TIMEOUT_MS = 30_000;
-
 describe("an upgrade from 0.1.5, which ignores the key", { skip: skipWithout(RELEASE_0_1_5) }, () => {
   let released;
   before(() => (released = buildRelease(RELEASE_0_1_5)));
@@ -180,8 +177,7 @@ describe("an upgrade from 0.1.5, which ignores the key", { skip: skipWithout(REL
           for (const socket of sockets) await until(() => news(socket), range(sent));
         }
         for (const socket of sockets) socket.on("question", (...args) => args.at(-1)("yes"));
-        for (const { io } of servers)
-          assert.equal((await io.timeout(ACK_TIMEOUT_MS).emitWithAck("question")).length, servers.length);
+        for (const { io } of servers) assert.equal((await emitWithAck(io, "question")).length, servers.length);
         await synchronize(...servers);
         assert.deepEqual(
           servers.map(({ losses }) => losses()),

@@ -10,12 +10,11 @@ import { Emitter } from "headcount/socket.io";
 import { native } from "../../dist/native/index.js";
 import { CallQueue } from "../../dist/socketio/emitter/call-queue.js";
 import { decode, encode } from "../../dist/socketio/protocol/codec.js";
-import { startNode } from "../harness/nodes.mjs";
-import { until } from "../harness/processes.mjs";
+import { startNode, waitForReplication } from "../harness/nodes.mjs";
+import { TIMEOUT, until } from "../harness/processes.mjs";
 import { client, closeAll, connected } from "./harness/cluster.mjs";
 import { stopAll, waitForPeers, startServer } from "./harness/servers.mjs";
 
-const TIMEOUT = { timeout: 280_000 };
 const BURST = process.env.HEADCOUNT_LONG ? 60_000 : 1_000;
 const range = (length) => Array.from({ length }, (_, index) => index);
 const names = (socket) => socket.received.map(([name]) => name);
@@ -137,6 +136,7 @@ describe("an emitter", () => {
       const { event, ...target } = decode(bytes);
       received.push([target, decode(event)]);
     });
+    await waitForReplication(servers[0].node);
     await Promise.all(range(100).map((number) => emitter.of("/old").to("red").emit("number", number)));
     assert.deepEqual(
       received,

@@ -81,8 +81,7 @@ test("numeric room names work across servers in every method", TIMEOUT, async ()
   all[0].io.in(43).socketsLeave(43);
   await until(async () => (await all[1].io.in(43).fetchSockets()).length === 0);
   assert.ok([ann, bob].every((socket) => !socket.received.some(([event]) => event === "nobody")));
-  const rooms = await all[0].adapter.allRooms();
-  assert.deepEqual([...rooms].sort(), [ann.id, bob.id, "44"].sort());
+  await until(async () => [...(await all[0].adapter.allRooms())].sort(), [ann.id, bob.id, "44"].sort());
 });
 
 test("fetchSockets returns the current socket.data from every server", TIMEOUT, async (context) => {

@@ -6,9 +6,9 @@ import { Emitter } from "headcount/socket.io";
 import msgpack from "socket.io-msgpack-parser";
 
 import { decode, encodeForClients } from "../../dist/socketio/protocol/codec.js";
-import { HUNG_MS, TIMEOUT, until } from "../harness/processes.mjs";
+import { TIMEOUT, until } from "../harness/processes.mjs";
 import { client, closeAll, dropConnection, reconnect } from "./harness/cluster.mjs";
-import { stopAll, waitForPeers, startServer } from "./harness/servers.mjs";
+import { emitWithAck, startServer, stopAll, waitForPeers } from "./harness/servers.mjs";
 
 afterEach(async () => {
   closeAll();
@@ -41,12 +41,7 @@ for (const [name, options, expected] of [
       }
     };
     for (const socket of sockets) socket.on("question", (question, ack) => ack(question));
-    // Socket.IO never clears one of this call's timers, which would keep the test running.
-    const timers = context.mock.method(globalThis, "setTimeout");
-    const answers = here.io.timeout(HUNG_MS).emitWithAck("question", value);
-    for (const { result } of timers.mock.calls) result.unref();
-    timers.mock.restore();
-    assert.deepEqual(await answers, [expected, expected]);
+    assert.deepEqual(await emitWithAck(here.io, "question", value), [expected, expected]);
     here.io.emit("from a server", value);
     await check("from a server");
     await emitter.emit("from an emitter", value);

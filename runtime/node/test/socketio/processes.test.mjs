@@ -7,6 +7,7 @@ import { fileURLToPath } from "node:url";
 
 import { Emitter } from "headcount/socket.io";
 
+import { nodeOptions } from "../harness/nodes.mjs";
 import { HUNG_MS, TIMEOUT, exited, stopAll, until } from "../harness/processes.mjs";
 import {
   client,
@@ -42,7 +43,7 @@ test("a process can exit at any time", TIMEOUT, async () => {
     const { createAdapter } = require("headcount/socket.io");
     const { Server } = require("socket.io");
     (async () => {
-      const node = await Node.start({ listen: "127.0.0.1:0", seeds: ["${seed.address}"] });
+      const node = await Node.start(${JSON.stringify(nodeOptions({ seeds: [seed.address] }))});
       await node.ready();
       const io = new Server(0, { adapter: createAdapter(node) });
       await node.presence.subscribe("t", () => {});
@@ -138,7 +139,7 @@ test("a killed server's clients are removed, and no request waits for it", TIMEO
 });
 
 test("a client recovers missed packets on another server", TIMEOUT, async () => {
-  const recovery = { connectionStateRecovery: { maxDisconnectionDuration: 60_000 } };
+  const recovery = { connectionStateRecovery: { maxDisconnectionDuration: HUNG_MS } };
   const d = await server("d", [], recovery);
   const e = await server("e", [d.address], recovery);
   for (const one of [d, e]) await until(async () => (await one.ask("servers")) === 2);

@@ -116,7 +116,7 @@ describe("the packet log", () => {
   });
 });
 
-const recovery = { connectionStateRecovery: { maxDisconnectionDuration: 60_000 } };
+const recovery = { connectionStateRecovery: { maxDisconnectionDuration: HUNG_MS } };
 const numbers = (socket) => socket.received.filter(([event]) => event === "news").map(([, number]) => number);
 
 /** Connects a client and waits for its first packet, which gives it an offset. */
@@ -216,7 +216,7 @@ describe("a reconnecting client", () => {
     assert.equal(socket.recovered, false);
   });
 
-  test("recovers although volatile, local and acknowledged packets are not logged", TIMEOUT, async () => {
+  test("recovers although volatile, local and acknowledged packets are not logged", TIMEOUT, async (context) => {
     const one = await startServer("one", [], recovery);
     const two = await startServer("two", [one], recovery);
     await waitForPeers(one, two);
@@ -226,12 +226,16 @@ describe("a reconnecting client", () => {
     const answer = await here.timeout(HUNG_MS).emitWithAck("question", "ready?");
     assert.equal(answer, "ready? yes");
     await one.io.fetchSockets();
+    // A volatile packet expires after a second, which must not pass on a slow machine.
+    const frozen = Date.now();
+    const clock = context.mock.method(Date, "now", () => frozen);
     for (const [earlier, sender] of [one.io.volatile, two.io.volatile, one.io.local].entries()) {
       // Socket.IO drops a volatile packet while the transport is still writing an earlier one.
       await until(() => here.conn.transport.writable);
       sender.emit("now", "a text that is not an offset");
       await until(() => socket.received.filter(([event]) => event === "now").length === earlier + 1);
     }
+    clock.mock.restore();
     await dropConnection(socket);
     one.io.emit("news", 1);
     await reconnect(socket, two);

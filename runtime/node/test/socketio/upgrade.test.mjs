@@ -4,7 +4,7 @@ import { after, afterEach, before, describe, test } from "node:test";
 
 import { Emitter } from "headcount/socket.io";
 
-import { NODE_OPTIONS } from "../harness/nodes.mjs";
+import { NODE_OPTIONS, waitForReplication } from "../harness/nodes.mjs";
 import { TIMEOUT, until } from "../harness/processes.mjs";
 import { client, closeAll, dropConnection, news, range, reconnect } from "./harness/cluster.mjs";
 import { buildRelease, skipWithout } from "./harness/release.mjs";
@@ -36,6 +36,8 @@ describe("with a server of 0.1.4", { skip }, () => {
     await synchronize(...servers);
     const sockets = await Promise.all(servers.map((server) => client(server)));
     await synchronize(...servers);
+    // With `toMembersOnly`, a sender must know the members of a room.
+    for (const { node } of servers) await waitForReplication(node);
     return { servers, sockets };
   }
 

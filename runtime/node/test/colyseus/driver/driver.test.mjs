@@ -1,12 +1,11 @@
 // Room listings, which must behave as in Colyseus' own drivers.
 import assert from "node:assert/strict";
 import { after, beforeEach, test } from "node:test";
-import timers from "node:timers/promises";
 
 import { initializeRoomCache } from "@colyseus/core";
-import { Node } from "headcount";
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
+import timers from "../../../dist/timers.js";
 import { startNode, waitUntilAlone } from "../../harness/nodes.mjs";
 import { HUNG_MS, until } from "../../harness/processes.mjs";
 import { nextWarning } from "../../harness/warnings.mjs";
@@ -39,11 +38,12 @@ test("a room cannot be inserted again while it is listed", async () => {
 
 test("only one of two concurrent inserts of a room succeeds", async (t) => {
   // By design, both succeed if their claims time out, so extend that timer. It is the only unreferenced one here.
-  const { setTimeout } = timers;
-  t.mock.method(timers, "setTimeout", (delay, value, options) =>
-    setTimeout(options?.ref === false ? HUNG_MS : delay, value, options),
+  const { sleep } = timers;
+  const extended = t.mock.method(timers, "sleep", (delay, value, options) =>
+    sleep(options?.ref === false ? HUNG_MS : delay, value, options),
   );
   const outcomes = await Promise.all([driver, other].map((driver, n) => driver.insert(listing({ processId: `${n}` }))));
+  assert.ok(extended.mock.callCount() > 0, "the driver uses the extended timer");
   assert.deepEqual([...outcomes].sort(), [false, true]);
   assert.equal((await driver.findOne({ roomId: "room" })).processId, `${outcomes.indexOf(true)}`);
   await other.remove("room");
@@ -134,7 +134,7 @@ test("a query sees a listing as soon as the node has it, and its own driver's up
 });
 
 test("queries follow updates by another process, also after the watch has missed some", async (t) => {
-  const small = await Node.start({ listen: "127.0.0.1:0", limits: { watcherQueue: 16 } });
+  const small = await startNode({ limits: { watcherQueue: 16 } });
   t.after(() => small.kill());
   const reader = new HeadcountDriver(new HeadcountPresence(small));
   await reader.boot();

@@ -70,6 +70,7 @@ test("requests that wait for a new room keep their order", TIMEOUT, async (t) =>
 test("an application's own ipc: topics are ordinary ones", TIMEOUT, async () => {
   const received = [];
   await caller.subscribe("ipc:broadcast", (message) => received.push(message));
+  await until(() => responder.channels("ipc:broadcast"), ["ipc:broadcast"]);
   await responder.publish("ipc:broadcast", "hello");
   await until(() => received, ["hello"]);
   await caller.publish("ipc:broadcast", ["like a request", "broadcast", []]);

@@ -12,7 +12,7 @@ import { inspect } from "node:util";
 
 import { randomFor } from "../../harness/random.mjs";
 import { NODE_OPTIONS } from "../../harness/nodes.mjs";
-import { exited, pause, start, stopAll, until } from "../../harness/processes.mjs";
+import { TIMEOUT, exited, pause, start, stopAll, until } from "../../harness/processes.mjs";
 import { skip, startRedis } from "../../harness/redis.mjs";
 import { KEYS, programFor } from "./comparison-program.mjs";
 
@@ -157,7 +157,7 @@ class Comparison {
 
 for (const processes of [1, 3]) {
   for (const seed of SEEDS) {
-    test(`${processes} process(es), seed ${seed}`, { skip, timeout: 290_000 }, async (t) => {
+    test(`${processes} process(es), seed ${seed}`, { ...TIMEOUT, skip }, async (t) => {
       const redis = await startRedis();
       // A lone process keeps its data across a restart in a file.
       const dataDir = processes === 1 ? fs.mkdtempSync(path.join(os.tmpdir(), "headcount-")) : undefined;
@@ -171,6 +171,7 @@ for (const processes of [1, 3]) {
         ...(dataDir && { name: "alone", dataDir }),
       });
       while (comparison.pairs.length < processes) await comparison.add();
+      await comparison.settle();
 
       const counts = {
         calls: IS_LONG ? 40 : 8,

@@ -7,6 +7,7 @@ import { RedisPresence } from "@colyseus/redis-presence";
 import { Node } from "headcount";
 import { HeadcountPresence } from "headcount/colyseus";
 
+import { NODE_OPTIONS } from "../../harness/nodes.mjs";
 import { TIMEOUT, until } from "../../harness/processes.mjs";
 import { skip, startRedis } from "../../harness/redis.mjs";
 import { OTHER_METHODS, STEPS, checkCommands, checkPubSub } from "./interface.mjs";
@@ -22,14 +23,14 @@ test("the steps cover the interface", () => {
 });
 
 test("HeadcountPresence conforms", TIMEOUT, async (t) => {
-  const presence = new HeadcountPresence({ listen: "127.0.0.1:0" });
+  const presence = new HeadcountPresence(NODE_OPTIONS);
   t.after(() => presence.shutdown());
   await checkCommands(presence);
   await checkPubSub(presence);
 });
 
 test("shutting down a presence ends its subscriptions but not the application's node", async () => {
-  const node = await Node.start({ listen: "127.0.0.1:0" });
+  const node = await Node.start(NODE_OPTIONS);
   const [one, other] = [new HeadcountPresence(node), new HeadcountPresence(node)];
   const [received, alsoReceived] = [[], []];
   await one.subscribe("chat", (message) => received.push(message));

@@ -5,6 +5,7 @@ import { after, test } from "node:test";
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
 import { fastPaths } from "../../../dist/native/index.js";
+import { NODE_OPTIONS } from "../../harness/nodes.mjs";
 import { until } from "../../harness/processes.mjs";
 import { checkCommands, checkPubSub } from "./interface.mjs";
 
@@ -19,7 +20,7 @@ process.on("warning", ({ name, message }) => name === "HeadcountWarning" && warn
 
 for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
   const { Room, matchMaker, requestFromIPC, subscribeIPC } = await import(version);
-  const presence = new HeadcountPresence({ listen: "127.0.0.1:0" });
+  const presence = new HeadcountPresence(NODE_OPTIONS);
   const driver = new HeadcountDriver(presence);
   await matchMaker.setup(presence, driver);
   await matchMaker.accept();

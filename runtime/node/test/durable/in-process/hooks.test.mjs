@@ -46,7 +46,7 @@ async function createSlow(slowHook, options) {
       this.state.finished++;
     };
   }
-  return { room: await create(Game, { saveInterval: 60_000, hookTimeout: 60_000, ...options }), log, slow };
+  return { room: await create(Game, { saveInterval: 60_000, ...options }), log, slow };
 }
 
 /** Each starts a hook, and resolves with a function that makes the player return, if it can. */
@@ -165,7 +165,7 @@ test("a move waits for the onLeave of an expired seat, and for the code after a 
         log.push("paid");
       }
     }
-    const old = await create(Game, { reconnectionTimeout: 100, leaveOnDrop: limit !== undefined, hookTimeout: 60_000 });
+    const old = await create(Game, { reconnectionTimeout: 100, leaveOnDrop: limit !== undefined });
     await drop(old, await join(old));
     await until(() => log, ["paying"]);
     const moving = moveRoom(old);

@@ -7,6 +7,7 @@ import { Client } from "@colyseus/sdk";
 import { WebSocketTransport } from "@colyseus/ws-transport";
 import { HeadcountDriver, HeadcountPresence, durable, forwardWebSockets, saveRoom } from "headcount/colyseus";
 
+import { nodeOptions } from "../../harness/nodes.mjs";
 import { until } from "../../harness/processes.mjs";
 
 // The SDK reports each reconnection attempt.
@@ -15,11 +16,7 @@ console.info = () => {};
 export const warnings = [];
 process.removeAllListeners("warning").on("warning", ({ message }) => warnings.push(message));
 
-const presence = new HeadcountPresence({
-  listen: "127.0.0.1:0",
-  detectionTime: "20s",
-  limits: { maxValueBytes: "1MiB" },
-});
+const presence = new HeadcountPresence(nodeOptions({ detectionTime: "20s", limits: { maxValueBytes: "1MiB" } }));
 export const server = new Server({
   greet: false,
   gracefullyShutdown: false,
@@ -52,7 +49,13 @@ export function schemaClass(fields, base = Schema, name = "") {
 export function define(roomClass, options = {}, name = `type${definitions++}`) {
   server.define(
     name,
-    durable(roomClass, { matchMaker, reconnectionTimeout: 300_000, handoverTimeout: 60_000, ...options }),
+    durable(roomClass, {
+      matchMaker,
+      reconnectionTimeout: 300_000,
+      handoverTimeout: 60_000,
+      hookTimeout: 60_000,
+      ...options,
+    }),
   );
   return name;
 }

@@ -29,8 +29,8 @@ console.error = console.warn = () => {};
 const State = schemaClass({ round: "number" });
 let matches = 0;
 
-/** Matches players in a room with these further hooks. */
-async function startMatch(isDurable, hooks = {}, players = ["ann", "bob"]) {
+/** Matches players in a room with these further hooks, and these settings if it is durable. */
+async function startMatch(isDurable, hooks = {}, players = ["ann", "bob"], settings = {}) {
   const log = [];
   class Duel extends Room {
     maxClients = players.length;
@@ -58,7 +58,7 @@ async function startMatch(isDurable, hooks = {}, players = ["ann", "bob"]) {
   const name = `duel${matches++}`;
   const matchmaking = node.matchmaking(name);
   const roomClass = matchmade(Duel, { matchMaker, matchmaking });
-  if (isDurable) define(roomClass, { saveInterval: 60_000, hookTimeout: 20 }, name);
+  if (isDurable) define(roomClass, { saveInterval: 60_000, ...settings }, name);
   else server.define(name, roomClass);
   const { reservations } = await matchmaking.pool("ranked", players.length).queue(players, 0);
   const room = () => matchMaker.getLocalRoomById(reservations[players[0]].roomId);
@@ -231,7 +231,7 @@ for (const [cause, stop] of Object.entries({
   "a move": moveRoom,
 })) {
   test(`a player whose onJoin ${cause} has interrupted joins again`, async () => {
-    const { log, reservations, room, enter } = await startMatch(true);
+    const { log, reservations, room, enter } = await startMatch(true, {}, ["ann", "bob"], { hookTimeout: 20 });
     await Promise.all([reach(room(), "onJoin", () => gate().passed), connect(reservations.ann)]);
     await moveRoom(await stop(room()));
     await drop(room(), await enter("ann"));

@@ -16,6 +16,7 @@ import {
   create,
   define,
   join,
+  keepAway,
   lossesOf,
   schemaClass,
   sdk,
@@ -238,9 +239,10 @@ test("a client of an older schema is refused until it rejoins, also after furthe
   };
   let room = await create(version({ x: "number" }));
   const client = await join(room);
-  client.reconnection.minDelay = client.reconnection.maxDelay = 300;
+  const comeBack = keepAway(client);
   define(version({ x: "number", speed: "number" }), {}, room.roomName);
   room = await moveRoom(await moveRoom(room));
+  comeBack();
   await until(() => client.left);
   assert.ok(warnings.some((warning) => warning.startsWith(`the schema of the room ${room.roomId} has changed`)));
   const back = await track(sdk.reconnect(client.reconnectionToken));

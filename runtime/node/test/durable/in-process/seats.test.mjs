@@ -6,7 +6,7 @@ import { LobbyRoom, Room, matchMaker } from "@colyseus/core";
 import { moveRoom } from "headcount/colyseus";
 
 import { until } from "../../harness/processes.mjs";
-import { connectionOf, create, join, lossesOf, schemaClass, sdk, server, settle, track } from "./local.mjs";
+import { connectionOf, create, join, keepAway, lossesOf, schemaClass, sdk, server, settle, track } from "./local.mjs";
 
 const HOUR_MS = 3_600_000;
 
@@ -124,8 +124,9 @@ test("a lobby keeps its clients' filters, and sends them what has changed during
   const client = await join(old, { filter: { name: "listed" } });
   const last = (type) => client.received.findLast(([received]) => received === type)?.[1];
   await until(() => last("rooms"));
-  client.reconnection.minDelay = client.reconnection.maxDelay = 100;
+  const comeBack = keepAway(client);
   const [lobby, missed] = await Promise.all([moveRoom(old), matchMaker.createRoom("listed", {})]);
+  comeBack();
   await until(() => last("rooms").length > 0 || last("+"));
   await settle(lobby, client);
   assert.equal(last("+")?.[0] ?? last("rooms")[0].roomId, missed.roomId);

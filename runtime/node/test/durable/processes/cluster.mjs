@@ -160,6 +160,9 @@ export class Cluster {
   }
 
   async join(roomId, name) {
+    // A room's creation waits only half a second for the other servers to list it.
+    for (const server of this.servers)
+      await until(async () => (await server.ask("listings")).some((listing) => listing.roomId === roomId));
     return this.adopt(await this.client().joinById(roomId, { name }));
   }
 

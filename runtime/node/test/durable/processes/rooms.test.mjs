@@ -18,7 +18,7 @@ import { prove } from "./proof.mjs";
 after(stopAll);
 
 const isLong = Boolean(process.env.HEADCOUNT_LONG);
-const older = await previous(after);
+const older = isLong && (await previous(after));
 const stacks = isLong ? [current, older] : [current];
 
 /** The SDK's decoder reports an inconsistent state only on the console. */

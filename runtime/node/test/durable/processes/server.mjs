@@ -8,6 +8,7 @@ import { WebSocketTransport } from "@colyseus/ws-transport";
 import * as headcount from "headcount/colyseus";
 
 import { serveCommands } from "../../harness/child.mjs";
+import { nodeOptions } from "../../harness/nodes.mjs";
 import { until } from "../../harness/until.mjs";
 import { defineGame } from "./game.mjs";
 
@@ -58,7 +59,7 @@ async function start({ roundType, newFields, settings, publicAddress, gracefully
     }
   }
 
-  const presence = new HeadcountPresence({ listen: "127.0.0.1:0", detectionTime: "20s", ...options });
+  const presence = new HeadcountPresence(nodeOptions({ detectionTime: "20s", ...options }));
   const server = new Server({
     greet: false,
     gracefullyShutdown,

@@ -7,6 +7,7 @@ import { Server } from "socket.io";
 
 import { serveCommands } from "../../harness/child.mjs";
 import { HUNG_MS } from "../../harness/processes.mjs";
+import { SERVER_OPTIONS, extendReplyTimeouts } from "../harness/timeouts.mjs";
 import { NAMESPACES, VALUES } from "./comparison-program.mjs";
 
 const { name, redis, node: nodeOptions, io: options } = JSON.parse(process.argv[2]);
@@ -22,6 +23,7 @@ async function overRedis() {
 
 async function overHeadcount() {
   const [{ Node }, { createAdapter }] = [await import("headcount"), await import("headcount/socket.io")];
+  extendReplyTimeouts();
   const node = await Node.start({ ...nodeOptions, name });
   await node.ready();
   return { adapter: createAdapter(node, adapterOptions), stop: () => node.leave(), address: node.me().address };
@@ -35,7 +37,7 @@ process
 const [handlers, notes] = [[], []];
 const { adapter, stop, address } = await (redis ? overRedis() : overHeadcount());
 const http = createServer();
-const io = new Server(http, { adapter, pingTimeout: HUNG_MS, ...options });
+const io = new Server(http, { adapter, ...SERVER_OPTIONS, ...options });
 const describe = (value) => inspect(value, { depth: null, maxStringLength: 100, breakLength: Infinity });
 
 for (const namespace of NAMESPACES.map((path) => io.of(path))) {

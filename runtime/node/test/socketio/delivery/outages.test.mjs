@@ -10,7 +10,7 @@ import { nodeTopic } from "../../../dist/socketio/protocol/names.js";
 import { hasStalled } from "../../../dist/socketio/delivery/stalls.js";
 import { REQUEST_TIMEOUT_MS } from "../../../dist/socketio/emitter/call-queue.js";
 import { startNode, waitUntilAlone } from "../../harness/nodes.mjs";
-import { HUNG_MS, TIMEOUT, pause, stopAll as stopProcesses, until } from "../../harness/processes.mjs";
+import { TIMEOUT, pause, stopAll as stopProcesses, until } from "../../harness/processes.mjs";
 import { client, closeAll, join, news, range, server } from "../harness/cluster.mjs";
 import { dropMessages, startServer, startServerOn, stopAll, synchronize, waitForPeers } from "../harness/servers.mjs";
 
@@ -222,17 +222,6 @@ describe("two servers", () => {
     return { sender, receiver, socket: await client(receiver) };
   }
 
-  test("lose nothing of a burst, in which each message is published on its own", TIMEOUT, async () => {
-    // The burst blocks the event loop, which must not cost the client its connection on a starved machine.
-    const { sender, receiver, socket } = await startPair({ pingTimeout: HUNG_MS });
-    const events = [];
-    receiver.io.on("note", (number) => events.push(number));
-    for (const number of range(20_000)) sender.io.serverSideEmit("note", number);
-    for (const number of range(20_000)) sender.io.emit("news", number);
-    await until(() => socket.received.length >= 20_000);
-    assert.deepEqual([events, news(socket), receiver.losses()], [range(20_000), range(20_000), 0]);
-  });
-
   test("never resend a request, and report a crash without disconnecting anybody", TIMEOUT, async () => {
     const { sender, receiver, socket } = await startPair(recovery);
     await dropMessages(sender, receiver, () => {
@@ -242,10 +231,21 @@ describe("two servers", () => {
     sender.io.emit("news", 1);
     await until(() => news(socket), [0, 1]);
     await dropMessages(sender, receiver, () => sender.io.emit("news", 2));
-    // The burst above can block this process. A server that has just stalled waits for the sender to return.
+    // A server that has just stalled waits for the sender to return.
     await until(hasStalled, false);
     sender.node.kill();
     await until(receiver.losses, 1);
     assert.ok(socket.connected);
+  });
+
+  // It comes last, because it stalls this process, which the test above would have to wait out.
+  test("lose nothing of a burst, in which each message is published on its own", TIMEOUT, async () => {
+    const { sender, receiver, socket } = await startPair();
+    const events = [];
+    receiver.io.on("note", (number) => events.push(number));
+    for (const number of range(20_000)) sender.io.serverSideEmit("note", number);
+    for (const number of range(20_000)) sender.io.emit("news", number);
+    await until(() => socket.received.length >= 20_000);
+    assert.deepEqual([events, news(socket), receiver.losses()], [range(20_000), range(20_000), 0]);
   });
 });

@@ -1,13 +1,13 @@
 // Socket.IO servers in child processes, and their clients.
 import { io as connect } from "socket.io-client";
 
-import { NODE_OPTIONS } from "../../harness/nodes.mjs";
+import { nodeOptions } from "../../harness/nodes.mjs";
 import { HUNG_MS, start, until } from "../../harness/processes.mjs";
 
 /** Starts a server with the headcount adapter, or with the Redis adapter if `redis` is a port. */
 export async function server(name, seeds, { redis, node, ...io } = {}) {
   const started = await start("socketio/harness/server.mjs", {
-    node: { ...NODE_OPTIONS, name, seeds, ...node },
+    node: nodeOptions({ name, seeds, ...node }),
     redis,
     io,
   });

@@ -10,6 +10,7 @@ import { Server } from "socket.io";
 import { serveCommands } from "../../harness/child.mjs";
 import { HUNG_MS } from "../../harness/processes.mjs";
 import { waitForDisconnect } from "./servers.mjs";
+import { SERVER_OPTIONS } from "./timeouts.mjs";
 
 const { node: options, redis, io: overrides } = JSON.parse(process.argv[2]);
 const node = await Node.start(options);
@@ -27,6 +28,7 @@ const notes = [];
 const http = createServer();
 const io = new Server(http, {
   adapter: redis ? await overRedis(redis) : createAdapter(node, adapterOptions),
+  ...SERVER_OPTIONS,
   ...overrides,
 });
 

@@ -7,8 +7,11 @@ import { setImmediate } from "node:timers/promises";
 import { createAdapter } from "headcount/socket.io";
 import { Server } from "socket.io";
 
-import { startNode } from "../../harness/nodes.mjs";
+import { startNode, waitForReplication } from "../../harness/nodes.mjs";
 import { HUNG_MS, until } from "../../harness/processes.mjs";
+import { SERVER_OPTIONS, extendReplyTimeouts } from "./timeouts.mjs";
+
+extendReplyTimeouts();
 
 const ends = [];
 
@@ -28,6 +31,7 @@ export async function startServerOn(
   const http = createServer();
   const io = new Server(http, {
     adapter: create(node, { requestsTimeout, toMembersOnly, key, closeDelay }),
+    ...SERVER_OPTIONS,
     ...options,
   });
   io.on("connection", connection);
@@ -51,8 +55,7 @@ export async function startServerOn(
 /** Waits until a server has noticed that a socket is disconnected, and all nodes have what the server then stored. */
 export async function waitForDisconnect(io, node, id) {
   await until(() => !io.of("/").sockets.has(id));
-  // A node's writes are replicated in order.
-  await node.presence.acknowledged("all", HUNG_MS).set("replicated", id);
+  await waitForReplication(node);
 }
 
 /** Starts a server on a new node, which uses the nodes of `peers` as seeds. */
@@ -74,6 +77,16 @@ export async function waitForPeers(...servers) {
 export async function synchronize(...servers) {
   await waitForPeers(...servers);
   for (const { io } of servers) await io.fetchSockets();
+}
+
+/** Emits an event to all clients, and resolves with their acknowledgements. */
+export function emitWithAck(io, ...event) {
+  // Socket.IO's cluster adapter never clears one of this call's timers, which would keep the process running.
+  const timers = mock.method(globalThis, "setTimeout");
+  const answers = io.timeout(HUNG_MS).emitWithAck(...event);
+  for (const { result } of timers.mock.calls) result.unref();
+  timers.mock.restore();
+  return answers;
 }
 
 /** Drops what a server sends to another while `send` runs. */

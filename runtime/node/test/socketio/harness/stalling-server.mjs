@@ -8,12 +8,13 @@ import { Server } from "socket.io";
 
 import { serveCommands } from "../../harness/child.mjs";
 import { HUNG_MS } from "../../harness/processes.mjs";
+import { SERVER_OPTIONS } from "./timeouts.mjs";
 
 const options = JSON.parse(process.argv[2]);
 const node = await Node.start(options);
 await node.ready();
 const http = createServer();
-const io = new Server(http, { adapter: createAdapter(node) });
+const io = new Server(http, { adapter: createAdapter(node), ...SERVER_OPTIONS });
 io.on("connection", (socket) => (socket.data.server = options.name));
 
 const commands = {

@@ -18,7 +18,7 @@ import createEmitter from "socket.io-emitter";
 import createOldEmitter from "socket.io-emitter-1";
 
 import { CLI_FILE_NAME, platform } from "../../../dist/platform.js";
-import { NODE_OPTIONS, startNode } from "../../harness/nodes.mjs";
+import { NODE_OPTIONS, startNode, waitForReplication } from "../../harness/nodes.mjs";
 import { freePorts, isListening } from "../../harness/ports.mjs";
 import { TIMEOUT, until } from "../../harness/processes.mjs";
 import { skip as withoutRedis, startRedis } from "../../harness/redis.mjs";
@@ -125,6 +125,7 @@ for (const [backend, start] of Object.entries(BACKENDS)) {
       emitter = new Emitter(redis, { key: KEY });
       // The Redis adapter does not wait for its subscriptions.
       if (isRedis) for (const { adapter } of servers) await adapter.subClient.ping();
+      else for (const { node } of servers) await waitForReplication(node);
     });
     after(async () => {
       closeAll();

@@ -1,4 +1,6 @@
 // An emitter in a cluster with one stalled server.
+//
+// It runs alone, because an emitter also takes a healthy server for stalled if it does not reply within a second.
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 import { setTimeout } from "node:timers/promises";

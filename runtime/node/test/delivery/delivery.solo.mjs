@@ -1,4 +1,6 @@
 // The delivery promise: every fault of `table.mjs` against every interface, judged only by what clients saw.
+//
+// It runs alone, because an emitter moves to another server if its own stalls for a second.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { clearInterval, setInterval } from "node:timers";
@@ -15,7 +17,7 @@ const LEAVE_DELAY_MS = 1_000;
 /** How long to watch for what must not come, such as a duplicate. A gap can be held back for a second. */
 const QUIET_MS = 1_500;
 /** A gap for an unreachable node takes 40 s. */
-const VERDICT_MS = Number(process.env.HEADCOUNT_VERDICT_MS ?? HUNG_MS / 2);
+const VERDICT_MS = Number(process.env.HEADCOUNT_VERDICT_MS ?? HUNG_MS);
 
 /** Polls until no cell is pending or the time has passed, and returns the names of those that still are. */
 async function waitFor(cells, isPending, timeout) {

@@ -1,4 +1,6 @@
 // Durable rooms in a process whose event loop is blocked, while its node stays healthy.
+//
+// It runs alone, because a healthy process also counts as stalled after two seconds.
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 

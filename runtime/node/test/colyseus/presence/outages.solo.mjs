@@ -1,4 +1,6 @@
 // Colyseus' requests to a process that is paused, unlinked or dead.
+//
+// It runs alone, because its nodes have a detection time of two seconds.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import net from "node:net";

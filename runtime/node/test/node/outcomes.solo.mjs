@@ -1,12 +1,14 @@
 // The `outcome` property of errors, which marks failed commands that have or may have taken effect.
+//
+// It runs alone, because a command must be sent before its `homeWait` or a one-second lease ends.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
 import { native } from "../../dist/native/index.js";
-import { startNode } from "../harness/nodes.mjs";
-import { HUNG_MS, pause, start } from "../harness/processes.mjs";
+import { startNode, waitForReplication } from "../harness/nodes.mjs";
+import { HUNG_MS, pause, start, until } from "../harness/processes.mjs";
 
 /** Starts two nodes, and waits until the first has replicated a write to the second. */
 async function startPair(context) {
@@ -59,14 +61,15 @@ test("a reply that is not valid JSON is an error for its node alone", async (con
   await peer.serve("load", () => "replace me");
   const { reply } = native;
   context.mock.method(native, "reply", (id, text) => reply(id, text === '"replace me"' ? "{not JSON" : text));
-  const replies = await node.askAll("load");
+  await waitForReplication(peer);
+  const replies = await node.askAll("load", null, HUNG_MS);
   assert.deepEqual(replies.node, { reply: 7 });
   assert.match(replies.peer.error, /reply from peer is not valid JSON/);
-  await assert.rejects(node.ask("peer", "load"), { code: "UNKNOWN", message: /not valid JSON/ });
+  await assert.rejects(node.ask("peer", "load", null, HUNG_MS), { code: "UNKNOWN", message: /not valid JSON/ });
 });
 
 test("the end of a seat says that a node has not confirmed it", async (context) => {
-  const { node, child } = await startPausablePair(context, { limits: { subscribeWait: "50ms", homeWait: "60s" } });
+  const { node, child } = await startPausablePair(context, { limits: { subscribeWait: "50ms" } });
   const table = node.roster("table");
   const seat = await table.tryTrack("ann", null, 1);
   await pause(child);
@@ -89,7 +92,8 @@ test("the outcome of an atomic command is unknown if its home node crashes", asy
   const { node, child } = await startPausablePair(context, { homeRequires: "majority", limits: { homeWait: "2s" } });
   // About half of the keys have their home on the peer.
   const increment = () => Array.from({ length: 64 }, (_, index) => node.presence.atomic().incr(`count:${index}`));
-  await Promise.allSettled(increment());
+  // Commands time out until the nodes have elected a leader.
+  await until(async () => (await Promise.allSettled(increment())).every(({ status }) => status === "fulfilled"));
   await pause(child);
   const pending = Promise.allSettled(increment());
   // The node has sent the commands by the time that a later write has timed out.

@@ -1,4 +1,6 @@
 // Remote calls to a durable room whose process fails.
+//
+// It runs alone, because a blocked process must resume before it loses its room.
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 

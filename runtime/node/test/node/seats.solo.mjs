@@ -1,0 +1,31 @@
+// The seats of a roster.
+//
+// It runs alone, because the end of a seat waits only half a second for a stalled node's confirmation.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { startNode } from "../harness/nodes.mjs";
+
+test("concurrent callers on two nodes fill the seats exactly", async (context) => {
+  const a = await startNode();
+  const b = await startNode({}, [a]);
+  context.after(() => [a, b].forEach((node) => node.kill()));
+  const tables = [a.roster("table"), b.roster("table")];
+  const seats = await Promise.all(
+    Array.from({ length: 20 }, (_, index) => tables[index % 2].tryTrack(`p${index}`, 0, 6)),
+  );
+  assert.equal(seats.filter(Boolean).length, 6);
+  const index = seats.findIndex(Boolean);
+  const [table, key] = [tables[index % 2], `p${index}`];
+
+  const tab = await table.tryTrack(key, 1, 6);
+  await tab.update(2);
+  assert.deepEqual(
+    (await table.list())[key].map(({ meta }) => meta),
+    [0, 2],
+  );
+  await tab.end();
+  assert.equal(await table.tryTrack("late", 0, 6), null);
+  assert.equal(await seats[index].end(), true);
+  assert.ok(await tables[1 - (index % 2)].tryTrack("late", 0, 6));
+});
