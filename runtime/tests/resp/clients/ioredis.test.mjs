@@ -6,8 +6,8 @@ import { after, afterEach, before, describe, test } from "node:test";
 import Redis6 from "ioredis";
 import Redis5 from "ioredis-5";
 
-import { PASSWORD, USER, startNodes, stopAll } from "./nodes.mjs";
-import { until } from "./until.mjs";
+import { PASSWORD, USER, startNodes, stopAll, waitForSubscriptions } from "./nodes.mjs";
+import { HUNG_MS, until } from "./until.mjs";
 
 const BYTES = Buffer.from(Array.from({ length: 256 }, (_, byte) => byte));
 
@@ -15,7 +15,7 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
   describe(`ioredis ${version} in RESP${protocol}`, () => {
     const clients = [];
     const connect = ({ host, port }, options = USER) => {
-      clients.push(new Redis({ host, port, protocol, ...options }));
+      clients.push(new Redis({ host, port, protocol, connectTimeout: HUNG_MS, ...options }));
       return clients.at(-1);
     };
     /** Subscribes to a channel, a pattern and a shard channel. Returns the list of received messages. */
@@ -31,6 +31,7 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
     };
     /** Publishes to each of the three subscriptions, and expects one subscriber to receive each message. */
     const reaches = async (publisher, prefix, received) => {
+      await waitForSubscriptions(b);
       assert.equal(await publisher.publish(`${prefix}:news`, "one"), 1);
       assert.equal(await publisher.publish(`${prefix}:room:7`, "two"), 1);
       assert.equal(await publisher.spublish(`${prefix}:shard`, "three"), 1);
@@ -92,6 +93,7 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
       const [here, there, subscriber] = [connect(a), connect(b), connect(b)];
       await subscriber.subscribe("bytes");
       const received = once(subscriber, "messageBuffer");
+      await waitForSubscriptions(b);
       await here.set("bytes", BYTES);
       await here.publish("bytes", BYTES);
       assert.deepEqual((await received)[1], BYTES);

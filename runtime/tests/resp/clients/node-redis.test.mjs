@@ -5,8 +5,8 @@ import { after, afterEach, before, describe, test } from "node:test";
 
 import { RESP_TYPES, createClient } from "redis";
 
-import { PASSWORD, USER, startNodes, stopAll } from "./nodes.mjs";
-import { until } from "./until.mjs";
+import { PASSWORD, USER, startNodes, stopAll, waitForSubscriptions } from "./nodes.mjs";
+import { HUNG_MS, until } from "./until.mjs";
 
 const BYTES = Buffer.from(Array.from({ length: 256 }, (_, byte) => byte));
 
@@ -16,7 +16,8 @@ for (const RESP of [2, 3]) {
   describe(`node-redis in RESP${RESP}`, () => {
     const clients = [];
     const connect = ({ host, port }, options = USER) => {
-      clients.push(createClient({ socket: { host, port, reconnectStrategy: false }, RESP, ...options }));
+      const socket = { host, port, reconnectStrategy: false, connectTimeout: HUNG_MS };
+      clients.push(createClient({ socket, RESP, ...options }));
       return clients.at(-1).on("error", () => {}).connect(); // the calls fail with the same error
     };
     let a, b;
@@ -68,6 +69,7 @@ for (const RESP of [2, 3]) {
       const [here, there, subscriber] = await Promise.all([a, b, b].map((node) => connect(node)));
       const received = [];
       await subscriber.subscribe("bytes", (message) => received.push(message), true);
+      await waitForSubscriptions(b);
       await here.set("bytes", BYTES);
       await here.publish("bytes", BYTES);
       await until(() => received, [BYTES]);
@@ -121,6 +123,7 @@ for (const RESP of [2, 3]) {
       await subscriber.sSubscribe("shard", record("shard"));
       const publish = () =>
         publisher.multi().publish("news", "one").publish("room:7", "two").sPublish("shard", "three").execAsPipeline();
+      await waitForSubscriptions(b);
       assert.deepEqual(await publish(), [1, 1, 1]);
       await until(() => received, [["channel", "news", "one"], ["pattern", "room:7", "two"], ["shard", "shard", "three"]]);
       await subscriber.unsubscribe();

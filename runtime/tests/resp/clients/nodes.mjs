@@ -4,8 +4,10 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
 
+import Redis from "ioredis";
+
 import { freePorts } from "./ports.mjs";
-import { until } from "./until.mjs";
+import { HUNG_MS, until } from "./until.mjs";
 
 /** The logins that `start-node` sets. */
 export const PASSWORD = "default-secret";
@@ -27,6 +29,17 @@ export async function startNodes(count, settings = {}) {
     throw error;
   }
   return nodes;
+}
+
+/** Waits until the other node knows of this one's subscriptions. SUBSCRIBE waits only half a second for a stalled peer. */
+export async function waitForSubscriptions({ host, port }) {
+  const redis = new Redis({ host, port, password: PASSWORD, connectTimeout: HUNG_MS });
+  try {
+    await redis.set("replicated", Math.random());
+    assert.equal(await redis.wait(1, HUNG_MS), 1);
+  } finally {
+    redis.disconnect();
+  }
 }
 
 /** Kills nodes or servers. */

@@ -4,7 +4,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
 
-import { PASSWORD, USER, startNodes, stopAll } from "./nodes.mjs";
+import { PASSWORD, USER, startNodes, stopAll, waitForSubscriptions } from "./nodes.mjs";
 import { until } from "./until.mjs";
 
 const BYTES = Buffer.from(Array.from({ length: 256 }, (_, byte) => byte));
@@ -113,6 +113,7 @@ for (const protocol of [2, 3]) {
         t.after(() => listening.child.kill());
         const confirmed = [subscribe.toLowerCase(), name, "1"];
         await until(() => lines(listening.stdout), confirmed);
+        await waitForSubscriptions(b);
         assert.equal(await ask(a, publish, received.at(-1), "hello"), "1");
         await until(() => lines(listening.stdout), [...confirmed, ...received, "hello"]);
       });

@@ -10,6 +10,7 @@ const { redis, port, seats } = JSON.parse(process.argv[2]);
 
 class Game extends Room {
   maxClients = seats;
+  seatReservationTimeout = 300;
   onCreate() {
     this.onMessage("say", (_, text) => this.broadcast("said", text));
   }
@@ -21,7 +22,7 @@ class Game extends Room {
 const server = new Server({
   presence: new RedisPresence(redis),
   driver: new RedisDriver(redis),
-  transport: new WebSocketTransport(),
+  transport: new WebSocketTransport({ pingInterval: 0 }),
   publicAddress: `127.0.0.1:${port}`,
   greet: false,
 });

@@ -23,6 +23,12 @@ class Commands:
         options = {"decode_responses": True, "socket_timeout": TIMEOUT_SECONDS, "retry": None, **login, **options}
         return self.enterContext(redis.Redis(HOST, node.port, protocol=self.protocol, **options))
 
+    def wait_for_subscriptions(self, node):
+        """SUBSCRIBE waits only half a second for a stalled peer."""
+        client = self.connect(node)
+        client.set("replicated", self.id())
+        self.assertEqual(client.wait(1, 0), 1)
+
     def receive(self, subscriber):
         message = subscriber.get_message(timeout=TIMEOUT_SECONDS)
         return message["type"], message["channel"], message["data"]
@@ -65,6 +71,7 @@ class Commands:
         subscriber = self.enterContext(reader.pubsub())
         subscriber.subscribe("bytes")
         self.assertEqual(self.receive(subscriber), ("subscribe", b"bytes", 1))
+        self.wait_for_subscriptions(self.b)
         writer.set("bytes", BYTES)
         writer.publish("bytes", BYTES)
         self.assertEqual(self.receive(subscriber), ("message", b"bytes", BYTES))
@@ -118,6 +125,7 @@ class Commands:
         subscriber.ssubscribe("shard")
         confirmed = [("subscribe", "news", 1), ("psubscribe", "room:*", 2), ("ssubscribe", "shard", 1)]
         self.assertEqual([self.receive(subscriber) for _ in confirmed], confirmed)
+        self.wait_for_subscriptions(self.b)
         self.assertEqual(publish(), [1, 1, 1])
         messages = [("message", "news", "1"), ("pmessage", "room:7", "2"), ("smessage", "shard", "3")]
         self.assertEqual([self.receive(subscriber) for _ in messages], messages)

@@ -7,7 +7,7 @@ from redis import Redis
 from redis.sentinel import Sentinel
 
 from nodes import HOST, PASSWORD, start_nodes
-from until import until
+from until import TIMEOUT_SECONDS, until
 
 
 class Sentinels:
@@ -15,7 +15,7 @@ class Sentinels:
 
     def setUp(self):
         self.first, self.second = start_nodes(2, self.addCleanup)
-        options = {"password": PASSWORD, "protocol": self.protocol}
+        options = {"password": PASSWORD, "protocol": self.protocol, "socket_timeout": TIMEOUT_SECONDS}
         sentinel = Sentinel([(HOST, self.first.port), (HOST, self.second.port)], sentinel_kwargs=options, **options)
         self.client = self.enterContext(sentinel.master_for("headcount"))
         self.observer = self.enterContext(Redis(HOST, self.second.port, password=PASSWORD))

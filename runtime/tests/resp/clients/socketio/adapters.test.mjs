@@ -7,7 +7,7 @@ import { io } from "socket.io-client";
 
 import { startNodes, stopAll } from "../nodes.mjs";
 import { startServer } from "../servers.mjs";
-import { until } from "../until.mjs";
+import { HUNG_MS, until } from "../until.mjs";
 import { connect } from "./libraries.mjs";
 
 const GUESTS = {
@@ -50,7 +50,7 @@ for (const [adapter, library] of [
       for (const server of servers) await until(() => server.ask("servers"), servers.length);
       for (const [guest, { server, rooms }] of Object.entries(GUESTS)) {
         const options = { auth: { guest, rooms }, transports: ["websocket"], forceNew: true, reconnection: false };
-        const socket = io(servers[server].url, options);
+        const socket = io(servers[server].url, { ...options, timeout: HUNG_MS });
         const received = [];
         guests.set(guest, { socket: socket.on("said", (text) => received.push(text)), received });
         await new Promise((resolve, reject) => socket.once("welcome", resolve).once("connect_error", reject));

@@ -13,7 +13,11 @@ const { name, adapter, library, node } = JSON.parse(process.argv[2]);
 const [publisher, subscriber] = [await connect[library](node), await connect[library](node)];
 const http = createServer();
 const create = { classic: createAdapter, sharded: createShardedAdapter }[adapter];
-const io = new Server(http, { adapter: create(publisher, subscriber, { requestsTimeout: HUNG_MS }) });
+const io = new Server(http, {
+  adapter: create(publisher, subscriber, { requestsTimeout: HUNG_MS }),
+  pingTimeout: HUNG_MS,
+  connectTimeout: HUNG_MS,
+});
 
 /** The adapter does not wait for its subscriptions. A PING is answered after them. */
 const subscribed = () => subscriber.ping();
