@@ -10,12 +10,13 @@ use headcount::{ClientError, Emitter, Limits, Node};
 use headcount_cluster::link::handshake::{HelloReply, Refusal, Versions, encode_as};
 use headcount_cluster::primitives::limits::MAX_CLIENTS;
 use headcount_cluster::{ClientDialer, World};
+use headcount_rpc::client::connection::ClientConnection;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::backend::Cluster;
 use crate::clients::{client, next, next_packet, servers};
-use crate::nodes::{TIMEOUT, nodes};
+use crate::nodes::{TIMEOUT, builder, nodes};
 use crate::wait::until;
 
 fn address(node: &Node) -> String {
@@ -272,16 +273,17 @@ async fn a_thousand_idle_clients_are_limited_and_do_not_block_joining_nodes() {
     let mut dialer = ClientDialer::new(World::real(), "headcount".into(), vec![address(&node)]);
     let mut idle = Vec::new();
     for _ in 0..MAX_CLIENTS {
-        idle.push(dialer.connect_any().await.0.expect("a slot is free"));
+        let accepted = dialer.connect_any().await.0.expect("a slot is free");
+        let mut client =
+            ClientConnection::new(accepted.stream, accepted.max_frame_bytes, usize::MAX);
+        // Receiving sends the heartbeats without which the node would free the slot.
+        idle.push(tokio::spawn(async move { client.recv().await }));
     }
     let mut without_handshake = Vec::new();
     for _ in MAX_CLIENTS..1000 {
         without_handshake.push(TcpStream::connect(node.me().addr).await.unwrap());
     }
-    let other = Node::builder("other")
-        .listen("127.0.0.1:0")
-        .seeds([address(&node)])
-        .require_join(true);
+    let other = builder("other").seeds([address(&node)]).require_join(true);
     let other = other.start().await.unwrap();
     other.ready().await.unwrap();
     assert_eq!(other.linked().len(), 1);
@@ -299,7 +301,7 @@ async fn a_thousand_idle_clients_are_limited_and_do_not_block_joining_nodes() {
         (stats.clients, stats.refused_clients) == (MAX_CLIENTS, 1)
     })
     .await;
-    idle.pop();
+    idle.pop().unwrap().abort();
     until("its slot is free", async || {
         dialer.connect_any().await.0.is_some()
     })
