@@ -27,6 +27,13 @@ async fn linked_pair() -> (Node, Link, Node, Link) {
     (a, to_b, b, to_a)
 }
 
+/// Starts a node that closes a link after 3 s of silence.
+async fn start_with_read_timeout(name: &str) -> Node {
+    let mut config = config(name, &[]);
+    config.read_timeout = Duration::from_secs(3);
+    Node::start_with(config).await.unwrap()
+}
+
 #[test]
 fn frames_arrive_in_order_in_each_class_and_both_ways() {
     run(async {
@@ -117,7 +124,9 @@ fn a_stalled_peer_fills_the_outbox_and_writability_is_reported_later() {
 #[test]
 fn an_idle_link_stays_up_and_a_closed_one_rejects_frames() {
     run(async {
-        let (mut a, to_b, b, _to_a) = linked_pair().await;
+        let mut a = start_with_read_timeout("a").await;
+        let mut b = Node::start("b", &[a.addr()]).await;
+        let ((_, to_b), _) = tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
         let before = a.cluster.stats().frames_in;
         until("heartbeats arrive", async || {
             a.cluster.stats().frames_in > before + 20
@@ -140,7 +149,9 @@ fn an_idle_link_stays_up_and_a_closed_one_rejects_frames() {
 #[test]
 fn garbage_on_the_port_is_counted_and_leaves_the_node_alive() {
     run(async {
-        let a = Node::start("a", &[]).await;
+        let mut config = config("a", &[]);
+        config.connect_timeout = Duration::from_millis(500);
+        let a = Node::start_with(config).await.unwrap();
         let garbage: [&[u8]; 4] = [
             b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
             b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03aaaaaaaaaaaaaaaaaaaaaaaa",
@@ -295,7 +306,7 @@ fn a_node_that_leaves_takes_no_new_incarnation() {
 #[test]
 fn a_silent_link_is_closed_and_a_second_link_replaces_the_first() {
     run(async {
-        let mut a = Node::start("a", &[]).await;
+        let mut a = start_with_read_timeout("a").await;
         let first = fake_peer(&a).await;
         let (_, old) = a.wait_for_link("z").await;
         let second = fake_peer(&a).await;

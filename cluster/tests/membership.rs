@@ -27,6 +27,23 @@ use tokio::net::TcpStream;
 /// A deadline beyond that of the test, so that a leave that waits for it fails as hung.
 const NEVER: Duration = Duration::from_hours(1);
 
+/// A configuration with a short `join_timeout`. It ends only after a whole round of probes, so a
+/// slow machine does not change the outcome.
+fn short_join_config(name: &str, seeds: &[SocketAddr]) -> ClusterConfig {
+    let mut config = config(name, seeds);
+    config.join_timeout = Duration::from_secs(2);
+    config
+}
+
+/// A configuration that soon detects a silent peer, link or handshake.
+fn short_detection_config(name: &str, seeds: &[SocketAddr]) -> ClusterConfig {
+    let mut config = config(name, seeds);
+    config.phi_threshold = 30.0;
+    config.read_timeout = Duration::from_secs(3);
+    config.connect_timeout = Duration::from_millis(500);
+    config
+}
+
 fn member_names(node: &Node) -> Vec<String> {
     node.cluster
         .members()
@@ -85,7 +102,9 @@ fn member_up_is_reported_before_seeds_tried_and_link_up() {
 fn a_dead_seed_is_retried_and_found_when_it_starts() {
     run(async {
         let addr = dead_addr();
-        let mut early = Node::start("early", &[addr]).await;
+        let mut early = Node::start_with(short_join_config("early", &[addr]))
+            .await
+            .unwrap();
         assert!(matches!(
             early.next_event().await,
             ClusterEvent::SeedsTried { accepted: 0 }
@@ -107,7 +126,7 @@ fn a_dead_seed_is_retried_and_found_when_it_starts() {
 fn a_required_join_fails_and_lists_the_unreachable_seeds() {
     run(async {
         let addr = dead_addr();
-        let mut config = config("a", &[addr]);
+        let mut config = short_join_config("a", &[addr]);
         config.require_join = true;
         let Err(StartError::NobodyReached { tried }) = Node::start_with(config).await else {
             panic!("the join should have failed");
@@ -120,7 +139,7 @@ fn a_required_join_fails_and_lists_the_unreachable_seeds() {
 fn a_seed_that_is_the_node_itself_is_ignored() {
     run(async {
         let addr = dead_addr();
-        let mut config = config("a", &[addr]);
+        let mut config = short_join_config("a", &[addr]);
         (config.listen, config.advertise) = (addr, addr);
         config.seeds.push(format!("localhost:{}", addr.port()));
         let mut alone = Node::start_with(config.clone()).await.unwrap();
@@ -148,7 +167,7 @@ fn a_seed_that_is_the_node_itself_is_ignored() {
 /// A configuration whose only seed is the node's own port at `host`.
 fn self_seeded_config(host: &str) -> ClusterConfig {
     let addr = dead_addr();
-    let mut config = config("a", &[]);
+    let mut config = short_join_config("a", &[]);
     (config.listen, config.advertise) = (addr, addr);
     config.seeds = vec![format!("{host}:{}", addr.port())];
     config
@@ -179,7 +198,9 @@ fn a_seed_that_turns_out_later_to_be_the_node_itself_is_not_waited_for() {
 #[test]
 fn dead_seeds_are_reported_even_if_a_peer_found_the_node() {
     run(async {
-        let mut found = Node::start("found", &[dead_addr()]).await;
+        let mut found = Node::start_with(short_join_config("found", &[dead_addr()]))
+            .await
+            .unwrap();
         let mut other = Node::start("other", &[found.addr()]).await;
         other.wait_for_link("found").await;
         found
@@ -216,6 +237,7 @@ fn a_seed_whose_name_resolves_after_the_timeout_is_joined() {
         let a = Node::start("a", &[]).await;
         let mut slow = config("b", &[]);
         slow.seeds = vec![format!("{SLOW_NAME}:{}", a.addr().port())];
+        slow.connect_timeout = Duration::from_millis(500);
         assert!(slow.connect_timeout < SLOW_LOOKUP);
         let (mut b, _) = Node::start_cuttable(slow).await;
         b.wait_for_link("a").await;
@@ -287,7 +309,7 @@ fn an_unknown_newcomer_stops_when_its_name_is_in_use() {
 fn a_seed_of_another_cluster_is_a_descriptive_error() {
     run(async {
         let other = Node::start("a", &[]).await;
-        let mut config = config("b", &[other.addr(), dead_addr()]);
+        let mut config = short_join_config("b", &[other.addr(), dead_addr()]);
         config.cluster = "another".into();
         let error = Node::start_with(config).await.map(drop).unwrap_err();
         let StartError::Refused { refusals } = &error else {
@@ -306,7 +328,7 @@ fn a_seed_with_another_setting_is_an_error_that_names_it() {
         let mut seed = config("a", &[]);
         seed.alike.insert("rhythm".into(), "slow".into());
         let seed = Node::start_with(seed).await.unwrap();
-        let mut other = config("b", &[seed.addr()]);
+        let mut other = short_join_config("b", &[seed.addr()]);
         other.alike.insert("rhythm".into(), "fast".into());
         let error = Node::start_with(other).await.map(drop).unwrap_err();
         assert!(
@@ -339,12 +361,12 @@ fn a_name_that_a_live_node_has_is_refused() {
         let mut seed = Node::start("a", &[]).await;
         let _holder = Node::start("b", &[seed.addr()]).await;
         seed.wait_for_link("b").await;
-        let error = Node::start_with(config("b", &[seed.addr()]))
+        let error = Node::start_with(short_join_config("b", &[seed.addr()]))
             .await
             .map(drop)
             .unwrap_err();
         assert!(matches!(error, StartError::NameInUse { .. }), "{error}");
-        let error = Node::start_with(config("a", &[seed.addr()]))
+        let error = Node::start_with(short_join_config("a", &[seed.addr()]))
             .await
             .map(drop)
             .unwrap_err();
@@ -369,7 +391,7 @@ fn a_second_process_with_a_live_name_fails_and_the_first_keeps_running() {
         for world in [World::real(), clock_behind] {
             let addr = dead_addr();
             let mut first = Node::start("a", &[addr]).await;
-            let mut second = config("a", &[first.addr()]);
+            let mut second = short_join_config("a", &[first.addr()]);
             (second.listen, second.advertise) = (addr, addr);
             let error = Cluster::start(second, world).await.map(drop).unwrap_err();
             assert!(matches!(error, StartError::NameInUse { .. }), "{error}");
@@ -492,7 +514,7 @@ fn a_node_that_leaves_frees_its_port() {
         let mut config = config("a", &[]);
         (config.listen, config.advertise) = (addr, addr);
         let a = Node::start_with(config.clone()).await.unwrap();
-        a.cluster.leave(Duration::from_secs(1)).await;
+        a.cluster.leave(NEVER).await;
         Node::start_with(config).await.unwrap();
     });
 }
@@ -500,7 +522,9 @@ fn a_node_that_leaves_frees_its_port() {
 #[test]
 fn a_node_that_dies_is_down_and_its_successor_makes_it_gone() {
     run(async {
-        let mut a = Node::start("a", &[]).await;
+        let mut a = Node::start_with(short_detection_config("a", &[]))
+            .await
+            .unwrap();
         let mut b = Node::start("b", &[a.addr()]).await;
         tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
         let dead = b.cluster.me();
@@ -571,7 +595,7 @@ fn a_node_whose_clock_was_set_back_starts_above_the_incarnation_that_is_known() 
         let mut b = Node::start("b", &[a.addr()]).await;
         tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
         let old = b.cluster.me();
-        b.cluster.leave(Duration::from_secs(5)).await;
+        b.cluster.leave(NEVER).await;
         let world = World {
             clock: Arc::new(StoppedClock),
             ..World::real()
@@ -621,8 +645,10 @@ fn a_node_declared_gone_takes_an_incarnation_above_the_highest_known() {
 #[test]
 fn a_partition_within_the_grace_period_needs_no_new_incarnation() {
     run(async {
-        let mut a = Node::start("a", &[]).await;
-        let (mut b, switch) = Node::start_cuttable(config("b", &[a.addr()])).await;
+        let mut a = Node::start_with(short_detection_config("a", &[]))
+            .await
+            .unwrap();
+        let (mut b, switch) = Node::start_cuttable(short_detection_config("b", &[a.addr()])).await;
         tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
         switch.cut();
         let mut down_and_unlinked = (false, false);
@@ -656,10 +682,10 @@ fn a_partition_within_the_grace_period_needs_no_new_incarnation() {
 
 /// Partitions `lost` for longer than the other node's grace period, and then heals the partition.
 async fn outlast_grace(survivor: &str, lost: &str) {
-    let mut short_grace = config(survivor, &[]);
+    let mut short_grace = short_detection_config(survivor, &[]);
     short_grace.grace = Duration::from_secs(1);
     let mut a = Node::start_with(short_grace).await.unwrap();
-    let (mut b, switch) = Node::start_cuttable(config(lost, &[a.addr()])).await;
+    let (mut b, switch) = Node::start_cuttable(short_detection_config(lost, &[a.addr()])).await;
     tokio::join!(a.wait_for_link(lost), b.wait_for_link(survivor));
     let old = b.cluster.me();
     switch.cut();
@@ -772,8 +798,10 @@ fn a_timed_out_node_rejoins_although_the_seed_is_dead() {
 fn the_older_of_two_nodes_with_one_name_stops_when_only_it_reaches_the_other_cluster() {
     run(async {
         let later = dead_addr();
-        let (mut first, switch) = Node::start_cuttable(config("b", &[later])).await;
-        let mut x = Node::start("x", &[first.addr()]).await;
+        let (mut first, switch) = Node::start_cuttable(short_detection_config("b", &[later])).await;
+        let mut x = Node::start_with(short_detection_config("x", &[first.addr()]))
+            .await
+            .unwrap();
         tokio::join!(x.wait_for_link("b"), first.wait_for_link("x"));
         // Within one tick of the clock, chance would decide which of the two is the older.
         tokio::time::sleep(Duration::from_millis(50)).await;

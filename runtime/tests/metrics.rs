@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use cluster_harness::wait::until;
-use headcount::{Node, Presence as _};
+use headcount::Presence as _;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
+use runtime_harness::nodes::builder;
 
 /// The current value of each metric, keyed by name and labels in Prometheus style.
 fn current_metrics(snapshotter: &Snapshotter) -> BTreeMap<String, f64> {
@@ -35,13 +36,8 @@ async fn the_facade_receives_metrics_and_the_departure_of_a_member() {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
     recorder.install().unwrap();
-    let first = Node::builder("first")
-        .listen("127.0.0.1:0")
-        .start()
-        .await
-        .unwrap();
-    let second = Node::builder("second")
-        .listen("127.0.0.1:0")
+    let first = builder("first").start().await.unwrap();
+    let second = builder("second")
         .seeds([first.me().addr.to_string()])
         .start()
         .await
@@ -71,7 +67,7 @@ async fn the_facade_receives_metrics_and_the_departure_of_a_member() {
     .await;
 
     let directory = tempfile::tempdir().unwrap();
-    let third = Node::builder("third").listen("127.0.0.1:0");
+    let third = builder("third");
     let _third = third.data_dir(directory.path()).start().await.unwrap();
     until("the facade receives a histogram", async || {
         let now = current_metrics(&snapshotter);

@@ -37,7 +37,8 @@ pub(crate) fn run(test: impl Future<Output = ()>) {
     );
 }
 
-/// A configuration with shorter intervals than in production.
+/// A configuration with short intervals and long timeouts. A test shortens only the timeout that it
+/// tests.
 pub(crate) fn config(name: &str, seeds: &[SocketAddr]) -> ClusterConfig {
     let mut config = ClusterConfig::new(
         NodeId::new(name).unwrap(),
@@ -46,11 +47,12 @@ pub(crate) fn config(name: &str, seeds: &[SocketAddr]) -> ClusterConfig {
     config.seeds = seeds.iter().map(ToString::to_string).collect();
     config.gossip_interval = Duration::from_millis(100);
     config.heartbeat_interval = Duration::from_millis(200);
-    config.read_timeout = Duration::from_secs(3);
-    config.connect_timeout = Duration::from_millis(500);
     config.backoff_min = Duration::from_millis(20);
     config.backoff_max = Duration::from_millis(500);
-    config.join_timeout = Duration::from_secs(2);
+    config.phi_threshold = 200.0;
+    config.read_timeout = DEADLINE * 2;
+    config.connect_timeout = Duration::from_mins(1);
+    config.join_timeout = DEADLINE * 2;
     config
 }
 

@@ -1,8 +1,7 @@
 //! Three nodes on loopback.
 
-use std::time::Duration;
-
-use headcount::{Ack, ClusterPresence, Config, Limits, Node, Presence};
+use headcount::{Ack, ClusterPresence, Limits, Node, Presence};
+use runtime_harness::nodes::{config_with, join};
 
 use crate::backend::Backend;
 use crate::behaviour::{
@@ -15,28 +14,6 @@ use crate::wait::until;
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 pub(crate) struct Cluster(Vec<Node>);
-
-async fn start(name: &str, limits: &Limits, seeds: &[Node]) -> Node {
-    let mut config = Config::default();
-    config.name = Some(name.to_owned());
-    "127.0.0.1:0".clone_into(&mut config.listen);
-    config.seeds = seeds
-        .iter()
-        .map(|seed| seed.me().addr.to_string())
-        .collect();
-    config.gossip_interval = Duration::from_millis(50);
-    config.detection_time = Duration::from_secs(5);
-    config.limits = limits.clone();
-    // Long timeouts, so that an overloaded test machine does not make a node skip a peer.
-    (config.limits.subscribe_wait, config.limits.home_wait) = (TIMEOUT, TIMEOUT);
-    let node = Node::builder(name)
-        .config(config)
-        .start()
-        .await
-        .expect("a node starts");
-    node.ready().await.expect("it is ready");
-    node
-}
 
 impl Backend for Cluster {
     type Presence = ClusterPresence;
@@ -61,7 +38,7 @@ impl Backend for Cluster {
     async fn start(limits: Limits) -> Self {
         let mut nodes = Vec::new();
         for name in NAMES {
-            nodes.push(start(name, &limits, &nodes).await);
+            nodes.push(join(config_with(name, limits.clone()), &nodes).await);
         }
         let nodes = &nodes;
         until("the nodes are linked", async || {

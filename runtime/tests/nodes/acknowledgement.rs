@@ -4,24 +4,8 @@ use std::time::Duration;
 
 use headcount::{Ack, Error, Node, Presence};
 
+use crate::nodes::{TIMEOUT, builder, join};
 use crate::wait::until;
-
-const TIMEOUT: Duration = Duration::from_mins(1);
-
-async fn start(name: &str, seeds: &[&Node]) -> Node {
-    let seeds: Vec<String> = seeds
-        .iter()
-        .map(|seed| seed.me().addr.to_string())
-        .collect();
-    let node = Node::builder(name)
-        .listen("127.0.0.1:0")
-        .seeds(seeds)
-        .start()
-        .await
-        .expect("a node starts");
-    node.ready().await.expect("it is ready");
-    node
-}
 
 /// Waits until a node knows this many peers.
 async fn wait_for_peers(node: &Node, others: usize) {
@@ -33,9 +17,9 @@ async fn wait_for_peers(node: &Node, others: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_acknowledged_write_is_on_the_others_when_the_call_returns() {
-    let a = start("a", &[]).await;
-    let b = start("b", &[&a]).await;
-    let c = start("c", &[&a, &b]).await;
+    let a = join(builder("a"), []).await;
+    let b = join(builder("b"), [&a]).await;
+    let c = join(builder("c"), [&a, &b]).await;
     wait_for_peers(&a, 2).await;
     let everywhere = a.presence().acknowledged(Ack::All, TIMEOUT);
     for n in 0..200 {
@@ -58,8 +42,8 @@ async fn an_acknowledged_write_is_on_the_others_when_the_call_returns() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unconfirmed_write_is_kept_and_returns_an_error() {
-    let a = start("a", &[]).await;
-    let b = start("b", &[&a]).await;
+    let a = join(builder("a"), []).await;
+    let b = join(builder("b"), [&a]).await;
     wait_for_peers(&a, 1).await;
     b.kill();
     let both = a

@@ -3,30 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use headcount::{Config, Error, HomeRequires, LocalPresence, Node, Presence, TryAgain};
+use headcount::{Error, HomeRequires, LocalPresence, Node, Presence, TryAgain};
 
+use crate::nodes::{TIMEOUT, builder, config, join};
 use crate::wait::until;
 
-const TIMEOUT: Duration = Duration::from_mins(1);
-
-async fn start(name: &str, seeds: &[&Node], requires: HomeRequires) -> Node {
-    let seeds: Vec<String> = seeds
-        .iter()
-        .map(|seed| seed.me().addr.to_string())
-        .collect();
-    let builder = Node::builder(name)
-        .listen("127.0.0.1:0")
-        .seeds(seeds)
-        .home_requires(requires);
-    let node = builder.start().await.expect("a node starts");
-    node.ready().await.expect("it is ready");
-    node
-}
-
 async fn three_nodes(requires: HomeRequires) -> [Node; 3] {
-    let a = start("a", &[], requires).await;
-    let b = start("b", &[&a], requires).await;
-    let c = start("c", &[&a, &b], requires).await;
+    let a = join(builder("a").home_requires(requires), []).await;
+    let b = join(builder("b").home_requires(requires), [&a]).await;
+    let c = join(builder("c").home_requires(requires), [&a, &b]).await;
     for node in [&a, &b, &c] {
         until("the nodes meet", async || {
             node.members().current().len() >= 3
@@ -178,12 +163,10 @@ async fn a_lock_is_refused_without_the_required_majority() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusal_by_a_home_with_lower_limits_names_the_node_and_the_limit() {
-    let mut config = Config::default();
-    "127.0.0.1:0".clone_into(&mut config.listen);
+    let mut config = config("small");
     config.limits.max_value_bytes = 4;
-    let small = Node::builder("small").config(config).start().await.unwrap();
-    small.ready().await.unwrap();
-    let large = start("large", &[&small], HomeRequires::Any).await;
+    let small = join(config, []).await;
+    let large = join(builder("large"), [&small]).await;
     let presence = large.presence();
     for n in 0.. {
         // Each node is the home of some of these keys.

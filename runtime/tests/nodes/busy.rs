@@ -3,27 +3,19 @@
 
 use std::time::Duration;
 
-use headcount::{ClusterKey, Config, MemberState, Node, NodeBuilder, Presence as _};
+use headcount::{ClusterKey, MemberState, Node, Presence as _};
 
+use crate::nodes::{config, join};
 use crate::wait::until;
 
 const DEADLINE: Duration = Duration::from_mins(1);
 
 async fn start(name: &str, key: &ClusterKey, seed: Option<&Node>) -> Node {
-    let mut config = Config::default();
-    config.name = Some(name.to_owned());
+    let mut config = config(name);
     config.gossip_interval = Duration::from_millis(100);
     config.detection_time = Duration::from_secs(1);
-    let builder = NodeBuilder::from(config)
-        .listen("127.0.0.1:0")
-        .keys([key.clone()]);
-    let node = builder
-        .seeds(seed.map(|seed| seed.me().addr.to_string()))
-        .start()
-        .await
-        .unwrap();
-    node.ready().await.unwrap();
-    node
+    config.keys = vec![key.clone()];
+    join(config, seed).await
 }
 
 #[tokio::test]

@@ -2,28 +2,17 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
-use headcount::{
-    Config, DiskError, Error, Node, NodeBuilder, NodeError, Presence as _, SaveError, Ttl,
-};
+use headcount::{DiskError, Error, NodeBuilder, NodeError, Presence as _, SaveError, Ttl};
 
-const TIMEOUT: Duration = Duration::from_mins(1);
+use crate::nodes::{self, TIMEOUT, config, start};
 
 /// Written by node `a` of the cluster `headcount` in version 1, with every kind of record. Never
 /// regenerate it.
 const VERSION_1: &[u8] = include_bytes!("data-version-1");
 
 fn builder(name: &str, directory: &Path) -> NodeBuilder {
-    Node::builder(name)
-        .listen("127.0.0.1:0")
-        .data_dir(directory)
-}
-
-async fn start_ready(builder: NodeBuilder) -> Node {
-    let node = builder.start().await.unwrap();
-    node.ready().await.unwrap();
-    node
+    nodes::builder(name).data_dir(directory)
 }
 
 fn with_file(name: &str, file: &[u8]) -> tempfile::TempDir {
@@ -53,7 +42,7 @@ async fn start_error(name: &str, cluster: &str, file: &[u8]) -> DiskError {
 #[tokio::test]
 async fn a_version_1_file_loads_completely() {
     let directory = with_file("a", VERSION_1);
-    let node = start_ready(builder("a", directory.path())).await;
+    let node = start(builder("a", directory.path())).await;
     let presence = node.presence();
     for from in ["snapshot", "journal"] {
         let key = |name: &str| format!("{from}:{name}");
@@ -81,7 +70,7 @@ async fn a_version_1_file_loads_completely() {
 async fn a_node_with_more_data_than_its_memory_limit_loads_its_file_and_joins() {
     const KEYS: usize = 10_000;
     let directory = tempfile::tempdir().unwrap();
-    let node = start_ready(builder("a", directory.path())).await;
+    let node = start(builder("a", directory.path())).await;
     for key in 0..KEYS {
         node.presence()
             .rpush(format!("list:{key}"), "element")
@@ -91,15 +80,12 @@ async fn a_node_with_more_data_than_its_memory_limit_loads_its_file_and_joins() 
     node.leave().await;
 
     let limited = |name: &str| {
-        let mut config = Config::default();
-        config.name = Some(name.to_owned());
+        let mut config = config(name);
         config.limits.max_memory_bytes = 1 << 20;
-        NodeBuilder::from(config)
-            .listen("127.0.0.1:0")
-            .data_dir(directory.path())
+        NodeBuilder::from(config).data_dir(directory.path())
     };
-    let a = start_ready(limited("a")).await;
-    let b = start_ready(limited("b").seeds([a.me().addr.to_string()])).await;
+    let a = start(limited("a")).await;
+    let b = start(limited("b").seeds([a.me().addr.to_string()])).await;
     for node in [&a, &b] {
         for key in 0..KEYS {
             assert_eq!(
@@ -145,7 +131,7 @@ async fn a_file_of_another_node_cluster_or_version_is_refused() {
 #[tokio::test]
 async fn a_corrupt_file_opens_once_truncated_and_a_torn_tail_loses_only_the_tail() {
     let directory = tempfile::tempdir().unwrap();
-    let node = start_ready(builder("a", directory.path())).await;
+    let node = start(builder("a", directory.path())).await;
     for value in ["first", "second", "third"] {
         node.presence().rpush("k", value).await.unwrap();
         node.save(1, TIMEOUT).await.unwrap();
@@ -168,7 +154,7 @@ async fn a_corrupt_file_opens_once_truncated_and_a_torn_tail_loses_only_the_tail
     for length in [at, second] {
         let directory = with_file("a", &file[..length]);
         for elements in [2, 3] {
-            let node = start_ready(builder("a", directory.path())).await;
+            let node = start(builder("a", directory.path())).await;
             assert_eq!(node.presence().rpush("k", "more").await.unwrap(), elements);
             node.leave().await;
         }
@@ -178,7 +164,7 @@ async fn a_corrupt_file_opens_once_truncated_and_a_torn_tail_loses_only_the_tail
 #[tokio::test]
 async fn a_directory_is_locked_by_one_node_which_recreates_a_removed_file() {
     let directory = tempfile::tempdir().unwrap();
-    let node = start_ready(builder("a", directory.path())).await;
+    let node = start(builder("a", directory.path())).await;
     node.presence().incr("k").await.unwrap();
     let second = builder("a", directory.path()).start().await;
     assert!(
@@ -190,7 +176,7 @@ async fn a_directory_is_locked_by_one_node_which_recreates_a_removed_file() {
     assert_eq!(node.save(1, TIMEOUT).await, Ok(()));
     assert!(directory.path().join("a/lock").exists());
     assert_eq!(
-        start_ready(builder("a", directory.path()))
+        start(builder("a", directory.path()))
             .await
             .presence()
             .incr("k")
@@ -202,13 +188,8 @@ async fn a_directory_is_locked_by_one_node_which_recreates_a_removed_file() {
 #[tokio::test]
 async fn save_on_an_in_memory_node_waits_for_a_persistent_node() {
     let directory = tempfile::tempdir().unwrap();
-    let persistent = start_ready(builder("a", directory.path())).await;
-    let game = start_ready(
-        Node::builder("game")
-            .listen("127.0.0.1:0")
-            .seeds([persistent.me().addr.to_string()]),
-    )
-    .await;
+    let persistent = start(builder("a", directory.path())).await;
+    let game = start(nodes::builder("game").seeds([persistent.me().addr.to_string()])).await;
     game.presence().incr("k").await.unwrap();
     game.save(1, TIMEOUT).await.unwrap();
     let backup = with_file("a", &fs::read(directory.path().join("a/data")).unwrap());
@@ -220,7 +201,7 @@ async fn save_on_an_in_memory_node_waits_for_a_persistent_node() {
         })
     );
     assert_eq!(
-        start_ready(builder("a", backup.path()))
+        start(builder("a", backup.path()))
             .await
             .presence()
             .incr("k")

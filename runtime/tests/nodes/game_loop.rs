@@ -12,9 +12,8 @@ use headcount::{
     RequestError, RoomChange, SocketEvent, actors, block_on, call,
 };
 
+use crate::nodes::{TIMEOUT, builder};
 use crate::wait::blocking_until;
-
-const TIMEOUT: Duration = Duration::from_mins(1);
 
 struct Game(Here<Self>);
 
@@ -66,12 +65,7 @@ fn finish<T>(mut call: Call<T>) -> T {
 fn cluster() -> [Node; 3] {
     let mut seeds = Vec::<String>::new();
     let nodes = ["a", "b", "c"].map(|name| {
-        let mut config = headcount::Config::default();
-        config.name = Some(name.to_owned());
-        config.limits.subscribe_wait = TIMEOUT;
-        config.limits.home_wait = TIMEOUT;
-        let builder = Node::builder(name).config(config).listen("127.0.0.1:0");
-        let node = finish(Call::new(builder.seeds(&seeds).start())).unwrap();
+        let node = finish(Call::new(builder(name).seeds(&seeds).start())).unwrap();
         finish(call!(node.ready())).unwrap();
         seeds.push(node.me().addr.to_string());
         node
@@ -226,6 +220,7 @@ fn rooms_outlive_the_runtime_that_opened_them() {
     );
 
     let emitter = finish(Call::new(Emitter::connect(b.me().addr.to_string()))).unwrap();
+    let emitter = emitter.timeout(TIMEOUT);
     finish(call!(emitter.to("lobby").broadcast("go"))).unwrap();
     assert_eq!(next_packet().payload, "go");
 }

@@ -3,11 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use headcount::{ClusterKey, Config, Emitter, Event, Node, Presence};
+use headcount::{ClusterKey, Emitter, Event, Node, Presence};
 
+use crate::nodes::{TIMEOUT, config, join};
 use crate::wait::until;
-
-const TIMEOUT: Duration = Duration::from_mins(1);
 
 fn write_keys(file: &Path, keys: &[&ClusterKey]) {
     let lines: Vec<String> = keys.iter().map(|key| key.to_base64()).collect();
@@ -37,19 +36,15 @@ async fn key_rotation_under_load_loses_no_message() {
     write_keys(&file, &[&old]);
     let mut nodes: Vec<Node> = Vec::new();
     for name in ["a", "b", "c", "d", "e"] {
-        let mut config = Config::default();
+        let mut config = config(name);
         config.keys_file = Some(file.to_str().unwrap().to_owned());
-        let seeds = nodes.first().map(|node| node.me().addr.to_string());
-        let node = Node::builder(name)
-            .config(config)
-            .listen("127.0.0.1:0")
-            .seeds(seeds)
-            .start()
-            .await
-            .unwrap();
-        node.ready().await.unwrap();
+        let node = join(config, nodes.first()).await;
         nodes.push(node);
     }
+    until("all are linked", async || {
+        nodes.iter().all(|node| node.linked().len() == 4)
+    })
+    .await;
     let mut received = nodes[4].presence().subscribe("ticks").await.unwrap();
     let subscriber = tokio::spawn(async move {
         for expected in 0_u32.. {

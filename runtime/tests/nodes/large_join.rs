@@ -2,26 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use headcount::{Node, Presence};
+use headcount::Presence;
 use headcount_cluster::World;
+
+use crate::nodes::builder;
 
 #[tokio::test]
 async fn other_tasks_run_between_the_slices_of_a_snapshot() {
     const ENTRIES: usize = 50_000;
-    let old = Node::builder("old")
-        .listen("127.0.0.1:0")
-        .start()
-        .await
-        .unwrap();
+    let old = builder("old").start().await.unwrap();
     for entry in 0..ENTRIES {
         old.presence()
             .sadd("players", entry.to_string())
             .await
             .unwrap();
     }
-    let joiner = Node::builder("joiner")
-        .listen("127.0.0.1:0")
-        .seeds([old.me().addr.to_string()]);
+    let joiner = builder("joiner").seeds([old.me().addr.to_string()]);
     let mut seen = BTreeSet::new();
     let observing = async {
         let joiner = joiner.start_on(World::real()).await.unwrap();

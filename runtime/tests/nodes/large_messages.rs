@@ -6,26 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount::{Asked, ClusterKey, Emitter, Event, Limits, Node, Presence as _, SocketEvent};
 
+use crate::nodes::{builder, join};
 use crate::wait::until;
 
 const TIMEOUT: Duration = Duration::from_mins(2);
 
 async fn nodes(key: Option<ClusterKey>) -> [Node; 2] {
-    let first = Node::builder("n0")
-        .listen("127.0.0.1:0")
-        .keys(key.clone())
-        .start()
-        .await
-        .unwrap();
-    let seeds = [first.me().addr.to_string()];
-    let second = Node::builder("n1")
-        .listen("127.0.0.1:0")
-        .seeds(seeds)
-        .keys(key)
-        .start()
-        .await
-        .unwrap();
-    second.ready().await.unwrap();
+    let first = join(builder("n0").keys(key.clone()), []).await;
+    let second = join(builder("n1").keys(key), [&first]).await;
     [first, second]
 }
 

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use headcount::{Config, Node, Presence};
+use headcount::{Node, Presence};
 
+use crate::nodes::config;
 use crate::wait::until;
 
 const ENTRIES: usize = 200_000;
@@ -12,9 +13,7 @@ const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A node that keeps so little history that a joiner needs a snapshot.
 async fn start(name: &str, seeds: &[&Node]) -> Node {
-    let mut config = Config::default();
-    config.name = Some(name.to_owned());
-    "127.0.0.1:0".clone_into(&mut config.listen);
+    let mut config = config(name);
     config.seeds = seeds
         .iter()
         .map(|seed| seed.me().addr.to_string())

@@ -22,3 +22,4 @@ mod stuck_rule;
 mod tracking;
 
 use cluster_harness::wait;
+use runtime_harness::nodes;

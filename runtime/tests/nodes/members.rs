@@ -1,10 +1,8 @@
 //! Membership events.
 
-use std::time::Duration;
+use headcount::{MemberState, Members};
 
-use headcount::{MemberState, Members, Node};
-
-const TIMEOUT: Duration = Duration::from_mins(1);
+use crate::nodes::{TIMEOUT, builder};
 
 async fn next(members: &mut Members) -> Option<(String, MemberState)> {
     let event = tokio::time::timeout(TIMEOUT, members.recv())
@@ -15,14 +13,9 @@ async fn next(members: &mut Members) -> Option<(String, MemberState)> {
 
 #[tokio::test]
 async fn membership_events_arrive_until_the_node_stops() {
-    let a = Node::builder("a")
-        .listen("127.0.0.1:0")
-        .start()
-        .await
-        .unwrap();
+    let a = builder("a").start().await.unwrap();
     let mut members = a.members();
-    let b = Node::builder("b")
-        .listen("127.0.0.1:0")
+    let b = builder("b")
         .seeds([a.me().addr.to_string()])
         .start()
         .await
@@ -31,6 +24,8 @@ async fn membership_events_arrive_until_the_node_stops() {
         next(&mut members).await,
         Some(("b".into(), MemberState::Up))
     );
+    // Only a link carries the notice of a leave.
+    b.ready().await.unwrap();
     b.leave().await;
     assert_eq!(
         next(&mut members).await,
@@ -50,7 +45,7 @@ async fn membership_events_arrive_until_the_node_stops() {
 async fn a_node_is_younger_than_those_that_started_before_it() {
     let mut nodes = Vec::new();
     for _ in 0..40 {
-        let node = Node::builder("a").listen("127.0.0.1:0").start().await;
+        let node = builder("a").start().await;
         nodes.push(node.unwrap());
     }
     assert!(nodes.is_sorted_by_key(|node| node.me().incarnation));

@@ -64,16 +64,12 @@ on_each_backend!(
 );
 
 async fn cluster<const N: usize>() -> [AnyNode; N] {
-    let mut limits = Limits::default();
-    // On a busy machine, a caller's turn and replication can take longer than the defaults.
-    (limits.home_wait, limits.subscribe_wait) = (TIMEOUT, TIMEOUT);
-    nodes(limits).await.map(AnyNode::from)
+    nodes(Limits::default()).await.map(AnyNode::from)
 }
 
 #[cfg(feature = "redis")]
 async fn on_redis() -> (runtime_harness::redis_server::Server, [AnyNode; 2]) {
     let (server, options) = runtime_harness::redis_server::Server::with_minimal_acl().await;
-    let options = options.lease(TIMEOUT);
     let start = |name| {
         Box::pin(
             headcount::Node::builder(name)

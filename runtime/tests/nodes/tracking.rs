@@ -1,27 +1,10 @@
 //! Presence tracking and watches across two real nodes.
 
-use std::time::Duration;
-
 use headcount::{
-    ChangeKind, Diff, Node, NodeId, Presence, PresenceDiffs, Tracking, WatchEvent, Watching,
+    ChangeKind, Diff, NodeId, Presence, PresenceDiffs, Tracking, WatchEvent, Watching,
 };
 
-const TIMEOUT: Duration = Duration::from_mins(1);
-
-async fn start(name: &str, seeds: &[&Node]) -> Node {
-    let seeds: Vec<String> = seeds
-        .iter()
-        .map(|seed| seed.me().addr.to_string())
-        .collect();
-    let node = Node::builder(name)
-        .listen("127.0.0.1:0")
-        .seeds(seeds)
-        .start()
-        .await
-        .expect("a node starts");
-    node.ready().await.expect("it is ready");
-    node
-}
+use crate::nodes::{TIMEOUT, builder, join};
 
 async fn next(room: &mut PresenceDiffs) -> Diff {
     tokio::time::timeout(TIMEOUT, room.recv())
@@ -32,8 +15,8 @@ async fn next(room: &mut PresenceDiffs) -> Diff {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_tracked_on_a_crashed_node_leave_on_the_other_nodes() {
-    let a = start("a", &[]).await;
-    let b = start("b", &[&a]).await;
+    let a = join(builder("a"), []).await;
+    let b = join(builder("b"), [&a]).await;
     let mut room = a.presence().watch_presences("room").await.unwrap();
     assert!(next(&mut room).await.is_empty());
     let tracked = b.presence().track("room", "bob", "here").await.unwrap();
@@ -52,8 +35,8 @@ async fn users_tracked_on_a_crashed_node_leave_on_the_other_nodes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_has_its_node_as_author_and_an_expiry_has_none() {
-    let a = start("a", &[]).await;
-    let b = start("b", &[&a]).await;
+    let a = join(builder("a"), []).await;
+    let b = join(builder("b"), [&a]).await;
     let mut watch = a.presence().watch("k").await.unwrap();
     b.presence().setex("k", "v", 1).await.unwrap();
     let mut received = Vec::new();

@@ -8,13 +8,13 @@ use futures::FutureExt;
 use headcount::{Asked, Limits, RequestError, ServeError};
 use serde::Serialize;
 
-use crate::nodes::{TIMEOUT, collect_replies, name, nodes};
+use crate::nodes::{TIMEOUT, collect_replies, name, nodes, requests};
 use crate::wait::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_to_an_unknown_node_or_name_fails_at_once_unexecuted() {
     let [a, b] = nodes(Limits::default()).await;
-    let requests = a.requests().timeout(TIMEOUT);
+    let requests = requests(&a);
     let _serving = b
         .requests()
         .serve("served", async |_: Asked<()>| ())
@@ -72,7 +72,7 @@ async fn a_name_has_one_handler_per_node_until_it_is_dropped() {
             name: "name".into()
         }
     );
-    assert_eq!(a.requests().ask::<()>("n1", "name", &()).await, Ok(()));
+    assert_eq!(requests(&a).ask::<()>("n1", "name", &()).await, Ok(()));
     drop(serving);
     until("a sees the handler removed", async || {
         a.requests().nodes("name").is_empty()
@@ -80,7 +80,7 @@ async fn a_name_has_one_handler_per_node_until_it_is_dropped() {
     .await;
     let again = served().await.unwrap();
     assert_eq!(
-        a.requests().ask::<()>("n1", "name", &()).await,
+        requests(&a).ask::<()>("n1", "name", &()).await,
         Ok(()),
         "known when `serve` returned"
     );
@@ -142,7 +142,7 @@ async fn oversized_requests_and_replies_are_refused() {
         ]
     };
     let _serving = b.requests().serve_bytes("zeros", zeros).await.unwrap();
-    let ask = async |bytes: usize| a.requests().ask_bytes("n1", "zeros", vec![0; bytes]).await;
+    let ask = async |bytes: usize| requests(&a).ask_bytes("n1", "zeros", vec![0; bytes]).await;
     assert_eq!(ask(999).await.unwrap().len(), 1_000);
     let too_large = RequestError::TooLarge {
         bytes: 1_001,
@@ -176,8 +176,7 @@ async fn a_type_mismatch_in_a_request_or_reply_is_an_error() {
         .serve("length", async |request: Asked<String>| request.value.len())
         .await
         .unwrap();
-    let refused = a
-        .requests()
+    let refused = requests(&a)
         .ask::<usize>("n1", "length", &(1_u8, "x"))
         .await
         .unwrap_err();
@@ -185,8 +184,7 @@ async fn a_type_mismatch_in_a_request_or_reply_is_an_error() {
         matches!(refused, RequestError::NotUnderstood { .. }) && !refused.may_have_been_executed(),
         "{refused}"
     );
-    let refused = b
-        .requests()
+    let refused = requests(&b)
         .ask::<usize>("n1", "length", &4)
         .await
         .unwrap_err();
@@ -194,8 +192,7 @@ async fn a_type_mismatch_in_a_request_or_reply_is_an_error() {
         matches!(refused, RequestError::NotUnderstood { .. }),
         "{refused}"
     );
-    let refused = a
-        .requests()
+    let refused = requests(&a)
         .ask::<(usize, u8)>("n1", "length", "x")
         .await
         .unwrap_err();
@@ -207,8 +204,7 @@ async fn a_type_mismatch_in_a_request_or_reply_is_an_error() {
     let flat = Flat {
         inner: [("x".to_owned(), 1)].into(),
     };
-    let refused = a
-        .requests()
+    let refused = requests(&a)
         .ask::<usize>("n1", "length", &flat)
         .await
         .unwrap_err();
@@ -234,7 +230,7 @@ async fn open_and_concurrently_handled_requests_are_limited() {
         .serve("quick", async |_: Asked<()>| ())
         .await
         .unwrap();
-    let requests = a.requests().timeout(TIMEOUT);
+    let requests = requests(&a);
 
     let three: Vec<_> = (0..3)
         .map(|_| requests.ask_all::<()>("slow", &()).unwrap())

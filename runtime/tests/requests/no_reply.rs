@@ -7,7 +7,7 @@ use std::time::Duration;
 use headcount::{Asked, Limits, RequestError};
 use tokio::time::Instant;
 
-use crate::nodes::{TIMEOUT, collect_replies, name, nodes};
+use crate::nodes::{TIMEOUT, collect_replies, name, nodes, requests};
 use crate::wait::{blocking_until, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,7 +47,7 @@ async fn a_crashed_node_ends_the_wait_and_is_reported() {
     // Until the node is marked Down, it is expected but unreachable. After that it is no longer
     // expected.
     let unreachable = RequestError::Unreachable { node: name("n2") };
-    let next = collect_replies(a.requests().ask_all::<()>("size", &()).unwrap()).await;
+    let next = collect_replies(requests(&a).ask_all::<()>("size", &()).unwrap()).await;
     assert!(
         next[1..].is_empty() || next[1].1 == Err(unreachable),
         "{next:?}"
@@ -122,7 +122,7 @@ async fn an_expired_request_is_not_started_and_handlers_see_the_deadline() {
     let _serving = b.requests().serve("left", handler).await.unwrap();
     let pong = async |_: Asked<()>| ();
     let _serving_pings = b.requests().serve("ping", pong).await.unwrap();
-    let requests = a.requests().timeout(TIMEOUT);
+    let requests = requests(&a);
     let asked = Instant::now();
     let left: u64 = requests
         .timeout(Duration::from_secs(100))
@@ -167,7 +167,7 @@ async fn cancelling_a_request_frees_its_slot_and_the_handler_continues() {
         }
     };
     let _serving = b.requests().serve("slow", wait).await.unwrap();
-    let requests = a.requests().timeout(TIMEOUT);
+    let requests = requests(&a);
     for _ in 0..10 {
         drop(requests.ask_all::<()>("slow", &()).unwrap());
         let pending = requests.ask::<()>("n1", "slow", &());

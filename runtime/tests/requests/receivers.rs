@@ -2,31 +2,19 @@
 //! for each.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use headcount::Node;
+use headcount::Limits;
 use headcount_rpc::transport::Recipients;
 use headcount_rpc::{IncomingRequest, ReceiverEvent};
 
-const DEADLINE: Duration = Duration::from_mins(1);
+use crate::nodes::{nodes, requests};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_way_messages_and_requests_arrive_in_the_order_sent() {
-    let a = Node::builder("a")
-        .listen("127.0.0.1:0")
-        .start()
-        .await
-        .unwrap();
-    let b = Node::builder("b")
-        .listen("127.0.0.1:0")
-        .seeds([a.me().addr.to_string()])
-        .start()
-        .await
-        .unwrap();
-    b.ready().await.unwrap();
+    let [a, b] = nodes(Limits::default()).await;
     let log: Arc<Mutex<Vec<Bytes>>> = Arc::default();
     let receiver_log = Arc::clone(&log);
     let receiver = Arc::new(move |event| {
@@ -45,7 +33,7 @@ async fn one_way_messages_and_requests_arrive_in_the_order_sent() {
         .serve("log", receiver)
         .await
         .unwrap();
-    let requests = a.requests().timeout(DEADLINE);
+    let requests = requests(&a);
     let others = requests.dispatcher.other_nodes("log");
     assert_eq!(others, [b.me().node]);
     let mut pending = Vec::new();

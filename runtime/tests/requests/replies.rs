@@ -8,7 +8,7 @@ use headcount::{Asked, Limits, Node, Presence};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::nodes::{TIMEOUT, collect_replies, name, nodes};
+use crate::nodes::{builder, collect_replies, name, nodes, requests};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 enum LobbyRequest {
@@ -31,10 +31,9 @@ async fn a_typed_request_gets_a_typed_reply() {
         skill: Some(7),
     };
     let reply: Result<(String, LobbyRequest), String> =
-        a.requests().ask("n1", "lobby", &join).await.unwrap();
+        requests(&a).ask("n1", "lobby", &join).await.unwrap();
     assert_eq!(reply, Ok(("n0".to_owned(), join)));
-    let reply: Result<(String, LobbyRequest), String> = a
-        .requests()
+    let reply: Result<(String, LobbyRequest), String> = requests(&a)
         .ask(b.me().node, "lobby", &LobbyRequest::Leave("bob".into()))
         .await
         .unwrap();
@@ -49,14 +48,14 @@ async fn bytes_are_passed_unchanged() {
     for length in [0, 1, 250, 251, 32 * 1024, 1024 * 1024] {
         let value = Bytes::from((0..length).map(|n: usize| n as u8).collect::<Vec<u8>>());
         assert_eq!(
-            a.requests()
+            requests(&a)
                 .ask_bytes("n1", "echo", value.clone())
                 .await
                 .unwrap(),
             value
         );
     }
-    let replies = a.requests().ask_all_bytes("echo", "hello").unwrap();
+    let replies = requests(&a).ask_all_bytes("echo", "hello").unwrap();
     assert_eq!(
         collect_replies(replies).await,
         [("n1".to_owned(), Ok(Bytes::from("hello")))]
@@ -72,8 +71,7 @@ async fn all_nodes_that_serve_a_name_are_known_immediately_and_reply() {
         serving.push(node.requests().serve("match.size", size).await.unwrap());
     }
     for node in [&a, &b, &c] {
-        let replies = node
-            .requests()
+        let replies = requests(node)
             .ask_all::<u32>("match.size", "arena")
             .unwrap();
         assert_eq!(replies.expected(), 2);
@@ -87,8 +85,7 @@ async fn all_nodes_that_serve_a_name_are_known_immediately_and_reply() {
         );
     }
     let chosen = [name("n2"), name("n0"), name("n2")];
-    let replies = a
-        .requests()
+    let replies = requests(&a)
         .ask_each::<u32>(chosen, "match.size", "arena")
         .unwrap();
     assert_eq!(
@@ -96,8 +93,7 @@ async fn all_nodes_that_serve_a_name_are_known_immediately_and_reply() {
         [("n0".to_owned(), Ok(1)), ("n2".to_owned(), Ok(3))]
     );
 
-    let replies = a
-        .requests()
+    let replies = requests(&a)
         .ask_all::<u32>("nobody serves this", "arena")
         .unwrap();
     assert_eq!(replies.expected(), 0);
@@ -120,7 +116,7 @@ async fn handler_and_caller_read_each_others_earlier_writes() {
     for n in 0..500 {
         let value = n.to_string();
         a.presence().set("written by a", &value).await.unwrap();
-        let read: Option<Vec<u8>> = a.requests().ask("n1", "read", &value).await.unwrap();
+        let read: Option<Vec<u8>> = requests(&a).ask("n1", "read", &value).await.unwrap();
         assert_eq!(read.as_deref(), Some(value.as_bytes()));
         assert_eq!(
             a.presence().get("written by b").await.unwrap().as_deref(),
@@ -145,7 +141,7 @@ async fn a_handler_receives_each_nodes_requests_in_order() {
     let _serving = b.requests().serve("count", handler).await.unwrap();
     let ask = async |node: &Node| {
         let each: Vec<_> = (0..2_000_u32)
-            .map(|n| node.requests().ask_all::<()>("count", &n).unwrap())
+            .map(|n| requests(node).ask_all::<()>("count", &n).unwrap())
             .collect();
         for replies in each {
             assert_eq!(collect_replies(replies).await, [("n1".to_owned(), Ok(()))]);
@@ -164,7 +160,7 @@ async fn ten_thousand_concurrent_requests_all_get_replies() {
     let double = async |request: Asked<u64>| request.value * 2;
     let _serving = b.requests().serve("double", double).await.unwrap();
     let tasks = (0..64_u64).map(|task| {
-        let requests = a.requests().timeout(TIMEOUT);
+        let requests = requests(&a);
         tokio::spawn(async move {
             let numbers = (task..10_000).step_by(64);
             let request = numbers.map(async |n| (n, requests.ask::<u64>("n1", "double", &n).await));
@@ -181,7 +177,7 @@ async fn ten_thousand_concurrent_requests_all_get_replies() {
 #[tokio::test]
 async fn a_single_node_can_call_itself() {
     let [node] = nodes(Limits::default()).await;
-    let requests = node.requests();
+    let requests = requests(&node);
     let double = async |request: Asked<u64>| request.value * 2;
     let serving = requests.serve("double", double).await.unwrap();
     assert_eq!(requests.ask::<u64>("n0", "double", &4_u64).await, Ok(8));
@@ -214,14 +210,9 @@ async fn a_node_that_is_ready_knows_which_nodes_serve_a_name() {
     ];
     for _ in 0..10 {
         let seeds = [&a, &b].map(|node| node.me().addr.to_string());
-        let late = Node::builder("late")
-            .listen("127.0.0.1:0")
-            .seeds(seeds)
-            .start()
-            .await
-            .unwrap();
+        let late = builder("late").seeds(seeds).start().await.unwrap();
         late.ready().await.unwrap();
-        let replies = collect_replies(late.requests().ask_all::<u32>("size", &()).unwrap()).await;
+        let replies = collect_replies(requests(&late).ask_all::<u32>("size", &()).unwrap()).await;
         assert_eq!(
             replies,
             [("n0".to_owned(), Ok(1)), ("n1".to_owned(), Ok(2))]

@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use headcount::{Asked, Limits, Presence};
 
-use crate::nodes::nodes;
+use crate::nodes::{nodes, requests};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn patterns_and_channels_see_nothing_of_requests() {
@@ -21,8 +21,8 @@ async fn patterns_and_channels_see_nothing_of_requests() {
         .await
         .unwrap();
     for n in 0..100_u32 {
-        assert_eq!(a.requests().ask("n1", "served", &n).await, Ok(n));
-        assert_eq!(b.requests().ask("n1", "served", &n).await, Ok(n));
+        assert_eq!(requests(&a).ask("n1", "served", &n).await, Ok(n));
+        assert_eq!(requests(&b).ask("n1", "served", &n).await, Ok(n));
     }
     assert_eq!(b.stats().presence.subscriptions, subscriptions);
     for node in [&a, &b] {

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use headcount::{Limits, Node, Rooms, Selection, SocketEvent};
+use headcount::{Limits, Rooms, Selection, SocketEvent};
 
 use crate::backend::Backend;
 use crate::clients::{client, has_no_event, next, servers};
+use crate::nodes::builder;
 use crate::wait::until;
 
 cases! {
@@ -81,14 +82,8 @@ async fn a_packet_reaches_the_selected_sockets_of_all_nodes_once<B: Backend>() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn packets_reach_a_node_whose_name_is_shortened_on_the_wire() {
-    let start = async |name: &str, seeds: Vec<String>| {
-        Node::builder(name)
-            .listen("127.0.0.1:0")
-            .seeds(seeds)
-            .start()
-            .await
-            .unwrap()
-    };
+    let start =
+        async |name: &str, seeds: Vec<String>| builder(name).seeds(seeds).start().await.unwrap();
     let short = start("short", Vec::new()).await;
     let long = start(
         "game-server-eu-west-1-7d9f8b6c5d-x2x9k",

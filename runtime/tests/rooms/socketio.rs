@@ -12,13 +12,14 @@ use headcount::{HeadcountAdapter, Limits, Node, Serving, SocketIoState};
 use socketioxide::adapter::Emitter;
 use socketioxide::{AckError, SocketIo};
 
-use crate::nodes::nodes;
+use crate::nodes::{TIMEOUT, nodes};
 use crate::wait::until;
 
 type Server = SocketIo<HeadcountAdapter<Emitter>>;
 
 fn server(state: SocketIoState) -> Server {
     let (_, io) = SocketIo::builder()
+        .ack_timeout(TIMEOUT)
         .with_adapter::<HeadcountAdapter<_>>(state)
         .build_layer();
     io.ns("/", async || ());
