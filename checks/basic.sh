@@ -3,15 +3,24 @@
 
 basic_flags=(--profile dev --features simulations --locked)
 basic_suites=(--test conformance --test nodes --test requests --test rooms)
+# A filterset of the tests that `./test --rest` need not repeat.
+passed_tests=$target/tmp/passed-tests
 
 basic_checks() {
+    rm -f "$passed_tests"
     step "the README's examples share the demo's build" check_shared_build
-    step "build" build_basic
+    step "build" with_huge_pages build_basic
     has_failed build && return
     start basic_unit_tests
-    step "tests on real nodes" cargo test "${basic_flags[@]}" "${basic_suites[@]}" --no-fail-fast -- "${skip_slow[@]}"
+    basic_node_tests "tests on real nodes" "${skip_solo[@]}"
     readme_examples
     finish basic_unit_tests
+    basic_node_tests "tests with short timers, one at a time" --test-threads 1 "${solo_names[@]}"
+    has_failed '.*' || list_passed_tests >"$passed_tests"
+}
+
+basic_node_tests() {
+    step "$1" cargo test "${basic_flags[@]}" "${basic_suites[@]}" --no-fail-fast -- "${skip_slow[@]}" "${@:2}"
 }
 
 build_basic() {
@@ -19,9 +28,25 @@ build_basic() {
         cargo build "${basic_flags[@]}" --bins --examples
 }
 
+# They keep the normal priority, because with the lowest they would starve on a busy machine.
 basic_unit_tests() {
     PROPTEST_CASES=$core_cases step "unit tests" \
-        nice -n 19 cargo test "${basic_flags[@]}" --lib --no-fail-fast -- "${skip_slow[@]}"
+        cargo test "${basic_flags[@]}" --lib --no-fail-fast -- "${skip_slow[@]}"
+}
+
+# The list comes from the logs, because the features and `redis-server` decide which tests run. It omits the unit tests
+# outside the presence core, which `--full` runs with more random cases.
+list_passed_tests() {
+    awk '/^ +Running / {
+            suite = $NF
+            gsub(/.*\/|-[0-9a-f]+\)$/, "", suite)
+            is_listed = $2 != "unittests" || suite == "headcount_presence"
+        }
+        is_listed && /^test .* ok$/ { names[suite] = names[suite] "|" $2 }
+        END {
+            print "none()"
+            for (suite in names) print "+ binary(=" suite ") & test(/^(" substr(names[suite], 2) ")$/)"
+        }' "$logs"/*.log
 }
 
 readme_examples() {

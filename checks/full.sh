@@ -1,13 +1,15 @@
 # shellcheck shell=bash
-# `./test --full` and `./test --slow`.
+# `./test --full`, `./test --slow` and `./test --rest`.
 
 convergence_cases=96
+convergence="$core & test(/converge|::oracle::/)"
 # These take as long as all other slow tests together, and `.ci/run` must end within 50 minutes.
 slowest='test(every_noted_seed) + test(ten_thousand_restarts) + test(command_pairs::concurrent_pairs)'
 
 # Tests in real time mostly wait, so two groups of them run at once. Builds and simulations have the lowest priority,
-# and use the processor time that remains.
+# and use the processor time that remains. The argument is a profile of nextest.
 full_checks() {
+    local profile=$1
     build_programs
     start client_checks
     start example_checks
@@ -17,16 +19,34 @@ full_checks() {
     finish example_checks
     real_time_suites
     finish client_checks
+    solo_tests "$profile"
+    ! has node npm || npm_tests test:solo
     finish static_checks
     finish simulated_checks
 }
 
+remaining_checks() {
+    if [ ! -s "$passed_tests" ]; then
+        add_to_summary "FAILED         ./test must pass before ./test --rest; run that, or ./test --full"
+        return
+    fi
+    # The filterset is too long for an argument.
+    nextest_config=$scratch/nextest.toml
+    cp .config/nextest.toml "$nextest_config"
+    printf '[profile.rest]\ndefault-filter = """not (%s)"""\n' "$(cat "$passed_tests")" >>"$nextest_config"
+    full_checks rest
+}
+
 slow_checks() {
     step "build the tests" build_tests 0
+    slow_simulated_tests 0
+}
+
+slow_simulated_tests() {
     PROPTEST_CASES=$convergence_cases step "convergence properties, $convergence_cases cases each" \
-        run_tests 0 --filterset "$core & test(/converge|::oracle::/)"
+        run_tests "$1" --filterset "$convergence"
     PROPTEST_CASES=$core_cases step "the slow tests in virtual time" \
-        run_tests 0 --filterset "($simulated) - ($slowest)" -- "${slow_tests[@]}"
+        run_tests "$1" --filterset "($simulated) - ($slowest) - ($convergence)" -- "${slow_tests[@]}"
 }
 
 build_programs() {
@@ -40,10 +60,15 @@ build_npm_package() {
     step "npm package" runtime/node/build --test
 }
 
+npm_tests() {
+    local node_tests_dir=$target/npm/package
+    step "npm package: $1" npm --prefix "$node_tests_dir" run "$1"
+}
+
 client_checks() {
     if needs "the npm package, Colyseus and Socket.IO" node npm; then
         build_npm_package
-        step "npm package: tests" npm --prefix "$target/npm/package" test
+        npm_tests test
         step "npm package: types and lints" npm --prefix "$target/npm/package" run check
     fi
     # They come last, because they wait for cargo's lock.
@@ -52,7 +77,8 @@ client_checks() {
 
 example_checks() {
     step "simulations: protocol mutants still apply" "$built/examples/mutate" .
-    readme_examples
+    step "failed runs leave evidence" checks/self-test
+    [ "$profile" = rest ] || readme_examples
     step "example: game loop" "$built/examples/game_loop"
     step "example: trade" env HEADCOUNT_SIMULATION_SEEDS=1..3 "$built/examples/trade"
     if needs "the example of Socket.IO" node npm; then
@@ -73,7 +99,7 @@ example_checks() {
 
 real_time_suites() {
     local interop
-    real_time_tests default
+    real_time_tests "$profile"
     if needs "interoperation with @colyseus/redis-presence" node npm redis-server; then
         # Colyseus' own presence and ours on one Redis.
         interop=$target/tmp/interop
@@ -105,7 +131,8 @@ static_checks() {
 simulated_checks() {
     local simulator=(nice -n 19 "$built/headcount-simulations")
     step "simulations: determinism of the full world" "${simulator[@]}" meta --world full --scenario wide-storm
-    simulated_tests default
+    simulated_tests "$profile"
+    [ "$profile" != rest ] || slow_simulated_tests 19
     step "simulations: 2 seeds in the full world" "${simulator[@]}" swarm --world full --seeds 2 --nodes 5 --minutes 1
     step "simulations: 20 seeds in the core world" "${simulator[@]}" swarm --seeds 20 --nodes 5 --minutes 2
 }

@@ -4,7 +4,7 @@
 long_checks() {
     local part
     if [ ${#parts[@]} -eq 0 ]; then
-        full_checks
+        full_checks default
         parts=("${all_parts[@]}")
     else
         build_programs
@@ -29,14 +29,15 @@ run_optimised_unit_tests() {
     RUSTC_WORKSPACE_WRAPPER='' cargo test "${workspace_flags[@]}" --no-fail-fast --lib -- "$@"
 }
 
-run_slow_integration_tests() {
-    cargo test "${workspace_flags[@]}" --no-fail-fast --test '*' -- "${slow_tests[@]}"
+run_integration_tests() {
+    cargo test "${workspace_flags[@]}" --no-fail-fast --test '*' -- "$@"
 }
 
 long_slow() {
     local simulations=$built/headcount-simulations
     step "all unit tests, with the slow ones and more random cases" run_optimised_unit_tests
-    step "the slow integration tests" run_slow_integration_tests
+    step "the slow integration tests" run_integration_tests "${slow_tests[@]}" "${skip_solo[@]}"
+    step "tests with short timers, including the slow ones" run_integration_tests --test-threads 1 "${solo_names[@]}"
     step "simulations: 100 seeds in the core world" "$simulations" swarm --seeds 100 --nodes 5 --minutes 2
     step "simulations: 10 seeds in the full world" "$simulations" swarm --world full --seeds 10 --nodes 5 --minutes 1
     if needs "frameworks at the Redis port" node npm redis-cli python3-pip; then
@@ -67,7 +68,7 @@ long_browser() {
 long_bevy() {
     step "Bevy: lints" cargo clippy --locked -p headcount-bevy --all-targets -- -D warnings
     step "Bevy: documentation" cargo doc --locked -p headcount-bevy --no-deps
-    step "Bevy: tests" cargo test --profile dev --locked -p headcount-bevy
+    step "Bevy: tests" cargo test --profile dev -p headcount-bevy --locked
     step "Bevy: example" cargo run --locked -p headcount-bevy --example bevy_lobby
 }
 
@@ -88,7 +89,7 @@ long_lints() {
 
 # mdBook only warns of faults such as an unclosed HTML tag, which hides text on the site.
 build_site() {
-    mdbook build --dest-dir "$target/book" 2>&1 | tee "$logs/site" && ! grep -q WARN "$logs/site"
+    mdbook build --dest-dir "$target/book" 2>&1 | tee "$scratch/site" && ! grep -q WARN "$scratch/site"
 }
 
 long_manual() {
@@ -243,7 +244,7 @@ run_delivery_table() {
         HEADCOUNT_WORKER_0_1_6=$target/released/target/debug/examples/delivery_worker
     fi
     step "npm package: every fault against every interface" \
-        env HEADCOUNT_ALL_FAULTS=1 node --test "$target/npm/package/test/delivery/delivery.test.mjs"
+        env HEADCOUNT_ALL_FAULTS=1 node --test --test-reporter=spec "$target/npm/package/test/delivery/delivery.solo.mjs"
 }
 
 long_npm() {
@@ -344,7 +345,7 @@ long_releases() {
             needs "durable rooms of release $released" node npm || continue
             step "build the npm package of release $released" env CARGO_TARGET_DIR="$old_target" "$old/runtime/node/build" --debug
             step "durable rooms of release $released are upgraded" env HEADCOUNT_RELEASED_PACKAGE="$old_target/npm/package" \
-                node --test "$target/npm/package/test/durable/processes/upgrade.test.mjs"
+                node --test --test-reporter=spec "$target/npm/package/test/durable/processes/upgrade.test.mjs"
         fi
     done
 }

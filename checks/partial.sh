@@ -6,6 +6,7 @@ quick_checks() {
     step "build" build_tests 0 --lib --test conformance --test structure --test manual --test names
     has_failed build && return
     real_time_tests default
+    solo_tests default
     simulated_tests default
 }
 
@@ -17,6 +18,7 @@ area_checks() {
     step "lints" check_lints
     start simulations_of_area
     real_time_tests "area-$area"
+    solo_tests "area-$area"
     finish simulations_of_area
 }
 
