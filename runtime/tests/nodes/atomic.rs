@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use headcount::{Error, HomeRequires, LocalPresence, Node, Presence, TryAgain};
+use headcount::{Error, HomeRequires, LocalPresence, Node, NodeBuilder, Presence, TryAgain};
 
 use crate::nodes::{TIMEOUT, builder, config, join};
 use crate::wait::until;
 
-async fn three_nodes(requires: HomeRequires) -> [Node; 3] {
-    let a = join(builder("a").home_requires(requires), []).await;
-    let b = join(builder("b").home_requires(requires), [&a]).await;
-    let c = join(builder("c").home_requires(requires), [&a, &b]).await;
+async fn three_nodes(builder: impl Fn(&str) -> NodeBuilder) -> [Node; 3] {
+    let a = join(builder("a"), []).await;
+    let b = join(builder("b"), [&a]).await;
+    let c = join(builder("c"), [&a, &b]).await;
     for node in [&a, &b, &c] {
         until("the nodes meet", async || {
             node.members().current().len() >= 3
@@ -46,7 +46,7 @@ async fn retry<T, F: Future<Output = Result<T, Error>>>(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_job_is_popped_once_although_a_node_crashes() {
     const JOBS: usize = 3_000;
-    let [a, b, c] = three_nodes(HomeRequires::Any).await;
+    let [a, b, c] = three_nodes(builder).await;
     for job in 0..JOBS {
         a.presence()
             .rpush(format!("jobs-{}", job % 10), job.to_string())
@@ -90,7 +90,7 @@ async fn each_job_is_popped_once_although_a_node_crashes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ids_from_an_atomic_counter_are_unique() {
-    let nodes = three_nodes(HomeRequires::Any).await;
+    let nodes = three_nodes(builder).await;
     let generated = nodes.iter().map(|node| {
         let ids = node.presence().atomic();
         tokio::spawn(async move {
@@ -110,7 +110,7 @@ async fn ids_from_an_atomic_counter_are_unique() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_blocked_pop_receives_a_remote_push_and_survives_its_home_node() {
-    let [a, b, c] = three_nodes(HomeRequires::Any).await;
+    let [a, b, c] = three_nodes(builder).await;
     let waiting: Vec<_> = (0..8)
         .map(|queue| {
             let presence = b.presence();
@@ -143,7 +143,14 @@ async fn a_blocked_pop_receives_a_remote_push_and_survives_its_home_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_is_refused_without_the_required_majority() {
-    let [a, b, c] = three_nodes(HomeRequires::Majority).await;
+    let [a, b, c] = three_nodes(|name| {
+        let mut config = config(name);
+        config.home_requires = HomeRequires::Majority;
+        // The refusal comes when this wait ends.
+        config.limits.home_wait = Duration::from_secs(10);
+        config.into()
+    })
+    .await;
     let (on_a, on_b) = (a.presence(), b.presence());
     assert!(retry_ok(|| on_a.set_nx_ex("lock", "a", 60)).await);
     assert!(!retry_ok(|| on_b.set_nx("lock", "b")).await);
