@@ -44,6 +44,11 @@ jobs:
         run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
       - run: ./test --full
       - run: CHROMIUM=$(command -v google-chrome) ./test --long browser
+      - if: failure() || cancelled()
+        uses: actions/upload-artifact@v7
+        with:
+          name: test-logs
+          path: target/test-logs
 
   # These runners have no redis-server, and many other tests need Unix.
   test-macos-windows:
