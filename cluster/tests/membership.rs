@@ -722,7 +722,8 @@ fn a_timed_out_node_rejoins_with_a_new_incarnation_when_it_dials() {
 
 /// Starts a node at an address, once the node that had it has released it.
 async fn start_at(addr: SocketAddr, name: &str, seeds: &[SocketAddr]) -> Node {
-    let mut config = config(name, seeds);
+    // Whether it accepts strangers is decided after `join_timeout`.
+    let mut config = short_join_config(name, seeds);
     (config.listen, config.advertise) = (addr, addr);
     let mut node = None;
     until("the address is free", async || {
