@@ -76,6 +76,17 @@ impl World {
         self.fabric.reject(from, to);
     }
 
+    /// Drops the packets from `from` to `to` that carry more than 1,350 bytes, as an MTU black hole
+    /// does. Connections open and small datagrams pass, but a stream stalls at its first larger
+    /// write. [`heal`](Self::heal) ends it.
+    #[track_caller]
+    pub fn drop_large_packets(&mut self, from: &str, to: &str) {
+        self.record_action(format!("large packets from {from} to {to} are lost"));
+        let (from, to) = self.direction(from, to);
+        self.fabric
+            .update_route(from, to, |route| route.set_drops_large_packets(true));
+    }
+
     /// Restores one direction. Data that was blocked on connections is delivered, unless one side
     /// has timed out and closed its connection.
     #[track_caller]

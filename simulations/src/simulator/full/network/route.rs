@@ -22,6 +22,10 @@ const MAX_RETRANSMISSIONS: u32 = 4;
 /// router.
 const MAX_QUEUE_DELAY: Duration = Duration::from_secs(1);
 
+/// The largest payload that passes a route which drops large packets. With its headers, it fits a
+/// tunnel's MTU of 1,400 bytes.
+const MAX_SMALL_PACKET_BYTES: usize = 1_350;
+
 /// What the route between a player and another machine does without any fault.
 mod player {
     use std::time::Duration;
@@ -82,6 +86,7 @@ pub(crate) struct Route {
     link_down: bool,
     /// Whether blocked streams are rejected instead of dropped.
     rejects: bool,
+    drops_large_packets: bool,
     loss_percent: u8,
     duplicate_percent: u8,
     clogged_until: Duration,
@@ -100,6 +105,7 @@ impl Route {
             cut: false,
             link_down: false,
             rejects: false,
+            drops_large_packets: false,
             loss_percent: 0,
             duplicate_percent: 0,
             clogged_until: Duration::ZERO,
@@ -129,6 +135,7 @@ impl Route {
     pub(crate) fn is_impaired(&self, now: Duration) -> bool {
         self.is_cut()
             || self.bytes_per_second.is_some()
+            || self.drops_large_packets
             || self.loss_percent == 100
             || self.clogged_until > now
     }
@@ -151,6 +158,16 @@ impl Route {
 
     pub(crate) fn set_link_down(&mut self, is_down: bool) {
         self.link_down = is_down;
+    }
+
+    /// Returns whether its state changed.
+    pub(crate) fn set_drops_large_packets(&mut self, drops: bool) -> bool {
+        std::mem::replace(&mut self.drops_large_packets, drops) != drops
+    }
+
+    /// Whether a packet with this payload is dropped because of its size.
+    pub(crate) fn is_too_large(&self, bytes: usize) -> bool {
+        self.drops_large_packets && bytes > MAX_SMALL_PACKET_BYTES
     }
 
     pub(crate) fn set_loss(&mut self, percent: u8) {
@@ -211,7 +228,7 @@ impl Route {
         rng: &mut NetworkRng,
         counts: &mut FaultCounts,
     ) -> [Option<Duration>; 2] {
-        if self.is_cut() {
+        if self.is_cut() || self.is_too_large(bytes) {
             count_fault(counts, FaultKind::Cut);
             return [None, None];
         }

@@ -338,11 +338,12 @@ impl Fabric {
                 let at = state.route_index(from, to);
                 let was_blocked = state.routes[at].blocks_streams();
                 let was_limited = state.routes[at].set_bandwidth(None);
+                let dropped_packets = state.routes[at].set_drops_large_packets(false);
                 state.routes[at].heal();
                 if was_limited {
                     state.release_throttled(from, to, now);
                 }
-                if was_blocked {
+                if was_blocked || dropped_packets {
                     state.retransmit(from, to, now);
                 }
             }

@@ -341,7 +341,12 @@ impl State {
         }
         let forward = other.machine * machine_count + side.machine;
         let is_reset = matches!(segment.payload, SegmentPayload::Reset);
-        if (silent || self.routes[forward].blocks_streams()) && !is_reset {
+        let route = &self.routes[forward];
+        let fits = |segment: &Segment| match &segment.payload {
+            SegmentPayload::Bytes(bytes, _) => !route.is_too_large(bytes.len()),
+            SegmentPayload::Close | SegmentPayload::Reset => true,
+        };
+        if (silent || route.blocks_streams() || !fits(segment)) && !is_reset {
             if !std::mem::replace(&mut segment.blocked, true) && !silent {
                 count_fault(&mut self.fault_counts, FaultKind::Cut);
             }
@@ -361,7 +366,8 @@ impl State {
         let start = buffer.filled().len();
         // A peek that saw only the first segment would never see a header that spans two.
         let max_segments = if is_realistic || mode == ReadMode::Peek {
-            usize::MAX
+            let inbox = side.inbox.iter().take(buffer.remaining());
+            inbox.take_while(|it| fits(it)).count()
         } else {
             1
         };
