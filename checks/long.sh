@@ -266,7 +266,9 @@ long_worlds() {
 
 long_game() {
     step "the whole game, 500 seeds" env HEADCOUNT_SIMULATION_SEEDS="${HEADCOUNT_SIMULATION_SEEDS:-0..500}" \
-        cargo test "${optimised_flags[@]}" --test worlds whole_game:: -- --nocapture
+        cargo test "${optimised_flags[@]}" --test worlds whole_game:: -- --nocapture --skip sick_node::
+    step "a sick node, three seeds of each case" env HEADCOUNT_SIMULATION_SEEDS="${HEADCOUNT_SIMULATION_SEEDS:-0..192}" \
+        cargo test "${optimised_flags[@]}" --test worlds whole_game::sick_node:: -- --nocapture
 }
 
 long_mutants() {

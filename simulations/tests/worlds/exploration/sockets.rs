@@ -288,3 +288,33 @@ fn a_server_runs_its_own_shutdown_code_within_the_deadline() {
         "{message}"
     );
 }
+
+#[test]
+fn a_large_packet_is_lost_or_stalls_its_stream_until_the_network_heals() {
+    async fn is_echoed(stream: &mut TcpStream, bytes: usize) -> bool {
+        let mut buffer = vec![0; bytes];
+        let reply = stream.read_exact(&mut buffer);
+        matches!(timeout(secs(1), reply).await, Ok(Ok(_)))
+    }
+
+    Simulation::new(1).nodes(2).node(echo).run(|world| {
+        world.start_all();
+        world.drop_large_packets("n1", "n0");
+        assert!(!world.is_connected("n0", "n1"));
+        let mut stream = world.on("n1", async |_| {
+            let mut stream = TcpStream::connect("n0:7").await.unwrap();
+            let socket = UdpSocket::bind("0.0.0.0:0").await.unwrap();
+            socket.connect("n0:7").await.unwrap();
+            for (bytes, tcp, udp) in [(1350, true, true), (1351, false, false), (1, false, true)] {
+                stream.write_all(&vec![0; bytes]).await.unwrap();
+                assert_eq!(is_echoed(&mut stream, bytes).await, tcp, "{bytes}");
+                socket.send(&vec![0; bytes]).await.unwrap();
+                let reply = timeout(secs(1), socket.recv(&mut [0; 16])).await;
+                assert_eq!(reply.is_ok(), udp, "{bytes}");
+            }
+            stream
+        });
+        world.heal();
+        assert!(world.on("n1", async move |_| is_echoed(&mut stream, 1352).await));
+    });
+}

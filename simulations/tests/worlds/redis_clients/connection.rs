@@ -1,35 +1,39 @@
 //! A Redis connection to a simulated node, for scripted commands.
 
+use headcount::Node;
 use headcount_simulations::World;
 use tokio::io::{
     AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream,
 };
 
 /// The strings and numbers of a reply, or its first error.
-pub(super) type Reply = Result<Vec<String>, String>;
+pub(crate) type Reply = Result<Vec<String>, String>;
 
-pub(super) struct Connection(BufReader<DuplexStream>);
+pub(crate) struct Connection(BufReader<DuplexStream>);
 
 /// Runs a command on a new connection.
-pub(super) fn call(world: &mut World, node: &str, command: &str) -> Reply {
+pub(crate) fn call(world: &mut World, node: &str, command: &str) -> Reply {
     let mut connection = Connection::open(world, node);
     let command = command.to_owned();
     world.on(node, async move |_| connection.call(&command).await)
 }
 
 impl Connection {
-    pub(super) fn open(world: &World, node: &str) -> Self {
-        let stream = world.node(node).connect_simulated_resp().unwrap();
-        Self(BufReader::new(stream))
+    pub(crate) fn open(world: &World, node: &str) -> Self {
+        Self::to(&world.node(node))
     }
 
-    pub(super) async fn call(&mut self, command: &str) -> Reply {
+    pub(crate) fn to(node: &Node) -> Self {
+        Self(BufReader::new(node.connect_simulated_resp().unwrap()))
+    }
+
+    pub(crate) async fn call(&mut self, command: &str) -> Reply {
         self.send(command).await;
         self.receive().await
     }
 
     /// Sends commands together, and returns the text of each reply.
-    pub(super) async fn pipeline(&mut self, commands: &[impl AsRef<str>]) -> Vec<String> {
+    pub(crate) async fn pipeline(&mut self, commands: &[impl AsRef<str>]) -> Vec<String> {
         let request: String = commands.iter().map(|it| encode(it.as_ref())).collect();
         self.0.write_all(request.as_bytes()).await.unwrap();
         let mut replies = Vec::new();
@@ -44,11 +48,11 @@ impl Connection {
     }
 
     /// Sends a command whose arguments are separated by spaces.
-    pub(super) async fn send(&mut self, command: &str) {
+    pub(crate) async fn send(&mut self, command: &str) {
         self.0.write_all(encode(command).as_bytes()).await.unwrap();
     }
 
-    pub(super) async fn receive(&mut self) -> Reply {
+    pub(crate) async fn receive(&mut self) -> Reply {
         let mut values = Vec::new();
         let mut remaining = 1;
         while remaining > 0 {

@@ -1,6 +1,6 @@
 //! Primary mode: the histories of Redis clients at all nodes are linearizable.
 
-mod connection;
+pub(crate) mod connection;
 // Other builds do not count work.
 #[cfg(debug_assertions)]
 mod cost;

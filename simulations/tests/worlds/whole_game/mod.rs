@@ -7,7 +7,7 @@
 //!   `stranded`: which saves only paused servers had
 //! - the features, each with its properties: `logins`, `chat`, `parties`, `matches`, `awards`,
 //!   `locks`, `guilds`, and `uploads`, which fills the memory
-//! - `sick_node`: the latency beside a node that is slow but not dead
+//! - `sick_node`: the calls beside a node that is sick but not dead, also in runs of their own
 //! - `baseline`: the keys that may remain; `sweep`: runs the seeds, and reports
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed

@@ -1,5 +1,5 @@
-//! A sick node: the callers on the other nodes are soon served normally, and its disk costs them no
-//! lock.
+//! A gray failure in the whole game: the callers on the other nodes are soon served normally, and
+//! the sick node's disk costs them no lock.
 
 use std::time::Duration;
 
@@ -8,27 +8,27 @@ use headcount_simulations::generator::SeededRng;
 use headcount_simulations::plan::Disruption;
 use headcount_simulations::{Server, ServerResult};
 
-use super::connection::pause;
-use super::ledger::count;
+use crate::whole_game::connection::pause;
+use crate::whole_game::ledger::count;
 
 /// When the fault begins, when the others must have recovered, and when it ends.
-pub(super) const FROM: Duration = Duration::from_secs(10);
+pub(crate) const FROM: Duration = Duration::from_secs(10);
 const RECOVERED: Duration = Duration::from_secs(25);
-pub(super) const UNTIL: Duration = Duration::from_secs(35);
+pub(crate) const UNTIL: Duration = Duration::from_secs(35);
 
 /// A simulated disk takes up to 60 ms for each write, and a command can wait for several.
 const NORMAL_LATENCY: Duration = Duration::from_millis(600);
 
-pub(super) const PROMPT_CALLS: &str = "prompt calls beside a sick node";
+pub(crate) const PROMPT_CALLS: &str = "prompt calls beside a sick node";
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sickness {
+pub(crate) struct Sickness {
     node: usize,
-    pub(super) fault: Fault,
+    pub(crate) fault: Fault,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     FlappingLink,
     StallingDisk,
     SlowDisk,
@@ -36,7 +36,7 @@ pub(super) enum Fault {
 }
 
 impl Sickness {
-    pub(super) fn new(rng: &mut SeededRng, nodes: usize) -> Self {
+    pub(crate) fn new(rng: &mut SeededRng, nodes: usize) -> Self {
         Self {
             // The first node usually leads.
             node: if rng.percent(70) { 0 } else { rng.index(nodes) },
@@ -49,11 +49,11 @@ impl Sickness {
         }
     }
 
-    pub(super) fn is_of_disk(self) -> bool {
+    pub(crate) fn is_of_disk(self) -> bool {
         matches!(self.fault, Fault::StallingDisk | Fault::SlowDisk)
     }
 
-    pub(super) fn disruption(self, rng: &mut SeededRng) -> Disruption {
+    pub(crate) fn disruption(self, rng: &mut SeededRng) -> Disruption {
         let (node, ms) = (self.node, UNTIL.saturating_sub(FROM).as_millis() as u64);
         let outage_ms = rng.between(900, 2_800);
         let period_ms = 2 * outage_ms;
@@ -84,7 +84,7 @@ impl Sickness {
     }
 
     /// Runs on every server until the fault ends.
-    pub(super) async fn check(self, server: &Server) -> ServerResult {
+    pub(crate) async fn check(self, server: &Server) -> ServerResult {
         if server.name() == format!("n{}", self.node) {
             return Ok(());
         }

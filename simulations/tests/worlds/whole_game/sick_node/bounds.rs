@@ -1,0 +1,142 @@
+//! How long a call on a healthy node may take, and whether it may fail.
+
+use std::time::Duration;
+
+use super::case::{DISTANCE, Fault};
+use super::run::{FAULT, HEAL};
+
+/// The bounds of a call that does not need the sick node.
+const AT_ONSET: Duration = ms(600);
+const AFTERWARDS: Duration = ms(150);
+
+/// For this long, such a call counts as one at the onset.
+const ONSET: Duration = ms(2_000);
+
+/// The bounds of a call on a key with a healthy home, while the homes change and afterwards.
+const CHANGING_HOMES: Duration = ms(2_500);
+const STABLE_HOMES: Duration = ms(600);
+
+/// The longest default timeout, `home_wait`, and one `subscribe_wait`.
+const TIMEOUT: Duration = ms(12_000);
+
+/// The most round trips that any call needs.
+const MAX_ROUND_TRIPS: u32 = 6;
+
+pub(super) const fn ms(ms: u64) -> Duration {
+    Duration::from_millis(ms)
+}
+
+/// What a call has to wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Needs {
+    /// Every peer that is not overdue.
+    PromptPeers,
+    /// Only certain nodes, which are healthy.
+    HealthyNodes,
+    HealthyHome,
+    /// A key whose home node or leader was the sick node.
+    SickHome,
+    /// A lock that the sick node may have got first.
+    SickWaiter,
+    /// The sick node itself, alone or among all nodes.
+    SickNode,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    Before,
+    Onset,
+    Afterwards,
+    Recovery,
+}
+
+/// A call, with times since the first round.
+#[derive(Debug, Clone)]
+pub(super) struct Call {
+    pub(super) name: &'static str,
+    pub(super) needs: Needs,
+    pub(super) node: usize,
+    pub(super) began: Duration,
+    pub(super) ended: Option<Duration>,
+    pub(super) error: Option<String>,
+}
+
+impl Call {
+    pub(super) fn delay(&self) -> Duration {
+        self.ended
+            .unwrap_or(Duration::MAX)
+            .saturating_sub(self.began)
+    }
+
+    pub(super) fn phase(&self, fault: Fault) -> Phase {
+        let onset = match self.needs {
+            Needs::PromptPeers | Needs::HealthyNodes => ONSET,
+            Needs::HealthyHome | Needs::SickHome | Needs::SickWaiter | Needs::SickNode => {
+                failover(fault)
+            }
+        };
+        if self.ended.is_some_and(|it| it <= FAULT) {
+            Phase::Before
+        } else if self.began < HEAL.min(FAULT + onset) {
+            Phase::Onset
+        } else if self.ended.is_some_and(|it| it <= HEAL) {
+            Phase::Afterwards
+        } else {
+            Phase::Recovery
+        }
+    }
+
+    /// The rule that it breaks, if any.
+    pub(super) fn violation(&self, fault: Fault) -> Option<String> {
+        let phase = self.phase(fault);
+        let (bound, may_fail) = self.allowance(fault, phase);
+        let awaits_distant_peer = fault == Fault::Distant
+            && self.needs == Needs::PromptPeers
+            && (FAULT + ms(100)..HEAL.saturating_sub(ms(100))).contains(&self.began);
+        if self.ended.is_none() {
+            Some("never returns".to_owned())
+        } else if self.error.is_some() && !may_fail {
+            Some(format!("fails ({phase:?})"))
+        } else if self.delay() > bound {
+            Some(format!("is slow ({phase:?})"))
+        } else {
+            (awaits_distant_peer && self.delay() < 2 * DISTANCE)
+                .then(|| "skips a healthy peer".to_owned())
+        }
+    }
+
+    /// Its longest delay, and whether it may fail.
+    fn allowance(&self, fault: Fault, phase: Phase) -> (Duration, bool) {
+        if phase == Phase::Before || fault == Fault::None {
+            return (AFTERWARDS, false);
+        }
+        if fault == Fault::Distant {
+            return (AFTERWARDS + 2 * DISTANCE * MAX_ROUND_TRIPS, false);
+        }
+        let until_failover = (FAULT + failover(fault)).saturating_sub(self.began);
+        let is_stable = phase == Phase::Afterwards;
+        match self.needs {
+            Needs::PromptPeers | Needs::HealthyNodes if is_stable => (AFTERWARDS, false),
+            Needs::PromptPeers | Needs::HealthyNodes => (AT_ONSET, false),
+            Needs::SickHome if !until_failover.is_zero() => {
+                (until_failover.max(CHANGING_HOMES), true)
+            }
+            Needs::HealthyHome | Needs::SickHome if is_stable => (STABLE_HOMES, false),
+            Needs::HealthyHome | Needs::SickHome => (CHANGING_HOMES, false),
+            Needs::SickWaiter => (failover(fault).max(until_failover), false),
+            Needs::SickNode => (TIMEOUT, true),
+        }
+    }
+}
+
+/// How long after the onset the keys of the sick node are served again.
+fn failover(fault: Fault) -> Duration {
+    match fault {
+        Fault::Paused => ms(5_000),
+        Fault::Deaf | Fault::BrokenLink | Fault::LargePackets => ms(11_000),
+        Fault::Starved => ms(15_000),
+        // The handover queues behind the backlog, so it is only certain once that has drained.
+        Fault::Saturated => ms(30_000),
+        Fault::Distant | Fault::None => ONSET,
+    }
+}
