@@ -105,7 +105,7 @@ impl Incarnation {
             member: self.member.clone(),
             left: live.left,
             broken_links,
-            version: None,
+            version: Some(headcount_cluster::VERSION.to_owned()),
             zone: None,
         }
     }
