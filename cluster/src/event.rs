@@ -21,7 +21,8 @@ pub enum ClusterEvent {
     /// closed, or a newer one has appeared. `MemberDown` or `MemberGone` follows. A partition can
     /// produce the same evidence.
     MemberCrashed(Origin),
-    /// A member has crashed, or has not responded for the detection time.
+    /// A member has crashed, has not responded for the detection time, or has no working link with
+    /// this side of the cluster. It may still get links, which show whether it has recovered.
     MemberDown(Member),
     /// A member will not come back under this incarnation.
     MemberGone(Member, GoneReason),

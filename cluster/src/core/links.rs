@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::log::Level;
 use super::{ClockSample, Core, Output, Phase, Timer};
+use crate::config::ClusterConfig;
 use crate::event::ClusterEvent;
 use crate::link::Link;
 use crate::link::frame::ControlFrame;
@@ -58,6 +59,12 @@ impl ActiveLink {
     pub(super) fn supports_pings(&self) -> bool {
         self.link.version() >= PROTOCOL_WITH_PINGS
     }
+
+    /// Whether it has received data the detection time after it was established. That it is still
+    /// open proves nothing, because it may be about to time out.
+    pub(super) fn is_proven(&self, config: &ClusterConfig) -> bool {
+        self.link.last_received() >= self.established_at + config.detection_time()
+    }
 }
 
 impl Core {
@@ -90,7 +97,10 @@ impl Core {
         if self.phase != Phase::Running || self.me != *identity {
             return None;
         }
-        let is_member = self.membership.handle_contact(self.now, peer);
+        if self.has_link_with(peer) {
+            self.record_link_end(peer);
+        }
+        let is_member = self.record_handshake(peer);
         self.process_membership_events();
         if !is_member {
             return None;
@@ -104,6 +114,7 @@ impl Core {
             self.now,
         );
         self.lost_links.remove(&peer.origin());
+        self.stalls.record_opened(peer.origin(), self.now);
         let active = ActiveLink {
             link: link.clone(),
             established_at: self.now,
@@ -135,6 +146,36 @@ impl Core {
         self.check_link(&peer.node, link.number());
         self.update_checks_for_link(&link);
         Some(link)
+    }
+
+    /// Makes a peer Up, unless its links stall. Returns whether it is a member.
+    fn record_handshake(&mut self, peer: &Member) -> bool {
+        if self.is_stalling(peer) && self.membership.postpone_timeout(peer) {
+            return true;
+        }
+        self.membership.end_isolation(peer);
+        self.membership.handle_contact(self.now, peer)
+    }
+
+    /// Treats received data as a sign of life. After a stall, the first data of a link revives nobody.
+    pub(super) fn record_link_traffic(&mut self) {
+        for active in self.links.values() {
+            let peer = active.link.peer();
+            if active.is_proven(&self.config) || self.is_up(&peer.node) || !self.is_stalling(peer) {
+                self.membership
+                    .handle_received(self.now, peer, active.link.last_received());
+            }
+        }
+    }
+
+    fn record_link_end(&mut self, peer: &Member) {
+        self.stalls.record_ended(peer.origin(), self.now);
+        self.reachability
+            .record_link_end(peer, self.now, &self.config);
+    }
+
+    pub(super) fn is_stalling(&self, peer: &Member) -> bool {
+        self.stalls.is_stalling(peer.origin(), self.now)
     }
 
     /// Sends a gossip message over the link to the node at `peer_addr`. Returns whether there is a
@@ -209,6 +250,7 @@ impl Core {
                 self.crash_detection
                     .record_round_trip(link.peer().origin(), clock.round_trip);
             }
+            self.record_link_end(link.peer());
             self.stop_link(&link, reason);
             self.report_link_down(&link, reason, false);
         }

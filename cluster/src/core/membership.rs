@@ -13,7 +13,8 @@
 //!    the grace period passes *while this node runs*.
 //!
 //! On the minority side of a partition, a member that times out is only
-//! suspended (`keep_majority.rs`), and may return.
+//! suspended (`keep_majority.rs`), and may return. An isolated member (`isolation/`) is Down although
+//! it is alive.
 //!
 //! In invariant 4, a pause of this process does not count towards the grace period, because the
 //! process received nothing during it. After a pause, it suspects no other node until it has been
@@ -25,11 +26,10 @@ use std::time::Duration;
 
 use rand::{Rng, RngExt};
 
+use super::fence::Fence;
 use super::keep_majority::{KeepMajority, Suspended};
 use crate::config::ClusterConfig;
 use crate::primitives::id::{Incarnation, NodeId, Origin};
-use crate::primitives::knobs::Knob;
-use crate::primitives::limits::MAX_FENCED;
 use crate::primitives::member::{GoneReason, Member, MemberState};
 use crate::primitives::timing::CONTACTS_PER_ROUND;
 
@@ -73,6 +73,10 @@ struct MemberEntry {
     down_since: Option<Duration>,
     /// Set while it is Down because of a crash.
     crash: Option<Crash>,
+    /// Whether it stays Down despite signs of life.
+    is_isolated: bool,
+    /// Its last sign of life while it was Down, which restarts the grace period.
+    alive_at: Duration,
     /// The members to which it reports having no link. Version 0.1.0 reports nothing.
     broken_links: Option<BTreeSet<Origin>>,
     version: Option<String>,
@@ -96,6 +100,8 @@ pub enum MembershipEvent {
     Down(Member),
     /// The member is Down, because there is evidence that its process has exited.
     Crashed(Member),
+    /// The member is Down, because no data can be exchanged with it.
+    Isolated(Member),
     /// Will not come back under this incarnation.
     Gone(Member, GoneReason),
     /// The member has timed out while this node was outnumbered.
@@ -196,6 +202,43 @@ impl Membership {
         }
     }
 
+    /// Marks a member Down until [`end_isolation`](Self::end_isolation).
+    pub(super) fn isolate(&mut self, member: &Member) {
+        let now = self.last_now;
+        if let Some(entry) = self.entry_mut(member).filter(|it| it.down_since.is_none()) {
+            entry.down_since = Some(now);
+            entry.is_isolated = true;
+            self.events
+                .push_back(MembershipEvent::Isolated(member.clone()));
+        }
+    }
+
+    pub(super) fn end_isolation(&mut self, member: &Member) {
+        let entry = self.entry_mut(member);
+        if entry.is_some_and(|it| std::mem::take(&mut it.is_isolated) && it.in_gossip) {
+            self.admit(member);
+        }
+    }
+
+    pub(super) fn is_isolated(&self, member: &Member) -> bool {
+        (self.members.get(&member.node)).is_some_and(|it| it.is_isolated && it.member == *member)
+    }
+
+    /// Restarts the grace period of a member that is Down and has not crashed. Returns whether it did.
+    pub(super) fn postpone_timeout(&mut self, member: &Member) -> bool {
+        let now = self.last_now;
+        let entry = self.entry_mut(member);
+        let Some(entry) = entry.filter(|it| it.down_since.is_some() && it.crash.is_none()) else {
+            return false;
+        };
+        entry.alive_at = now;
+        true
+    }
+
+    fn entry_mut(&mut self, member: &Member) -> Option<&mut MemberEntry> {
+        (self.members.get_mut(&member.node)).filter(|entry| entry.member == *member)
+    }
+
     /// Handles the number of each incarnation's latest gossip heartbeat, which can show that a
     /// member has not crashed after all.
     pub fn handle_heartbeats(&mut self, now: Duration, heartbeats: &[(Origin, u64)]) {
@@ -251,7 +294,10 @@ impl Membership {
         let silent = entries().filter(|it| it.crash.is_none());
         (self.keep_majority).count(now, up, silent.filter_map(|it| it.down_since));
         let is_expired = |_: &NodeId, entry: &mut MemberEntry| {
-            (entry.down_since).is_some_and(|since| now >= since + self.grace)
+            if entry.is_isolated && entry.in_gossip {
+                entry.alive_at = now;
+            }
+            (entry.down_since).is_some_and(|since| now >= since.max(entry.alive_at) + self.grace)
         };
         let expired: Vec<_> = self.members.extract_if(.., is_expired).collect();
         for (_, entry) in expired {
@@ -348,13 +394,13 @@ impl Membership {
         self.members.get(node)?.zone.as_deref()
     }
 
-    /// The broken links that each Up member reports.
+    /// The broken links that each live member reports, whether it is Up or isolated.
     pub fn broken_links(&self) -> impl Iterator<Item = (&Member, Option<&BTreeSet<Origin>>)> {
-        let up = self
+        let live = self
             .members
             .values()
-            .filter(|entry| entry.down_since.is_none());
-        up.map(|entry| (&entry.member, entry.broken_links.as_ref()))
+            .filter(|entry| entry.down_since.is_none() || entry.is_isolated && entry.in_gossip);
+        live.map(|entry| (&entry.member, entry.broken_links.as_ref()))
     }
 
     /// The incarnation of a node that is not Gone, and its state.
@@ -404,7 +450,7 @@ impl Membership {
 
     /// The origins that are Gone and remembered, the oldest first.
     pub fn gone(&self) -> impl Iterator<Item = Origin> {
-        self.fence.order.iter().map(|(origin, _)| *origin)
+        self.fence.oldest_first()
     }
 
     /// The incarnations that must be notified: they are Gone or stale, gossip reports them as
@@ -429,6 +475,7 @@ impl Membership {
             let latest_contact_until = now + self.detection_time.max(CONTACT_WINDOW);
             for entry in self.members.values_mut() {
                 entry.down_since = entry.down_since.map(|since| (since + pause).min(now));
+                entry.alive_at = (entry.alive_at + pause).min(now);
                 entry.contact_until = (entry.contact_until + pause).min(latest_contact_until);
             }
             self.keep_majority.handle_pause(pause, now);
@@ -490,8 +537,8 @@ impl Membership {
         }
     }
 
-    /// Makes a live incarnation Up, unless it is Gone or below one that was seen (invariants 1 and
-    /// 2).
+    /// Makes a live incarnation Up, unless it is isolated, Gone or below one that was seen
+    /// (invariants 1 and 2).
     fn admit(&mut self, member: &Member) -> Option<&mut MemberEntry> {
         if member.node == self.me.node || self.fence.contains(member.origin()) {
             return None;
@@ -530,12 +577,14 @@ impl Membership {
                 up_since: now,
                 down_since: None,
                 crash: None,
+                is_isolated: false,
+                alive_at: Duration::ZERO,
                 broken_links: None,
                 version: None,
                 zone: None,
             }
         });
-        if entry.down_since.take().is_some() {
+        if !entry.is_isolated && entry.down_since.take().is_some() {
             entry.up_since = now;
             entry.crash = None;
             events.push_back(MembershipEvent::Up(member.clone()));
@@ -573,45 +622,6 @@ impl MemberEntry {
     }
 }
 
-/// The incarnations that may not return. The oldest is evicted first.
-#[derive(Debug, Default)]
-struct Fence {
-    /// Includes the member if it was seen here. For the others, only the origin was reported.
-    order: VecDeque<(Origin, Option<Member>)>,
-    origins: BTreeSet<Origin>,
-}
-
-impl Fence {
-    fn insert(&mut self, member: &Member) {
-        self.insert_origin(member.origin(), Some(member.clone()));
-    }
-
-    fn insert_origin(&mut self, origin: Origin, member: Option<Member>) {
-        if !self.origins.insert(origin) {
-            return;
-        }
-        self.order.push_back((origin, member));
-        if self.order.len() > Knob::FencedOrigins.cap(MAX_FENCED)
-            && let Some((oldest, _)) = self.order.pop_front()
-        {
-            self.origins.remove(&oldest);
-        }
-    }
-
-    fn contains(&self, origin: Origin) -> bool {
-        self.origins.contains(&origin)
-    }
-
-    fn highest(&self, node: &NodeId) -> Option<Incarnation> {
-        self.of_node(node).map(|member| member.incarnation).max()
-    }
-
-    fn of_node(&self, node: &NodeId) -> impl Iterator<Item = &Member> {
-        let seen = self.order.iter().filter_map(|(_, member)| member.as_ref());
-        seen.filter(move |member| member.node == *node)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
@@ -621,6 +631,7 @@ mod tests {
     use rand::rngs::SmallRng;
 
     use super::*;
+    use crate::primitives::limits::MAX_FENCED;
 
     const GRACE: Duration = Duration::from_mins(10);
 
@@ -1029,18 +1040,6 @@ mod tests {
         assert_eq!(harness.see(&[duplicate]), []);
     }
 
-    #[test]
-    fn a_full_fence_evicts_its_oldest_origin() {
-        let mut fence = Fence::default();
-        for incarnation in 0..=MAX_FENCED as u64 {
-            fence.insert(&member("b", incarnation));
-        }
-        assert_eq!(fence.order.len(), MAX_FENCED);
-        assert_eq!(fence.origins.len(), MAX_FENCED);
-        assert!(!fence.contains(member("b", 0).origin()));
-        assert!(fence.contains(member("b", 1).origin()));
-    }
-
     /// The layer above keeps its own record of Gone origins, and reports one that is announced as
     /// Up.
     #[test]
@@ -1078,6 +1077,8 @@ mod tests {
         Contact(u8, u64),
         Leave(u8, u64),
         Crash(u8, u64),
+        Isolate(u8, u64),
+        EndIsolation(u8, u64),
         Wait(u64),
     }
 
@@ -1088,6 +1089,8 @@ mod tests {
             1 => who().prop_map(|(node, incarnation)| Step::Contact(node, incarnation)),
             1 => who().prop_map(|(node, incarnation)| Step::Leave(node, incarnation)),
             1 => who().prop_map(|(node, incarnation)| Step::Crash(node, incarnation)),
+            1 => who().prop_map(|(node, incarnation)| Step::Isolate(node, incarnation)),
+            1 => who().prop_map(|(node, incarnation)| Step::EndIsolation(node, incarnation)),
             2 => (0_u64..400).prop_map(Step::Wait),
         ]
     }
@@ -1113,6 +1116,8 @@ mod tests {
                     }
                     Step::Leave(node, incarnation) => harness.core.handle_leave(named(node, incarnation).origin()),
                     Step::Crash(node, incarnation) => harness.core.handle_crash(harness.now, &named(node, incarnation)),
+                    Step::Isolate(node, incarnation) => harness.core.isolate(&named(node, incarnation)),
+                    Step::EndIsolation(node, incarnation) => harness.core.end_isolation(&named(node, incarnation)),
                     Step::Wait(seconds) => {
                         harness.now += Duration::from_secs(seconds);
                         harness.core.handle_tick(harness.now);
@@ -1124,7 +1129,7 @@ mod tests {
                             prop_assert!(!gone.contains(&member), "invariant 1");
                             prop_assert_ne!(announced.insert(member, true), Some(true));
                         }
-                        Down(member) | Crashed(member) => prop_assert_eq!(announced.insert(member, false), Some(true)),
+                        Down(member) | Crashed(member) | MembershipEvent::Isolated(member) => prop_assert_eq!(announced.insert(member, false), Some(true)),
                         Gone(member, _) => {
                             prop_assert!(announced.remove(&member).is_some(), "invariant 3");
                             prop_assert!(gone.insert(member), "invariant 3");

@@ -12,7 +12,7 @@
 //! member's link is stopped before `MemberGone` is emitted, so that nothing more arrives from it.
 //!
 //! # Layout
-//! - [`membership`]: Up, Down and Gone
+//! - [`membership`]: Up, Down and Gone; `fence`: the incarnations that may not return
 //! - `seeds`: joining and merging through seeds; `seed_addrs`: which of their addresses are probed
 //! - `introductions`: which nodes belong to this cluster
 //! - `dialing`: outbound connections, and which node of a pair dials; `accepting`: inbound
@@ -22,6 +22,8 @@
 //! - `clock_sync`: cluster time
 //! - [`tcp_fallback`]: TCP fallback for gossip
 //! - `reachability`: broken links, and the nodes that are excluded because of them
+//! - `isolation`: live nodes that are Down because no link reaches them; `stalls`: paths on which
+//!   every link times out
 //! - `reincarnation`: reincarnation and name conflicts
 //! - `leave`: graceful leave
 //! - `log`: rate-limited and deduplicated logging
@@ -30,9 +32,11 @@ mod accepting;
 mod clock_sync;
 mod crash_detection;
 mod dialing;
+mod fence;
 #[cfg(test)]
 mod fixtures;
 mod introductions;
+mod isolation;
 mod keep_majority;
 mod leave;
 mod links;
@@ -42,6 +46,7 @@ mod reachability;
 mod reincarnation;
 mod seed_addrs;
 mod seeds;
+mod stalls;
 pub mod tcp_fallback;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -59,6 +64,7 @@ use self::crash_detection::CrashDetection;
 pub use self::dialing::DialResult;
 use self::dialing::{Dialer, PendingDial};
 use self::introductions::Introductions;
+use self::isolation::Isolation;
 pub use self::leave::LeaveOutcome;
 use self::leave::LeaveState;
 use self::links::ActiveLink;
@@ -66,6 +72,7 @@ use self::log::{Level, MembershipLog};
 use self::membership::{LiveNode, Membership, MembershipEvent};
 use self::reachability::Reachability;
 use self::seeds::Seeds;
+use self::stalls::Stalls;
 use crate::config::ClusterConfig;
 use crate::counters::ClusterStats;
 use crate::error::StartError;
@@ -166,6 +173,8 @@ pub struct Core {
     lost_links: BTreeSet<Origin>,
     crash_detection: CrashDetection,
     reachability: Reachability,
+    isolation: Isolation,
+    stalls: Stalls,
     clock_sync: ClockSync,
     last_link: u64,
     /// How many links were registered in this gossip round.
@@ -211,6 +220,8 @@ impl Core {
             lost_links: BTreeSet::new(),
             crash_detection: CrashDetection::default(),
             reachability: Reachability::default(),
+            isolation: Isolation::default(),
+            stalls: Stalls::new(&config),
             clock_sync: ClockSync::new(wall, now),
             last_link: 0,
             new_links: 0,
@@ -315,13 +326,7 @@ impl Core {
         self.now = self.now.max(now);
         self.log_pause();
         self.new_links = 0;
-        for active in self.links.values() {
-            self.membership.handle_received(
-                self.now,
-                active.link.peer(),
-                active.link.last_received(),
-            );
-        }
+        self.record_link_traffic();
         self.membership.handle_tick(self.now);
         self.process_membership_events();
         self.sync_dialers();
@@ -409,6 +414,11 @@ impl Core {
                     let advice = "Restart it if its process has exited; otherwise check its machine and network";
                     self.handle_member_down(member, advice);
                 }
+                MembershipEvent::Isolated(member) => {
+                    let advice = "Its gossip (UDP) arrives, but its links (TCP) do not work: check \
+                                  its firewall, its `advertise` setting and the MTU";
+                    self.handle_member_down(member, advice);
+                }
                 MembershipEvent::Crashed(member) => {
                     self.emit(ClusterEvent::MemberCrashed(member.origin()));
                     let advice = "Its port refuses connections, so its process has probably \
@@ -466,6 +476,7 @@ impl Core {
             self.drop_link(&member.node, description);
         }
         self.remove_dialer(member);
+        self.stalls.forget(member.origin());
         // An older version keeps using its lease when it reincarnates without a restart.
         if self.crash_detection.forget(member.origin()) && reason == GoneReason::Superseded {
             self.emit(ClusterEvent::MemberCrashed(member.origin()));

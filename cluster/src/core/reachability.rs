@@ -3,8 +3,9 @@
 //! A firewall may allow a node's UDP traffic but block TCP. The node is then alive, but no other
 //! node can exchange data with it. Each node publishes by gossip the live nodes to which it has had
 //! no link for a while. From these reports, all nodes compute the same set of excluded nodes:
-//! [`choose_excluded`]. A broken link counts as repaired once it has stayed up for the detection
-//! time. Nodes of version 0.1.0 report nothing, and no node is excluded while one of them is Up.
+//! [`choose_excluded`]. A broken link counts as repaired once one connection has delivered data for
+//! the detection time. Nodes of version 0.1.0 report nothing, and no node is excluded while one of
+//! them is Up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,7 +31,7 @@ pub(super) struct Reachability {
 
 /// The gossip rounds for which the set must be stable before it takes effect. By then, every node
 /// has received the others' reports.
-const STABLE_ROUNDS: u32 = 3;
+pub(super) const STABLE_ROUNDS: u32 = 3;
 
 impl Reachability {
     /// Whether a member is alive but its link has been broken for a while.
@@ -43,6 +44,23 @@ impl Reachability {
     /// Whether a member is excluded from being a home node.
     pub(super) fn is_excluded(&self, member: &Member) -> bool {
         self.excluded.contains(&member.origin())
+    }
+
+    /// This node's report.
+    pub(super) fn published(&self) -> &BTreeSet<Origin> {
+        &self.published
+    }
+
+    /// Judges a link as it ends, because it may be replaced before the next round.
+    pub(super) fn record_link_end(
+        &mut self,
+        member: &Member,
+        now: Duration,
+        config: &ClusterConfig,
+    ) {
+        if let Some(health) = self.links.get_mut(&member.origin()) {
+            health.update(None, now, config);
+        }
     }
 }
 
@@ -74,8 +92,8 @@ impl LinkHealth {
         }
     }
 
-    /// Updates the state. `received_at` is when the link last received data, or `None` if there is
-    /// no link.
+    /// Detects a broken link. `received_at` is when the link last received data, or `None` if there
+    /// is no link.
     fn update(&mut self, received_at: Option<Duration>, now: Duration, config: &ClusterConfig) {
         if self.is_linked != received_at.is_some() {
             (self.is_linked, self.since) = (received_at.is_some(), now);
@@ -89,13 +107,9 @@ impl LinkHealth {
             });
         // Silence on a link while gossip was also silent is no evidence of a TCP problem.
         let broken_from = broken_from.max(self.resumed_at + config.read_timeout);
-        self.is_broken = if self.is_linked {
-            self.is_broken && now < self.since + config.detection_time()
-        } else {
-            self.is_broken
-                || now >= broken_from
-                    && self.was_alive_at(broken_from.saturating_sub(config.read_timeout / 4))
-        };
+        self.is_broken |= !self.is_linked
+            && now >= broken_from
+            && self.was_alive_at(broken_from.saturating_sub(config.read_timeout / 4));
     }
 
     /// Whether this node has been waiting for its first link with the member for the detection time.
@@ -150,7 +164,7 @@ impl Core {
         }
     }
 
-    /// Finds the broken links, publishes them, and computes which nodes are excluded.
+    /// Finds the broken links, publishes them, and computes which nodes are excluded or isolated.
     pub(super) fn update_reachability(&mut self) {
         if self.phase != Phase::Running {
             return;
@@ -158,11 +172,9 @@ impl Core {
         let now = self.now;
         self.extend_wait_for_first_links();
         let mut before = std::mem::take(&mut self.reachability.links);
-        for (member, _) in self
-            .membership
-            .members()
-            .filter(|(_, state)| *state == MemberState::Up)
-        {
+        for (member, _) in self.membership.members().filter(|(member, state)| {
+            *state == MemberState::Up || self.membership.is_isolated(member)
+        }) {
             let active = self
                 .links
                 .get(&member.node)
@@ -175,6 +187,7 @@ impl Core {
                 now,
                 &self.config,
             );
+            health.is_broken &= !active.is_some_and(|active| active.is_proven(&self.config));
             self.reachability.links.insert(member.origin(), health);
         }
         let broken = self
@@ -192,6 +205,7 @@ impl Core {
             self.reachability.published = broken;
         }
         self.update_excluded();
+        self.update_isolation();
     }
 
     /// While late first links still succeed, the missing ones are probably late too, as when a hundred
@@ -325,19 +339,21 @@ mod tests {
     use crate::primitives::clock::WallMs;
     use crate::primitives::id::{Incarnation, NodeId};
 
+    fn live_node(number: u16) -> LiveNode {
+        LiveNode {
+            member: peer(number),
+            left: false,
+            broken_links: Some(BTreeSet::new()),
+            version: None,
+            zone: None,
+        }
+    }
+
     /// Gossip shows some members at once, which link at these seconds, and one that never does.
     /// Returns the second in which the first report is published, and the number of links in it.
     fn first_report(linked_at: &[u64]) -> (u64, usize) {
         let mut core = running_core("z");
-        let live: Vec<LiveNode> = (0..=linked_at.len() as u16)
-            .map(|n| LiveNode {
-                member: peer(n),
-                left: false,
-                broken_links: Some(BTreeSet::new()),
-                version: None,
-                zone: None,
-            })
-            .collect();
+        let live: Vec<LiveNode> = (0..=linked_at.len() as u16).map(live_node).collect();
         core.handle_live(Duration::ZERO, &live);
         for second in 0..60 {
             let now = Duration::from_secs(second);
@@ -432,13 +448,21 @@ mod tests {
     #[test]
     fn a_link_counts_as_broken_and_as_repaired_only_after_a_delay() {
         let second = Duration::from_secs(1);
-        let config = ClusterConfig::new(NodeId::new("a").unwrap(), ([10, 0, 0, 1], 1).into());
-        let mut link = LinkHealth::new(Duration::ZERO);
+        let mut core = running_core("z");
+        core.handle_live(Duration::ZERO, &[live_node(0)]);
+        core.update_reachability();
         let mut broken_at = |linked: &[bool]| -> Vec<bool> {
             let inputs = linked.iter().zip(1_u32..);
             let mut step = |(is_linked, at): (&bool, u32)| {
-                link.update(is_linked.then_some(second * at), second * at, &config);
-                link.is_broken
+                core.now = second * at;
+                if !is_linked {
+                    core.drop_link(&peer(0).node, "it was cut");
+                } else if core.links.is_empty() {
+                    core.register_link(&core.me.clone(), &peer(0), PROTOCOL_MAX);
+                }
+                core.links().for_each(|link| link.record_received(core.now));
+                core.update_reachability();
+                core.reachability.is_broken(&peer(0))
             };
             inputs.map(&mut step).collect()
         };

@@ -30,8 +30,8 @@ impl Member {
 pub enum MemberState {
     /// The member has responded within the detection time.
     Up,
-    /// The member has crashed, or has not responded for the detection time. Its ephemeral entries
-    /// are hidden, but not deleted.
+    /// The member has crashed, has not responded for the detection time, or cannot exchange data with
+    /// the cluster. Its ephemeral entries are hidden, but not deleted.
     Down,
     /// The member left gracefully, was Down for the whole grace period, or restarted. Its ephemeral
     /// entries are deleted. It can be Up again only if this node was cut off from most of the cluster,

@@ -184,7 +184,12 @@ fn check_seeds(node: &Node) -> Option<Finding> {
 }
 
 fn check_link(peer: &MemberDetails) -> Option<Finding> {
-    let (text, remedy) = if peer.state == MemberState::Down {
+    let (text, remedy) = if peer.state == MemberState::Down && peer.is_left_out {
+        (
+            "is alive, but there is no TCP link to it that works, so it counts as down",
+            "Allow TCP on that port, in both directions, and check the MTU.",
+        )
+    } else if peer.state == MemberState::Down {
         ("is down", "Check its process, its machine and the network.")
     } else if peer.state_for < LINK_SETUP {
         return None;

@@ -43,8 +43,9 @@ fn count(world: &mut World, node: &str) -> Duration {
 
 /// Asserts for ten seconds that every node considers every other Up.
 #[track_caller]
-fn assert_all_stay_up(world: &mut World) {
-    for _ in 0..200 {
+fn assert_all_stay_up(world: &mut World, span: Duration) {
+    let end = world.now() + span;
+    while world.now() < end {
         world.run_for(HALF_A_SECOND / 10);
         for observer in world.running() {
             for other in world.running() {
@@ -115,7 +116,7 @@ fn a_node_that_loses_power_or_is_paused_is_down_only_after_the_detection_time() 
 }
 
 #[test]
-fn a_node_whose_tcp_is_rejected_stays_up_even_with_packet_loss() {
+fn a_node_whose_tcp_is_rejected_is_not_taken_for_crashed_even_with_packet_loss() {
     for seed in seeds(&[]) {
         Simulation::new(seed).run(|world| {
             start(world);
@@ -125,7 +126,13 @@ fn a_node_whose_tcp_is_rejected_stays_up_even_with_packet_loss() {
                     world.reject_tcp(from, to);
                 }
             }
-            assert_all_stay_up(world);
+            // A crash check ends within two seconds. Only broken links can make a node Down later.
+            assert_all_stay_up(world, secs(3));
+            world.run_for(secs(7));
+            for other in ["n0", "n1"] {
+                assert_eq!(world.state_of("n2", other), Some(MemberState::Down));
+                assert_eq!(world.state_of(other, "n2"), Some(MemberState::Up));
+            }
         });
     }
 }
@@ -140,7 +147,7 @@ fn a_node_that_one_peer_can_reach_stays_up() {
                 world.reject(one, other);
                 world.reject(other, one);
             }
-            assert_all_stay_up(world);
+            assert_all_stay_up(world, secs(10));
         });
     }
 }

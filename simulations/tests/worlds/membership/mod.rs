@@ -5,6 +5,7 @@ mod cold_seeds;
 mod crash_detection;
 mod crashes;
 mod deploy;
+mod isolation;
 mod joining;
 mod leaving;
 pub(crate) mod log;

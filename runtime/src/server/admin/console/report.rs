@@ -128,8 +128,8 @@ pub fn members(
 /// Describes the state of the link to another member in a few words.
 pub fn link_state(peer: &MemberDetails) -> &'static str {
     match peer.linked_for {
-        _ if peer.state == MemberState::Down => "silent",
         _ if peer.is_left_out => "out of reach",
+        _ if peer.state == MemberState::Down => "silent",
         Some(_) if !peer.has_datagrams => "no UDP",
         Some(_) => "linked",
         None => "no link",

@@ -3,10 +3,11 @@
 //!
 //! The first is checked for crashes in an otherwise quiet cluster. The second is checked while a
 //! third node is connected with both the observer and the process, and while nothing but TCP is
-//! blocked.
+//! blocked, unless their own link has been blocked for long enough to time out.
 
 use headcount::MemberState;
 
+use super::unreachable::blocks_link;
 use crate::shared::plan::Fault;
 use crate::verification::checkers::Verdict;
 use crate::verification::checkers::stable_periods::Stability;
@@ -18,6 +19,9 @@ const MESSAGE_DELAYS: u64 = 12;
 
 /// How long a member may stay Down after the fault that caused it.
 const RECOVERY_MS: u64 = 25_000;
+
+/// How soon a blocked link can time out: the read timeout, less one heartbeat interval.
+const LINK_TIMEOUT_MS: u64 = 3_000;
 
 /// Checks a history.
 pub(crate) fn check(history: &History) -> Verdict {
@@ -74,10 +78,14 @@ fn check_live_nodes(stability: &Stability, sample: &Sample, verdict: &mut Verdic
             let is_relayed = sample
                 .running()
                 .any(|(third, _)| is_connected(observer, third) && is_connected(third, node));
+            let may_be_isolated = stability.faults().any(|(from, until, fault)| {
+                blocks_link(fault, observer, node)
+                    && (from + LINK_TIMEOUT_MS..=until + RECOVERY_MS).contains(&sample.at)
+            });
             verdict.check(
-                !is_relayed && !is_only_tcp_blocked(stability, sample.at),
+                !is_relayed && (may_be_isolated || !is_only_tcp_blocked(stability, sample.at)),
                 sample.at,
-                || format!("n{observer} considers n{node} Down, although its gossip can arrive"),
+                || format!("n{observer} considers n{node} Down, although it can be reached"),
             );
         }
     }

@@ -5,14 +5,16 @@
 //! node has for some time been dead, paused, or partitioned from each of them, on any protocol and
 //! in either direction. Requests that inherently wait for other nodes, or may legitimately be
 //! rejected, are excluded.
+//!
+//! If all its links are blocked, the others must also mark it Down, even though its gossip arrives.
 
-use headcount::Command;
+use headcount::{Command, MemberState};
 
 use crate::shared::plan::commands;
 use crate::shared::plan::{ClientRequest, Fault, HandleKind, HomeRequires};
 use crate::verification::checkers::Verdict;
 use crate::verification::checkers::stable_periods::Stability;
-use crate::verification::history::{History, RequestRecord};
+use crate::verification::history::{History, RequestRecord, Sample};
 
 /// A silent link is closed after four thirds of the detection time, and all nodes know a second
 /// later. A home node waits two seconds for silent nodes, and a lease may last as long.
@@ -20,6 +22,9 @@ const DETECTION_MS: u64 = 9_000;
 
 /// The time limit for a request, equal to the failure detection time.
 const REPLY_TIMEOUT_MS: u64 = 3_000;
+
+/// How long a node without links may stay Up.
+const ISOLATION_MS: u64 = 11_000;
 
 /// Checks a history.
 pub(crate) fn check(history: &History) -> Verdict {
@@ -54,7 +59,52 @@ pub(crate) fn check(history: &History) -> Verdict {
             );
         }
     }
+    // Neither of two nodes can tell which has the fault.
+    if history.plan.nodes > 2 {
+        for sample in &history.samples {
+            check_isolation(&stability, sample, &mut verdict);
+        }
+    }
     verdict
+}
+
+fn check_isolation(stability: &Stability<'_>, sample: &Sample, verdict: &mut Verdict) {
+    let Some(from) = sample.at.checked_sub(ISOLATION_MS) else {
+        return;
+    };
+    for (node, isolated) in sample.running() {
+        let others = || sample.running().filter(move |(other, _)| *other != node);
+        let is_blocked = |other| {
+            stability.faults().any(|(at, until, fault)| {
+                at <= from && until >= sample.at && blocks_link(fault, node, other)
+            })
+        };
+        if !others().all(|(other, _)| is_blocked(other))
+            || !is_only_unreachable(stability, node, from, sample.at)
+        {
+            continue;
+        }
+        for (observer, observed) in others() {
+            let is_up = observed.members.get(&isolated.origin) == Some(&MemberState::Up);
+            verdict.check(!is_up, sample.at, || {
+                format!(
+                    "n{observer} considers n{node} Up, although it has had no link since {from} ms"
+                )
+            });
+        }
+    }
+}
+
+/// Whether a fault stops TCP between two nodes, in either direction.
+pub(super) fn blocks_link(fault: &Fault, one: usize, other: usize) -> bool {
+    matches!(
+        fault,
+        Fault::Cut { .. }
+            | Fault::Narrow {
+                bytes_per_second: 0,
+                ..
+            }
+    ) && [(one, other), (other, one)].contains(&fault.ends())
 }
 
 /// Whether the request completes promptly in a healthy cluster.

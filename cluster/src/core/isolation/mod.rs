@@ -1,0 +1,124 @@
+//! Isolated members: alive according to gossip, but Down because no data can be exchanged with them.
+//!
+//! A node that receives nothing still sends gossip, and so does one whose TCP traffic is blocked. Its
+//! ephemeral entries would stay visible, although nothing can update them. So this node *isolates*
+//! an excluded member if the reports of broken links leave no path to it, even through other nodes.
+//! This node's side must have two nodes and half of all, or the fault may be its own.
+//!
+//! Invariant: isolation changes neither this node's report nor whose reports count. All nodes therefore
+//! exclude the same members, whether or not they have isolated them.
+//!
+//! The member is Up again when the reports show a path, or at a handshake unless its links
+//! [stall](super::stalls). It does not time out while it is alive, because it would return at once
+//! with a new incarnation and the same fault.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Core;
+use super::reachability::STABLE_ROUNDS;
+use crate::primitives::id::Origin;
+use crate::primitives::member::Member;
+
+/// Older versions withdraw their report during each link that stalls, so the member would flap.
+const MIN_VERSION: [u64; 3] = [0, 1, 8];
+
+/// Within so many detection times, a member that has come Up reports its broken links.
+const FIRST_REPORT_DETECTION_TIMES: u32 = 4;
+
+/// For how many rounds in a row the reports have shown a path to each isolated member.
+#[derive(Debug, Default)]
+pub(super) struct Isolation {
+    rounds_with_path: BTreeMap<Origin, u32>,
+}
+
+impl Core {
+    /// Isolates and restores members according to the current reports.
+    pub(super) fn update_isolation(&mut self) {
+        for member in self.advance_recoveries() {
+            self.membership.end_isolation(&member);
+        }
+        for member in self.members_to_isolate() {
+            self.membership.isolate(&member);
+        }
+        self.process_membership_events();
+    }
+
+    /// Counts a round, and returns the isolated members that can be reached again.
+    fn advance_recoveries(&mut self) -> Vec<Member> {
+        let before = std::mem::take(&mut self.isolation.rounds_with_path);
+        let isolated = self.members().map(|(member, _)| member);
+        let isolated = isolated.filter(|member| self.membership.is_isolated(member));
+        let mut members: Vec<Member> = isolated.cloned().collect();
+        if members.is_empty() {
+            return members;
+        }
+        // Otherwise every node that joins would seem to have a link with them.
+        let first_report = self.config.detection_time() * FIRST_REPORT_DETECTION_TIMES;
+        let connected = self.connected_members(|member| {
+            let since = self.membership.since(&member.node);
+            since.is_some_and(|since| self.now >= since + first_report)
+        });
+        let with_path = members.iter().map(Member::origin);
+        self.isolation.rounds_with_path = with_path
+            .filter(|origin| connected.contains(origin))
+            .map(|origin| (origin, before.get(&origin).map_or(1, |rounds| rounds + 1)))
+            .collect();
+        members.retain(|member| {
+            let rounds = self.isolation.rounds_with_path.get(&member.origin());
+            rounds.is_some_and(|rounds| *rounds >= STABLE_ROUNDS)
+                || self.has_link_with(member) && !self.is_stalling(member)
+        });
+        members
+    }
+
+    fn members_to_isolate(&self) -> Vec<Member> {
+        let live = || self.membership.broken_links().map(|(member, _)| member);
+        let is_suspect = |member: &&Member| {
+            self.reachability.is_excluded(member)
+                && self.is_up(&member.node)
+                && (self.is_stalling(member)
+                    || self.reachability.is_broken(member) && !self.has_link_with(member))
+        };
+        let mut suspects: Vec<Member> = live().filter(is_suspect).cloned().collect();
+        let is_current =
+            |member: &Member| (self.membership.version(&member.node)).is_some_and(has_isolation);
+        if suspects.is_empty() || !live().all(is_current) {
+            return Vec::new();
+        }
+        let connected = self.connected_members(|_| true);
+        let may_decide = connected.len() >= 2 && 2 * connected.len() > live().count();
+        suspects.retain(|member| may_decide && !connected.contains(&member.origin()));
+        suspects
+    }
+
+    /// This node, and the live members to which it has a path of links that neither end reports as
+    /// broken.
+    fn connected_members(&self, may_relay: impl Fn(&Member) -> bool) -> BTreeSet<Origin> {
+        let no_report = BTreeSet::new();
+        let mut unreached: Vec<_> = (self.membership.broken_links())
+            .map(|(member, broken)| (member, member.origin(), broken.unwrap_or(&no_report)))
+            .collect();
+        let mut connected = BTreeSet::from([self.me.origin()]);
+        let mut relays = vec![(self.me.origin(), self.reachability.published())];
+        while let Some((relay, broken_at_relay)) = relays.pop() {
+            let neighbours = unreached.extract_if(.., |(_, origin, broken)| {
+                !broken_at_relay.contains(origin) && !broken.contains(&relay)
+            });
+            for (member, origin, broken) in neighbours {
+                connected.insert(origin);
+                relays.extend(may_relay(member).then_some((origin, broken)));
+            }
+        }
+        connected
+    }
+}
+
+fn has_isolation(version: &str) -> bool {
+    let numbers = version.split(['.', '-', '+']);
+    numbers
+        .map_while(|number| number.parse::<u64>().ok())
+        .ge(MIN_VERSION)
+}
