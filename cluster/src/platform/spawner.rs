@@ -2,9 +2,9 @@
 
 use std::{io, thread};
 
-use futures::future::LocalBoxFuture;
+use futures::future::{BoxFuture, LocalBoxFuture};
 use tokio::runtime::Runtime;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, LocalSet};
 use tokio_util::sync::CancellationToken;
 
@@ -51,6 +51,20 @@ impl Spawner {
     ) {
         // Sending fails only if the node has stopped.
         drop(self.0.send(Box::new(|| Box::pin(make()))));
+    }
+
+    /// Executes `work` on that thread, so that it finishes even if the caller stops polling. Dropping
+    /// the future cancels it. Returns `None` if the thread has stopped.
+    pub async fn execute<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> Option<T> {
+        let (mut sender, result) = oneshot::channel();
+        self.spawn(async move || {
+            tokio::select! {
+                biased;
+                () = sender.closed() => {}
+                output = work => drop(sender.send(output)),
+            }
+        });
+        result.await.ok()
     }
 }
 
