@@ -32,6 +32,7 @@ mod tls;
 mod topic_bursts;
 mod topics;
 mod tracking;
+mod unpolled_calls;
 mod write_bursts;
 
 use cluster_harness::ports;

@@ -169,11 +169,12 @@ impl RedisPresence {
     /// [`Error::Backend`] if this did not finish within five command timeouts. The message says
     /// what remains and when it will be removed.
     pub async fn leave(self) -> Result<()> {
-        let backend = &self.scope.backend;
-        if !backend.stop() {
+        if !self.backend().stop() {
             return Ok(());
         }
-        lease::leave(backend).await
+        // A task, because a successor waits for the name even if the caller stops polling.
+        let leaving = executor::spawn(async move { lease::leave(self.backend()).await });
+        leaving.await.unwrap_or(Err(Error::Closed))
     }
 }
 

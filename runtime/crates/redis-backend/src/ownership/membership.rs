@@ -107,9 +107,16 @@ impl Membership {
     }
 
     pub async fn leave(&self) -> Result<(), Error> {
-        self.transport.announce_leave().await;
-        self.dispatcher.close();
-        self.presence.clone().leave().await
+        let transport = Arc::clone(&self.transport);
+        let dispatcher = Arc::clone(&self.dispatcher);
+        let presence = self.presence.clone();
+        // A task, or a caller that stops polling would keep the lease of a node that has left.
+        let leaving = executor::spawn(async move {
+            transport.announce_leave().await;
+            dispatcher.close();
+            presence.leave().await
+        });
+        leaving.await.unwrap_or(Err(Error::Closed))
     }
 
     pub fn stop(&self) {
