@@ -13,9 +13,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headcount_cluster::NodeId;
+use headcount_cluster::platform::executor::sleep;
 use headcount_presence::api::handle::Shared;
 use headcount_presence::protocol::{Checkpoint, Journal};
 use parking_lot::Mutex;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, timeout_at};
@@ -62,6 +64,8 @@ const FULL_WARNING_INTERVAL: Duration = Duration::from_mins(1);
 /// The maximum number of callers that share one sync.
 const MAX_WAITERS: usize = 16_384;
 
+const FULL_QUEUE_RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
 /// A valid data file, as loaded or created at startup.
 pub(crate) struct DataFile {
     pub(super) storage: Box<dyn DiskStorage>,
@@ -91,8 +95,12 @@ impl DiskHandle {
         if self.is_finalized.load(Ordering::Acquire) {
             return Ok(());
         }
-        let (waiter, saved) = oneshot::channel();
-        drop(self.requests.send(waiter).await);
+        let (mut waiter, saved) = oneshot::channel();
+        // `send` would reserve places for callers that are no longer polled.
+        while let Err(TrySendError::Full(unsent)) = self.requests.try_send(waiter) {
+            waiter = unsent;
+            sleep(FULL_QUEUE_RETRY_INTERVAL).await;
+        }
         saved.await.unwrap_or_else(|_| {
             Err("the node stopped before its data file was up to date".to_owned())
         })

@@ -14,4 +14,5 @@ mod players;
 mod redis_clients;
 mod seeds;
 mod simulator;
+mod unpolled_calls;
 mod whole_game;
