@@ -16,8 +16,8 @@ const ONSET: Duration = ms(2_000);
 const CHANGING_HOMES: Duration = ms(2_500);
 const STABLE_HOMES: Duration = ms(600);
 
-/// The longest default timeout, `home_wait`, and one `subscribe_wait`.
-const TIMEOUT: Duration = ms(12_000);
+/// The longest default timeout, that of a call to an actor, and one `subscribe_wait`.
+const TIMEOUT: Duration = ms(17_000);
 
 /// The most round trips that any call needs.
 const MAX_ROUND_TRIPS: u32 = 6;
