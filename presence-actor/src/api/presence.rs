@@ -112,8 +112,8 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// the [`Subscription`] unsubscribes.
     ///
     /// If the node already receives the topic, it returns at once. Otherwise it waits at most half
-    /// a second for a peer that sends nothing, such as a paused one, and `subscribe_wait` for a
-    /// slow one.
+    /// a second for a paused or overloaded peer, and the subscription gets a gap when that peer
+    /// confirms it. See [`subscribe_wait`](crate::Limits::subscribe_wait).
     ///
     /// # Errors
     /// [`Error::TooLarge`] for the topic, [`Error::TooMany`] subscriptions, [`Error::Closed`].

@@ -46,8 +46,9 @@ use self::maintenance::timers::ClockCheck;
 use self::monitoring::health_checks::HealthHistory;
 use self::monitoring::notices::Notices;
 use self::monitoring::slow_nodes::SlowNodes;
+pub use self::peers::PATIENCE;
 use self::peers::Peers;
-pub(crate) use self::peers::Recipients;
+pub(crate) use self::peers::{Audience, Awaited, Recipients};
 use self::replication::comparison::Comparison;
 use self::replication::incoming_ops::IncomingOps;
 pub use self::replication::lag::Lag;
@@ -74,6 +75,9 @@ use crate::types::limits::Limits;
 /// How often the shell calls [`State::work`], which processes expiry. Readers do not depend on it:
 /// they hide expired keys immediately.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Any time beyond this between two calls of [`State::work`] is a stall of the process.
+const MAX_WORK_INTERVAL: Duration = TICK_INTERVAL.saturating_add(Duration::from_millis(10));
 
 /// The complete state of one node.
 #[derive(Debug)]
@@ -296,6 +300,7 @@ impl State {
     /// Does one bounded slice of background work. Returns whether more remains.
     pub fn work(&mut self, now: WallMs) -> bool {
         self.slow_nodes.record_work(now);
+        self.update_overdue(now);
         self.work_on_backlog(now);
         self.replica.sweep_presences(self.batch_sizes.slice_entries);
         self.replica

@@ -352,6 +352,12 @@ pub enum TryAgain {
         /// The number of such nodes that are Up.
         older: usize,
     },
+    /// The turn of a caller of `try_track` did not come within `home_wait`.
+    #[error(
+        "the request for a seat was not decided in time, and took no seat; a node that admits \
+         players to this roster, or its home node, is paused, overloaded or unreachable; try again"
+    )]
+    SeatNotDecided,
 }
 
 /// The name that the manual uses for a limit. [`Error::TooMany`] keeps a former name, because

@@ -226,8 +226,10 @@ pub struct Limits {
     /// How far a peer's clock may be ahead before this node's clock stops following it. Default 60
     /// s.
     pub max_clock_skew: Duration,
-    /// How long `subscribe` waits for a slow peer to confirm. It waits at most half a second for one
-    /// that sends nothing. Default 2 s.
+    /// The longest wait of `subscribe`, `login`, `end` and similar calls for peers to confirm.
+    /// Default 2 s. Up to that, they skip a peer that has owed a confirmation for 450 ms, unless it
+    /// holds their subject. A higher value makes them wait for every reachable peer, except that
+    /// `subscribe` still skips one that sends nothing.
     pub subscribe_wait: Duration,
     /// The former name of [`max_atomic_calls`](Self::max_atomic_calls).
     #[doc(hidden)]
@@ -265,6 +267,14 @@ pub struct Limits {
 }
 
 impl Limits {
+    const DEFAULT_SUBSCRIBE_WAIT: Duration = Duration::from_secs(2);
+
+    /// Whoever raises `subscribe_wait` prefers a confirmation to a short wait.
+    #[doc(hidden)]
+    pub fn skips_overdue_peers(&self) -> bool {
+        self.subscribe_wait <= Self::DEFAULT_SUBSCRIBE_WAIT
+    }
+
     /// Most pending atomic commands from this node. Default 10,000.
     #[doc(alias = "max_homed_calls")]
     pub fn max_atomic_calls(&self) -> usize {
@@ -309,7 +319,7 @@ impl Default for Limits {
             max_client_memory_bytes: 512 * 1024 * 1024,
             snapshot_bytes: 4 * 1024 * 1024 * 1024,
             max_clock_skew: Duration::from_mins(1),
-            subscribe_wait: Duration::from_secs(2),
+            subscribe_wait: Self::DEFAULT_SUBSCRIBE_WAIT,
             max_homed_calls: 10_000,
             max_blocked_pops: 10_000,
             max_open_requests: 100_000,

@@ -5,12 +5,12 @@
 //! the thread that sends, `commands` the public methods, `atomic` the waits for atomic commands, and
 //! `peer_wait` those for subscriptions.
 
+mod ack_waiters;
 mod atomic;
 mod bursts;
 mod commands;
 mod loop_priority;
 mod peer_wait;
-mod replication_waiters;
 mod shared;
 
 use std::fmt;
@@ -245,7 +245,7 @@ impl ClusterPresence {
 
     async fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
         let (subscription, _) = self
-            .subscribe_as(kind, name, Delivery::Resumable, PeerWait::All)
+            .subscribe_as(kind, name, Delivery::Resumable, PeerWait::Prompt)
             .await?;
         Ok(subscription)
     }

@@ -1,32 +1,31 @@
-//! The wait of a new subscription or request handler for the peers to confirm it.
+//! The wait of a call for peers to acknowledge its writes or subscriptions.
 //!
-//! A paused peer stays Up for seconds, and must not delay players on the other nodes. The
-//! application's subscriptions therefore stop waiting for a peer that sends nothing, and get a gap
-//! when it confirms them after all. Internal ones are part of calls between healthy nodes, so they
-//! also stop waiting for a peer that has missed a short deadline, until it has caught up.
+//! A paused or saturated peer stays Up for seconds, and must not delay players on the other nodes.
+//! The core decides which peers are overdue (`protocol/peers/overdue.rs`). A subscription that has
+//! skipped one gets a gap when that peer confirms it after all.
 
 use std::time::Duration;
 
+use futures::future::join_all;
+use headcount_cluster::NodeId;
+use headcount_cluster::platform::executor;
+
 use super::Shared;
-use crate::protocol::State;
+use crate::protocol::{Audience, Awaited, State};
 use crate::pubsub::SubscriptionKind;
+use crate::types::ack::Ack;
+use crate::types::error::{Error, Result};
 
 /// Longer than a round trip between most regions.
 const RESPONSIVE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// How long a peer that owes a confirmation may send nothing before it counts as silent.
-const SILENCE_TIMEOUT: Duration = Duration::from_millis(450);
-
-/// How often a longer wait checks whether a slow peer has gone silent.
-const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(40);
-
-/// Which peers a subscription waits for.
+/// How long a call waits for the peers that do not hold its subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerWait {
-    /// All reachable peers that have not gone silent.
-    All,
-    /// Those that confirm promptly. The others still learn of the subscription before they receive
-    /// any later message from this node.
+    /// Until they are overdue, or for `subscribe_wait` if that was raised.
+    Prompt,
+    /// Briefly, whatever the settings, because this is one step of a call between healthy nodes.
+    /// The others still get what was awaited before any later message from this node.
     Responsive,
 }
 
@@ -34,8 +33,15 @@ impl PeerWait {
     /// The longest wait, given the limit `subscribe_wait`.
     pub fn timeout(self, subscribe_wait: Duration) -> Duration {
         match self {
-            Self::All => subscribe_wait,
+            Self::Prompt => subscribe_wait,
             Self::Responsive => subscribe_wait.min(RESPONSIVE_TIMEOUT),
+        }
+    }
+
+    fn audience(self) -> Audience {
+        match self {
+            Self::Prompt => Audience::Prompt,
+            Self::Responsive => Audience::Responsive,
         }
     }
 }
@@ -60,25 +66,88 @@ impl Shared {
 
     /// Waits for a limited time until peers have acknowledged an interest version.
     pub async fn wait_for_interest(&self, version: u64, wait: PeerWait) {
-        let mut time_left = wait.timeout(self.read(|state, _| state.limits().subscribe_wait));
-        let is_confirmed = |state: &State| match wait {
-            PeerWait::All => state
-                .peers
-                .have_acked_or_gone_silent(&state.replica, version),
-            PeerWait::Responsive => state.peers.have_responsive_acked(&state.replica, version),
-        };
-        let mut timeout = SILENCE_TIMEOUT.min(time_left);
-        while !self.wait_until(timeout, is_confirmed).await {
-            time_left -= timeout;
-            if time_left.is_zero() {
-                tracing::debug!(version, "not every peer confirmed a subscription in time");
-                self.write_topics(|state| state.peers.mark_interest_overdue(version));
-                self.notify_progress();
-                return;
-            }
-            self.write(|state, now| state.peers.mark_silent(version, SILENCE_TIMEOUT, now));
-            self.notify_progress();
-            timeout = SILENCE_CHECK_INTERVAL.min(time_left);
+        self.write_topics(|state| state.update_overdue(self.now()));
+        let awaited = Awaited::Interest(wait.audience());
+        if self.wait_for_acks(awaited, version, wait).await.is_err() {
+            tracing::debug!(version, "not every peer confirmed a subscription in time");
         }
+    }
+
+    /// Waits until the prompt peers have applied this node's writes so far.
+    ///
+    /// # Errors
+    /// [`Error::NotConfirmed`] after `subscribe_wait`.
+    pub async fn replicate(&self) -> Result<()> {
+        self.wait_for_writes(Audience::Prompt, PeerWait::Prompt)
+            .await
+    }
+
+    /// Like [`replicate`](Self::replicate), for a caller that continues after a timeout.
+    pub async fn wait_for_replication(&self) {
+        drop(self.replicate().await);
+    }
+
+    /// The same with [`PeerWait::Responsive`].
+    pub async fn wait_briefly_for_replication(&self) {
+        drop(
+            self.wait_for_writes(Audience::Responsive, PeerWait::Responsive)
+                .await,
+        );
+    }
+
+    /// The same, and also waits for these nodes if they are overdue.
+    pub async fn wait_for_replication_to(&self, nodes: &[NodeId]) {
+        let audiences: Vec<Audience> = self.read(|state, _| {
+            let peers = state.peers.iter();
+            let needed = peers.filter(|(_, peer)| nodes.contains(&peer.member.node));
+            needed.map(|(origin, _)| Audience::Peer(*origin)).collect()
+        });
+        let audiences = audiences.into_iter().chain([Audience::Prompt]);
+        join_all(audiences.map(|it| self.wait_for_writes(it, PeerWait::Prompt))).await;
+    }
+
+    /// The same, and also waits for all reachable peers that are overdue.
+    pub async fn wait_for_full_replication(&self) {
+        drop(self.wait_for_writes(Audience::All, PeerWait::Prompt).await);
+    }
+
+    /// Waits for all reachable peers, overdue or not, and returns whether this node's writes would
+    /// survive it. Being cut off does not count as success while a peer is still Up, or while
+    /// a required majority is missing.
+    pub async fn confirm_replication(&self) -> bool {
+        let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
+        self.request_acks();
+        let is_confirmed = |state: &State| {
+            let is_alone = || state.peers.needed_for(Ack::All) == Ok(0);
+            state.peers.is_replicated(&state.replica, seq)
+                && (state.peers.count_acked(seq) > 0 || is_alone())
+        };
+        self.wait_until(wait, is_confirmed).await && !self.read(|state, _| state.lacks_majority())
+    }
+
+    async fn wait_for_writes(&self, audience: Audience, wait: PeerWait) -> Result<()> {
+        let seq = self.read(|state, _| state.last_seq());
+        self.request_acks();
+        self.wait_for_acks(Awaited::Writes(audience), seq, wait)
+            .await
+    }
+
+    async fn wait_for_acks(&self, awaited: Awaited, position: u64, wait: PeerWait) -> Result<()> {
+        let check = |state: &State, _| {
+            let acked = || state.peers.acked_positions(&state.replica, awaited);
+            let confirmed = acked().filter(|it| *it >= position).count();
+            let wanted = acked().count();
+            if confirmed < wanted {
+                return Err(Error::NotConfirmed { confirmed, wanted });
+            }
+            Ok(())
+        };
+        let mut waiter = self.ack_waiters.register(awaited, position);
+        if self.read(check).is_ok() {
+            return Ok(());
+        }
+        let timeout = wait.timeout(self.read(|state, _| state.limits().subscribe_wait));
+        let woken = executor::timeout(timeout, waiter.woken()).await;
+        woken.or_else(|_| self.read(check))
     }
 }

@@ -18,9 +18,9 @@ use headcount_cluster::{Origin, WallClock, WallMs};
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 
+use super::ack_waiters::AckWaiters;
 use super::bursts::Bursts;
 use super::loop_priority::LoopPriority;
-use super::replication_waiters::ReplicationWaiters;
 use crate::collections::blob::Blob;
 use crate::protocol::{Recipients, State};
 use crate::replica::store::watching::presence_watches::PresenceSelector;
@@ -52,7 +52,7 @@ pub struct Shared {
     bursts: Mutex<Bursts>,
     /// Changes whenever peers may have confirmed something.
     progress: watch::Sender<()>,
-    replication_waiters: ReplicationWaiters,
+    pub(super) ack_waiters: AckWaiters,
     /// When subscribers on this node first saw each branch that a partition has left in a history,
     /// by the history's key and the branch's last message.
     pub(crate) history_branches: Mutex<BTreeMap<(Blob, MessageId), MessageId>>,
@@ -84,7 +84,7 @@ impl Shared {
             direct_writers: Mutex::default(),
             bursts: Mutex::default(),
             progress: watch::Sender::new(()),
-            replication_waiters: ReplicationWaiters::default(),
+            ack_waiters: AckWaiters::default(),
             history_branches: Mutex::default(),
             presence_feeds: Mutex::default(),
             atomic_waits: Histogram::default(),
@@ -305,9 +305,10 @@ impl Shared {
         if self.progress.receiver_count() > 0 {
             self.progress.send_replace(());
         }
-        if !self.replication_waiters.is_empty() {
-            let seq = self.read(|state, _| state.peers.replicated_through(&state.replica));
-            self.replication_waiters.wake_through(seq);
+        if !self.ack_waiters.is_empty() {
+            drop(self.read(|state, _| {
+                (self.ack_waiters).take_acked(|it| state.peers.acked_through(&state.replica, it))
+            }));
         }
     }
 
@@ -331,52 +332,10 @@ impl Shared {
 
     /// Asks the peers to acknowledge this node's writes so far.
     pub fn request_acks(&self) {
-        self.write_topics(State::request_acks);
-    }
-
-    /// Waits for at most `subscribe_wait` until every reachable, ready peer has applied this node's
-    /// writes so far.
-    pub async fn wait_for_replication(&self) {
-        // After the timeout, the caller continues all the same.
-        drop(self.replicate().await);
-    }
-
-    /// Like [`wait_for_replication`](Self::wait_for_replication), for a caller that reports a timeout.
-    ///
-    /// # Errors
-    /// [`Error::NotConfirmed`](crate::Error::NotConfirmed).
-    pub async fn replicate(&self) -> crate::Result<()> {
-        let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
-        self.request_acks();
-        let mut waiter = self.replication_waiters.register(seq);
-        let check = |state: &State, _| {
-            let applied = || state.peers.applied_in_reach(&state.replica);
-            let confirmed = applied().filter(|it| *it >= seq).count();
-            let wanted = applied().count();
-            if confirmed < wanted {
-                return Err(crate::Error::NotConfirmed { confirmed, wanted });
-            }
-            Ok(())
-        };
-        if self.read(check).is_ok() {
-            return Ok(());
-        }
-        let _ = executor::timeout(wait, waiter.woken()).await;
-        self.read(check)
-    }
-
-    /// Like [`wait_for_replication`](Self::wait_for_replication), but returns whether the writes
-    /// would survive this node. Being cut off does not count as success while a peer is still Up,
-    /// or while a required majority is missing.
-    pub async fn confirm_replication(&self) -> bool {
-        let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
-        self.request_acks();
-        let is_confirmed = |state: &State| {
-            let is_alone = || state.peers.needed_for(crate::Ack::All) == Ok(0);
-            state.peers.is_replicated(&state.replica, seq)
-                && (state.peers.count_acked(seq) > 0 || is_alone())
-        };
-        self.wait_until(wait, is_confirmed).await && !self.read(|state, _| state.lacks_majority())
+        self.write_topics(|state| {
+            state.request_acks();
+            state.update_overdue(self.now());
+        });
     }
 
     /// Waits until enough peers have confirmed, or fails with the number that confirmed in time.

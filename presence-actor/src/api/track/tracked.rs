@@ -116,9 +116,11 @@ impl Tracked {
     }
 
     /// Ends the session as a drop does, and waits until Redis or all reachable nodes have removed it.
+    /// A paused or overloaded node is [skipped](crate::Limits::subscribe_wait), and lists the session
+    /// until it has caught up.
     ///
     /// # Errors
-    /// [`Error::NotConfirmed`](crate::Error::NotConfirmed) if a reachable node has not confirmed that
+    /// [`Error::NotConfirmed`](crate::Error::NotConfirmed) if an awaited node has not confirmed that
     /// within `subscribe_wait`, [`Error::Closed`](crate::Error::Closed) if this node has stopped, and
     /// those of Redis. The session still ends, but may be listed elsewhere for a while.
     pub async fn end(self) -> Result<()> {

@@ -199,6 +199,7 @@ fn log_shortfall(node: &str, shortfall: &Shortfall) {
         TryAgain::NoAnswer
         | TryAgain::PopNotConfirmed { .. }
         | TryAgain::Overloaded
+        | TryAgain::SeatNotDecided
         | TryAgain::NotReady => {}
     }
 }

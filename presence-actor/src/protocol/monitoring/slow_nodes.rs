@@ -14,14 +14,11 @@ use headcount_cluster::{NodeId, Origin, WallMs};
 
 use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_PROBES, ProbeReply};
 use crate::protocol::peers::{MAX_WAIT_MS, Peer};
-use crate::protocol::{State, StateEvent, TICK_INTERVAL};
+use crate::protocol::{MAX_WORK_INTERVAL, State, StateEvent};
 use crate::telemetry::health::SlowCause;
 
 /// A link that delivers this much in a gossip round is busy, not slow.
 const BUSY_LINK_BYTES: usize = 256 * 1024;
-
-/// Any time beyond this between two calls of [`State::work`] is a stall of the process.
-const MAX_WORK_INTERVAL_MS: u64 = TICK_INTERVAL.as_millis() as u64 + 10;
 
 /// Gossip rounds after a primary was found starved in which its successor's load is blamed instead.
 const SUCCESSION_ROUNDS: u64 = 150;
@@ -58,7 +55,7 @@ enum OwnState {
 impl SlowNodes {
     pub(in crate::protocol) fn record_work(&mut self, now: WallMs) {
         let interval_ms = (self.last_work_at.replace(now)).map_or(0, |at| now.since_ms(at));
-        let stall_ms = interval_ms.saturating_sub(MAX_WORK_INTERVAL_MS);
+        let stall_ms = interval_ms.saturating_sub(MAX_WORK_INTERVAL.as_millis() as u64);
         self.stalled_ms = self.stalled_ms.saturating_add(stall_ms);
     }
 

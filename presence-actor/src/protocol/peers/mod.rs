@@ -3,7 +3,7 @@
 //! - `peer`: one peer and its link
 //! - `acks`: acknowledgements of operations; `fragments`: frames that exceed what a link accepts
 //! - `receipts`: acknowledgements of messages; `response_times`: how long a peer takes to respond
-//! - `progress`: which operations and subscriptions the peers have
+//! - `progress`: which operations the peers have; `overdue`: which peers a call waits for
 //! - `expected_nodes`: which nodes should be present, and the rules that count them
 //!
 //! The shell asks for peers with pending output after every frame, and in a large cluster few have
@@ -15,6 +15,7 @@ mod acks;
 mod expected_nodes;
 mod fragments;
 pub(super) mod outbox;
+mod overdue;
 mod peer;
 mod progress;
 mod receipts;
@@ -28,6 +29,9 @@ use headcount_cluster::{Member, NodeId, Origin, WallMs};
 use smallvec::SmallVec;
 
 pub(crate) use self::fragments::Fragments;
+pub use self::overdue::PATIENCE;
+use self::overdue::RequestLog;
+pub(crate) use self::overdue::{Audience, Awaited};
 pub(crate) use self::peer::{
     CompareRequest, FIRST_LINK_ROUNDS, Handshake, LINK_PROTOCOL_WITH_TOOLS, OutgoingSnapshot, Peer,
     Repair, SendTurn, ServedSnapshot,
@@ -66,6 +70,7 @@ pub(crate) struct Peers {
     suspicions: u64,
     /// The last local operation for which acknowledgements were requested.
     requested_acks: Option<(Origin, u64)>,
+    requests: RequestLog,
     dirty: DirtyPeers,
     /// Whether there may be frames to send, besides those for `recipients`.
     has_output: bool,
@@ -236,7 +241,6 @@ impl Peers {
         };
         peer.link.last_frame_at = now;
         peer.link.received_bytes = peer.link.received_bytes.saturating_add(bytes);
-        peer.link.is_silent = false;
         true
     }
 

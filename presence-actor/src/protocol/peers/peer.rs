@@ -7,6 +7,7 @@ use headcount_cluster::{Member, Origin, WallMs};
 
 use super::Fragments;
 use super::acks::LinkAcks;
+use super::overdue::Promptness;
 use super::receipts::Receipts;
 use super::response_times::ResponseTimes;
 use crate::collections::blob::Blob;
@@ -100,6 +101,7 @@ pub(crate) struct Peer {
     /// What it last reported about Raft.
     pub(crate) status: Option<Status>,
     pub(crate) response_times: ResponseTimes,
+    pub(super) promptness: Promptness,
     /// Why it finds this node slow, as of its last probe.
     pub(crate) verdict_on_me: Option<SlowCause>,
     /// Why it is slow, as it has announced itself.
@@ -160,10 +162,6 @@ pub(crate) struct PeerLink {
     pub(crate) received_bytes: usize,
     /// When the unanswered probe was sent.
     pub(crate) probed_at: Option<WallMs>,
-    /// Whether the peer has sent nothing since a subscription gave up waiting for it.
-    pub(crate) is_silent: bool,
-    /// The latest interest version whose wait has timed out. The peer lags until it acknowledges it.
-    pub(crate) interest_overdue: u64,
     /// Whether it has been reported that messages are too long for the peer.
     pub(crate) reported_too_long: bool,
     /// The parts of a large message received so far.
@@ -243,6 +241,7 @@ impl Peer {
             has_ended: false,
             status: None,
             response_times: ResponseTimes::default(),
+            promptness: Promptness::default(),
             verdict_on_me: None,
             slow_cause: None,
             redis_role: RedisRole::default(),

@@ -1,10 +1,8 @@
-//! Progress of the peers: which operations and subscriptions they are known to have.
+//! Progress of the peers: which operations they are known to have.
 
-use std::time::Duration;
+use headcount_cluster::Origin;
 
-use headcount_cluster::{Origin, WallMs};
-
-use super::{Peer, Peers};
+use super::{Audience, Awaited, Peer, Peers};
 use crate::format::atomic::Dot;
 use crate::format::wire::WireVector;
 use crate::protocol::Replica;
@@ -52,46 +50,7 @@ impl Peers {
 
     /// Whether every ready peer in reach has applied this node's operations up to `seq`.
     pub(crate) fn is_replicated(&self, replica: &Replica, seq: u64) -> bool {
-        self.replicated_through(replica) >= seq
-    }
-
-    /// The last of this node's operations that [is replicated](Self::is_replicated).
-    pub(crate) fn replicated_through(&self, replica: &Replica) -> u64 {
-        self.applied_in_reach(replica).min().unwrap_or(u64::MAX)
-    }
-
-    /// For each ready peer in reach, the last of this node's operations that it has applied.
-    pub(crate) fn applied_in_reach(&self, replica: &Replica) -> impl Iterator<Item = u64> {
-        let ready = self.reachable(replica).filter(|peer| peer.ready);
-        ready.map(|peer| peer.applied)
-    }
-
-    /// Whether every reachable peer has acknowledged an interest version, or is known to lag.
-    pub(crate) fn have_responsive_acked(&self, replica: &Replica, version: u64) -> bool {
-        self.reachable(replica).all(|peer| {
-            peer.has_acked_interest(version)
-                || peer.link.is_silent
-                || !peer.has_acked_interest(peer.link.interest_overdue)
-        })
-    }
-
-    pub(crate) fn have_acked_or_gone_silent(&self, replica: &Replica, version: u64) -> bool {
-        self.reachable(replica)
-            .all(|peer| peer.has_acked_interest(version) || peer.link.is_silent)
-    }
-
-    /// Marks the peers that lack an interest version, and have sent nothing for `timeout`.
-    pub(crate) fn mark_silent(&mut self, version: u64, timeout: Duration, now: WallMs) {
-        for peer in self.values_mut() {
-            let silence = Duration::from_millis(now.since_ms(peer.link.last_frame_at));
-            peer.link.is_silent |= !peer.has_acked_interest(version) && silence >= timeout;
-        }
-    }
-
-    pub(crate) fn mark_interest_overdue(&mut self, version: u64) {
-        for peer in self.values_mut() {
-            peer.link.interest_overdue = peer.link.interest_overdue.max(version);
-        }
+        self.acked_through(replica, Awaited::Writes(Audience::All)) >= seq
     }
 
     /// This node's full vector, in the form that a peer needs to serve a pull.

@@ -103,6 +103,11 @@ impl ResponseTimes {
         }
     }
 
+    /// The shortest round trip, or [`MAX_DISTANCE`] before the first.
+    pub(crate) fn distance(&self) -> Duration {
+        Duration::from_millis(self.distance_ms)
+    }
+
     pub(crate) fn average_ms(&self) -> u64 {
         self.weighted_ms / AVERAGE_ROUNDS
     }

@@ -1,9 +1,56 @@
 //! Replication progress: which peers have applied this node's writes.
 
+use std::time::Duration;
+
+use headcount_cluster::{NodeId, Origin, WallMs};
+
 use crate::protocol::State;
 use crate::protocol::peers::Peer;
 
 impl State {
+    /// The peers that are Up and overdue, were so recently, or are slow or excluded. Empty if most
+    /// nodes seem overdue. Only a peer that was asked for an acknowledgement can be overdue.
+    pub fn lagging_nodes(&self) -> Vec<NodeId> {
+        let peers = &self.peers;
+        (peers.values())
+            .filter(|peer| peer.up && peers.is_lagging(peer) && !peers.are_most_overdue())
+            .map(|peer| peer.member.node.clone())
+            .collect()
+    }
+
+    /// How long a call that does not need a node may wait for its reply. `None` if calls do not skip
+    /// overdue peers, this node seems to be cut off, or that one is not a peer.
+    pub fn patience_for(&self, node: &NodeId) -> Option<Duration> {
+        let peers = &self.peers;
+        let is_prompt =
+            |peer: &Peer| peer.is_reachable(self.uptime.round()) && !peers.is_overdue(peer);
+        let running = || {
+            (peers.counted()).filter(|peer| peer.up || !(peer.is_presumed_dead || peer.has_ended))
+        };
+        let is_cut_off = 2 * running().filter(|it| !is_prompt(it)).count() > running().count() + 1;
+        let peer = peers.values().find(|peer| peer.member.node == *node)?;
+        let patience = if is_prompt(peer) {
+            peers.patience(peer)
+        } else {
+            Duration::ZERO
+        };
+        (peers.skips_overdue(&self.replica) && !is_cut_off).then_some(patience)
+    }
+
+    /// For each ready peer, Up or Down: the last of this node's operations that it has confirmed,
+    /// and whether it is reachable.
+    pub fn confirmations(&self) -> impl Iterator<Item = (Origin, u64, bool)> {
+        let round = self.replica.uptime.round();
+        let ready = self.peers.counted().filter(|peer| peer.ready);
+        ready.map(move |peer| (peer.member.origin(), peer.applied, peer.is_reachable(round)))
+    }
+
+    pub(crate) fn update_overdue(&mut self, now: WallMs) {
+        let interest_version = self.pubsub.interest_version();
+        self.peers
+            .update_overdue(&self.replica, interest_version, now);
+    }
+
     /// Whether a reachable peer is older than 0.1.3. As a home node, it does not make a caller wait
     /// for the writes of the key's previous caller.
     pub fn has_peer_without_causality(&self) -> bool {

@@ -112,6 +112,14 @@ impl Replica {
             .map(VisibleValue::to_bytes))
     }
 
+    /// A field's concurrent values, including those that are hidden because their owner is Down.
+    pub fn stored_values(&self, key: &[u8], field: &[u8]) -> Vec<Bytes> {
+        let fields = self.keyspace.keys.get(key).and_then(KeyState::hash);
+        let register = fields.and_then(|it| it.registers.get(field));
+        let entries = register.into_iter().flat_map(|it| it.entries.iter());
+        entries.map(|it| it.read_alone().to_bytes()).collect()
+    }
+
     /// `HGETALL key`.
     pub fn hgetall(&self, key: &[u8], now: WallMs) -> Result<Vec<(Bytes, Bytes)>> {
         let entries = self

@@ -183,6 +183,12 @@ impl Replica {
             .is_some_and(|set| set.contains(member, &self.origins)))
     }
 
+    /// Whether a set has a member, even one that is hidden because its owner is Down.
+    pub fn has_stored_member(&self, key: &[u8], member: &[u8]) -> bool {
+        let set = self.keyspace.keys.get(key).and_then(|it| it.set());
+        set.is_some_and(|set| set.entries.get(member).is_some())
+    }
+
     /// `SCARD key`.
     pub fn scard(&self, key: &[u8], now: WallMs) -> Result<usize> {
         Ok(self

@@ -185,7 +185,7 @@ impl Drop for Lock {
 
 async fn release(services: &NodeServices, key: &str, value: &str) {
     // Home nodes older than 0.1.3 do not make the next holder wait for this holder's writes.
-    services.store.wait_for_replication().await;
+    services.store.wait_for_full_replication().await;
     let (store, mut backoff) = (&services.store, RETRY_BACKOFF);
     while has_value(services, key, value)
         && (store

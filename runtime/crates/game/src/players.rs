@@ -4,7 +4,7 @@
 //! Fields sort by login time, and a login sorts after all sessions that its node has seen. The
 //! greatest field is the current session, so all nodes agree on it without an atomic command. A
 //! login returns only after the other nodes have applied it, so a login that starts later sorts
-//! later, regardless of clocks.
+//! later, regardless of clocks. Only on a node that was skipped as overdue do the clocks decide.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -67,7 +67,8 @@ impl Players {
 
     /// Starts a session, and ends the account's earlier session on any node. `status` is what
     /// friends see. Returns once the node is ready and all reachable nodes know of the login. It
-    /// waits at most [`subscribe_wait`](headcount_presence::Limits::subscribe_wait) for an unresponsive node.
+    /// skips a paused or overloaded node after half a second, unless that has the earlier session:
+    /// then it waits for at most [`subscribe_wait`](headcount_presence::Limits::subscribe_wait).
     ///
     /// Of several concurrent logins exactly one remains. The others return a session that has
     /// ended.
@@ -94,6 +95,7 @@ impl Players {
         let latest = latest.and_then(|(field, _)| login_time(&field));
         let now = services.store.now().0;
         let time = latest.map_or(now, |latest| now.max(latest.saturating_add(1)));
+        let earlier_nodes = services.store.read(|view| view.owners(key.as_bytes()));
         let session = PlayerSession {
             store: services.store.session(),
             key,
@@ -103,7 +105,7 @@ impl Players {
         };
         session.store.hset(&session.key, &session.field, status)?;
         session.remove_earlier()?;
-        services.store.wait_for_replication().await;
+        services.store.wait_for_replication_to(&earlier_nodes).await;
         // Concurrent logins may have arrived since.
         session.remove_earlier()?;
         Ok(session)

@@ -124,12 +124,16 @@ impl Store {
     /// Waits for a limited time until the peers know of the subscriptions to these topics.
     pub(crate) async fn confirm_subscriptions(&self, kind: SubscriptionKind, topics: &[Vec<u8>]) {
         self.0
-            .confirm_subscriptions(kind, topics, PeerWait::All)
+            .confirm_subscriptions(kind, topics, PeerWait::Prompt)
             .await;
     }
 
     pub(crate) async fn wait_for_replication(&self) {
         self.0.wait_for_replication().await;
+    }
+
+    pub(crate) async fn wait_for_full_replication(&self) {
+        self.0.wait_for_full_replication().await;
     }
 }
 

@@ -116,7 +116,7 @@ impl Requests {
         Self {
             dispatcher: Arc::clone(dispatcher),
             within: DEFAULT_TIMEOUT,
-            peer_wait: PeerWait::All,
+            peer_wait: PeerWait::Prompt,
             delivery: Delivery::Transient,
         }
     }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use headcount_cluster::{ClusterEvent, GoneReason};
 use proptest::prelude::*;
@@ -477,14 +476,7 @@ fn a_subscription_that_stops_waiting_for_a_silent_peer_gets_a_gap() {
     let (mut world, old) = subscribed();
     let (kind, names) = (SubscriptionKind::Topic, || [&b"new"[..]].into_iter());
     let (new, waiting) = (world.subscribe(1, "new"), world.subscribe(1, "waiting"));
-    let timeout = Duration::from_millis(450);
     let node = &mut world.nodes[1];
-    let version = node.pubsub.pending_version(kind, names()).unwrap();
-    node.peers.mark_silent(version, timeout, world.now);
-    assert!(!node.peers.have_acked_or_gone_silent(&node.replica, version));
-    let later = world.now.plus_ms(450);
-    node.peers.mark_silent(version, timeout, later);
-    assert!(node.peers.have_acked_or_gone_silent(&node.replica, version));
     node.pubsub.end_wait(&node.peers, kind, names(), world.now);
     assert_eq!(node.pubsub.pending_version(kind, names()), None);
     world.settle();

@@ -297,7 +297,7 @@ impl Committer {
         let (new, evicted) = record.extended(total, &added);
         receipts.add(evicted)?;
         if !evicted.is_empty() && has_old_peer() {
-            store.wait_for_replication().await;
+            store.wait_for_full_replication().await;
         }
         let is_committed = store
             .compare_and_set(&self.key, stored.as_deref(), Some(&new))

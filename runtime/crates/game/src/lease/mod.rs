@@ -24,7 +24,6 @@ use std::time::Duration;
 use headcount_cluster::platform::executor::{sleep, timeout, timeout_at};
 pub(crate) use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_cluster::{Member, MemberDetails, NodeId, Origin};
-use headcount_presence::internal::WriteMark;
 use headcount_presence::{Change, ClusterPresence, Error, HomeRequires};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -37,16 +36,13 @@ use self::side::SideHistory;
 pub use self::threads::Threads;
 use self::topology::Topology;
 use crate::copies::CopyStore;
-use crate::store::{Store, View};
+use crate::store::Store;
 use headcount_rpc::{Dispatcher, IncomingRequest, ReceiverEvent, Serving};
 
 /// How long a leaving node waits for its actors to move, beyond the time that their handlers get.
 /// `RELEASE_TIMEOUT` then bounds the lease release.
 const HANDOVER_MARGIN: Duration = Duration::from_secs(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long a peer may take to confirm a write before it counts as lagging.
-const LAG_TIMEOUT: Duration = Duration::from_millis(100);
 
 type SharedInstances = BTreeMap<(TypeId, String), Weak<dyn Any + Send + Sync>>;
 
@@ -88,8 +84,6 @@ pub struct NodeServices {
     pub zone: Option<String>,
     topology: Mutex<Arc<Topology>>,
     pub(crate) side: Mutex<SideHistory>,
-    /// The latest writes that a peer has not confirmed within [`LAG_TIMEOUT`].
-    overdue_writes: Mutex<Option<WriteMark>>,
     initial_origin: Origin,
     next_token: AtomicU64,
     instances: Mutex<SharedInstances>,
@@ -127,7 +121,6 @@ impl NodeServices {
             locks: Mutex::default(),
             actor_count: AtomicUsize::new(0),
             snapshot_bytes: AtomicU64::new(0),
-            overdue_writes: Mutex::default(),
             initial_origin: me.origin(),
             next_token: AtomicU64::new(1),
             instances: Mutex::default(),
@@ -210,25 +203,6 @@ impl NodeServices {
                 }
                 instance
             })
-    }
-
-    /// Waits briefly until the peers have this node's writes. It skips those that still lack the
-    /// writes of an earlier wait, so a paused node delays only the first.
-    pub(crate) async fn replicate_to_responsive_peers(&self) {
-        let writes = self.store.mark_writes();
-        let overdue = self.overdue_writes.lock().clone();
-        let have_caught_up = |view: View<'_>| {
-            (overdue.as_ref())
-                .is_some_and(|it| view.count_replicas(&writes) >= view.count_replicas(it))
-        };
-        let is_in_time = tokio::select! {
-            biased;
-            () = self.store.wait_for_replication() => true,
-            is_in_time = self.store.wait_for_peers(LAG_TIMEOUT, have_caught_up) => is_in_time,
-        };
-        if !is_in_time {
-            *self.overdue_writes.lock() = Some(writes);
-        }
     }
 
     /// Waits until the node has loaded the cluster's data. Returns false if it leaves or stops

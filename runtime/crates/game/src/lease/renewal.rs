@@ -218,7 +218,7 @@ impl NodeServices {
             return;
         };
         // Writes made under the lease must reach the next holders first.
-        self.store.wait_for_replication().await;
+        self.store.wait_for_full_replication().await;
         // Retry, because a renewal may be in flight.
         while self
             .revoke_lease(&term.name, self.lease_value(&term.name))

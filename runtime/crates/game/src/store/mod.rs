@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use headcount_cluster::{NodeId, Origin, WallMs};
-use headcount_presence::internal::{Isolation, LiveIndex, LoginChanges, WriteMark};
+use headcount_presence::internal::{Isolation, LiveIndex, LoginChanges};
 use headcount_presence::{
     Arg, Args, ClusterPresence, Error, Presence as _, Subscription, Ttl, Values, Watch,
     Watching as _,
@@ -178,33 +178,29 @@ impl Store {
         self.0.compare_and_set_ex(key, expected, new, seconds).await
     }
 
-    /// Waits for at most `subscribe_wait` until every reachable, ready peer has this node's writes.
+    /// Waits for at most `subscribe_wait` until the prompt peers have this node's writes.
     pub(crate) async fn wait_for_replication(&self) {
         self.0.shared().wait_for_replication().await;
     }
 
-    /// Like [`wait_for_replication`](Self::wait_for_replication), but returns whether the writes
-    /// would survive this node.
+    /// The same for a fraction of a second, whatever the settings.
+    pub(crate) async fn wait_briefly_for_replication(&self) {
+        self.0.shared().wait_briefly_for_replication().await;
+    }
+
+    /// Also waits for these nodes if they are overdue.
+    pub(crate) async fn wait_for_replication_to(&self, nodes: &[NodeId]) {
+        self.0.shared().wait_for_replication_to(nodes).await;
+    }
+
+    /// Also waits for all reachable peers that are overdue.
+    pub(crate) async fn wait_for_full_replication(&self) {
+        self.0.shared().wait_for_full_replication().await;
+    }
+
+    /// Waits for all reachable peers, and returns whether the writes would survive this node.
     pub(crate) async fn confirm_replication(&self) -> bool {
         self.0.shared().confirm_replication().await
-    }
-
-    /// Marks this node's writes so far, and asks the peers to confirm them.
-    pub(crate) fn mark_writes(&self) -> WriteMark {
-        self.0.shared().write(|state, _| state.mark_writes())
-    }
-
-    /// Waits for at most `timeout` until a condition on the peers' confirmations holds. Returns
-    /// whether it does.
-    pub(crate) async fn wait_for_peers(
-        &self,
-        timeout: Duration,
-        condition: impl Fn(View<'_>) -> bool,
-    ) -> bool {
-        let shared = self.0.shared();
-        let now = shared.now();
-        let holds = shared.wait_until(timeout, |state| condition(View::new(state, now)));
-        holds.await
     }
 
     /// Publishes a transient message: an event of an actor must not follow those of its successor.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin, WallMs};
-use headcount_presence::internal::{Table, WriteMark};
+use headcount_presence::internal::Table;
 use headcount_presence::protocol::State;
-use headcount_presence::{Error, Limits, Owner};
+use headcount_presence::{Error, InspectLimits, Limits, Owner};
 
 /// The replica, and what the node knows of the cluster, at one instant.
 #[derive(Clone, Copy)]
@@ -54,11 +54,21 @@ impl<'a> View<'a> {
         self.state.replica.check_memory().is_ok()
     }
 
+    /// The nodes that own a visible entry of a key.
+    pub(crate) fn owners(self, key: &[u8]) -> Vec<NodeId> {
+        let limits = InspectLimits {
+            items: usize::MAX,
+            bytes: 0,
+        };
+        let info = self.state.inspect(key, limits, self.now);
+        let items = info.into_iter().flat_map(|it| it.items);
+        items.flat_map(|it| it.owners).collect()
+    }
+
     getters! {
         // This node
         origin() -> Origin;
         limits() -> &'a Limits;
-        count_replicas(writes: &WriteMark) -> usize;
         memory_bytes() -> usize;
         is_closed() -> bool;
         is_incomplete() -> bool;
@@ -66,6 +76,7 @@ impl<'a> View<'a> {
         // Membership and partitions
         has_peer_before_0_1_4() -> bool;
         running_nodes() -> BTreeSet<NodeId>;
+        lagging_nodes() -> Vec<NodeId>;
         linked_peers() -> Vec<Origin>;
         is_linked(node: &NodeId) -> Option<bool>;
         has_crashed(origin: Origin) -> bool;

@@ -170,7 +170,7 @@ impl RedisTransport {
                 backend,
             )
             .await;
-        match listening.and(transport.announce(PeerWait::All).await) {
+        match listening.and(transport.announce(PeerWait::Prompt).await) {
             Ok(()) => {}
             // Not fatal: an ACL may restrict topics, and a node without rooms or requests does not
             // need these.
@@ -200,7 +200,7 @@ impl RedisTransport {
                 // The node may have been forgotten after a long silence, so exchange served names
                 // again.
                 MemberState::Up if !is_known && node != transport.me => {
-                    drop(transport.announce(PeerWait::All).await);
+                    drop(transport.announce(PeerWait::Prompt).await);
                 }
                 _ => {}
             }

@@ -70,7 +70,7 @@ fn flush(session: &mut Session, args: Args<'_>, databases: Vec<Database>) -> Res
 }
 
 async fn announce(server: &ServerState, phase: &Phase) {
-    server.store.wait_for_replication().await;
+    server.store.wait_for_full_replication().await;
     let requests = server.requests.clone().timeout(COPY_TIMEOUT);
     // This fails only if the node is stopping or overloaded.
     let failures = match requests.ask_all::<()>(REQUEST_NAME, phase) {

@@ -557,7 +557,7 @@ impl ActorHost {
         is_saved: bool,
     ) -> ReconcileResult {
         // The next host must have the snapshot before it sees the released claim.
-        self.kind.services.store.wait_for_replication().await;
+        self.kind.services.store.wait_for_full_replication().await;
         let is_released = self
             .kind
             .swap_claim(

@@ -111,7 +111,7 @@ impl FailureRecord {
         store.expire(&key, SNAPSHOT_TTL_SECONDS)?;
         // A host that sees the id as free must also see the record, or it would create a blank
         // actor.
-        store.wait_for_replication().await;
+        store.wait_for_full_replication().await;
         let is_replaced = kind.swap_claim(id, Some(claim), None).await?;
         if !is_replaced {
             store.persist(&key)?;
@@ -205,7 +205,7 @@ pub async fn restart(
     let latest = keep_alarm(&latest, &stored).map_or(latest, Into::into);
     kind.write_snapshot(&claim, &latest)?;
     kind.forget_crashes(&claim)?;
-    store.wait_for_replication().await;
+    store.wait_for_full_replication().await;
     if !kind.swap_claim(id, None, Some(&claim)).await? {
         return Err(ActorError::invalid(format!(
             "an actor {id:?} exists: it has just been restarted, or was created by a host of an \

@@ -70,7 +70,7 @@ pub(in crate::matchmaking) async fn poll(
         record.run(submission, pool).await;
     });
     // The client's next command may reach another node.
-    kind.services.replicate_to_responsive_peers().await;
+    kind.services.store.wait_briefly_for_replication().await;
     Ok(queued)
 }
 

@@ -57,7 +57,7 @@ pub(in crate::matchmaking) async fn register(
         write_registers(kind, request)?;
         request.is_tentative = false;
         // If a node does not confirm in time, the matchmaker's own check covers its tickets.
-        kind.services.store.confirm_replication().await;
+        kind.services.store.wait_for_replication().await;
     }
     Ok(())
 }

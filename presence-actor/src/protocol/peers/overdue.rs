@@ -1,0 +1,213 @@
+//! Overdue peers: the one rule that decides which peers a call waits for.
+//!
+//! A call waits for the nodes that hold its subject, and for others only until they are *overdue*:
+//! until they have owed the acknowledgement of a write or a subscription for [`PATIENCE`]. Other
+//! frames are no excuse, because a saturated node sends many. The time runs from the oldest request
+//! that a peer has not answered, across its links, so a pause costs all calls one shared wait.
+//!
+//! The verdict is local and needs no agreement, so it must never choose a home node or confirm
+//! durability. A skipped peer still gets everything, in order.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use headcount_cluster::{Origin, WallMs};
+
+use super::{Peer, Peers};
+use crate::protocol::{MAX_WORK_INTERVAL, Replica};
+
+/// How long a peer may owe an acknowledgement. It exceeds a round trip between most regions.
+pub const PATIENCE: Duration = Duration::from_millis(450);
+
+/// The same for a lagging peer, beyond its shortest round trip. A starved process catches up between
+/// its stalls, and each would otherwise cost a full wait.
+const LAGGING_PATIENCE: Duration = Duration::from_millis(50);
+
+/// How long a peer counts as lagging after it has exceeded [`PATIENCE`].
+const LAGGING_TIME: Duration = Duration::from_secs(5);
+
+/// Which of the reachable peers a call waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Audience {
+    All,
+    /// This one, even if it is overdue.
+    Peer(Origin),
+    /// Those that are not overdue, if this node [skips](Peers::skips_overdue) the others.
+    Prompt,
+    /// Those that are not overdue, in any case.
+    Responsive,
+}
+
+/// Which acknowledgements a call waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Awaited {
+    /// Those of this node's operations, by sequence number. Only ready peers owe them.
+    Writes(Audience),
+    /// Those of its subscriptions, by interest version.
+    Interest(Audience),
+}
+
+/// What this node has asked its peers to acknowledge, and when.
+#[derive(Debug, Default)]
+pub(super) struct RequestLog {
+    /// The clock of this module: the time for which this process has run, without its own stalls.
+    running: Duration,
+    updated_at: WallMs,
+    latest: Request,
+    /// The requests that a peer may not have answered, at most one for each millisecond. Of those
+    /// that are older than [`PATIENCE`], only the last is kept.
+    open: VecDeque<(Duration, Request)>,
+    are_most_overdue: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Request {
+    seq: u64,
+    interest_version: u64,
+}
+
+/// How promptly one peer acknowledges. Points in time are those of [`RequestLog::running`].
+#[derive(Debug, Default)]
+pub(super) struct Promptness {
+    /// When it was first asked. A new peer has not owed the earlier requests.
+    first_asked_at: Option<Duration>,
+    owed_for: Duration,
+    lags_until: Duration,
+}
+
+impl Peers {
+    /// The position up to which all awaited peers have acknowledged.
+    pub(crate) fn acked_through(&self, replica: &Replica, awaited: Awaited) -> u64 {
+        let positions = self.acked_positions(replica, awaited);
+        positions.min().unwrap_or(u64::MAX)
+    }
+
+    /// For each awaited peer, the position up to which it has acknowledged.
+    pub(crate) fn acked_positions(
+        &self,
+        replica: &Replica,
+        awaited: Awaited,
+    ) -> impl Iterator<Item = u64> {
+        let includes = move |audience: Audience, peer: &Peer| match audience {
+            Audience::All => true,
+            Audience::Peer(origin) => peer.member.origin() == origin,
+            Audience::Prompt => !(self.is_overdue(peer) && self.skips_overdue(replica)),
+            Audience::Responsive => !self.is_overdue(peer),
+        };
+        self.reachable(replica)
+            .filter_map(move |peer| match awaited {
+                Awaited::Writes(audience) => {
+                    (peer.ready && includes(audience, peer)).then_some(peer.applied)
+                }
+                Awaited::Interest(audience) => (includes(audience, peer)
+                    && !self.seems_paused(peer))
+                .then_some(peer.interest_acked.unwrap_or(0)),
+            })
+    }
+
+    /// Whether calls skip overdue peers. If most nodes seem overdue, this one is probably at fault.
+    pub(crate) fn skips_overdue(&self, replica: &Replica) -> bool {
+        replica.limits.skips_overdue_peers() && !self.are_most_overdue()
+    }
+
+    pub(crate) fn are_most_overdue(&self) -> bool {
+        self.requests.are_most_overdue
+    }
+
+    pub(crate) fn is_overdue(&self, peer: &Peer) -> bool {
+        let owed_for = peer.promptness.owed_for;
+        !owed_for.is_zero() && owed_for >= self.patience(peer)
+    }
+
+    /// How long a peer may owe an acknowledgement.
+    pub(crate) fn patience(&self, peer: &Peer) -> Duration {
+        if self.is_lagging(peer) {
+            LAGGING_PATIENCE + peer.response_times.distance()
+        } else {
+            PATIENCE
+        }
+    }
+
+    /// Whether a peer is slow or excluded, or is or has recently been overdue.
+    pub(crate) fn is_lagging(&self, peer: &Peer) -> bool {
+        self.requests.running < peer.promptness.lags_until
+            || peer.slow_cause.is_some()
+            || self.is_excluded(peer.member.origin())
+    }
+
+    /// Whether an overdue peer sends nothing at all. No subscription waits for it, whatever the
+    /// settings, because it would only delay the gap.
+    fn seems_paused(&self, peer: &Peer) -> bool {
+        let silent_ms = self.requests.updated_at.since_ms(peer.link.last_frame_at);
+        Duration::from_millis(silent_ms).min(peer.promptness.owed_for) >= PATIENCE
+    }
+
+    /// Records new requests, and measures for how long each peer has owed an answer.
+    pub(crate) fn update_overdue(&mut self, replica: &Replica, interest_version: u64, now: WallMs) {
+        let requested = self.requested_acks.filter(|it| it.0 == replica.origin());
+        let request = Request {
+            seq: requested.map_or(0, |(_, seq)| seq),
+            interest_version,
+        };
+        let log = &mut self.requests;
+        log.record(request, now);
+        if log.open.is_empty() {
+            return;
+        }
+        let mut is_answered = true;
+        for peer in self.by_origin.values_mut() {
+            let asked_at = log.oldest_unanswered(peer);
+            is_answered &= asked_at.is_none();
+            peer.promptness.update(asked_at, log.running);
+        }
+        if is_answered {
+            log.open.clear();
+        }
+        let overdue = self.counted().filter(|it| it.up && self.is_overdue(it));
+        self.requests.are_most_overdue = 2 * overdue.count() > self.up_count();
+        if self.are_most_overdue() {
+            for peer in self.by_origin.values_mut() {
+                peer.promptness.lags_until = Duration::ZERO;
+            }
+        }
+    }
+}
+
+impl RequestLog {
+    fn record(&mut self, request: Request, now: WallMs) {
+        let elapsed_ms = now.since_ms(std::mem::replace(&mut self.updated_at, now));
+        self.running += Duration::from_millis(elapsed_ms).min(MAX_WORK_INTERVAL);
+        if request != self.latest {
+            if request.seq < self.latest.seq {
+                // A new incarnation numbers its writes from the start.
+                self.open.clear();
+            }
+            self.latest = request;
+            self.open.pop_back_if(|(at, _)| *at == self.running);
+            self.open.push_back((self.running, request));
+        }
+        while (self.open.get(1)).is_some_and(|(at, _)| *at + PATIENCE <= self.running) {
+            self.open.pop_front();
+        }
+    }
+
+    /// When the oldest request that a peer has not answered was made.
+    fn oldest_unanswered(&self, peer: &Peer) -> Option<Duration> {
+        let answered = self.open.partition_point(|(_, request)| {
+            (peer.applied >= request.seq || !peer.ready)
+                && peer.has_acked_interest(request.interest_version)
+        });
+        self.open.get(answered).map(|(at, _)| *at)
+    }
+}
+
+impl Promptness {
+    fn update(&mut self, asked_at: Option<Duration>, now: Duration) {
+        let first_asked_at = *self.first_asked_at.get_or_insert(now);
+        self.owed_for = now.saturating_sub(asked_at.unwrap_or(now).max(first_asked_at));
+        // The shorter patience must not prolong itself, or jitter would keep a healthy peer lagging.
+        if self.owed_for >= PATIENCE {
+            self.lags_until = now + LAGGING_TIME;
+        }
+    }
+}
