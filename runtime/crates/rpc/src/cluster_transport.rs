@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use headcount_cluster::platform::executor;
 use headcount_cluster::{NodeId, Origin, WallMs};
 use headcount_presence::Error;
 use headcount_presence::api::handle::{PeerWait, Shared};
@@ -56,6 +57,13 @@ impl Transport for ClusterTransport {
     fn route(&self, topic: &[u8]) -> Vec<Route> {
         let now = self.0.now();
         self.0.write_topics(|state| state.route_message(topic, now))
+    }
+
+    fn wait_until_overdue<'a>(&'a self, node: &'a NodeId) -> BoxFuture<'a, ()> {
+        match self.0.read(|state, _| state.patience_for(node)) {
+            Some(patience) => executor::sleep(patience).boxed(),
+            None => std::future::pending().boxed(),
+        }
     }
 
     fn is_holding(&self) -> bool {

@@ -215,6 +215,11 @@ impl Dispatcher {
         self.served.read().contains_key(&topic_of(name))
     }
 
+    /// See [`Transport::wait_until_overdue`].
+    pub async fn wait_until_overdue(&self, node: &NodeId) {
+        self.transport.wait_until_overdue(node).await;
+    }
+
     /// Whether messages are held for any node.
     pub fn is_holding(&self) -> bool {
         self.transport.is_holding()

@@ -61,6 +61,10 @@ pub trait Transport: Send + Sync {
     /// The same for a resumable message that is about to be sent, including nodes that are Down.
     fn route(&self, topic: &[u8]) -> Vec<Route>;
 
+    /// Returns once a caller that has just sent a request, and can do without this node's reply,
+    /// should stop waiting for it. That may be never.
+    fn wait_until_overdue<'a>(&'a self, node: &'a NodeId) -> BoxFuture<'a, ()>;
+
     /// Whether messages are held for any node.
     fn is_holding(&self) -> bool;
 

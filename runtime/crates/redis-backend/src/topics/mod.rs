@@ -2,6 +2,7 @@
 
 mod hash_reads;
 pub(crate) mod prefix_mirror;
+mod promptness;
 pub(crate) mod pubsub;
 mod pubsub_queue;
 pub(crate) mod shared_reads;

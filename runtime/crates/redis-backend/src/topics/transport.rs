@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -25,8 +26,10 @@ use headcount_presence::pubsub::{Delivery, QueueBudget};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::promptness::Promptness;
 use crate::backend::Backend;
 use crate::connections::command_connection::RedisLink;
 use crate::connections::reply;
@@ -42,6 +45,12 @@ const BROADCAST_TOPIC: &[u8] = b"\0headcount:all:1";
 
 /// The maximum number of messages published in one pipeline.
 const MAX_PUBLISH_BATCH: usize = 256;
+
+/// How long a reply may take before its node is probed, so that most requests need no probe.
+const PROBE_DELAY: Duration = Duration::from_millis(50);
+
+/// The round of an announcement after a gap. It supersedes all others, which may have been lost.
+const ROUND_AFTER_GAP: u64 = u64::MAX;
 
 /// The header of a message. Variants are encoded by position: append, never reorder.
 #[derive(Debug, Serialize, Deserialize)]
@@ -85,6 +94,7 @@ struct Outgoing {
 struct Peer {
     origin: Origin,
     topics: BTreeSet<Vec<u8>>,
+    promptness: Promptness,
 }
 
 #[derive(Debug, Default)]
@@ -93,7 +103,7 @@ struct DiscoveryState {
     local_topics: BTreeSet<Vec<u8>>,
     peers: BTreeMap<NodeId, Peer>,
     /// The announcements that are waiting for replies, by round.
-    rounds: BTreeMap<u64, mpsc::UnboundedSender<()>>,
+    rounds: BTreeMap<u64, mpsc::UnboundedSender<NodeId>>,
     last_round: u64,
 }
 
@@ -216,17 +226,22 @@ impl RedisTransport {
     }
 
     /// Broadcasts the names that this node serves. Returns when all nodes have replied, or after
-    /// the wait's timeout.
+    /// the wait's timeout. An internal name does not wait for nodes that are overdue or have no lease.
     async fn announce(&self, wait: PeerWait) -> Result<(), Error> {
         self.backend.check_open()?;
         let (on_published, published) = oneshot::channel();
         let (reply_sender, mut replies) = mpsc::unbounded_channel();
+        let mut deadlines = BTreeMap::new();
         {
             let mut directory = self.directory.lock();
             directory.last_round += 1;
             let round = directory.last_round;
             directory.rounds.retain(|_, waiting| !waiting.is_closed());
             directory.rounds.insert(round, reply_sender);
+            for (node, peer) in &mut directory.peers {
+                peer.promptness.handle_request(round, Instant::now());
+                deadlines.extend(peer.promptness.deadline().map(|at| (node.clone(), at)));
+            }
             self.send(
                 BROADCAST_TOPIC,
                 MessageKind::Announce {
@@ -237,10 +252,19 @@ impl RedisTransport {
                 Some(on_published),
             );
         }
+        let skips = wait == PeerWait::Responsive && self.backend.limits.skips_overdue_peers();
         let all_replied = async {
             // The subscriber count includes this node.
             for _ in 1..published.await.unwrap_or(1) {
-                replies.recv().await;
+                let replied = match deadlines.values().max() {
+                    _ if !skips => replies.recv().await,
+                    Some(last) => executor::timeout_at(*last, replies.recv())
+                        .await
+                        .unwrap_or(None),
+                    None => None,
+                };
+                let Some(node) = replied else { break };
+                deadlines.remove(&node);
             }
         };
         if timeout(
@@ -255,6 +279,25 @@ impl RedisTransport {
             );
         }
         Ok(())
+    }
+
+    /// Makes sure that a node owes an answer. Returns when it is overdue, unless it is unknown.
+    fn probe(&self, node: &NodeId) -> Option<Instant> {
+        let directory = &mut *self.directory.lock();
+        let peer = directory.peers.get_mut(node)?;
+        if peer.promptness.deadline().is_none() {
+            directory.last_round += 1;
+            let round = directory.last_round;
+            peer.promptness.handle_request(round, Instant::now());
+            let topics = directory.local_topics.clone();
+            self.send(
+                &node_topic(peer.origin),
+                MessageKind::Announce { topics, round },
+                &[],
+                None,
+            );
+        }
+        peer.promptness.deadline()
     }
 
     /// Queues a message. Returns false if it was dropped.
@@ -323,7 +366,8 @@ impl RedisTransport {
                 self.reannounce(&node_topic(origin));
             }
             MessageKind::Announce { topics, round } => {
-                self.update_peer(node, Peer { origin, topics });
+                let answered = (round == ROUND_AFTER_GAP).then_some(round);
+                self.update_peer(node, origin, topics, answered);
                 if round > 0 {
                     let directory = self.directory.lock();
                     self.send(
@@ -338,10 +382,10 @@ impl RedisTransport {
                 }
             }
             MessageKind::AnnounceReply { topics, round } => {
-                self.update_peer(node, Peer { origin, topics });
+                self.update_peer(node.clone(), origin, topics, Some(round));
                 if let Some(waiting) = self.directory.lock().rounds.get(&round) {
                     // The announcement may have timed out.
-                    let _ = waiting.send(());
+                    let _ = waiting.send(node);
                 }
             }
             MessageKind::Leave => self.remove_peer(&node),
@@ -356,18 +400,38 @@ impl RedisTransport {
             topic,
             MessageKind::Announce {
                 topics: directory.local_topics.clone(),
-                round: u64::MAX,
+                round: ROUND_AFTER_GAP,
             },
             &[],
             None,
         );
     }
 
-    /// Records the topics that a node serves.
-    fn update_peer(&self, node: NodeId, peer: Peer) {
-        let origin = peer.origin;
-        let previous = self.directory.lock().peers.insert(node, peer);
-        if let Some(previous) = previous.filter(|previous| previous.origin != origin) {
+    /// Records the topics that a node serves, and the round that it has `answered`.
+    fn update_peer(
+        &self,
+        node: NodeId,
+        origin: Origin,
+        topics: BTreeSet<Vec<u8>>,
+        answered: Option<u64>,
+    ) {
+        let mut directory = self.directory.lock();
+        let mut previous = directory.peers.remove(&node);
+        let same = previous.take_if(|peer| peer.origin == origin);
+        let mut promptness = same.map(|peer| peer.promptness).unwrap_or_default();
+        if let Some(round) = answered {
+            promptness.handle_answer(round, Instant::now());
+        }
+        directory.peers.insert(
+            node,
+            Peer {
+                origin,
+                topics,
+                promptness,
+            },
+        );
+        drop(directory);
+        if let Some(previous) = previous {
             self.report_loss(previous.origin);
         }
     }
@@ -438,6 +502,16 @@ impl Transport for RedisTransport {
             is_old: false,
         };
         self.nodes(topic).into_iter().map(route).collect()
+    }
+
+    fn wait_until_overdue<'a>(&'a self, node: &'a NodeId) -> BoxFuture<'a, ()> {
+        async move {
+            executor::sleep(PROBE_DELAY).await;
+            while let Some(deadline) = self.probe(node).filter(|at| *at > Instant::now()) {
+                executor::sleep_until(deadline).await;
+            }
+        }
+        .boxed()
     }
 
     fn is_holding(&self) -> bool {
