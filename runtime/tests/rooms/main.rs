@@ -7,6 +7,7 @@
 //! - `emitter`: packets from a process that is not a node
 //! - `applications`: separate sockets and rooms in one cluster
 //! - `cleanup`: cleanup after sockets and nodes end
+//! - `isolation`: stalled callers, and unrelated servers that have crashed
 //! - `limits`: invalid input, and very many sockets and rooms
 //! - `socketio`: the adapter for `socketioxide`
 //! - `redis_storage`: the data stored in Redis
@@ -38,6 +39,7 @@ mod backend;
 mod cleanup;
 mod clients;
 mod emitter;
+mod isolation;
 mod limits;
 mod packets;
 mod queries;

@@ -3,6 +3,7 @@
 mod history;
 mod presence;
 mod requests;
+mod room_isolation;
 mod room_outages;
 mod rooms;
 mod seats;

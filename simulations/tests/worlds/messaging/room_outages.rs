@@ -53,7 +53,7 @@ fn for_each_fault(scenario: impl Fn(&mut World, Fault, &[Rooms; 3]) + Sync) {
     }
 }
 
-fn connect(world: &mut World, node: &str, rooms: &Rooms, id: &'static str) -> Socket {
+pub(super) fn connect(world: &mut World, node: &str, rooms: &Rooms, id: &'static str) -> Socket {
     let rooms = rooms.clone();
     let socket = world.on(node, async move |_| {
         let socket = rooms.connect(id, "").await.unwrap();
@@ -81,7 +81,7 @@ fn broadcast_for(world: &mut World, rooms: &Rooms, span: Duration) -> Vec<String
     sent
 }
 
-fn received(socket: &mut Socket) -> Vec<String> {
+pub(super) fn received(socket: &mut Socket) -> Vec<String> {
     let text = |event| match event {
         SocketEvent::Packet(packet) => String::from_utf8(packet.payload.to_vec()).unwrap(),
         _ => "gap".to_owned(),

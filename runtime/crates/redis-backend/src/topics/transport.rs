@@ -256,14 +256,14 @@ impl RedisTransport {
         let all_replied = async {
             // The subscriber count includes this node.
             for _ in 1..published.await.unwrap_or(1) {
-                let replied = match deadlines.values().max() {
+                let sender = match deadlines.values().max() {
                     _ if !skips => replies.recv().await,
                     Some(last) => executor::timeout_at(*last, replies.recv())
                         .await
                         .unwrap_or(None),
                     None => None,
                 };
-                let Some(node) = replied else { break };
+                let Some(node) = sender else { break };
                 deadlines.remove(&node);
             }
         };

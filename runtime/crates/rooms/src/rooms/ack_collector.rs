@@ -16,9 +16,8 @@ use futures::StreamExt as _;
 use futures::channel::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use parking_lot::Mutex;
 
-use headcount_rpc::{
-    IncomingRequest, ReceiverEvent, Replies, RequestError, RequestReceiver, envelope,
-};
+use super::command_replies::CommandReplies;
+use headcount_rpc::{IncomingRequest, ReceiverEvent, RequestError, RequestReceiver, envelope};
 
 /// Rounds numbered from here accept a node's last reply inside its final response, so that the
 /// reply and the end of the round arrive together. Nodes of version 0.1.1 count from zero and
@@ -36,7 +35,7 @@ impl AckRounds {
     /// Starts a round. `send` receives the round number and sends the command.
     pub(crate) fn start(
         self: &Arc<Self>,
-        send: impl FnOnce(u64) -> Result<Replies<Bytes>, RequestError>,
+        send: impl FnOnce(u64) -> Result<CommandReplies, RequestError>,
     ) -> Result<AckRound, RequestError> {
         let number = FIRST_INLINE_REPLY_ROUND + self.started.fetch_add(1, Ordering::Relaxed);
         let (sender, incoming) = mpsc::unbounded();
@@ -45,7 +44,6 @@ impl AckRounds {
         Ok(AckRound {
             rounds: Arc::clone(self),
             number,
-            pending_nodes: nodes.expected(),
             failed_nodes: 0,
             nodes,
             incoming,
@@ -78,13 +76,11 @@ impl AckRounds {
 }
 
 /// The encoded replies to one packet. Ends when every node has sent its final response, been lost
-/// or timed out.
+/// or skipped, or timed out.
 pub(crate) struct AckRound {
     rounds: Arc<AckRounds>,
     number: u64,
-    pub(super) nodes: Replies<Bytes>,
-    /// The number of nodes that may still send replies.
-    pending_nodes: usize,
+    pub(super) nodes: CommandReplies,
     failed_nodes: usize,
     incoming: UnboundedReceiver<Bytes>,
     buffered: VecDeque<Bytes>,
@@ -92,10 +88,8 @@ pub(crate) struct AckRound {
 
 impl AckRound {
     pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let (is_open, mut inline_replies) = (self.pending_nodes > 0, Vec::new());
-        while is_open && let Poll::Ready(Some((_, response))) = self.nodes.poll_next_unpin(context)
-        {
-            self.pending_nodes -= 1;
+        let (is_open, mut inline_replies) = (!self.nodes.has_ended(), Vec::new());
+        while is_open && let Poll::Ready(Some(response)) = self.nodes.poll_next_unpin(context) {
             // A node that has just closed the namespace has no sockets.
             self.failed_nodes += usize::from(!matches!(
                 response,
@@ -122,7 +116,7 @@ impl AckRound {
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.pending_nodes == 0 && self.buffered.is_empty()
+        self.nodes.has_ended() && self.buffered.is_empty()
     }
 }
 

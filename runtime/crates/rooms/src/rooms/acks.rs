@@ -83,7 +83,8 @@ impl Acks {
     }
 
     /// Returns the nodes that have not finished replying. After the stream has ended, these are the
-    /// nodes that failed or timed out.
+    /// nodes that failed or timed out, except those that were skipped because they have no selected
+    /// socket.
     pub fn missing(&self) -> impl Iterator<Item = &NodeId> {
         self.round.nodes.missing()
     }

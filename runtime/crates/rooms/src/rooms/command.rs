@@ -5,13 +5,18 @@
 //! nor inspected. A join, leave or disconnect is followed by its [stamp](super::operation_order), if
 //! it has one; releases before 0.1.7 ignore that. Variants are encoded by position: append, never reorder.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use futures::StreamExt as _;
 use headcount_cluster::WallMs;
 use headcount_presence::pubsub::Delivery;
 use serde::{Deserialize, Serialize};
 
+use super::command_replies::CommandReplies;
 use super::operation_order::Move;
-use headcount_rpc::{Replies, RequestError, envelope};
+use super::routing::CommandKind;
+use headcount_rpc::{RequestError, envelope};
 
 /// A filter that selects sockets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,10 +74,18 @@ impl RoomCommand {
         filter
     }
 
-    /// Whether it removes all members of a room.
-    pub(super) fn clears_room(&self) -> bool {
-        matches!(self, Self::Leave { filter, rooms }
-            if rooms.iter().any(|room| filter.leave(room) == Move::Clear))
+    pub(super) fn kind(&self) -> CommandKind {
+        match self {
+            Self::Packet { .. } => CommandKind::Packet,
+            Self::Leave { filter, rooms }
+                if rooms.iter().any(|room| filter.leave(room) == Move::Clear) =>
+            {
+                CommandKind::ClearRoom
+            }
+            Self::Ask { .. } | Self::Join { .. } | Self::Leave { .. } | Self::Disconnect { .. } => {
+                CommandKind::Request
+            }
+        }
     }
 
     /// A volatile packet is of no use after an outage.
@@ -104,12 +117,15 @@ pub(crate) struct CommandResult {
     /// Whether a node that reported no result may have executed the command, or may still do so.
     #[serde(skip)]
     pub(crate) is_uncertain: bool,
+    /// The sockets of this node that have joined a room.
+    #[serde(skip)]
+    pub(crate) joined: Vec<Arc<str>>,
 }
 
 impl CommandResult {
     /// Adds the results from other nodes.
-    pub(crate) async fn merge_replies(mut self, mut replies: Replies<Bytes>) -> Self {
-        while let Some((_, reply)) = replies.recv().await {
+    pub(crate) async fn merge_replies(mut self, mut replies: CommandReplies) -> Self {
+        while let Some(reply) = replies.next().await {
             match reply.map(|reply| envelope::decode::<Self>(&reply)) {
                 Ok(Ok((
                     Self {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{try_join, try_join_all};
 use headcount_cluster::NodeId;
+use headcount_presence::protocol::State;
 use headcount_presence::{ClusterPresence, Error, Presence as _};
 
 use super::SocketInfo;
@@ -41,6 +42,29 @@ pub(super) struct Directory {
     node_rooms: Option<ClusterPresence>,
 }
 
+/// The nodes on which a replica lists selected sockets, including nodes that are Down.
+pub(super) struct Listing<'a> {
+    state: &'a State,
+    keys: &'a NamespaceKeys,
+    filter: &'a SocketFilter,
+    /// The nodes of the sockets that are selected by id.
+    named: BTreeSet<String>,
+    /// Whether every selected room is a socket's id.
+    pub(super) has_only_sockets: bool,
+}
+
+impl Listing<'_> {
+    pub(super) fn contains(&self, node: &NodeId) -> bool {
+        let anywhere = [String::new()];
+        let rooms = self.filter.to.as_deref().unwrap_or(&anywhere);
+        let key = self.keys.node_rooms.as_bytes();
+        let has_member = |room: &String| {
+            (self.state).has_stored_member(key, node_room_entry(node, room).as_bytes())
+        };
+        self.named.contains(node.as_str()) || rooms.iter().any(has_member)
+    }
+}
+
 /// Runs a query on the directory's store, whichever type it has.
 macro_rules! query {
     ($directory:expr, $presence:ident => $query:expr) => {
@@ -67,14 +91,6 @@ impl Directory {
             store,
             keys: Arc::new(keys),
             node_rooms,
-        }
-    }
-
-    /// Waits until all reachable nodes have this node's entries, and therefore route packets here.
-    /// Not needed with Redis, where packets go to all nodes.
-    pub(super) async fn wait_for_replication(&self) {
-        if let Some(presence) = &self.node_rooms {
-            presence.shared().wait_for_replication().await;
         }
     }
 
@@ -170,17 +186,44 @@ impl Directory {
         }
     }
 
-    /// Whether a node has a socket that has joined a selected room.
-    pub(super) fn has_member(
+    pub(super) fn listing<'a>(
+        &'a self,
+        state: &'a State,
+        filter: &'a SocketFilter,
+    ) -> Result<Listing<'a>, Error> {
+        if state.is_closed() {
+            return Err(Error::Closed);
+        }
+        let mut named = BTreeSet::new();
+        let mut has_only_sockets = filter.to.is_some();
+        for room in filter.to.iter().flatten() {
+            let entries = state.stored_values(self.keys.sockets.as_bytes(), room.as_bytes());
+            has_only_sockets &= !entries.is_empty();
+            named.extend(entries.iter().map(|entry| split_node(entry).0));
+        }
+        Ok(Listing {
+            state,
+            keys: &self.keys,
+            filter,
+            named,
+            has_only_sockets,
+        })
+    }
+
+    /// Whether a node, even one that is Down, is known to have a selected socket.
+    pub(super) async fn is_listed(
         &self,
-        replica: &ClusterPresence,
         node: &NodeId,
         filter: &SocketFilter,
     ) -> Result<bool, Error> {
-        let anywhere = [String::new()];
-        for room in filter.to.as_deref().unwrap_or(&anywhere) {
-            let entry = node_room_entry(node, room);
-            if (replica.sismember(&self.keys.node_rooms, entry)).expect_ready()? {
+        if let Some(replica) = self.replica()? {
+            return (replica.shared())
+                .read(|state, _| Ok(self.listing(state, filter)?.contains(node)));
+        }
+        let ids = Vec::from_iter(self.ids(filter).await?);
+        for ids in ids.chunks(BATCH_SIZE) {
+            let owners = try_join_all(ids.iter().map(|id| self.node_of(id))).await?;
+            if owners.iter().flatten().any(|owner| owner == node.as_str()) {
                 return Ok(true);
             }
         }

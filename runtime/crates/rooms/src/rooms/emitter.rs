@@ -42,8 +42,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// A call returns when every node with a selected socket has executed it. For a node that is paused
 /// or cut off, the call is held: a broadcast then succeeds, and a join, leave or disconnect returns
-/// an error, because it is unconfirmed. Calls from one emitter
-/// are executed in order. If a call's future is dropped, the call may or may not be executed.
+/// an error if it [needs that node's confirmation](Selection). Calls from one emitter are executed in
+/// order. If a call's future is dropped, the call may or may not be executed.
 /// Clones share the connection, which closes when the last clone is dropped.
 ///
 /// If the node fails, calls wait until the emitter has connected to another node or they time out.

@@ -15,16 +15,19 @@ mod acks;
 mod changes;
 mod command;
 pub(crate) mod command_queue;
+pub(crate) mod command_replies;
 mod directory;
 mod emitter;
 mod keys;
 mod local_sockets;
 mod namespace;
+mod namespaces;
 pub(crate) mod operation_order;
 mod relay;
 pub(crate) mod routing;
 mod selection;
 mod session;
+mod skipped_peers;
 mod socket;
 
 use std::fmt;
@@ -38,7 +41,7 @@ use headcount_presence::{Error, Names};
 pub(crate) use self::command::CommandResult;
 pub use self::directory::DirectoryStore;
 use self::namespace::Namespace;
-pub use self::namespace::Namespaces;
+pub use self::namespaces::Namespaces;
 use self::routing::Targets;
 use headcount_rpc::{Asked, Replies, RequestError, ServeError, Serving};
 
@@ -88,7 +91,8 @@ pub use self::socket::{Packet, Socket, SocketEvent};
 /// - Every node receives every packet. Packets from other nodes are lost while Redis is
 ///   unreachable, and sockets then receive a gap. Local sockets get a packet without waiting for
 ///   Redis.
-/// - Operations apply in their order of arrival.
+/// - Operations apply in their order of arrival. They go to every node, but wait for an overdue one
+///   only if Redis lists a selected socket on it.
 /// - A dropped socket stops receiving at once, but stays listed for a few milliseconds.
 /// - A crashed node's sockets stay listed, and [`server_count`](Self::server_count) includes it,
 ///   until its lease has expired.
@@ -293,7 +297,7 @@ impl Rooms {
         let (namespace, payload) = (&self.namespace, payload.into());
         let (name, requests) = (namespace.server_side_name(), namespace.requests());
         requests.check_size(&payload)?;
-        let (servers, _) = Targets::all(namespace.dispatcher.route(&name)).split();
+        let servers = Targets::all(namespace.dispatcher.route(&name)).awaited();
         requests.resumable().ask_unchecked(servers, &name, payload)
     }
 

@@ -5,60 +5,43 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::{BoxFuture, FutureExt as _, Shared, join, try_join};
 use headcount_cluster::platform::executor;
 use headcount_cluster::{NodeId, WallMs};
 use headcount_presence::pubsub::{Delivery, Mailbox};
 use headcount_presence::{DisconnectReason, Error};
 use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
 
+use super::RoomsError;
 use super::ack_collector::AckRounds;
 use super::acks::{self, AckForwarder, Acks};
 use super::command::{CommandResult, RoomCommand, SocketFilter, decode_stamp, encode_stamp};
 use super::command_queue::CommandQueue;
+use super::command_replies::CommandReplies;
 use super::directory::{Directory, DirectoryStore};
 use super::keys::SocketChange;
 use super::local_sockets::{LocalSocket, LocalSockets};
 use super::operation_order::{Move, RecentMoves, supersedes};
 use super::routing::Targets;
 use super::session::{SocketSession, SocketWrite};
+use super::skipped_peers::SkippedPeers;
 use super::socket::{Packet, SocketEvent};
-use super::{Rooms, RoomsError};
-use crate::application::Application;
 use headcount_rpc::transport::Recipients;
 use headcount_rpc::{
-    Dispatcher, IncomingRequest, ReceiverEvent, Replies, RequestError, Requests, Serving, envelope,
+    Dispatcher, IncomingRequest, ReceiverEvent, RequestError, RequestReceiver, Requests,
+    ServeError, Serving, envelope,
 };
 
-/// A node's namespaces, by qualified name.
-#[derive(Debug, Default)]
-pub struct Namespaces(tokio::sync::Mutex<BTreeMap<String, Weak<Namespace>>>);
+/// How often the peers that joins have skipped are checked.
+const SKIPPED_PEERS_INTERVAL: Duration = Duration::from_millis(50);
 
-impl Namespaces {
-    /// Returns a handle to a namespace, opening the namespace unless an earlier handle still
-    /// exists.
-    pub async fn open(
-        &self,
-        application: &Application,
-        name: &str,
-        me: NodeId,
-        store: DirectoryStore,
-        dispatcher: &Arc<Dispatcher>,
-    ) -> Result<Rooms, RoomsError> {
-        let name = &*application.qualify(&normalize_name(name)?);
-        let mut open = self.0.lock().await;
-        open.retain(|_, namespace| namespace.strong_count() > 0);
-        if let Some(namespace) = open.get(name).and_then(Weak::upgrade) {
-            return Ok(Rooms::new(namespace));
-        }
-        let namespace = Namespace::open(name, me, store, dispatcher).await?;
-        open.insert(name.to_owned(), Arc::downgrade(&namespace));
-        Ok(Rooms::new(namespace))
-    }
-}
+/// The registration of the request handlers, which any of its callers can drive.
+type Registration = Shared<BoxFuture<'static, Result<Arc<(Serving, Serving)>, ServeError>>>;
 
 /// The sockets to which an operation applies, each with the rooms that it joins or leaves.
 type Selected = BTreeMap<Arc<str>, (LocalSocket, Vec<String>)>;
@@ -68,51 +51,61 @@ pub(crate) struct Namespace {
     /// The request name under which commands from other nodes arrive.
     pub(super) request_name: String,
     pub(super) dispatcher: Arc<Dispatcher>,
-    pub(super) directory: Directory,
+    pub(super) directory: Arc<Directory>,
     pub(super) rounds: Arc<AckRounds>,
     sockets: Mutex<LocalSockets>,
     moves: Mutex<RecentMoves<Arc<str>>>,
-    /// Keeps the request handlers registered while the namespace exists. Set once both are
-    /// registered.
-    serving: OnceLock<[Serving; 2]>,
+    skipped: Mutex<SkippedPeers>,
+    /// Wakes [`run_join_gaps`].
+    on_skip: mpsc::Sender<()>,
+    /// Keeps the request handlers registered while the namespace exists.
+    serving: Registration,
+    /// Declared after `serving`, so that it is dropped once the request names are free.
+    _on_drop: watch::Sender<()>,
 }
 
 impl Namespace {
-    async fn open(
+    pub(super) fn new(
         name: &str,
         me: NodeId,
         store: DirectoryStore,
         dispatcher: &Arc<Dispatcher>,
-    ) -> Result<Arc<Self>, RoomsError> {
+        on_drop: watch::Sender<()>,
+    ) -> Arc<Self> {
+        let (queue, enqueue) = CommandQueue::open(name.to_owned());
+        let (on_skip, skips) = mpsc::channel(1);
+        let rounds = Arc::<AckRounds>::default();
+        let serve = |name: String, receiver: RequestReceiver| {
+            let dispatcher = Arc::clone(dispatcher);
+            async move { dispatcher.serve(&name, receiver).await }
+        };
+        // Replies are announced first, so that any node that can receive a command can also route
+        // its sockets' replies.
+        let serving = try_join(
+            serve(acks::request_name(name), Arc::clone(&rounds).receiver()),
+            serve(request_name(name), Arc::new(enqueue)),
+        );
         let namespace = Arc::new(Self {
             name: name.into(),
             request_name: request_name(name),
             dispatcher: Arc::clone(dispatcher),
-            directory: Directory::new(store, me, name),
-            rounds: Arc::default(),
+            directory: Arc::new(Directory::new(store, me, name)),
+            rounds,
             sockets: Mutex::default(),
             moves: Mutex::default(),
-            serving: OnceLock::new(),
+            skipped: Mutex::default(),
+            on_skip,
+            serving: serving.map(|it| it.map(Arc::new)).boxed().shared(),
+            _on_drop: on_drop,
         });
-        let (queue, enqueue) = CommandQueue::open(name.to_owned());
         executor::spawn(run_commands(Arc::downgrade(&namespace), queue));
-        // Serve replies first, so that any node that can receive a command can also route its
-        // sockets' replies.
-        let acks = dispatcher
-            .serve(
-                &acks::request_name(name),
-                Arc::clone(&namespace.rounds).receiver(),
-            )
-            .await?;
-        let serving = [
-            acks,
-            dispatcher
-                .serve(&namespace.request_name, Arc::new(enqueue))
-                .await?,
-        ];
-        // Cannot fail: the namespace was just created and nothing else sets this.
-        let _ = namespace.serving.set(serving);
-        Ok(namespace)
+        executor::spawn(run_join_gaps(Arc::downgrade(&namespace), skips));
+        namespace
+    }
+
+    /// Registers the request handlers, or waits until another caller has done so.
+    pub(super) async fn serve(&self) -> Result<(), ServeError> {
+        self.serving.clone().await.map(drop)
     }
 
     pub(super) fn requests(&self) -> Requests {
@@ -229,6 +222,7 @@ impl Namespace {
         // This fails if the node has left, in which case its peers already remove its ephemeral
         // entries.
         let _ = self.directory.remove_node_rooms(&empty);
+        self.skipped.lock().remove_socket(id);
         drop(sockets);
         socket.mailbox.close();
     }
@@ -247,19 +241,26 @@ impl Namespace {
         let _ = (self.dispatcher).send_message(to, name, &value, command.delivery());
     }
 
-    /// Sends a command to other nodes, and returns the replies of the `awaited` ones.
+    /// Sends a command to other nodes, and returns the replies of the awaited ones.
     fn request(
         &self,
         requests: Requests,
-        (awaited, others): (Recipients, Recipients),
+        targets: Targets,
         command: &RoomCommand,
         tail: &Bytes,
-    ) -> Result<Replies<Bytes>, RequestError> {
+    ) -> Result<CommandReplies, RequestError> {
         let value: Bytes = [&envelope::encode(command)[..], tail].concat().into();
         let name = &self.request_name;
-        let replies = (requests.resumable()).ask_unchecked(awaited, name, value.clone())?;
+        let replies =
+            (requests.resumable()).ask_unchecked(targets.awaited(), name, value.clone())?;
+        let others = Recipients::Nodes(targets.others);
         let _ = (self.dispatcher).send_message(&others, name, &[&value], Delivery::Resumable);
-        Ok(replies)
+        Ok(CommandReplies::new(replies).skipping(
+            &targets.optional,
+            command.filter(),
+            &self.directory,
+            &self.dispatcher,
+        ))
     }
 
     /// Sends a packet that expects replies to the selected local and remote sockets.
@@ -267,14 +268,13 @@ impl Namespace {
         self: &Arc<Self>,
         filter: SocketFilter,
         from: Option<String>,
-        targets: Targets,
+        mut targets: Targets,
         packet: &Bytes,
         timeout: Duration,
     ) -> Result<Acks, RoomsError> {
         self.check_packet(packet)?;
-        let (mut to, others) = targets.split();
-        let is_local = matches!(&to, Recipients::Nodes(nodes) if nodes.is_empty());
-        if let Recipients::Nodes(nodes) = &mut to {
+        let is_local = targets.is_local();
+        if let Recipients::Nodes(nodes) = &mut targets.linked {
             // Local sockets are reached through a request too.
             nodes.push(self.directory.me.clone());
         }
@@ -285,7 +285,7 @@ impl Namespace {
                 round,
             };
             let requests = self.requests().timeout(timeout);
-            self.request(requests, (to, others), &command, packet)
+            self.request(requests, targets, &command, packet)
         })?;
         let mut acks = Acks {
             _namespace: Arc::clone(self),
@@ -334,10 +334,14 @@ impl Namespace {
             RoomCommand::Join { filter, rooms } => {
                 let moves = rooms.iter().map(|room| (Move::Join, room));
                 let selected = self.select_moves(&filter, moves, decode_stamp(tail));
-                Self::apply_to_each(selected, |socket, rooms| {
-                    self.join(&socket.id, rooms.to_vec())
-                        .map(|_| socket.notify_moved(true, rooms))
-                })
+                let mut joined = Vec::new();
+                let result = Self::apply_to_each(selected, |socket, rooms| {
+                    let _ = self.join(&socket.id, rooms.to_vec())?;
+                    socket.notify_moved(true, rooms);
+                    joined.extend((!rooms.is_empty()).then(|| Arc::clone(&socket.id)));
+                    Ok(())
+                });
+                CommandResult { joined, ..result }
             }
             RoomCommand::Leave { filter, rooms } => {
                 let moves = rooms.iter().map(|room| (filter.leave(room), room));
@@ -387,7 +391,7 @@ impl Namespace {
         selected
     }
 
-    /// See [`Rooms::admit`]. An operation without a stamp always applies.
+    /// See [`Rooms::admit`](super::Rooms::admit). An operation without a stamp always applies.
     pub(super) fn admit(
         &self,
         mut ids: Vec<Arc<str>>,
@@ -409,7 +413,7 @@ impl Namespace {
     /// Applies `change` to each selected socket and its rooms.
     fn apply_to_each(
         selected: Selected,
-        change: impl Fn(&LocalSocket, &[String]) -> Result<(), RoomsError>,
+        mut change: impl FnMut(&LocalSocket, &[String]) -> Result<(), RoomsError>,
     ) -> CommandResult {
         let mut result = CommandResult::default();
         for (socket, rooms) in selected.into_values() {
@@ -436,25 +440,23 @@ impl Namespace {
         let stamp = encode_stamp(self.dispatcher.cluster_time());
         // Local sockets do not wait for the network.
         let mut local = self.execute_local(command.clone(), &stamp);
-        let has_joined = matches!(command, RoomCommand::Join { .. }) && local.sockets > 0;
-        let (awaited, others) = targets.split();
-        let result = if matches!(&awaited, Recipients::Nodes(nodes) if nodes.is_empty()) {
-            self.send(&others, &command, &stamp);
+        let replicated = self.replicate_join(std::mem::take(&mut local.joined));
+        let result = if targets.is_local() {
+            self.send(&targets.into_recipients(), &command, &stamp);
+            replicated.await;
             local
         } else {
-            match self.request(self.requests(), (awaited, others), &command, &stamp) {
-                Ok(replies) => local.merge_replies(replies).await,
+            match self.request(self.requests(), targets, &command, &stamp) {
+                Ok(replies) => join(local.merge_replies(replies), replicated).await.0,
                 Err(error) if local.sockets == 0 => return Err(error.into()),
                 // Any error but `NotAll` promises that no socket was changed.
                 Err(error) => {
                     local.failures.push(format!("the other nodes: {error}"));
+                    replicated.await;
                     local
                 }
             }
         };
-        if has_joined {
-            self.directory.wait_for_replication().await;
-        }
         if result.failures.is_empty() {
             return Ok(());
         }
@@ -462,6 +464,52 @@ impl Namespace {
             changed: result.sockets,
             reason: result.failures.join("; "),
         })
+    }
+
+    /// Waits until the prompt peers route packets to sockets that have just joined, and records the
+    /// other peers. Not needed with Redis, where packets go to all nodes.
+    async fn replicate_join(&self, mut joined: Vec<Arc<str>>) {
+        let (Ok(Some(replica)), false) = (self.directory.replica(), joined.is_empty()) else {
+            return;
+        };
+        let shared = replica.shared();
+        let seq = shared.read(|state, _| state.last_seq());
+        shared.wait_for_replication().await;
+        let behind: Vec<_> = shared.read(|state, _| {
+            (state
+                .confirmations()
+                .filter(|(_, confirmed, _)| *confirmed < seq))
+            .collect()
+        });
+        if behind.is_empty() {
+            return;
+        }
+        let sockets = self.sockets.lock();
+        joined.retain(|id| sockets.get(id).is_some());
+        for (peer, _, is_reachable) in behind {
+            self.skipped.lock().add(peer, is_reachable, seq, &joined);
+        }
+        // If this fails, the task is about to wake anyway.
+        let _ = self.on_skip.try_send(());
+    }
+
+    /// Gives a gap to the sockets whose join a skipped peer has confirmed. Returns whether others
+    /// are still owed one.
+    fn notify_join_gaps(&self) -> bool {
+        let Ok(Some(replica)) = self.directory.replica() else {
+            return false;
+        };
+        let sockets = self.sockets.lock();
+        let (confirmed, last_seq) = replica.shared().read(|state, _| {
+            let confirmed = state.confirmations().map(|(peer, seq, _)| (peer, seq));
+            (confirmed.collect::<BTreeMap<_, _>>(), state.last_seq())
+        });
+        let mut skipped = self.skipped.lock();
+        let due = skipped.take_due(&confirmed, last_seq);
+        for socket in due.iter().filter_map(|id| sockets.get(id)) {
+            socket.mailbox.push(SocketEvent::Gap { missed: 0 });
+        }
+        !skipped.is_empty() && !replica.shared().read(|state, _| state.is_closed())
     }
 
     /// Executes a command received from another node or from this one.
@@ -508,9 +556,11 @@ impl Namespace {
                 });
             }
             command @ RoomCommand::Join { .. } => {
-                let (result, namespace) = (self.execute_local(command, &packet), Arc::clone(self));
+                let mut result = self.execute_local(command, &packet);
+                let joined = std::mem::take(&mut result.joined);
+                let namespace = Arc::clone(self);
                 executor::spawn(async move {
-                    namespace.directory.wait_for_replication().await;
+                    namespace.replicate_join(joined).await;
                     responder.reply(envelope::encode(&result).into());
                 });
             }
@@ -555,6 +605,15 @@ async fn run_commands(namespace: Weak<Namespace>, mut queue: CommandQueue<Receiv
                 let _ = socket.disconnect_reason.set(DisconnectReason::NodeStopped);
                 socket.mailbox.close();
             });
+    }
+}
+
+/// Follows the [skipped peers](super::skipped_peers) until the namespace is closed.
+async fn run_join_gaps(namespace: Weak<Namespace>, mut skips: mpsc::Receiver<()>) {
+    while skips.recv().await.is_some() {
+        while namespace.upgrade().is_some_and(|it| it.notify_join_gaps()) {
+            executor::sleep(SKIPPED_PEERS_INTERVAL).await;
+        }
     }
 }
 

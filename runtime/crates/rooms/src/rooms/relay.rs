@@ -3,11 +3,11 @@
 //! A client sends a command in the format that nodes use with each other. The relay validates it,
 //! finds the nodes that have selected sockets, and forwards the command to each of them. The
 //! relay's own node is treated like any other, so it need not have opened the namespace, and a
-//! successful reply means that every linked node has executed the command.
+//! successful reply means that every linked node with a selected socket has executed the command.
 //!
 //! The relay never waits for a node that is paused or cut off, because a client's later calls would
 //! wait too. It holds the command for that node. A packet then succeeds, as a publish does, and any
-//! other command is reported as unconfirmed.
+//! other command is reported as unconfirmed if that node is awaited (see `routing`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,12 +24,13 @@ use serde::{Deserialize, Serialize};
 
 use super::SocketInfo;
 use super::command::{CommandResult, RoomCommand, SocketFilter, encode_stamp};
+use super::command_replies::CommandReplies;
 use super::directory::{Directory, DirectoryStore};
 use super::namespace::{check_names, normalize_name, request_name};
 use super::routing::Targets;
 use headcount_rpc::client::envelope::{ClientFailure, ClientReply};
 use headcount_rpc::transport::Recipients;
-use headcount_rpc::{Dispatcher, Replies, Requests, envelope};
+use headcount_rpc::{Dispatcher, Requests, envelope};
 
 /// How many sockets are read before yielding, so that the node's links can make progress.
 const SOCKETS_PER_YIELD: usize = 64;
@@ -61,7 +62,7 @@ pub(super) struct Detour {
 
 /// A command that was sent to the servers of rooms and of Socket.IO.
 struct Sent {
-    replies: Vec<Replies<Bytes>>,
+    replies: Vec<CommandReplies>,
     /// The nodes for which it is held, unless it is a packet.
     unconfirmed: Vec<NodeId>,
 }
@@ -159,29 +160,28 @@ impl Relay {
             request_name(&namespace),
             Self::socketio_request_name(&namespace),
         ];
-        let route = || {
-            let mut routes = self.route(&names[0]);
+        let route = |name: &str| {
+            let mut routes = self.route(name);
             routes.retain(|route| !detour.skipped.contains(route.node.as_str()));
             routes
         };
-        let targets = [
-            Targets::select(
-                &self.directory(&namespace),
-                filter,
-                command.clears_room(),
-                route,
-            )
-            .map_err(ClientFailure::refused)?,
-            Targets::all(self.route(&names[1])),
-        ];
+        let directory = Arc::new(self.directory(&namespace));
+        let rooms = Targets::select(&directory, filter, command.kind(), &names[0], route)
+            .map_err(ClientFailure::refused)?;
+        let mut socketio = Targets::all(self.route(&names[1]));
+        // These servers do not list their sockets, so all must confirm an operation.
+        if is_packet {
+            socketio.optional = Recipients::All;
+        }
         let requests = match command.delivery() {
             Delivery::Resumable => self.requests.timeout(timeout).resumable(),
             Delivery::Transient => self.requests.timeout(timeout),
         };
         let (mut replies, mut unconfirmed) = (Vec::new(), Vec::new());
-        for (name, targets) in names.iter().zip(targets) {
+        for (name, targets) in names.iter().zip([rooms, socketio]) {
             let asked = requests.ask_unchecked(targets.linked, name, value.clone());
-            replies.push(asked.map_err(ClientFailure::refused)?);
+            let asked = CommandReplies::new(asked.map_err(ClientFailure::refused)?);
+            replies.push(asked.skipping(&targets.optional, filter, &directory, dispatcher));
             if !is_packet {
                 unconfirmed.extend_from_slice(&targets.held);
             }
@@ -358,6 +358,7 @@ async fn wait_for_results(sent: Sent) -> ClientReply {
         sockets,
         failures,
         is_uncertain,
+        ..
     } = result;
     let reason = failures.join("; ");
     match () {

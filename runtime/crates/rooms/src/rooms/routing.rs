@@ -1,35 +1,50 @@
 //! Routing: which nodes get a command, and whose replies its caller waits for.
 //!
-//! The directory names the nodes that have a selected socket. But it hides the sockets of a node that
-//! is Down, and lacks those that joined during an outage. Invariant: a command goes to every node of
-//! the namespace for which the directory may be wrong.
-
-use std::collections::BTreeSet;
+//! The directory *lists* the nodes that have a selected socket, even while they are Down. But it lacks
+//! the sockets that joined during an outage. Invariant: a command goes to every node of the namespace
+//! for which the directory may be wrong, and succeeds only if each listed node confirms it or has
+//! crashed.
 
 use headcount_cluster::NodeId;
+use headcount_presence::Error;
+use headcount_presence::protocol::State;
 use headcount_presence::pubsub::direct::{Reach, Route};
-use headcount_presence::{ClusterPresence, Error};
+use headcount_rpc::envelope::topic_of;
 use headcount_rpc::transport::Recipients;
 
 use super::command::SocketFilter;
-use super::directory::Directory;
-use super::session::ExpectReady as _;
+use super::directory::{Directory, Listing};
 
 /// The nodes that get a command.
 #[derive(Debug)]
 pub(crate) struct Targets {
-    /// The linked nodes that may have a selected socket.
+    /// The nodes that may have a selected socket, and for which the command is not held.
     pub(crate) linked: Recipients,
+    /// Those of `linked` that are not known to have one, and may be
+    /// [skipped](super::command_replies).
+    pub(crate) optional: Recipients,
     /// The nodes that may have one, and for which the command is held.
     pub(crate) held: Vec<NodeId>,
     /// The nodes that get the command although nobody waits for them.
     pub(crate) others: Vec<NodeId>,
 }
 
+/// The kinds of commands that are routed differently.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CommandKind {
+    Packet,
+    /// It also goes to lagging nodes, whose latest sockets may not be listed yet.
+    Request,
+    /// A request that goes to all nodes, because it supersedes the joins that are still on their
+    /// way there.
+    ClearRoom,
+}
+
 impl Targets {
     pub(super) fn none() -> Self {
         Self {
             linked: Recipients::Nodes(Vec::new()),
+            optional: Recipients::Nodes(Vec::new()),
             held: Vec::new(),
             others: Vec::new(),
         }
@@ -49,115 +64,93 @@ impl Targets {
         targets
     }
 
-    /// The nodes that may have a selected socket. With Redis they are all nodes, because the lookup
-    /// would take as long as the broadcast.
-    ///
-    /// A command that `clears_room` goes to the other nodes too, because it supersedes the joins
-    /// that are still on their way there.
+    /// Of the nodes that serve `name`, those that may have a selected socket. With Redis they are all
+    /// nodes, because the lookup would take as long as the broadcast.
     pub(super) fn select(
         directory: &Directory,
         filter: &SocketFilter,
-        clears_room: bool,
-        route: impl Fn() -> Vec<Route>,
+        kind: CommandKind,
+        name: &str,
+        route: impl FnOnce(&str) -> Vec<Route>,
     ) -> Result<Self, Error> {
         let Some(presence) = directory.replica()? else {
             return Ok(Self {
                 linked: Recipients::All,
+                optional: Recipients::All,
                 ..Self::none()
             });
         };
-        // The lookups take their own locks. A node that goes Down meanwhile seems to have no sockets.
-        let suspicions = || presence.shared().read(|state, _| state.suspicions());
-        loop {
-            let before = suspicions();
-            let targets = Self::look_up(directory, presence, filter, clears_room, route())?;
-            if suspicions() == before {
-                return Ok(targets);
-            }
-        }
+        let routes = route(name);
+        presence.shared().read(|state, _| {
+            let listing = directory.listing(state, filter)?;
+            Ok(Self::look_up(state, &listing, kind, name, routes))
+        })
     }
 
     fn look_up(
-        directory: &Directory,
-        presence: &ClusterPresence,
-        filter: &SocketFilter,
-        clears_room: bool,
+        state: &State,
+        listing: &Listing<'_>,
+        kind: CommandKind,
+        name: &str,
         routes: Vec<Route>,
-    ) -> Result<Self, Error> {
-        let (mut named, mut has_only_sockets) = (BTreeSet::new(), filter.to.is_some());
-        for room in filter.to.iter().flatten() {
-            let node = directory.node_of(room).expect_ready()?;
-            has_only_sockets &= node.is_some();
-            named.extend(node);
-        }
-        let (mut targets, mut linked) = (Self::none(), Vec::new());
+    ) -> Self {
+        let is_request = kind != CommandKind::Packet;
+        let lagging = is_request.then(|| state.lagging_nodes());
+        let is_lagging = |node: &NodeId| lagging.as_ref().is_some_and(|it| it.contains(node));
+        let has_crashed = |node: &NodeId| {
+            let origin = state.receiver(&topic_of(name), node);
+            origin.is_none_or(|it| state.has_crashed(it) || state.seems_crashed(it))
+        };
+        // Sockets that are selected by id cannot be on any other node.
+        let may_be_unlisted = !listing.has_only_sockets;
+        let mut targets = Self::none();
+        let mut linked = Vec::new();
+        let mut optional = Vec::new();
         for Route { node, reach, .. } in routes {
-            let is_listed =
-                named.contains(node.as_str()) || directory.has_member(presence, &node, filter)?;
-            // A call for sockets that are known to be elsewhere must not wait for a stalled node.
-            let may_have_socket = is_listed || !has_only_sockets;
+            let is_listed = listing.contains(&node);
             match reach {
-                Reach::Current | Reach::Lost if is_listed => linked.push(node),
-                Reach::Current if !clears_room => {}
-                Reach::Stale if may_have_socket => linked.push(node),
-                Reach::Held if may_have_socket => targets.held.push(node),
+                Reach::Current | Reach::Stale if is_listed => linked.push(node),
+                Reach::Held if is_listed => targets.held.push(node),
+                // The request fails at once.
+                Reach::Lost if is_listed && is_request && !has_crashed(&node) => linked.push(node),
+                Reach::Stale if may_be_unlisted => {
+                    optional.push(node.clone());
+                    linked.push(node);
+                }
+                Reach::Held if may_be_unlisted && state.patience_for(&node).is_none() => {
+                    targets.held.push(node);
+                }
+                Reach::Current
+                    if kind != CommandKind::ClearRoom
+                        && !(may_be_unlisted && is_lagging(&node)) => {}
                 Reach::Current | Reach::Stale | Reach::Held | Reach::Lost => {
                     targets.others.push(node);
                 }
             }
         }
         targets.linked = Recipients::Nodes(linked);
-        Ok(targets)
+        targets.optional = Recipients::Nodes(optional);
+        targets
     }
 
-    /// The recipients whose replies are awaited, and the others.
-    pub(crate) fn split(mut self) -> (Recipients, Recipients) {
-        if let Recipients::Nodes(nodes) = &mut self.linked {
-            nodes.append(&mut self.held);
+    /// Whether no other node's reply is awaited.
+    pub(super) fn is_local(&self) -> bool {
+        self.held.is_empty() && matches!(&self.linked, Recipients::Nodes(nodes) if nodes.is_empty())
+    }
+
+    /// The recipients whose replies are awaited.
+    pub(crate) fn awaited(&self) -> Recipients {
+        match &self.linked {
+            Recipients::All => Recipients::All,
+            Recipients::Nodes(nodes) => Recipients::Nodes([&nodes[..], &self.held].concat()),
         }
-        (self.linked, Recipients::Nodes(self.others))
     }
 
     /// The recipients of a command without a reply.
     pub(crate) fn into_recipients(mut self) -> Recipients {
-        self.held.append(&mut self.others);
-        self.split().0
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-
-    use headcount_cluster::{Incarnation, Member};
-
-    use super::*;
-    use crate::rooms::DirectoryStore;
-
-    #[tokio::test]
-    async fn a_node_that_goes_down_during_the_lookups_is_not_skipped() {
-        let builder = headcount::Node::builder("a").listen("127.0.0.1:0");
-        let node = builder.start().await.unwrap();
-        let peer = Member {
-            node: NodeId::new("b").unwrap(),
-            incarnation: Incarnation(1),
-            addr: "127.0.0.1:1".parse().unwrap(),
-        };
-        let (presence, reach) = (node.presence(), Cell::new(Reach::Current));
-        let shared = presence.shared();
-        shared.write(|state, now| state.handle_member_up(&peer, now));
-        let route = || {
-            let route = Route {
-                node: peer.node.clone(),
-                reach: reach.replace(Reach::Held),
-                is_old: false,
-            };
-            shared.write(|state, now| state.handle_member_down(&peer, now));
-            vec![route]
-        };
-        let store = DirectoryStore::Cluster(presence.clone());
-        let directory = Directory::new(store, node.me().node, "/");
-        let targets = Targets::select(&directory, &SocketFilter::default(), false, route).unwrap();
-        assert_eq!(targets.held, std::slice::from_ref(&peer.node));
+        if let Recipients::Nodes(nodes) = &mut self.linked {
+            nodes.extend(self.held.into_iter().chain(self.others));
+        }
+        self.linked
     }
 }

@@ -9,7 +9,7 @@ use headcount_cluster::NodeId;
 use headcount_presence::Error;
 
 use super::command::{RoomCommand, SocketFilter};
-use super::routing::Targets;
+use super::routing::{CommandKind, Targets};
 use super::{Acks, Names, Rooms, RoomsError, SocketInfo};
 use headcount_rpc::transport::Recipients;
 
@@ -19,12 +19,17 @@ use headcount_rpc::transport::Recipients;
 /// A selection is resolved from the replica of this node, or of the emitter's node. It may not yet
 /// include a socket that has just joined on another node.
 ///
-/// Joins, leaves and disconnects are held for a node that is paused or cut off. They wait for it for
-/// 5 seconds, then fail with [`RoomsError::NotAll`], and still take effect when it returns, unless a
-/// newer operation has superseded them.
+/// Joins, leaves and disconnects are held for a node that is paused or cut off, and take effect when
+/// it returns, unless a newer operation has superseded them. If that node is known to have a socket in
+/// a selected room, they wait for it for 5 seconds, and then fail with [`RoomsError::NotAll`]. After
+/// 40 seconds of outage nothing is held, and they fail at once.
 ///
-/// An operation whose selection names only sockets on other nodes does not wait for that node. An
-/// empty list of rooms selects no socket.
+/// They wait for any other node only until it is overdue, which takes about half a second, so a socket
+/// that has joined there during the outage is changed after the call has succeeded. With a
+/// `subscribe_wait` above its default, or if this node seems to be the one that is cut off, they wait
+/// for every node that may have such a socket.
+///
+/// An empty list of rooms selects no socket.
 #[derive(Clone)]
 #[must_use = "a selection does nothing until it is used to send or query"]
 pub struct Selection<By = Rooms> {
@@ -93,7 +98,7 @@ impl Selection {
     pub async fn broadcast(self, packet: impl Into<Bytes>) -> Result<(), Error> {
         let packet = packet.into();
         self.source.namespace.check_packet(&packet)?;
-        let to = self.targets(false)?.into_recipients();
+        let to = self.targets(CommandKind::Packet)?.into_recipients();
         let Self {
             source: Rooms { namespace },
             filter,
@@ -118,7 +123,7 @@ impl Selection {
     /// [`Error::Closed`].
     #[doc(hidden)] // for the npm package, whose servers exchange more than the packet
     pub fn nodes(&self) -> Result<Vec<NodeId>, Error> {
-        match self.targets(false)?.into_recipients() {
+        match self.targets(CommandKind::Packet)?.into_recipients() {
             Recipients::Nodes(nodes) => Ok(nodes),
             Recipients::All => Ok(self
                 .source
@@ -149,7 +154,8 @@ impl Selection {
 
     /// Sends a packet to the selected sockets and collects the replies that they send with
     /// [`Packet::reply`](super::Packet::reply), for at most `timeout`. It waits for a node that is
-    /// paused or cut off, whose sockets may also receive the packet after the timeout.
+    /// paused or cut off if a [`disconnect`](Self::disconnect) would. That node's sockets may also
+    /// receive the packet after the replies have ended.
     ///
     /// It does not wait for a node that has crashed.
     ///
@@ -163,7 +169,7 @@ impl Selection {
     ) -> Result<Acks, RoomsError> {
         let packet = packet.into();
         self.source.namespace.check_packet(&packet)?;
-        let targets = self.targets(false)?;
+        let targets = self.targets(CommandKind::Request)?;
         self.source
             .namespace
             .ask(self.filter, self.from, targets, &packet, timeout)
@@ -172,7 +178,8 @@ impl Selection {
 
     /// Adds the selected sockets to rooms. Returns once the change has replicated, so that a packet
     /// sent to these rooms from any live node reaches them. This takes a round trip from their node
-    /// to the slowest other node, and at most `subscribe_wait`.
+    /// to the slowest other node that is not overdue, and at most `subscribe_wait`. If a node has not
+    /// confirmed the change by then, the sockets get a [gap](super::SocketEvent::Gap) when it does.
     ///
     /// # Errors
     /// [`RoomsError::BadName`]; [`RoomsError::NotAll`], [`RoomsError::Request`],
@@ -211,7 +218,7 @@ impl Selection {
         command: impl FnOnce(SocketFilter) -> RoomCommand,
     ) -> Result<(), RoomsError> {
         let command = command(self.filter.clone());
-        let targets = self.targets(command.clears_room())?;
+        let targets = self.targets(command.kind())?;
         self.source.namespace.execute(targets, command).await
     }
 
@@ -243,13 +250,14 @@ impl Selection {
     }
 
     /// The other nodes that must receive the command.
-    fn targets(&self, clears_room: bool) -> Result<Targets, Error> {
+    fn targets(&self, kind: CommandKind) -> Result<Targets, Error> {
         if self.local {
             return Ok(Targets::none());
         }
         let namespace = &self.source.namespace;
-        let route = || namespace.dispatcher.route(&namespace.request_name);
-        Targets::select(&namespace.directory, &self.filter, clears_room, route)
+        let route = |name: &str| namespace.dispatcher.route(name);
+        let name = &namespace.request_name;
+        Targets::select(&namespace.directory, &self.filter, kind, name, route)
     }
 }
 

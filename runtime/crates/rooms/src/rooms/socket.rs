@@ -43,7 +43,8 @@ pub enum SocketEvent {
     /// slow, another node has crashed or was unreachable for long, or the connection to Redis broke.
     /// The socket stays connected.
     ///
-    /// A gap of unknown size goes to all sockets of the namespace on this node.
+    /// A gap of unknown size goes to all sockets of the namespace on this node, unless its cause is
+    /// that a node learned late of a [`Selection::join`].
     Gap {
         /// The number of lost packets, or zero if it is unknown.
         missed: u64,

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use futures::future::{join, join_all};
 use headcount_cluster::platform::executor;
 use headcount_cluster::primitives::codec;
 use headcount_presence::pubsub::Delivery;
@@ -60,11 +61,10 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         ];
         let (adapter, dispatcher) = (Arc::downgrade(self), Arc::clone(&self.dispatcher));
         async move {
-            let mut serving = Vec::new();
-            for (name, receiver) in receivers {
-                serving.push(serve_with_retry(&dispatcher, &name, receiver).await);
-            }
-            Self::run_commands(adapter, queue).await;
+            let serving =
+                receivers.map(|(name, receiver)| serve_with_retry(&dispatcher, name, receiver));
+            // The commands of healthy servers do not wait until all have confirmed the names.
+            join(join_all(serving), Self::run_commands(adapter, queue)).await;
         }
     }
 
@@ -220,11 +220,11 @@ fn is_any_full(errors: &[SocketError]) -> bool {
 /// holds it.
 async fn serve_with_retry(
     dispatcher: &Arc<Dispatcher>,
-    name: &str,
+    name: String,
     receiver: RequestReceiver,
 ) -> Option<Serving> {
     loop {
-        match dispatcher.serve(name, Arc::clone(&receiver)).await {
+        match dispatcher.serve(&name, Arc::clone(&receiver)).await {
             Ok(serving) => return Some(serving),
             Err(ServeError::AlreadyServed { .. }) => executor::sleep(REOPEN_INTERVAL).await,
             Err(error) => {

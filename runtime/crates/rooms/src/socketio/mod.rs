@@ -44,6 +44,7 @@ use self::command::{AdapterCommand, Operation, encode};
 use self::operations::Connections;
 use crate::application::Application;
 use crate::rooms::ack_collector::{AckRound, AckRounds};
+use crate::rooms::command_replies::CommandReplies;
 use crate::rooms::operation_order::RecentMoves;
 use crate::rooms::routing::Targets;
 use headcount_rpc::transport::Recipients;
@@ -128,7 +129,7 @@ impl SocketIoState {
 /// | `join`, `leave`, `disconnect` | Applies to the selected sockets on all servers. A late one does not undo a newer one. |
 /// | `fetch_sockets`, `rooms` | Queries the other servers. Fails if one does not reply within `ack_timeout`. One that is Down or has no link is omitted. |
 /// | `local()` | Restricts the operation to this server. |
-/// | headcount's `Emitter` | Sends events, changes rooms and disconnects clients. Its `fetch_sockets` omits this adapter's sockets. |
+/// | headcount's `Emitter` | Sends events, changes rooms and disconnects clients. An event does not wait for an overdue server, nor count its clients; all servers must confirm the other calls. Its `fetch_sockets` omits this adapter's sockets. |
 ///
 /// # Limitations
 /// - A broadcast above `max_message_bytes` reaches only local clients, and returns an error.
@@ -280,9 +281,11 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
                 },
                 self.dispatcher.limits(),
             )?;
-            let (servers, _) = Targets::all(self.dispatcher.route(&self.name)).split();
+            let servers = Targets::all(self.dispatcher.route(&self.name)).awaited();
             let requests = Requests::new(&self.dispatcher).timeout(total_timeout);
-            (requests.resumable()).ask_unchecked(servers, &self.name, command.into())
+            (requests.resumable())
+                .ask_unchecked(servers, &self.name, command.into())
+                .map(CommandReplies::new)
         })
     }
 }
