@@ -252,6 +252,16 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /** @internal */
+  patienceFor(peer: string): number | undefined {
+    return native.patienceFor(this.#id, peer) ?? undefined;
+  }
+
+  /** @internal Waits until the peers that are not overdue have this node's writes, and fails after `subscribeWait`. */
+  async replicate(): Promise<void> {
+    await this.#dispatcher.call((call) => native.waitForReplication(this.presence.handle, call));
+  }
+
+  /** @internal */
   roomHost(name: string): RoomHost {
     return new RoomHost(this.#id, this.#dispatcher, name);
   }

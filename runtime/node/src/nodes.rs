@@ -178,6 +178,16 @@ pub fn held_nodes(node_index: u32) -> Result<Vec<String>, CodedError> {
     })
 }
 
+/// How many milliseconds a call that does not need a peer may wait for its reply, if that is limited.
+#[napi]
+pub fn patience_for(node_index: u32, peer: String) -> Result<Option<f64>, CodedError> {
+    with_node(node_index, |node| {
+        let peer = headcount::NodeId::new(&peer).ok()?;
+        let patience = (node.presence().shared()).read(|state, _| state.patience_for(&peer))?;
+        Some(patience.as_secs_f64() * 1000.0)
+    })
+}
+
 /// The members that are up or down, as JSON, this node first.
 #[napi]
 pub fn members(node_index: u32) -> Result<String, CodedError> {

@@ -58,6 +58,7 @@ export interface Native {
   members(node: number): string;
   clusterTime(node: number): number;
   heldNodes(node: number): string[];
+  patienceFor(node: number, peer: string): number | null;
   respAddress(node: number): string | null;
   stats(node: number): string;
   save(node: number, nodes: number, milliseconds: number, call: number): void;

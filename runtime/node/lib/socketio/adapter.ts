@@ -19,7 +19,7 @@ import type { Node, NodeSource } from "../node.js";
 import type { NodeOptions } from "../options.js";
 import { Acknowledgements } from "./delivery/acknowledgements.js";
 import { type BatchReader, isBatch, readBatch } from "./protocol/batch.js";
-import { clusterTime, heldNodes, toClusterTime } from "./membership/cluster-view.js";
+import { clusterTime, heldNodes, patienceFor, toClusterTime } from "./membership/cluster-view.js";
 import { type Encoded, decode, encode, toBuffer } from "./protocol/codec.js";
 import { Departures } from "./delivery/departures.js";
 import { EmitterCommands } from "./emitter/commands.js";
@@ -180,6 +180,9 @@ export function createAdapter(
  * A server misses messages in a longer outage, under overload, or if their sender starts, stops or opens the namespace
  * while it cannot reach this server. It detects this for everything but volatile packets. `missed-packets` also reports
  * a possible loss, about 3 s after a gap of the node, as when any node crashes.
+ *
+ * The first clients of a new namespace wait until the other servers know of it, but not for one that is overdue. What
+ * that server sends before it has caught up counts as missed.
  *
  * ## Requests
  *
@@ -343,8 +346,8 @@ export class HeadcountAdapter extends ClusterAdapter {
         await this.#leave();
         return;
       }
-      // Once they have replied, everything that they send reaches this server.
-      const greeted = this.#servers.request(() => undefined, RECOVERY_TIMEOUT_MS, GREETING, this.#servers.reachable());
+      // Once they have replied, everything that they send reaches this server. A later reply reveals what did not.
+      const greeted = this.#servers.awaitPrompt(GREETING, RECOVERY_TIMEOUT_MS, (peer) => patienceFor(node, peer));
       this.#greet([...this.#servers.others.keys()]);
       await greeted;
     } catch (error) {

@@ -1,5 +1,4 @@
 // Colyseus matchmaker driver: the room listings of all processes.
-import type { HeadcountError } from "../../errors.js";
 import { fastPaths } from "../../native/index.js";
 import type { Node } from "../../node.js";
 import type { Presence } from "../../data/presence.js";
@@ -12,7 +11,7 @@ import { type Conditions, type SortOptions, type SortableQuery, comparator, matc
 import type { SharedState } from "../presence/shared.js";
 import { isColyseus15, isLegacyColyseus, warnUnlessLegacy } from "../version.js";
 import { warn } from "../warnings.js";
-import { clearInterval, nextTurn, setInterval, sleep } from "../../timers.js";
+import { clearInterval, clearTimeout, nextTurn, setInterval, setTimeout, sleep } from "../../timers.js";
 
 /**
  * Timeout for the home node's reply to a claim. Failover after a crash takes seconds, but players waiting for the room
@@ -23,14 +22,11 @@ const CLAIM_TIMEOUT_MS = 300; // ms
 /** How long to poll for the listing of a room that another process has claimed. */
 const LISTING_POLL = { attempts: 50, intervalMs: 20 }; // ms
 
-/** Timeout for replicating a new listing to all processes, so that an unresponsive one cannot delay it further. */
+/** Timeout for replicating a new listing, whatever `subscribeWait` is, because waiting players give up after it. */
 const REPLICATION_TIMEOUT_MS = 500; // ms
 
 /** How often a process checks that its rooms are still listed. */
 const CHECK_INTERVAL_MS = 1_000; // ms
-
-/** Whether the write was applied locally and only its acknowledgement timed out. */
-const isUnconfirmed = (error: HeadcountError): boolean => error.outcome === "unconfirmed";
 
 /** The source of the driver's node: a `HeadcountPresence`. */
 interface NodeProvider {
@@ -63,8 +59,6 @@ export interface DurableRooms {
 interface Handles {
   index: ListingIndex;
   presence: Presence;
-  /** Handles that wait for replication to all processes. */
-  acknowledged: { shared: Presence; owned: Presence };
 }
 
 /**
@@ -123,12 +117,7 @@ export class HeadcountDriver {
           isSuperseded: (roomId) => this.durableRooms?.isSuperseded(roomId) === true,
         };
       }
-      const acknowledged = (handle: Presence): Presence => handle.acknowledged("all", REPLICATION_TIMEOUT_MS);
-      return {
-        index,
-        presence,
-        acknowledged: { shared: acknowledged(presence), owned: acknowledged(presence.owned()) },
-      };
+      return { index, presence };
     }));
   }
 
@@ -255,7 +244,7 @@ export class HeadcountDriver {
     return false;
   }
 
-  /** Lists a room and waits for all processes to see it, so that none creates another for the next player. */
+  /** Lists a room, and waits for the other processes to see it. */
   async #addListing(room: Listing): Promise<void> {
     const { roomId } = room;
     this.#unlisted.delete(room);
@@ -264,20 +253,35 @@ export class HeadcountDriver {
     try {
       await this.#write(room, true);
     } catch (error) {
-      if (isUnconfirmed(error as HeadcountError)) return;
       if (this.#rooms.get(roomId) === room) this.#rooms.delete(roomId);
       throw error;
     }
+    await this.replicate();
+  }
+
+  /** @internal Waits until the prompt processes have a new listing, so that none creates a second room. */
+  async replicate(): Promise<void> {
+    const node = await this.#provider.node;
+    await new Promise<void>((resolve) => {
+      const done = (): void => {
+        clearTimeout(timer);
+        resolve();
+      };
+      const timer = setTimeout(done, REPLICATION_TIMEOUT_MS);
+      // The room is listed even if that is not confirmed.
+      node.replicate().then(done, done);
+    });
   }
 
   async #write(room: Listing, isNew: boolean): Promise<boolean> {
-    const { index, presence, acknowledged } = await this.#open();
+    const { index, presence } = await this.#open();
     const { roomId } = room;
     if (this.#unlisted.has(room) || this.durableRooms?.mayList(room) === false) return false;
     const text = serializeListing(room);
+    const writer = room.durable ? presence : presence.owned();
     let written: Promise<boolean> | undefined;
-    if (isNew) written = (room.durable ? acknowledged.shared : acknowledged.owned).hset(ROOMS_KEY, roomId, text);
-    else fastPaths.hsetBeyondMemoryLimit((room.durable ? presence : presence.owned()).handle, ROOMS_KEY, roomId, text);
+    if (isNew) written = writer.hset(ROOMS_KEY, roomId, text);
+    else fastPaths.hsetBeyondMemoryLimit(writer.handle, ROOMS_KEY, roomId, text);
     // The next query must see the write even if nobody awaits it.
     try {
       index.read(roomId);

@@ -234,8 +234,7 @@ export class Host implements DurableRooms, RoomOwner {
       const isNew = await this.#create(room, roomId);
       if (this.#rooms.get(roomId) === room) {
         await driver.persist(listing);
-        // Wait for the listing to replicate, so that no process creates a second room for the next player.
-        await room.confirm();
+        await driver.replicate();
       } else if (isNew) {
         room.checkLoaded();
         // Another process runs it. Colyseus 0.17 returns this listing, and later versions look the room up.

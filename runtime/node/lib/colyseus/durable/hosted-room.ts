@@ -304,7 +304,7 @@ export class HostedRoom implements RoomListener, Supervised {
   }
 
   /** Resolves with whether all reachable nodes have confirmed this process's writes in time. The backup nodes may suffice for its snapshot. */
-  async confirm(needsAllNodes = false): Promise<boolean> {
+  async #confirm(needsAllNodes: boolean): Promise<boolean> {
     return this.isActive && (this.#claim as RoomClaim).confirm(needsAllNodes, REPLICATION_TIMEOUT_MS);
   }
 
@@ -318,7 +318,7 @@ export class HostedRoom implements RoomListener, Supervised {
       const isAwaited = this.#isSaveAwaited;
       this.#isSaveAwaited = false;
       await this.#save();
-      return this.confirm(isAwaited);
+      return this.#confirm(isAwaited);
     }));
   }
 

@@ -23,6 +23,10 @@ export const toClusterTime = (node: Node, time: number): number => Math.round(ti
 /** The short names of the peers for which the node holds messages, because they are paused or cut off. */
 export const heldNodes = (node: Node): string[] => unlessStopped(() => node.heldNodes()) ?? [];
 
+/** How many milliseconds a call that does not need a peer may wait for its reply, if that is limited. */
+export const patienceFor = (node: Node, peer: string): number | undefined =>
+  unlessStopped(() => node.patienceFor(peer));
+
 /** The members that are up or down. */
 const members = (node: Node): Member[] => unlessStopped(() => node.members()) ?? [];
 

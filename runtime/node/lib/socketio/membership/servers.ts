@@ -7,7 +7,7 @@ import { randomUUID } from "node:crypto";
 import { Absence, type NodeState } from "./absence.js";
 import type { Reply } from "../protocol/messages.js";
 import { tryOrWarn } from "../warnings.js";
-import { clearInterval, clearTimeout, performance, setInterval, setTimeout } from "../../timers.js";
+import { clearInterval, clearTimeout, performance, setImmediate, setInterval, setTimeout } from "../../timers.js";
 
 /** How often absent servers are checked, in milliseconds. A request waits this long for one that has crashed. */
 const CHECK_INTERVAL_MS = 50;
@@ -199,6 +199,22 @@ export class Servers {
     recipients: Iterable<string> = this.#others.keys(),
   ): Promise<Replies> {
     return this.#await({ missing: new Set(recipients), waitsForAbsent: false, replies: [] }, send, timeout, requestId);
+  }
+
+  /** Awaits the replies of the reachable servers, each for at most the `patience` with its node, if there is one. */
+  async awaitPrompt(requestId: string, timeout: number, patience: (node: string) => number | undefined): Promise<void> {
+    const names = this.reachable();
+    const skip = (name: string): void => {
+      const request = this.#requests.get(requestId);
+      if (request) this.#settle(request, name);
+    };
+    const timers = names.flatMap((name) => {
+      const delay = patience((this.#others.get(name) as Server).node);
+      // After a stall of this process, timers run before the replies that have arrived meanwhile.
+      return delay === undefined ? [] : [setTimeout(() => setImmediate(() => skip(name)), delay)];
+    });
+    await this.request(() => undefined, timeout, requestId, names);
+    for (const timer of timers) clearTimeout(timer);
   }
 
   /** Sends a request to all servers. Resolves once each has replied or ended, or after `timeout` milliseconds. */

@@ -6,9 +6,10 @@ import { initializeRoomCache } from "@colyseus/core";
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
 import timers from "../../../dist/timers.js";
-import { startNode, waitUntilAlone } from "../../harness/nodes.mjs";
-import { HUNG_MS, until } from "../../harness/processes.mjs";
+import { startNode, waitForReplication, waitUntilAlone } from "../../harness/nodes.mjs";
+import { HUNG_MS, pause, until } from "../../harness/processes.mjs";
 import { nextWarning } from "../../harness/warnings.mjs";
+import { server } from "../../socketio/harness/cluster.mjs";
 
 const ROOMS = "headcount:colyseus:rooms";
 
@@ -238,4 +239,21 @@ test("a process does not remove the listing of a durable room that has moved to 
   assert.equal(await driver.remove("room"), false);
   assert.equal((await driver.findOne({ roomId: "room" })).processId, "two");
   assert.equal(await other.remove("room"), true);
+});
+
+test("a new listing does not wait for its timeout while another process is paused", async (t) => {
+  const healthy = await startNode({ detectionTime: "60s", limits: { subscribeWait: "2s" } });
+  t.after(() => healthy.kill());
+  const paused = await server("paused", [healthy.me().address], { node: { detectionTime: "60s" } });
+  t.after(() => paused.child.kill("SIGKILL"));
+  const writer = new HeadcountDriver(new HeadcountPresence(healthy));
+  t.after(() => writer.shutdown());
+  await writer.boot();
+  await waitForReplication(healthy);
+  await pause(paused.child);
+  const replicate = t.mock.method(healthy, "replicate");
+  assert.equal(await writer.persist(listing(), true), true);
+  // It would reject if it had waited for the paused process.
+  await assert.doesNotReject(replicate.mock.calls[0].result);
+  assert.equal(await writer.has("room"), true);
 });
