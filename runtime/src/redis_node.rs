@@ -23,7 +23,7 @@ use crate::channel::Channel;
 use crate::config::Config;
 use crate::json::Decoder;
 use crate::node::{NodeBuilder, NodeError, warn_of_lost_settings};
-use crate::roster::{Admission, Roster};
+use crate::roster::{Admission, RedisAdmission, Roster};
 
 impl NodeBuilder {
     /// Uses Redis instead of a cluster. Accepts a URL such as `redis://127.0.0.1:6379/0`, or a
@@ -75,6 +75,7 @@ impl RedisNodeBuilder {
         let me = self.config.redis_node_name(headcount_redis::random())?;
         let membership = Membership::start(me, self.options, self.config.presence_limits()).await?;
         Ok(RedisNode {
+            admission: Arc::new(RedisAdmission::new(membership.presence.clone()).await),
             inner: Arc::new(membership),
             namespaces: Arc::default(),
             decoder: Arc::default(),
@@ -89,6 +90,7 @@ pub struct RedisNode {
     inner: Arc<Membership>,
     namespaces: Arc<Namespaces>,
     decoder: Arc<Decoder>,
+    admission: Arc<RedisAdmission>,
 }
 
 impl fmt::Debug for RedisNode {
@@ -102,7 +104,7 @@ impl fmt::Debug for RedisNode {
 impl RedisNode {
     /// Like [`Node::roster`](crate::Node::roster).
     pub fn roster<M>(&self, name: impl AsRef<str>) -> Roster<M> {
-        let admission = Admission::Redis(self.presence());
+        let admission = Admission::Redis(Arc::clone(&self.admission));
         Roster::new(
             self.presence().into(),
             admission,

@@ -75,7 +75,7 @@ pub fn try_track(
     })
 }
 
-/// Waits until all reachable nodes have this node's writes, and fails after `subscribe_wait`.
+/// Waits until the prompt peers have this node's writes, and fails after `subscribe_wait`.
 #[napi]
 pub fn wait_for_replication(handle_id: u32, call: CallId) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {

@@ -7,9 +7,11 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use futures::future::{BoxFuture, poll_fn};
 use futures::{FutureExt as _, StreamExt as _};
 use headcount::{ClusterPresence, Error, PresenceDiffs, Tracked, Tracking as _, roster};
 use napi_derive::napi;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
@@ -28,8 +30,31 @@ pub(crate) enum Guard {
     Json(roster::Guard<Meta>),
 }
 
-/// A session's guard. It is empty while `track` waits.
-type Slot = Arc<OnceLock<Guard>>;
+/// A tracked session.
+#[derive(Default)]
+struct Session {
+    /// Empty while `track` waits.
+    guard: OnceLock<Guard>,
+    /// The call that waits. It may already hold a seat, which [`untrack`] frees before it returns.
+    pending: Mutex<Option<PendingGuard>>,
+}
+
+type PendingGuard = BoxFuture<'static, Result<Option<Guard>, Error>>;
+
+type Slot = Arc<Session>;
+
+impl Session {
+    /// Polls the call, and keeps its guard. The result is whether there is one.
+    fn poll_guard(&self, context: &mut Context<'_>) -> Poll<Result<bool, Error>> {
+        let mut pending = self.pending.lock();
+        let Some(tracking) = &mut *pending else {
+            return Poll::Ready(Ok(false));
+        };
+        let guard = ready!(tracking.poll_unpin(context));
+        *pending = None;
+        Poll::Ready(Ok(guard?.is_some_and(|it| self.guard.set(it).is_ok())))
+    }
+}
 
 thread_local! {
     /// The tracked sessions, each with its node's queue, which identifies the node.
@@ -60,13 +85,12 @@ pub(crate) fn start(
 ) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
         let slot = Slot::default();
+        *slot.pending.lock() = Some(tracking.boxed());
         let entry = (Arc::clone(&slot), Arc::clone(&handle.queue));
         TRACKED.with_borrow_mut(|all| all.insert(call, entry));
         return_or_spawn(handle, call, async move {
-            let guard = tracking.await?;
-            Ok(ReturnValue::Bool(
-                guard.is_some_and(|it| slot.set(it).is_ok()),
-            ))
+            let is_tracked = poll_fn(|context| slot.poll_guard(context)).await?;
+            Ok(ReturnValue::Bool(is_tracked))
         })
     })
 }
@@ -84,7 +108,7 @@ pub fn update_tracked(
     let (slot, meta) = (slot.unwrap_or_default(), Bytes::from(meta));
     with_handle(handle_id, |handle| {
         return_or_spawn(handle, call, async move {
-            match slot.get().ok_or(Error::Closed)? {
+            match slot.guard.get().ok_or(Error::Closed)? {
                 Guard::Bytes(guard) => guard.update(meta).await?,
                 Guard::Json(guard) => guard.update(&parse_meta(&meta)?).await?,
             }
@@ -97,7 +121,9 @@ pub fn update_tracked(
 #[napi]
 pub fn untrack(call: CallId) {
     end_stream(call);
-    drop(TRACKED.with_borrow_mut(|all| all.remove(&call)));
+    if let Some((slot, _)) = TRACKED.with_borrow_mut(|all| all.remove(&call)) {
+        *slot.pending.lock() = None;
+    }
 }
 
 /// Returns the result if it is immediately available. Otherwise delivers it to `call`, unless that

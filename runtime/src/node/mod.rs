@@ -51,7 +51,7 @@ use crate::channel::Channel;
 use crate::config::Config;
 use crate::json::Decoder;
 use crate::persistence::{DiskHandle, SyncTimes};
-use crate::roster::{Admission, Roster};
+use crate::roster::{Admission, ClusterAdmission, Roster};
 
 #[doc(inline)]
 pub use headcount_cluster::{
@@ -125,6 +125,7 @@ pub struct Node {
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) services: Arc<NodeServices>,
     pub(crate) decoder: Arc<Decoder>,
+    pub(crate) admission: Arc<ClusterAdmission>,
     pub(crate) client_budget: Arc<ClientBudget>,
     pub(crate) member_cache: Arc<MembershipCache>,
     #[cfg(feature = "resp")]
@@ -171,7 +172,7 @@ impl Node {
     /// Returns a handle to the players in a topic, such as a lobby or a room, each with metadata of
     /// type `M`.
     pub fn roster<M>(&self, name: impl AsRef<str>) -> Roster<M> {
-        let admission = Admission::Cluster(self.presence(), Arc::clone(&self.services));
+        let admission = Admission::Cluster(Arc::clone(&self.admission));
         Roster::new(
             self.presence().into(),
             admission,

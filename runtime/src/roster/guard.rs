@@ -29,13 +29,12 @@ impl<M> Guard<M> {
         self.tracked.reference()
     }
 
-    /// Ends the session as a drop does, and waits until Redis or all reachable nodes have removed it.
-    /// Its seat is then free there.
+    /// Ends the session as a drop does, and waits until Redis or the other nodes have removed it. Its
+    /// seat is then free there. Like [`Tracked::end`], it skips a node that is overdue, where the seat
+    /// counts as taken until that node catches up.
     ///
     /// # Errors
-    /// [`Error::NotConfirmed`](crate::Error::NotConfirmed) if a reachable node has not confirmed that
-    /// within `subscribe_wait`, [`Error::Closed`](crate::Error::Closed) if this node has stopped, and
-    /// those of Redis. The session still ends, but its seat may count as taken for a while.
+    /// Those of [`Tracked::end`]. The session still ends, but its seat may count as taken for a while.
     pub async fn end(self) -> Result<()> {
         self.tracked.end().await
     }

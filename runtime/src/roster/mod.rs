@@ -47,7 +47,9 @@ use headcount_presence::{Result, Tracking as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::admission::Admission;
+#[cfg(feature = "redis")]
+pub(crate) use self::admission::RedisAdmission;
+pub(crate) use self::admission::{Admission, ClusterAdmission};
 pub use self::guard::Guard;
 use self::results::Decoding;
 pub use self::results::{List, Page, Session, Update};
@@ -117,18 +119,21 @@ impl<M> Roster<M> {
     }
 
     /// Like [`track`](Self::track), but returns `None` if the roster already has `limit` other
-    /// players. A player's further sessions take no seat. Concurrent callers on all servers are
-    /// admitted one at a time, which suits rooms, but not a limit for a whole game.
+    /// players. A player's further sessions take no seat. Each server decides its callers' requests
+    /// in order and in batches, so thousands can call at once.
     ///
     /// The limit is checked only on admission. A roster can exceed it after a partition, after a
     /// server was paused until its players were removed, or through `track`. It then admits no new
     /// player, and evicts nobody. In a cluster, it then also refuses a further session of a player
     /// who has none on this node.
     ///
-    /// In a cluster, callers take turns through a lock, and each turn waits until all reachable
-    /// nodes have the new session. Admissions therefore take seconds while any server is paused,
-    /// and wait for the lease of a server that crashes with the lock. On Redis, one script checks
-    /// and writes, and reads all of the roster's keys if it has `limit` sessions or more.
+    /// In a cluster, nodes take turns through a lock, and decide up to 1,024 requests in each turn.
+    /// Admissions wait for the failover of the lock's home node, and for the lease of a server that
+    /// crashes or is paused with the lock. On Redis, one script decides up to 128 requests, and
+    /// reads the whole roster once if it has `limit` sessions or more.
+    ///
+    /// A future that is no longer polled delays nobody, but may hold its seat. Dropping it withdraws
+    /// the request or frees the seat.
     ///
     /// Dropping the guard frees the seat, but the next caller may be refused until that has
     /// replicated or has reached Redis, so await [`Guard::end`] before you offer the seat to
@@ -151,7 +156,8 @@ impl<M> Roster<M> {
     ///
     /// # Errors
     /// Those of `track`, and [`Error::TryAgain`] if this caller's turn did not come within
-    /// `home_wait`. After an error, nothing remains tracked.
+    /// `home_wait`. While Redis is unreachable, a call can wait for the `command_timeout` of the batch
+    /// before it, and then for its own. After an error, nothing remains tracked.
     pub async fn try_track(
         &self,
         key: impl AsRef<str>,
@@ -162,7 +168,7 @@ impl<M> Roster<M> {
         M: Serialize,
     {
         let meta = json::encode(meta)?;
-        let admitting = (self.admission).admit(self.name(), key.as_ref(), &meta, limit);
+        let admitting = (self.admission).admit(self.name(), key.as_ref(), meta.into(), limit);
         Ok(Box::pin(admitting).await?.map(Guard::new))
     }
 

@@ -25,6 +25,7 @@ use actix::Actor;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use headcount_cluster::platform::open_files::{self, NODE_FILES};
+use headcount_cluster::platform::spawner::Spawner;
 use headcount_cluster::primitives::clock::ExactClock;
 use headcount_cluster::{Member, WallClock, World};
 use headcount_presence::ClusterPresence;
@@ -32,6 +33,7 @@ use headcount_presence::actor::PresenceActor;
 use headcount_presence::api::handle::Shared;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use self::external_services::{ExternalListeners, ExternalServices, Host};
 use self::joining::{JoinConfig, Joined};
@@ -44,6 +46,7 @@ use crate::node::{
 use crate::persistence::{
     ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
 };
+use crate::roster::ClusterAdmission;
 use headcount_game::lease::{NodeServices, Threads};
 use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{ClusterTransport, Dispatcher};
@@ -272,6 +275,10 @@ async fn run(
         zone,
     ));
     let _writing_copies = start_services(&services, &me, copies);
+    let stopping = CancellationToken::new();
+    let node_thread = Spawner::on_this_thread(stopping.clone());
+    let admission = Arc::new(ClusterAdmission::new(presence, &services, node_thread));
+    let _admitting = stopping.drop_guard();
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {
         started_at: shared.now(),
@@ -285,6 +292,7 @@ async fn run(
         services,
         namespaces: Arc::default(),
         decoder: Arc::default(),
+        admission,
         #[cfg(feature = "resp")]
         resp: Arc::default(),
         member_cache: Arc::new(MembershipCache::new(&cluster)),

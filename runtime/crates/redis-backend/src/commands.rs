@@ -28,7 +28,9 @@ use super::presence::RedisPresence;
 use super::scripts::ScriptCall;
 use crate::connections::command_connection::RedisLink;
 use crate::connections::reply;
-use crate::ownership::owned_cache::{EntryKey, KeyExpiry, OwnerShare, RemovalTarget};
+use crate::ownership::owned_cache::{
+    EntryKey, KeyExpiry, OwnerShare, RemovalTarget, session_suffix,
+};
 use crate::ownership::removal_guard::RemovalGuard;
 use crate::topics::pubsub::{escape_glob, is_spurious_match};
 
@@ -54,6 +56,14 @@ impl WriteReply<'_> {
         }
         self.value
     }
+}
+
+/// The field of a session, which is written unless its topic has `limit` other players.
+pub(super) struct SeatWrite<'a> {
+    pub(super) session: &'a RedisPresence,
+    pub(super) field: &'a [u8],
+    pub(super) meta: Bytes,
+    pub(super) limit: usize,
 }
 
 impl RedisPresence {
@@ -128,25 +138,38 @@ impl RedisPresence {
         }
     }
 
-    /// Writes the field of a new session, unless its topic is full. Returns whether it has.
-    pub(super) async fn admit(
-        &self,
-        key: &[u8],
-        field: &[u8],
-        meta: &Bytes,
-        limit: usize,
-    ) -> Result<bool> {
+    /// Writes the fields of new sessions in order, each unless the topic is full. Returns whether it
+    /// has, for each.
+    pub(super) async fn admit(&self, key: &[u8], seats: &[SeatWrite<'_>]) -> Result<Vec<bool>> {
         let backend = self.begin_write()?;
-        backend.limits.check_values("hset", &[field, meta])?;
-        let call = |owner: &str| {
-            let call = backend.key_script(&backend.scripts.admit, owner, key);
-            call.arg(field).arg(meta).arg(limit.to_string())
+        let call = |node: &str| {
+            let call = backend.key_script(&backend.scripts.admit, node, key);
+            seats.iter().fold(call, |call, seat| {
+                let suffix = match seat.session.scope.owner {
+                    EntryOwner::Session(session) => session_suffix(session),
+                    EntryOwner::Shared => unreachable!("a seat has a session of its own"),
+                };
+                let call = call.arg(suffix).arg(seat.field).arg(&seat.meta);
+                call.arg(seat.limit.to_string())
+            })
         };
-        let written = self.write(key, Type::Hash, None, call).await?;
-        let entry = self.entry_key(key, b'h', field);
-        // A refusal has no sequence number, so the cache does not record it.
-        let added = self.update_cache(key, written, [(entry, OwnerShare::Value(meta.clone()))]);
-        self.map_fault(reply::flag(added))
+        let (origin, result) = backend.write_owned(0, call).await?;
+        let replies = match result.and_then(reply::array) {
+            Ok(replies) => replies,
+            Err(fault) => return Err(backend.typed_error(fault, &[key], Type::Hash).await),
+        };
+        let mut replies = replies.into_iter();
+        let record = |seat: &SeatWrite<'_>| {
+            let written = WriteReply {
+                origin: origin.clone(),
+                ..parse_write_reply(replies.next().unwrap_or(Value::Nil))?
+            };
+            let entry = self.entry_key(key, b'h', seat.field);
+            let share = OwnerShare::Value(seat.meta.clone());
+            // A refusal has no sequence number, so the cache does not record it.
+            reply::flag(seat.session.update_cache(key, written, [(entry, share)]))
+        };
+        self.map_fault(seats.iter().map(record).collect())
     }
 
     /// Runs a script that removes entries, regardless of their owner.

@@ -32,6 +32,8 @@ pub use self::options::{RedisBuilder, RedisClients};
 pub use self::ownership::members::{RedisMember, RedisMemberEvent, RedisMembers};
 pub use self::ownership::membership::{Membership, RedisStats};
 pub use self::presence::RedisPresence;
+#[doc(hidden)] // for rosters
+pub use self::tracking::SeatRequest;
 
 /// Returns a random value. This backend has no deterministic core, so there is no injected
 /// generator to use.

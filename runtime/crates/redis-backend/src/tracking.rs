@@ -6,6 +6,7 @@
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -24,6 +25,7 @@ use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::presence::RedisPresence;
+use crate::commands::SeatWrite;
 use crate::connections::command_connection::ReconnectBackoff;
 use crate::topics::prefix_mirror::PrefixMirror;
 use crate::topics::shared_reads::TopicRead;
@@ -44,18 +46,24 @@ impl RedisPresence {
         Ok(Tracked::from_entry(entry.reference, entry))
     }
 
-    /// Like [`track`](Self::track), unless the topic has `limit` other players.
+    /// Decides a topic's requests in order, in one script. `None` is a refusal.
     #[doc(hidden)] // for rosters
-    pub async fn try_track(
+    pub async fn try_track_all(
         &self,
         topic: &str,
-        key: &str,
-        meta: &[u8],
-        limit: usize,
-    ) -> Result<Option<Tracked>> {
-        let entry = RedisEntry::new(self, &topic, &key, &meta)?;
-        let is_admitted = entry.writer.admit(limit).await?;
-        Ok(is_admitted.then(|| Tracked::from_entry(entry.reference, entry)))
+        requests: Vec<SeatRequest>,
+    ) -> Result<Vec<Option<Tracked>>> {
+        let writes: Vec<_> = requests.iter().map(SeatRequest::write).collect();
+        let decisions = self.admit(&topic_key(topic.as_bytes()), &writes).await?;
+        let decided = requests.into_iter().zip(decisions);
+        let seats = decided.map(|(request, is_admitted)| is_admitted.then(|| request.into_seat()));
+        Ok(seats.collect())
+    }
+
+    /// How long a command waits for Redis.
+    #[doc(hidden)] // for rosters
+    pub fn command_timeout(&self) -> Duration {
+        self.backend().timeouts.command
     }
 
     /// This process's copy of a topic, with all changes that have been notified so far.
@@ -129,6 +137,44 @@ impl RedisPresence {
             needs_meta: true,
         };
         read.run(self.backend()).await
+    }
+}
+
+/// A request to track a session, unless its topic has `limit` other players.
+#[doc(hidden)] // for rosters
+pub struct SeatRequest {
+    entry: RedisEntry,
+    limit: usize,
+}
+
+impl SeatRequest {
+    /// Checks the sizes, and writes nothing.
+    pub fn new(
+        handle: &RedisPresence,
+        topic: &str,
+        key: &str,
+        meta: &[u8],
+        limit: usize,
+    ) -> Result<Self> {
+        let entry = RedisEntry::new(handle, &topic, &key, &meta)?;
+        let limits = &handle.backend().limits;
+        limits.check_values("hset", &[&entry.writer.field, meta])?;
+        Ok(Self { entry, limit })
+    }
+
+    fn write(&self) -> SeatWrite<'_> {
+        let writer = &self.entry.writer;
+        SeatWrite {
+            session: &writer.session,
+            field: &writer.field,
+            meta: writer.meta.lock().clone(),
+            limit: self.limit,
+        }
+    }
+
+    fn into_seat(self) -> Tracked {
+        self.entry.writer.invalidate_copies();
+        Tracked::from_entry(self.entry.reference, self.entry)
     }
 }
 
@@ -227,16 +273,6 @@ impl MetaWriter {
         self.session.hset(&self.hash_key, &self.field, meta).await?;
         self.invalidate_copies();
         Ok(())
-    }
-
-    async fn admit(&self, limit: usize) -> Result<bool> {
-        let meta = self.meta.lock().clone();
-        let admitting = (self.session).admit(&self.hash_key, &self.field, &meta, limit);
-        let is_admitted = admitting.await?;
-        if is_admitted {
-            self.invalidate_copies();
-        }
-        Ok(is_admitted)
     }
 
     /// Redis' own notification may arrive only after the caller has started to watch.

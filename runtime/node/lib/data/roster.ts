@@ -45,8 +45,9 @@ export interface RosterUpdate<Meta> {
 /** A session that takes a seat in a roster. */
 export interface RosterSeat<Meta> extends Omit<Tracked<Meta>, "end"> {
   /**
-   * Ends the session at once, and resolves with true when all reachable nodes have freed its seat. Resolves with false
-   * after `subscribeWait`, or if this node has stopped; the seat may then count as taken for a while. Never rejects.
+   * Ends the session at once, and resolves with true when the other nodes have freed its seat. It skips those that are
+   * unreachable, and overdue ones unless `subscribeWait` is above its default. Resolves with false after
+   * `subscribeWait`, or if this node has stopped; the seat may then count as taken for a while. Never rejects.
    */
   end(): Promise<boolean>;
 }
@@ -111,7 +112,8 @@ export class Roster<Meta = unknown> {
 
   /**
    * Like `track`, but resolves with `null` if the roster already has `limit` other players. A player's further sessions
-   * take no seat. Callers on all servers are admitted one at a time, and reject with `TRYAGAIN` after `homeWait`.
+   * take no seat. Servers take turns, and each admits its waiting callers together, so thousands can call at once. A
+   * call rejects with `TRYAGAIN` if its turn has not come within `homeWait`.
    */
   async tryTrack(
     key: string,

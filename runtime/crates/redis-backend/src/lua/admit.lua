@@ -1,21 +1,43 @@
--- Writes the field of a new session to a presence topic, unless the topic has `limit` players without this one. Replies
--- like `hset.lua`, with no field added for a refusal.
-local key, field, value, limit = KEYS[2], ARGV[2], ARGV[3], tonumber(ARGV[4])
+-- Writes the fields of new sessions to a presence topic, in order, each unless the topic has its `limit` players without
+-- this one. `owner` is the node, and each request is four arguments: the suffix of its session, a field, a value and a
+-- limit. Replies with one reply like that of `hset.lua` for each request, with no field added for a refusal.
+local key = KEYS[2]
 local REFERENCE_DIGITS = 32
 local function player_of(name) return string.sub(name, REFERENCE_DIGITS + 1) end
 
-local function is_full()
-  if call('HLEN', key) < limit then return false end
-  local seen, players = {}, 0
-  for _, name in ipairs(call('HKEYS', key)) do
-    local player = player_of(name)
-    if not seen[player] then seen[player], players = true, players + 1 end
+local is_new = begin(key)
+local sessions, deadline = call('HLEN', key), deadline_of(key)
+-- The players are read at most once, and only if the sessions reach a limit.
+local seen, players = nil, 0
+
+local function count(field)
+  local player = player_of(field)
+  if not seen[player] then seen[player], players = true, players + 1 end
+end
+
+local function is_full(field, limit)
+  if sessions < limit then return false end
+  if not seen then
+    seen = {}
+    -- The ACL need not allow HKEYS, and a script can ask only from Redis 7.0 on.
+    local has_hkeys = redis.acl_check_cmd and redis.acl_check_cmd('HKEYS', key)
+    local found = call(has_hkeys and 'HKEYS' or 'HGETALL', key)
+    for i = 1, #found, has_hkeys and 1 or 2 do count(found[i]) end
   end
   return players >= limit and not seen[player_of(field)]
 end
 
-local is_new = begin(key)
-if is_full() then return { 0, 0 } end
-call('HSET', key, field, value)
-announce(key, field)
-return { 1, own(key, 'h' .. field, new_record(false), owner, digest(value)), deadline_of(key), is_new }
+local replies = {}
+for i = 2, #ARGV, 4 do
+  local who, field, value, limit = owner .. ARGV[i], ARGV[i + 1], ARGV[i + 2], tonumber(ARGV[i + 3])
+  if is_full(field, limit) then
+    table.insert(replies, { 0, 0 })
+  else
+    call('HSET', key, field, value)
+    announce(key, field)
+    table.insert(replies, { 1, own(key, 'h' .. field, new_record(false), who, digest(value)), deadline, is_new })
+    sessions, is_new = sessions + 1, 0
+    if seen then count(field) end
+  end
+end
+return replies
