@@ -231,7 +231,10 @@ impl TrackedEntry for RedisEntry {
     fn update(&self, meta: Bytes) -> BoxFuture<'_, Result<()>> {
         async move {
             self.writer.set(meta)?;
-            self.writer.write().await
+            // In a task, so that a caller that is no longer polled does not keep the turn.
+            let writer = Arc::clone(&self.writer);
+            let task = AbortOnDropHandle::new(executor::spawn(async move { writer.write().await }));
+            task.await.unwrap_or(Err(Error::Closed))
         }
         .boxed()
     }
