@@ -15,6 +15,7 @@ mod cluster;
 mod compare;
 mod harness;
 mod history;
+mod isolation;
 mod million;
 mod players;
 mod queries;
@@ -33,7 +34,7 @@ use harness::measure::{BENCH_FLAG, subprocess};
 /// A benchmark's entry point. It takes the arguments that follow its name.
 type Run = fn(&[String]);
 
-const BENCHMARKS: [(&str, Run); 18] = [
+const BENCHMARKS: [(&str, Run); 19] = [
     ("actors", actors::run),
     ("atomic", cluster::atomic::run),
     ("backends", backends::run),
@@ -44,6 +45,7 @@ const BENCHMARKS: [(&str, Run); 18] = [
     ("disk", cluster::disk::run),
     ("failover", cluster::failover::run),
     ("history", history::run),
+    ("isolation", isolation::run),
     ("million", million::run),
     ("players", players::run),
     ("presence", |_| cluster::presence::run()),

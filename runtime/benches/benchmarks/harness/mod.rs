@@ -3,4 +3,5 @@
 pub(crate) mod competitor;
 pub(crate) mod measure;
 pub(crate) mod process;
+pub(crate) mod relay;
 pub(crate) mod servers;

@@ -1,13 +1,13 @@
 //! Latency with `majority` between distant nodes, which advertise relays that delay their links.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream, UdpSocket};
-use std::sync::{Arc, mpsc};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{Ipv4Addr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use super::majority::MAJORITY;
 use super::{Server, call, median};
+use crate::harness::relay::{Path, relay_gossip, relay_tcp};
 use crate::ports::free_port;
 
 const ONE_WAY: Duration = Duration::from_millis(10);
@@ -19,7 +19,10 @@ type Client = BufReader<TcpStream>;
 /// Measures three nodes of the `headcount` binary `program`, with commands sent to the leader.
 pub(super) fn measure(program: &str) {
     let ports = [(); 3].map(|()| (free_port(), free_port()));
-    start_relays(ports);
+    relay_gossip(ports);
+    for (node, relay) in ports {
+        relay_tcp(relay, node, Path::new(ONE_WAY), Path::new(ONE_WAY));
+    }
     let nodes = Server::nodes_at(program, &ports, "primary", &[MAJORITY]);
     let connect = |port: u16| {
         BufReader::new(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("a connection"))
@@ -84,51 +87,4 @@ fn pipeline(mut client: Client, request: &str, reply_lines: usize) -> Duration {
         assert!(!line.starts_with('-'), "{line}");
     }
     start.elapsed()
-}
-
-/// Relays from the second port of each pair to the first, until the process ends.
-fn start_relays(ports: [(u16, u16); 3]) {
-    let bind = |(_, relay)| UdpSocket::bind((Ipv4Addr::LOCALHOST, relay)).expect("a free port");
-    let sockets = Arc::new(ports.map(bind));
-    for (index, (node, relay)) in ports.into_iter().enumerate() {
-        let sockets = Arc::clone(&sockets);
-        thread::spawn(move || {
-            let mut datagram = vec![0; 1 << 16];
-            while let Ok((length, from)) = sockets[index].recv_from(&mut datagram) {
-                // Gossip is not delayed, and must come from its sender's advertised port.
-                if let Some(sender) = ports.iter().position(|(port, _)| *port == from.port()) {
-                    let _ =
-                        sockets[sender].send_to(&datagram[..length], (Ipv4Addr::LOCALHOST, node));
-                }
-            }
-        });
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, relay)).expect("a free port");
-        thread::spawn(move || {
-            for incoming in listener.incoming().flatten() {
-                if let Ok(outgoing) = TcpStream::connect((Ipv4Addr::LOCALHOST, node)) {
-                    copy_with_delay(&incoming, &outgoing);
-                    copy_with_delay(&outgoing, &incoming);
-                }
-            }
-        });
-    }
-}
-
-fn copy_with_delay(from: &TcpStream, to: &TcpStream) {
-    let [mut from, mut to] = [from, to].map(|it| it.try_clone().expect("a second handle"));
-    to.set_nodelay(true).expect("a TCP option");
-    let (sender, in_flight) = mpsc::channel();
-    thread::spawn(move || {
-        let mut buffer = vec![0; 1 << 16];
-        while let Ok(length @ 1..) = from.read(&mut buffer) {
-            let _ = sender.send((Instant::now() + ONE_WAY, buffer[..length].to_vec()));
-        }
-    });
-    thread::spawn(move || {
-        for (due, bytes) in in_flight {
-            thread::sleep(due.saturating_duration_since(Instant::now()));
-            to.write_all(&bytes)?;
-        }
-        to.shutdown(Shutdown::Both)
-    });
 }
