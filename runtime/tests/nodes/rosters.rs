@@ -59,6 +59,8 @@ on_each_backend!(
     a_follower_gets_only_its_players_and_can_change_them,
     other_interfaces_share_plain_json_and_bad_values_end_nothing,
     thirty_callers_get_six_seats,
+    concurrent_requests_are_decided_in_order_and_each_by_its_own_limit,
+    a_call_that_is_not_polled_delays_nobody_and_its_drop_frees_the_seat,
     a_seat_is_free_on_every_server_when_its_end_returns,
     streams_end_and_calls_fail_when_the_node_stops,
 );
@@ -256,6 +258,53 @@ async fn thirty_callers_get_six_seats(a: AnyNode, b: AnyNode) {
             .unwrap()
             .is_none()
     );
+}
+
+async fn concurrent_requests_are_decided_in_order_and_each_by_its_own_limit(
+    a: AnyNode,
+    _: AnyNode,
+) {
+    let room = a.roster::<()>("room");
+    assert_eq!(room.count().await, Ok(0));
+    let requests = [
+        ("ann", 1),
+        ("bob", 1),
+        ("ann", 1),
+        ("cy", 2),
+        ("cy", 2),
+        ("di", 2),
+        ("ed", usize::MAX),
+    ];
+    let seats = join_all(requests.map(|(key, limit)| room.try_track(key, &(), limit))).await;
+    let admitted: Vec<_> = seats
+        .iter()
+        .map(|it| it.as_ref().unwrap().is_some())
+        .collect();
+    assert_eq!(admitted, [true, false, true, true, true, false, true]);
+}
+
+async fn a_call_that_is_not_polled_delays_nobody_and_its_drop_frees_the_seat(
+    a: AnyNode,
+    b: AnyNode,
+) {
+    let rooms = [a.roster::<()>("room"), b.roster::<()>("room")];
+    assert_eq!(rooms[0].count().await, Ok(0));
+    let mut stalled = Box::pin(rooms[0].try_track("slow", &(), 3));
+    // The caller's runtime stops too.
+    let poll = || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        runtime
+            .unwrap()
+            .block_on(futures::future::poll_immediate(&mut stalled))
+    };
+    let result = std::thread::scope(|scope| scope.spawn(poll).join().unwrap());
+    let _ann = rooms[0].try_track("ann", &(), 3).await.unwrap().unwrap();
+    let _bob = rooms[1].try_track("bob", &(), 3).await.unwrap().unwrap();
+    until("all are seated", async || rooms[1].count().await == Ok(3)).await;
+    drop((stalled, result));
+    until("the seat is free", async || rooms[1].count().await == Ok(2)).await;
 }
 
 async fn a_seat_is_free_on_every_server_when_its_end_returns(a: AnyNode, b: AnyNode) {

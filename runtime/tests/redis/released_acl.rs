@@ -34,6 +34,7 @@ async fn released_calls_need_no_further_permission() {
     use_keys(&server, &presence).await;
     use_topics(&server, &presence).await;
     use_rooms_and_requests(&a, &b).await;
+    use_seats(&a).await;
     use_tracking_through_failures(&server, &presence, b).await;
     a.leave().await.unwrap();
 
@@ -56,6 +57,16 @@ async fn run(presence: &RedisPresence, lines: &str) {
         let command = Command::parse(&words.collect::<Vec<Bytes>>()).unwrap();
         let reply = command.execute(presence).await;
         assert!(reply.is_ok(), "{line}: {reply:?}");
+    }
+}
+
+async fn use_seats(node: &RedisNode) {
+    let table = node.roster::<()>("table");
+    let calls = ["ann", "ann", "bob", "cy"].map(|player| table.try_track(player, &(), 2));
+    let seats = try_join_all(calls).await.unwrap();
+    assert_eq!(seats.iter().position(Option::is_none), Some(3));
+    for seat in seats.into_iter().flatten() {
+        seat.end().await.unwrap();
     }
 }
 

@@ -172,6 +172,23 @@ for (const moment of ["before the calls", "while they are pending", "afterwards"
   });
 }
 
+test("a crowd on two nodes fills the seats exactly", async () => {
+  const rooms = [a.roster("crowd"), b.roster("crowd")];
+  const calls = Array.from({ length: 2100 }, (_, index) => rooms[index % 2].tryTrack(`p${index}`, null, 2099));
+  assert.equal((await Promise.all(calls)).filter(Boolean).length, 2099);
+});
+
+test("an abort withdraws a request that waits for the lock", async () => {
+  const [room, controller] = [a.roster("locked"), new AbortController()];
+  const lock = await b.lock("headcount:seats:1:locked");
+  const aborted = room.tryTrack("ann", null, 1, { signal: controller.signal });
+  const next = room.tryTrack("bob", null, 1);
+  controller.abort();
+  await assert.rejects(aborted, { name: "AbortError" });
+  lock.release();
+  assert.ok(await next);
+});
+
 test("half of an emoji is replaced, so that other languages can decode the value", async () => {
   await a.roster("cut").track("alice", ["cut 🎲".slice(0, 5), "🎲", "\\ud83c"]);
   assert.deepEqual((await a.roster("cut").get("alice"))[0].meta, ["cut \ufffd", "🎲", "\\ud83c"]);

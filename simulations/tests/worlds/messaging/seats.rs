@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use futures::future::{join_all, try_join_all};
 use headcount::HomeRequires::{self, Any, Majority};
 use headcount::roster::Guard;
-use headcount::{Error, Node};
+use headcount::{Error, Lock, Node, TryAgain};
 use headcount_simulations::{Simulation, World, with_state};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::actors::tally::{spawn, wait_for_task};
@@ -34,7 +36,7 @@ fn rush(world: &mut World, nodes: &[&'static str]) -> Vec<Vec<Guard<()>>> {
     let tasks = nodes.iter().map(|&name| {
         spawn(world, name, async move |node| {
             let players: Vec<_> = (0..10).map(|it| format!("{name}-{now}-{it}")).collect();
-            let results = futures::future::join_all(players.iter().map(|it| sit(&node, it))).await;
+            let results = join_all(players.iter().map(|it| sit(&node, it))).await;
             let is_expected = |result: &_| matches!(result, Ok(_) | Err(Error::TryAgain(_)));
             assert!(results.iter().all(is_expected), "{results:?}");
             results.into_iter().flatten().flatten().collect()
@@ -209,6 +211,139 @@ fn the_end_of_a_seat_fails_without_a_confirmation() {
     });
 }
 
+/// One call for each limit, each for a new player.
+fn enter(
+    world: &mut World,
+    name: &'static str,
+    limits: Vec<usize>,
+) -> JoinHandle<Result<Vec<Option<Guard<()>>>, Error>> {
+    let now = world.now().as_millis();
+    spawn(world, name, async move |node| {
+        let table = node.roster("table");
+        let calls = (limits.into_iter().enumerate())
+            .map(|(player, limit)| table.try_track(format!("{name}-{now}-{player}"), &(), limit));
+        try_join_all(calls).await
+    })
+}
+
+/// Takes the table's lock on `n2`, as a node of release 0.1.7 does for an admission.
+fn lock_table(world: &mut World) -> Lock {
+    let locking = spawn(world, "n2", async |node| {
+        node.lock("headcount:seats:1:table").await
+    });
+    wait_for_task(world, locking).unwrap()
+}
+
+fn players(world: &World) -> usize {
+    let count = world.node("n1").immediate().presence_count("table");
+    count.unwrap().players
+}
+
+/// How many round trips a crowd on all nodes takes to enter a room that is one seat too small.
+fn round_trips_of_a_crowd(requires: HomeRequires, callers_per_node: usize) -> u128 {
+    const ONE_WAY: Duration = Duration::from_millis(20);
+    let simulation = cluster(1, requires).latency(ONE_WAY..ONE_WAY + Duration::from_millis(1));
+    simulation.run(|world| {
+        world.start_all();
+        // A node's first admission also acquires its lease.
+        drop(rush(world, &NODES));
+        world.run_for(secs(1));
+        let limit = NODES.len() * callers_per_node - 1;
+        let began = world.now();
+        let tasks = NODES.map(|node| enter(world, node, vec![limit; callers_per_node]));
+        let seats = tasks.map(|it| wait_for_task(world, it).unwrap());
+        assert_eq!(seats.iter().flatten().flatten().count(), limit);
+        let round_trips = world.now().saturating_sub(began).as_millis() / (2 * ONE_WAY).as_millis();
+        println!("{requires:?}: {limit} seats in {round_trips} round trips");
+        round_trips
+    })
+}
+
+#[test]
+fn a_crowd_of_99_shares_its_round_trips() {
+    assert!(round_trips_of_a_crowd(Any, 33) <= 12);
+    assert!(round_trips_of_a_crowd(Majority, 33) <= 20);
+}
+
+#[test]
+fn twenty_thousand_callers_enter_one_room_at_once() {
+    assert!(round_trips_of_a_crowd(Any, 6_667) <= 100);
+}
+
+#[test]
+fn another_node_gets_its_turn_after_1024_requests() {
+    cluster(1, Any).run(|world| {
+        world.start_all();
+        let lock = lock_table(world);
+        let tasks = [("n0", 1025), ("n1", 1)].map(|(node, callers)| {
+            let task = enter(world, node, vec![1025; callers]);
+            world.run_for(secs(1));
+            task
+        });
+        drop(lock);
+        let [crowd, single] = tasks.map(|it| wait_for_task(world, it).unwrap());
+        assert_eq!(crowd.iter().position(Option::is_none), Some(1024));
+        assert!(single[0].is_some());
+    });
+}
+
+#[test]
+fn a_caller_that_is_not_polled_holds_only_its_seat_until_it_is_dropped() {
+    cluster(1, Any).run(|world| {
+        world.start_all();
+        drop(rush(world, &NODES));
+        for (name, polled_ms) in NODES
+            .into_iter()
+            .flat_map(|it| [(it, 0), (it, 5), (it, 15)])
+        {
+            world.run_for(secs(1) / 4);
+            assert_eq!(players(world), 0);
+            let stalling = spawn(world, name, async move |node| {
+                let mut call = Box::pin(async move { sit(&node, "slow").await });
+                let result = timeout(Duration::from_millis(polled_ms), &mut call).await;
+                (call, result)
+            });
+            let _stalled = wait_for_task(world, stalling);
+            world.run_for(secs(1) / 4);
+            let began = world.now();
+            assert_eq!(count(&rush(world, &NODES)), SEATS - 1);
+            assert!(world.now() < began + secs(1));
+        }
+    });
+}
+
+#[test]
+fn waiters_for_a_held_lock_are_refused_cancelled_timed_out_or_closed_and_take_no_seat() {
+    cluster(1, Any).run(|world| {
+        world.start_all();
+        let lock = lock_table(world);
+        let [refused, cancelled, late] = [1, 2, 2].map(|limit| enter(world, "n0", vec![limit]));
+        world.run_for(secs(1));
+        cancelled.abort();
+        let tracking = spawn(world, "n2", async |node| {
+            node.roster("table").track("ann", &()).await
+        });
+        let _ann = wait_for_task(world, tracking).unwrap();
+        assert!(wait_for_task(world, refused).unwrap()[0].is_none());
+
+        // Each request has a `home_wait` of its own.
+        let patient = enter(world, "n0", vec![2]);
+        let error = wait_for_task(world, late).unwrap_err();
+        assert_eq!(error, Error::TryAgain(TryAgain::SeatNotDecided));
+        assert!(error.to_string().contains("seat"), "{error}");
+        assert_eq!(players(world), 1);
+        drop(lock);
+        assert!(wait_for_task(world, patient).unwrap()[0].is_some());
+
+        let _lock = lock_table(world);
+        let node = world.node("n0");
+        let closed = spawn(world, "n1", async move |_| sit(&node, "bob").await);
+        world.run_for(secs(1));
+        world.crash("n0");
+        assert_eq!(wait_for_task(world, closed).unwrap_err(), Error::Closed);
+    });
+}
+
 #[test]
 #[ignore = "it admits 20,000 players"]
 fn twenty_thousand_players_are_seated_over_links_of_2_ms_and_100_mbit() {
@@ -246,7 +381,7 @@ fn twenty_thousand_players_are_seated_over_links_of_2_ms_and_100_mbit() {
                             .await
                             .unwrap()
                     });
-                    futures::future::join_all(calls).await
+                    join_all(calls).await
                 })
             });
             for task in tasks {
