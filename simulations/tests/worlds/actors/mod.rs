@@ -7,6 +7,7 @@ pub(crate) mod guild;
 mod hosts;
 mod instances;
 mod leaderboards;
+mod lock_isolation;
 mod locks;
 mod saves;
 mod seasons;

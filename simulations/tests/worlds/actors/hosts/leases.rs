@@ -26,8 +26,8 @@ fn time_to_answer(world: &mut World, node: &str, count: u64) -> Duration {
     world.now().saturating_sub(began)
 }
 
-/// The home node of a node's lease.
-fn home_of_lease(world: &World, node: &str) -> String {
+/// The home node of a node's lease, optionally after a node has failed.
+fn home_of_lease(world: &World, node: &str, failed: Option<&str>) -> String {
     let keys = members(world, node, "headcount:leases:1").into_iter();
     let key = keys
         .map(|term| format!("headcount:lease:1:{term}"))
@@ -35,6 +35,7 @@ fn home_of_lease(world: &World, node: &str) -> String {
         .unwrap();
     let members = world.node(node).members().current();
     let names = members.iter().map(|(member, _)| &member.node);
+    let names = names.filter(|name| Some(name.as_str()) != failed);
     headcount_cluster::home(key.as_bytes(), names)
         .unwrap()
         .to_string()
@@ -81,23 +82,19 @@ fn with_majority_healthy_nodes_keep_their_leases_when_the_leader_fails_silently(
 
 #[test]
 fn a_lock_opens_within_a_second_when_its_holder_crashes_with_the_home_of_its_lease() {
-    let mut pairs = 0;
     for seed in seeds(0..4) {
         run_scenario(cluster(seed, Any).nodes(4), |world| {
             let _held = lock(world, "n0");
             world.run_for(secs(1));
-            let home = home_of_lease(world, "n0");
+            assert_eq!(home_of_lease(world, "n0", None), "n0");
+            let next_home = home_of_lease(world, "n0", Some("n0"));
             world.crash("n0");
-            if home != "n0" {
-                world.crash(&home);
-                pairs += 1;
-            }
+            world.crash(&next_home);
             let began = world.now();
-            let _next = lock(world, if home == "n1" { "n2" } else { "n1" });
+            let _next = lock(world, if next_home == "n1" { "n2" } else { "n1" });
             assert!(world.now() < began + secs(1), "{began:?} {:?}", world.now());
         });
     }
-    assert!(pairs > 0);
 }
 
 #[test]
