@@ -17,6 +17,11 @@ pub fn home<'a>(key: &[u8], nodes: impl IntoIterator<Item = &'a NodeId>) -> Opti
         .max_by_key(|node| (weight(key_hash, node), *node))
 }
 
+/// A node's score for a key. The node with the highest score is the key's home node.
+pub fn score(key: &[u8], node: &NodeId) -> u64 {
+    weight(xxh3_64_with_seed(key, 0), node)
+}
+
 fn weight(key_hash: u64, node: &NodeId) -> u64 {
     xxh3_64_with_seed(node.as_str().as_bytes(), key_hash)
 }

@@ -479,7 +479,10 @@ impl Node {
     /// calls. Dropping the future gives up the caller's place in the queue.
     ///
     /// Calls that are less than a network delay apart may be served in either order. A waiter is
-    /// skipped while its node is Down.
+    /// skipped while its node is Down, responds late or cannot reach all other nodes.
+    ///
+    /// If the future is not polled within 500 ms of its turn, the lock passes to the next waiter. The
+    /// call resumes at its next poll, and each missed turn doubles that time.
     ///
     /// # Errors
     /// [`Error::Closed`], [`Error::TooLarge`], [`Error::OutOfMemory`].
@@ -488,7 +491,7 @@ impl Node {
     }
 
     /// Like [`lock`](Self::lock), but returns `None` if another caller holds the lock, is waiting
-    /// for it, or has only just dropped it.
+    /// for it, or has only just dropped it. Waiters that `lock` would skip do not count.
     ///
     /// # Errors
     /// The errors of [`set_nx`](headcount_presence::Presence::set_nx). After an error, the caller

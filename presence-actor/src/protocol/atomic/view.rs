@@ -104,6 +104,13 @@ impl State {
         Some(primary.unwrap_or_else(by_hash))
     }
 
+    /// Whether any node that takes over this one's keys will have its operations up to `seq`: another
+    /// node of the view has applied them, or the view has no other node.
+    pub fn is_known_to_next_home(&self, seq: u64) -> bool {
+        let applied = self.peers_in_view().map(|(_, peer)| peer.applied).max();
+        applied.is_none_or(|applied| applied >= seq)
+    }
+
     /// Whether this node is the home node of a key, in its own view.
     pub fn is_home(&self, key: &[u8]) -> bool {
         self.home_of(key) == Some(self.origin())

@@ -7,34 +7,46 @@
 //! A queue provides only fairness. Two nodes may both consider themselves first, so its users get
 //! mutual exclusion from `compare_and_set`. That also keeps them correct next to nodes older than
 //! 0.1.3, which do not queue.
+//!
+//! The entries of lagging nodes are skipped, because such a node may not see its turn for a long time,
+//! or may not reach the home node. It keeps its ticket, and still tries when it finds itself first.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{SelectAll, select_all};
 use futures::{FutureExt as _, StreamExt as _};
+use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor::{sleep, timeout};
 use headcount_presence::Watch;
+use tokio::time::Instant;
 
 use crate::lease::NodeServices;
+use crate::lease::renewal::parse_origin;
 use crate::store::Store;
 
 /// How often a waiter checks what it does not watch, such as leases.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// How often a [`HeadProbe`] is repeated while the same node is first.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
 /// This node's access to a queue. Dropping it removes the node's entry.
 pub(crate) struct WaitQueue {
+    services: Arc<NodeServices>,
     store: Store,
     key: String,
     field: String,
 }
 
 /// A node's entry in a queue.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct QueueEntry {
     /// The ticket of the node's oldest waiter.
     first: u64,
-    /// Breaks ties between tickets that were taken concurrently.
+    /// Breaks ties between tickets that were taken concurrently. Begins with the origin that the node
+    /// had when it enqueued.
     field: Bytes,
     /// The highest ticket that the node has taken.
     last: u64,
@@ -42,17 +54,40 @@ pub(crate) struct QueueEntry {
     pub(crate) term: String,
 }
 
+impl QueueEntry {
+    fn is_of_lagging_node(&self, services: &NodeServices, lagging: &[NodeId]) -> bool {
+        let of_field = || parse_origin(str::from_utf8(&self.field).ok()?);
+        let origin = parse_origin(&self.term).or_else(of_field);
+        let topology = services.topology();
+        let mut peers = lagging.iter().filter_map(|node| topology.peers.get(node));
+        peers.any(|peer| Some(peer.origin) == origin)
+    }
+}
+
 impl WaitQueue {
-    pub(crate) fn new(services: &NodeServices, key: String) -> Self {
+    pub(crate) fn new(services: &Arc<NodeServices>, key: String) -> Self {
         Self {
+            services: Arc::clone(services),
             store: services.store.owned(),
             key,
-            field: services.unique_token(),
+            field: services.token_of(services.store.origin()),
         }
     }
 
-    /// Returns the entries of a queue, in no particular order.
-    pub(crate) fn entries(store: &Store, key: &str) -> impl Iterator<Item = QueueEntry> + use<> {
+    /// Returns the entries of a queue that are not skipped, in no particular order.
+    pub(crate) fn waiting(
+        services: &NodeServices,
+        key: &str,
+    ) -> impl Iterator<Item = QueueEntry> + use<> {
+        let mut entries: Vec<_> = Self::entries(&services.store, key).collect();
+        if !entries.is_empty() {
+            let lagging = services.store.lagging_nodes();
+            entries.retain(|entry| !entry.is_of_lagging_node(services, &lagging));
+        }
+        entries.into_iter()
+    }
+
+    fn entries(store: &Store, key: &str) -> impl Iterator<Item = QueueEntry> + use<> {
         let fields = store.hgetall(key).unwrap_or_default();
         fields.into_iter().filter_map(|(field, value)| {
             let mut words = str::from_utf8(&value).ok()?.split(' ');
@@ -75,7 +110,7 @@ impl WaitQueue {
     /// Returns the entries of other nodes that go before a ticket.
     pub(crate) fn ahead_of(&self, ticket: u64) -> impl Iterator<Item = QueueEntry> {
         let own = self.field.as_bytes();
-        Self::entries(&self.store, &self.key)
+        Self::waiting(&self.services, &self.key)
             .filter(move |entry| entry.field != own && (entry.first, &*entry.field) < (ticket, own))
     }
 
@@ -95,6 +130,15 @@ impl WaitQueue {
         }
     }
 
+    /// Rewrites this node's entry, and asks the peers to confirm that.
+    fn request_confirmation(&self) {
+        if let Ok(Some(value)) = self.store.hget(&self.key, &self.field) {
+            // This fails only if the node has stopped.
+            drop((self.store).hset_beyond_memory_limit(&self.key, &self.field, &value));
+            self.store.request_acks();
+        }
+    }
+
     /// Removes this node's entry.
     pub(crate) fn withdraw(&self) {
         // This fails only if there is no entry.
@@ -105,6 +149,27 @@ impl WaitQueue {
 impl Drop for WaitQueue {
     fn drop(&mut self) {
         self.withdraw();
+    }
+}
+
+/// Tests the first node of a queue when it does not take its turn. A paused node is found to lag
+/// only once it owes a confirmation.
+#[derive(Default)]
+pub(crate) struct HeadProbe(Option<(QueueEntry, Instant)>);
+
+impl HeadProbe {
+    /// Notes whose turn it is. Writes nothing while the queue advances.
+    pub(crate) fn observe(&mut self, queue: &WaitQueue, head: QueueEntry) {
+        let now = Instant::now();
+        match &mut self.0 {
+            Some((known, due)) if *known == head => {
+                if now >= *due {
+                    *due = now + PROBE_INTERVAL;
+                    queue.request_confirmation();
+                }
+            }
+            _ => self.0 = Some((head, now + POLL_INTERVAL)),
+        }
     }
 }
 

@@ -34,7 +34,7 @@ use super::receipts::Receipts;
 use super::record::{MAX_OVERHEAD_BYTES, MatchHash, Record, match_hash, record_key, rounded};
 use super::sweeper::{delete_record, delete_total, note_award, seems_deleted, warn_of_conflict};
 use crate::lease::{NodeServices, RETRY_BACKOFF};
-use crate::wait_queue::{WaitQueue, Wakeups};
+use crate::wait_queue::{HeadProbe, WaitQueue, Wakeups};
 
 /// The most awards in one commit. It bounds the size of a record to about 8 KiB.
 const MAX_BATCH: usize = 1023;
@@ -165,7 +165,7 @@ impl Committer {
         let mut backoff = RETRY_BACKOFF;
         let mut turn: Option<Turn> = None;
         while self.has_work() {
-            let mut waiting = WaitQueue::entries(&self.services.store, &self.queue_key);
+            let mut waiting = WaitQueue::waiting(&self.services, &self.queue_key);
             if turn.is_none() && waiting.next().is_some() {
                 turn = Some(Turn::enqueue(&self.services, &self.queue_key));
             }
@@ -265,8 +265,7 @@ impl Committer {
             visible = None;
         }
         let mut record = Record::parse(stored.as_deref());
-        let has_old_peer = || store.has_peer_without_causality();
-        if stored.is_none() && !has_old_peer() {
+        if stored.is_none() && !store.has_peer_without_causality() {
             let [salt @ .., _, _, _] = match_hash(&services.unique_token());
             record.salt = salt;
         }
@@ -296,8 +295,8 @@ impl Committer {
         }
         let (new, evicted) = record.extended(total, &added);
         receipts.add(evicted)?;
-        if !evicted.is_empty() && has_old_peer() {
-            store.wait_for_full_replication().await;
+        if !evicted.is_empty() {
+            store.replicate_for_older_homes().await;
         }
         let is_committed = store
             .compare_and_set(&self.key, stored.as_deref(), Some(&new))
@@ -448,7 +447,7 @@ struct Turn {
 }
 
 impl Turn {
-    fn enqueue(services: &NodeServices, key: &str) -> Self {
+    fn enqueue(services: &Arc<NodeServices>, key: &str) -> Self {
         let queue = WaitQueue::new(services, key.to_owned());
         let ticket = queue.next_ticket();
         queue.publish(ticket, ticket, "");
@@ -461,12 +460,14 @@ impl Turn {
 
     /// Waits until this node is first, or the same other node has been for [`TURN_TIMEOUT`].
     async fn wait(&mut self) {
+        let mut probe = HeadProbe::default();
         while let Some(first) = self.queue.ahead_of(self.ticket).min() {
             let deadline = Instant::now() + TURN_TIMEOUT;
             while self.queue.ahead_of(self.ticket).any(|entry| entry == first) {
                 if Instant::now() >= deadline {
                     return;
                 }
+                probe.observe(&self.queue, first.clone());
                 self.wakeups.wait().await;
             }
         }

@@ -13,11 +13,10 @@ pub mod sweeper;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use headcount_presence::Error;
 use headcount_presence::internal::{LiveIndex, Score, SortedScores};
-use tokio::sync::OnceCell;
 
 use self::award::Operator;
 pub use self::award::award;
@@ -70,7 +69,7 @@ use crate::lease::NodeServices;
 pub struct Leaderboard {
     services: Arc<NodeServices>,
     key: Arc<str>,
-    index: Arc<OnceCell<LiveIndex>>,
+    index: Arc<OnceLock<Result<LiveIndex, Error>>>,
     is_lowest_first: bool,
 }
 
@@ -107,10 +106,12 @@ impl Leaderboard {
     #[doc(hidden)]
     pub async fn open(services: &Arc<NodeServices>, key: &str) -> Result<Self, Error> {
         services.store.hlen(key)?;
-        let index = services.shared_instance(key, OnceCell::new);
-        index
-            .get_or_try_init(async || services.store.sorted_index(key))
-            .await?
+        let index = services.shared_instance(key, OnceLock::new);
+        // An asynchronous cell would pass its turn to a caller that may never be polled again.
+        let started = index.get_or_init(|| services.store.sorted_index(key));
+        started
+            .as_ref()
+            .map_err(Error::clone)?
             .wait_until_built()
             .await;
         Ok(Self {
@@ -367,6 +368,7 @@ impl Leaderboard {
     fn read<T>(&self, read: impl Fn(&SortedScores) -> T) -> T {
         self.index
             .get()
+            .and_then(|started| started.as_ref().ok())
             .expect("`open` initializes the index")
             .read(read)
     }

@@ -176,7 +176,7 @@ impl NodeServices {
     }
 
     /// Returns a unique token that begins with an origin of this node.
-    fn token_of(&self, origin: Origin) -> String {
+    pub(crate) fn token_of(&self, origin: Origin) -> String {
         format!(
             "{:016x}{:x}",
             origin.0,

@@ -10,6 +10,10 @@
 //!
 //! With `home_requires = "any"`, the lease of a node that has crashed is revoked at once.
 //!
+//! With `any`, a node also names its lease so that it is the key's home node itself, because replacing
+//! a sick home node can take longer than a lease lasts. Such a renewal counts only once a second node
+//! has it: a revocation on the next home node must fail.
+//!
 //! A *term* is a period during which a node holds its lease without interruption. Invariant: an
 //! expired term never becomes valid again. Instead, the node starts a new term and claims its
 //! actors again.
@@ -21,6 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use headcount_cluster::platform::executor::{sleep, timeout, timeout_at};
+use headcount_cluster::primitives::rendezvous;
 use headcount_cluster::{Origin, WallClock, WallMs};
 use headcount_presence::{Error, HomeRequires};
 use parking_lot::Mutex;
@@ -56,6 +61,10 @@ const fn interval_and_margin(home_requires: HomeRequires) -> (Duration, Duration
 
 /// The length of the origin at the start of a term's name, in hexadecimal digits.
 const ORIGIN_DIGITS: usize = 16;
+
+/// How many names a term is chosen from. Each other node is the home node of the chosen one with a
+/// probability of about one in this many.
+const TERM_CANDIDATES: u32 = 0x1000;
 
 /// What determines when a node's lease expires.
 pub struct LeaseTiming {
@@ -217,8 +226,7 @@ impl NodeServices {
         let Some(term) = self.leases.close() else {
             return;
         };
-        // Writes made under the lease must reach the next holders first.
-        self.store.wait_for_full_replication().await;
+        self.store.replicate_for_older_homes().await;
         // Retry, because a renewal may be in flight.
         while self
             .revoke_lease(&term.name, self.lease_value(&term.name))
@@ -250,7 +258,7 @@ impl NodeServices {
 
     async fn acquire_lease(&self) -> Option<(Arc<LeaseTerm>, Deadline)> {
         let origin = self.origin();
-        let name = self.token_of(origin);
+        let name = self.new_term_name(origin);
         let deadline = self.leases.deadline_from_now();
         self.store.sadd(TERMS_KEY, &name).ok()?;
         let acquired = self.store.set_nx(lease_key(&name), self.encode_lease(0));
@@ -262,6 +270,18 @@ impl NodeServices {
             };
             (Arc::new(term), deadline)
         })
+    }
+
+    /// Returns a unique name. The choice does not depend on the members, so it outlasts joins.
+    fn new_term_name(&self, origin: Origin) -> String {
+        let token = self.token_of(origin);
+        if self.requires_majority() {
+            return token;
+        }
+        (0..TERM_CANDIDATES)
+            .map(|suffix| format!("{token}{suffix:03x}"))
+            .max_by_key(|name| rendezvous::score(lease_key(name).as_bytes(), &self.me))
+            .expect("there are candidates")
     }
 
     /// Renews the lease until the term expires or is revoked.
@@ -282,16 +302,27 @@ impl NodeServices {
             }
             count += 1;
             let next = self.leases.deadline_from_now();
-            let new = self.encode_lease(count);
-            let renewal =
-                self.store
-                    .compare_and_set(lease_key(&term.name), Some(&old), Some(new.as_bytes()));
-            if timeout_at(deadline.monotonic, renewal).await == Ok(Ok(true)) && term.extend(next) {
+            let renewal = self.renew_once(&term.name, &old, count);
+            if timeout_at(deadline.monotonic, renewal).await == Ok(true) && term.extend(next) {
                 deadline = next;
             } else {
                 sleep(POLL_INTERVAL).await;
             }
         }
+    }
+
+    /// Replaces the lease's value. Returns whether a revocation of the old value can no longer succeed.
+    async fn renew_once(&self, term: &str, old: &[u8], count: u64) -> bool {
+        let key = lease_key(term);
+        let new = self.encode_lease(count);
+        let is_home = || self.store.read(|view| view.is_home(key.as_bytes()));
+        let was_home = is_home();
+        let renewal = (self.store).compare_and_set(&key, Some(old), Some(new.as_bytes()));
+        let is_renewed = renewal.await == Ok(true);
+        if is_renewed && !self.requires_majority() && (was_home || is_home()) {
+            self.store.replicate_to_next_home().await;
+        }
+        is_renewed
     }
 
     /// Builds a lease value. It includes the duration, because nodes may have different settings.

@@ -84,6 +84,7 @@ impl Store {
         merged_peers() -> BTreeSet<Origin>;
         has_merged_all_peers() -> bool;
         has_peer_without_causality() -> bool;
+        lagging_nodes() -> Vec<NodeId>;
         has_persistence() -> bool;
         is_missing_files() -> bool;
         disk_lag() -> Duration;
@@ -201,6 +202,32 @@ impl Store {
     /// Waits for all reachable peers, and returns whether the writes would survive this node.
     pub(crate) async fn confirm_replication(&self) -> bool {
         self.0.shared().confirm_replication().await
+    }
+
+    /// Makes the next user of a key see this node's writes. Home nodes since 0.1.3 ensure that
+    /// themselves, so it waits only beside an older peer.
+    pub(crate) async fn replicate_for_older_homes(&self) {
+        if self.has_peer_without_causality() {
+            self.wait_for_full_replication().await;
+        }
+    }
+
+    /// Asks the peers to confirm what this node has written, or home nodes have for it. A peer that
+    /// does not becomes overdue.
+    pub(crate) fn request_acks(&self) {
+        self.0.shared().write(|state, _| state.mark_writes());
+    }
+
+    /// Waits until any node that replaces this one as a home node will have its writes so far.
+    pub(crate) async fn replicate_to_next_home(&self) {
+        /// A change of the view does not always wake the wait.
+        const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+        let shared = self.0.shared();
+        let seq = shared.read(|state, _| state.last_seq());
+        shared.request_acks();
+        let wait = || shared.wait_until(RECHECK_INTERVAL, |it| it.is_known_to_next_home(seq));
+        while !wait().await {}
     }
 
     /// Publishes a transient message: an event of an actor must not follow those of its successor.

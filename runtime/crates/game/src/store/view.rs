@@ -153,6 +153,14 @@ impl<'a> Writer<'a> {
         self.state.replica.hdel(key, &[field], self.now).map(drop)
     }
 
+    /// Deletes a string if it has this value in the local replica.
+    pub(crate) fn del_if_equal(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        if self.view().get(key)?.as_deref() == Some(value) {
+            self.state.replica.del(&[key], self.now)?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn setex(&mut self, key: &[u8], value: &[u8], seconds: i64) -> Result<(), Error> {
         let replica = &mut self.state.replica;
         replica.set(self.owner, key, value, Some(seconds), self.now)

@@ -6,26 +6,33 @@
 //! Callers that find the lock taken wait in a [queue](super::wait_queue), in which an entry counts
 //! only while its node's lease exists. An uncontended lock writes nothing to the queue.
 //!
+//! Every attempt and release runs on the node's thread, which [grants](grant) the lock to its caller.
+//!
 //! With `any`, an acquisition whose reply is lost in a partition can run on both sides. The holder
 //! releases its own side's copy, and the heal brings back the other. So a node that has used locks
 //! watches them, and releases each of its values that no [`Lock`] holds.
 
-use std::collections::BTreeMap;
+mod grant;
+mod waiters;
+
 use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use headcount_cluster::platform::executor::{sleep, timeout};
 use headcount_presence::{Error, TryAgain, Watch, WatchEvent};
-use parking_lot::Mutex;
-use tokio::sync::oneshot;
 
+use self::grant::Caller;
+use self::waiters::Waiters;
 use crate::lease::renewal::LeaseTerm;
 use crate::lease::{NodeServices, RETRY_BACKOFF};
-use crate::wait_queue::{QueueEntry, WaitQueue, Wakeups};
+use crate::wait_queue::WaitQueue;
 
 /// How long an attempt with an unknown outcome may still turn out to have acquired the lock.
 const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// With `any`, how long a release waits for the home node before it becomes an ordinary write.
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(250);
 
 const KEY_PREFIX: &str = "headcount:lock:1:";
 
@@ -78,13 +85,14 @@ pub struct Lock {
 impl Lock {
     #[doc(hidden)]
     pub async fn acquire(services: &Arc<NodeServices>, name: &str) -> Result<Self, Error> {
+        let mut caller = Caller::new();
         if services.term().is_some()
-            && let Some(outcome) = final_outcome(Self::try_acquire(services, name).await)
+            && let Some(outcome) = final_outcome(Self::try_for(&mut caller, services, name).await)
         {
             return outcome;
         }
         let waiters = services.shared_instance(name, || Waiters::new(services, name));
-        waiters.wait().await
+        waiters.wait(caller).await
     }
 
     #[doc(hidden)]
@@ -92,18 +100,49 @@ impl Lock {
         services: &Arc<NodeServices>,
         name: &str,
     ) -> Result<Option<Self>, Error> {
-        let term = timeout(
-            services.dispatcher.limits().home_wait,
-            wait_for_term(services),
-        )
-        .await;
-        let term = term.unwrap_or(Err(Error::TryAgain(TryAgain::NoAnswer)))?;
-        if WaitQueue::entries(&services.store, &queue_key(name))
-            .any(|entry| services.is_lease_visible(&entry.term))
-        {
-            return Ok(None);
+        Self::try_for(&mut Caller::new(), services, name).await
+    }
+
+    /// Acquires the lock if it has neither a holder nor a waiter. Repeats that if the caller misses
+    /// the grant.
+    async fn try_for(
+        caller: &mut Caller,
+        services: &Arc<NodeServices>,
+        name: &str,
+    ) -> Result<Option<Self>, Error> {
+        loop {
+            let home_wait = services.dispatcher.limits().home_wait;
+            let term = timeout(home_wait, wait_for_term(services)).await;
+            let term = term.unwrap_or(Err(Error::TryAgain(TryAgain::NoAnswer)))?;
+            if !seems_free(services, name) {
+                return Ok(None);
+            }
+            if WaitQueue::waiting(services, &queue_key(name))
+                .any(|entry| services.is_lease_visible(&entry.term))
+            {
+                // The waiter may be paused, which shows only once it owes a confirmation.
+                services.store.request_acks();
+                return Ok(None);
+            }
+            let (mut sender, receiver) = caller.channel();
+            let owner = Arc::clone(services);
+            let name = name.to_owned();
+            services.threads.node.spawn(async move || {
+                let outcome = tokio::select! {
+                    biased;
+                    () = sender.cancelled() => return,
+                    outcome = Self::take_if_free(&owner, term, &name) => outcome,
+                };
+                drop(sender.send(outcome).await);
+            });
+            // The sender is dropped when the node stops.
+            let Some(grant) = receiver.await.unwrap_or(Err(Error::Closed))? else {
+                return Ok(None);
+            };
+            if let Some(lock) = caller.claim(&grant) {
+                return Ok(Some(lock));
+            }
         }
-        Self::take_if_free(services, term, name).await
     }
 
     /// Acquires the lock if it has no holder, regardless of waiters.
@@ -114,10 +153,8 @@ impl Lock {
     ) -> Result<Option<Self>, Error> {
         let key = lock_key(name);
         let old = services.store.get(&key)?;
-        if let Some(old) = old.as_deref().map(String::from_utf8_lossy)
-            && !services
-                .has_term_ended(old.split(' ').next().unwrap_or_default())
-                .await?
+        if let Some(old) = &old
+            && !services.has_term_ended(term_of(old)).await?
         {
             return Ok(None);
         }
@@ -184,15 +221,22 @@ impl Drop for Lock {
 }
 
 async fn release(services: &NodeServices, key: &str, value: &str) {
-    // Home nodes older than 0.1.3 do not make the next holder wait for this holder's writes.
-    services.store.wait_for_full_replication().await;
-    let (store, mut backoff) = (&services.store, RETRY_BACKOFF);
-    while has_value(services, key, value)
-        && (store
-            .compare_and_set(key, Some(value.as_bytes()), None)
-            .await)
-            .is_err()
-    {
+    let store = &services.store;
+    store.replicate_for_older_homes().await;
+    let mut backoff = RETRY_BACKOFF;
+    while has_value(services, key, value) {
+        let on_home = store.compare_and_set(key, Some(value.as_bytes()), None);
+        let outcome = if services.requires_majority() {
+            on_home.await.map(drop)
+        } else {
+            // This node may keep its lease although it cannot reach the lock's home node. Peers relay
+            // an ordinary deletion, which removes no value that this node has not seen.
+            drop(timeout(RELEASE_TIMEOUT, on_home).await);
+            store.write(|writer| writer.del_if_equal(key.as_bytes(), value.as_bytes()))
+        };
+        if outcome.is_ok() {
+            return;
+        }
         sleep(backoff.next_span()).await;
     }
 }
@@ -243,110 +287,6 @@ impl fmt::Debug for Lock {
     }
 }
 
-/// This node's waiters for one lock. One task on the node's thread acquires the lock for them, so
-/// a caller whose thread is blocked does not stop the queue before its turn.
-struct Waiters {
-    services: Arc<NodeServices>,
-    name: String,
-    queue: WaitQueue,
-    tickets: Mutex<Tickets>,
-}
-
-#[derive(Default)]
-struct Tickets {
-    waiting: BTreeMap<u64, oneshot::Sender<Result<Lock, Error>>>,
-    /// The highest ticket taken so far.
-    last: u64,
-    has_task: bool,
-}
-
-/// Removes a waiter when its future is dropped.
-struct TicketGuard<'a>(&'a Waiters, u64);
-
-impl Waiters {
-    fn new(services: &Arc<NodeServices>, name: &str) -> Self {
-        Self {
-            services: Arc::clone(services),
-            name: name.to_owned(),
-            queue: WaitQueue::new(services, queue_key(name)),
-            tickets: Mutex::default(),
-        }
-    }
-
-    async fn wait(self: &Arc<Self>) -> Result<Lock, Error> {
-        let (sender, receiver) = oneshot::channel();
-        let _ticket = self.enqueue(sender);
-        let outcome = self.services.leaving.run_until_cancelled(receiver).await;
-        outcome.and_then(Result::ok).unwrap_or(Err(Error::Closed))
-    }
-
-    fn enqueue(self: &Arc<Self>, sender: oneshot::Sender<Result<Lock, Error>>) -> TicketGuard<'_> {
-        let mut tickets = self.tickets.lock();
-        let ticket = self.queue.next_ticket().max(tickets.last + 1);
-        tickets.last = ticket;
-        tickets.waiting.insert(ticket, sender);
-        self.publish(&tickets);
-        if !std::mem::replace(&mut tickets.has_task, true) {
-            let waiters = Arc::clone(self);
-            let node_thread = &self.services.threads.node;
-            node_thread.spawn(async move || waiters.serve().await);
-        }
-        TicketGuard(self, ticket)
-    }
-
-    /// Hands the lock to each waiter in its turn, until none is left.
-    async fn serve(&self) {
-        let services = &self.services;
-        let keys = [lock_key(&self.name), queue_key(&self.name)];
-        let mut wakeups = Wakeups::new(&services.store, &[&keys[0], &keys[1]]);
-        while let Some(ticket) = self.oldest_ticket() {
-            let is_waiting = |entry: QueueEntry| services.is_lease_visible(&entry.term);
-            if !self.queue.ahead_of(ticket).any(is_waiting)
-                && let Some(term) = services.term()
-                && let Some(outcome) =
-                    final_outcome(Lock::take_if_free(services, term, &self.name).await)
-                && let Some(sender) = self.remove(ticket)
-            {
-                // If the waiter is gone, this releases the lock.
-                drop(sender.send(outcome));
-            } else {
-                wakeups.wait().await;
-            }
-        }
-    }
-
-    /// Returns the oldest ticket. If there is none, the next waiter starts a new task.
-    fn oldest_ticket(&self) -> Option<u64> {
-        let mut tickets = self.tickets.lock();
-        // The node may have begun a new term.
-        self.publish(&tickets);
-        tickets.has_task = !tickets.waiting.is_empty();
-        tickets.waiting.keys().next().copied()
-    }
-
-    fn remove(&self, ticket: u64) -> Option<oneshot::Sender<Result<Lock, Error>>> {
-        let mut tickets = self.tickets.lock();
-        let sender = tickets.waiting.remove(&ticket)?;
-        self.publish(&tickets);
-        Some(sender)
-    }
-
-    fn publish(&self, tickets: &Tickets) {
-        let Some(first) = tickets.waiting.keys().next() else {
-            return self.queue.withdraw();
-        };
-        let term = self.services.term();
-        let term = term.as_ref().map_or("", |term| &term.name);
-        self.queue.publish(*first, tickets.last, term);
-    }
-}
-
-impl Drop for TicketGuard<'_> {
-    fn drop(&mut self) {
-        self.0.remove(self.1);
-    }
-}
-
 /// Returns the outcome of an attempt, or `None` if the caller should keep waiting.
 fn final_outcome(attempt: Result<Option<Lock>, Error>) -> Option<Result<Lock, Error>> {
     match attempt {
@@ -372,6 +312,18 @@ async fn wait_for_term(services: &Arc<NodeServices>) -> Result<Arc<LeaseTerm>, E
         sleep(backoff.next_span()).await;
     }
     Err(Error::Closed)
+}
+
+/// Whether the local replica shows no holder with a lease.
+fn seems_free(services: &NodeServices, name: &str) -> bool {
+    let value = services.store.get(lock_key(name)).ok().flatten();
+    value.is_none_or(|value| !services.is_lease_visible(term_of(&value)))
+}
+
+/// The holder's term in a lock's value.
+fn term_of(value: &[u8]) -> &str {
+    let value = str::from_utf8(value).unwrap_or_default();
+    value.split(' ').next().unwrap_or_default()
 }
 
 fn has_value(services: &NodeServices, key: &str, value: &str) -> bool {
