@@ -13,10 +13,11 @@ use parking_lot::Mutex;
 /// A call that a game loop starts in one tick and polls in later ones. Create it with
 /// [`call!`](crate::call!).
 ///
-/// It begins at its first [`poll`](Self::poll) and advances only then, so poll it in every tick.
+/// It begins at its first [`poll`](Self::poll) and may advance only then, so poll it in every tick.
 /// Dropping it [cancels it](crate::Presence#dropping-a-future).
 ///
-/// A call that is no longer polled keeps what it has been granted, such as a lock. A dropped one
+/// A call that is no longer polled delays no other call. It keeps only its own result, such as a seat
+/// or a popped element; a lock that it does not claim within 500 ms is passed on. A dropped call
 /// leaves the queue of its lock or pool, but a login may already have ended the account's earlier
 /// session. In a cluster, a roster's `track` and a channel's `publish` finish at their first poll.
 /// Methods that are not `async`, such as a guard's `set_meta`, never wait and need no call.

@@ -8,6 +8,22 @@ use crate::redis_server::{Server, until};
 
 #[macro_harness::needs_redis]
 #[tokio::test]
+async fn an_unpolled_update_does_not_block_later_metadata() {
+    let server = Server::start().await;
+    let presence = server.options().connect().await.unwrap();
+    let alice = presence.track("room", "alice", "").await.unwrap();
+    let mut unpolled = Box::pin(alice.update("first"));
+    assert_eq!((&mut unpolled).now_or_never(), None);
+    alice.set_meta("second").unwrap();
+    until("the later metadata is written", || async {
+        presence.presences_of("room", "alice").await.unwrap()[0].meta == "second"
+    })
+    .await;
+    assert_eq!(unpolled.await, Ok(()));
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
 async fn an_unpolled_leave_removes_its_entries() {
     let server = Server::start().await;
     let node = Node::builder("a").redis(server.options());

@@ -159,6 +159,7 @@ impl ClusterPresence {
             end,
             outcome,
         };
+        let _timer = (!timeout.is_zero()).then(|| self.start_pop_timer(number, timeout));
         let popped = if timeout.is_zero() {
             (&mut wait.outcome).await
         } else if let Ok(popped) = executor::timeout(timeout, &mut wait.outcome).await {
@@ -175,6 +176,22 @@ impl ClusterPresence {
         };
         let popped = popped.unwrap_or(Err(Error::Closed))?;
         Ok(popped.map(|(key, value)| (key.to_bytes(), value.to_bytes())))
+    }
+
+    /// Times out a blocking pop whose caller has stopped polling, and which would otherwise keep its
+    /// place ahead of other pops. Dropping the result stops the timer.
+    fn start_pop_timer(&self, number: u64, timeout: Duration) -> oneshot::Sender<()> {
+        let (guard, stopped) = oneshot::channel();
+        let timer = executor::timeout(timeout, stopped);
+        let shared = Arc::downgrade(&self.scope.shared);
+        executor::spawn(async move {
+            if timer.await.is_err()
+                && let Some(shared) = shared.upgrade()
+            {
+                shared.write(|state, _| state.time_out_blocking_pop(number));
+            }
+        });
+        guard
     }
 
     /// Increments a counter on the key's home node.

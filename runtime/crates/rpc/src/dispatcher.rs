@@ -97,10 +97,12 @@ impl Dispatcher {
     ) -> Result<RequestHandle, RequestError> {
         let (topic, timeout) = (topic_of(name), timeout.min(MAX_TIMEOUT));
         let (to, includes_self) = self.without_me(to, &topic);
-        let (number, replies) = self
-            .pending
-            .lock()
-            .register(name, self.limits.max_open_requests)?;
+        let (number, replies) = self.pending.lock().register(
+            name,
+            self.limits.max_open_requests,
+            Instant::now(),
+            timeout,
+        )?;
         let header = RequestHeader {
             number,
             timeout_ms: timeout.as_micros().div_ceil(1000) as u64,
@@ -461,7 +463,7 @@ impl Dispatcher {
             && self
                 .pending
                 .lock()
-                .oldest()
+                .oldest(Instant::now())
                 .is_none_or(|oldest| oldest > last)
     }
 
@@ -483,8 +485,8 @@ impl fmt::Debug for Dispatcher {
     }
 }
 
-/// Handle to a pending request. It counts towards `max_open_requests` until it is dropped or all
-/// results have arrived.
+/// Handle to a pending request. It counts towards `max_open_requests` until it is dropped, times
+/// out, or has all its results.
 #[derive(Debug)]
 pub(super) struct RequestHandle {
     pub(super) dispatcher: Arc<Dispatcher>,

@@ -1,20 +1,25 @@
 //! Table of pending requests.
 //!
 //! It performs no I/O: it takes the replies of other nodes and puts each result into its request's
-//! queue. Invariant: unless the request is cancelled, its queue receives exactly one result for
-//! each target node and then ends.
+//! queue. Invariant: unless the request is cancelled or times out, its queue receives exactly one
+//! result for each target node and then ends.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::channel::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use headcount_cluster::{NodeId, Origin};
 use headcount_presence::pubsub::Delivery;
 use headcount_presence::pubsub::direct::LossCount;
+use tokio::time::Instant;
 
 use super::RequestError;
 use super::envelope::Outcome;
 use super::transport::InFlight;
+
+/// How often a full table is searched for requests that have timed out.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node's reply or error.
 pub(super) type NodeReply = (NodeId, Result<Bytes, RequestError>);
@@ -25,11 +30,13 @@ pub(super) struct PendingRequests {
     requests: BTreeMap<u64, PendingRequest>,
     pub(super) last_number: u64,
     closed: bool,
+    swept_at: Option<Instant>,
 }
 
 #[derive(Debug)]
 struct PendingRequest {
     name: Box<str>,
+    deadline: Instant,
     /// The nodes that have not replied yet. The local node has no [`InFlight`], because it cannot
     /// be lost.
     awaited: Vec<(NodeId, Option<InFlight>)>,
@@ -45,9 +52,17 @@ impl PendingRequests {
         &mut self,
         name: &str,
         limit: usize,
+        now: Instant,
+        timeout: Duration,
     ) -> Result<(u64, UnboundedReceiver<NodeReply>), RequestError> {
         if self.closed {
             return Err(RequestError::Closed);
+        }
+        // A caller that has stopped polling does not cancel its request at the deadline.
+        if self.requests.len() >= limit && self.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL)
+        {
+            self.swept_at = Some(now);
+            self.requests.retain(|_, request| now < request.deadline);
         }
         if self.requests.len() >= limit {
             return Err(RequestError::TooManyOpen { limit });
@@ -58,6 +73,7 @@ impl PendingRequests {
             self.last_number,
             PendingRequest {
                 name: name.into(),
+                deadline: now + timeout,
                 awaited: Vec::new(),
                 replies,
             },
@@ -125,9 +141,10 @@ impl PendingRequests {
         });
     }
 
-    /// The number of the oldest pending request.
-    pub(super) fn oldest(&self) -> Option<u64> {
-        self.requests.keys().next().copied()
+    /// The number of the oldest request that has not timed out.
+    pub(super) fn oldest(&self, now: Instant) -> Option<u64> {
+        let oldest = self.requests.iter().find(|(_, it)| now < it.deadline);
+        oldest.map(|(number, _)| *number)
     }
 
     /// Cancels a request. Further replies to it are ignored.
@@ -197,6 +214,8 @@ mod tests {
 
     use super::*;
 
+    const TIMEOUT: Duration = Duration::from_hours(1);
+
     fn node(name: &str) -> NodeId {
         NodeId::new(name).unwrap()
     }
@@ -230,9 +249,13 @@ mod tests {
     #[test]
     fn each_node_has_one_result_and_the_last_ends_the_queue() {
         let mut pending = PendingRequests::default();
-        let (number, mut queue) = pending.register("name", 1).unwrap();
+        let (number, mut queue) = pending
+            .register("name", 1, Instant::now(), TIMEOUT)
+            .unwrap();
         assert_eq!(
-            pending.register("name", 1).unwrap_err(),
+            pending
+                .register("name", 1, Instant::now(), TIMEOUT)
+                .unwrap_err(),
             RequestError::TooManyOpen { limit: 1 }
         );
         let unreachable = Err(RequestError::Unreachable { node: node("c") });
@@ -259,7 +282,7 @@ mod tests {
         assert!(actual[0].starts_with("c: there is no link"), "{actual:?}");
         assert_eq!(actual[1..], ["b: 2", "a: a does not serve \"name\"", "end"]);
         assert!(
-            pending.register("name", 1).is_ok(),
+            pending.register("name", 1, Instant::now(), TIMEOUT).is_ok(),
             "the finished request has freed its slot"
         );
     }
@@ -274,11 +297,15 @@ mod tests {
             Some(in_flight(2, 0)),
             None,
         ] {
-            let (number, queue) = pending.register("name", 10).unwrap();
+            let (number, queue) = pending
+                .register("name", 10, Instant::now(), TIMEOUT)
+                .unwrap();
             pending.record_sent(number, vec![(node("n"), Ok(sent))]);
             queues.push(queue);
         }
-        let (number, mut unsent) = pending.register("name", 10).unwrap();
+        let (number, mut unsent) = pending
+            .register("name", 10, Instant::now(), TIMEOUT)
+            .unwrap();
         pending.handle_peer_lost(Origin(2), Delivery::Resumable, LossCount(1));
         pending.handle_peer_lost(Origin(1), Delivery::Transient, LossCount(1));
         let actual: Vec<Vec<String>> = queues.iter_mut().map(results).collect();
@@ -291,7 +318,9 @@ mod tests {
         pending.record_sent(number, vec![(node("n"), Ok(Some(in_flight(1, 1))))]);
         assert_eq!(results(&mut unsent), ["n: lost", "end"]);
         assert_eq!(
-            pending.register("name", 10).unwrap_err(),
+            pending
+                .register("name", 10, Instant::now(), TIMEOUT)
+                .unwrap_err(),
             RequestError::Closed
         );
     }

@@ -712,3 +712,16 @@ fn at_the_memory_limit_a_room_is_saved_unless_it_keeps_growing() {
         });
     }
 }
+
+#[test]
+fn an_unpolled_confirmation_does_not_block_later_ones() {
+    run_scenario(cluster(1, Majority, None), |world| {
+        create(world, "n0", "a", "created").unwrap();
+        let host = host_of("a", "created");
+        with_room(world, host, "a", |room, _| {
+            room.save(b"first").unwrap();
+            std::mem::forget(crate::unpolled_calls::begin(room.confirm(true)));
+        });
+        assert!(save_and_confirm(world, host, "second", true));
+    });
+}

@@ -207,20 +207,24 @@ impl<A: Hosted> Actors<A> {
             drain: signals.drain.clone(),
             drained: signals.drained.clone(),
         };
-        start_host(
+        let actors = start_host(
             Runner::new::<A>(Arc::clone(kind)),
             Arc::new(data),
             self.options,
             signals,
-        )
-        .await?;
-        start_host(
+        );
+        let matchmakers = start_host(
             Runner::new::<Matchmaker>(kind.matchmaker_kind()),
             Arc::new(Rules::for_actor::<A>()),
             HostOptions::for_matchmakers(),
             HostSignals::new(stop),
-        )
-        .await?;
+        );
+        // A kind's pools expect a matchmaker on each of its hosts, even if this call is not polled.
+        let both = kind.services.threads.node.execute(Box::pin(async {
+            actors.await?;
+            matchmakers.await
+        }));
+        both.await.ok_or(Error::Closed)??;
         Ok(hosting)
     }
 

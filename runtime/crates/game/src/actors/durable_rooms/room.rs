@@ -159,8 +159,12 @@ impl DurableRoom {
         async move {
             let store = &cell.kind.services.store;
             if needs_all_nodes {
+                // Other confirmations wait for this one's fence.
+                let saved = Arc::clone(&cell);
+                let confirming = Box::pin(async move { saved.confirm_save().await });
+                let confirming = cell.kind.services.threads.node.execute(confirming);
                 // Unlike `save_and_wait`, this succeeds with exactly half of the nodes, as it does in 0.1.4.
-                return is_sent && cell.confirm_save().await.is_ok() && !store.is_outnumbered();
+                return is_sent && confirming.await == Some(Ok(())) && !store.is_outnumbered();
             }
             let mut backoff = RETRY_BACKOFF;
             while cell.can_act() && !cell.is_backed_up(sequence) {

@@ -190,7 +190,10 @@ pub(crate) fn start_host(
     options: HostOptions,
     signals: HostSignals,
 ) -> BoxFuture<'static, Result<(), ActorError>> {
-    spawn_host(runner, data, options, signals).boxed()
+    let node = runner.kind.services.threads.node.clone();
+    // Calls arrive as soon as the kind is served, so the rest must not wait for the caller's polls.
+    let starting = spawn_host(runner, data, options, signals).boxed();
+    async move { node.execute(starting).await.ok_or(Error::Closed)? }.boxed()
 }
 
 async fn spawn_host(

@@ -31,7 +31,8 @@ pub(crate) struct Fences {
 
 impl ActorCell {
     /// Waits until the last snapshot that went to all nodes would survive this host, and also a heal
-    /// that this side wins. It retries for `home_wait`.
+    /// that this side wins. It retries for `home_wait`. Call it only from a task, because concurrent
+    /// calls wait for each other.
     pub(in crate::actors) async fn confirm_save(&self) -> Result<(), ActorError> {
         let deadline = Instant::now() + self.kind.services.dispatcher.limits().home_wait;
         loop {
