@@ -527,10 +527,11 @@ impl State {
             until,
         } = request.terms;
         let time = self.lease_time(now);
+        // A handover can queue behind a backlog, and a denial would stop all other home nodes.
+        let is_agreed = view == self.view_id() || self.slow_nodes.is_handing_over(view);
         // With `majority`, the request is from an older release, which must not count this node.
-        let is_granted = view == self.view_id()
-            && !self.requires_majority()
-            && !self.has_conflicting_grant(from, view, now);
+        let is_granted =
+            is_agreed && !self.requires_majority() && !self.has_conflicting_grant(from, view, now);
         if is_granted {
             self.atomic.lease.granted.insert(from, (view, time));
             self.atomic.lease.timestamps.grant(view, until);

@@ -83,7 +83,7 @@ impl State {
         }
     }
 
-    pub(super) fn view_id(&self) -> u64 {
+    pub(in crate::protocol) fn view_id(&self) -> u64 {
         self.view().id
     }
 

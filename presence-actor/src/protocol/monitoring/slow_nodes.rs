@@ -48,6 +48,8 @@ enum OwnState {
     HandingOver {
         cause: SlowCause,
         seq: u64,
+        /// The view that its peers have until then.
+        view: u64,
     },
     Slow(SlowCause),
 }
@@ -62,6 +64,11 @@ impl SlowNodes {
     /// Whether this node is slow.
     pub(in crate::protocol) fn is_slow(&self) -> bool {
         matches!(self.own, OwnState::HandingOver { .. } | OwnState::Slow(_))
+    }
+
+    /// Whether this node has left that view, and has not announced it yet.
+    pub(in crate::protocol) fn is_handing_over(&self, peers_view: u64) -> bool {
+        matches!(self.own, OwnState::HandingOver { view, .. } if view == peers_view)
     }
 
     /// Whether this node responds slowly, but keeps its role.
@@ -160,12 +167,13 @@ impl State {
             (OwnState::Prompt | OwnState::Overloaded, Some(cause)) => {
                 self.request_acks();
                 let seq = self.last_seq();
-                OwnState::HandingOver { cause, seq }
+                let view = self.view_id();
+                OwnState::HandingOver { cause, seq, view }
             }
             (OwnState::HandingOver { .. } | OwnState::Slow(_), Some(_)) => before,
         };
         // A new incarnation numbers its writes from the start.
-        if let OwnState::HandingOver { cause, seq } = own
+        if let OwnState::HandingOver { cause, seq, .. } = own
             && (self.requires_majority()
                 || (self.peers).is_replicated(&self.replica, seq.min(self.last_seq())))
         {
