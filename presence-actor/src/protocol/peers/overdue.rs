@@ -19,7 +19,11 @@ use crate::protocol::{MAX_WORK_INTERVAL, Replica};
 /// How long a peer may owe an acknowledgement. It exceeds a round trip between most regions.
 pub const PATIENCE: Duration = Duration::from_millis(450);
 
-/// The same for a lagging peer, beyond its shortest round trip. A starved process catches up between
+/// With `majority`, an acknowledgement can wait for commits, which take further round trips. A peer
+/// therefore also gets its latest round trip, up to this.
+const MAX_COMMIT_ALLOWANCE: Duration = Duration::from_millis(100);
+
+/// The patience with a lagging peer, beyond its shortest round trip. A starved process catches up between
 /// its stalls, and each would otherwise cost a full wait.
 const LAGGING_PATIENCE: Duration = Duration::from_millis(50);
 
@@ -55,7 +59,7 @@ pub(super) struct RequestLog {
     updated_at: WallMs,
     latest: Request,
     /// The requests that a peer may not have answered, at most one for each millisecond. Of those
-    /// that are older than [`PATIENCE`], only the last is kept.
+    /// that are overdue for any peer, only the last is kept.
     open: VecDeque<(Duration, Request)>,
     are_most_overdue: bool,
 }
@@ -158,7 +162,13 @@ impl Peers {
         for peer in self.by_origin.values_mut() {
             let asked_at = log.oldest_unanswered(peer);
             is_answered &= asked_at.is_none();
-            peer.promptness.update(asked_at, log.running);
+            let allowance = if peer.status.is_some() && log.running >= peer.promptness.lags_until {
+                peer.response_times.last_wait().min(MAX_COMMIT_ALLOWANCE)
+            } else {
+                Duration::ZERO
+            };
+            peer.promptness
+                .update(asked_at.map(|at| at + allowance), log.running);
         }
         if is_answered {
             log.open.clear();
@@ -186,7 +196,9 @@ impl RequestLog {
             self.open.pop_back_if(|(at, _)| *at == self.running);
             self.open.push_back((self.running, request));
         }
-        while (self.open.get(1)).is_some_and(|(at, _)| *at + PATIENCE <= self.running) {
+        while (self.open.get(1))
+            .is_some_and(|(at, _)| *at + PATIENCE + MAX_COMMIT_ALLOWANCE <= self.running)
+        {
             self.open.pop_front();
         }
     }

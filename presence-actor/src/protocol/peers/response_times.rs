@@ -108,6 +108,10 @@ impl ResponseTimes {
         Duration::from_millis(self.distance_ms)
     }
 
+    pub(crate) fn last_wait(&self) -> Duration {
+        Duration::from_millis(self.last_wait_ms)
+    }
+
     pub(crate) fn average_ms(&self) -> u64 {
         self.weighted_ms / AVERAGE_ROUNDS
     }
