@@ -9,6 +9,7 @@ pub(super) mod convergence;
 mod forgetting;
 mod lost_nodes;
 mod malformed_frames;
+mod overdue_peers;
 mod slices;
 pub(super) mod slow_network;
 pub(super) mod small_batches;

@@ -1,0 +1,93 @@
+//! For how long a call waits for a peer that does not acknowledge.
+
+use std::time::Duration;
+
+use crate::protocol::tests::world::World;
+use crate::protocol::{Audience, Awaited};
+use crate::types::limits::Limits;
+
+const PROMPT: Awaited = Awaited::Writes(Audience::Prompt);
+
+/// Writes and subscribes on node 0. Only these peers answer.
+fn call(world: &mut World, answering: &[usize]) {
+    world.incrby(0, "calls", 1);
+    world.subscribe(0, "topic");
+    world.nodes[0].request_acks();
+    world.work();
+    world.transmit(0, usize::MAX);
+    for &peer in answering {
+        while world.deliver(0, peer, false) {}
+        world.transmit(peer, usize::MAX);
+        while world.deliver(peer, 0, false) {}
+    }
+}
+
+/// The milliseconds until the last call ends, unless it takes a second.
+fn wait(world: &mut World, awaited: Awaited) -> Option<u64> {
+    (0..1000).step_by(10).find(|_| {
+        let node = &world.nodes[0];
+        let position = match awaited {
+            Awaited::Writes(_) => node.last_seq(),
+            Awaited::Interest(_) => node.pubsub.interest_version(),
+        };
+        let has_ended = node.peers.acked_through(&node.replica, awaited) >= position;
+        world.advance(10);
+        has_ended
+    })
+}
+
+#[test]
+fn a_pause_costs_one_shared_wait_even_across_links() {
+    let mut world = World::new(3);
+    call(&mut world, &[1]);
+    assert_eq!(wait(&mut world, PROMPT), Some(450));
+    world.cut(0, 2);
+    world.link(0, 2);
+    call(&mut world, &[1]);
+    assert_eq!(wait(&mut world, PROMPT), Some(0));
+}
+
+#[test]
+fn a_peer_that_is_needed_is_not_skipped() {
+    let mut world = World::new(3);
+    call(&mut world, &[1]);
+    for audience in [Audience::All, Audience::Peer(world.origin(2))] {
+        assert_eq!(wait(&mut world, Awaited::Writes(audience)), None);
+    }
+}
+
+#[test]
+fn a_peer_gets_little_time_for_five_seconds_after_it_was_overdue() {
+    for (ticks, expected_ms) in [(98, 50), (101, 450)] {
+        let mut world = World::new(3);
+        call(&mut world, &[1]);
+        wait(&mut world, PROMPT);
+        world.flush();
+        (0..ticks).for_each(|_| world.advance(50));
+        call(&mut world, &[1]);
+        assert_eq!(wait(&mut world, PROMPT), Some(expected_ms));
+    }
+}
+
+#[test]
+fn a_stall_of_the_caller_counts_as_one_tick() {
+    let mut world = World::new(3);
+    call(&mut world, &[1]);
+    world.advance(2000);
+    assert_eq!(wait(&mut world, PROMPT), Some(390));
+}
+
+#[test]
+fn only_subscriptions_skip_with_a_raised_limit_or_most_nodes_overdue() {
+    for (limit_ms, answering) in [(2001, &[1][..]), (2000, &[])] {
+        let limits = Limits {
+            subscribe_wait: Duration::from_millis(limit_ms),
+            ..Limits::default()
+        };
+        let mut world = World::with_limits(3, &limits);
+        call(&mut world, answering);
+        let interest = Awaited::Interest(Audience::Prompt);
+        assert_eq!(wait(&mut world, interest), Some(450));
+        assert_eq!(wait(&mut world, PROMPT), None);
+    }
+}
