@@ -68,14 +68,15 @@ fn leader_first(world: &World) -> [&'static str; 3] {
 fn healthy_nodes_keep_their_locks_beside_a_deaf_node_or_a_broken_link() {
     let deaf = |world: &mut World| world.partition_one_way(&["n0", "n1"], &["n2"]);
     let broken_link = |world: &mut World| world.partition(&["n0"], &["n2"]);
-    for fault in [deaf as fn(&mut World), broken_link] {
+    // Either end of a broken link may be excluded, and then counts as the sick node.
+    for (fault, ends) in [(deaf as fn(&mut World), &[0][..]), (broken_link, &[0, 2])] {
         for seed in seeds(1..7) {
             cluster(seed, Any).tick(ms(10)).run(|world| {
                 let locks = start(world);
                 world.run_for(ms(seed * 130 % 1000));
                 fault(world);
                 world.run_for(secs(14));
-                assert!(is_held(world, "n0", &locks[0]));
+                assert!(ends.iter().any(|&it| is_held(world, NODES[it], &locks[it])));
                 assert!(is_held(world, "n1", &locks[1]));
             });
         }

@@ -282,7 +282,7 @@ fn another_node_gets_its_turn_after_1024_requests() {
         });
         drop(lock);
         let [crowd, single] = tasks.map(|it| wait_for_task(world, it).unwrap());
-        assert_eq!(crowd.iter().position(Option::is_none), Some(1024));
+        assert_eq!(crowd.iter().flatten().count(), 1024);
         assert!(single[0].is_some());
     });
 }
