@@ -409,7 +409,7 @@ fn a_redis_clients_ticket_outlives_its_node_but_not_its_client() {
 }
 
 #[test]
-fn a_paused_node_delays_only_the_first_ticket_of_a_redis_client() {
+fn a_paused_node_delays_the_tickets_of_a_redis_client_only_until_it_is_overdue() {
     for paused in [&["n2"][..], &["n1", "n2"]] {
         run(|world| {
             for node in paused {
@@ -427,8 +427,8 @@ fn a_paused_node_delays_only_the_first_ticket_of_a_redis_client() {
                 }
                 waits
             });
-            assert!(waits[0] < 120, "{waits:?}");
-            assert!(waits[1..].iter().all(|it| *it < 50), "{waits:?}");
+            assert!(waits[0] + waits[1] < 600, "{waits:?}");
+            assert!(waits[2..].iter().all(|it| *it < 50), "{waits:?}");
             assert!(paused.contains(&"n1") || is_queued(world, "n1", "p9"));
 
             // Nodes that have caught up are waited for again.

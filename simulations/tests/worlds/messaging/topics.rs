@@ -238,8 +238,9 @@ fn a_paused_node_delays_only_the_first_new_topic_and_leaves_it_a_gap() {
 }
 
 #[test]
-fn a_subscription_waits_for_a_slow_node_that_keeps_sending() {
-    Simulation::of(["a", "b"]).run(|world| {
+fn with_a_raised_limit_a_subscription_waits_for_a_slow_node_that_keeps_sending() {
+    let simulation = Simulation::of(["a", "b"]).configure(|it| it.limits.subscribe_wait = secs(3));
+    simulation.run(|world| {
         world.start_all();
         world.settle();
         world.slow_link("a", "b", secs(1)..secs(1) * 11 / 10);
