@@ -242,9 +242,9 @@ test("a process does not remove the listing of a durable room that has moved to 
 });
 
 test("a new listing does not wait for its timeout while another process is paused", async (t) => {
-  const healthy = await startNode({ detectionTime: "60s", limits: { subscribeWait: "2s" } });
+  const healthy = await startNode({ detectionTime: "20s", limits: { subscribeWait: "2s" } });
   t.after(() => healthy.kill());
-  const paused = await server("paused", [healthy.me().address], { node: { detectionTime: "60s" } });
+  const paused = await server("paused", [healthy.me().address], { node: { detectionTime: "20s" } });
   t.after(() => paused.child.kill("SIGKILL"));
   const writer = new HeadcountDriver(new HeadcountPresence(healthy));
   t.after(() => writer.shutdown());
