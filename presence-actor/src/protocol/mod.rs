@@ -24,7 +24,6 @@ mod tools;
 mod topics;
 
 use std::ops::Deref;
-use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{Member, NodeId, Origin, WallMs};
@@ -69,15 +68,9 @@ use crate::replica::reads::inspect::{InspectLimits, KeyInfo};
 pub use crate::replica::{PERSISTENT_NODES_KEY, Replica};
 use crate::telemetry::hot_names::{HotNames, READS_PER_SAMPLE};
 use crate::telemetry::stats::Stats;
+pub use crate::telemetry::uptime::TICK_INTERVAL;
 use crate::types::batch_sizes::BatchSizes;
 use crate::types::limits::Limits;
-
-/// How often the shell calls [`State::work`], which processes expiry. Readers do not depend on it:
-/// they hide expired keys immediately.
-pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Any time beyond this between two calls of [`State::work`] is a stall of the process.
-const MAX_WORK_INTERVAL: Duration = TICK_INTERVAL.saturating_add(Duration::from_millis(10));
 
 /// The complete state of one node.
 #[derive(Debug)]

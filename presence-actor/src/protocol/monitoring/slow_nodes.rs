@@ -14,8 +14,9 @@ use headcount_cluster::{NodeId, Origin, WallMs};
 
 use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_PROBES, ProbeReply};
 use crate::protocol::peers::{MAX_WAIT_MS, Peer};
-use crate::protocol::{MAX_WORK_INTERVAL, State, StateEvent};
+use crate::protocol::{State, StateEvent};
 use crate::telemetry::health::SlowCause;
+use crate::telemetry::uptime::MAX_WORK_INTERVAL;
 
 /// A link that delivers this much in a gossip round is busy, not slow.
 const BUSY_LINK_BYTES: usize = 256 * 1024;

@@ -14,7 +14,8 @@ use std::time::Duration;
 use headcount_cluster::{Origin, WallMs};
 
 use super::{Peer, Peers};
-use crate::protocol::{MAX_WORK_INTERVAL, Replica};
+use crate::protocol::Replica;
+use crate::telemetry::uptime::MAX_WORK_INTERVAL;
 
 /// How long a peer may owe an acknowledgement. It exceeds a round trip between most regions.
 pub const PATIENCE: Duration = Duration::from_millis(450);
