@@ -43,16 +43,16 @@ fn is_held(world: &mut World, node: &str, lock: &Rc<Lock>) -> bool {
 }
 
 /// The name of a lock that has this home node, while all nodes are healthy.
-fn lock_homed_on(world: &World, home: &str) -> String {
+fn lock_with_home(world: &World, home: &str) -> String {
     let members = world.node(home).members().current();
-    let is_homed = |name: &String| {
+    let has_home = |name: &String| {
         let nodes = members.iter().map(|(member, _)| &member.node);
         let key = format!("headcount:lock:1:{name}");
         headcount_cluster::home(key.as_bytes(), nodes).is_some_and(|it| it.as_str() == home)
     };
     (0..100)
         .map(|it| format!("job:{it}"))
-        .find(is_homed)
+        .find(has_home)
         .unwrap()
 }
 
@@ -89,7 +89,7 @@ fn healthy_nodes_keep_their_locks_and_pass_them_on_beside_a_saturated_node() {
         let simulation = cluster(seed, Any).tick(ms(10)).bandwidth("n2", 125_000);
         simulation.run(|world| {
             let locks = start(world);
-            let name = lock_homed_on(world, "n0");
+            let name = lock_with_home(world, "n0");
             for writer in ["n0", "n1"] {
                 spawn(world, writer, async move |node| {
                     for _ in 0..250 {
@@ -145,7 +145,7 @@ fn a_holder_that_cannot_reach_the_home_node_releases_its_lock_with_its_writes() 
         for (broken_for, bound) in [(secs(0), secs(3)), (secs(10), secs(1))] {
             cluster(1, Any).nodes(4).run(|world| {
                 start(world);
-                let name = lock_homed_on(world, home);
+                let name = lock_with_home(world, home);
                 let held = hold(world, holder, &name);
                 world.partition(&[holder], &[home]);
                 world.run_for(broken_for);
@@ -199,7 +199,7 @@ fn a_release_does_not_wait_for_a_paused_node() {
         cluster(1, requires).run(|world| {
             start(world);
             let [home, holder, sick] = leader_first(world);
-            let name = lock_homed_on(world, home);
+            let name = lock_with_home(world, home);
             let held = hold(world, holder, &name);
             world.pause(sick);
             world.on(holder, async move |presence| {
@@ -288,7 +288,7 @@ fn an_unpolled_call_gives_up_a_free_lock_and_never_shares_it() {
     for waits in [true, false] {
         cluster(1, Any).run(|world| {
             start(world);
-            let name = lock_homed_on(world, "n2");
+            let name = lock_with_home(world, "n2");
             let wanted = name.clone();
             let stalled = spawn(world, "n0", async move |node| {
                 let mut call = if waits {
