@@ -269,7 +269,7 @@ pub struct Limits {
 impl Limits {
     const DEFAULT_SUBSCRIBE_WAIT: Duration = Duration::from_secs(2);
 
-    /// Whoever raises `subscribe_wait` prefers a confirmation to a short wait.
+    /// A `subscribe_wait` above the default favours confirmation over latency.
     #[doc(hidden)]
     pub fn skips_overdue_peers(&self) -> bool {
         self.subscribe_wait <= Self::DEFAULT_SUBSCRIBE_WAIT

@@ -82,7 +82,7 @@ impl ClusterAdmission {
         }
     }
 
-    /// Refuses the waiters for whom the roster becomes full, which needs no lock.
+    /// Refuses each waiter once the roster reaches its limit, which needs no lock.
     async fn refuse_until_empty(&self, queue: &Queue) -> Result<()> {
         let mut checked = None;
         while let Some(ticket) = queue.newest_ticket() {
