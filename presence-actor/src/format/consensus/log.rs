@@ -25,6 +25,16 @@ pub(crate) enum Entry {
     Chunk(Chunk),
 }
 
+impl Entry {
+    /// The operations that must be applied and saved before this entry.
+    pub(crate) fn dependencies(&self) -> &[(Origin, u64)] {
+        match self {
+            Self::Chunk(Chunk { end: Some(end), .. }) => &end.dependencies,
+            Self::Chunk(_) | Self::Term(_) | Self::Configuration(_) => &[],
+        }
+    }
+}
+
 /// A part of the encoded operations of a round. They are applied once the last part is committed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Chunk {

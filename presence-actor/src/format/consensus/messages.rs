@@ -83,6 +83,29 @@ pub(crate) struct Append {
     pub(crate) dependencies: Vec<(Origin, u64)>,
 }
 
+impl Append {
+    /// Removes the first entries, and returns them as an `Append` that needs no reply.
+    pub(crate) fn take_prefix(&mut self, count: usize) -> Self {
+        let entries: Vec<Entry> = self.entries.drain(..count).collect();
+        let previous = self.previous;
+        for entry in &entries {
+            self.previous.index += 1;
+            if let Entry::Term(term) = entry {
+                self.previous.term = *term;
+            }
+        }
+        let dependencies = entries.iter().flat_map(Entry::dependencies);
+        Self {
+            number: None,
+            previous,
+            dependencies: dependencies.copied().collect(),
+            entries,
+            snapshot: None,
+            ..*self
+        }
+    }
+}
+
 impl Status {
     pub(crate) fn is_valid(&self) -> bool {
         let KnownVoters {

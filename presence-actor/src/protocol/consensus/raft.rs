@@ -586,13 +586,9 @@ impl Raft {
         follower.sent = previous;
         follower.sent_commit = commit.min(previous.index + entries.len() as u64);
         let mut dependencies = BTreeMap::<Origin, u64>::new();
-        for entry in &entries {
-            if let Entry::Chunk(Chunk { end: Some(end), .. }) = entry {
-                for (origin, seq) in &end.dependencies {
-                    let needed = dependencies.entry(*origin).or_default();
-                    *needed = (*seq).max(*needed);
-                }
-            }
+        for (origin, seq) in entries.iter().flat_map(Entry::dependencies) {
+            let needed = dependencies.entry(*origin).or_default();
+            *needed = (*seq).max(*needed);
         }
         let append = Append {
             term: self.term(),

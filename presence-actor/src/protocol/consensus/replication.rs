@@ -6,6 +6,9 @@
 //! Raft, that is a delayed message. A snapshot has no data, and depends on the leader's whole
 //! version vector.
 //!
+//! A dependency may in turn follow an earlier entry. So the committed entries of an `Append` do not wait
+//! for the dependencies of later ones.
+//!
 //! Nodes outside the configuration get committed operations from the leader, or by anti-entropy.
 
 use std::collections::VecDeque;
@@ -88,7 +91,25 @@ impl State {
         {
             self.consensus.storage.require(&append.dependencies);
             self.pass_to_raft(sender, RaftMessage::Append(append));
+        } else if let Some((sender, prefix)) = self.take_committed_prefix() {
+            self.consensus.storage.require(&prefix.dependencies);
+            self.pass_to_raft(sender, RaftMessage::Append(prefix));
         }
+    }
+
+    /// The commit index of the held `Append`, with its first entries if they are committed and lack
+    /// nothing. The dependencies of the others may themselves wait for those commits.
+    fn take_committed_prefix(&mut self) -> Option<(VoterId, Append)> {
+        let (raft, replica) = (&self.consensus.raft, &self.replica);
+        let (_, sender, held) = self.consensus.replication.held.as_mut()?;
+        if held.previous != raft.last() || held.term != raft.term() || held.snapshot.is_some() {
+            return None;
+        }
+        let count = (held.entries.iter().zip(held.previous.index..held.commit))
+            .take_while(|(entry, _)| replica.has_applied(entry.dependencies()))
+            .count();
+        let has_news = count > 0 || raft.commit_index() < held.commit.min(held.previous.index);
+        has_news.then(|| (*sender, held.take_prefix(count)))
     }
 
     fn fetch_for_held_append(&mut self) {

@@ -210,6 +210,24 @@ fn a_follower_acknowledges_a_pop_only_when_it_has_the_push() {
 }
 
 #[test]
+fn a_follower_does_not_stall_on_a_write_that_lies_between_two_entries_of_an_append() {
+    for unsent_entries in 0..3 {
+        let mut world = cluster(3);
+        for sum in 1..=1 + unsent_entries {
+            let mut call = world.call(0, incr("tickets"));
+            world.exchange(&[0, 1]);
+            assert_eq!(call.outcome(), number(sum));
+        }
+        // The push follows the last increment, and the pop follows the push.
+        world.push(0, "jobs", &["a", "b"]);
+        let _call = world.call(0, pop("jobs"));
+        world.exchange(&[0, 1]);
+        world.exchange(&[0, 1, 2]);
+        assert_eq!(world.elements(2, "jobs"), ["b"], "{unsent_entries}");
+    }
+}
+
+#[test]
 fn a_round_of_several_entries_is_applied_whole_or_not_at_all() {
     let large = vec![b'x'; 900_000];
     for delivered in 0..4 {
