@@ -1,6 +1,7 @@
 //! Cleanup of ephemeral entries whose origin is Gone. When this node takes a new incarnation, it
 //! writes its own ephemeral entries again under the new origin, except those of clients, which may
-//! have moved to another node.
+//! have moved to another node. The copies keep their timestamps, so they lose to whatever was written
+//! while this node was away.
 
 use headcount_cluster::{Origin, WallMs};
 
@@ -81,17 +82,18 @@ impl Replica {
         let key: &[u8] = key;
         let entries: Vec<Entry> = match (slot, self.keyspace.keys.get(key)) {
             (_, None) => return,
-            (OwnedSlot::Member(member), Some(_)) => {
-                let members = RawList([Raw(member)].into_iter().collect());
-                self.commit(
-                    now,
-                    Action::Sadd {
-                        key: Raw(key),
-                        members,
-                        owner,
-                    },
-                );
-                return;
+            (OwnedSlot::Member(member), Some(key_state)) => {
+                let tags = key_state.set().and_then(|set| set.entries.get(member));
+                let mut tags = tags.into_iter().flat_map(|tags| tags.iter());
+                let Some(tag) = tags.find(|tag| tag.origin == old && tag.owner == owner) else {
+                    return;
+                };
+                let action = Action::Sadd {
+                    key: Raw(key),
+                    members: RawList([Raw(member)].into_iter().collect()),
+                    owner,
+                };
+                return self.commit_with_stamp(tag.stamp, action, now);
             }
             (OwnedSlot::Element(name), Some(key_state)) => {
                 let Some(element) = key_state.list().and_then(|list| list.elements.get(name))
@@ -99,17 +101,13 @@ impl Replica {
                     return;
                 };
                 let value = element.value.clone();
-                let values = RawList([Raw(&value)].into_iter().collect());
-                self.commit(
-                    now,
-                    Action::Push {
-                        key: Raw(key),
-                        position: name.position,
-                        values,
-                        owner,
-                    },
-                );
-                return;
+                let action = Action::Push {
+                    key: Raw(key),
+                    position: name.position,
+                    values: RawList([Raw(&value)].into_iter().collect()),
+                    owner,
+                };
+                return self.commit_with_stamp(name.stamp, action, now);
             }
             (OwnedSlot::String, Some(key_state)) => key_state.string().entries.to_vec(),
             (OwnedSlot::Field(field), Some(key_state)) => {
@@ -142,58 +140,40 @@ impl Replica {
         let mut observed = Observed::new(self.me);
         observed.add(&entry.tag);
         let seen = observed.seen(&self.origins);
-        match (entry.content(), field) {
-            (Content::Value { value, .. }, Some(field)) => {
-                let pairs = RawList([field, Raw(value)].into_iter().collect());
-                self.commit(
-                    now,
-                    Action::Hset {
-                        key: Raw(key),
-                        pairs,
-                        owner,
-                        observed: seen,
-                    },
-                );
-            }
-            (Content::Value { value, expiry }, None) => {
-                let key_state = self.keyspace.keys.get(key);
-                let deadline = match expiry {
+        let action = match (entry.content(), field) {
+            (Content::Value { value, .. }, Some(field)) => Action::Hset {
+                key: Raw(key),
+                pairs: RawList([field, Raw(value)].into_iter().collect()),
+                owner,
+                observed: seen,
+            },
+            (Content::Value { value, expiry }, None) => Action::Set {
+                key: Raw(key),
+                value: Raw(value),
+                deadline: match expiry {
                     ValueExpiry::At(at) => Some(at),
                     ValueExpiry::Never => None,
-                    ValueExpiry::Superseded => key_state
-                        .and_then(|key_state| key_state.deadline(&self.origins))
-                        .map(|deadline| deadline.at),
-                };
-                self.commit(
-                    now,
-                    Action::Set {
-                        key: Raw(key),
-                        value: Raw(value),
-                        deadline,
-                        owner,
-                        observed: seen,
-                    },
-                );
-            }
+                    ValueExpiry::Superseded => self.stored_deadline(key),
+                },
+                owner,
+                observed: seen,
+            },
             (Content::Count(count), field) => {
                 let amount = count.total.wrapping_sub(count.erased);
                 self.fence();
-                let epoch = self.last_seq() + 1;
                 let step = CounterStep {
                     delta: amount,
                     total: amount,
-                    epoch,
+                    epoch: self.last_seq() + 1,
                 };
-                self.commit(
-                    now,
-                    Action::Incr {
-                        key: Raw(key),
-                        field,
-                        owner,
-                        step,
-                    },
-                );
+                Action::Incr {
+                    key: Raw(key),
+                    field,
+                    owner,
+                    step,
+                }
             }
-        }
+        };
+        self.commit_with_stamp(entry.tag.stamp, action, now);
     }
 }
