@@ -13,7 +13,8 @@
 //! Fewer than half of the nodes confirm only the keys that [no other node has seen](super::isolation).
 //!
 //! A node that is Down may still accept a renewal. It then restores the key when it receives the
-//! removal (`replica/merging/renewed_keys.rs`).
+//! removal (`replica/merging/renewed_keys.rs`). If it has only added to the key, it removes those entries
+//! too (`replica/merging/expired_keys.rs`).
 
 use std::collections::BTreeMap;
 
@@ -159,6 +160,21 @@ impl State {
         let author = self.unobserved_renewal(key, removal, now);
         if author.is_some_and(is_task_of_this_node) {
             self.replica.restore_key(key, removal, now);
+        }
+    }
+
+    /// Follows up another node's removal of an expired key, which had this deadline here.
+    pub(in crate::protocol) fn complete_expiry(
+        &mut self,
+        key: &[u8],
+        deadline: WallMs,
+        now: WallMs,
+    ) {
+        if !self.closed && !self.is_tool() {
+            let peers = &self.peers;
+            let has_crashed = |origin| peers.has_crashed(origin) || peers.seems_crashed(origin);
+            self.replica
+                .remove_expired_remains(key, deadline, has_crashed, now);
         }
     }
 

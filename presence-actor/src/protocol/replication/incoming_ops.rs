@@ -295,8 +295,14 @@ impl State {
     fn apply_remote(&mut self, author: OriginIx, seq: u64, op: &Op<'_>, raw: &[u8], now: WallMs) {
         if let OpKind::Expiry { key } = OpKind::of(op) {
             self.restore_if_renewed(key, &self.resolve(author, seq, &op.action), now);
+            let deadline = self.stored_deadline(key);
+            self.replica.apply(author, seq, op, raw, now);
+            if let Some(deadline) = deadline {
+                self.complete_expiry(key, deadline, now);
+            }
+        } else {
+            self.replica.apply(author, seq, op, raw, now);
         }
-        self.replica.apply(author, seq, op, raw, now);
         self.stats.remote_ops += 1;
         self.record_for_resweep(author, seq, op);
         self.record_remote_write(

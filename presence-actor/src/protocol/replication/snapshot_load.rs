@@ -11,6 +11,7 @@ use bytes::Bytes;
 use headcount_cluster::primitives::codec::CodecError;
 use headcount_cluster::{GoneReason, Origin, WallMs};
 
+use crate::collections::blob::Blob;
 use crate::format::dot::OriginIx;
 use crate::format::op::Op;
 use crate::format::wire::{self, Frame, KnownVersions, SnapshotPart};
@@ -27,6 +28,8 @@ pub(crate) struct SnapshotLoader {
     last_id: u64,
     /// Whether a snapshot over the limit was reported, and none has fitted since.
     is_too_large: bool,
+    /// The keys whose past deadlines the merge has removed.
+    expired: Vec<(Blob, WallMs)>,
 }
 
 #[derive(Debug)]
@@ -209,8 +212,27 @@ impl State {
         }
     }
 
-    /// Merges one slice, if a merge is in progress.
+    /// Merges one slice, if a merge is in progress, and completes the expiry of the keys whose past
+    /// deadlines it removes.
     pub(crate) fn merge_slice(&mut self, now: WallMs) {
+        if !self.snapshot_loader.is_merging() {
+            return;
+        }
+        self.replica.keyspace.removed_deadlines = Some(Vec::new());
+        self.merge_or_sweep_slice(now);
+        let removed = self.replica.keyspace.removed_deadlines.take();
+        let loader = &mut self.snapshot_loader;
+        let is_past = |(_, deadline): &(Blob, WallMs)| *deadline <= now;
+        (loader.expired).extend(removed.into_iter().flatten().filter(is_past));
+        // A later chunk may have the key's new deadline.
+        if (loader.current.as_ref()).is_none_or(|load| load.chunks.is_empty()) {
+            for (key, deadline) in std::mem::take(&mut loader.expired) {
+                self.complete_expiry(&key, deadline, now);
+            }
+        }
+    }
+
+    fn merge_or_sweep_slice(&mut self, now: WallMs) {
         let Some(mut load) = self
             .snapshot_loader
             .current
@@ -262,7 +284,7 @@ impl State {
             merge,
         });
         while self.snapshot_loader.is_merging() {
-            self.merge_slice(now);
+            self.merge_or_sweep_slice(now);
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub(super) mod conflicting_claims;
 mod digests;
+mod expired_keys;
 pub(crate) mod merge;
 mod merge_sweep;
 mod renewed_keys;

@@ -157,13 +157,18 @@ impl Replica {
 
     /// Removes a key whose deadline has passed, with an operation that says so.
     pub(crate) fn remove_expired(&mut self, key: &[u8], now: WallMs) {
-        let is_list = |state: &KeyState| state.list().is_some();
-        if !self.others.is_empty() && self.keyspace.keys.get(key).is_some_and(is_list) {
-            // A node that restores the list must not bring back elements that were popped before.
-            self.fence_on_applied();
-        }
+        self.fence_if_list(key);
         let observed = self.observe_key(key, now);
         let Op { stamp, action, .. } = encoding::op::expiry(key, observed.seen(&self.origins));
         self.commit_with_stamp(stamp, action, now);
+    }
+
+    /// Precedes an expiry: a node that restores a list must not bring back elements that were popped
+    /// before.
+    pub(super) fn fence_if_list(&mut self, key: &[u8]) {
+        let is_list = |state: &KeyState| state.list().is_some();
+        if !self.others.is_empty() && self.keyspace.keys.get(key).is_some_and(is_list) {
+            self.fence_on_applied();
+        }
     }
 }

@@ -55,6 +55,8 @@ pub(crate) struct Keyspace {
     mixed: BTreeSet<Blob>,
     /// Keys that have a deadline but no data, left over from concurrent removals.
     pub(crate) orphans: BTreeSet<Blob>,
+    /// The keys that have lost their deadline, while a slice of a snapshot is merged.
+    pub(crate) removed_deadlines: Option<Vec<(Blob, WallMs)>>,
     /// Lists on which local callers have blocked pops.
     pub(crate) awaited: BTreeSet<Blob>,
     /// The awaited lists that have changed.
@@ -81,6 +83,7 @@ impl Keyspace {
             keep_tombstones: false,
             mixed: BTreeSet::new(),
             orphans: BTreeSet::new(),
+            removed_deadlines: None,
             awaited: BTreeSet::new(),
             awaited_changed: Vec::new(),
             watches: Watches::new(seed),
@@ -422,7 +425,11 @@ impl Keyspace {
             self.may_have_sorted_sets |= key == SORTED_SETS_KEY;
             KeyState::default()
         });
-        let had_deadline = !self.deadlines.is_empty() && state.deadline(authors).is_some();
+        let old_deadline = if self.deadlines.is_empty() {
+            None
+        } else {
+            state.deadline(authors)
+        };
         if !self.awaited.is_empty() && self.awaited.contains(key) {
             self.awaited_changed.push(key.into());
         }
@@ -436,9 +443,14 @@ impl Keyspace {
         self.ledger
             .cost_changed(containers, memory_cost::of_containers(state));
         let deadline = state.deadline(authors);
-        if had_deadline || deadline.is_some() {
+        if old_deadline.is_some() || deadline.is_some() {
             self.deadlines
                 .set(key, deadline.map(|deadline| deadline.at));
+            if let (Some(removed), Some(old), None) =
+                (&mut self.removed_deadlines, old_deadline, deadline)
+            {
+                removed.push((key.into(), old.at));
+            }
         }
         if state.is_mixed() {
             self.mixed.insert(key.into());

@@ -60,7 +60,16 @@ impl Observed {
         register: &Register,
         authors: &Authors,
     ) {
-        register::observe(&mut self.dots, self.me, &register.entries, |tag, part| {
+        self.add_entries(field, &register.entries, authors);
+    }
+
+    fn add_entries(
+        &mut self,
+        field: Option<&[u8]>,
+        entries: &[register::Entry],
+        authors: &Authors,
+    ) {
+        register::observe(&mut self.dots, self.me, entries, |tag, part| {
             self.field_bytes += field.map_or(0, <[u8]>::len);
             self.counts.push(ObservedCount {
                 field: field.map(Blob::from),
@@ -101,6 +110,32 @@ impl Observed {
         }
         for entry in key_state.expiry() {
             self.add(&entry.tag);
+        }
+    }
+
+    /// Observes all that the selected origins have written to a key.
+    pub(in crate::replica) fn add_entries_of(
+        &mut self,
+        key_state: &KeyState,
+        is_selected: impl Fn(OriginIx) -> bool,
+        authors: &Authors,
+    ) {
+        let fields = key_state
+            .hash()
+            .into_iter()
+            .flat_map(|it| it.registers.iter());
+        let registers = fields.map(|(field, register)| (Some(&**field), register));
+        for (field, register) in registers.chain([(None, key_state.string())]) {
+            for entry in register
+                .entries
+                .iter()
+                .filter(|it| is_selected(it.tag.origin))
+            {
+                self.add_entries(field, std::slice::from_ref(entry), authors);
+            }
+        }
+        for tag in key_state.tags().filter(|tag| is_selected(tag.origin)) {
+            self.add(&tag);
         }
     }
 

@@ -137,9 +137,11 @@ const CONFLICTS: &[Conflict] = &[
         result: "the key is deleted",
         cases: &[(&[Set("v")], Expire(100), Del, both(""))],
     },
+    // A deadline in the past is a deletion. `expired_keys` tests those that pass.
     Conflict {
         pair: "any other write / expiry",
-        result: "a write that the removing node had not received is kept",
+        result: "a write from before the deadline [expires too](#expiry); a later one creates a \
+                 new key",
         cases: &[
             (&[Set("v")], Expire(-1), Set("w"), both("w")),
             (&[Sadd("a")], Expire(-1), Sadd("b"), both("{b}")),

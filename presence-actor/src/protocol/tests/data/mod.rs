@@ -3,6 +3,7 @@
 mod command_pairs;
 mod commands;
 mod conflicts;
+mod expired_keys;
 mod inspect;
 mod oracle;
 mod overwrite;

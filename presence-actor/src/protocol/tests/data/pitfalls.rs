@@ -134,7 +134,7 @@ fn a_set_and_an_unseen_increment_add_up() {
 }
 
 #[test]
-fn a_write_that_had_not_seen_the_expiry_survives() {
+fn a_write_that_the_expiry_has_not_seen_expires_too() {
     let mut world = World::new(2);
     world.sadd(0, "lobby", "alice");
     world.nodes[0]
@@ -153,7 +153,7 @@ fn a_write_that_had_not_seen_the_expiry_survives() {
     );
     world.introduce(0, 1);
     world.settle();
-    assert_eq!(world.smembers_on_all("lobby"), ["bob"]);
+    assert_eq!(world.smembers_on_all("lobby"), [""; 0]);
 }
 
 #[test]
