@@ -25,7 +25,7 @@ use crate::primitives::member::Member;
 pub const PROTOCOL_MIN: u16 = 1;
 
 /// The newest link protocol version that this build supports.
-pub const PROTOCOL_MAX: u16 = 10;
+pub const PROTOCOL_MAX: u16 = 11;
 
 /// The first link protocol version in which nodes answer [pings](super::frame::ControlFrame::Ping).
 pub const PROTOCOL_WITH_PINGS: u16 = 2;

@@ -18,7 +18,7 @@ use crate::api::watch::{Watch, Watching};
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::State;
 use crate::pubsub::message::MIN_SHARED_BYTES;
-use crate::pubsub::{Delivery, Subscription};
+use crate::pubsub::{Reader, Subscription};
 use crate::types::args::{Arg, Args};
 use crate::types::error::Result;
 use crate::types::reply::Ttl;
@@ -105,7 +105,7 @@ impl ImmediatePresence {
 
     fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
         let (subscription, _) =
-            self.with_priority(|| self.0.begin_subscription(kind, name, Delivery::Resumable))?;
+            self.with_priority(|| self.0.begin_subscription(kind, name, Reader::Application))?;
         Ok(subscription)
     }
 

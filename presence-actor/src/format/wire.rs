@@ -85,6 +85,9 @@ pub(crate) const LINK_PROTOCOL_WITH_REFUSALS: u16 = 10;
 /// The first link protocol version whose nodes hold the packets of rooms, and reply to `PublishQuery`.
 pub(crate) const LINK_PROTOCOL_WITH_HELD_PACKETS: u16 = 10;
 
+/// The first link protocol version with `Position`.
+pub(crate) const LINK_PROTOCOL_WITH_POSITIONS: u16 = 11;
+
 /// What has delayed the reply to a probe.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProbeReply {
@@ -397,6 +400,11 @@ pub(crate) enum Frame {
     PublishReport {
         ages_ms: Vec<Option<u64>>,
     },
+    /// The sender's last operation, which may not have been pushed yet. It goes only to nodes that speak
+    /// [`LINK_PROTOCOL_WITH_POSITIONS`].
+    Position {
+        seq: u64,
+    },
 }
 
 /// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
@@ -551,6 +559,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         Frame::Ops { first: seq, .. }
         | Frame::Applied { seq }
         | Frame::AckRequest { seq }
+        | Frame::Position { seq }
         | Frame::Messages { after: seq, .. }
         | Frame::MessagePart { after: seq, .. }
         | Frame::AtomicRequest { number: seq, .. }

@@ -99,6 +99,11 @@ pub enum StateEvent {
         /// The peer.
         peer: NodeId,
     },
+    /// A peer's ephemeral entries are shown, although this node has not caught up with its writes.
+    ShownWhileLagging {
+        /// The peer.
+        peer: NodeId,
+    },
     /// This node serves as a home node without some nodes of its view, which do not respond.
     ServingWithoutPeers {
         /// The unresponsive nodes.

@@ -74,8 +74,8 @@ impl State {
         }
         let ix = self.replica.add_peer(member);
         self.replica.origins.get_mut(ix).is_member = true;
-        self.replica.change_status(ix, OriginStatus::Up, now);
         self.peers.record_up(member, self.uptime.round());
+        self.begin_return(member.origin(), now);
         self.end_gc_hold(member.origin());
         self.atomic_member_changed();
         self.update_readiness();
@@ -109,6 +109,9 @@ impl State {
     /// Marks a member Down and hides its ephemeral entries.
     pub fn handle_member_down(&mut self, member: &Member, now: WallMs) {
         let uptime = self.uptime.uptime();
+        if self.is_returning(member.origin()) {
+            self.peers.record_suspicion();
+        }
         if let Some(peer) = self.peers.get_mut(member.origin()) {
             // Keep its subscriptions: they are resent only on a new link, and the current link may
             // survive.

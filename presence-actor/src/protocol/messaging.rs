@@ -15,7 +15,7 @@ use crate::format::subscription_kind::SubscriptionKind;
 use crate::pubsub::direct::{DirectEvent, DirectMessage, Route, SendOutcome};
 use crate::pubsub::listener::{MessageListener, SHARD_PREFIX};
 use crate::pubsub::subscription_registry::{HandleId, SubscriptionId};
-use crate::pubsub::{Delivery, Event, Mailbox, QueueBudget, glob};
+use crate::pubsub::{Delivery, Event, Mailbox, QueueBudget, Reader, glob};
 use crate::types::database::Database;
 use crate::types::error::Result;
 use crate::types::notification_flags::NotificationFlags;
@@ -80,7 +80,7 @@ impl State {
         name: &[u8],
         handle_id: HandleId,
         session: Owner,
-        delivery: Delivery,
+        reader: Reader,
     ) -> Result<(SubscriptionId, Arc<Mailbox<Event>>, u64)> {
         self.pubsub.subscribe(
             &self.replica,
@@ -89,7 +89,7 @@ impl State {
             name,
             handle_id,
             session,
-            delivery,
+            reader,
         )
     }
 
@@ -159,9 +159,11 @@ impl State {
         self.pubsub.held_subscribers(&self.peers, topic)
     }
 
-    /// The peers that are Down or have no link, and for which messages are still held.
+    /// The peers that are Down or have no link, and for which messages are still held, and those that
+    /// have returned but are still hidden.
     pub fn held_nodes(&self) -> impl Iterator<Item = &NodeId> {
-        let held = self.peers.values().filter(|peer| peer.is_held());
+        let is_held = |peer: &&Peer| peer.is_held() || self.is_returning(peer.member.origin());
+        let held = self.peers.values().filter(is_held);
         held.map(|peer| &peer.member.node)
     }
 
@@ -191,6 +193,12 @@ impl State {
     /// one that confirms the topic later has routed a message to it meanwhile.
     pub fn end_receiver_wait(&mut self, topic: &[u8], now: WallMs) {
         self.pubsub.end_receiver_wait(topic, now);
+    }
+
+    /// Reports this node's position to the peers, and returns a new interest version. A peer that has
+    /// confirmed it has the writes so far, or knows that it lacks some, and routes accordingly.
+    pub fn announce_writes(&mut self) -> u64 {
+        self.pubsub.announce_writes(&mut self.peers)
     }
 
     /// Stops receiving a direct topic.

@@ -16,6 +16,7 @@ mod messaging;
 pub(crate) mod monitoring;
 mod peers;
 pub(crate) mod replication;
+mod returning_nodes;
 mod snapshot_scan;
 mod staging;
 #[cfg(test)]
@@ -58,6 +59,7 @@ use self::replication::readiness::Readiness;
 use self::replication::snapshot_load::SnapshotLoader;
 pub use self::replication::startup_quorum::QuorumShortfall;
 pub use self::replication::write_mark::WriteMark;
+use self::returning_nodes::ReturningNodes;
 pub use self::tools::{Access, Outage};
 use self::topics::PubSub;
 use crate::format::dot::Owner;
@@ -83,6 +85,7 @@ pub struct State {
     consensus: Consensus,
     slow_nodes: SlowNodes,
     pub(crate) peers: Peers,
+    returning: ReturningNodes,
     /// The last local operation that any peer has acknowledged. That peer may be Gone by now.
     max_acked: u64,
     origin_gc: OriginGc,
@@ -148,6 +151,7 @@ impl State {
             consensus: Consensus::new(origin),
             slow_nodes: SlowNodes::default(),
             peers: Peers::default(),
+            returning: ReturningNodes::new(),
             max_acked: 0,
             origin_gc: OriginGc::default(),
             incoming: IncomingOps::default(),

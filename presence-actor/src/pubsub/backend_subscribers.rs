@@ -12,7 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::subscription_registry::{HandleId, Topics};
-use super::{Delivery, Event, QueueBudget, Subscription};
+use super::{Event, QueueBudget, Reader, Subscription};
 use crate::collections::blob::Blob;
 use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind;
@@ -83,7 +83,7 @@ impl Subscribers {
             name,
             HandleId(handle_id),
             owner_of(session),
-            Delivery::Resumable,
+            Reader::Application,
             self.limits.subscriber_queue,
         );
         let result = on_added(is_first);

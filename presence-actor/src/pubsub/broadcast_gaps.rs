@@ -11,7 +11,7 @@ use super::topic_map::ScanCursor;
 pub(super) struct BroadcastGaps {
     last: u64,
     /// The number of the last gap for each audience, in the order of [`Audience::ALL`].
-    last_by_audience: [u64; 3],
+    last_by_audience: [u64; 4],
     cursor: ScanCursor,
     /// How often the sweep has yet to reach the end of the names.
     passes_left: u8,
@@ -22,13 +22,15 @@ pub(super) struct BroadcastGaps {
 pub(super) enum Audience {
     Listeners,
     Subscribers(Delivery),
+    Applications,
 }
 
 impl Audience {
-    const ALL: [Self; 3] = [
+    const ALL: [Self; 4] = [
         Self::Listeners,
         Self::Subscribers(Delivery::Resumable),
         Self::Subscribers(Delivery::Transient),
+        Self::Applications,
     ];
 }
 

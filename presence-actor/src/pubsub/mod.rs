@@ -26,5 +26,6 @@ pub use self::backend_subscribers::Subscribers;
 pub use self::mailbox::{Mailbox, MailboxEvent};
 pub use self::message::Delivery;
 pub use self::queue_budget::{QueueBudget, SharedCharge};
+pub(crate) use self::subscriber_group::Reader;
 pub use self::subscription::{Event, Subscription};
 pub use crate::format::subscription_kind::SubscriptionKind;

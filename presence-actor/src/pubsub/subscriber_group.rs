@@ -33,9 +33,26 @@ pub(super) struct SubscriberGroup {
 pub(super) struct Subscriber {
     pub(super) handle_id: HandleId,
     pub(super) session: Owner,
-    /// The kind of messages that it expects, which determines when it gets a gap.
-    pub(super) delivery: Delivery,
+    pub(super) reader: Reader,
     pub(super) mailbox: Arc<Mailbox<Event>>,
+}
+
+/// Who reads a subscription, which determines when it gets a gap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reader {
+    /// It reloads data after a gap, so gaps are repeated when the missed writes have arrived.
+    Application,
+    /// One of headcount's protocols, which expects this kind of messages.
+    Internal(Delivery),
+}
+
+impl Reader {
+    fn delivery(self) -> Delivery {
+        match self {
+            Self::Application => Delivery::Resumable,
+            Self::Internal(delivery) => delivery,
+        }
+    }
 }
 
 impl SubscriberGroup {
@@ -67,6 +84,7 @@ impl SubscriberGroup {
             for audience in gaps.after(received) {
                 match audience {
                     Audience::Subscribers(delivery) => self.notify_gap(delivery),
+                    Audience::Applications => self.repeat_gap(),
                     Audience::Listeners => self.notify_listeners_of_loss(),
                 }
             }
@@ -75,8 +93,16 @@ impl SubscriberGroup {
     }
 
     fn notify_gap(&self, delivery: Delivery) {
+        self.notify_readers(|reader| reader.delivery() == delivery);
+    }
+
+    pub(super) fn repeat_gap(&self) {
+        self.notify_readers(|reader| reader == Reader::Application);
+    }
+
+    fn notify_readers(&self, is_selected: impl Fn(Reader) -> bool) {
         for (_, subscriber) in &self.subscribers {
-            if subscriber.delivery == delivery {
+            if is_selected(subscriber.reader) {
                 subscriber.mailbox.push(Event::Gap { missed: None });
             }
         }

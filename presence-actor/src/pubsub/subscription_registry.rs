@@ -1,7 +1,7 @@
 //! The registry of this node's subscriptions.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use headcount_cluster::primitives::knobs::Knob;
 
 use super::broadcast_gaps::{Audience, BroadcastGaps};
 use super::listener::{GAP_CHANNEL, MessageListener};
-use super::subscriber_group::{Subscriber, SubscriberGroup};
+use super::subscriber_group::{Reader, Subscriber, SubscriberGroup};
 use super::topic_map::{ScanCursor, TopicMap};
 use super::{Delivery, Event, Mailbox, MailboxEvent as _, QueueBudget};
 use crate::collections::blob::Blob;
@@ -95,18 +95,27 @@ impl Topics {
         group.waited_at.is_none().then_some(group.version)
     }
 
-    /// Records that a subscription has stopped waiting, when all peers had acknowledged `acked`.
+    /// Records that a subscription has stopped waiting, when all peers had confirmed that version.
     pub(crate) fn end_wait(
         &mut self,
         kind: SubscriptionKind,
         name: &[u8],
-        acked: u64,
+        confirmed: u64,
         now: WallMs,
     ) {
         if let Some(group) = self.groups.get_mut(kind, name) {
             group.waited_at.get_or_insert(now);
-            if group.version > acked {
+            if group.version > confirmed {
                 self.unconfirmed.insert(group.version, (kind, name.into()));
+            }
+        }
+    }
+
+    /// Records the same for all names that were waited for, and are later than that version.
+    pub(crate) fn mark_unconfirmed(&mut self, confirmed: u64) {
+        for (kind, name, group) in self.groups.iter() {
+            if group.waited_at.is_some() && group.version > confirmed {
+                self.unconfirmed.insert(group.version, (kind, name.clone()));
             }
         }
     }
@@ -196,6 +205,34 @@ impl Topics {
         }
     }
 
+    /// Makes all applications reload.
+    pub(crate) fn repeat_broadcast_gap(&mut self) {
+        self.broadcast_gap(Audience::Applications);
+    }
+
+    /// Makes applications reload if they subscribe to one of these topics, or to a name whose wait had
+    /// ended before one of these interest versions was confirmed.
+    pub(crate) fn repeat_gaps(&self, topics: &[Blob], confirmed: Range<u64>) {
+        let missed = topics.iter().flat_map(|topic| self.matching_groups(topic));
+        let late = (self.unconfirmed.range(confirmed))
+            .filter_map(|(_, (kind, name))| self.groups.get(*kind, name));
+        let mut has_listeners = false;
+        for group in missed.map(|(_, group)| group).chain(late) {
+            group.repeat_gap();
+            has_listeners |= !group.listeners.is_empty();
+        }
+        if has_listeners {
+            self.notify_gap_channel();
+        }
+    }
+
+    /// Makes listeners reload without disconnecting them.
+    pub(crate) fn notify_gap_channel(&self) {
+        if let Some(group) = self.groups.get(SubscriptionKind::Topic, GAP_CHANNEL) {
+            group.repeat_gap();
+        }
+    }
+
     pub(crate) fn notify_all_listeners_of_loss(&mut self) {
         self.broadcast_gap(Audience::Listeners);
     }
@@ -266,7 +303,7 @@ impl Topics {
         name: &[u8],
         handle_id: HandleId,
         session: Owner,
-        delivery: Delivery,
+        reader: Reader,
         capacity: usize,
     ) -> (SubscriptionId, Arc<Mailbox<Event>>) {
         self.last_id += 1;
@@ -279,7 +316,7 @@ impl Topics {
         let subscriber = Subscriber {
             handle_id,
             session,
-            delivery,
+            reader,
             mailbox: Arc::clone(&mailbox),
         };
         (self.group_mut(kind, name).subscribers).insert_new(id, subscriber);

@@ -26,7 +26,7 @@ use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::{Replica, State};
 use crate::pubsub::message::{self, MIN_SHARED_BYTES};
 use crate::pubsub::subscription_registry::HandleId;
-use crate::pubsub::{Delivery, Subscription};
+use crate::pubsub::{Delivery, Reader, Subscription};
 use crate::types::ack::AckPolicy;
 use crate::types::error::{Error, Result};
 
@@ -228,11 +228,11 @@ impl ClusterPresence {
         &self,
         kind: SubscriptionKind,
         name: &[u8],
-        delivery: Delivery,
+        reader: Reader,
     ) -> Result<(Subscription, u64)> {
         let handle_id = self.scope.handle_id;
         let (id, mailbox, version) =
-            self.write(|state, owner, _| state.subscribe(kind, name, handle_id, owner, delivery))?;
+            self.write(|state, owner, _| state.subscribe(kind, name, handle_id, owner, reader))?;
         let (shared, topic): (Weak<Shared>, Box<[u8]>) =
             (Arc::downgrade(&self.scope.shared), name.into());
         let subscription = Subscription::new(mailbox, move || {
@@ -245,7 +245,7 @@ impl ClusterPresence {
 
     async fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
         let (subscription, _) = self
-            .subscribe_as(kind, name, Delivery::Resumable, PeerWait::Prompt)
+            .subscribe_as(kind, name, Reader::Application, PeerWait::Prompt)
             .await?;
         Ok(subscription)
     }
@@ -262,7 +262,8 @@ impl ClusterPresence {
         } else {
             SubscriptionKind::Topic
         };
-        self.subscribe_as(kind, name, Delivery::Resumable, PeerWait::Responsive)
+        let reader = Reader::Internal(Delivery::Resumable);
+        self.subscribe_as(kind, name, reader, PeerWait::Responsive)
             .await
     }
 
@@ -271,7 +272,8 @@ impl ClusterPresence {
     #[doc(hidden)]
     pub async fn subscribe_transient(&self, topic: &[u8]) -> Result<(Subscription, u64)> {
         let kind = SubscriptionKind::Topic;
-        self.subscribe_as(kind, topic, Delivery::Transient, PeerWait::Responsive)
+        let reader = Reader::Internal(Delivery::Transient);
+        self.subscribe_as(kind, topic, reader, PeerWait::Responsive)
             .await
     }
 
@@ -279,10 +281,10 @@ impl ClusterPresence {
         &self,
         kind: SubscriptionKind,
         name: &[u8],
-        delivery: Delivery,
+        reader: Reader,
         wait: PeerWait,
     ) -> Result<(Subscription, u64)> {
-        let subscribed = self.begin_subscription(kind, name, delivery)?;
+        let subscribed = self.begin_subscription(kind, name, reader)?;
         self.shared()
             .confirm_subscriptions(kind, &[name], wait)
             .await;

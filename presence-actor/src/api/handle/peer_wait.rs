@@ -64,7 +64,8 @@ impl Shared {
         }
     }
 
-    /// Waits for a limited time until peers have acknowledged an interest version.
+    /// Waits for a limited time until peers have acknowledged an interest version, and their earlier
+    /// writes have been applied.
     pub async fn wait_for_interest(&self, version: u64, wait: PeerWait) {
         self.write_topics(|state| state.update_overdue(self.now()));
         let awaited = Awaited::Interest(wait.audience());

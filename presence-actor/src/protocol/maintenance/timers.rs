@@ -84,6 +84,7 @@ impl State {
         self.count_rounds_alone();
         self.anti_entropy_round();
         self.lag_round(now);
+        self.returning_round(now);
         self.replica.expire_client_graces(now);
         self.expire_gc_holds();
         self.update_persistent_nodes(now);

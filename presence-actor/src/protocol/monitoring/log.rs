@@ -8,6 +8,7 @@ use tracing::{error, info, warn};
 
 use crate::protocol::consensus::Shortfall;
 use crate::protocol::monitoring::notices::MemoryPressure;
+use crate::protocol::returning_nodes::MAX_CATCH_UP;
 use crate::protocol::{Lag, StateEvent};
 use crate::telemetry::health::{Condition, SlowCause};
 use crate::types::error::TryAgain;
@@ -76,6 +77,12 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             %node, %peer,
             "{peer} runs a release before 0.1.4 and cannot catch up, because the cluster has a write of more than 8 MiB. \
              Upgrade {peer}"
+        ),
+        StateEvent::ShownWhileLagging { peer } => warn!(
+            %node, %peer,
+            "{peer} has been up for {} s, but this node has not caught up with its writes. Its players are listed now, \
+             including any who have left meanwhile; check the link to it and its bandwidth",
+            MAX_CATCH_UP.as_secs()
         ),
         StateEvent::ServingWithoutPeers { unresponsive } => warn!(
             %node,

@@ -48,7 +48,7 @@ pub(crate) enum Audience {
 pub(crate) enum Awaited {
     /// Those of this node's operations, by sequence number. Only ready peers owe them.
     Writes(Audience),
-    /// Those of its subscriptions, by interest version.
+    /// Those of its subscriptions, by interest version, together with the peers' earlier writes.
     Interest(Audience),
 }
 
@@ -106,7 +106,7 @@ impl Peers {
                 }
                 Awaited::Interest(audience) => (includes(audience, peer)
                     && !self.seems_paused(peer))
-                .then_some(peer.interest_acked.unwrap_or(0)),
+                .then_some(peer.confirmed_interest()),
             })
     }
 
@@ -208,7 +208,7 @@ impl RequestLog {
     fn oldest_unanswered(&self, peer: &Peer) -> Option<Duration> {
         let answered = self.open.partition_point(|(_, request)| {
             (peer.applied >= request.seq || !peer.ready)
-                && peer.has_acked_interest(request.interest_version)
+                && peer.confirmed_interest() >= request.interest_version
         });
         self.open.get(answered).map(|(at, _)| *at)
     }

@@ -16,8 +16,8 @@ use crate::format::consensus::Status;
 use crate::format::dot::OriginIx;
 use crate::format::wire::{
     KeyDigests, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_HELD_PACKETS,
-    LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_RESUMPTION, LINK_PROTOCOL_WITH_VOTES, RedisRole,
-    WireVector,
+    LINK_PROTOCOL_WITH_POSITIONS, LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_RESUMPTION,
+    LINK_PROTOCOL_WITH_VOTES, RedisRole, WireVector,
 };
 use crate::protocol::Replica;
 use crate::protocol::peers::outbox::{EnqueueOutcome, PeerOutbox};
@@ -89,6 +89,8 @@ pub(crate) struct Peer {
     pub(crate) broken_links: u32,
     /// The interest version that the peer has acknowledged, while it keeps this node's interest.
     pub(crate) interest_acked: Option<u64>,
+    /// The last acknowledged version for which the peer's earlier writes have been applied too.
+    pub(crate) interest_caught_up: u64,
     /// Whether one of the two nodes had declared the other Gone, as in a long partition.
     pub(crate) was_separated: bool,
     pub(crate) receipts: Receipts,
@@ -147,6 +149,8 @@ pub(crate) struct PeerLink {
     /// The number of the last pull sent to the peer.
     pub(crate) last_pull: Option<u64>,
     pub(crate) acks: LinkAcks,
+    /// Whether this node's position must precede the next frame from the queue.
+    pub(crate) is_position_due: bool,
     /// The version of the link protocol; zero without a link.
     pub(crate) version: u16,
     pub(crate) compare_request: Option<CompareRequest>,
@@ -234,6 +238,7 @@ impl Peer {
             known_version: None,
             broken_links: 0,
             interest_acked: None,
+            interest_caught_up: 0,
             was_separated: false,
             receipts: Receipts::default(),
             interrupted_at: None,
@@ -285,12 +290,32 @@ impl Peer {
         self.interest_acked.unwrap_or(0) >= version
     }
 
+    /// The interest version up to which subscribers get its messages, and can read the writes that
+    /// preceded those that they do not get.
+    pub(crate) fn confirmed_interest(&self) -> u64 {
+        self.interest_caught_up
+            .min(self.interest_acked.unwrap_or(0))
+    }
+
+    /// The last of its own operations that it has reported.
+    pub(crate) fn position(&self) -> Dot {
+        let origin = self.member.origin();
+        let seq = self.vector.get(&origin).copied().unwrap_or(0);
+        Dot { origin, seq }
+    }
+
+    /// Reports this node's last operation before anything else that is queued.
+    pub(crate) fn announce_position(&mut self) {
+        self.link.is_position_due = self.link.version >= LINK_PROTOCOL_WITH_POSITIONS;
+    }
+
     /// Whether the peer has pending output, given that `head` is the last local operation.
     pub(crate) fn has_output(&self, head: u64) -> bool {
         self.is_linked()
             && (!self.outbox.is_empty()
                 || self.link.cursor.is_some_and(|cursor| cursor <= head)
                 || self.link.acks.is_due()
+                || self.link.is_position_due
                 || self.has_unsent_fragments()
                 || !self.link.repairs.is_empty()
                 || self.link.outgoing_snapshot.is_some())
@@ -471,6 +496,7 @@ impl Peer {
     pub(crate) fn report_missed(&mut self, topic: &[u8]) {
         if self.link.version >= LINK_PROTOCOL_WITH_VOTES {
             self.outbox.enqueue_missed(topic);
+            self.announce_position();
         }
     }
 

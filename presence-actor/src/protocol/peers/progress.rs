@@ -15,6 +15,14 @@ impl Peers {
             .filter(|peer| peer.is_reachable(replica.uptime.round()))
     }
 
+    /// Records that a peer has written up to `seq`.
+    pub(crate) fn record_position(&mut self, from: Origin, seq: u64) {
+        if let Some(peer) = self.get_mut(from) {
+            let known = peer.vector.entry(from).or_default();
+            *known = seq.max(*known);
+        }
+    }
+
     /// How many peers an [`Ack`] currently requires.
     #[inline]
     pub(crate) fn needed_for(&self, ack: Ack) -> Result<usize> {

@@ -72,7 +72,7 @@ impl State {
     }
 
     /// Asks a peer for its version vector. Returns the number of the request, if the peer supports it.
-    pub(super) fn request_report(&mut self, from: Origin) -> Option<u64> {
+    pub(in crate::protocol) fn request_report(&mut self, from: Origin) -> Option<u64> {
         let version = self.peers.get(&from)?.link.version;
         let number =
             (version >= LINK_PROTOCOL_WITH_EXPIRY_CHECKS).then(|| self.expiry.next_number())?;
@@ -92,6 +92,7 @@ impl State {
             self.record_lag(origin, last, from);
         }
         self.lag.handle_report(from, number, &report, now);
+        self.handle_return_report(from, number, &report.vector, now);
         self.handle_expiry_report(from, number, report);
     }
 

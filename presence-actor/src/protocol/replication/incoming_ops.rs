@@ -150,10 +150,26 @@ impl State {
         }
         self.replica.repeat_erasures();
         self.replica.notify_watchers(Some(self.origin()), now);
-        self.pubsub
-            .deliver_buffered(&self.replica, &self.peers, &mut self.stats);
+        self.handle_applied_writes(now);
         self.resume_dependents();
         Ok(())
+    }
+
+    /// Does what has waited for the writes of other nodes.
+    pub(super) fn handle_applied_writes(&mut self, now: WallMs) {
+        self.show_returned_nodes(now);
+        self.pubsub.reach_targets(&self.replica, &mut self.peers);
+        self.pubsub
+            .deliver_buffered(&self.replica, &self.peers, &mut self.stats);
+    }
+
+    /// Records that more of an origin's operations have been applied. What a node learns while it joins
+    /// precedes the loads of its clients.
+    pub(super) fn record_progress_of(&mut self, author: Origin) {
+        if self.readiness.is_ready() {
+            self.pubsub
+                .report_late_writes(&self.replica, &self.peers, author);
+        }
     }
 
     fn apply_ops(
@@ -164,6 +180,7 @@ impl State {
     ) -> Result<(), CodecError> {
         let (from, author, mut next) = (run.from, run.author, run.next);
         let ix = self.replica.intern(author);
+        let applied_before = self.origins.get(ix).applied;
         let mut stamp = Hlc::default();
         let mut tail = &run.ops[..];
         let mut transaction = Vec::new();
@@ -215,6 +232,9 @@ impl State {
             *budget = budget.saturating_sub(presences.take_notified_followers());
         }
         drop(transaction);
+        if self.origins.get(ix).applied > applied_before {
+            self.record_progress_of(author);
+        }
         self.record_ops(author, from, arrival);
         self.observe_stamp(stamp, author, now);
         if author == from {
@@ -341,6 +361,7 @@ impl State {
                     self.replica.origins.get_mut(ix).buffer.waiting_since =
                         Some(self.replica.uptime.round());
                     self.pulls.record_drain(self.origins.name(ix));
+                    self.record_progress_of(self.origins.name(ix));
                     progressed = true;
                 }
                 let state = self.replica.origins.get_mut(ix);

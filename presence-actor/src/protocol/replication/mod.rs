@@ -128,6 +128,7 @@ impl State {
         self.pubsub
             .forget_peer(&self.replica, &mut self.peers, &mut self.stats, peer, now);
         self.peers.remove(peer);
+        self.returning.remove(&peer);
         self.adapt_to_oldest_peer();
         self.replica.others.remove(&peer);
         self.readiness.set_peer_ready(peer, false);

@@ -37,12 +37,23 @@ impl State {
         (peers.skips_overdue(&self.replica) && !is_cut_off).then_some(patience)
     }
 
-    /// For each ready peer, Up or Down: the last of this node's operations that it has confirmed,
-    /// and whether it is reachable.
+    /// For each ready peer, Up or Down: the interest version that it has confirmed, and whether it is
+    /// reachable.
     pub fn confirmations(&self) -> impl Iterator<Item = (Origin, u64, bool)> {
         let round = self.replica.uptime.round();
         let ready = self.peers.counted().filter(|peer| peer.ready);
-        ready.map(move |peer| (peer.member.origin(), peer.applied, peer.is_reachable(round)))
+        ready.map(move |it| {
+            (
+                it.member.origin(),
+                it.confirmed_interest(),
+                it.is_reachable(round),
+            )
+        })
+    }
+
+    /// Whether all peers, Up or Down, have confirmed an interest version.
+    pub fn is_interest_confirmed(&self, version: u64) -> bool {
+        (self.peers.counted()).all(|peer| peer.confirmed_interest() >= version)
     }
 
     pub(crate) fn update_overdue(&mut self, now: WallMs) {

@@ -219,6 +219,7 @@ impl State {
         {
             self.readiness.ready = Some(by.clone());
             self.events.push_back(StateEvent::Ready(by));
+            self.pubsub.handle_ready(&self.peers);
             self.warn_if_still_lagging();
             self.start_persistence();
             self.announce_readiness();
@@ -263,7 +264,8 @@ impl State {
             let has_caught_up = |peer: &&Peer| self.lag.has_caught_up_with(peer.member.origin());
             let mut sources = ready.filter(has_caught_up);
             let source = sources.next()?;
-            let lacks_interest = |peer: &Peer| !peer.link.has_interest;
+            let lacks_interest =
+                |peer: &Peer| !peer.link.has_interest || peer.interest_acked.is_none();
             if 2 * (1 + sources.count()) < peers
                 || !self.has_contacted_all()
                 || self.peers.connected_nodes().any(lacks_interest)

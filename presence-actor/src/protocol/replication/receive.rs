@@ -80,7 +80,7 @@ impl State {
                 self.peers.count_received(from, count);
                 self.pubsub.handle_messages(
                     &self.replica,
-                    &self.peers,
+                    &mut self.peers,
                     &mut self.stats,
                     from,
                     after,
@@ -92,7 +92,7 @@ impl State {
                     self.peers.count_received(from, 1);
                     self.pubsub.handle_messages(
                         &self.replica,
-                        &self.peers,
+                        &mut self.peers,
                         &mut self.stats,
                         from,
                         after,
@@ -140,11 +140,12 @@ impl State {
             Frame::Probe { verdict } => return self.handle_probe(from, verdict, now),
             Frame::ProbeReply(reply) => return self.handle_probe_reply(from, reply, now),
             Frame::AckRequest { seq } => return self.peers.handle_ack_request(from, seq),
+            Frame::Position { seq } => return self.peers.record_position(from, seq),
             Frame::InterestApplied { version } => return self.handle_interest_ack(from, version),
             Frame::EarlierPublishes => return self.handle_earlier_publishes(from),
             Frame::PublishQuery { names } => return self.handle_publish_query(from, &names),
             Frame::PublishReport { ages_ms } => {
-                return (self.pubsub).handle_publish_report(&mut self.peers, from, ages_ms, now);
+                return self.handle_publish_report(from, ages_ms, now);
             }
             Frame::CompareRequest { id, vector, keys } => {
                 return self.handle_compare(from, CompareRequest { id, vector, keys });
@@ -161,10 +162,7 @@ impl State {
             Frame::Pull { number, vector } => self.handle_pull(from, number, vector),
             Frame::LogTruncated { number } => self.handle_beyond_log(from, number),
             Frame::OpsUnavailable { origin } => self.handle_ops_unavailable(from, origin),
-            Frame::Missed { topic, count } => {
-                self.peers.count_received(from, 1);
-                self.pubsub.handle_missed(from, topic.as_deref(), count);
-            }
+            Frame::Missed { topic, count } => self.handle_missed(from, topic.as_deref(), count),
             Frame::Received { count } => return self.peers.handle_receipt(from, count),
             Frame::ReceiptRequest { is_last } => {
                 return self.peers.handle_receipt_request(from, is_last);
@@ -274,6 +272,8 @@ impl State {
             return;
         };
         peer.link.handshake = Handshake::Complete;
+        // For the losses that this link is about to report.
+        peer.announce_position();
         let ready = members.is_some();
         // A node that is still joining has promised its subscribers nothing.
         peer.was_separated &= self.readiness.is_ready();
@@ -296,6 +296,7 @@ impl State {
             self.expect_nodes(up);
         }
         self.handle_vector(from, known, ready, true);
+        self.handle_return_link(from, now);
         self.expect_push(from);
         self.peers.repeat_ack_request(&self.replica);
         if self
@@ -324,6 +325,15 @@ impl State {
 
     fn handle_publish_query(&mut self, from: Origin, names: &[(SubscriptionKind, Blob)]) {
         (self.pubsub).handle_publish_query(&self.replica, &mut self.peers, from, names);
+    }
+
+    fn handle_publish_report(&mut self, from: Origin, ages_ms: Vec<Option<u64>>, now: WallMs) {
+        (self.pubsub).handle_publish_report(&self.replica, &mut self.peers, from, ages_ms, now);
+    }
+
+    fn handle_missed(&mut self, from: Origin, topic: Option<&[u8]>, count: u64) {
+        self.peers.count_received(from, 1);
+        (self.pubsub).handle_missed(&self.replica, &self.peers, from, topic, count);
     }
 
     fn handle_gone_frame(&mut self, mut gone: Vec<(Origin, u64)>, reason: GoneReason, now: WallMs) {

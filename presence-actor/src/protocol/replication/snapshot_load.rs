@@ -358,6 +358,9 @@ impl State {
         // Any other peer is already sending what follows the snapshot, or starts with any vector.
         let is_misplaced = |(peer, seq): &(Origin, u64)| *seq > self.last_received(*peer);
         let to_resync: BTreeMap<Origin, u64> = covered.iter().filter(is_misplaced).collect();
+        let advanced: Vec<Origin> = (covered.iter())
+            .filter_map(|(origin, seq)| (seq > self.origins.applied(origin)).then_some(origin))
+            .collect();
         for (origin, seq) in covered.vector.iter().chain(&covered.retired) {
             if *seq > self.origins.applied(*origin) {
                 let ix = self.replica.intern(*origin);
@@ -393,8 +396,10 @@ impl State {
                 self.expect_push(peer);
             }
         }
-        self.pubsub
-            .deliver_buffered(&self.replica, &self.peers, &mut self.stats);
+        for origin in advanced {
+            self.record_progress_of(origin);
+        }
+        self.handle_applied_writes(now);
         self.update_readiness();
     }
 

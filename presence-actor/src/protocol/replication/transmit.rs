@@ -48,6 +48,9 @@ impl State {
             // A node that is leaving also waits for the writes that it makes meanwhile.
             self.request_acks();
         }
+        if let Some(frame) = self.position_frame(to) {
+            return Some(wire::encode(&frame).into());
+        }
         let head = self.last_seq();
         let peer = self.peers.get_mut(to).filter(|peer| peer.is_linked())?;
         if peer.outbox().is_part_due() {
@@ -86,6 +89,17 @@ impl State {
         } else {
             frame.map(Bytes::from)
         }
+    }
+
+    /// This node's position, if it is due and the peer may lack it. It also covers the results of atomic
+    /// commands, as that of a message does.
+    fn position_frame(&mut self, to: Origin) -> Option<Frame> {
+        let peer = self.peers.get(&to).filter(|it| it.link.is_position_due)?;
+        let applied = peer.applied;
+        self.peers.get_mut(to)?.link.is_position_due = false;
+        self.fence_results();
+        let seq = self.last_seq();
+        (applied < seq).then_some(Frame::Position { seq })
     }
 
     /// The next part of a large message to a peer. It belongs on the ordered stream and delays what

@@ -19,12 +19,7 @@ pub struct WriteMark(Vec<Dot>);
 impl State {
     /// Marks the writes so far, and asks the peers to acknowledge them without delay.
     pub fn mark_writes(&mut self) -> WriteMark {
-        if !self.closed {
-            // Inside a transaction, a needless fence would write its first marker.
-            if !self.unfenced.is_empty() {
-                self.replica.fence();
-            }
-        }
+        self.fence_results();
         self.request_acks();
         // Besides this node's origin, this leaves its former origins and departed home nodes, which
         // no fence covers.
@@ -32,6 +27,14 @@ impl State {
             self.node_behind(*origin) == *origin && !self.peers.contains_key(origin)
         });
         WriteMark(dots.map(|(origin, seq)| Dot { origin, seq }).collect())
+    }
+
+    /// Makes this node's last operation cover what home nodes have written for its callers.
+    pub(super) fn fence_results(&mut self) {
+        // Inside a transaction, a needless fence would write its first marker.
+        if !self.closed && !self.unfenced.is_empty() {
+            self.replica.fence();
+        }
     }
 
     /// Asks the peers to acknowledge an atomic command's write without delay. Returns the operation

@@ -3,11 +3,14 @@
 
 use std::sync::Arc;
 
+use headcount_cluster::Origin;
+
 use super::world::{World, drain, member};
 use crate::collections::work::visited_entries;
 use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind::Topic;
-use crate::pubsub::{Delivery, Event, Mailbox};
+use crate::protocol::State;
+use crate::pubsub::{Event, Mailbox, Reader};
 use crate::replica::presences::keys::topic_key;
 use crate::types::limits::Limits;
 
@@ -52,6 +55,10 @@ fn flush_in_steps(world: &mut World) {
     }
 }
 
+fn report_loss(node: &mut State, peer: Origin) {
+    (node.pubsub).handle_missed(&node.replica, &node.peers, peer, None, 1);
+}
+
 #[test]
 fn a_new_link_gets_the_topics_in_steps_with_the_changes_made_meanwhile() {
     let mut world = World::new(1);
@@ -59,8 +66,8 @@ fn a_new_link_gets_the_topics_in_steps_with_the_changes_made_meanwhile() {
     let handle = world.nodes[0].pubsub.new_handle_id();
     let subscribe = |world: &mut World, topic: &str| {
         let node = &mut world.nodes[0];
-        let delivery = Delivery::Resumable;
-        (node.subscribe(Topic, topic.as_bytes(), handle, Owner::SHARED, delivery)).unwrap()
+        let reader = Reader::Application;
+        (node.subscribe(Topic, topic.as_bytes(), handle, Owner::SHARED, reader)).unwrap()
     };
     let ending: Vec<_> = (PLAYERS..PLAYERS + 50)
         .map(|player| (player, subscribe(&mut world, &topic_of(player))))
@@ -109,12 +116,12 @@ fn a_gap_during_the_report_of_another_reaches_every_subscriber() {
     let mut world = World::new(2);
     let inboxes = subscribe_all(&mut world, 0);
     let peer = world.origin(1);
-    world.nodes[0].pubsub.handle_missed(peer, None, 1);
+    report_loss(&mut world.nodes[0], peer);
     assert!(inboxes.iter().any(|inbox| drain(inbox).is_empty()));
     for inbox in &inboxes {
         drain(inbox);
     }
-    world.nodes[0].pubsub.handle_missed(peer, None, 1);
+    report_loss(&mut world.nodes[0], peer);
     flush_in_steps(&mut world);
     assert!(inboxes.iter().all(|inbox| drain(inbox).contains(&GAP)));
 }
@@ -137,7 +144,7 @@ fn a_node_that_closes_during_the_report_of_a_gap_completes_it() {
     let mut world = World::new(2);
     let inboxes = subscribe_all(&mut world, 0);
     let peer = world.origin(1);
-    world.nodes[0].pubsub.handle_missed(peer, None, 1);
+    report_loss(&mut world.nodes[0], peer);
     drop(world.nodes[0].close());
     assert!(inboxes.iter().all(|inbox| drain(inbox) == [GAP]));
 }
@@ -147,7 +154,7 @@ fn leaving_a_topic_does_not_visit_its_other_subscribers() {
     let mut world = World::new(1);
     let node = &mut world.nodes[0];
     let handle = node.pubsub.new_handle_id();
-    let subscribe = |_| node.subscribe(Topic, b"news", handle, Owner(7), Delivery::Resumable);
+    let subscribe = |_| node.subscribe(Topic, b"news", handle, Owner(7), Reader::Application);
     let subscriptions: Vec<_> = (0..PLAYERS).map(subscribe).collect();
     let (id, ..) = subscriptions[PLAYERS / 2].as_ref().unwrap();
     step(|| node.unsubscribe(Topic, b"news", *id));

@@ -17,7 +17,7 @@ use headcount_cluster::{GoneReason, Incarnation, Member, NodeId, Origin, WallMs}
 use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::State;
-use crate::pubsub::Delivery;
+use crate::pubsub::Reader;
 use crate::pubsub::{Event, Mailbox};
 use crate::types::batch_sizes::BatchSizes;
 use crate::types::limits::Limits;
@@ -377,7 +377,7 @@ impl World {
                 topic.as_bytes(),
                 handle_id,
                 Owner::SHARED,
-                Delivery::Resumable,
+                Reader::Application,
             )
             .unwrap();
         mailbox

@@ -83,7 +83,7 @@ impl PubSub {
     pub(crate) fn handle_messages(
         &mut self,
         replica: &Replica,
-        peers: &Peers,
+        peers: &mut Peers,
         stats: &mut Stats,
         from: Origin,
         after: u64,
@@ -103,6 +103,7 @@ impl PubSub {
         {
             let count = add_to_missed(&messages, waiting.missed_mut());
             self.count_dropped(stats, from, count);
+            peers.record_position(from, after);
             return Ok(());
         }
         let waiting = self.causal_buffer.queues.entry(from).or_default();
@@ -117,16 +118,31 @@ impl PubSub {
 
     /// Handles a peer's report that it has dropped messages for this node. The gap follows the
     /// peer's buffered messages.
-    pub(crate) fn handle_missed(&mut self, from: Origin, topic: Option<&[u8]>, count: u64) {
+    pub(crate) fn handle_missed(
+        &mut self,
+        replica: &Replica,
+        peers: &Peers,
+        from: Origin,
+        topic: Option<&[u8]>,
+        count: u64,
+    ) {
         match self.causal_buffer.queues.get_mut(&from) {
             Some(queue) => queue.missed_mut().add(topic, count),
-            None => self.notify_missed(topic, count),
+            None => self.report_missed(replica, peers, from, topic, count),
         }
     }
 
-    fn notify_all_missed(&mut self, missed: MissedMessages) {
-        for (topic, count) in missed.into_counts() {
-            self.notify_missed(topic.as_deref(), count);
+    fn report_missed(
+        &mut self,
+        replica: &Replica,
+        peers: &Peers,
+        from: Origin,
+        topic: Option<&[u8]>,
+        count: u64,
+    ) {
+        self.notify_missed(topic, count);
+        if let Some(peer) = peers.get(&from) {
+            self.repeat_after_writes(replica, peer, topic);
         }
     }
 
@@ -148,7 +164,9 @@ impl PubSub {
                 if let Err(error) = self.deliver_frame(peers, stats, from, &frame.messages) {
                     unreachable!("the message was decoded successfully on arrival: {error}");
                 }
-                self.notify_all_missed(frame.missed);
+                for (topic, count) in frame.missed.into_counts() {
+                    self.report_missed(replica, peers, from, topic.as_deref(), count);
+                }
             }
         }
     }
@@ -163,7 +181,9 @@ impl PubSub {
                 missed.add(topic.as_deref(), count);
             }
         }
-        self.notify_all_missed(missed);
+        for (topic, count) in missed.into_counts() {
+            self.notify_missed(topic.as_deref(), count);
+        }
     }
 
     pub(crate) fn messages_dropped_from_peers(&self) -> impl Iterator<Item = (Origin, u64)> {

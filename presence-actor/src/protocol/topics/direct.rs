@@ -10,6 +10,7 @@ use crate::protocol::peers::outbox::EnqueueOutcome;
 use crate::protocol::peers::{Peer, Peers};
 use crate::pubsub::direct::{DirectEvent, DirectMessage, Reach, Route, SendOutcome};
 use crate::pubsub::{Delivery, message};
+use crate::replica::store::authors::OriginStatus;
 use crate::telemetry::stats::Stats;
 use crate::types::error::Result;
 
@@ -127,13 +128,14 @@ impl PubSub {
 }
 
 fn reach_of(replica: &Replica, origin: Origin, peer: &Peer, has_stalled: bool) -> Reach {
-    let lacks_writes =
-        || (peer.vector.get(&origin)).is_some_and(|seq| replica.origins.applied(origin) < *seq);
+    let lacks_writes = || replica.origins.applied(origin) < peer.position().seq;
+    let is_shown = |ix| replica.origins.status(ix) == OriginStatus::Up;
+    let is_hidden = || !replica.origins.find(origin).is_some_and(is_shown);
     if peer.is_held() {
         Reach::Held
     } else if !peer.is_linked() {
         Reach::Lost
-    } else if has_stalled || !peer.is_established() || lacks_writes() {
+    } else if has_stalled || !peer.is_established() || lacks_writes() || is_hidden() {
         Reach::Stale
     } else {
         Reach::Current

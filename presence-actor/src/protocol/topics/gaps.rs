@@ -79,6 +79,7 @@ impl PubSub {
             return; // a node before 0.1.7 also acknowledges the frames that have no version
         }
         peer.interest_acked = Some(version);
+        self.confirm_after_writes(replica, peer, version);
         let has_relinked = std::mem::take(&mut peer.broken_links) > 0;
         if has_relinked {
             self.record_transient_gap(replica, peer);
@@ -90,6 +91,10 @@ impl PubSub {
                 if has_relinked && known < initial {
                     late.extend(self.topics.notify_subscribed_between(known, initial));
                 }
+                if !late.is_empty() {
+                    // A listener that has missed no message may still have loaded too early.
+                    self.topics.notify_gap_channel();
+                }
                 late.extend(self.direct.promises_between(known, version));
                 late
             }
@@ -98,10 +103,12 @@ impl PubSub {
                 || has_relinked && peer.holds_packets() =>
             {
                 self.record_gap(replica, Delivery::Resumable);
+                self.repeat_after_merge(replica, peer);
                 return self.check_all_names(peers, from);
             }
             None if has_relinked => {
                 self.record_gap(replica, Delivery::Resumable);
+                self.repeat_after_merge(replica, peer);
                 if self.topics.has_listeners() {
                     let peer = peer.member.node.clone();
                     events.push_back(StateEvent::ListenersMissedMessages { peer });
@@ -134,6 +141,9 @@ impl PubSub {
         from: Origin,
     ) {
         self.record_gap(replica, Delivery::Resumable);
+        if let Some(peer) = peers.get(&from) {
+            self.repeat_after_merge(replica, peer);
+        }
         self.check_all_names(peers, from);
     }
 
@@ -142,6 +152,13 @@ impl PubSub {
         self.gaps[delivery as usize].is_pending = true;
         self.direct_gaps.is_pending |= delivery == Delivery::Resumable;
         self.notify_gaps(replica);
+    }
+
+    /// Records that all subscribers must reload again.
+    pub(super) fn record_repeat(&mut self) {
+        // A gap that is still to come serves as the repeat.
+        self.repeated_gaps.is_pending |= !self.gaps[Delivery::Resumable as usize].is_pending;
+        self.direct_gaps.is_pending = true;
     }
 
     /// Records a gap in the messages that a peer does not hold while it has no link.
@@ -158,6 +175,9 @@ impl PubSub {
             if self.gaps[delivery as usize].take_due(round) {
                 self.topics.notify_gap(delivery);
             }
+        }
+        if self.repeated_gaps.take_due(round) {
+            self.topics.repeat_broadcast_gap();
         }
         if self.direct_gaps.take_due(round) {
             self.direct.notify_gap(None);

@@ -37,10 +37,11 @@ impl PubSub {
         names: impl Iterator<Item = &'a [u8]>,
         now: WallMs,
     ) {
-        let acked = peers.values().filter_map(|peer| peer.interest_acked).min();
+        let known = peers.values().filter(|peer| peer.interest_acked.is_some());
+        let confirmed = known.map(Peer::confirmed_interest).min();
         for name in names {
             self.topics
-                .end_wait(kind, name, acked.unwrap_or(u64::MAX), now);
+                .end_wait(kind, name, confirmed.unwrap_or(u64::MAX), now);
         }
     }
 
@@ -77,6 +78,14 @@ impl PubSub {
         peers.queue_for_each(Peer::is_linked, |outbox| {
             outbox.enqueue_interest(kind, name, count, version);
         });
+    }
+
+    /// Sends this node's position to every linked peer, followed by a new interest version.
+    pub(crate) fn announce_writes(&mut self, peers: &mut Peers) -> u64 {
+        let version = self.topics.next_interest_version();
+        peers.values_mut().for_each(Peer::announce_position);
+        peers.queue_for_each(Peer::is_linked, |it| it.enqueue_interest_version(version));
+        version
     }
 
     pub(crate) fn handle_interest(
@@ -125,6 +134,7 @@ impl PubSub {
             }
         }
         if is_complete {
+            peer.announce_position();
             peers.send(from, &Frame::InterestApplied { version });
         }
         Ok(())

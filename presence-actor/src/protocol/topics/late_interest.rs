@@ -119,6 +119,7 @@ impl PubSub {
     /// A delay of the report makes the messages seem more recent, so it hides no loss.
     pub(crate) fn handle_publish_report(
         &mut self,
+        replica: &Replica,
         peers: &mut Peers,
         from: Origin,
         ages_ms: Vec<Option<u64>>,
@@ -131,6 +132,10 @@ impl PubSub {
         for (((kind, name), since), age_ms) in asked.into_iter().zip(ages_ms) {
             if age_ms.is_some_and(|age_ms| age_ms <= now.since_ms(since)) {
                 self.notify_loss(kind, &name);
+                // For other names, the confirmation repeats the gap.
+                if let Some(peer) = peers.get(&from).filter(|_| direct::is_direct(&name)) {
+                    self.repeat_after_writes(replica, peer, Some(&name));
+                }
             }
         }
         self.send_query(peers, from);

@@ -3,8 +3,10 @@
 //! `direct` sends messages to single nodes, `causal_buffer` buffers messages that arrive before
 //! their publisher's writes, and `gaps` notifies subscribers of lost messages. `interest`
 //! exchanges subscriptions with the peers, `late_interest` finds out whether a delay in that has
-//! cost a message, and `resumption` handles broken links. `stalls` notices pauses of this process.
+//! cost a message, and `resumption` handles broken links. `catch_up` makes confirmations and gaps
+//! follow their publisher's writes. `stalls` notices pauses of this process.
 
+mod catch_up;
 mod causal_buffer;
 mod direct;
 mod gaps;
@@ -19,6 +21,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use headcount_cluster::Origin;
 
+use self::catch_up::Targets;
 use self::causal_buffer::CausalBuffer;
 use self::gaps::Gaps;
 use self::late_interest::LateNames;
@@ -34,7 +37,7 @@ use crate::pubsub::interest::PeerInterest;
 use crate::pubsub::listener::MessageListener;
 use crate::pubsub::publish_times::PublishTimes;
 use crate::pubsub::subscription_registry::{ClosedTopics, HandleId, SubscriptionId, Topics};
-use crate::pubsub::{Delivery, Event, Mailbox, QueueBudget, message};
+use crate::pubsub::{Delivery, Event, Mailbox, QueueBudget, Reader, message};
 use crate::telemetry::hot_names::HotNames;
 use crate::telemetry::stats::Stats;
 use crate::types::error::Result;
@@ -51,6 +54,8 @@ pub(crate) struct PubSub {
     /// Indexed by [`Delivery`].
     gaps: [Gaps; 2],
     direct_gaps: Gaps,
+    repeated_gaps: Gaps,
+    targets: Targets,
     short_stalls: Stalls,
     long_stalls: Stalls,
     publish_times: PublishTimes,
@@ -71,6 +76,8 @@ impl PubSub {
             causal_buffer: CausalBuffer::default(),
             gaps: Default::default(),
             direct_gaps: Gaps::default(),
+            repeated_gaps: Gaps::default(),
+            targets: Targets::default(),
             short_stalls: Stalls::new(SHORT_STALL),
             long_stalls: Stalls::new(LONG_STALL),
             publish_times: PublishTimes::new(seed),
@@ -140,14 +147,14 @@ impl PubSub {
         name: &[u8],
         handle_id: HandleId,
         session: Owner,
-        delivery: Delivery,
+        reader: Reader,
     ) -> Result<(SubscriptionId, Arc<Mailbox<Event>>, u64)> {
         check_topic(replica, name)?;
         replica.limits.check_subscriptions(self.topics.count())?;
         let capacity = replica.limits.subscriber_queue;
         let (id, mailbox) = self
             .topics
-            .add(kind, name, handle_id, session, delivery, capacity);
+            .add(kind, name, handle_id, session, reader, capacity);
         self.interest_changed(peers, kind, name);
         Ok((id, mailbox, self.interest_version()))
     }

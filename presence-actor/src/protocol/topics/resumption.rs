@@ -113,6 +113,7 @@ impl PubSub {
         self.forget_interest(origin);
         self.late_names.remove(&origin);
         self.drop_buffered(stats, origin);
+        self.end_targets(replica, peers, origin);
         if let Some(peer) = peers.get_mut(origin) {
             self.report_end(replica, peer, now);
             self.discard_backlog(peers, stats, origin);

@@ -133,6 +133,14 @@ impl Replica {
         }
     }
 
+    /// Restarts the grace period of an origin's clients, if it is running.
+    pub(crate) fn renew_client_grace(&mut self, ix: OriginIx) {
+        let end = self.client_grace_end();
+        if let Some(until) = self.clients.origins_in_grace.get_mut(&ix) {
+            *until = end;
+        }
+    }
+
     /// Hides the client entries of origins whose grace period has ended, and schedules those of Gone
     /// origins to be dropped.
     pub(crate) fn expire_client_graces(&mut self, now: WallMs) {

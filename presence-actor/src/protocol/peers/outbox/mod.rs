@@ -51,6 +51,8 @@ pub(crate) struct PeerOutbox {
     messages: usize,
     /// The number of subscriber counts in `items`.
     names: usize,
+    /// The number of interest versions without names in `items`. No two are adjacent.
+    versions: usize,
     dropped: u64,
     /// `None` for a peer that does not acknowledge messages.
     unacked: Option<Unacked>,
@@ -78,6 +80,7 @@ impl Default for PeerOutbox {
             large_bytes: 0,
             messages: 0,
             names: 0,
+            versions: 0,
             dropped: 0,
             unacked: None,
             backlog: None,
@@ -119,6 +122,8 @@ enum OutboxItem {
         count: u32,
         version: u64,
     },
+    /// A version that changes no subscription, and only asks for an acknowledgement.
+    InterestVersion(u64),
     Topic(TopicItem),
 }
 
@@ -130,7 +135,8 @@ impl OutboxItem {
             | Self::Barrier { .. }
             | Self::InterestReset
             | Self::InterestScan { .. }
-            | Self::Interest { .. } => None,
+            | Self::Interest { .. }
+            | Self::InterestVersion(_) => None,
         }
     }
 }
@@ -298,6 +304,16 @@ impl PeerOutbox {
         });
     }
 
+    /// Queues an interest version that changes no subscription.
+    pub(crate) fn enqueue_interest_version(&mut self, version: u64) {
+        if let Some(OutboxItem::InterestVersion(last)) = self.items.back_mut() {
+            *last = version;
+        } else {
+            self.versions += 1;
+            self.items.push_back(OutboxItem::InterestVersion(version));
+        }
+    }
+
     /// Queues these direct topics and all names with local subscribers as one version, replacing all
     /// interest sent earlier.
     pub(crate) fn enqueue_all_interest<'a>(
@@ -337,7 +353,8 @@ impl PeerOutbox {
     /// queues at once: the start and the end of each subscription.
     pub(crate) fn is_over_limit(&self, max_subscriptions: usize) -> bool {
         let names = self.names.min(max_subscriptions.saturating_mul(2));
-        self.len() - self.messages - names > Knob::QueuedFrames.cap(MAX_QUEUED_FRAMES)
+        self.len() - self.messages - names - self.versions
+            > Knob::QueuedFrames.cap(MAX_QUEUED_FRAMES)
     }
 
     /// The memory of the messages that wait for an acknowledgement or for a link to resume.
@@ -359,7 +376,7 @@ impl PeerOutbox {
             .filter_map(OutboxItem::into_topic_item);
         let unsent = std::mem::take(&mut self.chunks).into_items().chain(queued);
         (self.small_bytes, self.large_bytes, self.messages) = (0, 0, 0);
-        self.names = 0;
+        (self.names, self.versions) = (0, 0);
         if self.ending == Ending::Notified {
             self.ending = Ending::Draining;
         }
@@ -447,6 +464,7 @@ impl PeerOutbox {
             | OutboxItem::InterestReset
             | OutboxItem::InterestScan { .. }
             | OutboxItem::Interest { .. }
+            | OutboxItem::InterestVersion(_)
             | OutboxItem::Topic(TopicItem::Missed { .. }) => Due::Now,
         })
     }
@@ -474,7 +492,8 @@ impl PeerOutbox {
             }
             OutboxItem::InterestReset
             | OutboxItem::InterestScan { .. }
-            | OutboxItem::Interest { .. } => self.take_interest(frame_bytes, topics),
+            | OutboxItem::Interest { .. }
+            | OutboxItem::InterestVersion(_) => self.take_interest(frame_bytes, topics),
             OutboxItem::Topic(TopicItem::Message { .. }) => {
                 self.take_messages(before, frame_bytes)?
             }
@@ -589,6 +608,10 @@ impl PeerOutbox {
                     append(&mut body, *kind, name, *subscribers);
                     version = version.max(*at);
                     self.names -= 1;
+                }
+                OutboxItem::InterestVersion(at) => {
+                    version = version.max(*at);
+                    self.versions -= 1;
                 }
                 _ => break,
             }

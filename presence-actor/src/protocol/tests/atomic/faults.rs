@@ -19,7 +19,7 @@ use crate::types::error::Error;
 
 /// A frame that has left its sender and not arrived.
 #[derive(Debug)]
-pub(super) struct InFlightFrame {
+pub(in crate::protocol::tests) struct InFlightFrame {
     pub(super) from: usize,
     pub(super) to: usize,
     frame: Bytes,
@@ -69,7 +69,7 @@ impl World {
     }
 
     /// Marks node `of` as Up or Down on node `at`.
-    pub(super) fn set_status(&mut self, at: usize, of: usize, up: bool) {
+    pub(in crate::protocol::tests) fn set_status(&mut self, at: usize, of: usize, up: bool) {
         let (member, now) = (self.members[of].clone(), self.now);
         if up {
             self.nodes[at].handle_member_up(&member, now);
@@ -160,7 +160,11 @@ impl World {
     }
 
     /// Takes the frames that `from` has pending for `to`.
-    pub(super) fn take_sent(&mut self, from: usize, to: usize) -> Vec<InFlightFrame> {
+    pub(in crate::protocol::tests) fn take_sent(
+        &mut self,
+        from: usize,
+        to: usize,
+    ) -> Vec<InFlightFrame> {
         let origin = self.origin(to);
         let frames = std::iter::from_fn(|| self.nodes[from].poll_stream(origin));
         frames
@@ -169,7 +173,7 @@ impl World {
     }
 
     /// Delivers a frame that was taken earlier.
-    pub(super) fn deliver_frame(&mut self, sent: &InFlightFrame) {
+    pub(in crate::protocol::tests) fn deliver_frame(&mut self, sent: &InFlightFrame) {
         self.deliver_unsettled(sent);
         self.settle_calls(sent.to);
     }
@@ -225,7 +229,11 @@ impl World {
     }
 
     /// Delivers all pending frames except operations, which are returned.
-    pub(super) fn deliver_all_but_ops(&mut self, from: usize, to: usize) -> Vec<InFlightFrame> {
+    pub(in crate::protocol::tests) fn deliver_all_but_ops(
+        &mut self,
+        from: usize,
+        to: usize,
+    ) -> Vec<InFlightFrame> {
         let (held, delivered): (Vec<_>, Vec<_>) = self
             .take_sent(from, to)
             .into_iter()

@@ -6,7 +6,7 @@ mod call_order;
 mod causality;
 mod chaos;
 mod edits;
-mod faults;
+pub(super) mod faults;
 mod leave;
 mod lost_calls;
 mod primary;

@@ -141,6 +141,7 @@ fn lengths_follow_writes_while_an_owner_is_down() {
     (90..120).for_each(|player| add(&mut world, 0, player));
     assert_eq!(lengths(&world), [30; 3]);
     world.introduce(0, 1);
+    world.flush();
     assert_eq!(lengths(&world), [120, 120, 130]);
     world.mark_gone_at(0, 1);
     assert_eq!(lengths(&world), [30; 3]);
@@ -182,5 +183,6 @@ fn counting_keys_while_a_node_is_down_visits_only_the_keys_in_which_it_owns_entr
     assert_eq!(visited, [&b"both"[..], b"set", b"string"]);
     assert_eq!(node.keys(now).len(), 3);
     world.introduce(0, 1);
+    world.flush();
     assert_eq!(world.nodes[0].keys(now).len(), 5);
 }

@@ -17,8 +17,8 @@ use crate::format::wire::Frame;
 use crate::protocol::peers::Peer;
 use crate::protocol::tests::world::{World, member};
 use crate::protocol::{State, StateEvent};
-use crate::pubsub::Delivery;
 use crate::pubsub::Event;
+use crate::pubsub::Reader;
 use crate::types::error::{Error, TryAgain};
 use crate::types::limits::{
     Limits, MAX_OBSERVED_BYTES, MAX_OBSERVED_COUNTS, MAX_PARKED_COMMANDS, MAX_POSITION,
@@ -202,7 +202,7 @@ fn a_full_subscriber_queue_drops_messages_and_reports_a_gap() {
             b"t",
             handle_id,
             SHARED,
-            Delivery::Resumable,
+            Reader::Application,
         )
         .unwrap();
     let waker = futures::task::noop_waker();
@@ -238,7 +238,7 @@ fn a_full_peer_queue_drops_and_counts_messages_but_no_operations() {
             b"t",
             handle_id,
             SHARED,
-            Delivery::Resumable,
+            Reader::Application,
         )
         .unwrap();
     world.flush();

@@ -5,7 +5,7 @@ use headcount_cluster::WallMs;
 use crate::format::dot::Owner;
 use crate::format::element::End;
 use crate::protocol::State;
-use crate::pubsub::Delivery;
+use crate::pubsub::Reader;
 use crate::types::error::Error;
 use crate::types::limits::{Limits, MAX_CACHED_MEMBERS};
 use crate::types::reply::{Ttl, Type};
@@ -466,10 +466,10 @@ fn argument_limits_accept_the_bound_and_reject_one_more() {
     let handle_id = node.pubsub.new_handle_id();
     let kind = crate::format::subscription_kind::SubscriptionKind::Topic;
     assert!(
-        node.subscribe(kind, b"t", handle_id, SHARED, Delivery::Resumable)
+        node.subscribe(kind, b"t", handle_id, SHARED, Reader::Application)
             .is_ok()
     );
-    let over_limit = node.subscribe(kind, b"t", handle_id, SHARED, Delivery::Resumable);
+    let over_limit = node.subscribe(kind, b"t", handle_id, SHARED, Reader::Application);
     assert!(matches!(
         over_limit,
         Err(Error::TooMany {

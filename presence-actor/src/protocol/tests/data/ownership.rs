@@ -129,6 +129,7 @@ fn a_counter_sums_the_contributions_of_live_owners() {
     world.mark_down(0);
     assert_eq!(world.get(1, "k").as_deref(), Some("10"));
     world.introduce(0, 1);
+    world.flush();
     assert_eq!(world.get(1, "k").as_deref(), Some("12"));
     assert!(world.nodes[1].replica.expire(b"k", 60, now).unwrap());
     assert_eq!(world.get(1, "k").as_deref(), Some("12"));

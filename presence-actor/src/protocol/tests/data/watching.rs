@@ -341,8 +341,8 @@ fn owned_entries_are_reported_on_down_and_up_but_not_again_on_gone() {
     let watcher = TestWatcher::on_key(&mut world, 0, "lobby");
     world.mark_down(1);
     assert_eq!(watcher.take_descriptions(), ["Removed bob"]);
-    let other = world.members[1].clone();
-    world.nodes[0].handle_member_up(&other, world.now);
+    world.introduce(0, 1);
+    world.flush();
     assert_eq!(watcher.take_descriptions(), ["Added bob"]);
     world.mark_down(1);
     world.mark_gone_at(0, 1);
@@ -855,7 +855,7 @@ fn a_return_after_gone_is_reported_on_peers_but_not_locally() {
     world.nodes[1].handle_reincarnated(&me, now);
     world.introduce(0, 1);
     world.settle();
-    assert_eq!(watchers[0].take_descriptions(), ["Added bob by n1"]);
+    assert_eq!(watchers[0].take_descriptions(), ["Added bob"]);
     assert!(watchers[1].take_descriptions().is_empty());
 }
 

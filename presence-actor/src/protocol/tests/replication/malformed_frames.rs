@@ -16,7 +16,7 @@ use crate::format::wire::{EntryDigest, EntrySlot, Frame, KeyDigests, KnownVersio
 use crate::protocol::State;
 use crate::protocol::replication::snapshot_load::SnapshotLoader;
 use crate::protocol::tests::world::{World, member};
-use crate::pubsub::Delivery;
+use crate::pubsub::Reader;
 use crate::types::limits::Limits;
 
 const LEASE_TERMS: wire::LeaseTerms = wire::LeaseTerms {
@@ -64,13 +64,14 @@ fn run_raft(mut edit: impl FnMut(Bytes) -> Bytes) -> World {
     world
 }
 
-fn late_interest_frames() -> [Frame; 3] {
+fn late_interest_frames() -> [Frame; 4] {
     let names = vec![(SubscriptionKind::Topic, b"t"[..].into())];
     let ages_ms = vec![None, Some(1)];
     [
         Frame::EarlierPublishes,
         Frame::PublishQuery { names },
         Frame::PublishReport { ages_ms },
+        Frame::Position { seq: 7 },
     ]
 }
 
@@ -285,6 +286,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::EarlierPublishes => 52,
         Frame::PublishQuery { .. } => 53,
         Frame::PublishReport { .. } => 54,
+        Frame::Position { .. } => 55,
     }
 }
 
@@ -296,7 +298,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=54).collect());
+    assert_eq!(kinds, (0..=55).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.
@@ -336,7 +338,7 @@ fn recorded_frames() -> Vec<Bytes> {
             b"chat",
             handle_id,
             Owner::SHARED,
-            Delivery::Resumable,
+            Reader::Application,
         )
         .unwrap();
     world.settle();

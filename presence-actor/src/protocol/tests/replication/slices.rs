@@ -8,8 +8,8 @@ use crate::format::dot::Owner;
 use crate::format::element::End;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::tests::world::{World, member};
-use crate::pubsub::Delivery;
 use crate::pubsub::Event;
+use crate::pubsub::Reader;
 use crate::pubsub::subscription_registry::HandleId;
 use crate::replica::store::scan::ScanCursor;
 use crate::types::limits::{Limits, SLICE_ENTRIES};
@@ -89,7 +89,7 @@ fn a_message_does_not_overtake_the_rest_of_a_frame() {
             b"done",
             HandleId(9),
             Owner::SHARED,
-            Delivery::Resumable,
+            Reader::Application,
         )
         .unwrap();
     world.flush();

@@ -3,4 +3,5 @@
 mod client_sessions;
 mod presence_inspect;
 mod presence_queries;
+mod returning_nodes;
 mod tracking;

@@ -103,6 +103,7 @@ fn totals_follow_a_node_that_goes_down_and_returns() {
     let totals = world.nodes[0].presence_totals();
     assert_eq!((totals.sessions, totals.by_node), (1, [(a, 1)].into()));
     world.introduce(0, 1);
+    world.flush();
     assert_eq!(world.nodes[0].presence_totals(), both);
     world.mark_gone_at(0, 1);
     world.work();

@@ -255,7 +255,7 @@ fn a_node_that_goes_down_is_reported_in_slices_although_keys_are_watched() {
     world.work();
     assert_eq!((count(&world), world.nodes[0].memory_bytes()), (0, before));
     world.introduce(0, 1);
-    world.work();
+    world.flush();
     assert_eq!(count(&world), sessions);
 }
 

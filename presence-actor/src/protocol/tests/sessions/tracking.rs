@@ -119,6 +119,7 @@ fn the_sessions_of_a_node_leave_with_it_and_join_again_when_it_returns() {
         diff_text("", "bob: web@n1")
     );
     world.introduce(0, 1);
+    world.flush();
     assert_eq!(
         next_diff(&world, 0, &mut roster),
         diff_text("bob: web@n1", "")

@@ -4,8 +4,8 @@ use headcount_cluster::{NodeId, Origin};
 
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::tests::world::World;
-use crate::pubsub::Delivery;
 use crate::pubsub::direct::{DirectEvent, DirectMessage, LossCount, SendOutcome};
+use crate::pubsub::{Delivery, Reader};
 use crate::types::limits::Limits;
 
 const TOPIC: &[u8] = b"\0headcount:test";
@@ -61,7 +61,7 @@ fn direct_messages_arrive_in_order_and_match_no_pattern() {
             b"*",
             handle_id,
             crate::Owner::SHARED,
-            Delivery::Resumable,
+            Reader::Application,
         )
         .unwrap();
     world.nodes[1].register_receiver(TOPIC).unwrap();

@@ -86,7 +86,7 @@ fn no_step_visits_all_topics_when_a_peer_links_again_or_is_gone() {
 fn subscribing_and_unsubscribing_take_three_frames() {
     use crate::format::dot::Owner;
     use crate::format::subscription_kind::SubscriptionKind::Topic;
-    use crate::pubsub::Delivery;
+    use crate::pubsub::Reader;
     let mut world = World::new(2);
     world.settle();
     let exchange = |world: &mut World| {
@@ -97,7 +97,7 @@ fn subscribing_and_unsubscribing_take_three_frames() {
     };
     let node = &mut world.nodes[0];
     let handle = node.pubsub.new_handle_id();
-    let subscribed = node.subscribe(Topic, b"chat", handle, Owner::SHARED, Delivery::Resumable);
+    let subscribed = node.subscribe(Topic, b"chat", handle, Owner::SHARED, Reader::Application);
     let (id, _mailbox, _) = subscribed.unwrap();
     assert_eq!(exchange(&mut world), [1, 1]);
     world.nodes[0].unsubscribe(Topic, b"chat", id);

@@ -1,5 +1,6 @@
 //! Delivery of messages.
 
+mod catch_up;
 mod chunking;
 mod direct;
 mod held_packets;

@@ -10,7 +10,7 @@ use crate::format::dot::Owner;
 use crate::internal::{ListenerMessage, MessageListener};
 use crate::protocol::tests::world::{ROUND_MS, World, drain, member};
 use crate::pubsub::listener::GAP_CHANNEL;
-use crate::pubsub::{Delivery, Event, Mailbox, SubscriptionKind};
+use crate::pubsub::{Delivery, Event, Mailbox, Reader, SubscriptionKind};
 use crate::types::batch_sizes::BatchSizes;
 use crate::types::limits::{Limits, MAX_INTERRUPTION};
 
@@ -179,8 +179,11 @@ fn transient_messages_are_never_resent() {
 fn subscribers_of_transient_messages_get_a_gap_as_soon_as_a_link_breaks() {
     let (mut world, resumable) = subscribed();
     let handle_id = world.nodes[1].pubsub.new_handle_id();
-    let (kind, delivery) = (SubscriptionKind::Topic, Delivery::Transient);
-    let subscribed = world.nodes[1].subscribe(kind, b"t", handle_id, Owner::SHARED, delivery);
+    let (kind, reader) = (
+        SubscriptionKind::Topic,
+        Reader::Internal(Delivery::Transient),
+    );
+    let subscribed = world.nodes[1].subscribe(kind, b"t", handle_id, Owner::SHARED, reader);
     let (_, transient, _) = subscribed.unwrap();
     let broken = ClusterEvent::LinkDown {
         peer: world.members[0].clone(),
@@ -366,7 +369,8 @@ fn a_short_job_that_the_subscriber_never_met_leaves_a_gap() {
         world.nodes[0].handle_member_gone(&gone, GoneReason::Left, world.now);
         world.introduce(0, 1);
         world.run_rounds(6);
-        assert_eq!(texts(&mailbox), ["gap"], "{has_written}");
+        // The gap is repeated after the job's write.
+        assert_eq!(texts(&mailbox), vec!["gap"; 1 + usize::from(has_written)]);
     }
 }
 

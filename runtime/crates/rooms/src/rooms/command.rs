@@ -88,6 +88,17 @@ impl RoomCommand {
         }
     }
 
+    /// The rooms to which it adds sockets.
+    pub(super) fn joined_rooms(&self) -> &[String] {
+        match self {
+            Self::Join { rooms, .. } => rooms,
+            Self::Packet { .. }
+            | Self::Ask { .. }
+            | Self::Leave { .. }
+            | Self::Disconnect { .. } => &[],
+        }
+    }
+
     /// A volatile packet is of no use after an outage.
     pub(super) fn delivery(&self) -> Delivery {
         if matches!(self, Self::Packet { volatile: true, .. }) {

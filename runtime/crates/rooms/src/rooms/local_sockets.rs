@@ -46,12 +46,20 @@ struct SocketEntry {
     rooms: BTreeSet<Arc<str>>,
 }
 
+#[derive(Debug, Default)]
+struct Room {
+    sockets: BTreeSet<u64>,
+    /// The interest version with which peers confirm that they send its packets here. Only an awaited
+    /// join asks for that.
+    version: Option<u64>,
+}
+
 /// The local sockets of one namespace, numbered in connection order.
 #[derive(Debug, Default)]
 pub(super) struct LocalSockets {
     entries: BTreeMap<u64, SocketEntry>,
     by_id: BTreeMap<Arc<str>, u64>,
-    rooms: BTreeMap<Arc<str>, BTreeSet<u64>>,
+    rooms: BTreeMap<Arc<str>, Room>,
     last_number: u64,
 }
 
@@ -109,7 +117,7 @@ impl LocalSockets {
             let slot = self.rooms.entry(room.as_str().into());
             // The sockets of a room share its name.
             let room = Arc::clone(slot.key());
-            let sockets = slot.or_default();
+            let sockets = &mut slot.or_default().sockets;
             if sockets.is_empty() {
                 new.push(Arc::clone(&room));
             }
@@ -133,6 +141,19 @@ impl LocalSockets {
                 .filter(|room| self.leave_room(number, room))
                 .collect(),
         )
+    }
+
+    /// The interest version that confirms all of these rooms. Those without one share the result of
+    /// `announce`.
+    pub(super) fn version_of(&mut self, rooms: &[String], announce: impl Fn() -> u64) -> u64 {
+        let (mut announced, mut latest) = (None, 0);
+        for name in rooms {
+            if let Some(room) = self.rooms.get_mut(name.as_str()) {
+                let announce = || *announced.get_or_insert_with(&announce);
+                latest = latest.max(*room.version.get_or_insert_with(announce));
+            }
+        }
+        latest
     }
 
     pub(super) fn get(&self, id: &str) -> Option<&LocalSocket> {
@@ -163,7 +184,7 @@ impl LocalSockets {
     }
 
     fn leave_room(&mut self, number: u64, room: &str) -> bool {
-        let Some(sockets) = self.rooms.get_mut(room) else {
+        let Some(Room { sockets, .. }) = self.rooms.get_mut(room) else {
             return false;
         };
         sockets.remove(&number);
@@ -205,7 +226,8 @@ impl LocalSockets {
     /// The sockets in a room, including the socket whose id is the room's name.
     fn in_room(&self, room: &str) -> impl Iterator<Item = u64> {
         let named = self.by_id.get(room).copied();
-        let joined = self.rooms.get(room).into_iter().flatten().copied();
+        let joined = self.rooms.get(room).into_iter();
+        let joined = joined.flat_map(|room| &room.sockets).copied();
         named
             .into_iter()
             .chain(joined.filter(move |number| Some(*number) != named))

@@ -172,7 +172,8 @@ impl Rooms {
     }
 
     /// Registers a client on this node. `data`, such as a display name, is visible on all nodes.
-    /// The socket starts in only one room, the one named after its id.
+    /// The socket starts in only one room, the one named after its id, for which this waits as
+    /// [`Socket::join`] does.
     ///
     /// Give each connection a new id, because this fails while the old one is still connected. If
     /// two nodes connect the same id concurrently, both may succeed, and listings show only one.

@@ -12,6 +12,8 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _, Shared, join, try_join};
 use headcount_cluster::platform::executor;
 use headcount_cluster::{NodeId, WallMs};
+use headcount_presence::api::handle::{PeerWait, Shared as SharedState};
+use headcount_presence::protocol::State;
 use headcount_presence::pubsub::{Delivery, Mailbox};
 use headcount_presence::{DisconnectReason, Error};
 use parking_lot::Mutex;
@@ -440,7 +442,8 @@ impl Namespace {
         let stamp = encode_stamp(self.dispatcher.cluster_time());
         // Local sockets do not wait for the network.
         let mut local = self.execute_local(command.clone(), &stamp);
-        let replicated = self.replicate_join(std::mem::take(&mut local.joined));
+        let replicated =
+            self.replicate_join(std::mem::take(&mut local.joined), command.joined_rooms());
         let result = if targets.is_local() {
             self.send(&targets.into_recipients(), &command, &stamp);
             replicated.await;
@@ -466,20 +469,45 @@ impl Namespace {
         })
     }
 
-    /// Waits until the prompt peers route packets to sockets that have just joined, and records the
-    /// other peers. Not needed with Redis, where packets go to all nodes.
-    async fn replicate_join(&self, mut joined: Vec<Arc<str>>) {
-        let (Ok(Some(replica)), false) = (self.directory.replica(), joined.is_empty()) else {
+    /// Waits for a selection's join, which also becomes visible in the listings of the prompt peers.
+    async fn replicate_join(&self, joined: Vec<Arc<str>>, rooms: &[String]) {
+        if let (Ok(Some(replica)), false) = (self.directory.replica(), joined.is_empty()) {
+            let replicated = replica.shared().wait_for_replication();
+            join(replicated, self.confirm_join(joined, rooms)).await;
+        }
+    }
+
+    /// Waits until the prompt peers route the packets of these rooms to this node. Not needed with
+    /// Redis, where packets go to all nodes.
+    pub(super) async fn confirm_join(&self, joined: Vec<Arc<str>>, rooms: &[String]) {
+        if let Ok(Some(replica)) = self.directory.replica() {
+            let announce = || replica.shared().write_topics(State::announce_writes);
+            let version = self.sockets.lock().version_of(rooms, announce);
+            self.wait_for_peers(replica.shared(), version, joined).await;
+        }
+    }
+
+    /// The same for a new socket's own room.
+    pub(super) async fn confirm_connect(&self, id: Arc<str>) {
+        if let Ok(Some(replica)) = self.directory.replica() {
+            let version = replica.shared().write_topics(State::announce_writes);
+            self.wait_for_peers(replica.shared(), version, vec![id])
+                .await;
+        }
+    }
+
+    /// Waits until the prompt peers have confirmed an interest version, and records the others.
+    async fn wait_for_peers(&self, shared: &SharedState, version: u64, mut joined: Vec<Arc<str>>) {
+        if shared.read(|state, _| state.is_interest_confirmed(version)) {
             return;
-        };
-        let shared = replica.shared();
-        let seq = shared.read(|state, _| state.last_seq());
-        shared.wait_for_replication().await;
+        }
+        // A release before 0.1.8 routes only by the writes that it has applied.
+        let confirmed = shared.wait_for_interest(version, PeerWait::Prompt);
+        join(confirmed, shared.wait_for_replication()).await;
         let behind: Vec<_> = shared.read(|state, _| {
-            (state
-                .confirmations()
-                .filter(|(_, confirmed, _)| *confirmed < seq))
-            .collect()
+            (state.confirmations())
+                .filter(|(_, confirmed, _)| *confirmed < version)
+                .collect()
         });
         if behind.is_empty() {
             return;
@@ -487,7 +515,9 @@ impl Namespace {
         let sockets = self.sockets.lock();
         joined.retain(|id| sockets.get(id).is_some());
         for (peer, _, is_reachable) in behind {
-            self.skipped.lock().add(peer, is_reachable, seq, &joined);
+            self.skipped
+                .lock()
+                .add(peer, is_reachable, version, &joined);
         }
         // If this fails, the task is about to wake anyway.
         let _ = self.on_skip.try_send(());
@@ -500,12 +530,12 @@ impl Namespace {
             return false;
         };
         let sockets = self.sockets.lock();
-        let (confirmed, last_seq) = replica.shared().read(|state, _| {
-            let confirmed = state.confirmations().map(|(peer, seq, _)| (peer, seq));
-            (confirmed.collect::<BTreeMap<_, _>>(), state.last_seq())
+        let confirmed = replica.shared().read(|state, _| {
+            let confirmed = state.confirmations();
+            (confirmed.map(|(peer, version, _)| (peer, version))).collect()
         });
         let mut skipped = self.skipped.lock();
-        let due = skipped.take_due(&confirmed, last_seq);
+        let due = skipped.take_due(&confirmed);
         for socket in due.iter().filter_map(|id| sockets.get(id)) {
             socket.mailbox.push(SocketEvent::Gap { missed: 0 });
         }
@@ -556,11 +586,12 @@ impl Namespace {
                 });
             }
             command @ RoomCommand::Join { .. } => {
+                let rooms = command.joined_rooms().to_vec();
                 let mut result = self.execute_local(command, &packet);
                 let joined = std::mem::take(&mut result.joined);
                 let namespace = Arc::clone(self);
                 executor::spawn(async move {
-                    namespace.replicate_join(joined).await;
+                    namespace.replicate_join(joined, &rooms).await;
                     responder.reply(envelope::encode(&result).into());
                 });
             }

@@ -1,7 +1,8 @@
 //! The peers that joins have not waited for, and the sockets that are therefore owed a gap.
 //!
-//! Until a peer has applied a join, it may not send the room's packets to this node. Invariant: the
-//! joined sockets get a gap after that, so that it follows every packet that they can have missed.
+//! Until a peer has confirmed a join, it may not send the room's packets to this node. Invariant: the
+//! joined sockets get a gap after that, so that it follows every packet that they can have missed, and
+//! the writes that preceded those.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,8 +23,8 @@ struct SkippedPeer {
 
 #[derive(Debug, Default)]
 struct Joins {
-    /// This node's operation that completes them.
-    seq: u64,
+    /// The interest version that confirms them.
+    version: u64,
     sockets: BTreeSet<Arc<str>>,
 }
 
@@ -32,14 +33,20 @@ impl SkippedPeers {
         self.0.is_empty()
     }
 
-    /// Records that a peer lacks the join of these sockets, which ends with the operation `seq`.
-    pub(super) fn add(&mut self, peer: Origin, is_reachable: bool, seq: u64, sockets: &[Arc<str>]) {
+    /// Records that a peer lacks the join of these sockets, which this interest version confirms.
+    pub(super) fn add(
+        &mut self,
+        peer: Origin,
+        is_reachable: bool,
+        version: u64,
+        sockets: &[Arc<str>],
+    ) {
         let peer = self.0.entry(peer).or_default();
         peer.was_reachable |= is_reachable;
         let index = peer.batches.len().min(1);
         peer.batches.resize_with(index + 1, Joins::default);
         let joins = &mut peer.batches[index];
-        joins.seq = joins.seq.max(seq);
+        joins.version = joins.version.max(version);
         joins.sockets.extend(sockets.iter().cloned());
     }
 
@@ -49,20 +56,15 @@ impl SkippedPeers {
         }
     }
 
-    /// Takes the sockets whose gap is due, given the last operation that each remaining peer has
-    /// confirmed, and this node's last one, which restarts when the node gets a new origin.
-    pub(super) fn take_due(
-        &mut self,
-        confirmed: &BTreeMap<Origin, u64>,
-        last_seq: u64,
-    ) -> BTreeSet<Arc<str>> {
+    /// Takes the sockets whose gap is due, given the version that each remaining peer has confirmed.
+    pub(super) fn take_due(&mut self, confirmed: &BTreeMap<Origin, u64>) -> BTreeSet<Arc<str>> {
         let mut due = BTreeSet::new();
         self.0.retain(|origin, peer| {
             let confirmed = confirmed.get(origin);
             if confirmed.is_none() && !peer.was_reachable {
                 return false;
             }
-            let is_due = |it: &mut Joins| confirmed.is_none_or(|seq| *seq >= it.seq.min(last_seq));
+            let is_due = |it: &mut Joins| confirmed.is_none_or(|version| *version >= it.version);
             due.extend((peer.batches.extract_if(.., is_due)).flat_map(|joins| joins.sockets));
             !peer.batches.is_empty()
         });
@@ -76,19 +78,22 @@ mod tests {
 
     const PEER: Origin = Origin(1);
 
-    fn due(skipped: &mut SkippedPeers, confirmed: Option<u64>, last_seq: u64) -> String {
-        let confirmed = confirmed.map(|seq| (PEER, seq)).into_iter().collect();
-        Vec::from_iter(skipped.take_due(&confirmed, last_seq)).concat()
+    fn due(skipped: &mut SkippedPeers, confirmed: Option<u64>) -> String {
+        let confirmed = confirmed
+            .map(|version| (PEER, version))
+            .into_iter()
+            .collect();
+        Vec::from_iter(skipped.take_due(&confirmed)).concat()
     }
 
     #[test]
     fn later_joins_do_not_postpone_the_first_gap() {
         let mut skipped = SkippedPeers::default();
-        for (seq, id) in [(1, "a"), (2, "b"), (3, "c"), (4, "d")] {
-            skipped.add(PEER, true, seq, &[id.into()]);
+        for (version, id) in [(1, "a"), (2, "b"), (3, "c"), (4, "d")] {
+            skipped.add(PEER, true, version, &[id.into()]);
         }
         skipped.remove_socket("c");
-        let gaps = [0, 1, 3, 4].map(|seq| due(&mut skipped, Some(seq), 4));
+        let gaps = [0, 1, 3, 4].map(|version| due(&mut skipped, Some(version)));
         assert_eq!(gaps, ["", "a", "", "bd"]);
         assert!(skipped.is_empty());
     }
@@ -98,15 +103,8 @@ mod tests {
         for (is_reachable, gaps) in [(true, "a"), (false, "")] {
             let mut skipped = SkippedPeers::default();
             skipped.add(PEER, is_reachable, 1, &["a".into()]);
-            assert_eq!(due(&mut skipped, None, 1), gaps);
+            assert_eq!(due(&mut skipped, None), gaps);
             assert!(skipped.is_empty());
         }
-    }
-
-    #[test]
-    fn a_gap_survives_a_new_origin_of_this_node() {
-        let mut skipped = SkippedPeers::default();
-        skipped.add(PEER, true, 100, &["a".into()]);
-        assert_eq!([1, 2].map(|it| due(&mut skipped, Some(it), 2)), ["", "a"]);
     }
 }

@@ -31,6 +31,8 @@ pub struct Socket {
     id: Arc<str>,
     mailbox: Arc<Mailbox<SocketEvent>>,
     disconnect_reason: Arc<OnceLock<DisconnectReason>>,
+    /// False in Node.js, whose calls are synchronous.
+    waits_for_peers: bool,
 }
 
 /// An event received by a socket.
@@ -44,7 +46,7 @@ pub enum SocketEvent {
     /// The socket stays connected.
     ///
     /// A gap of unknown size goes to all sockets of the namespace on this node, unless its cause is
-    /// that a node learned late of a [`Selection::join`].
+    /// that a node learned late of a join or a new socket.
     Gap {
         /// The number of lost packets, or zero if it is unknown.
         missed: u64,
@@ -138,8 +140,12 @@ impl Socket {
             id,
             mailbox,
             disconnect_reason: Arc::clone(&local.disconnect_reason),
+            waits_for_peers: !wants_moves,
         };
         namespace.connect(local, &data).await?;
+        if socket.waits_for_peers {
+            namespace.confirm_connect(Arc::clone(&socket.id)).await;
+        }
         Ok(socket)
     }
 
@@ -168,13 +174,25 @@ impl Socket {
         self.disconnect_reason.get().copied()
     }
 
-    /// Joins rooms.
+    /// Joins rooms. A packet that any node sends to them afterwards arrives, or the socket gets a
+    /// [gap](SocketEvent::Gap).
+    ///
+    /// The socket has joined after the first poll. In a cluster, the first socket of a room on this node
+    /// then waits for a round trip to the other nodes, as a subscription does.
     ///
     /// # Errors
     /// [`RoomsError::Disconnected`], [`RoomsError::BadName`], [`RoomsError::Presence`].
     pub fn join(&self, rooms: impl Names) -> WriteFuture {
         let rooms = rooms.names();
-        self.write(|namespace, id| namespace.join(id, rooms))
+        let (namespace, id) = (Arc::clone(&self.namespace), Arc::clone(&self.id));
+        let waits_for_peers = self.waits_for_peers;
+        Box::pin(async move {
+            namespace.join(&id, rooms.clone())?.wait().await?;
+            if waits_for_peers {
+                namespace.confirm_join(vec![id], &rooms).await;
+            }
+            Ok(())
+        })
     }
 
     /// Leaves rooms.
