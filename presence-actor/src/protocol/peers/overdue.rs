@@ -24,11 +24,16 @@ pub const PATIENCE: Duration = Duration::from_millis(450);
 /// therefore also gets its latest round trip, up to this.
 const MAX_COMMIT_ALLOWANCE: Duration = Duration::from_millis(100);
 
+/// A peer *stalls* if it owes an acknowledgement and sends nothing for this long, beyond its shortest
+/// round trip. That is longer than the retransmission of a lost packet.
+const STALL: Duration = Duration::from_millis(250);
+
 /// The patience with a lagging peer, beyond its shortest round trip. A starved process catches up between
 /// its stalls, and each would otherwise cost a full wait.
 const LAGGING_PATIENCE: Duration = Duration::from_millis(50);
 
-/// How long a peer counts as lagging after it has exceeded [`PATIENCE`].
+/// How long a peer counts as lagging after it has exceeded [`PATIENCE`], or has stalled twice within
+/// this time.
 const LAGGING_TIME: Duration = Duration::from_secs(5);
 
 /// Which of the reachable peers a call waits for.
@@ -78,6 +83,8 @@ pub(super) struct Promptness {
     first_asked_at: Option<Duration>,
     owed_for: Duration,
     lags_until: Duration,
+    is_stalled: bool,
+    last_stall_at: Option<Duration>,
 }
 
 impl Peers {
@@ -133,7 +140,7 @@ impl Peers {
         }
     }
 
-    /// Whether a peer is slow or excluded, or is or has recently been overdue.
+    /// Whether a peer is slow or excluded, or has recently been overdue or stalled repeatedly.
     pub(crate) fn is_lagging(&self, peer: &Peer) -> bool {
         self.requests.running < peer.promptness.lags_until
             || peer.slow_cause.is_some()
@@ -143,8 +150,7 @@ impl Peers {
     /// Whether an overdue peer sends nothing at all. No subscription waits for it, whatever the
     /// settings, because it would only delay the gap.
     fn seems_paused(&self, peer: &Peer) -> bool {
-        let silent_ms = self.requests.updated_at.since_ms(peer.link.last_frame_at);
-        Duration::from_millis(silent_ms).min(peer.promptness.owed_for) >= PATIENCE
+        self.requests.silence_of(peer).min(peer.promptness.owed_for) >= PATIENCE
     }
 
     /// Records new requests, and measures for how long each peer has owed an answer.
@@ -168,8 +174,10 @@ impl Peers {
             } else {
                 Duration::ZERO
             };
-            peer.promptness
-                .update(asked_at.map(|at| at + allowance), log.running);
+            let owed_for = peer.promptness.time_since(asked_at, log.running);
+            let is_stalled =
+                owed_for.min(log.silence_of(peer)) >= STALL + peer.response_times.distance();
+            (peer.promptness).update(owed_for.saturating_sub(allowance), is_stalled, log.running);
         }
         if is_answered {
             log.open.clear();
@@ -179,6 +187,7 @@ impl Peers {
         if self.are_most_overdue() {
             for peer in self.by_origin.values_mut() {
                 peer.promptness.lags_until = Duration::ZERO;
+                peer.promptness.last_stall_at = None;
             }
         }
     }
@@ -204,6 +213,11 @@ impl RequestLog {
         }
     }
 
+    /// For how long no frame has arrived from a peer.
+    fn silence_of(&self, peer: &Peer) -> Duration {
+        Duration::from_millis(self.updated_at.since_ms(peer.link.last_frame_at))
+    }
+
     /// When the oldest request that a peer has not answered was made.
     fn oldest_unanswered(&self, peer: &Peer) -> Option<Duration> {
         let answered = self.open.partition_point(|(_, request)| {
@@ -215,11 +229,18 @@ impl RequestLog {
 }
 
 impl Promptness {
-    fn update(&mut self, asked_at: Option<Duration>, now: Duration) {
+    fn time_since(&mut self, asked_at: Option<Duration>, now: Duration) -> Duration {
         let first_asked_at = *self.first_asked_at.get_or_insert(now);
-        self.owed_for = now.saturating_sub(asked_at.unwrap_or(now).max(first_asked_at));
+        now.saturating_sub(asked_at.unwrap_or(now).max(first_asked_at))
+    }
+
+    fn update(&mut self, owed_for: Duration, is_stalled: bool, now: Duration) {
+        let begins_stall = is_stalled && !self.is_stalled;
+        let stalls_again = begins_stall
+            && (self.last_stall_at.replace(now)).is_some_and(|at| now < at + LAGGING_TIME);
+        (self.owed_for, self.is_stalled) = (owed_for, is_stalled);
         // The shorter patience must not prolong itself, or jitter would keep a healthy peer lagging.
-        if self.owed_for >= PATIENCE {
+        if owed_for >= PATIENCE || stalls_again {
             self.lags_until = now + LAGGING_TIME;
         }
     }

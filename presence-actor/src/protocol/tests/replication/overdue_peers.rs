@@ -70,6 +70,22 @@ fn a_peer_gets_little_time_for_five_seconds_after_it_was_overdue() {
 }
 
 #[test]
+fn a_peer_gets_little_time_after_two_stalls_within_five_seconds() {
+    // In the last case, the measured call is the second stall.
+    for (stall_ticks, ticks_between, expected_ms) in [(5, 90, 50), (4, 90, 450), (5, 100, 250)] {
+        let mut world = World::new(3);
+        for ticks_after in [ticks_between, 1] {
+            call(&mut world, &[1]);
+            (0..stall_ticks).for_each(|_| world.advance(50));
+            world.flush();
+            (0..ticks_after).for_each(|_| world.advance(50));
+        }
+        call(&mut world, &[1]);
+        assert_eq!(wait(&mut world, PROMPT), Some(expected_ms));
+    }
+}
+
+#[test]
 fn a_stall_of_the_caller_counts_as_one_tick() {
     let mut world = World::new(3);
     call(&mut world, &[1]);
