@@ -15,7 +15,11 @@
 //! Otherwise the traffic would be cubic in the number of nodes. Such a grant counts as a denial if it
 //! arrives after a lapse.
 //!
-//! A node that does not respond in time is not waited for. On a saturated link, however, grants queue
+//! A home node that has served without interruption continues with the grants of most of its view, unless
+//! a node denies its request, so a paused node does not stop it. It needs no vector of that node, and any
+//! other view with one of the granting nodes is still excluded.
+//!
+//! Otherwise, a node that does not respond in time is not waited for. On a saturated link, however, grants queue
 //! behind the very operations that the home node lacks. So the timeout applies only once most of the
 //! nodes from which frames still arrive have granted, however late. In a partition those are the nodes
 //! of this side.
@@ -139,6 +143,8 @@ pub(crate) struct ViewLease {
     last_stale_request: u64,
     /// Since when this node has been waiting for missing grants.
     waiting_since: Option<LeaseTime>,
+    /// The start of the last such wait whose unresponsive nodes were reported.
+    reported_wait: Option<LeaseTime>,
     /// The last gossip round in which a command needed the lease.
     last_needed_round: Option<u64>,
     /// For each node, the view for which this node has granted it a lease, and when.
@@ -210,6 +216,13 @@ impl State {
         }
         if serving && !served {
             self.reset_history();
+        }
+        let lease = &self.atomic.lease;
+        if serving
+            && self.has_timed_out(now)
+            && (!served || lease.reported_wait != lease.waiting_since)
+        {
+            self.atomic.lease.reported_wait = lease.waiting_since;
             self.report_unresponsive(now);
         }
         serving
@@ -295,15 +308,21 @@ impl State {
             return false;
         };
         let lease = &self.atomic.lease;
-        let time = self.lease_time(now);
-        let timed_out = lease
-            .waiting_since
-            .is_some_and(|since| since.is_older_than(RESPONSE_TIMEOUT, time));
+        let has_enough = || {
+            lease.serving && 2 * missing < self.view().nodes.len()
+                || self.has_timed_out(now) && self.has_most_vectors(now)
+        };
         // A node that denies the request has a different view, and may serve under it or have granted
         // a lease for it.
-        (missing == 0 || timed_out && lease.denied_by.is_empty() && self.has_most_vectors(now))
+        (missing == 0 || lease.denied_by.is_empty() && has_enough())
             && !self.requires_majority()
             && !self.has_conflicting_grant(self.origin(), self.view_id(), now)
+    }
+
+    /// Whether grants have been missing for the response timeout.
+    fn has_timed_out(&self, now: WallMs) -> bool {
+        let since = self.atomic.lease.waiting_since;
+        since.is_some_and(|since| since.is_older_than(RESPONSE_TIMEOUT, self.lease_time(now)))
     }
 
     /// Whether most nodes of the view that are not silent, this one included, have sent a vector.

@@ -103,6 +103,61 @@ fn a_denied_renewal_that_is_granted_later_does_not_resume_serving() {
     assert_eq!(world.call(0, incr(&name)).outcome(), None);
 }
 
+/// Whether node 0 executes each of its commands at once for two seconds, while only these peers run.
+fn keeps_serving(nodes: usize, running: &[usize]) -> bool {
+    let mut world = World::new(nodes);
+    world.run_until_serving(0, &(0..nodes).collect::<Vec<_>>());
+    let name = world.key_with_home(0);
+    (0..10).all(|_| {
+        world.advance(ROUND_MS);
+        world.gossip_undelivered(&[0]);
+        for &peer in running {
+            for (from, to) in [(0, peer), (peer, 0)] {
+                for frame in world.take_sent(from, to) {
+                    world.deliver_frame(&frame);
+                }
+            }
+        }
+        world.call(0, incr(&name)).outcome().is_some()
+    })
+}
+
+#[test]
+fn a_serving_home_continues_with_the_grants_of_most_of_its_view() {
+    assert!(keeps_serving(3, &[1]));
+    assert!(keeps_serving(5, &[1, 2]));
+    assert!(!keeps_serving(2, &[]));
+    assert!(!keeps_serving(4, &[1]));
+}
+
+#[test]
+fn one_denial_stops_a_home_that_most_of_its_view_supports() {
+    let mut world = World::new(5);
+    world.run_until_serving(0, &[0, 1, 2, 3, 4]);
+    let name = world.key_with_home(0);
+    world.set_status(4, 3, false);
+    let is_served = |world: &mut World| {
+        world.run_rounds(1);
+        world.call(0, incr(&name)).outcome().is_some()
+    };
+    assert!(!(0..6).all(|_| is_served(&mut world)));
+}
+
+#[test]
+fn a_home_whose_lease_has_lapsed_waits_for_all_nodes() {
+    let mut world = World::new(3);
+    world.run_until_serving(0, &[0, 1, 2]);
+    let name = world.key_with_home(0);
+    world.run_rounds(20);
+    let mut call = world.call(0, incr(&name));
+    for (from, to) in [(0, 1), (1, 0)] {
+        for frame in world.take_sent(from, to) {
+            world.deliver_frame(&frame);
+        }
+    }
+    assert_eq!(call.outcome(), None);
+}
+
 /// Runs two nodes for 10 s. `check` is called at each of their ticks, with the elapsed time.
 fn run_with_gossip_every(round_ms: u64, world: &mut World, check: impl Fn(&mut World, u64)) {
     for elapsed_ms in (50..=10_000).step_by(50) {
