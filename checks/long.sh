@@ -269,6 +269,8 @@ long_game() {
         cargo test "${optimised_flags[@]}" --test worlds whole_game:: -- --nocapture --skip sick_node::
     step "a sick node, three seeds of each case" env HEADCOUNT_SIMULATION_SEEDS="${HEADCOUNT_SIMULATION_SEEDS:-0..192}" \
         cargo test "${optimised_flags[@]}" --test worlds whole_game::sick_node:: -- --nocapture
+    step "outages, ten seeds of each case" env HEADCOUNT_SIMULATION_SEEDS="${HEADCOUNT_SIMULATION_SEEDS:-0..160}" \
+        cargo test "${optimised_flags[@]}" --test worlds healing::
 }
 
 long_mutants() {
@@ -411,5 +413,5 @@ long_benchmarks() {
     install_from_conda_forge valkey-server 9.1
     needs "the benchmarks" valkey-server redis-benchmark node npm || return
     step "benchmarks" cargo bench --locked -p headcount --all-features
-    step "benchmark of the simulator" cargo bench --profile long --locked -p headcount-simulations --bench virtual_minute
+    step "benchmarks in the simulator" cargo bench --profile long --locked -p headcount-simulations --bench '*'
 }

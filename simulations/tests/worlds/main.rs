@@ -5,6 +5,7 @@
 
 mod actors;
 mod exploration;
+mod healing;
 mod inspect;
 mod matchmaking;
 mod membership;

@@ -56,5 +56,6 @@ pub fn check(history: &History) -> Vec<Verdict> {
         atomic::check_visibility(history),
         membership::crash_detection::check(history),
         replication::thin_join::check(history),
+        messages::reloads::check(history),
     ]
 }

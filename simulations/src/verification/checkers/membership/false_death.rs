@@ -1,6 +1,6 @@
 //! G3, no false deaths: a node that considers an owner Up and has its writes shows its ephemeral
-//! entries. After the fault phase, all nodes show them within [`VISIBILITY_TIMEOUT_MS`] of being
-//! reconnected by working links.
+//! entries, at the latest [`CATCH_UP_TIMEOUT_MS`] after the owner came Up. After the fault phase, all
+//! nodes show them within [`VISIBILITY_TIMEOUT_MS`] of being reconnected by working links.
 //!
 //! During faults, a link may be up but slow, so nodes that have not received an entry yet are not
 //! checked. The same applies after the fault phase for as long as data may await retransmission.
@@ -23,6 +23,9 @@ use crate::verification::history::{History, NodeSample, Process, ProcessEnd, Sam
 
 /// How soon after reconnecting a live owner's entries must be visible everywhere.
 const VISIBILITY_TIMEOUT_MS: u64 = 2_000;
+
+/// For how long a node may hide an owner that has come Up, with a margin for the sampling.
+const CATCH_UP_TIMEOUT_MS: u64 = 10_000 + 2 * SAMPLE_INTERVAL_MS;
 
 /// How many gossip rounds early a client's grace period may end. A round in which the observer's
 /// clock jumps ahead, or in which it resumes from a pause, counts twice.
@@ -55,7 +58,8 @@ pub(crate) fn check(history: &History) -> Verdict {
                 if is_due || entry.was_known(history, index, node) {
                     let owned = entry.owned;
                     verdict.check(
-                        entry.visibility.is_visible(node, observed),
+                        entry.visibility.is_visible(node, observed)
+                            || !is_due && entry.may_be_catching_up(history, index, node),
                         sample.at,
                         || describe_hidden(owned, node, observed, is_due),
                     );
@@ -254,6 +258,30 @@ impl<'a> LiveEntry<'a> {
             && sample
                 .running()
                 .any(|(_, observed)| self.owned.owners.contains(&observed.origin))
+    }
+
+    /// Whether the entry's origin may have come Up on the node recently, and the node has not shown the
+    /// entry since. A pause of the node does not count.
+    fn may_be_catching_up(&self, history: &History, index: usize, node: usize) -> bool {
+        let sample = &history.samples[index];
+        let (Some(now), Some(author)) = (&sample.nodes[node], self.owned.request.process) else {
+            return false;
+        };
+        let is_unchanged = |then: &&NodeSample| {
+            then.members.get(&author) == Some(&MemberState::Up)
+                && (then.origin, then.suspicions) == (now.origin, now.suspicions)
+                && !then.paused
+        };
+        let recent =
+            history.samples_between(sample.at.saturating_sub(CATCH_UP_TIMEOUT_MS), sample.at);
+        let since_up: Vec<&NodeSample> = (recent.iter().rev())
+            .map_while(|sample| sample.nodes[node].as_ref().filter(is_unchanged))
+            .collect();
+        // The entries of a Redis client are also shown during their grace period.
+        let was_shown = self.owned.is_unique
+            && self.owned.grace_ms.is_none()
+            && since_up.iter().any(|it| self.owned.entry.is_visible(it));
+        now.origin != author && since_up.len() < recent.len() && !was_shown
     }
 
     /// Whether, in this sample and the previous one, the node considered the entry's origin Up and

@@ -2,5 +2,6 @@
 
 mod message_loss;
 mod message_outages;
+pub(super) mod reloads;
 pub(super) mod topics;
 pub(super) mod watchers;

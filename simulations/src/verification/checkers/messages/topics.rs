@@ -89,7 +89,7 @@ pub(crate) fn publication(request: &RequestRecord) -> Option<Published<'_>> {
 
 impl<'a> SubscriptionTarget<'a> {
     /// The target of the subscription that received an event.
-    fn of_event(received: &'a ReceivedEvent) -> Self {
+    pub(super) fn of_event(received: &'a ReceivedEvent) -> Self {
         if received.is_pattern {
             Self::Pattern(&received.topic)
         } else {

@@ -50,6 +50,17 @@ fn a_subscriber_must_see_the_writes_that_preceded_a_message() {
 }
 
 #[test]
+fn a_subscribers_last_load_must_have_the_writes_of_missed_messages() {
+    assert_rejects(reloads::check, "last loaded 0 operations", |history| {
+        history.heard.clear();
+        let before_the_end = history.samples.len() - 1;
+        for sample in &mut history.samples[..before_the_end] {
+            (sample.nodes.iter_mut().flatten()).for_each(|node| node.vector.clear());
+        }
+    });
+}
+
+#[test]
 fn a_counted_message_loss_is_allowed() {
     // The node that counted the drop, the peer that it was for, and the time.
     for (by, of, between, passes) in [

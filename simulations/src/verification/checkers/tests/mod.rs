@@ -25,7 +25,7 @@ use headcount_cluster::Origin;
 use self::plans::{StepList, leave_plan, plan};
 use super::atomic::home_handover;
 use super::membership::{false_death, leave, orphans, unreachable};
-use super::messages::{topics, watchers};
+use super::messages::{reloads, topics, watchers};
 use super::replication::{
     causality, convergence, durability, joining, monotonicity, serial_witness, type_changes,
 };

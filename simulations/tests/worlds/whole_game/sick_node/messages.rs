@@ -170,9 +170,9 @@ async fn moderate(host: &Host, round: Round) -> Option<()> {
 async fn connect_to_neighbour(round: Round, rooms: Vec<String>) -> Option<Socket> {
     on(round.neighbour(), async move |host| {
         let socket = host.rooms.connect(format!("tab of {}", rooms[0]), "");
-        let socket = host.call("room connect", HealthyNodes, socket).await?;
+        let socket = host.call("room connect", PromptPeers, socket).await?;
         for room in &rooms {
-            host.call("Socket::join", HealthyNodes, socket.join(room))
+            host.call("Socket::join", PromptPeers, socket.join(room))
                 .await?;
         }
         // An operation selects only the sockets that have had the time to replicate.

@@ -1,0 +1,38 @@
+//! After an outage nothing stale comes back.
+//!
+//! One node of three has an outage, while every link is half full. Clients on all nodes are active
+//! before, during and after it. The verdict depends on what they saw on the way, and not only on the
+//! final state of the replicas.
+//!
+//! - `case`: the cluster and the outage of a seed; `script`: the timeline and its violations
+//! - the clients, each with its properties: `readers`, `players` and `keys`
+
+mod case;
+mod keys;
+mod players;
+mod readers;
+mod script;
+
+use headcount_simulations::full::seeds::from_env;
+
+use self::case::{Case, OUTAGES};
+use self::script::Script;
+
+/// `HEADCOUNT_SIMULATION_SEEDS=0..16` runs each outage with `any` and with `majority`.
+#[test]
+fn nothing_stale_comes_back_after_an_outage() {
+    let mut failures = Vec::new();
+    for seed in from_env().unwrap_or(0..OUTAGES.len() as u64) {
+        let case = Case::new(seed);
+        let violations = case.simulation().run(|world| {
+            let mut script = Script::new(world, case);
+            readers::plan(world, &mut script);
+            players::plan(&mut script);
+            keys::plan(&mut script);
+            script.play(world)
+        });
+        println!("seed {seed} ({case:?}): {violations:#?}");
+        failures.extend((!violations.is_empty()).then_some(seed));
+    }
+    assert!(failures.is_empty(), "the seeds that fail: {failures:?}");
+}
