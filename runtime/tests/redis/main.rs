@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used)] // All of this is a test, what helps there too.
 
+mod abandoned_connections;
 mod acl;
 mod addresses;
 mod benchmark;

@@ -1,4 +1,4 @@
-//! A TCP proxy in front of Redis, with which a test delays or drops replies.
+//! A TCP proxy in front of Redis, with which a test delays or drops requests and replies.
 
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -20,6 +20,8 @@ enum Gate {
     Held,
     /// The next one is dropped, and the connection is closed.
     Cut,
+    /// The connection is closed, and the request itself is delayed.
+    Abandoned,
 }
 
 /// The gate to apply to the next connection that sends the given text.
@@ -86,6 +88,7 @@ impl Proxy {
                     Arc::clone(&rule),
                     gate.clone(),
                     idle.subscribe(),
+                    released.subscribe(),
                 );
                 let replies = forward_replies(
                     upstream_read,
@@ -138,6 +141,12 @@ impl Proxy {
         *self.rule.lock().unwrap() = Some((text, Gate::Cut));
     }
 
+    /// The next request that contains `text` closes the client's connection, and reaches Redis only
+    /// after [`release`](Self::release). Its reply counts as a cut.
+    pub(crate) fn abandon_at(&self, text: &'static str) {
+        *self.rule.lock().unwrap() = Some((text, Gate::Abandoned));
+    }
+
     /// Waits until a connection has been cut.
     pub(crate) async fn wait_for_cut(&self) {
         tokio::time::timeout(DEADLINE, self.cut.notified())
@@ -164,6 +173,7 @@ async fn forward_requests(
     rule: Rule,
     gate: watch::Sender<Gate>,
     mut idle: watch::Receiver<Duration>,
+    mut released: watch::Receiver<bool>,
 ) -> bool {
     let mut bytes = vec![0; 64 * 1024];
     loop {
@@ -184,6 +194,9 @@ async fn forward_requests(
         if let Some((_, next_gate)) = rule.lock().unwrap().take_if(|(text, _)| has(text)) {
             gate.send_replace(next_gate);
         }
+        if *gate.borrow() == Gate::Abandoned {
+            drop(released.wait_for(|released| *released).await);
+        }
         if to.write_all(&bytes[..length]).await.is_err() {
             return false;
         }
@@ -198,12 +211,23 @@ async fn forward_replies(
     cut: Arc<Notify>,
 ) {
     let mut bytes = vec![0; 64 * 1024];
-    while let Ok(length @ 1..) = from.read(&mut bytes).await {
+    let mut changes = gate.subscribe();
+    loop {
+        let read = tokio::select! {
+            read = from.read(&mut bytes) => read,
+            Ok(()) = changes.changed() => {
+                if *gate.borrow() == Gate::Abandoned {
+                    drop(to.shutdown().await);
+                }
+                continue;
+            }
+        };
+        let Ok(length @ 1..) = read else { return };
         let now = *gate.borrow();
         match now {
             Gate::Open => {}
             Gate::Held => drop(released.wait_for(|released| *released).await),
-            Gate::Cut => return cut.notify_one(),
+            Gate::Cut | Gate::Abandoned => return cut.notify_one(),
         }
         if to.write_all(&bytes[..length]).await.is_err() {
             return;

@@ -80,7 +80,7 @@ async fn a_sweep_ends_only_leases_that_expired_before_the_sweepers_renewal() {
         script!("sweep.lua"),
         "1",
         "headcount:",
-        "",
+        "a 1 ", // the sender, its connection and no owner
         "500",
         "sweeper",
         &renewed,
@@ -112,7 +112,7 @@ async fn a_sweep_ends_only_leases_that_expired_before_the_sweepers_renewal() {
         script!("sweep.lua"),
         "1",
         "headcount:",
-        "",
+        "a 1 ", // the sender, its connection and no owner
         "500",
         "sweeper",
         &now.to_string(),

@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::blocking_pops::PopPool;
 use super::error::{RedisFault, backend_error, wrong_type};
-use super::scripts::{PreparedScript, ScriptCall, Scripts};
+use super::scripts::{PreparedScript, ScriptCall, Scripts, Sender};
 use crate::connections::command_connection::{LinkConnection, RedisLink, Timeouts};
 use crate::ownership::lease::RedisLeaseState;
 use crate::ownership::owned_cache::{OwnedCache, session_suffix};
@@ -40,7 +40,7 @@ impl EntryOwner {
 
 /// Tracks the connection on which the lease was last verified. A new connection may lead to a Redis
 /// with older data, so no write script runs on it until that server's sequence numbers are above
-/// all those that this node has seen.
+/// all those that this node has seen, and it refuses the scripts of earlier connections.
 #[derive(Debug, Default)]
 pub(super) struct LeaseCheck {
     /// The number of the latest verified connection.
@@ -53,8 +53,6 @@ impl LeaseCheck {
     fn check_writable(&self, number: u64) -> Option<Result<(), RedisFault>> {
         match &self.failure {
             _ if number <= self.verified => Some(Ok(())),
-            // Removals still work when Redis is out of memory.
-            Some((failed, fault)) if *failed == number && fault.has_code("OOM") => Some(Ok(())),
             Some((failed, fault @ RedisFault::Rejected { .. })) if *failed == number => {
                 Some(Err(fault.clone()))
             }
@@ -73,7 +71,7 @@ pub(super) struct Backend {
     /// The prefix of the ownership records' keys.
     pub(super) meta_prefix: Vec<u8>,
     pub(super) name: String,
-    /// A random number, which makes the references of tracked sessions unique.
+    /// A random number, which identifies this process's connections and tracked sessions.
     pub(super) id: u64,
     pub(super) lease: Duration,
     pub(super) limits: Limits,
@@ -216,12 +214,12 @@ impl Backend {
     ) -> ScriptCall {
         script
             .call([&self.meta_prefix[..], &self.prefixed(key)])
-            .arg(owner)
+            .owner(owner)
     }
 
     /// Builds a call to a script that maintains leases and ownership records.
     pub(super) fn meta_script(&self, script: &PreparedScript) -> ScriptCall {
-        script.call([&self.meta_prefix[..]]).arg("")
+        script.call([&self.meta_prefix[..]])
     }
 
     /// Runs a script.
@@ -244,7 +242,11 @@ impl Backend {
         connection: LinkConnection,
         call: &ScriptCall,
     ) -> Result<Value, RedisFault> {
-        let (uploads, by_hash) = (call.uploads(), call.evalsha());
+        let sender = Sender {
+            id: self.id,
+            generation: connection.generation,
+        };
+        let (uploads, by_hash) = (call.uploads(), call.evalsha(sender));
         for _ in 0..2 {
             match self.link.query_on(connection.clone(), &by_hash).await {
                 Err(fault) if fault.has_code("NOSCRIPT") => {}
@@ -254,7 +256,7 @@ impl Backend {
                 break;
             }
         }
-        self.link.query_on(connection, &call.eval()).await
+        self.link.query_on(connection, &call.eval(sender)).await
     }
 
     /// Runs a write script in its turn.
@@ -398,11 +400,6 @@ mod tests {
             "the failure is reported"
         );
         assert_eq!(writable(Some((3, refused("LOADING"))), 4), None);
-        assert_eq!(
-            writable(Some((3, refused("OOM"))), 3),
-            Some(true),
-            "removals still work"
-        );
         assert_eq!(
             writable(Some((3, RedisFault::Disconnected(String::new()))), 3),
             None

@@ -697,7 +697,7 @@ impl Presence for RedisPresence {
             .collect();
         let all =
             std::iter::once(&backend.meta_prefix[..]).chain(prefixed.iter().map(AsRef::as_ref));
-        let call = backend.scripts.del.call(all).arg("");
+        let call = backend.scripts.del.call(all);
         let removal = RemovalGuard::begin(backend, RemovalTarget::Keys(prefixed));
         let result = backend.write(&call).await;
         let written = self

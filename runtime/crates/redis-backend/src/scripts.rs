@@ -15,6 +15,8 @@
 //! - `run`: the Redis process's run id, the current epoch, and the sequence number at which that
 //!   epoch began. A new epoch begins whenever Redis may have reverted to older data, as after a
 //!   restart.
+//! - `connection:1:<id>`: the number of a process's latest connection, if it has reconnected.
+//!   Scripts from its earlier connections are refused.
 //!
 //! A key with only shared entries has no records.
 
@@ -62,7 +64,16 @@ pub(super) struct PreparedScript {
 pub(super) struct ScriptCall {
     script: PreparedScript,
     keys: Vec<Vec<u8>>,
+    /// The owner for which it writes, or empty.
+    owner: String,
     args: Vec<Vec<u8>>,
+}
+
+/// The process that sends a script, and the number of the connection that it uses.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sender {
+    pub(super) id: u64,
+    pub(super) generation: u64,
 }
 
 impl PreparedScript {
@@ -79,12 +90,18 @@ impl PreparedScript {
         ScriptCall {
             script: self.clone(),
             keys,
+            owner: String::new(),
             args: Vec::new(),
         }
     }
 }
 
 impl ScriptCall {
+    pub(super) fn owner(mut self, owner: &str) -> Self {
+        owner.clone_into(&mut self.owner);
+        self
+    }
+
     pub(super) fn arg(mut self, arg: impl AsRef<[u8]>) -> Self {
         self.args.push(arg.as_ref().to_vec());
         self
@@ -111,21 +128,23 @@ impl ScriptCall {
     }
 
     /// Builds an `EVALSHA` command, which works once Redis has cached the script.
-    pub(super) fn evalsha(&self) -> Cmd {
-        self.command("EVALSHA", self.script.hash.as_bytes())
+    pub(super) fn evalsha(&self, sender: Sender) -> Cmd {
+        self.command("EVALSHA", self.script.hash.as_bytes(), sender)
     }
 
     /// Builds an `EVAL` command with the full script.
-    pub(super) fn eval(&self) -> Cmd {
-        self.command("EVAL", self.script.text.as_bytes())
+    pub(super) fn eval(&self, sender: Sender) -> Cmd {
+        self.command("EVAL", self.script.text.as_bytes(), sender)
     }
 
-    fn command(&self, name: &str, script: &[u8]) -> Cmd {
+    fn command(&self, name: &str, script: &[u8], sender: Sender) -> Cmd {
+        let Sender { id, generation } = sender;
         let mut command = redis::cmd(name);
         command
             .arg(script)
             .arg(self.keys.len())
             .arg(&self.keys)
+            .arg(format!("{id:016x} {generation} {}", self.owner))
             .arg(&self.args);
         command
     }

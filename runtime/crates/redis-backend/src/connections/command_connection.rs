@@ -4,7 +4,8 @@
 //! they were sent. When the connection fails, a background task reconnects with exponential
 //! backoff. A command waits for a connection until its deadline and then reports why no connection
 //! is available. Commands that were in flight during a failure are not resent, because their
-//! outcome is unknown.
+//! outcome is unknown. A proxy may still deliver them, so each script names its connection, and
+//! Redis refuses it once a later one is in use.
 //!
 //! A command ignores tokio's cooperative budget. Otherwise the concurrent commands of a task would
 //! be deferred once it is used up, and then be sent in reverse.

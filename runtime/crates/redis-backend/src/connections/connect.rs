@@ -331,11 +331,14 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Configures the kernel to close the connection when the other side stops responding.
+/// Configures the kernel to close the connection when the other side stops responding, and to
+/// discard unsent commands once it is closed. They would otherwise be executed after an outage, long
+/// after their calls have failed.
 fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let (idle, interval, retries) = KEEPALIVE;
     let socket = SockRef::from(stream);
+    socket.set_linger(Some(Duration::ZERO))?;
     socket.set_tcp_keepalive(
         &TcpKeepalive::new()
             .with_time(idle)

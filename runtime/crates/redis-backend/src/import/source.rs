@@ -47,7 +47,7 @@ const RECORD_NAMES: [&str; 7] = [
     "run",
     "seq",
 ];
-const RECORD_PREFIXES: [&str; 4] = ["owners:", "owned:", "rows:", "lost:"];
+const RECORD_PREFIXES: [&str; 5] = ["owners:", "owned:", "rows:", "lost:", "connection:1:"];
 
 /// The result of reading a key.
 #[derive(Debug)]

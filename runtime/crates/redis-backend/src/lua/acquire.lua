@@ -9,6 +9,7 @@ if current and current ~= origin then
   if till and tonumber(till) > clock() and not is_own then return { 0, till } end
   end_origin(current)
 end
+ignore_maxmemory()
 -- A node that missed the reply retries with the same origin. That origin may have been ended since, but it can be
 -- revived because nothing was written under it.
 call('SREM', DEAD, origin)

@@ -5,18 +5,34 @@
 -- has a shared part. An entry without a record is shared. `owned:<owner>` maps each slot (key and entry) to the owner's
 -- contribution: '' for a member, '=' and a digest for a value, or a number for a counter. Moments are sequence numbers
 -- that increase even across restarts and data loss (`renew.lua`), so they order any two writes.
-local meta, owner, call = KEYS[1], ARGV[1], redis.call
+local meta, call = KEYS[1], redis.call
+-- The id of the sending process, the number of its connection, and the owner for which it writes ('' for none).
+local sender, connection, owner = string.match(ARGV[1], '^(%x+) (%d+) (.*)$')
 -- Lease expiry by origin; origin by name; name by origin; ended origins whose entries are being removed.
 local LEASES, NAMES, NODES, DEAD = meta .. 'leases', meta .. 'names', meta .. 'nodes', meta .. 'dead'
 -- The moment of the last expiry change of each key with ephemeral entries; the server's run id, the current epoch and
 -- the moment at which it began.
 local DEADLINES, RUN = meta .. 'deadlines', meta .. 'run'
+-- The number of the sender's latest connection, once it has reconnected.
+local CONNECTION = meta .. 'connection:1:' .. sender
+local DAY_SECONDS = 86400
 
 local function records_of(key) return meta .. 'rows:' .. key end
 local function owned_by(who) return meta .. 'owned:' .. who end
 local function origin_of(who) return string.match(who, '^[^#]+') end
 local function slot_of(key, entry) return #key .. ':' .. key .. entry end
 local function tick() return call('INCR', meta .. 'seq') end
+
+-- Lets this script write although Redis has reached its `maxmemory`. Redis checks that limit only until a script's
+-- first write, and never for a removal, even if it removes nothing.
+local function ignore_maxmemory() call('ZREM', LEASES, '') end
+
+-- Makes Redis refuse the scripts that are still in transit on the sender's earlier connections.
+local function fence_earlier_connections()
+  if connection == '1' then return end
+  ignore_maxmemory()
+  call('SET', CONNECTION, connection, 'EX', DAY_SECONDS)
+end
 
 -- Tells the watchers of a presence topic that a field has changed, or with '' that all may have.
 local function announce(key, field)
@@ -256,7 +272,7 @@ local function bury(origin, budget)
   if name and call('HGET', NAMES, name) == origin then call('HDEL', NAMES, name) end
   call('HDEL', NODES, origin)
   call('SREM', DEAD, origin)
-  call('EXPIRE', meta .. 'lost:' .. origin, 86400)
+  call('EXPIRE', meta .. 'lost:' .. origin, DAY_SECONDS)
   return 0
 end
 
@@ -270,6 +286,9 @@ local function call_in_parts(name, key, from)
   return sum
 end
 
+if tonumber(call('GET', CONNECTION) or '1') > tonumber(connection) then
+  return redis.error_reply('FENCED the node has replaced the connection on which it sent this command')
+end
 if owner ~= '' and not call('ZSCORE', LEASES, origin_of(owner)) then
   return redis.error_reply('LEASELOST the lease of ' .. origin_of(owner) .. ' has expired')
 end

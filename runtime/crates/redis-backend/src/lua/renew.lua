@@ -10,6 +10,9 @@
 local EPOCH = 2 ^ 36
 local origin, previous, highest = ARGV[2], tonumber(ARGV[4]), tonumber(ARGV[5])
 local known, new_epoch = string.match(ARGV[6], '^(%x*) (%x+)$')
+-- Without leases, nobody could remove the entries that fill Redis.
+ignore_maxmemory()
+fence_earlier_connections()
 local run, moment, epoch = run_id(), latest(), call('HGET', RUN, 'epoch')
 -- A node that may not read the run id neither begins an epoch because of that nor causes others to begin one.
 if not epoch or moment < highest or (run ~= '' and call('HGET', RUN, 'id') ~= run) then

@@ -499,10 +499,8 @@ impl LeaseManager {
             return Ok(());
         }
         let mut call = backend
-            .scripts
-            .audit
-            .call([&backend.meta_prefix[..]])
-            .arg(&self.origin)
+            .meta_script(&backend.scripts.audit)
+            .owner(&self.origin)
             .arg(&self.epoch);
         for ((entry_key, session), _) in &owned_keys {
             call = call
