@@ -75,7 +75,7 @@ impl RedisNodeBuilder {
         let me = self.config.redis_node_name(headcount_redis::random())?;
         let membership = Membership::start(me, self.options, self.config.presence_limits()).await?;
         Ok(RedisNode {
-            admission: Arc::new(RedisAdmission::new(membership.presence.clone()).await),
+            admission: Arc::new(RedisAdmission::new(membership.presence.clone())),
             inner: Arc::new(membership),
             namespaces: Arc::default(),
             decoder: Arc::default(),

@@ -52,7 +52,7 @@ impl<M: Serialize> Guard<M> {
     }
 
     /// Like [`update`](Self::update), but never waits, for a game loop. On Redis, it queues the write
-    /// and retries it until it succeeds or is replaced.
+    /// and retries it until it succeeds or is replaced. The node's later calls wait for Redis' reply.
     ///
     /// # Errors
     /// Those of `update`.

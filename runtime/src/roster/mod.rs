@@ -135,8 +135,8 @@ impl<M> Roster<M> {
     /// A future that is no longer polled delays nobody, but may hold its seat. Dropping it withdraws
     /// the request or frees the seat.
     ///
-    /// Dropping the guard frees the seat, but the next caller may be refused until that has
-    /// replicated or has reached Redis, so await [`Guard::end`] before you offer the seat to
+    /// Dropping the guard frees the seat, but a caller on another server may be refused until that
+    /// has replicated or has reached Redis, so await [`Guard::end`] before you offer the seat to
     /// someone else. A page reload gives the seat up for a moment, and a crashed server's seats are
     /// free once its players are gone.
     ///

@@ -20,7 +20,7 @@ fn try_command(server: &Server, args: &[&str]) -> redis::RedisResult<()> {
 }
 
 /// Counts the gaps before a message. A replica also delivers what is published on its primary.
-async fn gaps_before(chat: &mut Subscription, message: &str) -> usize {
+pub(crate) async fn gaps_before(chat: &mut Subscription, message: &str) -> usize {
     let mut gaps = 0;
     loop {
         match next(chat).await.unwrap() {

@@ -11,6 +11,7 @@ use headcount::{Error, Event, Presence, RedisClients};
 use tokio::time::Instant;
 
 use crate::clock::{fast_forward, fast_forward_until};
+use crate::failover::gaps_before;
 use crate::ports::free_port;
 use crate::proxy::Proxy;
 use crate::redis_server::{DEADLINE, SHORT_LEASE, Server, builder, next, until, with_long_timers};
@@ -174,12 +175,10 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
         Some(Event::Gap { missed: None })
     );
     a.publish("t", "after").await.unwrap();
-    assert!(
-        matches!(next(&mut received).await, Some(Event::Message { payload, .. }) if payload == "after")
-    );
-    assert!(
-        matches!(next(&mut by_pattern).await, Some(Event::Message { payload, .. }) if payload == "after")
-    );
+    // Each node that has restored its entries causes another gap.
+    for subscription in [&mut received, &mut by_pattern] {
+        gaps_before(subscription, "after").await;
+    }
     a.owned().incrby("players", 40).await.unwrap();
     session.hset("at", "carol", "elsewhere").await.unwrap();
     server.kill();

@@ -9,12 +9,14 @@ use headcount_presence::internal::{SessionNumbers, topic_key};
 use headcount_presence::{Error, Limits, Type};
 use parking_lot::Mutex;
 use redis::{Cmd, Value};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::unconstrained;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::background_writes::{BackgroundWrites, PendingWrite, Position};
 use super::blocking_pops::PopPool;
 use super::error::{RedisFault, backend_error, wrong_type};
 use super::scripts::{PreparedScript, ScriptCall, Scripts, Sender};
@@ -36,6 +38,14 @@ pub(super) enum EntryOwner {
 
 impl EntryOwner {
     pub(super) const NODE: Self = Self::Session(0);
+}
+
+/// A message for the lease task.
+#[derive(Debug)]
+pub(super) enum LeaseRequest {
+    Heartbeat,
+    /// Removes the entries of a session that has ended.
+    EndSession(u32, PendingWrite),
 }
 
 /// Tracks the connection on which the lease was last verified. A new connection may lead to a Redis
@@ -83,6 +93,11 @@ pub(super) struct Backend {
     pub(super) writes: WriteQueue,
     /// Presence topics have their own queue, so that other writes do not wait for a mass reconnect.
     pub(super) tracking_writes: WriteQueue,
+    /// So has `set_meta`, because all later calls wait for it.
+    pub(super) meta_writes: WriteQueue,
+    pub(super) background_writes: BackgroundWrites,
+    /// The runtime of the connections. That of a caller may block or stop.
+    pub(super) runtime: Handle,
     pub(super) topics: RedisPubSub,
     pub(super) mirrors: Mirrors,
     pub(super) pops: PopPool,
@@ -92,9 +107,7 @@ pub(super) struct Backend {
     pub(super) lease_expiry: Mutex<Option<Instant>>,
     /// The connection on which the lease was last verified.
     pub(super) lease_check: watch::Sender<LeaseCheck>,
-    /// Reports ended sessions to the lease task. Sending zero triggers an immediate heartbeat
-    /// instead.
-    pub(super) ended_sessions: mpsc::UnboundedSender<u32>,
+    pub(super) lease_requests: mpsc::UnboundedSender<LeaseRequest>,
     pub(super) closed: AtomicBool,
     /// Cancelled when `closed` is set.
     pub(super) stopped: CancellationToken,
@@ -137,8 +150,36 @@ impl Backend {
         [&self.prefix[..], key].concat()
     }
 
+    pub(super) fn publishing_link(&self) -> &Arc<RedisLink> {
+        self.publish_link.as_ref().unwrap_or(&self.link)
+    }
+
     pub(super) fn error(&self, fault: RedisFault) -> Error {
         fault.into_error(&self.description)
+    }
+
+    /// Waits for the background writes before `position`, for as long as Redis keeps replying.
+    /// Without a lease they cannot finish, and so delay nothing.
+    pub(super) async fn await_background_writes(
+        &self,
+        position: Position,
+    ) -> Result<(), RedisFault> {
+        let finished = self.background_writes.finished(position);
+        let Some(mut finished) = finished.filter(|_| self.lease_state.borrow().is_held()) else {
+            return Ok(());
+        };
+        let waited = self.timeouts.command;
+        let mut deadline = Instant::now() + waited;
+        while (timeout_at(deadline, unconstrained(&mut finished)).await).is_err() {
+            deadline = self.link.last_reply() + waited;
+            if deadline <= Instant::now() {
+                // If there is no connection, that is the better reason.
+                self.link.connection(deadline).await?;
+                let reason = "Redis has stopped replying to earlier writes".into();
+                return Err(RedisFault::Unreachable { reason, waited });
+            }
+        }
+        Ok(())
     }
 
     /// Waits until Redis has confirmed a subscription.
@@ -262,11 +303,23 @@ impl Backend {
     /// Runs a write script in its turn.
     pub(super) async fn write(self: &Arc<Self>, call: &ScriptCall) -> Result<Value, RedisFault> {
         let key = call.user_key().strip_prefix(&self.prefix[..]);
-        let queue = if key.is_some_and(|key| key.starts_with(&topic_key(b""))) {
+        self.write_in(self.queue_for(key.unwrap_or_default()), call)
+            .await
+    }
+
+    pub(super) fn queue_for(&self, key: &[u8]) -> &WriteQueue {
+        if key.starts_with(&topic_key(b"")) {
             &self.tracking_writes
         } else {
             &self.writes
-        };
+        }
+    }
+
+    async fn write_in(
+        self: &Arc<Self>,
+        queue: &WriteQueue,
+        call: &ScriptCall,
+    ) -> Result<Value, RedisFault> {
         let (backend, call) = (Arc::clone(self), call.clone());
         let write = move |deadline| async move { backend.send_write(&call, deadline).await };
         queue.run(write).await
@@ -309,6 +362,7 @@ impl Backend {
     /// lease turns out to be lost, it waits for a new one and retries.
     pub(super) async fn write_owned(
         self: &Arc<Self>,
+        queue: &WriteQueue,
         session: u32,
         call: impl Fn(&str) -> ScriptCall,
     ) -> Result<(String, Result<Value, RedisFault>), Error> {
@@ -318,7 +372,7 @@ impl Backend {
             let deadline = first_rejection.unwrap_or_else(Instant::now) + self.timeouts.command;
             let origin = self.wait_for_origin(deadline).await?;
             let owner = format!("{origin}{}", session_suffix(session));
-            match self.write(&call(&owner)).await {
+            match self.write_in(queue, &call(&owner)).await {
                 Err(fault) if fault.has_code("LEASELOST") => self.mark_lease_lost(&origin),
                 result => return Ok((origin, result)),
             }
@@ -361,8 +415,8 @@ impl Backend {
             is_current
         });
         if is_first {
-            // Zero is not a session. If the lease task is gone, the backend has stopped.
-            let _ = self.ended_sessions.send(0);
+            // If the lease task is gone, the backend has stopped.
+            let _ = self.lease_requests.send(LeaseRequest::Heartbeat);
         }
     }
 }

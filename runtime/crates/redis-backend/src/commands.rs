@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,13 +27,13 @@ use super::blocking_pops::{self, ListEnd};
 use super::error::{self, RedisFault};
 use super::presence::RedisPresence;
 use super::scripts::ScriptCall;
-use crate::connections::command_connection::RedisLink;
 use crate::connections::reply;
 use crate::ownership::owned_cache::{
     EntryKey, KeyExpiry, OwnerShare, RemovalTarget, session_suffix,
 };
 use crate::ownership::removal_guard::RemovalGuard;
 use crate::topics::pubsub::{escape_glob, is_spurious_match};
+use crate::write_queue::WriteQueue;
 
 /// The reply of a write script: its result, the sequence number of the write (zero if no entry has
 /// an owner) and the key's expiry. For an ephemeral write, it also says whether the key was
@@ -101,6 +102,7 @@ impl RedisPresence {
         self.backend().check_open()?;
         let mut command = self.command(name, key);
         command.arg(args);
+        self.await_earlier_writes().await?;
         self.backend().query_typed(&command, &[key], needed).await
     }
 
@@ -118,13 +120,16 @@ impl RedisPresence {
         call: impl Fn(&str) -> ScriptCall,
     ) -> Result<WriteReply<'_>> {
         let backend = self.backend();
+        self.await_earlier_writes().await?;
         let removal = replaces.map(|target| RemovalGuard::begin(backend, target));
         let EntryOwner::Session(session) = self.scope.owner else {
             return self
                 .finish_write(backend.write(&call("")).await, removal, key, needed)
                 .await;
         };
-        match backend.write_owned(session, call).await {
+        self.scope.has_written.store(true, Ordering::Relaxed);
+        let queue = backend.queue_for(key);
+        match backend.write_owned(queue, session, call).await {
             Ok((origin, result)) => Ok(WriteReply {
                 origin,
                 ..self.finish_write(result, removal, key, needed).await?
@@ -138,6 +143,54 @@ impl RedisPresence {
         }
     }
 
+    /// Like `hset` for a session, but does not wait for background writes. The inner error is that of
+    /// Redis or the connection.
+    pub(super) async fn write_meta(
+        &self,
+        queue: &WriteQueue,
+        key: &[u8],
+        field: &[u8],
+        meta: Bytes,
+    ) -> Result<std::result::Result<(), RedisFault>> {
+        let backend = self.begin_write()?;
+        backend.limits.check_values("hset", &[field, &meta])?;
+        let call = |owner: &str| {
+            let call = backend.key_script(&backend.scripts.hset, owner, key);
+            call.arg(field).arg(&meta)
+        };
+        self.scope.has_written.store(true, Ordering::Relaxed);
+        let removal = RemovalGuard::begin(backend, self.entries_target(key, b'h', &[field]));
+        let writing = backend.write_owned(queue, self.session_number(), call);
+        let (origin, written) = match writing.await {
+            Ok((origin, result)) => (origin, result.and_then(parse_write_reply)),
+            Err(error) => {
+                removal.mark_rejected();
+                return Err(error);
+            }
+        };
+        let written = match written {
+            Ok(written) => WriteReply {
+                origin,
+                removal: Some(removal),
+                ..written
+            },
+            Err(fault) => {
+                removal.mark_failed(&fault);
+                return Ok(Err(fault));
+            }
+        };
+        let entry = (self.entry_key(key, b'h', field), OwnerShare::Value(meta));
+        self.update_cache(key, written, [entry]);
+        Ok(Ok(()))
+    }
+
+    fn session_number(&self) -> u32 {
+        match self.scope.owner {
+            EntryOwner::Session(session) => session,
+            EntryOwner::Shared => unreachable!("a tracked player has a session of its own"),
+        }
+    }
+
     /// Writes the fields of new sessions in order, each unless the topic is full. Returns whether it
     /// has, for each.
     pub(super) async fn admit(&self, key: &[u8], seats: &[SeatWrite<'_>]) -> Result<Vec<bool>> {
@@ -145,15 +198,16 @@ impl RedisPresence {
         let call = |node: &str| {
             let call = backend.key_script(&backend.scripts.admit, node, key);
             seats.iter().fold(call, |call, seat| {
-                let suffix = match seat.session.scope.owner {
-                    EntryOwner::Session(session) => session_suffix(session),
-                    EntryOwner::Shared => unreachable!("a seat has a session of its own"),
-                };
+                let suffix = session_suffix(seat.session.session_number());
                 let call = call.arg(suffix).arg(seat.field).arg(&seat.meta);
                 call.arg(seat.limit.to_string())
             })
         };
-        let (origin, result) = backend.write_owned(0, call).await?;
+        self.await_earlier_writes().await?;
+        for seat in seats {
+            (seat.session.scope.has_written).store(true, Ordering::Relaxed);
+        }
+        let (origin, result) = backend.write_owned(backend.queue_for(key), 0, call).await?;
         let replies = match result.and_then(reply::array) {
             Ok(replies) => replies,
             Err(fault) => return Err(backend.typed_error(fault, &[key], Type::Hash).await),
@@ -167,7 +221,10 @@ impl RedisPresence {
             let entry = self.entry_key(key, b'h', seat.field);
             let share = OwnerShare::Value(seat.meta.clone());
             // A refusal has no sequence number, so the cache does not record it.
-            reply::flag(seat.session.update_cache(key, written, [(entry, share)]))
+            let added = seat.session.update_cache(key, written, [(entry, share)]);
+            let is_admitted = reply::flag(added)?;
+            (seat.session.scope.has_written).store(is_admitted, Ordering::Relaxed);
+            Ok(is_admitted)
         };
         self.map_fault(seats.iter().map(record).collect())
     }
@@ -180,6 +237,7 @@ impl RedisPresence {
         key: &[u8],
         needed: Type,
     ) -> Result<WriteReply<'_>> {
+        self.await_earlier_writes().await?;
         let removal = RemovalGuard::begin(self.backend(), target);
         self.finish_write(self.backend().write(call).await, Some(removal), key, needed)
             .await
@@ -384,6 +442,7 @@ impl RedisPresence {
     }
 
     async fn update_expiry(&self, key: &[u8], call: &ScriptCall) -> Result<bool> {
+        self.await_earlier_writes().await?;
         let result = self.backend().write(call).await.and_then(parse_write_reply);
         self.map_fault(reply::flag(self.update_cache(
             key,
@@ -403,6 +462,7 @@ impl RedisPresence {
                  entries, or use a set or a hash",
             ));
         }
+        self.await_earlier_writes().await?;
         let mut push = self.command(command, key);
         push.arg(values);
         self.map_fault(reply::count(
@@ -413,6 +473,7 @@ impl RedisPresence {
     async fn pop(&self, command: &str, key: &[u8]) -> Result<Option<Bytes>> {
         let backend = self.begin_write()?;
         backend.limits.check_key(key)?;
+        self.await_earlier_writes().await?;
         self.map_fault(reply::bulk(
             backend
                 .query_typed(&self.command(command, key), &[key], Type::List)
@@ -433,6 +494,7 @@ impl RedisPresence {
         slices
             .iter()
             .try_for_each(|key| backend.limits.check_key(key))?;
+        self.await_earlier_writes().await?;
         blocking_pops::pop(backend, list_end, keys, timeout).await
     }
 
@@ -441,6 +503,7 @@ impl RedisPresence {
     pub async fn union(&self, keys: &[String]) -> Result<Vec<Bytes>> {
         let backend = self.backend();
         backend.check_open()?;
+        self.await_earlier_writes().await?;
         let mut command = redis::cmd("SUNION");
         command.arg(
             keys.iter()
@@ -460,12 +523,19 @@ impl RedisPresence {
                 pipeline.add_command(publish);
             }));
         }
-        let responses = if pipeline.is_empty() {
-            Ok(Vec::new())
-        } else {
-            self.publish_link().query_pipeline(&pipeline).await
+        let responses = async {
+            if pipeline.is_empty() {
+                return Ok(Vec::new());
+            }
+            self.await_earlier_writes().await?;
+            self.map_fault(
+                self.backend()
+                    .publishing_link()
+                    .query_pipeline(&pipeline)
+                    .await,
+            )
         };
-        let mut responses = self.map_fault(responses).map(Vec::into_iter);
+        let mut responses = responses.await.map(Vec::into_iter);
         let result = |check: Result<()>| {
             check?;
             let responses = responses.as_mut().map_err(|error| error.clone())?;
@@ -484,11 +554,6 @@ impl RedisPresence {
         let mut publish = self.command("PUBLISH", topic);
         publish.arg(message);
         Ok(publish)
-    }
-
-    fn publish_link(&self) -> &RedisLink {
-        let backend = self.backend();
-        backend.publish_link.as_ref().unwrap_or(&backend.link)
     }
 
     async fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
@@ -574,7 +639,8 @@ impl Presence for RedisPresence {
 
     async fn publish(&self, topic: impl Arg, message: impl Arg) -> Result<usize> {
         let publish = self.publish_command(&topic.arg_bytes(), &message.arg_bytes())?;
-        let response = self.publish_link().query(&publish).await;
+        self.await_earlier_writes().await?;
+        let response = self.backend().publishing_link().query(&publish).await;
         self.map_fault(response.and_then(reply::count))
     }
 
@@ -614,6 +680,7 @@ impl Presence for RedisPresence {
         let backend = self.backend();
         backend.check_open()?;
         backend.limits.check_values("exists", &slices(&keys))?;
+        self.await_earlier_writes().await?;
         let mut exists = redis::cmd("EXISTS");
         exists.arg(
             keys.iter()
@@ -671,6 +738,7 @@ impl Presence for RedisPresence {
         let backend = self.backend();
         backend.check_open()?;
         let command = self.command("PTTL", &key.arg_bytes());
+        self.await_earlier_writes().await?;
         Ok(
             match self.map_fault(backend.link.query(&command).await.and_then(reply::integer))? {
                 -2 => Ttl::Missing,
@@ -698,6 +766,7 @@ impl Presence for RedisPresence {
         let all =
             std::iter::once(&backend.meta_prefix[..]).chain(prefixed.iter().map(AsRef::as_ref));
         let call = backend.scripts.del.call(all);
+        self.await_earlier_writes().await?;
         let removal = RemovalGuard::begin(backend, RemovalTarget::Keys(prefixed));
         let result = backend.write(&call).await;
         let written = self
@@ -758,6 +827,7 @@ impl Presence for RedisPresence {
         let backend = self.backend();
         backend.check_open()?;
         backend.limits.check_values("sinter", &slices(&keys))?;
+        self.await_earlier_writes().await?;
         let mut command = redis::cmd("SINTER");
         command.arg(
             keys.iter()

@@ -61,6 +61,14 @@ impl RedisFault {
         self.has_code("READONLY")
     }
 
+    /// Whether Redis has not replied, so that only a retry can tell whether it accepts the command.
+    pub(super) fn is_unanswered(&self) -> bool {
+        match self {
+            Self::Unreachable { .. } | Self::Disconnected(_) | Self::TimedOut { .. } => true,
+            Self::Rejected { .. } | Self::UnexpectedReply(_) | Self::NameInUse(_) => false,
+        }
+    }
+
     /// Whether the command was definitely not executed and may succeed later.
     pub(super) fn is_retryable(&self) -> bool {
         match self {

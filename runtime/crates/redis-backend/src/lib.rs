@@ -12,6 +12,7 @@
 #![allow(missing_debug_implementations)]
 
 mod backend;
+mod background_writes;
 mod blocking_pops;
 mod commands;
 mod connections;

@@ -2,9 +2,9 @@
 //!
 //! Handles share one backend and differ in who owns the entries and subscriptions that they create.
 //! A session ends when its last handle is dropped: its subscriptions end immediately, and the lease
-//! task removes its entries. The backend stops without notifying Redis once every handle has been
-//! dropped. Only `leave` is graceful, because leaving takes time and can fail, which a destructor
-//! cannot handle.
+//! task removes its entries before any later call is sent. The backend stops without notifying Redis
+//! once every handle has been dropped. Only `leave` is graceful, because leaving takes time and can
+//! fail, which a destructor cannot handle.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,11 +15,13 @@ use headcount_presence::api::presence::Result;
 use headcount_presence::internal::SessionNumbers;
 use headcount_presence::{Ack, Error, Limits};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::backend::{Backend, EntryOwner};
+use super::backend::{Backend, EntryOwner, LeaseRequest};
+use super::background_writes::{BackgroundWrites, PendingWrite};
 use super::blocking_pops::PopPool;
 use super::error::backend_error;
 use super::options::{Dialers, RedisBuilder, connect_error};
@@ -55,16 +57,27 @@ pub(super) struct RedisScope {
     backend: Arc<Backend>,
     pub(super) owner: EntryOwner,
     pub(super) handle_id: u64,
+    /// Whether Redis may have entries of this session.
+    pub(super) has_written: AtomicBool,
+    /// The removal of its entries, if the session has ended for its user while a task still has it.
+    removal: Mutex<Option<PendingWrite>>,
 }
 
 impl Drop for RedisScope {
     fn drop(&mut self) {
-        if let EntryOwner::Session(session @ 1..) = self.owner {
-            self.backend.topics.subscribers.end_session(session);
-            // If the lease task is gone, the presence has stopped and its entries are removed with
-            // its lease.
-            let _ = self.backend.ended_sessions.send(session);
+        let EntryOwner::Session(session @ 1..) = self.owner else {
+            return;
+        };
+        let backend = &self.backend;
+        backend.topics.subscribers.end_session(session);
+        if !*self.has_written.get_mut() {
+            return backend.sessions.lock().release(session);
         }
+        let removal =
+            (self.removal.get_mut().take()).unwrap_or_else(|| backend.background_writes.begin());
+        // If the lease task is gone, the presence has stopped and its entries are removed with its
+        // lease.
+        let _ = (backend.lease_requests).send(LeaseRequest::EndSession(session, removal));
     }
 }
 
@@ -105,11 +118,12 @@ impl RedisPresence {
         };
         let link = connect_link(dialers.data.clone(), publish_link.clone()).await?;
         check_server(&link, &description, &dialers.data, &options.key_prefix).await?;
-        let (ended_sessions, ended_receiver) = mpsc::unbounded_channel();
+        let (lease_requests, requests) = mpsc::unbounded_channel();
         let no_lease = RedisLeaseState::Lost {
             reason: "the node has not acquired one yet".into(),
         };
         let publishing = Arc::clone(publish_link.as_ref().unwrap_or(&link));
+        let runtime = executor::with_runtime(async { Handle::current() }).await;
         let backend = Arc::new(Backend {
             id: super::random(),
             lease: options.lease,
@@ -124,6 +138,9 @@ impl RedisPresence {
             scripts: Scripts::new(),
             writes: WriteQueue::start(timeouts.command),
             tracking_writes: WriteQueue::start(timeouts.command),
+            meta_writes: WriteQueue::start(timeouts.command),
+            background_writes: BackgroundWrites::default(),
+            runtime,
             topics: RedisPubSub::start(
                 dialers.subscribe,
                 publishing,
@@ -136,7 +153,7 @@ impl RedisPresence {
             lease_state: watch::Sender::new(no_lease),
             lease_expiry: Mutex::new(None),
             lease_check: watch::Sender::default(),
-            ended_sessions,
+            lease_requests,
             closed: AtomicBool::new(false),
             stopped: CancellationToken::new(),
             next_handle_id: AtomicU64::new(1),
@@ -149,7 +166,7 @@ impl RedisPresence {
         });
         let lease_manager = LeaseManager::start(&backend, options.lease).await?;
         *backend.lease_task.lock() = Some(AbortOnDropHandle::new(executor::spawn(
-            lease_manager.run(Arc::downgrade(&backend), ended_receiver),
+            lease_manager.run(Arc::downgrade(&backend), requests),
         )));
         Ok(Self {
             scope: RedisScope::new(&backend, EntryOwner::Shared),
@@ -192,6 +209,8 @@ impl RedisScope {
             backend: Arc::clone(backend),
             owner,
             handle_id,
+            has_written: AtomicBool::new(false),
+            removal: Mutex::default(),
         })
     }
 }
@@ -205,6 +224,33 @@ impl RedisPresence {
     #[doc(hidden)]
     pub fn check_open(&self) -> Result<()> {
         self.backend().check_open()
+    }
+
+    /// Makes later calls wait for the removal of this session's entries, which begins when its last
+    /// handle is dropped. Only tasks that are about to end may still have one.
+    #[doc(hidden)] // for rooms
+    pub fn begin_ending(&self) {
+        (self.scope.removal.lock()).get_or_insert_with(|| self.backend().background_writes.begin());
+    }
+
+    /// The runtime of the node's connections. That of a caller may block or stop.
+    #[doc(hidden)] // for rooms and rosters
+    pub fn runtime(&self) -> &Handle {
+        &self.backend().runtime
+    }
+
+    /// Waits until Redis has answered the earlier calls of `set_meta`, and has removed the entries of
+    /// the sessions that have ended. Every call that uses Redis does this before it is sent.
+    pub(super) async fn await_earlier_writes(&self) -> Result<()> {
+        let backend = self.backend();
+        // In this order, so that a session's last writes never wait for its own removal.
+        let position = backend.background_writes.position();
+        if self.scope.removal.lock().is_some() {
+            return Ok(());
+        }
+        let finished = backend.await_background_writes(position).await;
+        finished.map_err(|fault| backend.error(fault))?;
+        backend.check_open()
     }
 
     /// The error for an attempt to watch keys, which this backend does not support.

@@ -12,34 +12,40 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use headcount_cluster::Origin;
-use headcount_cluster::platform::executor;
+use headcount_cluster::platform::executor::timeout;
 use headcount_presence::api::presence::Result;
 use headcount_presence::api::track::{LocalTopic, TrackedEntry};
 use headcount_presence::internal::{session_field, topic_key};
 use headcount_presence::{
     Arg, CountUpdates, Error, Presence as _, PresenceCount, PresenceDiffs, PresencePage,
-    PresenceRef, Presences, Present, Tracked,
+    PresenceRef, Presences, Present, Tracked, Type,
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::background_writes::PendingWrite;
 use super::presence::RedisPresence;
 use crate::commands::SeatWrite;
 use crate::connections::command_connection::ReconnectBackoff;
+use crate::error::RedisFault;
+use crate::topics::invalidate_copies;
 use crate::topics::prefix_mirror::PrefixMirror;
 use crate::topics::shared_reads::TopicRead;
 use crate::topics::topic_mirror::TopicMirror;
+use crate::write_queue::WriteQueue;
 #[cfg(doc)]
 use headcount_presence::Tracking;
 
 /// The methods of [`Tracking`], except `topics_of` and `shared_presences`. They can also fail with
 /// [`Error::Backend`]. A query of one topic reads all of its sessions from Redis, and concurrent
-/// queries share that read.
+/// queries share that read. Above 256 KiB it reads them in pages, and then has each session that
+/// exists throughout, but no snapshot.
 #[allow(clippy::missing_errors_doc)] // those of `Tracking`
 impl RedisPresence {
-    /// Like [`Tracking::track`]. Dropping the guard removes the session in the background. After a
-    /// crash, it is removed when the node's lease has expired.
+    /// Like [`Tracking::track`]. Dropping the guard removes the session in the background, and
+    /// later calls wait for that. After a crash, it is removed when the node's lease has
+    /// expired.
     pub async fn track(&self, topic: impl Arg, key: impl Arg, meta: impl Arg) -> Result<Tracked> {
         let entry = RedisEntry::new(self, &topic, &key, &meta)?;
         entry.writer.write().await?;
@@ -69,6 +75,7 @@ impl RedisPresence {
     /// This process's copy of a topic, with all changes that have been notified so far.
     #[doc(hidden)] // for rosters
     pub async fn local_topic(&self, topic: &[u8]) -> Result<LocalTopic> {
+        self.await_earlier_writes().await?;
         TopicMirror::current_copy(self.backend(), topic).await
     }
 
@@ -81,6 +88,7 @@ impl RedisPresence {
     /// reports what has changed.
     pub async fn watch_presences(&self, topic: impl Arg) -> Result<PresenceDiffs> {
         let topic = Bytes::copy_from_slice(&topic.arg_bytes());
+        self.await_earlier_writes().await?;
         TopicMirror::watch(self.backend(), topic).await
     }
 
@@ -91,6 +99,7 @@ impl RedisPresence {
             hash_key: topic_key(&topic),
             needs_meta: false,
         };
+        self.await_earlier_writes().await?;
         let list = read.run(self.backend()).await?;
         Ok(PresenceCount::of_list(topic, &list))
     }
@@ -121,6 +130,7 @@ impl RedisPresence {
     /// include this node's completed calls of `track`, and other changes shortly afterwards.
     pub async fn presence_counts(&self, prefix: impl Arg) -> Result<Vec<PresenceCount>> {
         let prefix = Bytes::copy_from_slice(&prefix.arg_bytes());
+        self.await_earlier_writes().await?;
         PrefixMirror::counts(self.backend(), &prefix).await
     }
 
@@ -128,6 +138,7 @@ impl RedisPresence {
     /// then reports what has changed.
     pub async fn watch_presence_counts(&self, prefix: impl Arg) -> Result<CountUpdates> {
         let prefix = Bytes::copy_from_slice(&prefix.arg_bytes());
+        self.await_earlier_writes().await?;
         PrefixMirror::watch(self.backend(), &prefix).await
     }
 
@@ -136,6 +147,7 @@ impl RedisPresence {
             hash_key: topic_key(&topic.arg_bytes()),
             needs_meta: true,
         };
+        self.await_earlier_writes().await?;
         read.run(self.backend()).await
     }
 }
@@ -196,6 +208,8 @@ struct MetaWriter {
     /// Held during a write, so that older metadata cannot overtake newer.
     turn: tokio::sync::Mutex<()>,
     is_changed: Notify,
+    /// The earliest call of `set_meta` that no attempt to write has taken over yet.
+    unwritten: Mutex<Option<PendingWrite>>,
 }
 
 impl RedisEntry {
@@ -217,6 +231,7 @@ impl RedisEntry {
             meta: Mutex::new(Bytes::copy_from_slice(&meta.arg_bytes())),
             turn: tokio::sync::Mutex::default(),
             is_changed: Notify::new(),
+            unwritten: Mutex::default(),
         });
         Ok(Self {
             reference,
@@ -227,13 +242,20 @@ impl RedisEntry {
     }
 }
 
+impl Drop for RedisEntry {
+    fn drop(&mut self) {
+        // An aborted task keeps the session until its runtime has dropped it.
+        self.writer.session.begin_ending();
+    }
+}
+
 impl TrackedEntry for RedisEntry {
     fn update(&self, meta: Bytes) -> BoxFuture<'_, Result<()>> {
         async move {
             self.writer.set(meta)?;
             // In a task, so that a caller that is no longer polled does not keep the turn.
             let writer = Arc::clone(&self.writer);
-            let task = AbortOnDropHandle::new(executor::spawn(async move { writer.write().await }));
+            let task = self.writer.spawn(async move { writer.write().await });
             task.await.unwrap_or(Err(Error::Closed))
         }
         .boxed()
@@ -241,18 +263,21 @@ impl TrackedEntry for RedisEntry {
 
     fn set_meta(&self, meta: Bytes) -> Result<()> {
         self.writer.set(meta)?;
-        self.writer.is_changed.notify_one();
-        self.background.get_or_init(|| {
-            AbortOnDropHandle::new(executor::spawn(Arc::clone(&self.writer).write_changes()))
-        });
+        let writer = &self.writer;
+        let background = &writer.session.backend().background_writes;
+        (writer.unwritten.lock()).get_or_insert_with(|| background.begin());
+        writer.is_changed.notify_one();
+        (self.background).get_or_init(|| writer.spawn(Arc::clone(writer).write_changes()));
         Ok(())
     }
 
     fn remove(&self) -> BoxFuture<'_, Result<()>> {
         async move {
             let writer = &self.writer;
-            let _turn = writer.turn.lock().await;
             self.background.get().inspect(|task| task.abort());
+            drop(writer.unwritten.lock().take());
+            // The aborted task may be running on another thread. It must not write after this.
+            let _turn = writer.turn.lock().await;
             writer.session.hdel(&writer.hash_key, &writer.field).await?;
             writer.invalidate_copies();
             Ok(())
@@ -270,27 +295,54 @@ impl MetaWriter {
         Ok(())
     }
 
-    async fn write(&self) -> Result<()> {
-        let _turn = self.turn.lock().await;
-        let meta = self.meta.lock().clone();
-        self.session.hset(&self.hash_key, &self.field, meta).await?;
-        self.invalidate_copies();
-        Ok(())
+    fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> AbortOnDropHandle<T> {
+        AbortOnDropHandle::new(self.session.runtime().spawn(task.boxed()))
     }
 
-    /// Redis' own notification may arrive only after the caller has started to watch.
+    async fn write(&self) -> Result<()> {
+        let (backend, key) = (self.session.backend(), &self.hash_key[..]);
+        // Before it takes `turn`, which a background write may need.
+        self.session.await_earlier_writes().await?;
+        match self.write_in(backend.queue_for(key)).await? {
+            Ok(()) => Ok(()),
+            Err(fault) => Err(backend.typed_error(fault, &[key], Type::Hash).await),
+        }
+    }
+
+    async fn write_in(&self, queue: &WriteQueue) -> Result<std::result::Result<(), RedisFault>> {
+        let _turn = self.turn.lock().await;
+        let meta = self.meta.lock().clone();
+        let writing = (self.session).write_meta(queue, &self.hash_key, &self.field, meta);
+        Ok(writing.await?.inspect(|()| self.invalidate_copies()))
+    }
+
     fn invalidate_copies(&self) {
-        TopicMirror::invalidate(self.session.backend(), &self.hash_key, &self.field);
-        PrefixMirror::invalidate(self.session.backend(), &self.hash_key, &self.field);
+        invalidate_copies(self.session.backend(), &self.hash_key, &self.field);
     }
 
     async fn write_changes(self: Arc<Self>) {
         loop {
             self.is_changed.notified().await;
-            let mut backoff = ReconnectBackoff::new();
-            while let Err(Error::Backend { .. }) = self.write().await {
-                executor::sleep(backoff.next_delay()).await;
+            self.write_with_retries().await;
+        }
+    }
+
+    /// Later calls wait until Redis has answered. A refusal, as by a full Redis, must not block them.
+    async fn write_with_retries(&self) {
+        let (mut pending, mut backoff) = (None, ReconnectBackoff::new());
+        loop {
+            pending = pending.or(self.unwritten.lock().take());
+            match self.write_in(&self.session.backend().meta_writes).await {
+                // The next attempt itself waits for a connection.
+                Ok(Err(fault)) if fault.is_unanswered() => backoff = ReconnectBackoff::new(),
+                Ok(Err(_)) | Err(Error::Backend { .. }) => pending = None,
+                Ok(Ok(())) | Err(_) => return,
             }
+            // Newer metadata is tried at once.
+            let _ = timeout(backoff.next_delay(), self.is_changed.notified()).await;
         }
     }
 }

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use headcount_cluster::platform::executor::with_runtime;
 use headcount_redis::{RedisPresence, SeatRequest};
-use tokio::runtime::Handle;
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 
@@ -18,22 +16,20 @@ const BYTES_PER_SCRIPT: usize = 256 * 1024;
 
 pub(crate) struct RedisAdmission {
     presence: RedisPresence,
-    /// The runtime of the node's connections. That of a caller may block or stop.
-    runtime: Handle,
     queues: Queues,
 }
 
 impl RedisAdmission {
-    pub(crate) async fn new(presence: RedisPresence) -> Self {
+    pub(crate) fn new(presence: RedisPresence) -> Self {
         Self {
             presence,
-            runtime: with_runtime(async { Handle::current() }).await,
             queues: Queues::default(),
         }
     }
 
     pub(super) async fn admit(self: &Arc<Self>, roster: &str, request: Request) -> Decision {
-        let start_task = |queue| drop(self.runtime.spawn(Arc::clone(self).serve(queue)));
+        let runtime = self.presence.runtime();
+        let start_task = |queue| drop(runtime.spawn(Arc::clone(self).serve(queue)));
         self.queues.wait(roster, request, start_task).await
     }
 

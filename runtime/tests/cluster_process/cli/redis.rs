@@ -272,7 +272,9 @@ async fn ephemeral_entries_and_subscriptions_are_restored_after_redis_restarts()
     a.eventually_shows("SMEMBERS lobby", &["\"alice\"", "\"bob\""]);
     assert_eq!(b.message(), "gap chat unknown");
     assert_eq!(a.ask("PUBLISH chat again"), ["(integer) 1"]);
-    assert_eq!(b.message(), "message chat \"again\"");
+    // Each node that has restored its entries causes another gap.
+    let message = std::iter::repeat_with(|| b.message()).find(|it| it != "gap chat unknown");
+    assert_eq!(message.unwrap(), "message chat \"again\"");
     a.eventually("MEMBERS", "both are up", |lines| {
         (state_of(lines, "a"), state_of(lines, "b")) == (Some("up"), Some("up"))
     });

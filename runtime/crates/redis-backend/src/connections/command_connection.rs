@@ -212,6 +212,11 @@ impl RedisLink {
         }
     }
 
+    /// When Redis last replied to a command.
+    pub(crate) fn last_reply(&self) -> Instant {
+        *self.last_reply.lock()
+    }
+
     pub(crate) fn is_up(&self) -> bool {
         matches!(*self.state.borrow(), LinkState::Up { .. })
     }

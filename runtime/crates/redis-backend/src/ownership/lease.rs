@@ -15,8 +15,9 @@
 //! lease under a new origin and restores its entries. Entries that others removed or overwrote in
 //! the meantime are not restored. Work that takes many script calls, such as a large sweep or
 //! restore, pauses whenever a heartbeat is due.
+//!
+//! A Redis that is full refuses only the restore, so leases and removals continue and can free it.
 
-use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -27,22 +28,20 @@ use redis::Value;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::ended_sessions::{EndedSessions, REMOVAL_BUDGET};
 use super::owned_cache::{OwnedCache, session_suffix};
-use crate::backend::{Backend, LeaseCheck};
+use crate::backend::{Backend, LeaseCheck, LeaseRequest};
 use crate::connections::reply;
 use crate::error::{RedisFault, backend_error};
+use crate::topics::pubsub::FAILOVER_TOPIC;
 
-// A script blocks Redis, so each of these three is sized to take it at most about 10 ms.
+// A script blocks Redis, so each of these is sized to take it at most about 10 ms.
 
 /// How many entries one script audits.
 const ENTRIES_PER_AUDIT: usize = 500;
 
 /// How many entries one script restores.
 const ENTRIES_PER_RESTORE: usize = 125;
-
-/// How much one script removes, in the units of `drop_owners` in `ownership.lua`: two for a tracked
-/// player.
-const REMOVAL_BUDGET: usize = 300;
 
 /// The timeout for leaving, as a multiple of the command timeout.
 const LEAVE_TIMEOUT_FACTOR: u32 = 5;
@@ -52,6 +51,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The value that an audit returns for a lost entry, in place of its key's expiry time.
 const AUDIT_LOST: i64 = -2;
+
+type Requests = mpsc::UnboundedReceiver<LeaseRequest>;
 
 /// Whether this node holds its lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,8 +88,9 @@ pub(crate) struct LeaseManager {
     healthy_since: Option<Instant>,
     /// Whether the current renewal failure has been logged.
     is_failure_logged: bool,
-    /// Ended sessions whose entries may not have been removed yet.
-    ended_sessions: BTreeSet<u32>,
+    /// Whether entries were restored since subscribers last got a gap for that.
+    is_gap_due: bool,
+    ended_sessions: EndedSessions,
 }
 
 /// The reply to a heartbeat.
@@ -113,7 +115,8 @@ impl LeaseManager {
             renewed: None,
             healthy_since: None,
             is_failure_logged: false,
-            ended_sessions: BTreeSet::new(),
+            is_gap_due: false,
+            ended_sessions: EndedSessions::default(),
         }
     }
 
@@ -148,11 +151,8 @@ impl LeaseManager {
         }
         backend.owned_cache.lock().switch_origin(&manager.origin);
         // Renew once, because nothing may be written before the server's epoch is known.
-        let next = Instant::now() + manager.heartbeat_interval();
-        manager
-            .renew(backend, next)
-            .await
-            .map_err(|fault| backend.error(fault))?;
+        (manager.renew(backend).await).map_err(|fault| backend.error(fault))?;
+        manager.mark_held(backend);
         Ok(manager)
     }
 
@@ -175,87 +175,98 @@ impl LeaseManager {
     }
 
     /// Maintains the lease until the backend is dropped.
-    pub(crate) async fn run(
-        mut self,
-        backend: Weak<Backend>,
-        mut ended: mpsc::UnboundedReceiver<u32>,
-    ) {
+    pub(crate) async fn run(mut self, backend: Weak<Backend>, mut requests: Requests) {
         loop {
             let started_at = Instant::now();
-            let (delay, reconnected) = {
+            let (is_held, reconnected) = {
                 let Some(backend) = backend.upgrade() else {
                     return;
                 };
                 // If maintenance uses up the whole interval, nothing else reads the channel.
-                self.take_ended(&backend, None, &mut ended);
-                let delay = if self.heartbeat(&backend, started_at).await {
-                    self.heartbeat_interval()
-                } else {
-                    self.heartbeat_interval().min(RETRY_DELAY)
-                };
+                self.take_requests(&backend, None, &mut requests);
                 (
-                    delay,
+                    self.heartbeat(&backend, started_at).await,
                     backend.link.wait_for_reconnect(self.tried_generation),
                 )
             };
-            if !self
-                .wait_for_next(&backend, started_at + delay, reconnected, &mut ended)
-                .await
-            {
+            let delay = if is_held {
+                self.heartbeat_interval()
+            } else {
+                self.heartbeat_interval().min(RETRY_DELAY)
+            };
+            let until = started_at + delay;
+            if !(self.remove_entries(&backend, until, reconnected, &mut requests)).await {
                 return;
             }
         }
     }
 
-    /// Waits until the next heartbeat is due or requested, removing the entries of sessions that
-    /// end in the meantime. Returns false if the backend has been dropped.
-    async fn wait_for_next(
+    /// Removes the entries of ended sessions and failed nodes until the next heartbeat is due or
+    /// requested. Their scripts alternate, because calls wait for the former. Returns false if the
+    /// backend has been dropped.
+    async fn remove_entries(
         &mut self,
         backend: &Weak<Backend>,
         until: Instant,
         reconnected: impl Future<Output = ()>,
-        ended: &mut mpsc::UnboundedReceiver<u32>,
+        requests: &mut Requests,
     ) -> bool {
         tokio::pin!(reconnected);
-        // A continuous stream of ending sessions must not delay the heartbeat.
-        while Instant::now() < until {
-            tokio::select! {
+        let mut is_sweeping = true;
+        let mut has_work = true;
+        loop {
+            let first = tokio::select! {
                 biased;
                 // A new connection may lead to a different Redis server.
                 () = &mut reconnected => return true,
+                Some(request) = requests.recv() => Some(request),
+                () = std::future::ready(()), if has_work => None,
                 () = executor::sleep_until(until) => return true,
-                first = ended.recv() => {
-                    // The backend owns the sender.
-                    let Some(backend) = first.and(backend.upgrade()) else { return false };
-                    if self.take_ended(&backend, first, ended) {
-                        return true;
-                    }
-                    if let Err(fault) = self.release_sessions(&backend, until).await {
-                        tracing::debug!(?fault, "removing the entries of ended sessions is deferred to the next \
-                            heartbeat");
-                    }
+            };
+            let Some(backend) = backend.upgrade() else {
+                return false;
+            };
+            if self.take_requests(&backend, first, requests) {
+                return true;
+            }
+            let removed = async {
+                (self.ended_sessions.release_batch(&backend, &self.origin)).await?;
+                is_sweeping = is_sweeping && self.sweep_batch(&backend).await?;
+                Ok::<_, RedisFault>(())
+            };
+            match removed.await {
+                Ok(()) => has_work = is_sweeping || !self.ended_sessions.is_empty(),
+                // This has taken a timeout, or there will be a new connection.
+                Err(fault) if fault.is_unanswered() => return true,
+                Err(fault) => {
+                    tracing::debug!(?fault, "removing entries is deferred to the next heartbeat");
+                    self.ended_sessions.handle_fault(&fault);
+                    has_work = false;
                 }
             }
+            // Only now, so that slow heartbeats cannot prevent all removals.
+            if Instant::now() >= until {
+                return true;
+            }
         }
-        true
     }
 
     /// Takes all sessions that have ended so far, so that they share scripts and are never restored.
     /// Returns whether a heartbeat was requested.
-    fn take_ended(
+    fn take_requests(
         &mut self,
         backend: &Backend,
-        first: Option<u32>,
-        ended: &mut mpsc::UnboundedReceiver<u32>,
+        first: Option<LeaseRequest>,
+        requests: &mut Requests,
     ) -> bool {
-        let queued = (0..ended.len()).map_while(|_| ended.try_recv().ok());
+        let queued = (0..requests.len()).map_while(|_| requests.try_recv().ok());
         let mut is_heartbeat_requested = false;
-        for session in first.into_iter().chain(queued) {
-            if session == 0 {
-                is_heartbeat_requested = true;
-            } else {
-                backend.owned_cache.lock().forget_session(session);
-                self.ended_sessions.insert(session);
+        for request in first.into_iter().chain(queued) {
+            match request {
+                LeaseRequest::Heartbeat => is_heartbeat_requested = true,
+                LeaseRequest::EndSession(session, removal) => {
+                    self.ended_sessions.push(backend, session, removal);
+                }
             }
         }
         is_heartbeat_requested
@@ -265,30 +276,29 @@ impl LeaseManager {
         self.lease / 3
     }
 
-    /// Sends a heartbeat, then does maintenance until the next one is due. Returns whether the
-    /// lease is held.
+    /// Renews the lease, and brings Redis and the cache into agreement. Returns whether all owned
+    /// entries are stored under the lease; restoring them can take several heartbeats.
     async fn heartbeat(&mut self, backend: &Backend, started_at: Instant) -> bool {
         let next = started_at + self.heartbeat_interval();
-        let renewed = self.renew(backend, next).await;
-        self.log_renewal(backend, renewed.as_ref().err());
-        match renewed {
+        let restored = match self.renew(backend).await {
+            Ok(()) => self.restore_entries(backend, next).await,
+            Err(fault) => Err(fault),
+        };
+        self.log_renewal(backend, restored.as_ref().err());
+        match restored {
             Ok(true) => {}
             Ok(false) => return false,
+            // The lease was renewed, and sweeping can make room.
+            Err(fault) if fault.has_code("OOM") => return false,
             Err(_) => {
                 self.healthy_since = None;
                 return false;
             }
         }
-        let done = async {
-            self.audit(backend).await?;
-            self.release_sessions(backend, next).await?;
-            self.sweep(backend, next).await
-        };
-        if let Err(fault) = done.await {
-            tracing::debug!(
-                ?fault,
-                "removing orphaned entries is deferred to the next heartbeat"
-            );
+        self.mark_held(backend);
+        self.announce_restore(backend).await;
+        if let Err(fault) = self.audit(backend).await {
+            tracing::debug!(?fault, "the audit is deferred to the next heartbeat");
         }
         true
     }
@@ -311,9 +321,8 @@ impl LeaseManager {
         }
     }
 
-    /// Renews the lease or acquires a new one. Returns whether all owned entries are stored under
-    /// it; restoring them can take several heartbeats.
-    async fn renew(&mut self, backend: &Backend, next: Instant) -> Result<bool, RedisFault> {
+    /// Renews the lease or acquires a new one.
+    async fn renew(&mut self, backend: &Backend) -> Result<(), RedisFault> {
         let started_at = Instant::now();
         let connection = backend
             .link
@@ -364,9 +373,11 @@ impl LeaseManager {
         if !renewal.is_alive {
             self.reacquire(backend, is_new_epoch).await?;
         }
-        if !self.restore_entries(backend, next).await? {
-            return Ok(false);
-        }
+        Ok(())
+    }
+
+    /// Lets owned writes proceed, once all entries are stored under the lease.
+    fn mark_held(&self, backend: &Backend) {
         let held = RedisLeaseState::Held {
             origin: self.origin.clone(),
         };
@@ -381,7 +392,18 @@ impl LeaseManager {
                 "this node has restored its ephemeral entries"
             );
         }
-        Ok(true)
+    }
+
+    /// Gives all subscribers a gap after a restore. What they have loaded may lack those entries, and
+    /// no message reports their return.
+    async fn announce_restore(&mut self, backend: &Backend) {
+        if self.is_gap_due {
+            let mut notice = redis::cmd("PUBLISH");
+            notice.arg(backend.prefixed(FAILOVER_TOPIC)).arg("");
+            let sent = backend.publishing_link().query(&notice).await;
+            // An ACL may refuse the channel.
+            self.is_gap_due = sent.is_err_and(|fault| !fault.has_code("NOPERM"));
+        }
     }
 
     /// Records whether this heartbeat was answered in time and Redis's clock advanced in step with
@@ -433,7 +455,11 @@ impl LeaseManager {
     }
 
     /// Restores stale entries in batches. Returns whether it finished.
-    async fn restore_entries(&self, backend: &Backend, next: Instant) -> Result<bool, RedisFault> {
+    async fn restore_entries(
+        &mut self,
+        backend: &Backend,
+        next: Instant,
+    ) -> Result<bool, RedisFault> {
         let mut after = None;
         loop {
             let (batch, origins) = {
@@ -465,6 +491,7 @@ impl LeaseManager {
                 call = call.arg(until.map(|at| at.to_string()).unwrap_or_default());
                 call = call.arg(item.expiry.map_or(0, |deadline| deadline.seq).to_string());
             }
+            self.is_gap_due = true;
             let refused = reply::value_pairs(backend.run(&call).await?)?;
             let mut cache = backend.owned_cache.lock();
             let mut conflicts = Vec::new();
@@ -522,51 +549,18 @@ impl LeaseManager {
         Ok(())
     }
 
-    /// Removes the entries of ended sessions.
-    async fn release_sessions(
-        &mut self,
-        backend: &Backend,
-        next: Instant,
-    ) -> Result<(), RedisFault> {
-        while !self.ended_sessions.is_empty() {
-            let batch = self.ended_sessions.iter().take(REMOVAL_BUDGET);
-            let batch: Vec<u32> = batch.copied().collect();
-            let mut call = backend
-                .meta_script(&backend.scripts.release)
-                .arg(REMOVAL_BUDGET.to_string());
-            for session in &batch {
-                call = call.arg(format!("{}{}", self.origin, session_suffix(*session)));
-            }
-            let finished = reply::count(backend.run(&call).await?)?;
-            for session in batch.into_iter().take(finished) {
-                self.ended_sessions.remove(&session);
-                backend.sessions.lock().release(session);
-            }
-            if Instant::now() >= next {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Removes the entries of failed nodes, if this node has been healthy long enough to judge
-    /// them.
-    async fn sweep(&self, backend: &Backend, next: Instant) -> Result<(), RedisFault> {
-        let Some((_, renewed_ms)) = self.renewed else {
-            return Ok(());
+    /// Removes some entries of failed nodes, if this node has been healthy long enough to judge
+    /// them. Returns whether more may remain.
+    async fn sweep_batch(&self, backend: &Backend) -> Result<bool, RedisFault> {
+        let is_healthy = (self.healthy_since).is_some_and(|since| since.elapsed() >= self.lease);
+        let Some((_, renewed_ms)) = self.renewed.filter(|_| is_healthy) else {
+            return Ok(false);
         };
-        if self
-            .healthy_since
-            .is_none_or(|since| since.elapsed() < self.lease)
-        {
-            return Ok(());
-        }
         let call = backend
             .meta_script(&backend.scripts.sweep)
             .arg(REMOVAL_BUDGET.to_string());
         let call = call.arg(&self.origin).arg(renewed_ms.to_string());
-        while reply::flag(backend.run(&call).await?)? && Instant::now() < next {}
-        Ok(())
+        reply::flag(backend.run(&call).await?)
     }
 
     fn lease_ms(&self) -> String {

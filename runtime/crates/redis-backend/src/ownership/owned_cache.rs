@@ -231,8 +231,8 @@ impl OwnedCache {
         }
     }
 
-    /// Forgets a session's entries.
-    pub(super) fn forget_session(&mut self, session: u32) {
+    /// Forgets a session's entries, and returns them.
+    pub(super) fn forget_session(&mut self, session: u32) -> Vec<EntryKey> {
         let first = (
             session,
             EntryKey {
@@ -244,9 +244,11 @@ impl OwnedCache {
             .by_session
             .range(first..)
             .take_while(|(owner, _)| *owner == session);
-        for (_, entry_key) in of_session.cloned().collect::<Vec<_>>() {
-            self.remove(&(entry_key, session));
+        let entry_keys: Vec<_> = of_session.map(|(_, entry_key)| entry_key.clone()).collect();
+        for entry_key in &entry_keys {
+            self.remove(&(entry_key.clone(), session));
         }
+        entry_keys
     }
 
     /// Forgets an entry that Redis reports as lost at `seq`. `lost` has the form `owner entry_key`.

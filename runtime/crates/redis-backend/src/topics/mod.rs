@@ -9,3 +9,16 @@ pub(crate) mod shared_reads;
 mod subscription_table;
 pub(crate) mod topic_mirror;
 pub(crate) mod transport;
+
+use bytes::Bytes;
+
+use self::prefix_mirror::PrefixMirror;
+use self::topic_mirror::TopicMirror;
+use crate::backend::Backend;
+
+/// Makes the local copies of a topic read a field that this node has changed. Redis' own
+/// notification may arrive only after the next query.
+pub(crate) fn invalidate_copies(backend: &Backend, hash_key: &[u8], field: &Bytes) {
+    TopicMirror::invalidate(backend, hash_key, field);
+    PrefixMirror::invalidate(backend, hash_key, field);
+}

@@ -40,7 +40,7 @@ use crate::connections::reply;
 use crate::error::RedisFault;
 
 /// A node publishes here when it has followed a failover. What it has published until then went to
-/// the old primary, so subscribers get a gap.
+/// the old primary, so subscribers get a gap. It does the same when it has restored its entries.
 pub(crate) const FAILOVER_TOPIC: &[u8] = b"\0headcount:failover:1";
 
 /// The prefix of the channels that notify watchers of presence topics.

@@ -7,7 +7,8 @@
 //! leases.
 //!
 //! Messages are lost if publishing fails or while the subscriber connection is down. Invariant: a
-//! node that may have missed a message is notified of a gap before it receives the next one.
+//! node that may have missed a message is notified of a gap before it receives the next one, and
+//! also if there is no next one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -31,8 +32,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::promptness::Promptness;
 use crate::backend::Backend;
-use crate::connections::command_connection::RedisLink;
+use crate::background_writes::Position;
+use crate::connections::command_connection::ReconnectBackoff;
 use crate::connections::reply;
+use crate::error::RedisFault;
 use crate::ownership::members::RedisMembers;
 
 use headcount_cluster::MemberState;
@@ -86,6 +89,8 @@ enum MessageKind {
 struct Outgoing {
     topic: Vec<u8>,
     payload: Vec<u8>,
+    /// It is published after the background writes before this position.
+    position: Position,
     /// Receives the number of subscribers that got the message.
     on_published: Option<oneshot::Sender<usize>>,
 }
@@ -111,8 +116,8 @@ struct DiscoveryState {
 #[derive(Debug, Default)]
 struct PublisherState {
     bytes: AtomicUsize,
-    /// Whether messages were lost since the last gap notification.
-    has_lost: AtomicBool,
+    /// Whether the queue ends with a gap, which then also covers further dropped messages.
+    ends_with_gap: AtomicBool,
 }
 
 /// One node's transport.
@@ -133,22 +138,13 @@ impl RedisTransport {
         let origin = Origin(crate::random());
         let (queue, queued) = mpsc::unbounded_channel();
         let outbox = Arc::<PublisherState>::default();
-        let link = Arc::clone(backend.publish_link.as_ref().unwrap_or(&backend.link));
-        let gap = Outgoing {
-            topic: backend.prefixed(BROADCAST_TOPIC),
-            payload: envelope::encode(&MessageHeader {
-                node: me.clone(),
-                origin,
-                kind: MessageKind::Gap,
-            }),
-            on_published: None,
-        };
-        let publishing = AbortOnDropHandle::new(executor::spawn(run_publisher(
-            link,
-            queued,
-            Arc::clone(&outbox),
-            gap,
-        )));
+        let gap = envelope::encode(&MessageHeader {
+            node: me.clone(),
+            origin,
+            kind: MessageKind::Gap,
+        });
+        let publisher = run_publisher(Arc::downgrade(backend), queued, Arc::clone(&outbox), gap);
+        let publishing = AbortOnDropHandle::new(executor::spawn(publisher));
         let transport = Arc::new(Self {
             me: me.clone(),
             origin,
@@ -308,6 +304,33 @@ impl RedisTransport {
         parts: &[&[u8]],
         on_published: Option<oneshot::Sender<usize>>,
     ) -> bool {
+        let message = self.outgoing(topic, kind, parts, on_published);
+        let queued_bytes = self.outbox.bytes.load(Ordering::Acquire);
+        // An empty queue accepts a message of any length.
+        let fits = queued_bytes == 0
+            || queued_bytes + message.payload.len() <= self.backend.limits.peer_queue_bytes;
+        let had_gap = self.outbox.ends_with_gap.swap(!fits, Ordering::AcqRel);
+        if !fits && !had_gap {
+            self.enqueue(self.outgoing(BROADCAST_TOPIC, MessageKind::Gap, &[], None));
+        }
+        fits && self.enqueue(message)
+    }
+
+    fn outgoing(
+        &self,
+        topic: &[u8],
+        kind: MessageKind,
+        parts: &[&[u8]],
+        on_published: Option<oneshot::Sender<usize>>,
+    ) -> Outgoing {
+        let position = match kind {
+            MessageKind::Data { .. } | MessageKind::Gap => {
+                self.backend.background_writes.position()
+            }
+            MessageKind::Announce { .. }
+            | MessageKind::AnnounceReply { .. }
+            | MessageKind::Leave => Position::default(),
+        };
         let mut payload = envelope::encode(&MessageHeader {
             node: self.me.clone(),
             origin: self.origin,
@@ -316,21 +339,17 @@ impl RedisTransport {
         for part in parts {
             payload.extend_from_slice(part);
         }
-        let bytes = payload.len();
-        // An empty queue accepts a message of any length.
-        let queued_bytes = self.outbox.bytes.fetch_add(bytes, Ordering::AcqRel);
-        if queued_bytes > 0 && queued_bytes + bytes > self.backend.limits.peer_queue_bytes {
-            self.outbox.bytes.fetch_sub(bytes, Ordering::AcqRel);
-            self.outbox.has_lost.store(true, Ordering::Release);
-            return false;
+        Outgoing {
+            topic: self.backend.prefixed(topic),
+            payload,
+            position,
+            on_published,
         }
-        self.queue
-            .send(Outgoing {
-                topic: self.backend.prefixed(topic),
-                payload,
-                on_published,
-            })
-            .is_ok()
+    }
+
+    fn enqueue(&self, message: Outgoing) -> bool {
+        (self.outbox.bytes).fetch_add(message.payload.len(), Ordering::AcqRel);
+        self.queue.send(message).is_ok()
     }
 
     /// Handles a received message, or a gap if `message` is `None`.
@@ -612,49 +631,74 @@ fn node_topic(origin: Origin) -> Vec<u8> {
     format!("\0headcount:to:{:016x}", origin.0).into_bytes()
 }
 
-/// Publishes queued messages in order.
+/// Publishes queued messages in order. After a failure, it publishes `gap` until that succeeds.
 async fn run_publisher(
-    link: Arc<RedisLink>,
+    backend: Weak<Backend>,
     mut queued: mpsc::UnboundedReceiver<Outgoing>,
     outbox: Arc<PublisherState>,
-    gap: Outgoing,
+    gap: Vec<u8>,
 ) {
-    let mut batch = Vec::new();
-    while queued.recv_many(&mut batch, MAX_PUBLISH_BATCH).await > 0 {
-        let mut commands = redis::pipe();
-        let sends_gap = outbox.has_lost.swap(false, Ordering::AcqRel);
-        for outgoing in sends_gap.then_some(&gap).into_iter().chain(&batch) {
-            commands
-                .cmd("PUBLISH")
-                .arg(&outgoing.topic)
-                .arg(&outgoing.payload);
+    // The backoff of the gap's attempts, while one is due.
+    let mut gap_retries: Option<ReconnectBackoff> = None;
+    loop {
+        let mut batch = Vec::new();
+        let receiving = queued.recv_many(&mut batch, MAX_PUBLISH_BATCH);
+        let received = match &mut gap_retries {
+            Some(backoff) => timeout(backoff.next_delay(), receiving).await.ok(),
+            None => Some(receiving.await),
+        };
+        let Some(backend) = backend.upgrade().filter(|_| received != Some(0)) else {
+            return;
+        };
+        outbox.ends_with_gap.store(false, Ordering::Release);
+        let (messages, bytes) = (batch.len(), batch.iter().map(|it| it.payload.len()).sum());
+        if gap_retries.is_some() && backend.check_open().is_ok() {
+            let gap = Outgoing {
+                topic: backend.prefixed(BROADCAST_TOPIC),
+                payload: gap.clone(),
+                position: backend.background_writes.position(),
+                on_published: None,
+            };
+            batch.insert(0, gap);
         }
-        let published = link.query_pipeline(&commands).await;
-        outbox.bytes.fetch_sub(
-            batch.iter().map(|outgoing| outgoing.payload.len()).sum(),
-            Ordering::AcqRel,
-        );
+        let published = publish(&backend, batch).await;
+        outbox.bytes.fetch_sub(bytes, Ordering::AcqRel);
         match published {
-            Ok(counts) => {
-                for (outgoing, count) in batch
-                    .drain(..)
-                    .zip(counts.into_iter().skip(usize::from(sends_gap)))
-                {
-                    if let Some(on_published) = outgoing.on_published {
-                        // The sender may have stopped waiting.
-                        let _ = on_published.send(reply::count(count).unwrap_or_default());
-                    }
-                }
-            }
+            Ok(()) => gap_retries = None,
+            // An ACL that refuses the channel would do so for ever.
+            Err(fault) if messages == 0 && fault.has_code("NOPERM") => gap_retries = None,
+            Err(_) if messages == 0 => {}
             Err(fault) => {
                 tracing::warn!(
-                    messages = batch.len(),
+                    messages,
                     ?fault,
                     "messages to other nodes were lost; those nodes will be notified of a gap"
                 );
-                outbox.has_lost.store(true, Ordering::Release);
-                batch.clear();
+                gap_retries = Some(ReconnectBackoff::new());
             }
         }
     }
+}
+
+/// Publishes messages in one pipeline.
+async fn publish(backend: &Backend, batch: Vec<Outgoing>) -> Result<(), RedisFault> {
+    let Some(position) = batch.iter().map(|outgoing| outgoing.position).max() else {
+        return Ok(());
+    };
+    backend.await_background_writes(position).await?;
+    let mut commands = redis::pipe();
+    for outgoing in &batch {
+        commands
+            .cmd("PUBLISH")
+            .arg(&outgoing.topic)
+            .arg(&outgoing.payload);
+    }
+    let counts = backend.publishing_link().query_pipeline(&commands).await?;
+    for (outgoing, count) in batch.into_iter().zip(counts) {
+        if let Some(on_published) = outgoing.on_published {
+            // The sender may have stopped waiting.
+            let _ = on_published.send(reply::count(count).unwrap_or_default());
+        }
+    }
+    Ok(())
 }

@@ -93,7 +93,8 @@ pub use self::socket::{Packet, Socket, SocketEvent};
 ///   Redis.
 /// - Operations apply in their order of arrival. They go to every node, but wait for an overdue one
 ///   only if Redis lists a selected socket on it.
-/// - A dropped socket stops receiving at once, but stays listed for a few milliseconds.
+/// - A dropped socket stops receiving at once. This node's later calls wait until Redis has removed
+///   it, but other nodes list it until then.
 /// - A crashed node's sockets stay listed, and [`server_count`](Self::server_count) includes it,
 ///   until its lease has expired.
 /// - Do not name a room after another socket's id, because they would share one key in Redis.

@@ -9,8 +9,6 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-#[cfg(feature = "redis")]
-use headcount_cluster::platform::executor;
 use headcount_presence::{ClusterPresence, Error};
 #[cfg(feature = "redis")]
 use tokio::sync::mpsc;
@@ -25,7 +23,23 @@ use headcount_redis::RedisPresence;
 pub(super) enum SocketSession {
     Cluster(ClusterPresence),
     #[cfg(feature = "redis")]
-    Redis(mpsc::UnboundedSender<(SocketChange, ResultSender)>),
+    Redis(Arc<RedisWriter>),
+}
+
+/// The queue of a socket's task.
+#[cfg(feature = "redis")]
+#[derive(Debug)]
+pub(super) struct RedisWriter {
+    session: RedisPresence,
+    changes: mpsc::UnboundedSender<(SocketChange, ResultSender)>,
+}
+
+#[cfg(feature = "redis")]
+impl Drop for RedisWriter {
+    fn drop(&mut self) {
+        // The node's later calls must not overtake the task.
+        self.session.begin_ending();
+    }
 }
 
 /// Reports the result of a write.
@@ -56,7 +70,11 @@ impl SocketSession {
         id: Arc<str>,
     ) -> Self {
         let (changes, mut queued) = mpsc::unbounded_channel::<(SocketChange, ResultSender)>();
-        executor::spawn(async move {
+        let writer = Arc::new(RedisWriter {
+            session: session.clone(),
+            changes,
+        });
+        writer.session.runtime().spawn(async move {
             while let Some((change, outcome)) = queued.recv().await {
                 if let Err(Err(error)) = outcome.send(keys.write(&session, &id, &change).await) {
                     tracing::warn!(socket = %id, "a change that another node made to a socket could not be written: \
@@ -64,7 +82,7 @@ impl SocketSession {
                 }
             }
         });
-        Self::Redis(changes)
+        Self::Redis(writer)
     }
 
     /// Writes a change.
@@ -84,10 +102,10 @@ impl SocketSession {
                 Ok(SocketWrite(None))
             }
             #[cfg(feature = "redis")]
-            Self::Redis(changes) => {
+            Self::Redis(writer) => {
                 let (outcome, written) = oneshot::channel();
                 // If the task is gone, the receiver reports the error.
-                let _ = changes.send((change, outcome));
+                let _ = writer.changes.send((change, outcome));
                 Ok(SocketWrite(Some(written)))
             }
         }
