@@ -20,6 +20,7 @@ mod full_redis;
 mod gaps;
 mod import;
 mod interop;
+mod large_rosters;
 mod node;
 mod ownership;
 mod pops;

@@ -202,7 +202,7 @@ async fn concurrent_counts_share_a_read_that_begins_after_their_calls() {
         let reader = connect_with_long_lease(options.host("127.0.0.1", proxy.port)).await;
         let _alice = writer.track("room", "alice", "").await.unwrap();
         assert_eq!(reader.presence_count("room").await.unwrap().players, 1);
-        let reads = async || server.call_count("hkeys").await + server.call_count("hgetall").await;
+        let reads = async || server.call_count("hscan").await;
         let before = reads().await;
 
         proxy.hold_at("presence:room");

@@ -17,7 +17,7 @@ async fn a_hundred_reads_and_followers_load_a_roster_once() {
     let node = start("a", server.options()).await;
     let online = node.roster::<u32>("online");
     assert_eq!(online.count().await, Ok(0));
-    let loads = server.call_count("hgetall").await;
+    let loads = server.call_count("hscan").await;
     let mut players = Vec::new();
     for player in 0..100 {
         let name = player.to_string();
@@ -26,8 +26,7 @@ async fn a_hundred_reads_and_followers_load_a_roster_once() {
         let mut follower = online.follow([name]).await.unwrap();
         assert_eq!(follower.recv().await.unwrap().count, 1);
     }
-    // A heartbeat reads one hash too.
-    assert!(server.call_count("hgetall").await < loads + 5);
+    assert_eq!(server.call_count("hscan").await, loads);
 }
 
 #[macro_harness::needs_redis]

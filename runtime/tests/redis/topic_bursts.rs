@@ -210,10 +210,10 @@ async fn a_watcher_follows_thousands_of_leaves_without_reloading_the_topic() {
         let mut room = Room(diffs, BTreeSet::new());
         room.until_it_shows(&players).await;
 
-        let loads = server.call_count("hgetall").await;
+        let loads = server.call_count("hscan").await;
         presence.hdel(KEY, &fields[500..]).await.unwrap();
         room.until_it_shows(&players[..500]).await;
-        assert_eq!(server.call_count("hgetall").await, loads);
+        assert_eq!(server.call_count("hscan").await, loads);
         assert_eq!(server.call_count("hmget").await > 0, hmget == "+hmget");
     }
 }

@@ -222,8 +222,7 @@ impl Backend {
         keys: &[&[u8]],
         needed: Type,
     ) -> Error {
-        let is_wrong_type = matches!(&fault, RedisFault::Rejected { code, detail } if code == "WRONGTYPE" || detail.contains("WRONGTYPE"));
-        if !is_wrong_type {
+        if !fault.is_wrong_type() {
             return self.error(fault);
         }
         let wanted = needed.to_string();

@@ -56,6 +56,11 @@ impl RedisFault {
         matches!(self, Self::Rejected { code, .. } if code == expected)
     }
 
+    /// Whether a key has another type. A script reports that inside its own error.
+    pub(super) fn is_wrong_type(&self) -> bool {
+        matches!(self, Self::Rejected { code, detail } if code == "WRONGTYPE" || detail.contains("WRONGTYPE"))
+    }
+
     /// Whether the error came from a read-only replica.
     pub(super) fn is_read_only(&self) -> bool {
         self.has_code("READONLY")

@@ -47,7 +47,7 @@ macro_rules! scripts {
 
 scripts!(
     sadd, remove, hset, set, exchange, count, del, acquire, renew, sweep, release, leave, reassert,
-    audit, expire, members, admit
+    audit, expire, members, admit, page
 );
 
 /// A script and its SHA-1 hash.

@@ -1,11 +1,12 @@
-//! Pipelined reads of the hashes of presence topics, in chunks that let other commands pass.
+//! Reads of the hashes of presence topics, in pages that let other commands pass.
 //!
 //! An ACL may lack the cheapest command for a read. The read then uses a more expensive one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 use redis::{Pipeline, Value};
 
 use super::pubsub::escape_glob;
@@ -19,8 +20,17 @@ type Result<T> = std::result::Result<T, RedisFault>;
 /// The most keys or fields that one pipeline names.
 const CHUNK_LEN: usize = 1_000;
 
-/// A batch of hashes ends when it has this many fields.
-const BATCH_FIELDS: usize = 10_000;
+/// How many values are read before their size is known.
+const FIRST_CHUNK_LEN: usize = 64;
+
+/// The approximate size of a reply. It takes Redis a few milliseconds, and 100 Mbit/s 20 ms.
+const PAGE_BYTES: usize = 256 * 1024;
+
+/// The most field names that one batch of hashes has. A larger hash is read in pages.
+const BATCH_FIELDS: usize = 5_000;
+
+/// The cursor that begins and ends a scan.
+const START: Bytes = Bytes::from_static(b"0");
 
 /// How many keys one `SCAN` visits, which takes Redis a millisecond or two.
 const SCAN_COUNT: usize = 2_000;
@@ -34,7 +44,6 @@ pub(super) struct DeniedCommands {
 
 /// The keys of all hashes with a prefix. This walks the whole database.
 pub(super) async fn scan(backend: &Backend, key_prefix: &[u8]) -> Result<BTreeSet<Bytes>> {
-    const START: Bytes = Bytes::from_static(b"0");
     let pattern = [&escape_glob(&backend.prefixed(key_prefix))[..], b"*"].concat();
     let (mut keys, mut cursor) = (BTreeSet::new(), START);
     let mut generation = backend.link.generation();
@@ -75,48 +84,105 @@ pub(super) async fn lengths<'a>(
     Ok(lengths)
 }
 
-/// Divides keys by their lengths into batches for [`field_names`].
-pub(super) fn batches<'a>(lengths: &[(&'a Bytes, usize)]) -> Vec<Vec<&'a Bytes>> {
-    let (mut batches, mut fields) = (Vec::<Vec<_>>::new(), 0_usize);
-    for &(key, length) in lengths {
+/// All fields of a hash, with empty values unless `needs_values`. Only a hash that fits into a page
+/// is read atomically. Of a larger one, a field that is added or removed meanwhile may be missing.
+pub(super) async fn fields(
+    backend: &Backend,
+    key: &[u8],
+    needs_values: bool,
+) -> Result<BTreeMap<Bytes, Bytes>> {
+    let (mut fields, mut cursor) = (BTreeMap::new(), START);
+    let mut generation = backend.link.generation();
+    loop {
+        let call = backend.key_script(&backend.scripts.page, "", key);
+        let call = call.arg(&cursor).arg(PAGE_BYTES.to_string());
+        let call = call.arg(if needs_values { "1" } else { "0" });
+        let Some((next, page)) = reply::value_pairs(backend.run(&call).await?)?.pop() else {
+            return Err(RedisFault::UnexpectedReply("HSCAN has no cursor".into()));
+        };
+        let previous = std::mem::replace(&mut generation, backend.link.generation());
+        if previous != generation && cursor != START {
+            // A new connection may lead to another server, where the cursor means nothing.
+            (fields, cursor) = (BTreeMap::new(), START);
+            continue;
+        }
+        fields.extend(reply::pairs(page)?);
+        cursor = reply::bulk(next)?.unwrap_or(START);
+        if cursor == START {
+            return Ok(fields);
+        }
+    }
+}
+
+/// Hashes whose field names are read together.
+pub(super) struct Batch<'a> {
+    pub(super) keys: Vec<&'a Bytes>,
+    fields: usize,
+}
+
+/// Divides keys by their lengths into batches.
+pub(super) fn batches<'a>(lengths: &[(&'a Bytes, usize)]) -> Vec<Batch<'a>> {
+    let mut batches = Vec::<Batch<'_>>::new();
+    for &(key, fields) in lengths {
         match batches.last_mut() {
-            Some(batch) if batch.len() < CHUNK_LEN && fields < BATCH_FIELDS => {
-                batch.push(key);
-                fields = fields.saturating_add(length);
+            Some(batch)
+                if batch.keys.len() < CHUNK_LEN && batch.fields + fields <= BATCH_FIELDS =>
+            {
+                batch.keys.push(key);
+                batch.fields += fields;
             }
-            Some(_) | None => {
-                batches.push(vec![key]);
-                fields = length;
-            }
+            Some(_) | None => batches.push(Batch {
+                keys: vec![key],
+                fields,
+            }),
         }
     }
     batches
 }
 
-/// The fields of each key, or `None` if it has another type.
-pub(super) async fn field_names(
-    backend: &Backend,
-    keys: &[&Bytes],
-) -> Result<Vec<Option<Vec<Bytes>>>> {
-    let read = |command, step| async move {
-        let names = |reply| Ok(reply::bulks(reply)?.into_iter().step_by(step).collect());
-        let replies = query_each(backend, command, keys).await?.into_iter();
-        replies.map(|it| it.map(names).transpose()).collect()
+/// The fields of each key. One of another type has none.
+pub(super) async fn field_names(backend: &Backend, batch: &Batch<'_>) -> Result<Vec<Vec<Bytes>>> {
+    let in_pages = try_join_all(batch.keys.iter().map(|key| paged_names(backend, key)));
+    if batch.fields > BATCH_FIELDS {
+        return in_pages.await;
+    }
+    let at_once = async {
+        let replies = query_each(backend, "HKEYS", &batch.keys).await?.into_iter();
+        (replies.map(|it| it.map_or(Ok(Vec::new()), reply::bulks))).collect()
     };
-    let is_denied = &backend.mirrors.denied.hkeys;
-    with_fallback(is_denied, read("HKEYS", 1), read("HGETALL", 2)).await
+    with_fallback(&backend.mirrors.denied.hkeys, at_once, in_pages).await
+}
+
+async fn paged_names(backend: &Backend, key: &[u8]) -> Result<Vec<Bytes>> {
+    match fields(backend, key, false).await {
+        Err(fault) if fault.is_wrong_type() => Ok(Vec::new()),
+        result => Ok(result?.into_keys().collect()),
+    }
 }
 
 /// The values of fields, each given after its key. Fields of the same key should be adjacent.
 pub(super) async fn values(
     backend: &Backend,
-    entries: &[(&Bytes, &Bytes)],
+    mut entries: &[(&Bytes, &Bytes)],
 ) -> Result<Vec<Option<Bytes>>> {
-    let mut values = Vec::with_capacity(entries.len());
-    for chunk in entries.chunks(CHUNK_LEN) {
+    let (mut values, mut chunk_len) = (Vec::with_capacity(entries.len()), FIRST_CHUNK_LEN);
+    while !entries.is_empty() {
+        let chunk;
+        (chunk, entries) = entries.split_at(chunk_len.min(entries.len()));
         let is_denied = &backend.mirrors.denied.hmget;
-        let read = with_fallback(is_denied, hmget(backend, chunk), hget(backend, chunk));
-        values.extend(read.await?);
+        let read = with_fallback(is_denied, hmget(backend, chunk), hget(backend, chunk)).await?;
+        let found = read.iter().flatten();
+        // Removed fields say nothing about the size of the others.
+        chunk_len = match found
+            .clone()
+            .map(Bytes::len)
+            .sum::<usize>()
+            .checked_div(found.count())
+        {
+            Some(average_bytes) => (PAGE_BYTES / average_bytes.max(1)).clamp(1, CHUNK_LEN),
+            None => (chunk_len * 2).min(CHUNK_LEN),
+        };
+        values.extend(read);
     }
     Ok(values)
 }

@@ -335,8 +335,8 @@ impl PrefixTask {
         let lengths = hash_reads::lengths(backend, keys).await.map_err(error)?;
         for batch in hash_reads::batches(&lengths) {
             let stored = hash_reads::field_names(backend, &batch).await;
-            for (key, stored) in batch.into_iter().zip(stored.map_err(error)?) {
-                let mut added: BTreeSet<_> = stored.into_iter().flatten().collect();
+            for (key, stored) in batch.keys.into_iter().zip(stored.map_err(error)?) {
+                let mut added: BTreeSet<_> = stored.into_iter().collect();
                 let mut removed = self.copy.hgetall(key).await?;
                 removed.retain(|(field, _)| !added.remove(field));
                 for field in &added {

@@ -16,7 +16,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::hash_reads;
 use crate::backend::Backend;
-use crate::connections::reply;
 use crate::error::backend_error;
 
 /// The queues of the tasks that are reading.
@@ -78,18 +77,10 @@ impl TopicRead {
     }
 
     async fn read(&self, backend: &Backend) -> Result<Presences> {
-        let error = |fault| backend.error(fault);
-        if !self.needs_meta {
-            let names = hash_reads::field_names(backend, &[&self.hash_key]).await;
-            // For a key of another type, the command below gives the error.
-            if let Some(Some(names)) = names.map_err(error)?.pop() {
-                let fields: Vec<_> = names.into_iter().map(|it| (it, Bytes::new())).collect();
-                return Ok(presences_from_fields(&fields));
-            }
+        let key = &self.hash_key[..];
+        match hash_reads::fields(backend, key, self.needs_meta).await {
+            Ok(fields) => Ok(presences_from_fields(&Vec::from_iter(fields))),
+            Err(fault) => Err(backend.typed_error(fault, &[key], Type::Hash).await),
         }
-        let mut command = redis::cmd("HGETALL");
-        command.arg(backend.prefixed(&self.hash_key));
-        let stored = (backend.query_typed(&command, &[&self.hash_key], Type::Hash)).await?;
-        Ok(presences_from_fields(&reply::pairs(stored).map_err(error)?))
     }
 }

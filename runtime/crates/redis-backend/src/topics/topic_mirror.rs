@@ -2,8 +2,8 @@
 //!
 //! The scripts publish the name of each field that they change in a topic. One task for each watched
 //! topic reads those fields into a `LocalPresence`, whose ordinary diff streams serve the callers. It
-//! reloads the topic after a gap. It also compares the lengths once a lease period, because nodes
-//! before 0.1.6 sweep without publishing, and so does `FLUSHALL`.
+//! reloads the topic after a gap, in pages. It also compares the lengths once a lease period, because
+//! nodes before 0.1.6 sweep without publishing, and so does `FLUSHALL`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -36,12 +36,16 @@ use super::shared_reads::SharedReads;
 use crate::backend::Backend;
 use crate::connections::command_connection::ReconnectBackoff;
 use crate::connections::reply;
+use crate::error::RedisFault;
 
 /// How long a mirror without streams is kept after a read, so that the next one need not load it.
 pub(super) const IDLE_LIFETIME: Duration = Duration::from_secs(30);
 
 /// If the changed fields outnumber the copied ones by this many, the whole topic is read instead.
 const MAX_EXCESS_CHANGES: usize = 1_000;
+
+/// The same during a read, when the copy may still be empty.
+const MAX_EXCESS_CHANGES_WHILE_READING: usize = 100_000;
 
 /// A backend's copies of presence topics, and the state of its reads.
 #[derive(Debug, Default)]
@@ -198,14 +202,17 @@ async fn await_subscribed(backend: &Backend, hash_key: &[u8]) -> Result<()> {
     backend.await_subscribed(subscribed).await
 }
 
-/// The copies must take whatever a node with other limits has written.
+/// The copies must take whatever a node with other limits has written, so the memory limit refuses
+/// only followers.
 pub(super) fn new_copies(backend_limits: &Limits) -> LocalPresence {
     let mut limits = Limits::default();
     limits.max_watches = backend_limits.max_watches;
     limits.max_key_bytes = usize::MAX;
     limits.max_value_bytes = MAX_CONFIGURABLE_VALUE_BYTES;
-    limits.max_memory_bytes = usize::MAX;
-    LocalPresence::with_limits(limits, Arc::new(SystemClock))
+    limits.max_memory_bytes = backend_limits.max_memory_bytes;
+    let copies = LocalPresence::with_limits(limits, Arc::new(SystemClock));
+    (copies.handle().shared()).write(|state, _| state.replica.ignore_memory_limit(true));
+    copies
 }
 
 struct MirrorTask {
@@ -230,10 +237,11 @@ impl MirrorTask {
         let (mut waiting, mut backoff) = (Vec::new(), ReconnectBackoff::new());
         loop {
             waiting.extend(std::iter::from_fn(|| barriers.try_recv().ok()));
-            while let Ok(event) = self.notifications.try_recv() {
-                self.stale.add(event, self.copied_fields);
-            }
+            self.take_notifications();
             let result = self.refresh().await;
+            if result.is_err() {
+                self.stale = Stale::All;
+            }
             for barrier in waiting.drain(..) {
                 // The caller may have stopped waiting.
                 let _ = barrier.send(result.clone());
@@ -241,6 +249,9 @@ impl MirrorTask {
             let wake_at = match result {
                 Ok(()) => {
                     backoff = ReconnectBackoff::new();
+                    if !self.stale.is_empty() {
+                        continue;
+                    }
                     self.next_check
                 }
                 Err(Error::Closed) => return,
@@ -250,7 +261,7 @@ impl MirrorTask {
                 biased;
                 Some(barrier) = barriers.recv() => waiting.push(barrier),
                 event = self.notifications.recv(), if result.is_ok() => match event {
-                    Some(event) => self.stale.add(event, self.copied_fields),
+                    Some(event) => self.stale.add(event, self.copied_fields + MAX_EXCESS_CHANGES),
                     None => return,
                 },
                 () = executor::sleep_until(wake_at) => {}
@@ -258,52 +269,90 @@ impl MirrorTask {
         }
     }
 
-    /// Brings the copy up to date. After an error, all of it is stale.
-    async fn refresh(&mut self) -> Result<()> {
-        let backend = self.backend.upgrade().ok_or(Error::Closed)?;
-        backend.check_open()?;
-        match std::mem::replace(&mut self.stale, Stale::All) {
-            Stale::All => self.load(&backend).await?,
-            Stale::Fields(fields) => self.read_fields(&backend, fields).await?,
+    fn take_notifications(&mut self) {
+        while let Ok(event) = self.notifications.try_recv() {
+            (self.stale).add(event, self.copied_fields + MAX_EXCESS_CHANGES);
         }
-        self.copied_fields = self.copies.hlen(&self.copy_key).await?;
-        if Instant::now() >= self.next_check {
-            self.next_check = Instant::now() + backend.lease;
-            let length = reply::count(self.query(&backend, "HLEN").await?);
-            if length.ok() != Some(self.copied_fields) {
-                self.load(&backend).await?;
+    }
+
+    /// Applies the changes that are known to be stale.
+    async fn refresh(&mut self) -> Result<()> {
+        let backend = &self.backend.upgrade().ok_or(Error::Closed)?;
+        backend.check_open()?;
+        match self.stale.take_fields() {
+            None => self.load(backend).await?,
+            Some(fields) => {
+                let fields = self.read_fields(backend, fields).await?;
+                self.apply(&fields).await?;
             }
         }
-        self.stale = Stale::Fields(BTreeSet::new());
+        if Instant::now() >= self.next_check {
+            self.next_check = Instant::now() + backend.lease;
+            let mut hlen = redis::cmd("HLEN");
+            hlen.arg(backend.prefixed(&self.hash_key));
+            let length = backend.link.query(&hlen).await.and_then(reply::count);
+            if length.ok() != Some(self.copied_fields) {
+                self.load(backend).await?;
+            }
+        }
         Ok(())
     }
 
-    async fn load(&self, backend: &Backend) -> Result<()> {
-        // Changes after the load must be notified.
+    async fn load(&mut self, backend: &Backend) -> Result<()> {
+        // Changes after the start of the load must be notified, and it includes all earlier ones.
         await_subscribed(backend, &self.hash_key).await?;
-        let stored = reply::pairs(self.query(backend, "HGETALL").await?);
-        let stored = stored.map_err(|fault| backend.error(fault))?;
+        self.take_notifications();
+        self.stale = Stale::Fields(BTreeSet::new());
+        let key = self.hash_key.clone();
+        let stored = self.read(backend, hash_reads::fields(backend, &key, true));
+        let stored = stored.await?;
         let copied = self.copies.hgetall(&self.copy_key).await?.into_iter();
         let mut fields: BTreeMap<_, _> = copied.map(|(field, _)| (field, None)).collect();
         fields.extend(stored.into_iter().map(|(field, meta)| (field, Some(meta))));
-        self.apply(&fields).await
+        // The pages may lack both sessions of a player who has reconnected meanwhile.
+        if let Some(changed) = self.stale.take_fields() {
+            fields.extend(self.read_fields(backend, changed).await?);
+        }
+        self.apply(&fields).await?;
+        self.next_check = Instant::now() + backend.lease;
+        Ok(())
     }
 
-    async fn read_fields(&self, backend: &Backend, fields: BTreeSet<Bytes>) -> Result<()> {
-        let entries: Vec<_> = fields.iter().map(|field| (&self.hash_key, field)).collect();
-        let metas = hash_reads::values(backend, &entries).await;
-        let metas = metas.map_err(|fault| backend.error(fault))?;
-        self.apply(&fields.into_iter().zip(metas).collect()).await
+    async fn read_fields(
+        &mut self,
+        backend: &Backend,
+        fields: BTreeSet<Bytes>,
+    ) -> Result<BTreeMap<Bytes, Option<Bytes>>> {
+        let key = self.hash_key.clone();
+        let entries: Vec<_> = fields.iter().map(|field| (&key, field)).collect();
+        let metas = self.read(backend, hash_reads::values(backend, &entries));
+        let metas = metas.await?;
+        Ok(fields.into_iter().zip(metas).collect())
     }
 
-    async fn query(&self, backend: &Backend, name: &str) -> Result<redis::Value> {
-        let mut command = redis::cmd(name);
-        command.arg(backend.prefixed(&self.hash_key));
-        (backend.query_typed(&command, &[&self.hash_key], Type::Hash)).await
+    /// Awaits a read, and meanwhile takes notifications. Their queue would otherwise overflow during
+    /// each load of a large and busy topic, and cause the next.
+    async fn read<T>(
+        &mut self,
+        backend: &Backend,
+        read: impl Future<Output = std::result::Result<T, RedisFault>>,
+    ) -> Result<T> {
+        let mut read = std::pin::pin!(read);
+        let max_fields = self.copied_fields + MAX_EXCESS_CHANGES_WHILE_READING;
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut read => return match result {
+                    Ok(value) => Ok(value),
+                    Err(fault) => Err(backend.typed_error(fault, &[&self.hash_key], Type::Hash).await),
+                },
+                Some(event) = self.notifications.recv() => self.stale.add(event, max_fields),
+            }
+        }
     }
 
     /// Joins come first, so that a reader never sees a player between two sessions.
-    async fn apply(&self, fields: &BTreeMap<Bytes, Option<Bytes>>) -> Result<()> {
+    async fn apply(&mut self, fields: &BTreeMap<Bytes, Option<Bytes>>) -> Result<()> {
         for (field, meta) in fields {
             if let Some(meta) = meta {
                 self.copies.hset(&self.copy_key, field, meta).await?;
@@ -312,6 +361,7 @@ impl MirrorTask {
         for (field, _) in fields.iter().filter(|(_, meta)| meta.is_none()) {
             self.copies.hdel(&self.copy_key, field).await?;
         }
+        self.copied_fields = self.copies.hlen(&self.copy_key).await?;
         Ok(())
     }
 }
@@ -324,11 +374,23 @@ impl Drop for MirrorTask {
 }
 
 impl Stale {
+    fn is_empty(&self) -> bool {
+        matches!(self, Self::Fields(fields) if fields.is_empty())
+    }
+
+    /// `None` if the whole topic is stale, which it then stays.
+    fn take_fields(&mut self) -> Option<BTreeSet<Bytes>> {
+        match self {
+            Self::All => None,
+            Self::Fields(fields) => Some(std::mem::take(fields)),
+        }
+    }
+
     /// A notification names a field, or is empty if the whole topic has changed.
-    fn add(&mut self, event: Event, copied_fields: usize) {
+    fn add(&mut self, event: Event, max_fields: usize) {
         match (&mut *self, event) {
             (Self::Fields(fields), Event::Message { payload, .. })
-                if !payload.is_empty() && fields.len() < copied_fields + MAX_EXCESS_CHANGES =>
+                if !payload.is_empty() && fields.len() < max_fields =>
             {
                 fields.insert(payload);
             }
