@@ -7,6 +7,9 @@
 pub(super) const BACKSLASH_ADVICE: &str = "between double quotes, a backslash begins an escape \
     sequence; put a Windows path in single quotes, as in 'C:\\games\\data'";
 
+/// Opening quotation marks. Docker's `--env-file` and Windows' `set` keep them in a value.
+pub(super) const QUOTES: [char; 5] = ['"', '\'', '`', '\u{2018}', '\u{201c}'];
+
 /// Describes the paste artifact in a line that failed to parse, if there is one.
 pub(super) fn describe(line: &str) -> Option<String> {
     if ["```", "~~~"]

@@ -17,7 +17,7 @@ use headcount_presence::types::limits::{
 
 use super::error::ConfigError;
 use super::passwords::{hide_passwords, redact_url};
-use super::paste_artifacts::BACKSLASH_ADVICE;
+use super::paste_artifacts::{BACKSLASH_ADVICE, QUOTES};
 use super::redis::{DESCRIBED, is_redis_url};
 use super::{Config, RespMode};
 
@@ -520,10 +520,15 @@ impl Setting {
             }
             Field::Backend(field) => {
                 let given = parse_text(value).ok_or_else(|| invalid(BACKENDS))?;
-                *field(config) = match given.as_str() {
+                *field(config) = match given.trim() {
                     "cluster" => None,
                     "redis" => Some(DESCRIBED.to_owned()),
-                    url if is_redis_url(url) => Some(given),
+                    url if is_redis_url(url) => Some(url.to_owned()),
+                    quoted if quoted.starts_with(QUOTES) => {
+                        let given = "a value that includes quotation marks";
+                        let allowed = format!("written without them, as {BACKENDS}");
+                        return Err(ConfigError::bad_value(self.key, given, allowed));
+                    }
                     other => {
                         return Err(ConfigError::bad_value(
                             self.key,

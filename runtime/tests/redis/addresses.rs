@@ -153,3 +153,32 @@ async fn an_ignored_option_does_not_move_a_program_to_another_database() {
     let presence = builder().url(url).connect().await.unwrap();
     assert_eq!(presence.get("database").await, Ok(Some("0".into())));
 }
+
+#[tokio::test]
+async fn quotation_marks_around_an_address_are_named_as_the_cause() {
+    for (open, close) in [("\"", "\""), (" '", "'"), ("\u{201c}", "\u{201d}")] {
+        let url = format!("{open}redis://:sesame@127.0.0.1:1{close}");
+        let sentinel = format!("{open}127.0.0.1:1{close}");
+        let setting = Layers::new().text("h.toml", &format!("backend = '''{url} '''"));
+        for error in [
+            format!("{:?}", builder().url(&url).connect().await),
+            format!("{:?}", builder().sentinel("a", [sentinel]).connect().await),
+            setting.and_then(Layers::finish).unwrap_err().to_string(),
+        ] {
+            assert!(error.contains("quotation marks"), "{error}");
+            assert!(!error.contains("sesame"), "{error}");
+        }
+    }
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn spaces_around_a_url_are_ignored() {
+    let server = Server::start().await;
+    let url = format!("redis://127.0.0.1:{}", server.port);
+    let setting = Layers::new().text("h.toml", &format!("backend = ' {url} '"));
+    let config = setting.unwrap().finish().unwrap();
+    assert_eq!(config.redis.url.as_ref(), Some(&url));
+    let presence = builder().url(format!(" {url} ")).connect().await.unwrap();
+    assert_eq!(presence.incr("n").await, Ok(1));
+}

@@ -13,7 +13,7 @@ use crate::connections::command_connection::Timeouts;
 use crate::connections::connect::Dialer;
 use crate::connections::sentinel::Sentinels;
 use crate::connections::tls::TlsFiles;
-use crate::connections::url::{RedisUrl, is_host, warn};
+use crate::connections::url::{QUOTES, RedisUrl, is_host, warn};
 use headcount_cluster::NodeId;
 
 /// The header line of a PEM certificate.
@@ -352,9 +352,9 @@ impl RedisBuilder {
         };
         let dialers = addresses.iter().zip(1..).map(|(address, number)| {
             // The address is not shown, because it may contain a password.
-            let url = RedisUrl::parse(&sentinel_url(address)).map_err(|_| {
+            let url = RedisUrl::parse(&sentinel_url(address.trim())).map_err(|error| {
                 backend_error(format!(
-                    "the address of Sentinel number {number} cannot be used; the format is \
+                    "the address of Sentinel number {number} cannot be used: {error}; the format is \
                      host:port, or redis://user:password@host:port"
                 ))
             })?;
@@ -430,7 +430,7 @@ impl RedisBuilder {
 
 /// Completes a Sentinel's address that has no scheme.
 fn sentinel_url(address: &str) -> String {
-    if address.contains("://") {
+    if address.contains("://") || address.starts_with(QUOTES) {
         return address.to_owned();
     }
     let (server, options) = address.split_at(address.find('?').unwrap_or(address.len()));

@@ -10,6 +10,11 @@ use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo as _};
 use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, dispatcher};
 
+/// Quotation marks that an environment file or a web page leaves in a value.
+pub(crate) const QUOTES: [char; 5] = ['"', '\'', '`', '\u{2018}', '\u{201c}'];
+
+const QUOTED: &str = "it has quotation marks as part of its value, so remove them";
+
 pub(crate) struct RedisUrl {
     pub(crate) info: ConnectionInfo,
     /// The names and values of the query.
@@ -19,6 +24,9 @@ pub(crate) struct RedisUrl {
 
 impl RedisUrl {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        if text.trim_start().starts_with(QUOTES) {
+            return Err(QUOTED.to_owned());
+        }
         // With an unescaped `?` or `#` in a password, the text before it would be taken for the host.
         let is_truncated = (text.split_once(['?', '#'])).is_some_and(|it| it.1.contains('@'));
         // In a .NET connection string, the text after a password's `@` would be.
@@ -26,7 +34,11 @@ impl RedisUrl {
         let is_dotnet = server.to_ascii_lowercase().contains(",password=");
         let url = redis::parse_redis_url(text)
             .filter(|_| !is_truncated && !is_dotnet)
-            .ok_or("it is not a Redis URL")?;
+            .ok_or(if text.trim_end().ends_with(QUOTES) {
+                QUOTED
+            } else {
+                "it is not a Redis URL"
+            })?;
         let options = url.query_pairs().into_owned().collect();
         let has_fragment = url.fragment().is_some_and(|it| !it.is_empty());
         let info = url.into_connection_info().map_err(|error| {

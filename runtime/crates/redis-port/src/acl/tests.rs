@@ -62,6 +62,21 @@ fn the_definitions_load_without_damage() {
 }
 
 #[test]
+fn each_kind_of_line_end_separates_users_and_comments() {
+    for end in ["\n", "\r\n", "\r"] {
+        let lines = [
+            "# games",
+            "user game on >hunter2 +get ~*",
+            "user other on >other",
+        ];
+        let users = load(lines.join(end).as_bytes()).unwrap();
+        assert!(users.names().eq(["first", "game", "last", "other"]));
+        let error = load(["# games", "", "game"].join(end).as_bytes()).unwrap_err();
+        assert!(error.contains("line 4 must begin with"), "{end:?}: {error}");
+    }
+}
+
+#[test]
 fn no_error_quotes_a_password_that_follows_a_missing_space_or_name() {
     for line in [
         "user game on +get>hunter2",

@@ -130,7 +130,9 @@ fn read_file(path: &Path, users: &mut BTreeMap<String, User>) -> Result<(), Stri
     {
         return Err(format!("it is larger than {MAX_FILE_BYTES} bytes"));
     }
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+    // With CR alone as its line end, a file would be one user with the rules of all, or one comment.
+    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
         match &line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
             [] => {}
             [first, ..] if first.starts_with('#') => {}
