@@ -1,8 +1,9 @@
 //! The choice of the address that a node advertises.
 //!
 //! `advertise` may describe an address instead of giving one, so that replicas can share their
-//! settings. A description must match exactly one address. A guess would let the node start with an
-//! address that its peers cannot reach, and that could change at the next start.
+//! settings. A description must match exactly one address, or one that leads to the seeds. A guess
+//! would let the node start with an address that its peers cannot reach, and that could change at the
+//! next start.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
@@ -10,6 +11,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use ipnet::IpNet;
 
 use super::ConfigError;
+use super::seed_routes::{self, Route};
 
 const AUTO: &str = "auto";
 
@@ -26,14 +28,28 @@ struct LocalAddr {
 
 /// Finds the address that `text` describes, for a node that listens on `listen`. Port 0 stands for
 /// the port that the node will bind.
-pub(super) fn resolve(text: &str, listen: IpAddr) -> Result<SocketAddr, ConfigError> {
+pub(super) fn resolve(
+    text: &str,
+    listen: IpAddr,
+    seeds: &[String],
+) -> Result<SocketAddr, ConfigError> {
     let refuse =
         |why, allowed| ConfigError::bad_value("advertise", format!("{text:?}{why}"), allowed);
     let local = local_addrs().map_err(|error| {
         let why = format!(", while the interfaces cannot be listed ({error})");
         refuse(why, "an IP address".to_owned())
     })?;
-    choose(text, listen, &local, look_up).map_err(|error| match error {
+    let routes = || {
+        let routes = seed_routes::routes(seeds);
+        if routes.is_empty() && !seeds.is_empty() {
+            tracing::warn!(
+                "`advertise` matches several addresses, and no seed resolves to an address with a \
+                 route, so IPv4 is preferred; if the nodes use IPv6, set `advertise` to their subnet"
+            );
+        }
+        routes
+    };
+    choose(text, listen, &local, look_up, routes).map_err(|error| match error {
         Mismatch::Malformed => refuse(String::new(), FORMS.to_owned()),
         Mismatch::NoAddress(why) => {
             let all = describe(local.iter().map(|it| it.ip), &local);
@@ -61,6 +77,7 @@ fn choose(
     listen: IpAddr,
     local: &[LocalAddr],
     look_up: impl FnOnce(&str) -> io::Result<Vec<IpAddr>>,
+    routes: impl FnOnce() -> Vec<Route>,
 ) -> Result<SocketAddr, Mismatch> {
     let is_interface = |name: &str| local.iter().any(|it| it.interface == name);
     // The name of an interface may itself end like a port, as in `eth0:1`.
@@ -70,7 +87,9 @@ fn choose(
     let mut candidates = if name == AUTO && !listen.is_unspecified() {
         vec![listen]
     } else if name == AUTO {
-        select_local(local, listen, |it| it.is_up && !it.ip.is_loopback())?
+        let mut ips = select_local(local, listen, |it| it.is_up && !it.ip.is_loopback())?;
+        prefer(&mut ips, |ip| !is_on_loopback_interface(*ip, local));
+        ips
     } else if let Ok(subnet) = name.trim_matches(['[', ']']).parse::<IpNet>() {
         select_local(local, listen, |it| subnet.contains(&it.ip))?
     } else if is_interface(name) {
@@ -87,9 +106,17 @@ fn choose(
     } else {
         return Err(Mismatch::NoAddress("is not an interface".to_owned()));
     };
-    prefer(&mut candidates, IpAddr::is_ipv4);
     candidates.sort_unstable();
     candidates.dedup();
+    if candidates.len() > 1 {
+        let routes = routes();
+        prefer(&mut candidates, |ip| {
+            routes.iter().any(|it| it.source == *ip)
+        });
+        prefer(&mut candidates, IpAddr::is_ipv4);
+        // Other nodes contact this one there, although it may send from a temporary address.
+        prefer(&mut candidates, |ip| routes.iter().any(|it| it.seed == *ip));
+    }
     match candidates[..] {
         [ip] => Ok(SocketAddr::new(ip, port)),
         _ => Err(Mismatch::Ambiguous(candidates)),
@@ -133,6 +160,16 @@ fn select_resolved(
     prefer(&mut ips, |ip| *ip == listen);
     prefer(&mut ips, |ip| local.iter().any(|it| it.ip == *ip));
     Ok(ips)
+}
+
+/// Load balancers and WSL put addresses there that do not identify this machine.
+fn is_on_loopback_interface(ip: IpAddr, local: &[LocalAddr]) -> bool {
+    // An alias such as `lo:1` belongs to `lo`.
+    fn device(addr: &LocalAddr) -> Option<&str> {
+        addr.interface.split(':').next()
+    }
+    let is_loopback = |name| (local.iter()).any(|it| device(it) == name && it.ip.is_loopback());
+    (local.iter().filter(|it| it.ip == ip)).all(|it| is_loopback(device(it)))
 }
 
 /// Keeps only the preferred addresses, if there are any.
@@ -204,6 +241,21 @@ mod tests {
     }
 
     fn choose_on(machine: &str, listen: &str, text: &str) -> Result<String, Mismatch> {
+        choose_with_routes(machine, listen, text, "")
+    }
+
+    /// Each route is written as `seed<source`.
+    fn choose_with_routes(
+        machine: &str,
+        listen: &str,
+        text: &str,
+        routes: &str,
+    ) -> Result<String, Mismatch> {
+        let routes = routes.split(' ').filter_map(|it| it.split_once('<'));
+        let routes = routes.map(|(seed, source)| Route {
+            seed: seed.parse().unwrap(),
+            source: source.parse().unwrap(),
+        });
         let addrs = machine.split(' ').map(|it| it.split_once('=').unwrap());
         let local: Vec<LocalAddr> = addrs
             .map(|(interface, ip)| LocalAddr {
@@ -220,7 +272,10 @@ mod tests {
             "localhost" => Ok(ips("::1 127.0.0.1")),
             _ => Err(io::ErrorKind::NotFound.into()),
         };
-        choose(text, listen.parse().unwrap(), &local, look_up).map(|addr| addr.to_string())
+        choose(text, listen.parse().unwrap(), &local, look_up, || {
+            routes.collect()
+        })
+        .map(|addr| addr.to_string())
     }
 
     #[test]
@@ -248,6 +303,51 @@ mod tests {
         ] {
             let chosen = choose_on(machine, listen, text);
             assert_eq!(chosen.as_deref(), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn of_several_addresses_the_one_that_leads_to_the_seeds_is_selected() {
+        const TEMPORARY: &str = "eth0=10.0.0.5 eth0=fd00::5 eth0=fd00::abc";
+        for (machine, text, routes, expected) in [
+            (CONTAINER, "auto", "fd00::1<fd00::5", "[fd00::5]:0"),
+            (CONTAINER, "eth0", "fd00::1<fd00::5", "[fd00::5]:0"),
+            (CONTAINER, "game-1", "fd00::1<fd00::5", "[fd00::5]:0"),
+            (CONTAINER, "10.0.0.0/8", "fd00::1<fd00::5", "10.0.0.5:0"),
+            (
+                CONTAINER,
+                "auto",
+                "fd00::1<fd00::5 10.0.0.1<10.0.0.5",
+                "10.0.0.5:0",
+            ),
+            (CONTAINER, "auto", "::1<::1", "10.0.0.5:0"),
+            (SERVER, "auto", "10.1.0.1<10.1.0.5", "10.1.0.5:0"),
+            (
+                TEMPORARY,
+                "auto",
+                "fd00::1<fd00::abc fd00::5<fd00::5",
+                "[fd00::5]:0",
+            ),
+        ] {
+            let chosen = choose_with_routes(machine, ANY, text, routes);
+            assert_eq!(chosen.as_deref(), Ok(expected), "{text} {routes}");
+        }
+        let routes = "10.0.0.1<10.0.0.5 10.1.0.1<10.1.0.5";
+        let expected = Mismatch::Ambiguous(ips("10.0.0.5 10.1.0.5"));
+        assert_eq!(
+            choose_with_routes(SERVER, ANY, "auto", routes),
+            Err(expected)
+        );
+    }
+
+    #[test]
+    fn an_address_of_the_loopback_interface_is_selected_only_if_there_is_no_other() {
+        for (machine, expected) in [
+            ("lo=127.0.0.1 lo=10.255.255.254 eth0=10.0.0.5", "10.0.0.5:0"),
+            ("lo=127.0.0.1 lo:1=192.0.2.1 eth0=fd00::5", "[fd00::5]:0"),
+            ("lo=127.0.0.1 lo=10.0.0.5", "10.0.0.5:0"),
+        ] {
+            assert_eq!(choose_on(machine, ANY, "auto").as_deref(), Ok(expected));
         }
     }
 
@@ -297,7 +397,7 @@ mod tests {
 
     #[test]
     fn a_refusal_lists_the_addresses_of_this_machine() {
-        let error = resolve("0.0.0.0/32", ANY.parse().unwrap()).unwrap_err();
+        let error = resolve("0.0.0.0/32", ANY.parse().unwrap(), &[]).unwrap_err();
         assert!(error.to_string().contains("127.0.0.1 ("), "{error}");
     }
 }

@@ -18,6 +18,7 @@ mod passwords;
 mod paste_artifacts;
 mod redis;
 mod resp;
+pub(crate) mod seed_routes;
 mod service_variables;
 mod setting;
 mod unread_variables;
@@ -113,9 +114,9 @@ pub struct Config {
     /// The token that all routes with a node's data require as `Authorization: Bearer`, at least
     /// 16 bytes. It must be set if [`http`](Self::http) is not a loopback address.
     pub http_token: Option<String>,
-    /// The address at which other nodes reach this one: an IP address, `auto` for this machine's
-    /// only address, an interface such as `eth0`, a subnet such as `10.0.0.0/24`, or a host name.
-    /// It must match one address when the node starts. A `:port` may follow, if it is not the
+    /// The address at which other nodes reach this one: an IP address, `auto` for the one that
+    /// leads to the seeds, an interface such as `eth0`, a subnet such as `10.0.0.0/24`, or a host
+    /// name. It must match one address when the node starts. A `:port` may follow, if it is not the
     /// listen port. Default: `listen`, which then must not be `0.0.0.0` or `[::]`.
     pub advertise: Option<String>,
     /// The nodes to contact in order to join the cluster, each as `host:port` or with a port range.
@@ -217,7 +218,8 @@ impl Config {
     }
 
     /// Validates every setting and returns the configuration of the cluster layer. If
-    /// [`advertise`](Self::advertise) is a host name, this blocks while the name is resolved.
+    /// [`advertise`](Self::advertise) is not an IP address, this may block while it or the seeds
+    /// are resolved.
     ///
     /// # Errors
     /// [`ConfigError::BadValue`] for the first invalid setting.
@@ -232,7 +234,7 @@ impl Config {
             && parse_address(text).is_none()
         {
             let (listen, _) = parse_range("listen", &self.listen)?;
-            *text = advertise::resolve(text, listen.ip())?.to_string();
+            *text = advertise::resolve(text, listen.ip(), &self.seeds)?.to_string();
         }
         Ok(self)
     }
@@ -696,7 +698,7 @@ impl Config {
             None if listen.ip().is_unspecified() => Err(ConfigError::bad_value(
                 "advertise",
                 format!("not set, while `listen` is {}", self.listen),
-                "the address at which other nodes reach this one, or `auto` if this machine has only one",
+                "the address at which other nodes reach this one, or `auto` for the one that leads to the seeds",
             )),
             None if spare_ports > 0 => Ok(SocketAddr::new(listen.ip(), 0)),
             None => Ok(listen),

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::{Diagnosis, Finding, live, settings};
+use crate::config::seed_routes::is_remote_address;
 use crate::{Config, MemberState, Node, NodeId, RequestError, VERSION};
 
 const REPORT_REQUEST: &str = "headcount:doctor:1";
@@ -239,6 +240,14 @@ impl Report {
 
 fn findings(node: &Node, config: &Config, is_exposed: bool) -> Vec<Finding> {
     let mut findings = live::check(node);
+    if let Ok(cluster) = config.cluster_config() {
+        let advertise = cluster.advertise;
+        findings.extend(settings::check_advertise(
+            config,
+            advertise,
+            is_remote_address,
+        ));
+    }
     findings.extend(settings::unsafe_choices(config, is_exposed));
     #[cfg(feature = "resp")]
     if let Some(users) = node.resp.users().filter(|_| config.resp.is_enabled()) {

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use headcount_cluster::primitives::addr::canonical;
 
 use super::{Diagnosis, Finding};
+use crate::config::seed_routes::is_remote;
 use crate::{Config, ConfigError, HomeRequires, KeyMode, NodeError, RespMode};
 
 /// Checks the settings of a node that need not be running. It opens no port, and writes no file.
@@ -31,6 +32,7 @@ fn check(config: &Config) -> Result<Vec<Finding>, NodeError> {
     let cluster = config.cluster_config()?;
     let is_exposed = !cluster.listen.ip().is_loopback() || !cluster.advertise.ip().is_loopback();
     let mut findings = port_conflicts(config);
+    findings.extend(check_advertise(config, cluster.advertise, is_remote));
     findings.extend(unsafe_choices(config, is_exposed));
     #[cfg(feature = "resp")]
     {
@@ -51,6 +53,22 @@ fn check(config: &Config) -> Result<Vec<Finding>, NodeError> {
         Some(_) => {}
     }
     Ok(findings)
+}
+
+/// Finds a node that advertises a loopback address to a seed on another machine.
+pub(super) fn check_advertise(
+    config: &Config,
+    advertise: SocketAddr,
+    is_remote: impl Fn(&str) -> bool,
+) -> Option<Finding> {
+    let ip = Some(advertise.ip()).filter(IpAddr::is_loopback)?;
+    let seed = config.seeds.iter().find(|seed| is_remote(seed))?;
+    Some(Finding::problem(
+        format!(
+            "the node advertises the loopback address {ip}, which the seed {seed} cannot reach"
+        ),
+        "Set `listen` to an address that other machines reach, or to 0.0.0.0 with advertise = \"auto\".",
+    ))
 }
 
 /// Finds listeners that need the same port. A range of ports, or port 0, lets the node choose another.
@@ -221,4 +239,28 @@ pub(super) fn comparable(config: &Config) -> BTreeMap<String, String> {
     ]
     .map(|(name, value)| (name.to_owned(), value))
     .into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Layers;
+
+    #[test]
+    fn advertising_loopback_is_a_problem_only_with_a_remote_seed() {
+        for (settings, is_problem) in [
+            ("seeds = ['127.0.0.1:7947', '192.0.2.1:7946']", true),
+            ("seeds = ['[2001:db8::1]:7946']\nadvertise = 'auto'", true),
+            ("seeds = ['127.0.0.1:7946-7949', 'localhost:7950']", false),
+            (
+                "seeds = ['192.0.2.1:7946']\nlisten = '192.0.2.2:7946'",
+                false,
+            ),
+        ] {
+            let config = Layers::new().text("h.toml", settings).unwrap().finish();
+            let report = check_config(String::new(), config).to_string();
+            let is_reported = report.contains("advertises the loopback address");
+            assert_eq!(is_reported, is_problem, "{settings}: {report}");
+        }
+    }
 }
