@@ -4,9 +4,9 @@
 use futures::future::try_join_all;
 use headcount::{Node, Presence as _, RedisBuilder, RedisNode, SocketEvent};
 
-use crate::clock::fast_forward;
+use crate::clock::{fast_forward, skip};
 use crate::proxy::Proxy;
-use crate::redis_server::{Server, next, until};
+use crate::redis_server::{DEADLINE, Server, next, until};
 
 async fn start(name: &str, options: RedisBuilder) -> RedisNode {
     Node::builder(name).redis(options).start().await.unwrap()
@@ -142,4 +142,27 @@ async fn a_burst_of_metadata_is_sent_without_waiting_for_replies() {
         proxy.release();
     });
     assert!(list.unwrap().values().all(|it| it[0].meta == "ready"));
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_call_outlasts_its_timeout_while_earlier_removals_advance() {
+    const LOBBY: &str = "headcount:presence:lobby";
+    let server = Server::start().await;
+    let presence = server.presence("a").await;
+    let players = (0..6_000).map(|player| presence.track("lobby", player.to_string(), ""));
+    drop(try_join_all(players).await.unwrap());
+
+    let listed = async || -> usize {
+        redis::from_redis_value(server.other(&["HLEN", LOBBY]).await).unwrap()
+    };
+    let (length, ()) = tokio::join!(presence.hlen(LOBBY), async {
+        for _ in 0..4 {
+            // No script is in flight for more than two of these steps.
+            let before = listed().await;
+            until("a removal", async || listed().await < before.max(1)).await;
+            skip(DEADLINE / 3).await;
+        }
+    });
+    assert_eq!(length, Ok(0));
 }

@@ -6,9 +6,6 @@ use crate::nodes::nodes;
 
 /// Nodes that are started for one case and stopped with it.
 pub(crate) trait Backend: Sized {
-    /// Whether a node's queries immediately reflect that one of its own sockets was dropped.
-    const REMOVES_SYNCHRONOUSLY: bool;
-
     async fn start(limits: Limits) -> Self;
 
     async fn rooms(&self, node: usize, namespace: &str) -> Result<Rooms, RoomsError>;
@@ -23,8 +20,6 @@ pub(crate) trait Backend: Sized {
 pub(crate) struct Cluster(pub(crate) Vec<Node>);
 
 impl Backend for Cluster {
-    const REMOVES_SYNCHRONOUSLY: bool = true;
-
     async fn start(limits: Limits) -> Self {
         Self(nodes::<3>(limits).await.into())
     }
@@ -58,8 +53,6 @@ mod over_redis {
     }
 
     impl Backend for OverRedis {
-        const REMOVES_SYNCHRONOUSLY: bool = false;
-
         async fn start(limits: Limits) -> Self {
             let (server, options) = Server::with_minimal_acl().await;
             let mut nodes = Vec::new();

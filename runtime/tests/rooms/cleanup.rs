@@ -18,13 +18,11 @@ async fn a_dropped_socket_leaves_all_rooms_and_frees_its_id<B: Backend>() {
     let (_nodes, rooms) = servers::<B>().await;
     let alice = client(&rooms, 0, "alice", &["red", "blue"]).await;
     drop(alice);
-    if B::REMOVES_SYNCHRONOUSLY {
-        assert_eq!(
-            rooms[0].all_rooms().await.unwrap(),
-            [""; 0],
-            "at once on its own node"
-        );
-    }
+    assert_eq!(
+        rooms[0].all_rooms().await.unwrap(),
+        [""; 0],
+        "at once on its own node"
+    );
     for rooms in &rooms {
         until("nothing is left", async || {
             rooms.all().ids().await.unwrap().is_empty()

@@ -71,7 +71,9 @@ fn each_kind_of_line_end_separates_users_and_comments() {
         ];
         let users = load(lines.join(end).as_bytes()).unwrap();
         assert!(users.names().eq(["first", "game", "last", "other"]));
-        let error = load(["# games", "", "game"].join(end).as_bytes()).unwrap_err();
+        let error = load(["# games", "", "game"].join(end).as_bytes())
+            .err()
+            .unwrap();
         assert!(error.contains("line 4 must begin with"), "{end:?}: {error}");
     }
 }
