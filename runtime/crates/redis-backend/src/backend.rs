@@ -95,6 +95,8 @@ pub(super) struct Backend {
     pub(super) tracking_writes: WriteQueue,
     /// So has `set_meta`, because all later calls wait for it.
     pub(super) meta_writes: WriteQueue,
+    /// Whether a refusal of `set_meta` was logged since one last succeeded.
+    pub(super) is_meta_refusal_logged: AtomicBool,
     pub(super) background_writes: BackgroundWrites,
     /// The runtime of the connections. That of a caller may block or stop.
     pub(super) runtime: Handle,

@@ -139,6 +139,7 @@ impl RedisPresence {
             writes: WriteQueue::start(timeouts.command),
             tracking_writes: WriteQueue::start(timeouts.command),
             meta_writes: WriteQueue::start(timeouts.command),
+            is_meta_refusal_logged: AtomicBool::new(false),
             background_writes: BackgroundWrites::default(),
             runtime,
             topics: RedisPubSub::start(

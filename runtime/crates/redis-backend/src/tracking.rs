@@ -5,6 +5,7 @@
 //! of it, and the counts of a prefix come from a local copy.
 
 use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -332,14 +333,25 @@ impl MetaWriter {
 
     /// Later calls wait until Redis has answered. A refusal, as by a full Redis, must not block them.
     async fn write_with_retries(&self) {
+        let backend = self.session.backend();
+        let is_logged = &backend.is_meta_refusal_logged;
         let (mut pending, mut backoff) = (None, ReconnectBackoff::new());
         loop {
             pending = pending.or(self.unwritten.lock().take());
-            match self.write_in(&self.session.backend().meta_writes).await {
+            match self.write_in(&backend.meta_writes).await {
+                Ok(Ok(())) => return is_logged.store(false, Ordering::Relaxed),
                 // The next attempt itself waits for a connection.
                 Ok(Err(fault)) if fault.is_unanswered() => backoff = ReconnectBackoff::new(),
-                Ok(Err(_)) | Err(Error::Backend { .. }) => pending = None,
-                Ok(Ok(())) | Err(_) => return,
+                Ok(Err(fault)) => {
+                    pending = None;
+                    if !is_logged.swap(true, Ordering::Relaxed) {
+                        let error = backend.error(fault);
+                        tracing::warn!("Redis refuses the metadata of players; retrying: {error}");
+                    }
+                }
+                // The node has no lease, which its heartbeats report.
+                Err(Error::Backend { .. }) => pending = None,
+                Err(_) => return,
             }
             // Newer metadata is tried at once.
             let _ = timeout(backoff.next_delay(), self.is_changed.notified()).await;

@@ -343,18 +343,22 @@ async fn a_failing_lease_renewal_is_logged_once_with_the_reason() {
     let server = Server::start().await;
     let mut node = start_with("a", &url(&server), &[SHORT_LEASE]);
     node.ask("OWNED SADD lobby alice");
-    server.other(&["CONFIG", "SET", "maxmemory", "1"]).await;
-    node.logs("it has reached its maxmemory");
+    server
+        .other(&["CONFIG", "SET", "min-replicas-to-write", "1"])
+        .await;
+    node.logs("NOREPLICAS");
     crate::redis_server::until("several heartbeats were refused", async || {
         let stats = server.info("errorstats").await;
         let refused = stats
             .lines()
-            .find_map(|line| line.strip_prefix("errorstat_OOM:count="));
+            .find_map(|line| line.strip_prefix("errorstat_NOREPLICAS:count="));
         refused.is_some_and(|refused| refused.parse::<u32>().unwrap() >= 4)
     })
     .await;
     assert_eq!(node.log().matches("WARN").count(), 1, "{}", node.log());
-    server.other(&["CONFIG", "SET", "maxmemory", "0"]).await;
+    server
+        .other(&["CONFIG", "SET", "min-replicas-to-write", "0"])
+        .await;
     assert_eq!(node.ask("OWNED SADD lobby bob"), ["(integer) 1"]);
     node.logs("renewal of this node's lease has resumed");
 }

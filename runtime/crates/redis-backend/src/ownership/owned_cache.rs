@@ -244,11 +244,11 @@ impl OwnedCache {
             .by_session
             .range(first..)
             .take_while(|(owner, _)| *owner == session);
-        let entry_keys: Vec<_> = of_session.map(|(_, entry_key)| entry_key.clone()).collect();
-        for entry_key in &entry_keys {
-            self.remove(&(entry_key.clone(), session));
+        let ids: Vec<_> = of_session.map(|(_, key)| (key.clone(), session)).collect();
+        for id in &ids {
+            self.remove(id);
         }
-        entry_keys
+        ids.into_iter().map(|(entry_key, _)| entry_key).collect()
     }
 
     /// Forgets an entry that Redis reports as lost at `seq`. `lost` has the form `owner entry_key`.
