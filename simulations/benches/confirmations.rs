@@ -69,7 +69,7 @@ fn measure(world: &mut World, call: Call, is_loaded: bool) -> [u128; 3] {
         for number in 0..SINGLE_CALLS {
             // This is no multiple of the load's interval, so the calls meet all its phases.
             sleep(Duration::from_millis(7)).await;
-            times.push(time_of(call, &node, &rooms, number..number + 1).await);
+            times.push(time_of(call, &node, &rooms, number..=number).await);
         }
         times.sort();
         let crowd = time_of(call, &node, &rooms, SINGLE_CALLS..SINGLE_CALLS + CROWD).await;
