@@ -11,7 +11,8 @@ use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use headcount::{
-    Emitter, Event, HeadcountAdapter, Node, Presence as _, Rooms, SocketEvent, SocketIoState,
+    Emitter, Event, HeadcountAdapter, Node, Presence as _, Rooms, Socket, SocketEvent,
+    SocketIoState,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -24,6 +25,10 @@ type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 /// Longer than any fault.
 const TIMEOUT: Duration = Duration::from_mins(2);
+
+/// A Rust socket gets a gap if it joins a room while a peer cannot confirm that. So the sockets in this
+/// room, which must get every note and no gap, leave the joins to a second socket.
+const RESIDENTS: &str = "residents";
 
 #[derive(Deserialize)]
 struct Options {
@@ -180,23 +185,28 @@ async fn open_topic(node: &Node, channel: &str, has_client: bool) -> Outcome<Int
 async fn open_rooms(node: &Node, channel: &str, has_client: bool) -> Outcome<Interface> {
     let rooms = node.application_rooms(channel, "/").await?;
     if has_client {
-        let mut socket = rooms.connect(node.me().node.to_string(), "").await?;
-        socket.join("all").await?;
-        let channel = channel.to_owned();
-        tokio::spawn(async move {
-            while let Some(event) = socket.recv().await {
-                if let SocketEvent::Packet(packet) = event {
-                    let [_, text]: [String; 2] =
-                        serde_json::from_slice(&packet.payload).expect("it is an event");
-                    report(&channel, &text);
-                    packet.reply("");
-                } else {
-                    report(&channel, "gap");
-                }
-            }
-        });
+        let name = &node.me().node;
+        let resident = rooms.connect(format!("resident of {name}"), "").await?;
+        resident.join(["all", RESIDENTS]).await?;
+        tokio::spawn(read_socket(resident, channel.to_owned(), |_| true));
+        let guest = rooms.connect(format!("guest of {name}"), "").await?;
+        guest.join("all").await?;
+        tokio::spawn(read_socket(guest, channel.to_owned(), |saw| saw == "probe"));
     }
     Ok(Interface::Rooms(rooms))
+}
+
+async fn read_socket(mut socket: Socket, channel: String, is_reported: fn(&str) -> bool) {
+    while let Some(event) = socket.recv().await {
+        let mut saw = "gap".to_owned();
+        if let SocketEvent::Packet(packet) = event {
+            [_, saw] = serde_json::from_slice::<[String; 2]>(&packet.payload).expect("an event");
+            packet.reply("");
+        }
+        if is_reported(&saw) {
+            report(&channel, &saw);
+        }
+    }
 }
 
 /// Also returns the port to which the driver connects a client.
@@ -252,7 +262,9 @@ impl Interface {
                     return Err(format!("{node} did not reply").into());
                 }
             }
-            (Self::Rooms(it), Join { rooms }) => it.to("all").join(rooms).await?,
+            (Self::Rooms(it), Join { rooms }) => {
+                it.to("all").except(RESIDENTS).join(rooms).await?;
+            }
             (Self::Rooms(it), Leave { rooms }) => it.to("all").leave(rooms).await?,
             (Self::Socketioxide(io), Send { note, room, except }) => {
                 io.to(room).except(except).emit("note", &note).await?;
@@ -268,7 +280,9 @@ impl Interface {
             (Self::Emitter(it), Send { note, room, except }) => {
                 it.to(room).except(except).broadcast(event(note)).await?;
             }
-            (Self::Emitter(it), Join { rooms }) => it.to("all").join(rooms).await?,
+            (Self::Emitter(it), Join { rooms }) => {
+                it.to("all").except(RESIDENTS).join(rooms).await?;
+            }
             (Self::Emitter(it), Leave { rooms }) => it.to("all").leave(rooms).await?,
             (Self::Topic(..), Call { .. } | Join { .. } | Leave { .. })
             | (Self::Emitter(_), Call { .. }) => {

@@ -105,7 +105,7 @@ fn packets_arrive_once_and_in_order_after_a_short_outage() {
 }
 
 #[test]
-fn a_socket_that_joins_during_a_partition_gets_the_packets() {
+fn a_socket_that_joins_during_a_partition_gets_the_packets_and_a_gap() {
     for_each_fault(|world, fault, [a, _, c]| {
         if matches!(fault, Fault::Partition) {
             fault.begin(world);
@@ -114,7 +114,11 @@ fn a_socket_that_joins_during_a_partition_gets_the_packets() {
             let mut sent = broadcast_for(world, a, secs(2));
             world.heal();
             sent.extend(broadcast_for(world, a, secs(10)));
-            assert_eq!(received(&mut player), sent);
+            let (gaps, packets): (Vec<_>, Vec<_>) =
+                (received(&mut player).into_iter()).partition(|event| event == "gap");
+            assert_eq!(packets, sent);
+            // What it loaded after joining lacks the other side's writes.
+            assert!(!gaps.is_empty());
         }
     });
 }
