@@ -7,7 +7,7 @@ use futures::future::join_all;
 use headcount::{Node, Presence as _, Rooms};
 use headcount_simulations::{Simulation, World};
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 const LATENCY: Duration = Duration::from_millis(2);
@@ -17,7 +17,9 @@ const BYTES_PER_SECOND: u64 = 12_500_000;
 const LOAD_INTERVAL: Duration = Duration::from_millis(20);
 const VALUE_BYTES: usize = 2_500;
 
-const SINGLE_CALLS: usize = 100;
+/// This is no multiple of the load's interval, so the calls meet all its phases.
+const CALL_INTERVAL: Duration = Duration::from_millis(41);
+const SINGLE_CALLS: usize = 40;
 const CROWD: usize = 20_000;
 
 #[derive(Debug, Clone, Copy)]
@@ -65,14 +67,14 @@ fn measure(world: &mut World, call: Call, is_loaded: bool) -> [u128; 3] {
     world.on(NODES[0], async move |_| {
         let resident = rooms.connect("resident", "").await.expect("a socket");
         resident.join("lobby").await.expect("a join");
-        let mut times = Vec::new();
+        let (mut times, mut due) = (Vec::new(), Instant::now());
         for number in 0..SINGLE_CALLS {
-            // This is no multiple of the load's interval, so the calls meet all its phases.
-            sleep(Duration::from_millis(7)).await;
-            times.push(time_of(call, &node, &rooms, number..=number).await);
+            due += CALL_INTERVAL;
+            times.push(time_of(call, &node, &rooms, number..=number, due).await);
         }
         times.sort();
-        let crowd = time_of(call, &node, &rooms, SINGLE_CALLS..SINGLE_CALLS + CROWD).await;
+        let players = SINGLE_CALLS..SINGLE_CALLS + CROWD;
+        let crowd = time_of(call, &node, &rooms, players, due + CALL_INTERVAL).await;
         [times[SINGLE_CALLS / 2], times[SINGLE_CALLS - 1], crowd].map(|it| it.as_millis())
     })
 }
@@ -88,16 +90,22 @@ async fn write_bursts(node: Node) {
     }
 }
 
-/// The time until these players, who all call at once, have their answers.
+/// The time until these players, who all call at once and not before `due`, have their answers.
 async fn time_of(
     call: Call,
     node: &Node,
     rooms: &Rooms,
     players: impl Iterator<Item = usize>,
+    due: Instant,
 ) -> Duration {
     let names: Vec<String> = players.map(|it| format!("player:{it}")).collect();
     let connect = async |name| rooms.connect(name, "").await.expect("a socket");
-    let mut began = Instant::now();
+    let sockets = match call {
+        Call::Subscribe | Call::Connect => Vec::new(),
+        Call::JoinNewRoom | Call::JoinOpenRoom => join_all(names.iter().map(connect)).await,
+    };
+    sleep_until(due).await;
+    let began = Instant::now();
     match call {
         Call::Subscribe => {
             let presence = node.presence();
@@ -106,8 +114,6 @@ async fn time_of(
         }
         Call::Connect => drop(join_all(names.iter().map(connect)).await),
         Call::JoinNewRoom | Call::JoinOpenRoom => {
-            let sockets = join_all(names.iter().map(connect)).await;
-            began = Instant::now();
             let joins = sockets.iter().map(|socket| match call {
                 Call::JoinNewRoom => socket.join(format!("room of {}", socket.id())),
                 Call::Subscribe | Call::Connect | Call::JoinOpenRoom => socket.join("lobby"),
