@@ -42,15 +42,10 @@ pub(crate) use self::over_redis::OverRedis;
 
 #[cfg(feature = "redis")]
 mod over_redis {
-    use std::time::Duration;
-
     use headcount::{Limits, Node, RedisNode, Rooms, RoomsError};
 
     use super::Backend;
     use crate::redis_server::{LEASE, SHORT_LEASE, Server};
-
-    /// Like a real lease, it outlasts the time in which a crashed node becomes overdue.
-    const LEASE_AFTER_CRASH: Duration = Duration::from_secs(4);
 
     pub(crate) struct OverRedis {
         pub(crate) nodes: Vec<RedisNode>,
@@ -82,11 +77,7 @@ mod over_redis {
 
         fn kill_last(&mut self) {
             self.nodes.pop().unwrap().kill();
-            let revoked = self.server.revoke_lease(&format!("n{}", self.nodes.len()));
-            tokio::spawn(async move {
-                tokio::time::sleep(LEASE_AFTER_CRASH).await;
-                revoked.await;
-            });
+            tokio::spawn(self.server.revoke_lease(&format!("n{}", self.nodes.len())));
         }
 
         async fn leave_last(&mut self) {

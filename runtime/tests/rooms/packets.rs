@@ -15,6 +15,7 @@ cases! {
     a_senders_packets_arrive_in_order_and_after_its_earlier_joins,
     a_slow_socket_gets_a_gap_for_its_oldest_packets_and_skips_volatile_ones,
     sockets_reply_to_a_packet_and_missing_nodes_are_reported,
+    a_crashed_node_is_missing_after_its_sockets_have_been_removed,
 }
 
 async fn a_packet_reaches_the_selected_sockets_of_all_nodes_once<B: Backend>() {
@@ -192,4 +193,20 @@ async fn sockets_reply_to_a_packet_and_missing_nodes_are_reported<B: Backend>() 
         acks.missing().map(ToString::to_string).collect::<Vec<_>>(),
         ["n2"]
     );
+}
+
+async fn a_crashed_node_is_missing_after_its_sockets_have_been_removed<B: Backend>() {
+    let (mut nodes, rooms) = servers::<B>().await;
+    let mut socket = client(&rooms, 2, "d", &["game"]).await;
+    let (game, hour) = (rooms[0].to("game"), Duration::from_hours(1));
+    let mut acks = game.ask("ready?", hour).await.unwrap();
+    let _unanswered = socket.recv().await;
+    nodes.kill_last();
+    until("its socket is removed", async || {
+        rooms[0].sockets("game").await.unwrap().is_empty()
+    })
+    .await;
+    assert_eq!(acks.recv().await, None);
+    let missing: Vec<_> = acks.missing().map(ToString::to_string).collect();
+    assert_eq!(missing, ["n2"]);
 }

@@ -10,6 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use headcount_cluster::MemberState;
 use headcount_cluster::platform::executor;
 use headcount_presence::api::presence::Result;
 use headcount_presence::internal::SessionNumbers;
@@ -29,6 +30,7 @@ use super::scripts::Scripts;
 use crate::connections::command_connection::RedisLink;
 use crate::connections::server_checks::check_server;
 use crate::ownership::lease::{self, LeaseManager, RedisLeaseState};
+use crate::ownership::members::{self, RedisMember};
 use crate::ownership::owned_cache::OwnedCache;
 use crate::topics::pubsub::{FAILOVER_TOPIC, RedisPubSub};
 use crate::topics::topic_mirror::Mirrors;
@@ -232,6 +234,16 @@ impl RedisPresence {
     #[doc(hidden)] // for rooms
     pub fn begin_ending(&self) {
         (self.scope.removal.lock()).get_or_insert_with(|| self.backend().background_writes.begin());
+    }
+
+    /// Queries Redis for the nodes that have a lease.
+    #[doc(hidden)] // for rooms
+    pub async fn ask_members(&self) -> Result<Vec<(RedisMember, MemberState)>> {
+        let backend = self.backend();
+        backend.check_open()?;
+        members::fetch(backend)
+            .await
+            .map_err(|fault| backend.error(fault))
     }
 
     /// The runtime of the node's connections. That of a caller may block or stop.

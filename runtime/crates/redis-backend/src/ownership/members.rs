@@ -166,7 +166,7 @@ fn diff(
 }
 
 /// Queries Redis for the nodes that have a lease.
-pub(super) async fn fetch(
+pub(crate) async fn fetch(
     backend: &Backend,
 ) -> Result<Vec<(RedisMember, MemberState)>, RedisFault> {
     let response = reply::array(

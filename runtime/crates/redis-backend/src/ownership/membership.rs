@@ -83,11 +83,7 @@ impl Membership {
     }
 
     pub async fn ask_members(&self) -> Result<Vec<(RedisMember, MemberState)>, Error> {
-        let backend = self.presence.backend();
-        backend.check_open()?;
-        members::fetch(backend)
-            .await
-            .map_err(|fault| backend.error(fault))
+        self.presence.ask_members().await
     }
 
     pub async fn ready(&self) -> Result<(), Error> {

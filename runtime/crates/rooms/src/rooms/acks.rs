@@ -84,7 +84,7 @@ impl Acks {
 
     /// Returns the nodes that have not finished replying. After the stream has ended, these are the
     /// nodes that failed or timed out, except those that were skipped because they have no selected
-    /// socket.
+    /// socket. On Redis, a node that has ended meanwhile can be among them although it had none.
     pub fn missing(&self) -> impl Iterator<Item = &NodeId> {
         self.round.nodes.missing()
     }

@@ -1,7 +1,8 @@
 //! The nodes' replies to a command, without those of sick nodes that have no selected socket.
 //!
 //! Invariant: a node is skipped only if it is overdue or unreachable, and a lookup after that finds
-//! none of the selected sockets on it. It still gets the command, or a gap.
+//! none of the selected sockets on it. It still gets the command, or a gap. If they may have been
+//! removed before that lookup, the node is not awaited either, but still counts as missing.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -40,9 +41,19 @@ struct OptionalNodes {
 
 struct Lookup {
     node: NodeId,
-    is_unrelated: bool,
+    sockets: SelectedSockets,
     /// The node's result, unless it is skipped.
     error: Option<RequestError>,
+}
+
+/// What the directory says about the selected sockets of one node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SelectedSockets {
+    /// It lists some, or could not be read.
+    Listed,
+    Absent,
+    /// It lists none, but the node has ended and may have had some.
+    MaybeRemoved,
 }
 
 impl CommandReplies {
@@ -124,8 +135,10 @@ impl Stream for CommandReplies {
                 return Poll::Pending;
             };
             // The first lookup decides, because a failed node's sockets are removed later.
-            if optional.nodes.remove(&lookup.node) && lookup.is_unrelated {
-                this.skipped.extend(this.pending.take(&lookup.node));
+            if optional.nodes.remove(&lookup.node) && lookup.sockets != SelectedSockets::Listed {
+                if this.pending.remove(&lookup.node) && lookup.sockets == SelectedSockets::Absent {
+                    this.skipped.insert(lookup.node);
+                }
             } else if let Some(error) = lookup.error
                 && this.pending.remove(&lookup.node)
             {
@@ -147,9 +160,17 @@ impl OptionalNodes {
         async move {
             // Boxed, because it is large and rarely runs.
             let is_listed = Box::pin(directory.is_listed(&node, &filter)).await;
+            let is_lost = matches!(error, Some(RequestError::Lost { .. }));
+            let sockets = if is_listed != Ok(false) {
+                SelectedSockets::Listed
+            } else if Box::pin(directory.may_have_removed(&node, is_lost)).await {
+                SelectedSockets::MaybeRemoved
+            } else {
+                SelectedSockets::Absent
+            };
             Lookup {
                 node,
-                is_unrelated: is_listed == Ok(false),
+                sockets,
                 error,
             }
         }

@@ -230,6 +230,22 @@ impl Directory {
         Ok(false)
     }
 
+    /// Whether a node's sockets may have been removed because it has ended. A replica keeps those of a
+    /// node that is Down. Redis does not, and by now may have a successor of a lost node under its name.
+    #[cfg_attr(not(feature = "redis"), allow(unused_variables, clippy::unused_async))]
+    pub(super) async fn may_have_removed(&self, node: &NodeId, is_lost: bool) -> bool {
+        match &self.store {
+            DirectoryStore::Cluster(_) => false,
+            #[cfg(feature = "redis")]
+            DirectoryStore::Redis(..) if is_lost => true,
+            #[cfg(feature = "redis")]
+            DirectoryStore::Redis(presence, _) => {
+                let members = presence.ask_members().await.unwrap_or_default();
+                !members.iter().any(|(it, _)| it.name == node.as_str())
+            }
+        }
+    }
+
     /// The node that a socket is connected to.
     pub(super) async fn node_of(&self, id: &str) -> Result<Option<String>, Error> {
         let entry = query!(self, presence => presence.hget(&self.keys.sockets, id))?;
