@@ -308,7 +308,8 @@ impl Node {
 
     /// Waits until this node has loaded all data that the cluster had when it joined, or has found
     /// that it is the first node. With a [`cluster_size`](NodeBuilder::cluster_size), it also waits
-    /// until more than half of that many nodes have joined.
+    /// until more than half of that many nodes have joined. From then on, the other nodes' calls
+    /// that wait for all nodes include this one.
     ///
     /// # Errors
     /// [`NodeError::Stopped`] if the node stops before it is ready.

@@ -4,9 +4,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::OptionFuture;
+use futures::future::{FutureExt as _, OptionFuture};
 use headcount_cluster::Cluster;
 use headcount_presence::actor::PresenceEvent;
+use headcount_presence::api::handle::PeerWait;
 use headcount_presence::protocol::State;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -35,7 +36,7 @@ pub(super) struct Runner {
     /// Set once the node is ready or is waiting for the rest of its cluster.
     pub(super) clients: Option<AdminService>,
     pub(super) listeners: ExternalListeners,
-    pub(super) first_sync: JoinSet<ReadyBy>,
+    pub(super) becoming_ready: JoinSet<ReadyBy>,
 }
 
 impl Runner {
@@ -72,7 +73,7 @@ impl Runner {
                         return;
                     }
                 }
-                Some(Ok(by)) = self.first_sync.join_next() => self.set_ready(by),
+                Some(Ok(by)) = self.becoming_ready.join_next() => self.set_ready(by),
                 _ = refresh.tick() => {
                     if let Some(reason) = self.refresh() {
                         self.stopped.send_replace(Some(reason));
@@ -108,15 +109,12 @@ impl Runner {
     /// Handles an event from the presence actor. Returns the reason if the node must stop.
     fn handle_event(&mut self, event: PresenceEvent) -> Option<StopReason> {
         match event {
-            PresenceEvent::Ready(by) if self.node.disk.is_none() => self.set_ready(by),
             PresenceEvent::Ready(by) => {
-                // Sync first: after `ready`, an operator may stop the next node or copy this node's
-                // file.
-                let node = self.node.clone();
-                self.first_sync.spawn_local(async move {
-                    drop(node.save(1, FIRST_SYNC_TIMEOUT).await);
-                    by
-                });
+                let mut preparing = Box::pin(prepare_for_ready(self.node.clone(), by));
+                match (&mut preparing).now_or_never() {
+                    Some(by) => self.set_ready(by),
+                    None => drop(self.becoming_ready.spawn_local(preparing)),
+                }
             }
             PresenceEvent::Member {
                 member,
@@ -217,6 +215,19 @@ impl Runner {
             unheard_writes,
         }
     }
+}
+
+/// Completes when a node that has the cluster's data may tell the application so.
+async fn prepare_for_ready(node: Node, by: ReadyBy) -> ReadyBy {
+    // Peers' calls wait for this node only once they know that it is ready. One more round trip
+    // brings the writes that they have confirmed without it in the meantime.
+    let version = node.shared.write_topics(State::announce_writes);
+    (node.shared.wait_for_interest(version, PeerWait::Prompt)).await;
+    if node.disk.is_some() {
+        // After `ready`, an operator may stop the next node or copy this node's file.
+        drop(node.save(1, FIRST_SYNC_TIMEOUT).await);
+    }
+    by
 }
 
 async fn wait_until(deadline: Instant, is_done: impl Fn() -> bool) {

@@ -321,7 +321,7 @@ async fn run(
                 stopped,
                 clients: None,
                 listeners,
-                first_sync: JoinSet::new(),
+                becoming_ready: JoinSet::new(),
             };
             if started
                 .send(Ok(Node {

@@ -169,6 +169,24 @@ fn a_partition_can_overfill_a_roster_which_then_admits_and_evicts_nobody() {
 }
 
 #[test]
+fn a_seat_is_free_when_its_end_returns_on_a_server_that_has_just_become_ready() {
+    let latency = Duration::from_millis(50);
+    for seed in seeds(&[]) {
+        let simulation = Simulation::new(seed).nodes(2).latency(latency..latency);
+        simulation.run(|world| {
+            world.start("n0");
+            let seat = rush(world, &["n0"]).remove(0).remove(0);
+            world.start("n1");
+            world.on("n0", async |_| seat.end().await).unwrap();
+            let asking = spawn(world, "n1", async |node| {
+                node.roster::<()>("table").count().await
+            });
+            assert_eq!(wait_for_task(world, asking), Ok(0));
+        });
+    }
+}
+
+#[test]
 fn over_a_slow_link_a_seat_is_free_when_its_end_returns() {
     cluster(1, Any).run(|world| {
         world.start_all();
