@@ -11,6 +11,7 @@ use crate::node::{Node, NodeBuilder, NodeError, StopReason};
 #[cfg(feature = "redis")]
 use crate::redis_node::RedisNode;
 use crate::roster::Roster;
+use crate::simulation;
 
 /// A node of a cluster or on Redis, whichever the setting `backend` says. One compiled server so runs
 /// alone, in a cluster and on Redis. Clones are handles to the same node.
@@ -64,18 +65,21 @@ impl AnyNode {
     /// runs alone. `HEADCOUNT_LISTEN` and `HEADCOUNT_SEEDS` make it part of a cluster, and
     /// `HEADCOUNT_BACKEND` names a Redis. To combine them with other settings, use [`Layers`].
     ///
+    /// In a simulation, it ignores the environment, and returns the node of the simulated machine.
+    ///
     /// # Errors
     /// Those of [`start`](Self::start), and [`NodeError::Config`] for an unknown variable or a bad
     /// value.
     pub async fn from_env() -> Result<Self, NodeError> {
-        let config = Layers::new().environment(std::env::vars_os())?.finish()?;
+        let variables = std::env::vars_os().filter(|_| simulation::current().is_none());
+        let config = Layers::new().environment(variables)?.finish()?;
         Self::start(config).await
     }
 
     /// Like [`Node::roster`].
     pub fn roster<M>(&self, name: impl AsRef<str>) -> Roster<M> {
         match &self.0 {
-            Backend::Cluster(node) => node.roster(name),
+            Backend::Cluster(node) => node.roster_on(self.presence(), name.as_ref()),
             #[cfg(feature = "redis")]
             Backend::Redis(node) => node.roster(name),
         }
@@ -84,7 +88,7 @@ impl AnyNode {
     /// Like [`Node::channel`].
     pub fn channel<T>(&self, name: impl AsRef<str>) -> Channel<T> {
         match &self.0 {
-            Backend::Cluster(node) => node.channel(name),
+            Backend::Cluster(node) => Channel::new(self.presence(), &node.decoder, name.as_ref()),
             #[cfg(feature = "redis")]
             Backend::Redis(node) => node.channel(name),
         }
@@ -93,7 +97,7 @@ impl AnyNode {
     /// Returns a handle to the data, pub/sub and presence tracking. Clones are cheap.
     pub fn presence(&self) -> AnyPresence {
         match &self.0 {
-            Backend::Cluster(node) => node.presence().into(),
+            Backend::Cluster(node) => AnyPresence::from(node.presence()).with_delays(true),
             #[cfg(feature = "redis")]
             Backend::Redis(node) => node.presence().into(),
         }

@@ -13,6 +13,8 @@ use headcount_presence::{
 #[cfg(feature = "redis")]
 use headcount_redis::RedisPresence;
 
+use crate::simulation::{self, SimulatedCall};
+
 /// A handle to the data, pub/sub and presence tracking of any backend, from
 /// [`AnyNode::presence`](crate::AnyNode::presence) or by `From`. Clones are cheap.
 ///
@@ -55,32 +57,86 @@ enum Backend {
     Replica(ClusterPresence),
     #[cfg(feature = "redis")]
     Redis(RedisPresence),
+    /// A replica in a simulation, which records the calls and may delay them.
+    Simulated {
+        presence: ClusterPresence,
+        has_delays: bool,
+    },
 }
 
-/// Defines methods that call those of the same name on the backend. A future for Redis is boxed, so
-/// that a replica's stays small.
+/// Defines methods that call those of the same name on the backend. The futures for Redis and for
+/// simulations are boxed, so that a replica's stays small.
 macro_rules! delegate {
-    ($($(#[$doc:meta])* $visibility:vis fn $name:ident($($arg:ident: $type:ty),*) -> $reply:ty;)*) => {$(
+    (
+        may_be_delayed: $may_be_delayed:literal;
+        $($(#[$doc:meta])* $visibility:vis fn $name:ident($($arg:ident: $type:ty),*) -> $reply:ty;)*
+    ) => {$(
         $(#[$doc])*
         $visibility async fn $name(&self, $($arg: $type),*) -> Result<$reply> {
             match &self.0 {
                 Backend::Replica(presence) => presence.$name($($arg),*).await,
                 #[cfg(feature = "redis")]
                 Backend::Redis(presence) => Box::pin(presence.$name($($arg),*)).await,
+                Backend::Simulated { presence, has_delays } => Box::pin(async move {
+                    let mut call = SimulatedCall::new(stringify!($name), $may_be_delayed && *has_delays);
+                    $(record_argument!(call, $arg, $arg);)*
+                    call.run(presence.$name($($arg),*)).await
+                }).await,
             }
         }
     )*};
+}
+
+/// Adds an argument to the record of a call. Its name tells its type, which a macro cannot see.
+macro_rules! record_argument {
+    ($call:ident, keys, $arg:ident) => {
+        $call.args(&$arg)
+    };
+    ($call:ident, members, $arg:ident) => {
+        $call.args(&$arg)
+    };
+    ($call:ident, fields, $arg:ident) => {
+        $call.args(&$arg)
+    };
+    ($call:ident, values, $arg:ident) => {
+        $call.args(&$arg)
+    };
+    ($call:ident, pairs, $arg:ident) => {
+        $call.pairs($arg)
+    };
+    ($call:ident, timeout, $arg:ident) => {
+        $call.duration($arg)
+    };
+    ($call:ident, after, $arg:ident) => {
+        $call.optional($arg)
+    };
+    ($call:ident, filter, $arg:ident) => {
+        $call.optional($arg)
+    };
+    ($call:ident, expected, $arg:ident) => {
+        $call.optional($arg)
+    };
+    ($call:ident, replacement, $arg:ident) => {
+        $call.optional($arg)
+    };
+    ($call:ident, $other:ident, $arg:ident) => {
+        $call.arg(&$arg)
+    };
 }
 
 /// Defines methods that return another handle of the same backend.
 macro_rules! derive_handles {
     ($(fn $name:ident($($arg:ident: $type:ty),*);)*) => {$(
         fn $name(&self, $($arg: $type),*) -> Self {
-            match &self.0 {
-                Backend::Replica(presence) => presence.$name($($arg),*).into(),
+            Self(match &self.0 {
+                Backend::Replica(presence) => Backend::Replica(presence.$name($($arg),*)),
                 #[cfg(feature = "redis")]
-                Backend::Redis(presence) => presence.$name($($arg),*).into(),
-            }
+                Backend::Redis(presence) => Backend::Redis(presence.$name($($arg),*)),
+                &Backend::Simulated { ref presence, has_delays } => Backend::Simulated {
+                    presence: presence.$name($($arg),*),
+                    has_delays,
+                },
+            })
         }
     )*};
 }
@@ -89,6 +145,7 @@ macro_rules! derive_handles {
 #[allow(clippy::missing_errors_doc)] // those of `Tracking`
 impl AnyPresence {
     delegate! {
+        may_be_delayed: true;
         /// Like [`Tracking::track`].
         pub fn track(topic: impl Arg, key: impl Arg, meta: impl Arg) -> Tracked;
         /// Like [`Tracking::presences`].
@@ -116,7 +173,7 @@ impl AnyPresence {
     #[cfg_attr(not(feature = "redis"), allow(clippy::unused_async))]
     pub(crate) async fn local_topic(&self, topic: &str) -> Result<LocalTopic> {
         match &self.0 {
-            Backend::Replica(presence) => Ok(LocalTopic {
+            Backend::Replica(presence) | Backend::Simulated { presence, .. } => Ok(LocalTopic {
                 presence: presence.clone(),
                 topic: Bytes::copy_from_slice(topic.as_bytes()),
                 source: None,
@@ -130,16 +187,28 @@ impl AnyPresence {
     /// each.
     pub(crate) async fn publish_all(&self, messages: &[(Bytes, Bytes)]) -> Vec<Result<usize>> {
         match &self.0 {
-            Backend::Replica(presence) => {
+            Backend::Replica(_) | Backend::Simulated { .. } => {
                 let mut counts = Vec::new();
                 for (topic, message) in messages {
-                    counts.push(presence.publish(topic, message).await);
+                    counts.push(self.publish(topic, message).await);
                 }
                 counts
             }
             #[cfg(feature = "redis")]
             Backend::Redis(presence) => Box::pin(presence.publish_all(messages)).await,
         }
+    }
+
+    /// Chooses whether a simulation may delay this handle's calls.
+    pub(crate) fn with_delays(mut self, are_allowed: bool) -> Self {
+        if let Backend::Simulated { has_delays, .. } = &mut self.0 {
+            *has_delays = are_allowed;
+        }
+        self
+    }
+
+    pub(crate) fn is_simulated(&self) -> bool {
+        matches!(self.0, Backend::Simulated { .. })
     }
 
     /// The handle to the local replica, for the features that need one. `None` on Redis.
@@ -150,7 +219,7 @@ impl AnyPresence {
     #[cfg_attr(not(feature = "redis"), allow(clippy::unnecessary_wraps))]
     fn indexed(&self) -> Result<&ClusterPresence> {
         match &self.0 {
-            Backend::Replica(presence) => Ok(presence),
+            Backend::Replica(presence) | Backend::Simulated { presence, .. } => Ok(presence),
             #[cfg(feature = "redis")]
             Backend::Redis(presence) => Err(presence.index_unsupported()),
         }
@@ -163,11 +232,12 @@ impl Presence for AnyPresence {
     }
 
     delegate! {
+        may_be_delayed: true;
         fn subscribe(topic: impl Arg) -> Subscription;
         fn psubscribe(pattern: impl Arg) -> Subscription;
         fn unsubscribe(topic: impl Arg) -> usize;
         fn publish(topic: impl Arg, message: impl Arg) -> usize;
-        fn channels(pattern: Option<&str>) -> Vec<Bytes>;
+        fn channels(filter: Option<&str>) -> Vec<Bytes>;
         fn exists(keys: impl Args) -> usize;
         fn set(key: impl Arg, value: impl Arg) -> ();
         fn setex(key: impl Arg, value: impl Arg, seconds: i64) -> ();
@@ -194,16 +264,21 @@ impl Presence for AnyPresence {
         fn incrby(key: impl Arg, by: i64) -> i64;
         fn rpush(key: impl Arg, values: impl Args) -> usize;
         fn lpush(key: impl Arg, values: impl Args) -> usize;
+        fn llen(key: impl Arg) -> usize;
+        fn lrange(key: impl Arg, start: i64, stop: i64) -> Vec<Bytes>;
+    }
+
+    // These wait for their home node anyway, and a pop that is cancelled must lose no element.
+    delegate! {
+        may_be_delayed: false;
         fn rpop(key: impl Arg) -> Option<Bytes>;
         fn lpop(key: impl Arg) -> Option<Bytes>;
         fn brpop(keys: impl Args, timeout: Duration) -> Option<(Bytes, Bytes)>;
         fn blpop(keys: impl Args, timeout: Duration) -> Option<(Bytes, Bytes)>;
-        fn llen(key: impl Arg) -> usize;
-        fn lrange(key: impl Arg, start: i64, stop: i64) -> Vec<Bytes>;
         fn set_nx(key: impl Arg, value: impl Arg) -> bool;
         fn set_nx_ex(key: impl Arg, value: impl Arg, seconds: i64) -> bool;
         fn getset(key: impl Arg, value: impl Arg) -> Option<Bytes>;
-        fn compare_and_set(key: impl Arg, expected: Option<&[u8]>, new: Option<&[u8]>) -> bool;
+        fn compare_and_set(key: impl Arg, expected: Option<&[u8]>, replacement: Option<&[u8]>) -> bool;
         fn compare_and_set_ex(key: impl Arg, expected: Option<&[u8]>, new: impl Arg, seconds: i64) -> bool;
     }
 
@@ -217,7 +292,13 @@ impl Presence for AnyPresence {
 
 impl From<ClusterPresence> for AnyPresence {
     fn from(presence: ClusterPresence) -> Self {
-        Self(Backend::Replica(presence))
+        Self(match simulation::current() {
+            Some(_) => Backend::Simulated {
+                presence,
+                has_delays: false,
+            },
+            None => Backend::Replica(presence),
+        })
     }
 }
 

@@ -53,6 +53,8 @@ mod redis_node;
 pub mod roster;
 mod server;
 pub mod service;
+#[doc(hidden)] // for the simulations
+pub mod simulation;
 mod start;
 
 /// Storage backends: implementations of [`Presence`] that do not use a cluster of nodes.

@@ -99,7 +99,8 @@ impl PresenceService {
     /// Creates a service, whose writes have the owner and the acknowledgement level of `presence`.
     pub fn new(presence: impl Into<AnyPresence>) -> Self {
         Self {
-            presence: presence.into(),
+            // Its messages start in order, which a simulation must not change.
+            presence: presence.into().with_delays(false),
             batch: PublishBatch::default(),
             handled: 0,
         }

@@ -11,6 +11,7 @@ use futures::{Stream, StreamExt};
 use headcount_cluster::platform::executor;
 
 use super::{Mailbox, MailboxEvent};
+use crate::api::simulation::{RecordKind, record};
 
 /// An item of a [`Subscription`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +57,8 @@ impl MailboxEvent for Event {
 pub struct Subscription {
     mailbox: Arc<Mailbox<Event>>,
     on_drop: Option<Box<dyn FnOnce() + Send + Sync>>,
+    /// The topic or pattern, if a simulator records the events.
+    recorded_as: Option<Box<[u8]>>,
 }
 
 impl Subscription {
@@ -67,7 +70,14 @@ impl Subscription {
         Self {
             mailbox,
             on_drop: Some(Box::new(on_drop)),
+            recorded_as: None,
         }
+    }
+
+    /// Reports each event that is taken from now on to the simulator.
+    #[doc(hidden)] // for the simulations
+    pub fn record_as(&mut self, name: &[u8]) {
+        self.recorded_as = Some(name.into());
     }
 
     /// Receives the next event, or `None` once the subscription has ended. Cancel safe:
@@ -90,7 +100,33 @@ impl Stream for Subscription {
 
     #[inline]
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Event>> {
-        self.mailbox.poll_next(context)
+        let polled = self.mailbox.poll_next(context);
+        if let (Some(name), Poll::Ready(Some(event))) = (&self.recorded_as, &polled) {
+            record_event(name, event);
+        }
+        polled
+    }
+}
+
+#[cold]
+fn record_event(name: &[u8], event: &Event) {
+    match event {
+        Event::Message { topic, payload, .. } => {
+            let args = [&topic[..], payload];
+            record(RecordKind::Delivery, "message", &args, format_args!(""));
+        }
+        Event::Gap { missed: None } => {
+            let outcome = format_args!("messages may have been missed");
+            record(RecordKind::Gap, "gap", &[name], outcome);
+        }
+        Event::Gap {
+            missed: Some(count),
+        } => record(
+            RecordKind::Gap,
+            "gap",
+            &[name],
+            format_args!("{count} missed"),
+        ),
     }
 }
 

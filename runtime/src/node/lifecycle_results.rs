@@ -145,6 +145,9 @@ pub enum NodeError {
         /// What is wrong with it.
         reason: String,
     },
+    /// A simulation cannot give the program this node. Its run fails too.
+    #[error("{0}")]
+    Simulation(String),
 }
 
 /// Why writes could not be confirmed as durable. The writes are not rolled back.

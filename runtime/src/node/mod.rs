@@ -47,6 +47,7 @@ pub(crate) use self::builder::warn_of_lost_settings;
 pub use self::lifecycle_results::{LeaveReport, NodeError, Ready, SaveError, StopReason};
 pub(crate) use self::members::MembershipCache;
 pub use self::members::{MemberEvent, Members};
+use crate::any_presence::AnyPresence;
 use crate::channel::Channel;
 use crate::config::Config;
 use crate::json::Decoder;
@@ -172,13 +173,12 @@ impl Node {
     /// Returns a handle to the players in a topic, such as a lobby or a room, each with metadata of
     /// type `M`.
     pub fn roster<M>(&self, name: impl AsRef<str>) -> Roster<M> {
+        self.roster_on(self.presence().into(), name.as_ref())
+    }
+
+    pub(crate) fn roster_on<M>(&self, presence: AnyPresence, name: &str) -> Roster<M> {
         let admission = Admission::Cluster(Arc::clone(&self.admission));
-        Roster::new(
-            self.presence().into(),
-            admission,
-            &self.decoder,
-            name.as_ref(),
-        )
+        Roster::new(presence, admission, &self.decoder, name)
     }
 
     /// Returns a handle to a pub/sub topic with messages of type `T`.

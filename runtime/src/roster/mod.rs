@@ -34,6 +34,7 @@
 
 mod admission;
 mod guard;
+mod recording;
 mod results;
 mod streams;
 
@@ -58,6 +59,7 @@ pub use self::streams::{Follower, Updates};
 use crate::Error;
 use crate::any_presence::AnyPresence;
 use crate::json::{self, Decoder};
+use crate::simulation::SimulatedCall;
 
 /// The players in a topic, each with metadata of type `M`, from
 /// [`AnyNode::roster`](crate::AnyNode::roster). Use `()` for no metadata. It is cheap to create and to
@@ -90,6 +92,7 @@ impl<M> Roster<M> {
         let decoding = Decoding {
             decoder: Arc::clone(decoder),
             name: name.into(),
+            is_simulated: presence.is_simulated(),
             meta: PhantomData,
         };
         Self {
@@ -167,15 +170,25 @@ impl<M> Roster<M> {
     where
         M: Serialize,
     {
-        let meta = json::encode(meta)?;
-        let admitting = (self.admission).admit(self.name(), key.as_ref(), meta.into(), limit);
-        Ok(Box::pin(admitting).await?.map(Guard::new))
+        let (key, meta) = (key.as_ref(), json::encode(meta)?);
+        let admit = |meta: Vec<u8>| (self.admission).admit(self.name(), key, meta.into(), limit);
+        let seat = if self.decoding.is_simulated {
+            let mut call = SimulatedCall::new("try_track", false);
+            call.args(&[self.name().as_bytes(), key.as_bytes(), &meta]);
+            call.arg(&limit);
+            Box::pin(call.run(admit(meta))).await
+        } else {
+            Box::pin(admit(meta)).await
+        };
+        Ok(seat?.map(Guard::new))
     }
 
     /// The number of players.
     pub async fn count(&self) -> Result<usize> {
         let local = self.presence.local_topic(self.name()).await?;
-        Ok(local.presence.presence_count(local.topic).await?.players)
+        let players = local.presence.presence_count(local.topic).await?.players;
+        self.decoding.record_read("count", [], &players);
+        Ok(players)
     }
 
     /// A player's sessions. Empty if the player is not there.
@@ -185,7 +198,9 @@ impl<M> Roster<M> {
     {
         let local = self.presence.local_topic(self.name()).await?;
         let sessions = local.presence.presences_of(local.topic, key.as_ref());
-        Ok(self.decoding.sessions(&sessions.await?))
+        let sessions = sessions.await?;
+        (self.decoding).record_read("get", [key.as_ref().as_bytes()], &sessions);
+        Ok(self.decoding.sessions(&sessions))
     }
 
     /// All players. For a large roster, prefer [`page`](Self::page).
@@ -195,6 +210,7 @@ impl<M> Roster<M> {
     {
         let local = self.presence.local_topic(self.name()).await?;
         let presences = local.presence.presences(local.topic).await?;
+        self.decoding.record_read("list", [], &presences);
         Ok(self.decoding.list(presences))
     }
 
@@ -218,6 +234,7 @@ impl<M> Roster<M> {
             page.presences.extend(more.presences);
             page.next = more.next;
         }
+        self.decoding.record_read("page", after, &page);
         Ok(Page {
             players: self.decoding.list(page.presences),
             next: page.next.as_deref().map(results::text),
@@ -232,6 +249,7 @@ impl<M> Roster<M> {
     pub async fn watch(&self) -> Result<Updates<M>> {
         let local = self.presence.local_topic(self.name()).await?;
         let players = AllPlayers::open(local)?;
+        self.decoding.record_read("watch", [], &());
         Ok(Updates::new(players, self.decoding.clone()))
     }
 
@@ -248,8 +266,10 @@ impl<M> Roster<M> {
             .map(|key| key.as_ref().as_bytes().into())
             .collect();
         let local = self.presence.local_topic(self.name()).await?;
-        let opening = FollowedPlayers::open(local, &keys);
-        Ok(Follower::new(opening.await?, self.decoding.clone()))
+        let players = FollowedPlayers::open(local, &keys).await?;
+        self.decoding
+            .record_read("follow", keys.iter().map(|key| &**key), &());
+        Ok(Follower::new(players, self.decoding.clone()))
     }
 }
 

@@ -62,11 +62,13 @@ pub struct Update<M> {
 pub(super) struct Decoding<M> {
     pub(super) decoder: Arc<Decoder>,
     pub(super) name: Arc<str>,
+    pub(super) is_simulated: bool,
     pub(super) meta: PhantomData<fn(M) -> M>,
 }
 
 impl<M: DeserializeOwned> Decoding<M> {
     pub(super) fn update(&self, changes: PlayerChanges) -> Update<M> {
+        self.record_update(&changes);
         Update {
             snapshot: changes.is_snapshot,
             players: self.list(changes.players),
@@ -100,6 +102,7 @@ impl<M> Clone for Decoding<M> {
         Self {
             decoder: Arc::clone(&self.decoder),
             name: Arc::clone(&self.name),
+            is_simulated: self.is_simulated,
             meta: PhantomData,
         }
     }

@@ -55,9 +55,14 @@ impl NodeBuilder {
     /// Starts the node on its own thread. Returns once the node is listening and has contacted its
     /// seeds once. Use [`Node::ready`] to wait until it has caught up with the cluster.
     ///
+    /// In a simulation, it returns the node of the simulated machine instead.
+    ///
     /// # Errors
     /// [`NodeError`]. After an error, or if the future is dropped, nothing is left running.
     pub async fn start(self) -> Result<Node, NodeError> {
+        if let Some(simulated) = crate::simulation::start_node(&self.config) {
+            return simulated;
+        }
         let resp = self.config.resp.listen.clone();
         let ports = OwnPorts::register(&self.config);
         let started = self.spawn_thread(Arc::clone(&ports))?.await;

@@ -13,6 +13,7 @@ use headcount_cluster::platform::executor;
 use tokio::time::Instant;
 
 use super::{ClusterPresence, Shared};
+use crate::api::simulation;
 use crate::collections::blob::Blob;
 use crate::format::atomic::{AtomicCommand, AtomicReply};
 use crate::format::element::End;
@@ -107,7 +108,7 @@ impl ClusterPresence {
             CallStart::Pending { number, outcome } => {
                 let call = self.guard_call(number, pop_source.clone(), outcome);
                 let started_at = Instant::now();
-                let outcome = call.wait(wait).await;
+                let outcome = call.wait(simulation::timeout(wait)).await;
                 shared.atomic_waits.record(started_at.elapsed(), 1);
                 outcome?
             }

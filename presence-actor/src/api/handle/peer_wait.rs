@@ -11,6 +11,7 @@ use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor;
 
 use super::Shared;
+use crate::api::simulation;
 use crate::protocol::{Audience, Awaited, State};
 use crate::pubsub::SubscriptionKind;
 use crate::types::ack::Ack;
@@ -148,7 +149,7 @@ impl Shared {
             return Ok(());
         }
         let timeout = wait.timeout(self.read(|state, _| state.limits().subscribe_wait));
-        let woken = executor::timeout(timeout, waiter.woken()).await;
+        let woken = executor::timeout(simulation::timeout(timeout), waiter.woken()).await;
         woken.or_else(|_| self.read(check))
     }
 }

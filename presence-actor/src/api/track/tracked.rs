@@ -6,8 +6,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use crate::api::handle::{ClusterPresence, PendingWrite};
+use crate::api::simulation::{RecordKind, record};
 use crate::format::dot::Owner;
 use crate::replica::presences::PresenceRef;
+use crate::replica::presences::keys::{KEY_PREFIX, parse_field};
 use crate::types::args::Arg;
 use crate::types::error::Result;
 
@@ -42,6 +44,8 @@ struct ReplicaEntry {
     presence: ClusterPresence,
     hash_key: Box<[u8]>,
     field: Box<[u8]>,
+    /// Whether a simulator records its changes.
+    is_recorded: bool,
 }
 
 impl Tracked {
@@ -61,6 +65,7 @@ impl Tracked {
             presence: presence.clone(),
             hash_key: Vec::from(hash_key).into(),
             field: field[..].into(),
+            is_recorded: false,
         });
         let tracked = Self { reference, entry };
         presence.confirm(Ok(written)).await?;
@@ -71,6 +76,14 @@ impl Tracked {
     pub fn from_entry(reference: PresenceRef, entry: impl TrackedEntry + 'static) -> Self {
         let entry = Entry::Backend(Box::new(entry));
         Self { reference, entry }
+    }
+
+    /// Reports the session's updates and its end to the simulator.
+    #[doc(hidden)] // for the simulations
+    pub fn record_changes(&mut self) {
+        if let Entry::Replica(entry) = &mut self.entry {
+            entry.is_recorded = true;
+        }
     }
 
     /// The identifier of this session in lists and diffs.
@@ -136,17 +149,33 @@ impl Tracked {
 
 impl ReplicaEntry {
     fn remove(&self) -> Result<usize> {
-        self.presence.shared().loop_priority.call(|| {
+        let removed = self.presence.shared().loop_priority.call(|| {
             (self.presence)
                 .write(|state, _, now| state.replica.hdel(&self.hash_key, &[&*self.field], now))
-        })
+        });
+        if self.is_recorded && removed == Ok(1) {
+            self.record("untrack", None);
+        }
+        removed
     }
 
     fn write_meta(&self, meta: &impl Arg) -> Result<PendingWrite<usize>> {
-        self.presence.begin_write(|replica, owner, now| {
+        let written = self.presence.begin_write(|replica, owner, now| {
             let pair: [&[u8]; 2] = [&self.field, &meta.arg_bytes()];
             replica.hset(ephemeral_owner(owner), &self.hash_key, &pair, now)
-        })
+        });
+        if self.is_recorded && written.is_ok() {
+            self.record("update", Some(&meta.arg_bytes()));
+        }
+        written
+    }
+
+    #[cold]
+    fn record(&self, action: &str, meta: Option<&[u8]>) {
+        let topic = self.hash_key.strip_prefix(KEY_PREFIX);
+        let key = parse_field(&self.field).map(|(_, key)| key);
+        let args: Vec<&[u8]> = [topic, key, meta].into_iter().flatten().collect();
+        record(RecordKind::Call, action, &args, format_args!(""));
     }
 }
 
