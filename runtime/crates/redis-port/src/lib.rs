@@ -222,6 +222,10 @@ impl RespServer {
         server
             .tasks
             .spawn_local(simulated::accept(Arc::clone(&server.state), streams));
+        let (commands, queue) = mpsc::unbounded_channel();
+        server.state.handle.console.get_or_init(|| commands);
+        let console = execution::console::serve_simulated(Arc::clone(&server.state), queue);
+        server.services.spawn_local(console);
         Ok(server)
     }
 

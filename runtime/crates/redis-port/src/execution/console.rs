@@ -45,6 +45,8 @@ pub struct CommandInfo {
     pub has_valid_arity: bool,
     /// Whether the command must wait until the node is ready.
     pub needs_ready: bool,
+    /// Whether it only reads.
+    pub is_read: bool,
 }
 
 /// Looks up a command line in the table. An unsupported command is found too if its error suggests
@@ -55,17 +57,19 @@ pub fn lookup(tokens: &[Bytes]) -> Option<CommandInfo> {
         return commands::advice_for(name).map(|_| CommandInfo {
             has_valid_arity: false,
             needs_ready: false,
+            is_read: false,
         });
     };
     let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
     Some(CommandInfo {
         has_valid_arity: command.accepts_arity(&args),
         needs_ready: !command.has(WHILE_LOADING) && !command.has(NEEDS_CONNECTION),
+        is_read: command.categories().intersects(READ),
     })
 }
 
 /// Executes a command. Dropping the future cancels it, as closing a connection does. Returns `None`
-/// for a simulated node, which has no command table.
+/// for a simulated node without a Redis port, which has no command table.
 pub async fn execute(server: &ServerHandle, tokens: Vec<Bytes>) -> Option<Result<Reply, Error>> {
     let (reply, replied) = oneshot::channel();
     let queue = server.console.get()?;
@@ -100,6 +104,16 @@ pub(crate) async fn serve(
                 drop(command.reply.send(out));
             }
         }
+    }
+}
+
+/// Executes the commands of a simulated node's console on the node's own thread.
+pub(crate) async fn serve_simulated(
+    server: Arc<ServerState>,
+    mut queue: mpsc::UnboundedReceiver<ConsoleCommand>,
+) {
+    while let Some(command) = queue.recv().await {
+        tokio::task::spawn_local(run(Arc::clone(&server), command));
     }
 }
 

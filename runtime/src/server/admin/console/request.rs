@@ -73,6 +73,45 @@ impl ConsoleRequest {
         }
     }
 
+    /// Whether the request changes nothing, so that it can be repeated.
+    pub fn is_read(&self) -> bool {
+        match self {
+            Self::Run(command) | Self::RunOwned(command) => matches!(
+                command,
+                Command::Channels { .. }
+                    | Command::Exists { .. }
+                    | Command::Ttl { .. }
+                    | Command::Get { .. }
+                    | Command::Smembers { .. }
+                    | Command::Sismember { .. }
+                    | Command::Scard { .. }
+                    | Command::Sinter { .. }
+                    | Command::Hget { .. }
+                    | Command::Hgetall { .. }
+                    | Command::Hexists { .. }
+                    | Command::Hlen { .. }
+                    | Command::Llen { .. }
+                    | Command::Lrange { .. }
+            ),
+            #[cfg(feature = "resp")]
+            Self::Table { argv, .. } => {
+                headcount_resp::execution::console::lookup(argv).is_some_and(|it| it.is_read)
+            }
+            #[cfg(not(feature = "resp"))]
+            Self::Table { .. } => false,
+            Self::Members | Self::Stats | Self::Digest | Self::Ping(_) | Self::Help => true,
+            Self::RunAtomic(_)
+            | Self::WrongPrefix(_)
+            | Self::Subscribe(..)
+            | Self::Unsubscribe(..)
+            | Self::Forget(_)
+            | Self::Proceed
+            | Self::Save(_)
+            | Self::Actors(_)
+            | Self::Quit => false,
+        }
+    }
+
     /// Parses the arguments of a command line.
     ///
     /// # Errors

@@ -115,7 +115,7 @@ impl<P: Presence, O: LineSink> ConsoleSubscriptions<P, O> {
     }
 
     /// Whether there are no subscriptions.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }
 
