@@ -52,8 +52,16 @@ list_passed_tests() {
 readme_examples() {
     step "demo" "$built/headcount" demo --seconds 12
     step "example: hello" "$built/examples/hello"
+    step "scripts" run_scripts
     step "example: seats" env HEADCOUNT_SIMULATION_SEEDS=1..3 "$built/examples/seats"
     step "example: seats, with a bug that must be found" fails "$built/examples/seats" --with-a-bug
+}
+
+run_scripts() {
+    local script
+    for script in examples/scripts/*.txt; do
+        "$built/examples/simulate" "$script" || return
+    done
 }
 
 # Cargo compiles a crate again, and all that depend on it, if another command enables other features of it.

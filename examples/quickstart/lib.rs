@@ -3,5 +3,6 @@
 //! - `hello`: two nodes share a lobby and a chat
 //! - `seats`: testing your own server against crashes and partitions; it needs
 //!   `--features simulations`
+//! - `simulate`: runs the scripts in `examples/scripts/`, as `cargo simulate FILE`
 //!
 //! Run one with `cargo run -p headcount-quickstart --example hello`.

@@ -7,7 +7,7 @@
 //! two runs differ.
 //!
 //! An [`Exploration`] needs no scenario: it runs your server and clients, on the sockets of [`net`],
-//! under random faults.
+//! under random faults. With [`Simulation::main`], that server is the program that you ship.
 //!
 //! # Example
 //! ```
@@ -31,10 +31,13 @@ mod verification;
 pub use shared::generator::FaultType;
 pub use simulator::exploration::{Exploration, Failure};
 pub use simulator::full::{
-    Client, Event, Kind, Server, ServerResult, Service, Simulation, Trace, World, reached, seeds,
-    with_state,
+    Client, Event, Kind, MainResult, Server, ServerResult, Service, Simulation, Trace, World,
+    reached, seeds, with_state,
 };
-pub use simulator::net;
+#[cfg(feature = "script")]
+#[doc(hidden)] // for the CLI and `cargo simulate`
+pub use simulator::script;
+pub use simulator::{net, signal};
 
 // The verification of headcount itself, for the CLI and for released programs.
 #[doc(hidden)]

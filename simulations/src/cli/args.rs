@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use headcount_simulations::plan::Plan;
+use headcount_simulations::script::{ScriptCommand, seed_range};
 use headcount_simulations::trial::WorldKind;
 
 /// The allowed number of nodes in a generated plan.
@@ -21,6 +22,8 @@ pub(super) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum CliCommand {
+    /// Run a script of console commands, faults and expectations
+    Script(ScriptCommand),
     /// Run one seed of a scenario
     Run(RunArgs),
     /// Run many seeds
@@ -215,18 +218,6 @@ fn integer_in<T: TryFrom<u64>>(
                 (min, max) => format!("expected an integer from {min} to {max}"),
             })
     }
-}
-
-/// Parses a count, or a range of seeds.
-fn seed_range(text: &str) -> Result<Range<u64>, String> {
-    let (start, end) = text.split_once("..").unwrap_or(("0", text));
-    let bounds = start.parse().ok().zip(end.parse().ok());
-    let range = bounds
-        .map(|(start, end)| start..end)
-        .filter(|it| !it.is_empty());
-    range.ok_or_else(|| {
-        "expected an integer, 1 or more, or a range such as 1..3, whose end is exclusive".to_owned()
-    })
 }
 
 impl From<WorldArg> for WorldKind {

@@ -45,6 +45,7 @@ impl From<bool> for ExitStatus {
 /// Runs the CLI.
 pub(crate) fn run() -> ExitCode {
     let result = match Cli::parse().subcommand {
+        CliCommand::Script(script) => return script.run(),
         CliCommand::Run(args) => run_and_replay::run(&args).map(ExitStatus::from),
         CliCommand::Replay(args) => run_and_replay::replay(&args).map(ExitStatus::from),
         CliCommand::Swarm(args) => swarm::run(&args),

@@ -63,7 +63,10 @@ fn read_plan(file: &Path) -> Result<Plan, ErrorMessage> {
             Category::Data => "not a valid plan",
             Category::Syntax | Category::Eof | Category::Io => "not valid JSON",
         };
-        format!("{path} is {what}: {error}; `run --plan FILE.json` and `shrink` write plans")
+        format!(
+            "{path} is {what}: {error}; `run --plan FILE.json` and `shrink` write plans. To write \
+                 faults by hand, use `script`"
+        )
     })?;
     let result = find_scenario(&plan.scenario).and_then(|_| plan.check());
     result.map_err(|reason| format!("{path} is not a valid plan: {reason}"))?;

@@ -4,3 +4,6 @@ pub(crate) mod exploration;
 pub mod full;
 pub mod isolation;
 pub mod net;
+#[cfg(feature = "script")]
+pub mod script;
+pub mod signal;

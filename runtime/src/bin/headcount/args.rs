@@ -62,6 +62,13 @@ pub(crate) enum CliCommand {
     Keygen,
     /// Watch a local cluster go through a network partition and a crash, with every claim checked
     Demo(DemoArgs),
+    /// Names the command that runs a simulation. The simulator replaces the clock and random numbers
+    /// of its process, so it is a program of its own.
+    #[command(hide = true, disable_help_flag = true)]
+    Simulate {
+        #[arg(allow_hyphen_values = true)]
+        args: Vec<std::ffi::OsString>,
+    },
 }
 
 const NODE_NOTES: &str = "\

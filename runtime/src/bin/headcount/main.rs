@@ -84,6 +84,12 @@ fn main() -> ExitCode {
         CliCommand::Doctor(subcommand) => runtime.block_on(doctor::run(subcommand)),
         CliCommand::Emit(subcommand) => runtime.block_on(emit::run(subcommand)),
         CliCommand::Ask(subcommand) => runtime.block_on(ask::run(subcommand)),
+        CliCommand::Simulate { .. } => {
+            return usage_error(
+                &"the simulator is a program of its own: run `cargo simulate FILE` in a checkout of \
+                  headcount, or `headcount-simulations script FILE`",
+            );
+        }
         CliCommand::Keygen => {
             println!("{}", ClusterKey::generate().to_base64());
             Ok(ExitCode::SUCCESS)

@@ -12,6 +12,12 @@ pub(crate) const FIRST_FAULT_MS: u64 = 6_000;
 /// A gray failure lasts for more than one of its longest periods.
 const MIN_GRAY_FAILURE_MS: u64 = 6_000;
 
+const MAX_CALL_FAULT_WINDOWS: u64 = 6;
+
+/// Nodes hold messages for an unreachable peer for 40 s.
+const LONG_OUTAGE_MS: u64 = 50_000;
+const LONG_OUTAGE_STORM: Duration = Duration::from_secs(70);
+
 /// A type of fault or operation, for [`Exploration::faults`](crate::Exploration::faults).
 ///
 /// Crashes and graceful stops affect only a minority of the servers at once, or a single server if
@@ -74,6 +80,13 @@ pub enum FaultType {
     ServiceCrashes,
     /// A service is paused or cut off, so that calls to it time out, and may take effect later.
     ServiceOutages,
+    /// Half of the calls through an [`AnyNode`](headcount::AnyNode) let other tasks run, or wait for up
+    /// to 20 ms, before or after they execute. That happens on Redis, and finds races between the tasks
+    /// of one server. Atomic commands, a roster's reads and synchronous methods are not delayed.
+    SlowCalls,
+    /// One in twenty waits for another node times out within 20 ms. An atomic command then fails with
+    /// `OutcomeUnknown` or `TryAgain`, and may still execute. Ordinary writes never fail.
+    CallTimeouts,
 }
 
 impl FaultType {
@@ -94,6 +107,10 @@ impl FaultType {
 
     /// The types that a [service](crate::Simulation::service) adds to the defaults.
     pub const SERVICE_FAULTS: &[Self] = &[Self::ServiceCrashes, Self::ServiceOutages];
+
+    /// The types that [`main`](crate::Simulation::main) adds to the defaults. They do not change a
+    /// seed's other faults.
+    pub const CALL_FAULTS: &[Self] = &[Self::SlowCalls, Self::CallTimeouts];
 
     /// The types from `Crashes` to `FullDisks`. The others are not included, because a longer list
     /// would change the plan of every seed.
@@ -147,6 +164,32 @@ pub(crate) fn fault_plan(
 ) -> FaultPlan {
     let mut builder = PlanBuilder::new("exploration", seed, machines.nodes, storm);
     builder.settings.latency_ms = latency_ms;
+    finish_plan(builder, machines, types)
+}
+
+/// Generates a plan with one partition that outlasts the messages that nodes hold for each other.
+/// It has none of the types that would shorten the partition or restart a server.
+pub(crate) fn long_outage_plan(seed: u64, machines: Machines, types: &[FaultType]) -> FaultPlan {
+    let mut builder = PlanBuilder::new("exploration", seed, machines.nodes, LONG_OUTAGE_STORM);
+    let mut nodes = builder.dice.shuffled(machines.nodes);
+    let others = nodes.split_off(1 + builder.dice.index(machines.nodes / 2));
+    let from_ms = FIRST_FAULT_MS + builder.dice.below(8_000);
+    builder.silence(from_ms, from_ms + LONG_OUTAGE_MS, &nodes, &others);
+    builder.silence(from_ms, from_ms + LONG_OUTAGE_MS, &others, &nodes);
+    let spare_servers = [
+        FaultType::CLIENT_FAULTS,
+        FaultType::SERVICE_FAULTS,
+        FaultType::CALL_FAULTS,
+    ];
+    let mut types = types.to_vec();
+    types.retain(|it| spare_servers.iter().any(|group| group.contains(it)));
+    finish_plan(builder, machines, &types)
+}
+
+fn finish_plan(mut builder: PlanBuilder, machines: Machines, types: &[FaultType]) -> FaultPlan {
+    let (call_faults, types): (Vec<_>, Vec<_>) =
+        (types.iter().copied()).partition(|it| FaultType::CALL_FAULTS.contains(it));
+    let windows = call_fault_windows(&builder, &call_faults);
     let dice = &mut builder.dice;
     let mut order = dice.shuffled(types.len());
     order.truncate(dice.between(2, 6) as usize);
@@ -168,8 +211,38 @@ pub(crate) fn fault_plan(
             .into_iter()
             .filter(|(at_ms, _)| *at_ms < plan.storm_ms),
     );
+    plan.steps.extend(windows);
     plan.steps.sort_by_key(|(at_ms, _)| *at_ms);
+    plan.update_version();
     plan
+}
+
+/// The times at which servers have faults at calls. They are drawn with a generator of their own, so
+/// the other faults of a seed stay the same.
+fn call_fault_windows(builder: &PlanBuilder, types: &[FaultType]) -> Vec<(u64, Disruption)> {
+    let mut dice = builder.dice.fork(FaultType::SlowCalls as u64);
+    if types.is_empty() || dice.percent(25) {
+        return Vec::new();
+    }
+    let count = dice.between(2, MAX_CALL_FAULT_WINDOWS);
+    let window = |_| {
+        // A program makes many of its calls only once, at its start.
+        let at_ms = if dice.percent(50) {
+            0
+        } else {
+            dice.below(builder.storm_ms)
+        };
+        let node = dice.index(builder.nodes);
+        let ms = dice.between(builder.storm_ms / 4, builder.storm_ms);
+        let seed = dice.below(1 << 32);
+        let disruption = if dice.one(types) == FaultType::SlowCalls {
+            Disruption::SlowCalls { node, ms, seed }
+        } else {
+            Disruption::CallTimeouts { node, ms, seed }
+        };
+        (at_ms, disruption)
+    };
+    (0..count).map(window).collect()
 }
 
 /// Adds a fault to the builder, or returns its steps if a `Plan` cannot hold them.
@@ -279,6 +352,8 @@ fn generate(
             let service = dice.index(machines.services);
             return once(Disruption::CrashService { service, ms });
         }
+        // These have windows of their own.
+        FaultType::SlowCalls | FaultType::CallTimeouts => return Vec::new(),
         FaultType::ServiceOutages => {
             let service = dice.index(machines.services);
             return once(if dice.percent(50) {

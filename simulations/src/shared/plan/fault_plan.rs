@@ -6,9 +6,14 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Event, Fault, Plan, Settings, Step};
+use crate::shared::generator::FaultType;
 
-/// The version of the JSON format. Version 2 has added the steps after [`Disruption::FillDisk`].
-const VERSION: u32 = 2;
+/// The latest version of the JSON format. Version 2 has added the steps after
+/// [`Disruption::FillDisk`], and version 3 the faults at calls.
+const VERSION: u32 = 3;
+
+/// Plans without faults at calls have this version, so that earlier releases read them.
+const VERSION_WITHOUT_CALL_FAULTS: u32 = 2;
 
 /// The seed and the faults of one run of an [`Exploration`](crate::Exploration).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +106,20 @@ pub enum Disruption {
     PauseService { service: usize, ms: u64 },
     /// A service is cut off from all other machines for a time.
     CutService { service: usize, ms: u64 },
+    /// For a time, calls through a server's `AnyNode` are delayed at random. `seed` selects the delays.
+    SlowCalls { node: usize, ms: u64, seed: u64 },
+    /// For a time, some of a server's waits for other nodes time out early. `seed` selects them.
+    CallTimeouts { node: usize, ms: u64, seed: u64 },
+}
+
+impl Disruption {
+    /// Its type, if it is a fault at calls.
+    pub(crate) fn call_fault(&self) -> Option<FaultType> {
+        if let Self::SlowCalls { .. } = self {
+            return Some(FaultType::SlowCalls);
+        }
+        matches!(self, Self::CallTimeouts { .. }).then_some(FaultType::CallTimeouts)
+    }
 }
 
 impl From<Fault> for Disruption {
@@ -121,7 +140,7 @@ impl From<&Plan> for FaultPlan {
             )
         });
         Self {
-            version: VERSION,
+            version: VERSION_WITHOUT_CALL_FAULTS,
             seed: plan.seed,
             storm_ms: plan.storm_ms,
             steps: steps.collect(),
@@ -156,7 +175,18 @@ impl FaultPlan {
 
     /// Formats the plan for [`from_json`](Self::from_json).
     pub fn to_json(&self) -> String {
-        serde_json::to_string_pretty(self).expect("numbers and names always serialize") + "\n"
+        let mut plan = self.clone();
+        plan.update_version();
+        serde_json::to_string_pretty(&plan).expect("numbers and names always serialize") + "\n"
+    }
+
+    /// Sets the version that its steps need.
+    pub(crate) fn update_version(&mut self) {
+        self.version = if self.steps.iter().any(|(_, it)| it.call_fault().is_some()) {
+            VERSION
+        } else {
+            self.version.min(VERSION_WITHOUT_CALL_FAULTS)
+        };
     }
 
     fn check(&self) -> Result<(), String> {
@@ -238,7 +268,7 @@ mod tests {
     #[test]
     fn an_invalid_plan_is_refused_with_the_reason() {
         for (version, steps, expected) in [
-            (3, "", "has version 3"),
+            (4, "", "has version 4"),
             (
                 2,
                 r#"[5, {"starve": {"node": 0, "outage_ms": 7, "period_ms": 7, "ms": 1}}]"#,

@@ -4,9 +4,9 @@
 //! - `phases`: one run; `operator`: faults and operations of servers; `outages`: faults of other
 //!   machines
 
-mod operator;
+pub(super) mod operator;
 mod outages;
-mod phases;
+pub(super) mod phases;
 
 use std::io::Write as _;
 use std::ops::Range;
@@ -17,14 +17,17 @@ use std::{env, fmt, fs, io, thread};
 use parking_lot::Mutex;
 
 use crate::shared::generator::FaultType;
-use crate::shared::generator::fault_types::{FIRST_FAULT_MS, Machines, fault_plan};
+use crate::shared::generator::fault_types::{
+    FIRST_FAULT_MS, Machines, fault_plan, long_outage_plan,
+};
 use crate::shared::plan::FaultPlan;
-use crate::shared::shrinking::shrink_steps;
+use crate::shared::shrinking::{Timed as _, shrink_steps};
 use crate::simulator::full::context::Coverage;
 use crate::simulator::full::diagnostics::determinism;
 use crate::simulator::full::diagnostics::failure::{
     self, DEBUG_VARIABLE, FailedRun, PLAN_VARIABLE,
 };
+use crate::simulator::full::machine::NO_NODE_STARTED;
 use crate::simulator::full::simulation::PanicPolicy;
 use crate::simulator::full::{Simulation, Trace, World, seeds};
 
@@ -33,6 +36,13 @@ const MIN_DURATION: Duration = Duration::from_secs(10);
 
 /// How many runs are spent on shrinking a failure.
 const SHRINK_RUNS: usize = 60;
+
+/// With [`Simulation::main`], one in this many seeds has a long outage.
+const SEEDS_PER_LONG_OUTAGE: u64 = 4;
+
+const SLOW_CALLS_NOTE: &str = "\n\nThe failure needs slow calls. On Redis every call waits, and in a \
+    cluster another thread can run between two calls. If your program has only one thread and never \
+    uses Redis, leave them out with `without([FaultType::SlowCalls])`.";
 
 /// A name, and a function that panics if the property is violated.
 type Property = (String, Box<dyn Fn(&mut World) + Send + Sync>);
@@ -80,9 +90,18 @@ pub struct Exploration {
     simulation: Simulation,
     types: Vec<FaultType>,
     duration: Duration,
+    has_long_outages: bool,
     always: Vec<Property>,
     at_end: Vec<Property>,
     sometimes: Vec<String>,
+}
+
+/// What a run keeps besides its faults and log lines. That takes time, and does not change the run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keep {
+    Log,
+    Trace,
+    Calls,
 }
 
 /// Why an exploration has failed. It displays as the whole report.
@@ -115,7 +134,12 @@ impl Simulation {
         if !self.services.is_empty() {
             types.extend(FaultType::SERVICE_FAULTS);
         }
+        if self.is_main {
+            types.extend(FaultType::CALL_FAULTS);
+        }
+        self.records_calls = false;
         Exploration {
+            has_long_outages: self.is_main && self.names.len() > 1,
             simulation: self,
             types,
             duration: Duration::from_secs(40),
@@ -128,13 +152,25 @@ impl Simulation {
 
 impl Exploration {
     /// Uses only these types of fault. By default, all are used that the settings allow, except
-    /// [`FaultType::FullDisks`] and the [gray failures](FaultType::GRAY_FAILURES).
+    /// [`FaultType::FullDisks`] and the [gray failures](FaultType::GRAY_FAILURES). The
+    /// [faults at calls](FaultType::CALL_FAULTS) are a default only with [`Simulation::main`].
     ///
     /// # Panics
     /// If a type needs `data_dir` or a kind of machine that the simulation does not have.
     #[track_caller]
     pub fn faults(mut self, types: impl IntoIterator<Item = FaultType>) -> Self {
-        self.types = types.into_iter().collect();
+        self.has_long_outages = false;
+        self.types.clear();
+        self.with(types)
+    }
+
+    /// Adds these types of fault to those in use.
+    ///
+    /// # Panics
+    /// If a type needs `data_dir` or a kind of machine that the simulation does not have.
+    #[track_caller]
+    pub fn with(mut self, types: impl IntoIterator<Item = FaultType>) -> Self {
+        self.types.extend(types);
         for it in &self.types {
             let has_disks = self.simulation.config.data_dir.is_some();
             assert!(
@@ -153,17 +189,6 @@ impl Exploration {
         self
     }
 
-    /// Adds these types of fault to those in use.
-    ///
-    /// # Panics
-    /// If a type needs `data_dir` or a kind of machine that the simulation does not have.
-    #[track_caller]
-    pub fn with(mut self, types: impl IntoIterator<Item = FaultType>) -> Self {
-        let mut all = std::mem::take(&mut self.types);
-        all.extend(types);
-        self.faults(all)
-    }
-
     /// Leaves out these types of fault.
     pub fn without(mut self, types: impl IntoIterator<Item = FaultType>) -> Self {
         for excluded in types {
@@ -172,7 +197,8 @@ impl Exploration {
         self
     }
 
-    /// Sets the virtual time at which the faults end. Default 40 s.
+    /// Sets the virtual time at which the faults end. Default 40 s, and 70 s for the long outages of
+    /// [`Simulation::main`], which this method turns off.
     ///
     /// # Panics
     /// If it is less than 10 s or more than a day.
@@ -184,6 +210,7 @@ impl Exploration {
             "the duration must be between {MIN_DURATION:?} and a day, not {duration:?}"
         );
         self.duration = duration;
+        self.has_long_outages = false;
         self
     }
 
@@ -327,7 +354,7 @@ impl Exploration {
         }
         let plan = FaultPlan::from_json(json)?;
         let coverage = self
-            .play(&plan, false, |world| world.context.coverage.take())
+            .play(&plan, Keep::Calls, |world| world.context.coverage.take())
             .map_err(|run| Failure::new(&run, plan.clone(), "with a saved plan"))?;
         self.check_coverage(&coverage, true, &plan)
     }
@@ -376,6 +403,7 @@ impl Exploration {
             situations,
             has_traffic,
             used_services,
+            has_started_node,
         } = coverage;
         let mut services = self.simulation.services.iter().enumerate();
         let unused_service = services.find(|(position, _)| !used_services.contains(position));
@@ -383,7 +411,9 @@ impl Exploration {
             .sometimes
             .iter()
             .partition(|it| situations.contains(*it));
-        let message = if !has_traffic && !self.simulation.clients.is_empty() {
+        let message = if self.simulation.is_main && !has_started_node {
+            NO_NODE_STARTED.to_owned()
+        } else if !has_traffic && !self.simulation.clients.is_empty() {
             "no client has reached a server, so the test checks nothing. Both must use \
              `headcount_simulations::net`, with the same port."
                 .to_owned()
@@ -407,29 +437,31 @@ impl Exploration {
 
     /// Returns the faults of a seed, to inspect them, or to change and [`replay`](Self::replay) them.
     pub fn plan(&self, seed: u64) -> FaultPlan {
+        let machines = Machines {
+            nodes: self.simulation.names.len(),
+            clients: self.simulation.clients.len(),
+            services: self.simulation.services.len(),
+        };
+        if self.has_long_outages
+            && self.types.contains(&FaultType::Partitions)
+            && seed % SEEDS_PER_LONG_OUTAGE == SEEDS_PER_LONG_OUTAGE - 1
+        {
+            return long_outage_plan(seed, machines, &self.types);
+        }
         let (min, max) = self.simulation.latency;
         let latency_ms = (min.as_millis() as u32, max.as_millis() as u32);
-        fault_plan(
-            seed,
-            Machines {
-                nodes: self.simulation.names.len(),
-                clients: self.simulation.clients.len(),
-                services: self.simulation.services.len(),
-            },
-            self.duration,
-            latency_ms,
-            &self.types,
-        )
+        fault_plan(seed, machines, self.duration, latency_ms, &self.types)
     }
 
     fn play<T: Send>(
         &self,
         plan: &FaultPlan,
-        keeps_trace: bool,
+        keep: Keep,
         finish: impl FnOnce(&mut World) -> T + Send,
     ) -> Result<T, Box<FailedRun>> {
         let mut simulation = self.simulation.clone().seed(plan.seed);
-        simulation.keeps_trace = keeps_trace;
+        simulation.keeps_trace = keep == Keep::Trace;
+        simulation.records_calls = keep == Keep::Calls;
         let outcome = simulation.execute(|world| {
             phases::play(self, plan, world);
             finish(world)
@@ -438,7 +470,7 @@ impl Exploration {
     }
 
     fn trace(&self, plan: &FaultPlan) -> Result<Trace, Box<FailedRun>> {
-        self.play(plan, true, |world| world.trace())
+        self.play(plan, Keep::Trace, |world| world.trace())
     }
 
     /// Returns the seeds that have run, their coverage and the trace of the first, or the failure of
@@ -462,7 +494,12 @@ impl Exploration {
         };
         let work = || {
             while let Some(seed) = next_seed() {
-                let outcome = self.play(&self.plan(seed), seed == first, |world| {
+                let keep = if seed == first {
+                    Keep::Trace
+                } else {
+                    Keep::Log
+                };
+                let outcome = self.play(&self.plan(seed), keep, |world| {
                     coverage.lock().merge(world.context.coverage.take());
                     if seed == first {
                         *trace.lock() = world.trace();
@@ -495,8 +532,8 @@ impl Exploration {
         plan.steps
             .retain(|(at_ms, _)| Duration::from_millis(*at_ms) <= run.at);
         let mut still_fails = |candidate: &FaultPlan| {
-            let outcome =
-                (candidate.storm_ms > FIRST_FAULT_MS).then(|| self.play(candidate, false, |_| ()));
+            let outcome = (candidate.storm_ms > FIRST_FAULT_MS)
+                .then(|| self.play(candidate, Keep::Log, |_| ()));
             let same = outcome
                 .and_then(Result::err)
                 .filter(|it| it.cause == run.cause);
@@ -505,14 +542,26 @@ impl Exploration {
         if !still_fails(&plan) {
             return Failure::unrepeatable(run, original, "but not in a second run");
         }
+        for call_fault in FaultType::CALL_FAULTS {
+            let mut steps = plan.steps.clone();
+            steps.retain(|(_, it)| it.call_fault() != Some(*call_fault));
+            let candidate = plan.with(plan.storm_ms, steps);
+            if candidate.steps.len() < plan.steps.len() && still_fails(&candidate) {
+                plan = candidate;
+            }
+        }
         let plan = shrink_steps(plan, SHRINK_RUNS, &mut still_fails);
         let remark = format!(
             "with {} of its {} faults",
             plan.steps.len(),
             original.steps.len()
         );
-        let replayed = self.play(&plan, false, |_| ()).err();
-        if replayed.is_some_and(|it| (&it.cause, it.at) == (&run.cause, run.at)) {
+        let replayed = self.play(&plan, Keep::Calls, |_| ()).err();
+        if let Some(mut run) = replayed.filter(|it| (&it.cause, it.at) == (&run.cause, run.at)) {
+            let mut call_faults = plan.steps.iter().filter_map(|(_, it)| it.call_fault());
+            if call_faults.any(|it| it == FaultType::SlowCalls) {
+                run.message.push_str(SLOW_CALLS_NOTE);
+            }
             Failure::new(&run, plan, &remark)
         } else {
             let remark = format!("{remark}, but that plan does not fail again in the same way");
@@ -522,7 +571,7 @@ impl Exploration {
 
     /// Reports a failure of the whole exploration with the timeline of one run.
     fn report_with_timeline(&self, plan: &FaultPlan, message: &str) -> Failure {
-        let outcome = self.play(plan, false, |world| {
+        let outcome = self.play(plan, Keep::Calls, |world| {
             world.take_failed_run(String::new(), message.to_owned())
         });
         let run = outcome.unwrap_or_else(|run| *run);

@@ -13,6 +13,7 @@ use super::outages::{self, Outage, Outages};
 use crate::shared::plan::{Disruption, Fault};
 use crate::shared::stage::Stage;
 use crate::simulator::full::World;
+use crate::simulator::full::call_faults::CallFault;
 use crate::simulator::full::gray_failures::Component;
 use crate::simulator::full::machine::node_address;
 
@@ -20,7 +21,7 @@ use crate::simulator::full::machine::node_address;
 const MIN_READY_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(super) struct Operator {
+pub(in crate::simulator) struct Operator {
     operations: VecDeque<Operation>,
     /// The rest of the current operation.
     actions: VecDeque<Action>,
@@ -83,7 +84,7 @@ fn reachable_peers(node: &Node) -> Vec<Member> {
 }
 
 impl Operator {
-    pub(super) fn apply(&mut self, world: &mut World, disruption: &Disruption) {
+    pub(in crate::simulator) fn apply(&mut self, world: &mut World, disruption: &Disruption) {
         let servers = servers(world);
         let machine_of = |node: usize| servers[node % servers.len()];
         let after = |ms: u64| world.now().saturating_add(Duration::from_millis(ms));
@@ -180,6 +181,12 @@ impl Operator {
                 let machine = outages::service(world, service);
                 self.outages.begin(world, machine, Outage::CutOff, ms);
             }
+            Disruption::SlowCalls { node, ms, seed } => {
+                world.begin_call_fault(machine_of(node), CallFault::Delays, ms, seed);
+            }
+            Disruption::CallTimeouts { node, ms, seed } => {
+                world.begin_call_fault(machine_of(node), CallFault::Timeouts, ms, seed);
+            }
             Disruption::RollingDeploy => self.operations.push_back(Operation::RollingDeploy),
             Disruption::NewNames => self.operations.push_back(Operation::NewNames),
             Disruption::BlueGreenDeploy => self.operations.push_back(Operation::BlueGreenDeploy),
@@ -263,12 +270,15 @@ impl Operator {
     }
 
     /// Whether all servers are ready, and nothing is left to do.
-    pub(super) fn is_idle(&self) -> bool {
-        self.actions.is_empty() && self.starts.is_empty() && self.ready_since.is_some()
+    pub(in crate::simulator) fn is_idle(&self) -> bool {
+        self.operations.is_empty()
+            && self.actions.is_empty()
+            && self.starts.is_empty()
+            && self.ready_since.is_some()
     }
 
     /// Does what has become possible.
-    pub(super) fn advance(&mut self, world: &mut World) {
+    pub(in crate::simulator) fn advance(&mut self, world: &mut World) {
         let (now, servers) = (world.now(), servers(world));
         for (machine, _) in self.reconnects.extract_if(.., |_, at| *at <= now) {
             world.record_action_of(machine, "is reached by the clients again");

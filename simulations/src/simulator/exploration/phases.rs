@@ -21,7 +21,7 @@ const CLIENT_TIMEOUT: Duration = Duration::from_mins(3);
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often the operator looks at the cluster.
-const OPERATOR_INTERVAL: Duration = Duration::from_millis(50);
+pub(in crate::simulator) const OPERATOR_INTERVAL: Duration = Duration::from_millis(50);
 
 struct Run<'a> {
     exploration: &'a Exploration,
@@ -31,14 +31,20 @@ struct Run<'a> {
 }
 
 pub(super) fn play(exploration: &Exploration, plan: &FaultPlan, world: &mut World) {
+    let (before_start, steps): (Vec<_>, Vec<_>) =
+        (plan.steps.iter()).partition(|(at_ms, it)| *at_ms == 0 && it.call_fault().is_some());
+    let mut operator = Operator::default();
+    for (_, disruption) in before_start {
+        operator.apply(world, disruption);
+    }
     world.start_all();
     let mut run = Run {
         exploration,
         world,
-        operator: Operator::default(),
+        operator,
         operator_due_at: Duration::ZERO,
     };
-    for (at_ms, disruption) in &plan.steps {
+    for (at_ms, disruption) in steps {
         run.advance_to(Duration::from_millis(*at_ms));
         run.operator.apply(run.world, disruption);
     }
@@ -56,6 +62,10 @@ pub(super) fn play(exploration: &Exploration, plan: &FaultPlan, world: &mut Worl
     run.world.check_clients_stopped(CLIENT_TIMEOUT);
     run.wait(CALM_TIME, |_| false);
     run.wait(CONVERGENCE_TIMEOUT, |run| run.world.agree());
+    if exploration.simulation.is_main {
+        // A program that has just returned is about to start again.
+        run.wait(READY_TIMEOUT, |run| run.operator.is_idle());
+    }
     for (name, check) in &exploration.at_end {
         run.world.check_property(name, |world| check(world));
     }

@@ -13,10 +13,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::call_faults::CallFaults;
+use super::diagnostics::call_log::CallLog;
 use super::diagnostics::timeline::{EntryKind, Timeline};
 use super::machine::watchdog::Watchdog;
+use super::machine::{Machine, WeakMachine};
 use super::network::fabric::Fabric;
 use super::network::seed_name::SeedName;
+use super::simulation::Simulation;
 
 thread_local! {
     static CONTEXT: OnceCell<Rc<Context>> = const { OnceCell::new() };
@@ -30,7 +34,13 @@ pub(crate) struct Context {
     pub(super) watchdog: Arc<Watchdog>,
     /// The machine whose process is running.
     pub(crate) machine: Cell<Option<usize>>,
+    pub(super) machines: RefCell<Vec<WeakMachine>>,
     pub(crate) timeline: RefCell<Timeline>,
+    pub(crate) call_faults: RefCell<CallFaults>,
+    /// `None` unless calls are recorded.
+    pub(super) call_log: Option<CallLog>,
+    /// Why the run must fail, after an attempt to start a real node or to connect to Redis.
+    pub(super) refusal: RefCell<Option<String>>,
     /// The machines of the current deployment, as service discovery would list them.
     pub(crate) servers: RefCell<Vec<usize>>,
     pub(crate) seed_name: Cell<Option<SeedName>>,
@@ -55,12 +65,15 @@ pub(crate) struct Coverage {
     pub(crate) has_traffic: bool,
     /// The positions of the services that have had traffic.
     pub(crate) used_services: BTreeSet<usize>,
+    /// Whether a program has asked for its machine's node.
+    pub(crate) has_started_node: bool,
 }
 
 impl Coverage {
     pub(crate) fn merge(&mut self, other: Self) {
         self.situations.extend(other.situations);
         self.has_traffic |= other.has_traffic;
+        self.has_started_node |= other.has_started_node;
         self.used_services.extend(other.used_services);
     }
 }
@@ -76,20 +89,24 @@ impl Context {
     pub(super) fn install(
         fabric: &Arc<Fabric>,
         watchdog: Arc<Watchdog>,
-        is_quiet: bool,
+        simulation: &Simulation,
     ) -> Rc<Self> {
         let context = Rc::new(Self {
             fabric: Arc::clone(fabric),
             watchdog,
             machine: Cell::default(),
+            machines: RefCell::default(),
             timeline: RefCell::default(),
+            call_faults: RefCell::default(),
+            call_log: simulation.records_calls.then(CallLog::from_env),
+            refusal: RefCell::default(),
             servers: RefCell::default(),
             seed_name: Cell::default(),
             services: RefCell::default(),
             are_clients_stopping: Cell::default(),
             panics: RefCell::default(),
             coverage: RefCell::default(),
-            is_quiet,
+            is_quiet: simulation.is_quiet,
             state: OnceCell::new(),
         });
         CONTEXT.with(|slot| Rc::clone(slot.get_or_init(|| context)))
@@ -100,6 +117,11 @@ impl Context {
         self.timeline
             .borrow_mut()
             .add(self.fabric.now(), kind, machine, text);
+    }
+
+    /// The machine whose process is running.
+    pub(crate) fn running_machine(&self) -> Option<Machine> {
+        self.machines.borrow()[self.machine.get()?].upgrade()
     }
 
     /// The address of the machine with this name.
@@ -132,6 +154,7 @@ impl Outbox {
     /// Collects the reports of this thread.
     pub(super) fn install(self: Arc<Self>) {
         OUTBOX.with(|slot| drop(slot.set(self)));
+        super::hooks::install();
     }
 
     pub(super) fn deliver(&self, context: &Context) {

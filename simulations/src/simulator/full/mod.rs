@@ -7,10 +7,12 @@
 //! records the run, and shows where two runs differ. This world suits 3 to 20 nodes. For more nodes
 //! or many seeds, use the [core world](crate::verification::core).
 
+pub(crate) mod call_faults;
 mod client;
 pub(crate) mod context;
 pub(crate) mod diagnostics;
 pub(crate) mod gray_failures;
+mod hooks;
 pub mod machine;
 pub mod network;
 pub mod seeds;
@@ -25,7 +27,7 @@ pub use client::Client;
 pub use context::{reached, with_state};
 pub use diagnostics::trace::{Event, Kind, Trace};
 pub use seeds::seeds;
-pub use server::{Server, ServerResult};
+pub use server::{MainResult, Server, ServerResult};
 pub use service::Service;
 pub use simulation::Simulation;
 pub use world::World;

@@ -8,6 +8,7 @@
 use std::error::Error;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,33 @@ use crate::simulator::isolation::panic_message;
 /// The result of a server. After `Ok` its node keeps running; an error fails the simulation, unless
 /// it [restarts the server](super::Simulation::restart_on_error).
 pub type ServerResult = Result<(), Box<dyn Error>>;
+
+/// What a program's [`main`](super::Simulation::main) can return.
+pub trait MainResult {
+    /// An error if the program has failed.
+    fn into_result(self) -> ServerResult;
+}
+
+impl MainResult for () {
+    fn into_result(self) -> ServerResult {
+        Ok(())
+    }
+}
+
+impl MainResult for ExitCode {
+    fn into_result(self) -> ServerResult {
+        if self == Self::SUCCESS {
+            return Ok(());
+        }
+        Err(format!("it returned {self:?}").into())
+    }
+}
+
+impl<T: MainResult, E: Into<Box<dyn Error>>> MainResult for Result<T, E> {
+    fn into_result(self) -> ServerResult {
+        self.map_err(Into::into)?.into_result()
+    }
+}
 
 /// The type-erased main function of a server, a client or a service, which takes a handle.
 pub(crate) struct Program<H>(Arc<dyn Fn(H) -> LocalBoxFuture<'static, ServerResult> + Send + Sync>);
@@ -90,6 +118,15 @@ pub(crate) enum Signal {
     Sent,
 }
 
+impl Signal {
+    /// Marks the signal as handled at once, and returns the wait for it.
+    pub(crate) fn handle(signal: &watch::Sender<Self>) -> impl Future<Output = ()> + Send + use<> {
+        signal.send_modify(|state| *state = Self::Awaited.max(*state));
+        let signal = signal.clone();
+        async move { drop(signal.subscribe().wait_for(|it| *it == Self::Sent).await) }
+    }
+}
+
 impl Server {
     /// Connects to the node's Redis protocol server, as a client on the same machine would. Returns
     /// `None` if the node is leaving, or if its settings have neither `resp.listen` nor primary mode.
@@ -125,15 +162,7 @@ impl Server {
     /// ends its process.
     pub fn shutdown_signal(&self) -> impl Future<Output = ()> + Send + use<> {
         let signal = self.signal.clone();
-        async move {
-            signal.send_modify(|state| *state = Signal::Awaited.max(*state));
-            drop(
-                signal
-                    .subscribe()
-                    .wait_for(|state| *state == Signal::Sent)
-                    .await,
-            );
-        }
+        async move { Signal::handle(&signal).await }
     }
 
     /// The virtual time since the world started.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use headcount::Config;
 use headcount_cluster::primitives::knobs::{Knob, KnobGuard};
 
@@ -20,11 +21,12 @@ use super::client::Client;
 use super::diagnostics::failure::{FailedRun, replay_command};
 use super::diagnostics::timeline::EntryKind;
 use super::diagnostics::{determinism, log_capture};
+use super::hooks;
 use super::machine::node_address;
 use super::machine::watchdog::Watchdog;
 use super::network::seed_name::SeedName;
 use super::seeds::SEEDS_VARIABLE;
-use super::server::{Program, Server, ServerResult};
+use super::server::{MainResult, Program, Server, ServerResult};
 use super::service::Service;
 use super::world::World;
 use crate::shared::plan::Plan;
@@ -82,6 +84,8 @@ pub struct Simulation {
     pub(crate) tick: Duration,
     pub(crate) latency: (Duration, Duration),
     pub(crate) server_fn: Option<Program<Server>>,
+    /// Whether that is a whole program, which starts its node and whose return ends its process.
+    pub(crate) is_main: bool,
     pub(crate) clients: Vec<Program<Client>>,
     pub(crate) services: Vec<(String, Program<Service>)>,
     /// After how long a server that has returned an error is restarted, if at all.
@@ -94,6 +98,7 @@ pub struct Simulation {
     /// Whether panics and log lines go only to the timeline.
     pub(crate) is_quiet: bool,
     pub(crate) keeps_trace: bool,
+    pub(crate) records_calls: bool,
     /// Whether to start all machines before the scenario begins.
     auto_start: bool,
     knobs: Vec<(Knob, usize)>,
@@ -126,6 +131,7 @@ impl Simulation {
             tick: ms(5),
             latency: (ms(1), ms(20)),
             server_fn: None,
+            is_main: false,
             clients: Vec::new(),
             services: Vec::new(),
             restart_delay: None,
@@ -135,6 +141,7 @@ impl Simulation {
             hang_timeout: Duration::from_mins(1),
             is_quiet: false,
             keeps_trace: true,
+            records_calls: true,
             auto_start: false,
             knobs: Vec::new(),
             firewalls_reject: false,
@@ -313,13 +320,57 @@ impl Simulation {
         self
     }
 
+    /// Runs your program's `main` on each machine, with its body unchanged. Runtimes cannot nest, so
+    /// give it the attribute `#[cfg_attr(not(test), tokio::main)]`.
+    ///
+    /// - [`AnyNode::from_env`](headcount::AnyNode::from_env) and
+    ///   [`NodeBuilder::start`](headcount::NodeBuilder::start) return the machine's node. The machine
+    ///   supplies its name, addresses, seeds and directory. Repeat any other setting with
+    ///   [`configure`](Self::configure). A second node, or a connection to Redis, fails the run.
+    /// - When the program returns, its process ends, and starts again a second later. An error or a
+    ///   panic fails the run.
+    /// - A graceful stop sends it a [`signal`](crate::signal), which kills it unless it handles that.
+    /// - Clients have [`player_networks`](Self::player_networks). An exploration also has
+    ///   [faults at calls](crate::FaultType::CALL_FAULTS). Unless its faults or its duration are set,
+    ///   every fourth seed has a partition of 50 s, after which subscribers have missed messages.
+    ///
+    /// # Examples
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use headcount_simulations::Simulation;
+    ///
+    /// async fn program() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let node = headcount::AnyNode::from_env().await?;
+    ///     node.ready().await?;
+    ///     let servers = node.roster::<()>("servers");
+    ///     let _me = servers.track(node.name(), &()).await?;
+    ///     assert_eq!(servers.get(node.name()).await?.is_empty(), false);
+    ///     headcount_simulations::signal::ctrl_c().await?;
+    ///     Ok(node.leave().await?)
+    /// }
+    ///
+    /// Simulation::new(0).main(program).explore().duration(Duration::from_secs(10)).run(0..1);
+    /// ```
+    pub fn main<F>(mut self, program: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output: MainResult> + 'static,
+    {
+        self = self.node(move |_| program().map(MainResult::into_result));
+        self.is_main = true;
+        self.player_networks.get_or_insert(true);
+        self
+    }
+
     /// Runs your own game server on each node, each time the node starts. If it returns `Ok`, its
-    /// node keeps running. If it returns an error or panics, the simulation fails.
+    /// node keeps running. If it returns an error or panics, the simulation fails. To run a whole
+    /// program instead, use [`main`](Self::main).
     pub fn node<F>(mut self, server: impl Fn(Server) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = ServerResult> + 'static,
     {
         self.server_fn = Some(Program::new(server));
+        self.is_main = false;
         self
     }
 
@@ -519,11 +570,15 @@ impl Simulation {
             entropy::seed_thread(self.seed);
             let _knobs = KnobGuard::set(&self.knobs);
             let _log = log_capture::install(self.is_quiet);
+            hooks::install();
             let mut world = World::new(self, Arc::clone(watchdog));
             if world.simulation.auto_start {
                 world.boot_all();
             }
-            let outcome = catch_unwind(AssertUnwindSafe(|| scenario(&mut world)));
+            let outcome = catch_unwind(AssertUnwindSafe(|| {
+                scenario(&mut world);
+                world.check_refusal();
+            }));
             outcome
                 .inspect(|()| warn_of_panics(&world))
                 .map_err(|panic| {

@@ -77,6 +77,7 @@ impl Stage for World {
     fn heal(&mut self) {
         self.record_action("all faults end".to_owned());
         self.end_gray_failures(|_| true);
+        self.context.call_faults.take();
         self.fabric.heal();
         for index in 0..self.machines.len() {
             self.set_paused(index, false);

@@ -26,7 +26,7 @@ use futures::future::LocalBoxFuture;
 use headcount::{ClusterPresence, LeaveReport, Member, MemberState, Node, NodeId};
 
 use super::context::Context;
-use super::diagnostics::failure::FailedRun;
+use super::diagnostics::failure::{FailedRun, with_remedy};
 use super::diagnostics::timeline::EntryKind;
 use super::diagnostics::trace::Trace;
 use super::gray_failures::{Component, Cycle};
@@ -79,7 +79,7 @@ impl World {
             has_player_networks,
         ));
         let mut world = Self {
-            context: Context::install(&fabric, watchdog, simulation.is_quiet),
+            context: Context::install(&fabric, watchdog, &simulation),
             order: SeededRng::new(!simulation.seed),
             simulation,
             time,
@@ -114,6 +114,7 @@ impl World {
             config: Box::new(config.into()),
             program: self.simulation.server_fn.clone(),
             is_supervised: self.simulation.restart_delay.is_some(),
+            is_main: self.simulation.is_main,
         };
         let index = self.add_machine(name, role);
         self.context.servers.borrow_mut().push(index);
@@ -593,13 +594,16 @@ impl World {
 
     /// Ends the run. Failures with the same `cause` count as the same when a plan is shrunk.
     pub(crate) fn fail(&mut self, cause: &str, message: &str) -> ! {
-        // tokio's own advice cannot be followed here.
-        let message = message.replace(
-            "Call `enable_io` on the runtime builder to enable IO.",
-            "In a simulation, use `headcount_simulations::net` instead of `tokio::net`.",
-        );
+        let message = with_remedy(message);
         self.failure = Some((cause.to_owned(), message.clone()));
         panic!("{message}\n{self:?}")
+    }
+
+    /// Ends the run if a program has tried to reach the real world, even if it has ignored the error.
+    pub(super) fn check_refusal(&mut self) {
+        if let Some(message) = self.context.refusal.take() {
+            self.fail("refusal", &message);
+        }
     }
 
     /// Runs a function that asserts a property.

@@ -1,6 +1,8 @@
 //! The simulator finds the bugs in a user's server, and lets none pass.
 //!
 //! - `shop`: a server with planted bugs; `operations`: deploys and lost machines
+//! - `programs`: a whole program under `main`; `planted_bugs`: ten bugs that are found there
+//! - `call_faults`: what they may do, and the calls in a report
 //! - `gray_failures`: flapping links, stalling disks and starved processes
 //! - `player_networks`: what they do; `netcode`: the planted bugs that they find
 //! - `services`: machines without a node, and the supervisor
@@ -12,12 +14,15 @@
 #![allow(clippy::disallowed_methods)] // in a world, clocks and `rand` follow the seed
 
 mod blocking;
+mod call_faults;
 mod crates;
 mod false_passes;
 mod gray_failures;
 mod netcode;
 mod operations;
+mod planted_bugs;
 mod player_networks;
+mod programs;
 mod reports;
 mod services;
 mod shop;

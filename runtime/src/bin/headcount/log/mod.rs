@@ -36,6 +36,7 @@ pub(crate) fn start(
         | CliCommand::Doctor(_)
         | CliCommand::Emit(_)
         | CliCommand::Ask(_)
+        | CliCommand::Simulate { .. }
         | CliCommand::Keygen => "warn",
         // The demo narrates its own events, including the faults that would cause warnings.
         CliCommand::Demo(_) => "error",

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs, thread};
 
+use super::failure_page;
 use super::timeline::Timeline;
 use crate::simulator::full::seeds;
 
@@ -18,6 +19,20 @@ pub(crate) const DEBUG_VARIABLE: &str = "HEADCOUNT_SIMULATION_DEBUG";
 
 /// The cause of a run in which a blocking job has not returned.
 pub(crate) const HANG: &str = "hang";
+
+/// The panics of libraries whose cause is the simulation, each with its remedy.
+const REMEDIES: [(&str, &str); 2] = [
+    (
+        "Unable to install global subscriber",
+        "A simulation runs `main` many times in one process, so call `try_init().ok()` instead of \
+         `init()`.",
+    ),
+    (
+        "Cannot start a runtime from within a runtime",
+        "A simulation runs your program on a runtime of its own, so give `main` the attribute \
+         `#[cfg_attr(not(test), tokio::main)]`, and do not call `block_on`.",
+    ),
+];
 
 #[derive(Debug)]
 pub(crate) struct FailedRun {
@@ -40,10 +55,29 @@ impl FailedRun {
 
     /// Writes the HTML page, and returns a line that says where it is.
     pub(crate) fn save_page(&self, command: &str) -> String {
-        match save(self.seed, "html", &super::failure_page::html(self, command)) {
+        let title = format!("Seed {} fails at {:.3} s", self.seed, self.at.as_secs_f64());
+        match save(
+            self.seed,
+            "html",
+            &failure_page::html(self, &title, command),
+        ) {
             Ok(path) => format!("report: {}", path.display()),
             Err(error) => error,
         }
+    }
+}
+
+/// Adds what to do to the message of a failure, if its cause is known.
+pub(crate) fn with_remedy(message: &str) -> String {
+    // tokio's own advice cannot be followed here.
+    let message = message.replace(
+        "Call `enable_io` on the runtime builder to enable IO.",
+        "In a simulation, use `headcount_simulations::net` instead of `tokio::net`, and \
+         `headcount_simulations::signal` instead of `tokio::signal`.",
+    );
+    match REMEDIES.iter().find(|(panic, _)| message.contains(panic)) {
+        Some((_, remedy)) => format!("{message}\n{remedy}"),
+        None => message,
     }
 }
 

@@ -1,11 +1,12 @@
 //! The page for a failed run of a user's server. It opens at the failure, below a chart with a lane
-//! for each machine.
+//! for each machine, and can follow one player or key.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use crate::shared::html::chart::{Chart, MAX_FAULT_MARKS, colour_key};
 use crate::shared::html::page::{Page, escape};
+use crate::simulator::full::diagnostics::call_log::{self, CALLS_VARIABLE};
 use crate::simulator::full::diagnostics::failure::FailedRun;
 use crate::simulator::full::diagnostics::timeline::{Entry, EntryKind, ProcessState};
 
@@ -20,26 +21,40 @@ const STYLE: &str = "<style>
 .log tr:target { background: var(--line); }
 tr.world, tr.PANIC { color: var(--fault); font-weight: bold; }
 tr.node, tr.net, tr.debug { color: var(--soft); }
+tr.gap { color: var(--pause); font-weight: bold; }
+.log button { all: unset; color: var(--a); cursor: pointer; text-decoration: underline dotted; }
+.log button:focus-visible { outline: 2px solid var(--a); }
 #failure { outline: none; }
 </style>";
 
-/// Hides the lines that do not match. Faults of the whole cluster belong to every machine.
-const FILTER_SCRIPT: &str = "<script>
-const [machine, text] = ['machine', 'text'].map(id => document.getElementById(id));
-machine.onchange = text.oninput = () => {
+/// Hides the lines that do not match. Faults of the whole cluster belong to every machine, and faults
+/// and gaps to every player. Names match as in `call_log::mentions`.
+const FILTER_SCRIPT: &str = r"<script>
+const [machine, text, follow] = ['machine', 'text', 'follow'].map(id => document.getElementById(id));
+const log = document.querySelector('.log');
+function filter() {
   const wanted = text.value.toLowerCase();
-  for (const row of document.querySelector('.log').rows) {
+  const literal = follow.value.replace(/[$()*+./?[\\\]^{|}]/g, '\\$&');
+  const followed = new RegExp(`(?<![\\p{L}\\p{N}_-])${literal}(?![\\p{L}\\p{N}_-])`, 'u');
+  for (const row of log.rows) {
     const [, name, kind, line] = [...row.cells].map(cell => cell.textContent);
     const isOtherMachine = machine.value && name && name !== machine.value;
-    row.hidden = isOtherMachine || !`${kind} ${line}`.toLowerCase().includes(wanted);
+    const isOtherName = follow.value && !['world', 'gap', 'PANIC'].includes(kind) && !followed.test(line);
+    row.hidden = isOtherMachine || isOtherName || !`${kind} ${line}`.toLowerCase().includes(wanted);
   }
+}
+machine.onchange = text.oninput = follow.oninput = filter;
+log.onclick = ({ target }) => {
+  if (target.tagName !== 'BUTTON') return;
+  follow.value = follow.value === target.textContent ? '' : target.textContent;
+  filter();
+  target.scrollIntoView({ block: 'center' });
 };
 </script>";
 
-pub(crate) fn html(run: &FailedRun, command: &str) -> String {
+pub(crate) fn html(run: &FailedRun, title: &str, command: &str) -> String {
     let entries = run.timeline.latest(usize::MAX);
-    let title = format!("Seed {} fails at {:.3} s", run.seed, run.at.as_secs_f64());
-    let mut page = Page::new(&title);
+    let mut page = Page::new(title);
     page.push(format_args!(
         "{STYLE}<div class=\"top\"><div class=\"lanes\">{}</div>{}</div>\n",
         chart(run, &entries),
@@ -48,9 +63,15 @@ pub(crate) fn html(run: &FailedRun, command: &str) -> String {
     if entries.len() < run.timeline.total {
         let dropped = run.timeline.total - entries.len();
         page.push(format_args!(
-            "<p>{dropped} earlier lines were not kept.</p>\n"
+            "<p>{dropped} earlier lines were not kept. For the earlier calls of one player or key, \
+             replay with <code>{CALLS_VARIABLE}=alice</code>.</p>\n"
         ));
     }
+    page.push(format_args!(
+        "<p class=\"legend\">Click a key or a player to follow it. The lines <code>call</code>, \
+         <code>recv</code> and <code>gap</code> cover rosters, channels and <code>AnyPresence</code>, \
+         but not <code>ClusterPresence</code>, rooms, requests or actors.</p>\n"
+    ));
     let mut rows = String::new();
     for (number, entry) in entries.iter().enumerate() {
         // Writing to a string cannot fail.
@@ -59,18 +80,36 @@ pub(crate) fn html(run: &FailedRun, command: &str) -> String {
             "<tr id=\"e{number}\" class=\"{kind}\"><td>{:.3} s<td>{}<td>{kind}<td>{}",
             entry.at.as_secs_f64(),
             escape(run.timeline.name_of(entry.machine)),
-            escape(&entry.text),
+            line(entry),
             kind = entry.kind.name()
         );
     }
     // The focus scrolls the page without a script.
     page.push(format_args!(
         "<table class=\"log\">\n{rows}</table>\n<div id=\"failure\" tabindex=\"-1\" autofocus>\
-         <h2 class=\"bad\">{title}</h2>"
+         <h2 class=\"{}\">{title}</h2>",
+        if run.message.is_empty() {
+            "good"
+        } else {
+            "bad"
+        }
     ));
     page.code(format!("{}\n\n{command}", run.message).trim_end());
     page.push(format_args!("</div>\n{FILTER_SCRIPT}\n"));
     page.finish()
+}
+
+/// The text of an entry, with a button for each key and player.
+fn line(entry: &Entry) -> String {
+    if !entry.kind.is_call_log() {
+        return escape(&entry.text);
+    }
+    let (action, names, rest) = call_log::split(&entry.text);
+    let mut markup = escape(action);
+    for name in names {
+        let _ = write!(markup, " <button>{}</button>", escape(name));
+    }
+    markup + &escape(rest)
 }
 
 fn filters(run: &FailedRun) -> String {
@@ -80,6 +119,7 @@ fn filters(run: &FailedRun) -> String {
     }
     format!(
         "<label>Machine <select id=\"machine\"><option value=\"\">all</option>{options}</select></label>\
+         <label>Player or key <input id=\"follow\" type=\"search\"></label>\
          <label>Text <input id=\"text\" type=\"search\"></label>"
     )
 }
@@ -123,7 +163,9 @@ fn chart(run: &FailedRun, entries: &[&Entry]) -> String {
             Some(&format!("e{number}")),
         );
     }
-    chart.mark(0..lanes.len(), ms(run.at), "the failure", Some("failure"));
+    if !run.message.is_empty() {
+        chart.mark(0..lanes.len(), ms(run.at), "the failure", Some("failure"));
+    }
     // The latest faults are the likeliest causes, and every run begins with the same starts.
     let labelled = faults.rev().filter(|(_, it)| !it.at.is_zero());
     let labels = chart

@@ -1,4 +1,4 @@
-//! The timeline of a run: faults, the nodes' log, the user's log and panics, in virtual time.
+//! The timeline of a run: faults, the nodes' log, the user's log, calls and panics, in virtual time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
@@ -61,9 +61,20 @@ pub(crate) enum EntryKind {
     /// A `DEBUG` line that was asked for.
     Debug,
     Panic,
+    /// A call of the user's code, with its result.
+    Call,
+    /// A message or an update that the user's code has taken from a stream.
+    Delivery,
+    /// A gap that it has taken.
+    Gap,
 }
 
 impl EntryKind {
+    /// Whether only the HTML page shows it, where the lines can be filtered.
+    pub(crate) fn is_call_log(self) -> bool {
+        matches!(self, Self::Call | Self::Delivery | Self::Gap)
+    }
+
     /// How many entries are shown. An old fault can still be the cause, so faults have a higher limit.
     fn limit(self, of_each_kind: usize) -> usize {
         if self == Self::Fault {
@@ -82,6 +93,9 @@ impl EntryKind {
             Self::Log => "log",
             Self::Debug => "debug",
             Self::Panic => "PANIC",
+            Self::Call => "call",
+            Self::Delivery => "recv",
+            Self::Gap => "gap",
         }
     }
 }
@@ -121,6 +135,12 @@ impl Timeline {
         entries
     }
 
+    /// How many entries of a kind were added.
+    #[cfg(feature = "script")]
+    pub(crate) fn count(&self, kind: EntryKind) -> usize {
+        self.by_kind.get(&kind).map_or(0, VecDeque::len) + self.dropped.get(&kind).unwrap_or(&0)
+    }
+
     pub(crate) fn name_of(&self, machine: Option<usize>) -> &str {
         machine.map_or("", |index| &self.lanes[index].name)
     }
@@ -138,23 +158,24 @@ impl Timeline {
 
     /// Formats the [latest](Self::latest) entries for a terminal, one on each line.
     pub(crate) fn to_text(&self, of_each_kind: usize) -> String {
-        let entries = self.latest(of_each_kind);
-        let mut text = if entries.len() < self.total {
-            format!(
-                "timeline (the last of each kind, {} of {} lines):",
-                entries.len(),
-                self.total
-            )
+        let mut entries = self.latest(of_each_kind);
+        entries.retain(|it| !it.kind.is_call_log());
+        let mut omitted = BTreeMap::new();
+        let mut is_cut_off = false;
+        for (kind, kept) in self.by_kind.iter().filter(|(it, _)| !it.is_call_log()) {
+            let hidden = kept.len().saturating_sub(kind.limit(of_each_kind));
+            omitted.insert(*kind, hidden + self.dropped.get(kind).unwrap_or(&0));
+            is_cut_off |= hidden > 0;
+        }
+        let (shown, total) = (
+            entries.len(),
+            entries.len() + omitted.values().sum::<usize>(),
+        );
+        let mut text = if shown < total {
+            format!("timeline (the last of each kind, {shown} of {total} lines):")
         } else {
             "timeline:".to_owned()
         };
-        let mut omitted = self.dropped.clone();
-        let mut is_cut_off = false;
-        for (kind, kept) in &self.by_kind {
-            let hidden = kept.len().saturating_sub(kind.limit(of_each_kind));
-            *omitted.entry(*kind).or_default() += hidden;
-            is_cut_off |= hidden > 0;
-        }
         let width = self.lanes.iter().map(|it| it.name.len()).max().unwrap_or(0);
         for entry in entries {
             let (at, name, kind) = (
@@ -170,14 +191,8 @@ impl Timeline {
                     "", ""
                 );
             }
-            let _ = write!(text, "\n{at:>9.3} s  {name:width$}  {kind:5}  ");
-            for character in entry.text.chars() {
-                if character.is_control() {
-                    text.extend(character.escape_debug());
-                } else {
-                    text.push(character);
-                }
-            }
+            let line = printable(&entry.text);
+            let _ = write!(text, "\n{at:>9.3} s  {name:width$}  {kind:5}  {line}");
         }
         if is_cut_off {
             text.push_str(
@@ -186,6 +201,19 @@ impl Timeline {
         }
         text
     }
+}
+
+/// Escapes the characters that a terminal would act on.
+pub(crate) fn printable(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() {
+            escaped.extend(character.escape_debug());
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
 }
 
 #[cfg(test)]

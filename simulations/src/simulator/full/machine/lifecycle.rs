@@ -1,6 +1,7 @@
 //! The scheduler: starts, runs, pauses and ends the processes of a world.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::clock::MachineClock;
 use super::process::{Abort, Process};
@@ -11,6 +12,9 @@ use crate::simulator::full::diagnostics::timeline::{EntryKind, Lane, ProcessStat
 use crate::simulator::full::machine;
 use crate::simulator::full::simulation::PanicPolicy;
 use crate::simulator::full::world::World;
+
+/// How long after its `main` has returned a program starts again.
+const MAIN_RESTART_DELAY: Duration = Duration::from_secs(1);
 
 impl World {
     /// Adds a stopped machine, and returns its index.
@@ -36,6 +40,7 @@ impl World {
             fabric: Arc::clone(&self.fabric),
             clock: Arc::new(MachineClock::new(&self.time)),
         }));
+        (self.context.machines.borrow_mut()).push(self.machines[index].downgrade());
         self.processes.push(None);
         index
     }
@@ -56,8 +61,8 @@ impl World {
                     self.fail_with_hung_job(index);
                 }
                 self.check_process(index, abort == Some(Abort::Panic));
-                if let Some(error) = self.machines[index].take_exit_error() {
-                    self.exit_with_error(index, &error);
+                if let Some(outcome) = self.machines[index].take_outcome() {
+                    self.exit_and_restart(index, outcome);
                 } else if self.machines[index].has_exited() {
                     self.end_process(index);
                 }
@@ -69,10 +74,17 @@ impl World {
         self.restart_due_servers();
     }
 
-    /// Ends the process of a supervised server. Unless it was stopping, it is restarted later.
-    fn exit_with_error(&mut self, index: usize, error: &str) {
-        self.record_action_of(index, &format!("exits with an error: {error}"));
-        if let Some(delay) = self.simulation.restart_delay
+    /// Ends the process of a program that has returned. Unless it was stopping, it is restarted later.
+    fn exit_and_restart(&mut self, index: usize, outcome: Result<(), String>) {
+        let (action, delay) = match outcome {
+            Ok(()) => ("returns from `main`".to_owned(), Some(MAIN_RESTART_DELAY)),
+            Err(error) => (
+                format!("exits with an error: {error}"),
+                self.simulation.restart_delay,
+            ),
+        };
+        self.record_action_of(index, &action);
+        if let Some(delay) = delay
             && self.machines[index].is_started()
         {
             self.restarts
@@ -110,6 +122,7 @@ impl World {
     }
 
     fn check_process(&mut self, index: usize, has_panicked: bool) {
+        self.check_refusal();
         let machine = self.machines[index].clone();
         let (name, panics) = (machine.name(), self.context.panics.take());
         if let Some((cause, message)) = machine.take_failure() {
@@ -173,7 +186,12 @@ impl World {
     /// Begins a graceful stop. Returns `false` if no node was listening.
     pub(crate) fn start_leave(&mut self, index: usize) -> bool {
         let has_begun = self.machines[index].terminate();
-        if has_begun {
+        if has_begun && self.machines[index].has_exited() {
+            self.record_action_of(
+                index,
+                "is killed by a shutdown signal that it does not handle",
+            );
+        } else if has_begun {
             self.record_action_of(index, "leaves");
         }
         has_begun

@@ -16,7 +16,7 @@ pub(super) mod watchdog;
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,11 +41,18 @@ use disk::Disk;
 /// The port of every node.
 pub const PORT: u16 = 7946;
 
+pub(crate) const NO_NODE_STARTED: &str = "the program has started no node, so the test checks nothing. \
+    Call `AnyNode::from_env` or `NodeBuilder::start` in a task of the program, and not on a thread of \
+    its own.";
+
 /// A handle to a simulated machine. Clones refer to the same machine.
 #[derive(Clone)]
 pub struct Machine {
     inner: Rc<Inner>,
 }
+
+/// A handle that does not keep the machine alive.
+pub(super) struct WeakMachine(Weak<Inner>);
 
 struct Inner {
     params: MachineParams,
@@ -56,6 +63,9 @@ struct Inner {
     /// Whether its process gets no processor time in this tick.
     is_starved: Cell<bool>,
     process: RefCell<Option<RunningNode>>,
+    /// The node, until the program asks to start one.
+    unclaimed_node: RefCell<Option<Node>>,
+    signal: RefCell<watch::Sender<Signal>>,
     ending: RefCell<Ending>,
 }
 
@@ -68,8 +78,8 @@ struct Ending {
     since_signal: Option<Duration>,
     leave_report: Option<LeaveReport>,
     has_exited: bool,
-    /// The error that a supervised server has returned.
-    error: Option<String>,
+    /// What a program has returned, if a supervisor then restarts it.
+    outcome: Option<Result<(), String>>,
 }
 
 /// What a machine runs.
@@ -79,6 +89,8 @@ pub(crate) enum Role {
         program: Option<Program<Server>>,
         /// Whether an error of the program ends only its process.
         is_supervised: bool,
+        /// See [`Simulation::main`](crate::Simulation::main).
+        is_main: bool,
     },
     Service(Program<Service>),
     Client {
@@ -90,7 +102,6 @@ pub(crate) enum Role {
 /// A node that has started.
 struct RunningNode {
     node: Node,
-    signal: watch::Sender<Signal>,
     /// The user's server, while it runs.
     server: Option<AbortHandle>,
     jobs: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
@@ -123,6 +134,12 @@ impl MachineParams {
     }
 }
 
+impl WeakMachine {
+    pub(super) fn upgrade(&self) -> Option<Machine> {
+        self.0.upgrade().map(|inner| Machine { inner })
+    }
+}
+
 impl Machine {
     pub(crate) fn new(params: MachineParams) -> Self {
         let inner = Inner {
@@ -132,11 +149,17 @@ impl Machine {
             starts: Cell::new(0),
             is_starved: Cell::new(false),
             process: RefCell::new(None),
+            unclaimed_node: RefCell::new(None),
+            signal: RefCell::new(watch::Sender::new(Signal::Unhandled)),
             ending: RefCell::default(),
         };
         Self {
             inner: Rc::new(inner),
         }
+    }
+
+    fn downgrade(&self) -> WeakMachine {
+        WeakMachine(Rc::downgrade(&self.inner))
     }
 
     /// The name of the machine and its node.
@@ -170,6 +193,46 @@ impl Machine {
             .borrow()
             .as_ref()
             .map(|process| process.node.presence())
+    }
+
+    /// Gives the node to a program that asks to start one with these settings.
+    pub(super) fn claim_node(&self, settings: &Config) -> Result<Node, String> {
+        let name = self.name();
+        let Role::Server { config, .. } = &self.inner.params.role else {
+            return Err(format!(
+                "{name} has tried to start a node, but clients and services have none. Reach a server \
+                 through `headcount_simulations::net`"
+            ));
+        };
+        let missing = headcount::simulation::missing_settings(settings, &config.borrow());
+        if !missing.is_empty() {
+            return Err(format!(
+                "the program on {name} starts its node with settings that the simulated node does not \
+                 have: {}. Set them with `Simulation::configure` too",
+                missing.join(", ")
+            ));
+        }
+        self.inner.unclaimed_node.take().ok_or_else(|| {
+            format!(
+                "the program on {name} has tried to start a second node, but a simulated process has \
+                 one. Clone the first, or add machines with `Simulation::nodes`"
+            )
+        })
+    }
+
+    /// The shutdown signal of the current process.
+    pub(crate) fn signal(&self) -> watch::Sender<Signal> {
+        self.inner.signal.borrow().clone()
+    }
+
+    /// How many processes it has started.
+    #[cfg(feature = "script")]
+    pub(crate) fn starts(&self) -> u64 {
+        self.inner.starts.get()
+    }
+
+    fn is_main(&self) -> bool {
+        matches!(self.inner.params.role, Role::Server { is_main: true, .. })
     }
 
     pub(crate) fn is_client(&self) -> bool {
@@ -236,9 +299,9 @@ impl Machine {
         self.inner.ending.borrow_mut().failure.take()
     }
 
-    /// Takes the error with which a supervised server has exited.
-    pub(super) fn take_exit_error(&self) -> Option<String> {
-        self.inner.ending.borrow_mut().error.take()
+    /// Takes the result with which a program has exited, if a supervisor restarts it.
+    pub(super) fn take_outcome(&self) -> Option<Result<(), String>> {
+        self.inner.ending.borrow_mut().outcome.take()
     }
 
     pub(super) fn leave_report(&self) -> Option<LeaveReport> {
@@ -261,6 +324,7 @@ impl Machine {
         self.inner.should_run.set(true);
         self.inner.starts.update(|count| count + 1);
         self.inner.ending.take();
+        (self.inner.signal).replace(watch::Sender::new(Signal::Unhandled));
         self.process_seed()
     }
 
@@ -273,6 +337,7 @@ impl Machine {
     pub(super) fn clear_process(&self) {
         self.inner.should_run.set(false);
         self.inner.process.take();
+        self.inner.unclaimed_node.take();
     }
 
     /// Runs `job` in the process. Returns `false` if no node is listening.
@@ -283,22 +348,20 @@ impl Machine {
             .is_some_and(|process| process.jobs.send(Box::pin(job)).is_ok())
     }
 
-    /// Sends the shutdown signal to a server that handles it. Any other is dropped, and its node leaves.
-    /// The process accepts no more jobs. Returns `false` if no node is listening.
+    /// Sends the shutdown signal to a server that handles it. Any other is dropped, and its node leaves,
+    /// unless it is a whole program, which is killed. The process accepts no more jobs. Returns `false` if no node is listening.
     pub(super) fn terminate(&self) -> bool {
-        let Some(RunningNode {
-            node,
-            signal,
-            server,
-            jobs,
-        }) = self.inner.process.take()
-        else {
+        let Some(RunningNode { node, server, jobs }) = self.inner.process.take() else {
             return false;
         };
         self.inner.should_run.set(false);
-        let is_awaited = signal.send_replace(Signal::Sent) == Signal::Awaited;
+        let is_awaited = self.signal().send_replace(Signal::Sent) == Signal::Awaited;
         if is_awaited && server.as_ref().is_some_and(|it| !it.is_finished()) {
             self.inner.ending.borrow_mut().since_signal = Some(Duration::ZERO);
+            return true;
+        }
+        if self.is_main() {
+            self.inner.ending.borrow_mut().has_exited = true;
             return true;
         }
         // The clients of a plan still expect the replies of the stopped node.
@@ -379,24 +442,19 @@ impl Machine {
             Err(error) => return self.fail("start", format!("{name} did not start: {error}")),
         };
         let (jobs, mut queued) = mpsc::unbounded_channel();
-        let signal = watch::Sender::new(Signal::Unhandled);
         let server = program.map(|program| {
+            self.inner.unclaimed_node.replace(Some(node.clone()));
             let server = Server {
                 name: name.clone(),
                 start: self.inner.starts.get(),
                 node: node.clone(),
                 clock: Arc::clone(clock),
                 fabric: Arc::clone(fabric),
-                signal: signal.clone(),
+                signal: self.signal(),
             };
             tokio::task::spawn_local(self.clone().run_server(program, server)).abort_handle()
         });
-        *self.inner.process.borrow_mut() = Some(RunningNode {
-            node,
-            signal,
-            server,
-            jobs,
-        });
+        *self.inner.process.borrow_mut() = Some(RunningNode { node, server, jobs });
         while let Some(job) = queued.recv().await {
             tokio::task::spawn_local(job);
         }
@@ -415,7 +473,7 @@ impl Machine {
             Ok(()) => {}
             Err(ProgramError::Returned(error)) if is_supervised => {
                 let mut ending = self.inner.ending.borrow_mut();
-                (ending.error, ending.has_exited) = (Some(error), true);
+                (ending.outcome, ending.has_exited) = (Some(Err(error)), true);
                 return;
             }
             Err(error) => {
@@ -438,8 +496,14 @@ impl Machine {
             );
             return self.fail("leave", message);
         }
+        if self.is_main() && self.inner.unclaimed_node.borrow().is_some() {
+            return self.fail("start", NO_NODE_STARTED.to_owned());
+        }
         let mut ending = self.inner.ending.borrow_mut();
         ending.has_exited = ending.since_signal.take().is_some();
+        if self.is_main() && !ending.has_exited {
+            (ending.outcome, ending.has_exited) = (Some(Ok(())), true);
+        }
     }
 
     fn fail(&self, kind: &'static str, message: String) {

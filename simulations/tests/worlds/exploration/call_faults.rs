@@ -1,0 +1,261 @@
+//! Faults at calls do only what production can do, and a report shows the calls.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use headcount::channel::Received;
+use headcount::{AnyNode, AnyPresence, Bytes, Error, Presence as _, Tracking as _};
+use headcount_simulations::plan::{Disruption, FaultPlan};
+use headcount_simulations::{
+    Exploration, FaultType, Server, ServerResult, Simulation, reached, with_state,
+};
+use tokio::time::{sleep, timeout};
+
+use crate::inspect::secs;
+
+fn simulation() -> Simulation {
+    Simulation::new(0).tick(Duration::from_millis(10))
+}
+
+/// Both faults on every server, for the whole run.
+fn with_both_faults(exploration: &Exploration, seed: u64) -> String {
+    let mut plan = exploration.plan(seed);
+    let ms = plan.storm_ms;
+    let both = |node| {
+        [
+            Disruption::SlowCalls { node, ms, seed },
+            Disruption::CallTimeouts { node, ms, seed },
+        ]
+    };
+    plan.steps = (0..3).flat_map(both).map(|it| (0, it)).collect();
+    plan.to_json()
+}
+
+fn page_of(report: &str) -> String {
+    std::fs::read_to_string(report.rsplit_once("report: ").unwrap().1).unwrap()
+}
+
+#[test]
+fn they_leave_a_seed_s_other_faults_as_they_were_and_only_their_plans_have_version_3() {
+    let ordinary = simulation().explore();
+    let with_calls = simulation().explore().with(FaultType::CALL_FAULTS.to_vec());
+    let mut seeds_with_windows = 0;
+    for seed in 0..100 {
+        let mut plan = with_calls.plan(seed);
+        assert_eq!(FaultPlan::from_json(&plan.to_json()).as_ref(), Ok(&plan));
+        let (had_version_3, steps) = (plan.to_json().contains("\"version\": 3"), plan.steps.len());
+        (plan.steps).retain(|it| {
+            !matches!(
+                it.1,
+                Disruption::SlowCalls { .. } | Disruption::CallTimeouts { .. }
+            )
+        });
+        assert_eq!(plan.to_json(), ordinary.plan(seed).to_json());
+        assert_eq!(had_version_3, plan.steps.len() < steps);
+        seeds_with_windows += usize::from(had_version_3);
+    }
+    assert!((60..90).contains(&seeds_with_windows));
+}
+
+#[derive(Default)]
+struct Tally {
+    confirmed: i64,
+    unknown: i64,
+    pushed: usize,
+    popped: Vec<Bytes>,
+}
+
+async fn call_everything(server: Server) -> ServerResult {
+    let (raw, any) = (
+        server.presence(),
+        AnyNode::from(server.node().clone()).presence(),
+    );
+    let converted = AnyPresence::from(raw.clone());
+    server.node().ready().await?;
+    for round in 0..100 {
+        let name = format!("{}:{round}", server.name());
+        assert_eq!(raw.sadd("raw", &name).now_or_never(), Some(Ok(1)));
+        assert_eq!(
+            converted.sismember("raw", &name).now_or_never(),
+            Some(Ok(true))
+        );
+        if any.exists("raw").now_or_never().is_none() {
+            reached("a slow call");
+        }
+        any.rpush("queue", &name).await?;
+        with_state(|tally: &mut Tally| tally.pushed += 1);
+        if let Ok(Ok(popped)) = timeout(Duration::from_millis(round % 60), any.lpop("queue")).await
+        {
+            with_state(|tally: &mut Tally| tally.popped.extend(popped));
+        }
+        match any.atomic().incr("counter").await {
+            Ok(_) => with_state(|tally: &mut Tally| tally.confirmed += 1),
+            Err(Error::OutcomeUnknown) => with_state(|tally: &mut Tally| tally.unknown += 1),
+            Err(Error::TryAgain(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn local_writes_stay_immediate_pops_lose_nothing_and_increments_count_at_most_once() {
+    let exploration = simulation()
+        .node(call_everything)
+        .explore()
+        .duration(secs(15));
+    let exploration = exploration
+        .sometimes("a slow call")
+        .at_end("the tally", |world| {
+            let (queued, counter) = world.read("n0", async |it| {
+                (
+                    it.lrange("queue", 0, -1).await.unwrap(),
+                    it.get("counter").await.unwrap(),
+                )
+            });
+            let counter: i64 = str::from_utf8(&counter.unwrap()).unwrap().parse().unwrap();
+            with_state(|tally: &mut Tally| {
+                let elements: BTreeSet<_> = queued.iter().chain(&tally.popped).collect();
+                assert_eq!(
+                    (
+                        tally.pushed,
+                        elements.len(),
+                        queued.len() + tally.popped.len()
+                    ),
+                    (300, 300, 300)
+                );
+                assert!(tally.unknown > 0);
+                assert!((tally.confirmed..=tally.confirmed + tally.unknown).contains(&counter));
+            });
+        });
+    for seed in 0..2 {
+        exploration.replay(&with_both_faults(&exploration, seed));
+    }
+}
+
+async fn chat(server: Server) -> ServerResult {
+    let node = AnyNode::from(server.node().clone());
+    node.ready().await?;
+    let (lobby, chat) = (node.roster::<u32>("lobby"), node.channel::<String>("chat"));
+    let (mut messages, mut updates) = (chat.subscribe().await?, lobby.watch().await?);
+    for round in 0.. {
+        let me = lobby.track(server.name(), &round).await?;
+        me.update(&7).await?;
+        chat.publish(&format!("<b>{round}\u{1b}")).await?;
+        sleep(secs(1)).await;
+        while let Ok(received) = messages.try_recv() {
+            let line = match received {
+                Received::Message(text) => format!("message chat {}", serde_json::json!(text)),
+                _ => "gap chat".to_owned(),
+            };
+            with_state(|log: &mut Vec<String>| log.push(format!("{} {line}", server.name())));
+        }
+        while updates.try_recv().is_ok() {}
+    }
+    Ok(())
+}
+
+#[test]
+fn a_report_has_exactly_the_deliveries_that_the_program_took_and_recording_changes_nothing() {
+    let exploration = simulation()
+        .node(chat)
+        .explore()
+        .faults([FaultType::Crashes]);
+    let exploration = exploration
+        .with([FaultType::SlowCalls])
+        .duration(secs(12))
+        .at_end("log", |world| {
+            let log = with_state(|log: &mut Vec<String>| log.join("\n"));
+            panic!("<<{:x}\n{log}>>", world.trace().hash());
+        });
+    let between = |report: &str| {
+        report
+            .split_once("<<")
+            .unwrap()
+            .1
+            .split_once(">>")
+            .unwrap()
+            .0
+            .to_owned()
+    };
+    let plan = exploration.plan(1);
+    let report = exploration
+        .try_replay(&plan.to_json())
+        .unwrap_err()
+        .to_string();
+    let page = page_of(&report);
+    assert!(!page.contains("<b>") && !page.contains('\u{1b}'));
+    let text = page
+        .replace("<button>", "")
+        .replace("</button>", "")
+        .replace("&quot;", "\"");
+    let text = text.replace("&lt;", "<").replace("&gt;", ">");
+    let mut deliveries: Vec<String> = (text
+        .lines()
+        .map(|row| row.split("<td>").collect::<Vec<_>>()))
+    .filter(|cells| cells.len() == 5 && (cells[3] == "gap" || cells[4].starts_with("message")))
+    .map(|cells| format!("{} {}", cells[2], cells[4].split(" → ").next().unwrap()))
+    .collect();
+    let log = between(&report);
+    let mut taken: Vec<&str> = log.lines().skip(1).collect();
+    // Machines run in a random order within a tick.
+    deliveries.sort_by_key(|it| it[..2].to_owned());
+    taken.sort_by_key(|it| it[..2].to_owned());
+    assert!(taken.contains(&"n0 gap chat") || taken.contains(&"n1 gap chat"));
+    assert_eq!(deliveries, taken);
+    for line in [
+        "track lobby n0 0 → tracked",
+        "update lobby n0 7",
+        "untrack lobby n0",
+        "arrived lobby n1",
+    ] {
+        assert!(text.contains(line), "{line}");
+    }
+
+    // The search records no calls, and the replay does.
+    let hashes = std::sync::Arc::new(parking_lot::Mutex::new(BTreeSet::new()));
+    let seen = std::sync::Arc::clone(&hashes);
+    let passing = simulation()
+        .node(chat)
+        .explore()
+        .faults(FaultType::CALL_FAULTS.to_vec());
+    let passing = (passing.duration(secs(10))).at_end("hash", move |world| {
+        seen.lock().insert(world.trace().hash());
+    });
+    passing.run(1..2);
+    passing.replay(&passing.plan(1).to_json());
+    assert!(!passing.plan(1).steps.is_empty());
+    assert_eq!(hashes.lock().len(), 1);
+}
+
+#[test]
+fn a_flood_of_calls_is_bounded_and_displaces_no_gap() {
+    let program = async |server: Server| {
+        let presence = AnyNode::from(server.node().clone()).presence();
+        let mut slow_reader = presence.subscribe("news").await?;
+        for _ in 0..5 {
+            presence.publish("news", "").await?;
+        }
+        while slow_reader.try_recv().is_ok() {}
+        for _ in 0..30_000 {
+            presence.set("map", vec![b'x'; 1000]).await?;
+        }
+        let _session = presence.track("lobby", "alice", "").await?;
+        assert_eq!(server.presence().presence_count("lobby").await?.players, 0);
+        Ok(())
+    };
+    let simulation = simulation()
+        .nodes(1)
+        .configure(|it| it.limits.subscriber_queue = 2);
+    let exploration = simulation.node(program).explore().faults([]);
+    let page = page_of(
+        &exploration
+            .try_replay(&exploration.plan(0).to_json())
+            .unwrap_err()
+            .to_string(),
+    );
+    assert_eq!(page.matches("class=\"call\"").count(), 20_000);
+    assert!(page.contains("class=\"gap\"") && page.contains("HEADCOUNT_SIMULATION_CALLS"));
+    assert!(page.len() < 20_000 * 400);
+}
