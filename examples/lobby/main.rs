@@ -4,6 +4,8 @@
 //! `HEADCOUNT_BACKEND=redis://127.0.0.1:6379` in the environment, the same servers use that Redis.
 
 mod player;
+#[cfg(test)]
+mod simulation;
 
 use std::process::ExitCode;
 use std::time::Duration;
