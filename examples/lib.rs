@@ -11,7 +11,7 @@
 //! fail if their assertions do not hold. Arena, chat, game and lobby run until Ctrl-C; the `play`
 //! script in each of their folders tests them.
 //!
-//! `quickstart/` has the README's examples, `hello` and `seats`.
+//! `quickstart/` has the README's examples, and `scripts/` the scripts for `cargo simulate`.
 //!
 //! `tutorial/` builds and tests the code of `docs/tutorial/rust.md`, with `--features tutorial`.
 
@@ -50,7 +50,7 @@ mod manual {
         Locks: "../docs/guides/servers/locks.md",
         Explorations: "../docs/guides/simulation/explorations.md",
         Netcode: "../docs/guides/simulation/netcode.md",
-        Scripts: "../docs/guides/simulation/scripts.md",
+        Scenarios: "../docs/guides/simulation/scenarios.md",
         Redis: "../docs/guides/backend/redis-backend.md",
         Matches: "../docs/guides/matches/README.md",
         Actors: "../docs/guides/matches/hosted-actors.md",

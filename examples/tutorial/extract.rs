@@ -12,6 +12,8 @@ use std::{env, fs, io};
 const PAGE: &str = "../docs/tutorial/rust.md";
 
 const GUIDE: &str = "../docs/start/simulation.md";
+const EXPLORATIONS: &str = "../docs/guides/simulation/explorations.md";
+const README: &str = "../README.md";
 
 fn main() -> io::Result<()> {
     if env::var_os("CARGO_FEATURE_TUTORIAL").is_none() {
@@ -21,7 +23,7 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed={PAGE}");
     let page = fs::read_to_string(PAGE)?.replace("\r\n", "\n");
     let out = env::var_os("OUT_DIR").expect("cargo sets OUT_DIR");
-    extract_guide(Path::new(&out))?;
+    extract_simulations(Path::new(&out))?;
     let mut files = BTreeMap::new();
     for (number, step) in page.split("\n## Step ").enumerate().skip(1) {
         apply_step(&mut files, step);
@@ -34,24 +36,49 @@ fn main() -> io::Result<()> {
     Ok(())
 }
 
-/// Writes the exploration of the simulation guide as a block, once as it is and once with `Any`. Fixed
-/// seeds replace its time limit, so that the result does not depend on the machine's speed.
-fn extract_guide(out: &Path) -> io::Result<()> {
-    println!("cargo::rerun-if-changed={GUIDE}");
-    let page = fs::read_to_string(GUIDE)?.replace("\r\n", "\n");
-    let example = page.split("```").find_map(|it| it.strip_prefix("rust\n"));
-    let example = example.expect("the guide has an example");
-    let replace = |code: &str, old: &str, new: &str| {
-        assert_eq!(code.matches(old).count(), 1, "{GUIDE} must have one {old}");
-        code.replace(old, new)
-    };
-    for (name, mode, end) in [
-        ("guide_majority.rs", "HomeRequires::Majority", ".run(0..2)"),
-        ("guide_any.rs", "HomeRequires::Any", ".run(0..30)"),
-    ] {
-        let code = replace(example, "HomeRequires::Majority", mode);
-        let code = replace(&code, ".run_for(Duration::from_secs(30))", end);
-        fs::write(out.join(name), format!("{{\n{code}}}\n"))?;
+/// Writes the programs that are simulated: that of the simulation guide, as it is and with its planted
+/// bug, and the README's. The shop of the page on explorations gets the bug that the page names.
+fn extract_simulations(out: &Path) -> io::Result<()> {
+    let subscribe = "    let mut inbox = inbox_of(&me).subscribe().await?;\n";
+    let track = "    let mut _session = online.track(&me, &()).await?;\n";
+    let (in_order, swapped) = ([subscribe, track].concat(), [track, subscribe].concat());
+    let as_function = ("#[test]\nfn", "pub(super) fn");
+    let variants: [(_, _, &[(&str, &str)]); 4] = [
+        (
+            "guide.rs",
+            GUIDE,
+            &[as_function, (".run(0..24)", ".run(0..4)")],
+        ),
+        (
+            "guide_with_bug.rs",
+            GUIDE,
+            &[as_function, (&in_order, &swapped)],
+        ),
+        (
+            "readme.rs",
+            README,
+            &[("#[tokio::main]\nasync", "pub(super) async")],
+        ),
+        (
+            "shop_with_any.rs",
+            EXPLORATIONS,
+            &[
+                ("use std::collections", "{use std::collections"),
+                ("::Majority", "::Any"),
+                (".run(0..2);", ".run(0..30)}"),
+            ],
+        ),
+    ];
+    for (name, path, replacements) in variants {
+        println!("cargo::rerun-if-changed={path}");
+        let page = fs::read_to_string(path)?.replace("\r\n", "\n");
+        let example = page.split("```").find_map(|it| it.strip_prefix("rust\n"));
+        let mut code = example.expect("the page has an example").to_owned();
+        for (old, new) in replacements {
+            assert_eq!(code.matches(old).count(), 1, "{path} must have one {old}");
+            code = code.replace(old, new);
+        }
+        fs::write(out.join(name), code)?;
     }
     Ok(())
 }
