@@ -39,12 +39,13 @@ test("the manual's server has friends, seats and chat across two processes", TIM
     await until(() => isListening(PORT));
   }
 
-  /** Resolves once the player has been welcomed or refused. */
-  async function connect(server, query) {
+  /** Resolves once the player has been welcomed or refused. `early` is sent as soon as the socket opens. */
+  async function connect(server, query, early = []) {
     const socket = new WebSocket(`ws://127.0.0.1:${ports[server]}/?table=1&${query}`);
     context.after(() => socket.terminate());
     const player = { socket, messages: [], send: (message) => socket.send(JSON.stringify(message)) };
     socket.on("message", (data) => player.messages.push(JSON.parse(data))).on("close", (code) => (player.code = code));
+    socket.on("open", () => early.forEach(player.send));
     await until(() => player.code ?? player.messages.some(({ welcome }) => welcome));
     return player;
   }
@@ -57,8 +58,18 @@ test("the manual's server has friends, seats and chat across two processes", TIM
   await until(() => alice.messages.find(({ line }) => line)?.line, { from: "bob", text: "hello" });
   await until(() => [statusOf(alice, "bob"), statusOf(bob, "alice")], ["away", "online"]);
 
-  const others = await Promise.all([1, 2, 3, 4, 5].map((number) => connect(number % 2, `name=p${number}`)));
+  const early = [{ say: "first" }, { say: "second" }];
+  const others = await Promise.all([1, 2, 3, 4, 5].map((number) => connect(number % 2, `name=p${number}`, early)));
   assert.deepEqual(others.map(({ code }) => code).filter(Boolean), [4000]);
+
+  // Messages that arrive while the server is still seating the player are kept, in order.
+  for (const player of others.filter(({ code }) => !code)) {
+    const name = player.messages.find(({ welcome }) => welcome).welcome;
+    const said = () => alice.messages.filter(({ line }) => line?.from === name).map(({ line }) => line.text);
+    player.send({ say: "welcomed" });
+    await until(() => said().includes("welcomed"));
+    assert.deepEqual(said(), ["first", "second", "welcomed"]);
+  }
 
   bob.socket.send("not JSON");
   assert.equal((await once(bob.socket, "close"))[0], 1008);
