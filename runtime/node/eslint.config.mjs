@@ -43,7 +43,18 @@ export default typescript.config(
   },
   {
     files: ["other/dashboard/*.js"],
-    languageOptions: globals("AbortSignal", "Intl", "document", "fetch", "performance", "sessionStorage", "setTimeout"),
+    languageOptions: globals(
+      "AbortSignal",
+      "Intl",
+      "document",
+      "fetch",
+      "performance",
+      "sessionStorage",
+      "setTimeout",
+      "TextEncoder",
+      "location",
+      "window",
+    ),
   },
   {
     files: ["bench/**/*.mjs", "other/node/**/*.mjs", "other/node/start", "test/**/*.mjs"],

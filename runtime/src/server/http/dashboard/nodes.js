@@ -1,7 +1,8 @@
 // The cluster tables: members, links, load, actors and warnings.
 import { latencyRows } from "./latency.js";
-import { bytes, element, number, row, time, updateTable } from "./render.js";
+import { bytes, element, link, number, row, time, updateTable } from "./render.js";
 import { drawRing } from "./ring.js";
+import { unquote } from "./sessions.js";
 import { hasFailingDisk, headline, withStates, worstFirst } from "./states.js";
 
 const byId = (id) => document.getElementById(id);
@@ -129,6 +130,12 @@ function keyRow([name, rate]) {
   return busyRow(cell, rate);
 }
 
+function topicRow([name, rate]) {
+  const cell = element("td", "", "text");
+  cell.append(link(name, "topic", unquote(name) ?? encodeURIComponent(name)));
+  return busyRow(cell, rate);
+}
+
 /** The warnings of all nodes. Identical warnings are merged. */
 function warningRows(answers) {
   const warnings = new Map();
@@ -177,6 +184,6 @@ export function showNodes(members, responses, search) {
     updateTable(id, busiest(answers, which).map(keyRow));
     byId(id).onclick = ({ target }) => target.closest("button") && search(target.textContent);
   }
-  updateTable("topics", busiest(answers, "busiest_topics").map(([name, rate]) => busyRow(name, rate)));
+  updateTable("topics", busiest(answers, "busiest_topics").map(topicRow));
   updateTable("warnings", warningRows(answers));
 }

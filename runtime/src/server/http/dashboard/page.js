@@ -49,8 +49,12 @@ async function poll() {
       byId("key").value = key;
       attempt(search);
     });
-    if (byId("content").hidden) pollDoctor();
-    byId("content").hidden = false;
+    if (byId("content").hidden) {
+      byId("content").hidden = false;
+      pollDoctor();
+      // Only now is the token known to be right, and the page laid out.
+      enableLookups(fetchJson, describe);
+    }
     lastUpdate = Date.now();
   });
   const seconds = Math.round((Date.now() - lastUpdate) / POLL_INTERVAL_MS);
@@ -80,5 +84,8 @@ byId("search").addEventListener("submit", (event) => {
   event.preventDefault();
   attempt(search);
 });
-enableLookups(fetchJson, describe);
+// A browser does not scroll to a focused link that is partly visible.
+document.querySelector("nav").addEventListener("focusin", ({ target }) => {
+  if (target.matches(":focus-visible")) target.parentElement.scrollLeft = target.offsetLeft - target.offsetWidth;
+});
 poll();

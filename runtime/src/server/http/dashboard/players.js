@@ -30,8 +30,9 @@ export function showPlayers({ sessions, nodes, history, topics }, members) {
   byId("online").textContent = number(sessions);
   byId("online-unit").textContent = `${sessions === 1 ? "session" : "sessions"} online${sessions && topics?.occupied ? `, in ${plural(topics.occupied, "topic")}` : ""}`;
   byId("nobody").hidden = sessions > 0;
+  byId("sessions-hint").hidden = !sessions;
   drawChart([...history, [0, sessions]]);
   updateTable("by-node", nodeRows(nodes, members));
-  byId("fullest-title").textContent = `Fullest topics${topics?.seconds_ago >= OLD_SECONDS ? `, ${time(topics.seconds_ago)} ago` : ""}`;
+  byId("fullest-title").textContent = `Topics with the most sessions${topics?.seconds_ago >= OLD_SECONDS ? `, ${time(topics.seconds_ago)} ago` : ""}`;
   updateTable("fullest", topics ? barRows(topics.fullest.map(({ topic, sessions }) => [topicCell(topic), sessions])) : [row(element("td", "counting", "muted"))]);
 }

@@ -7,6 +7,11 @@ export function element(name, text, className) {
   return node;
 }
 
+/** A link to a topic or player. `encoded` is the percent-encoded name. */
+export function link(text, kind, encoded, className) {
+  return Object.assign(element("a", text, className), { href: `#${kind}=${encoded}` });
+}
+
 export function row(...cells) {
   const tr = document.createElement("tr");
   tr.append(...cells);
@@ -21,7 +26,7 @@ export function updateTable(id, rows) {
   if (body.innerHTML === updated.innerHTML) return;
   const focused = body.contains(document.activeElement) ? document.activeElement.textContent : undefined;
   body.replaceChildren(...updated.children);
-  [...body.querySelectorAll("button")].find((button) => button.textContent === focused)?.focus();
+  [...body.querySelectorAll("a, button")].find((control) => control.textContent === focused)?.focus({ preventScroll: true });
 }
 
 const format = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
