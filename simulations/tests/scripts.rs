@@ -104,6 +104,7 @@ fn processes_faults_and_settings_do_what_their_lines_say() {
         n1 ZADD ranks 5 ann
         n1 PUBLISH chat one
         n1 PUBLISH chat two
+        within 1s n0 receives chat one
         within 1s n0 receives chat two
         n0 receives nothing
         n0 INCR ranks contains (error) WRONGTYPE
@@ -113,7 +114,7 @@ fn processes_faults_and_settings_do_what_their_lines_say() {
         within 1s n2 GET late => "yes"
         fault {"faults": [{"cut": {"from": 0, "to": 1}}]}
         heal
-        fault "rolling_deploy"
+        fault rolling_deploy
         n0 SAVE 3
         crash n0 n1 n2
         start n0 n1 n2
@@ -132,6 +133,12 @@ fn a_step_that_does_not_do_what_it_says_fails() {
             "n0 SET k v\nn0 SCARD k contains WRONG",
             "the command failed",
         ),
+        ("n0 SADD s ann\nn1 SCARD s => (integer) 2", "`within 5s`"),
+        (
+            "n0 SADD s ann2\nn0 SMEMBERS s contains ann",
+            "the reply was",
+        ),
+        ("n0 SADD s ann\nn0 SMEMBERS s contains 1", "the reply was"),
         ("crash n1\nn1 GET k", "add `start n1`"),
         ("pause n1\nn1 GET k", "add `resume n1`"),
         ("crash n1\ncrash n1", "n1 is not running"),
@@ -154,9 +161,11 @@ fn a_step_that_does_not_do_what_it_says_fails() {
     ] {
         assert_ends(script, 1, &["line 2: ", expected]);
     }
+    let in_flight = "n0 SUBSCRIBE chat\nn1 PUBLISH chat a\nn0 receives nothing";
+    assert_ends(in_flight, 1, &["has received: message"]);
     let published = "n0 SUBSCRIBE chat\nn0 PUBLISH chat a\nn0 PUBLISH chat b\n";
     assert_ends(
-        format!("{published}n0 receives nothing"),
+        format!("{published}n0 receives chat b\nn0 receives nothing"),
         1,
         &["has received: message chat \"a\""],
     );
@@ -183,6 +192,11 @@ fn a_mistake_gets_its_line_and_a_suggestion_before_anything_runs() {
         ("n0 crash", "`crash` begins its line"),
         ("n0 SADD lobby", "wrong number of arguments"),
         ("n0 SADD lobby a == (integer) 1", "did you mean `=>`"),
+        ("n0 EXISTS lobby=> 1", "a space on each side"),
+        ("n0 EXISTS lobby != 0", "no negation"),
+        ("n0 SADD lobby a // add her", "a lone `#`"),
+        ("restart n0", "`start` in the next line"),
+        ("partition n0 | n1", "n2 would still reach both sides"),
         ("n0 SCARD lobby =>", "needs the reply"),
         ("n0 SET k \"open", "a quote is not closed"),
         ("n0 SET k “a b”", "typographic quote"),
@@ -203,7 +217,7 @@ fn a_mistake_gets_its_line_and_a_suggestion_before_anything_runs() {
         ("config grace soon", "grace"),
         ("config seeds n0", "`seeds n0 n1`"),
         ("config backend redis://127.0.0.1", "remove this line"),
-        ("fault crash", "in JSON"),
+        ("fault {crash}", "in JSON"),
         ("fault \"scale_out\"", "has no fault `scale_out`"),
         ("fault \"full_restart\"", "config data_dir"),
         (

@@ -99,7 +99,7 @@ impl SimulatedCall {
             }
         };
         self.finish(result.as_mut().map(|it| it as _).map_err(|it| &*it), waited);
-        self.if_cancelled = Some("cancelled after it was executed");
+        self.if_cancelled = Some("the same call is cancelled before it returns, but has executed");
         wait(after).await;
         self.if_cancelled = None;
         result

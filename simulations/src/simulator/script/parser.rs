@@ -183,6 +183,7 @@ impl ScriptParser<'_> {
             "heal" if rest.is_empty() => Ok(Step::Heal),
             "heal" => Err("`heal` ends all partitions, and takes no arguments".to_owned()),
             "fault" => self.fault(&rest.join(" ")).map(Step::Fault),
+            "restart" => Err("write `crash` or `leave`, and `start` in the next line".to_owned()),
             _ if node_number(first).is_some() => self.node_step(words, Duration::ZERO),
             _ => Err(unknown_line(words)),
         };
@@ -242,7 +243,8 @@ impl ScriptParser<'_> {
         // With these line breaks, later errors name the script's line too.
         let toml = format!("{}{key} = {value}", "\n".repeat(number - 1));
         let layers = std::mem::take(&mut self.layers).text(self.file, &toml);
-        self.layers = layers.map_err(|error| error.to_string())?;
+        let place = format!("{}, line {number}: ", self.file.display());
+        self.layers = layers.map_err(|error| error.to_string().replace(&place, ""))?;
         self.has_disks |= key == "data_dir";
         Ok(())
     }
@@ -307,17 +309,25 @@ impl ScriptParser<'_> {
         }
         let mut all = sides.concat();
         all.sort_unstable();
-        match all.windows(2).find(|it| it[0] == it[1]) {
-            Some(twice) => Err(format!("n{} is named twice; put it on one side", twice[0])),
+        if let Some([twice, _]) = all.windows(2).find(|it| it[0] == it[1]) {
+            return Err(format!("n{twice} is named twice; put it on one side"));
+        }
+        match (0..self.node_count()).find(|it| !all.contains(it)) {
+            Some(node) => Err(format!(
+                "n{node} would still reach both sides; put it on one, or cut single links with `fault`"
+            )),
             None => Ok(Step::Partition(sides)),
         }
     }
 
     fn fault(&mut self, text: &str) -> Result<Disruption, String> {
         let example = r#"as in `fault {"faults": [{"cut": {"from": 0, "to": 1}}]}`"#;
-        let fault: Value = serde_json::from_str(text).map_err(|error| {
-            format!("`fault` takes a step of a plan in JSON, {example}: {error}")
-        })?;
+        let is_name = text.chars().all(|it| it.is_ascii_lowercase() || it == '_');
+        let quoted = is_name.then(|| format!("{text:?}"));
+        let fault: Value =
+            serde_json::from_str(quoted.as_deref().unwrap_or(text)).map_err(|error| {
+                format!("`fault` takes a step of a plan in JSON, {example}: {error}")
+            })?;
         let name = fault
             .as_str()
             .or_else(|| Some(fault.as_object()?.keys().next()?));
@@ -412,15 +422,7 @@ fn command(words: &[&str]) -> Result<NodeAction, String> {
         ["=>", reply @ ..] => Some(ExpectedReply::Equals(reply.join(" "))),
         [_, part @ ..] => Some(ExpectedReply::Contains(part.join(" "))),
     };
-    // A write would take these as further values, and the line would check nothing.
-    if let Some(mistyped) = command
-        .iter()
-        .find(|it| ["=", "==", "->"].contains(it) || it.starts_with("=>"))
-    {
-        return Err(format!(
-            "did you mean `=>`, with a space on each side? To send `{mistyped}` as a value, quote it"
-        ));
-    }
+    check_for_mistyped_expectation(command)?;
     match ConsoleRequest::parse(&tokenize(command)?) {
         Ok(ConsoleRequest::WrongPrefix(message)) => Err(message),
         Ok(ConsoleRequest::Quit) => {
@@ -434,6 +436,21 @@ fn command(words: &[&str]) -> Result<NodeAction, String> {
             "{error}; `n0 HELP` prints the commands and their arguments"
         )),
     }
+}
+
+/// Many commands would take these words as further values, and the line would check nothing.
+fn check_for_mistyped_expectation(command: &[&str]) -> Result<(), String> {
+    for word in command.iter().filter(|it| !it.starts_with(['"', '\''])) {
+        let advice = match &*word.to_ascii_lowercase() {
+            "!=" | "not" => "a script has no negation, so expect a whole reply with `=>`.",
+            "//" => "a comment begins with a lone `#`.",
+            "=" | "==" | "->" | "(integer)" | "(nil)" => "did you mean `=>`?",
+            _ if word.contains("=>") => "`=>` needs a space on each side.",
+            _ => continue,
+        };
+        return Err(format!("{advice} To send `{word}` as a value, quote it"));
+    }
+    Ok(())
 }
 
 fn expected_event(words: &[&str]) -> Result<ExpectedEvent, String> {

@@ -4,7 +4,7 @@
 //! world: the operator of explorations would skip an unsafe crash.
 
 use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use crate::shared::plan::Disruption;
 use crate::simulator::exploration::operator::Operator;
 use crate::simulator::exploration::phases::OPERATOR_INTERVAL;
 use crate::simulator::full::World;
+use crate::simulator::full::diagnostics::call_log::mentions;
 use crate::simulator::full::diagnostics::failure::FailedRun;
 use crate::simulator::full::diagnostics::timeline::{EntryKind, printable};
 
@@ -38,6 +39,11 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The transcript shows this much of a reply or a message.
 const MAX_SHOWN_CHARS: usize = 8192;
+
+/// How long `receives nothing` waits for messages that are still on their way.
+const TIME_IN_FLIGHT: Duration = Duration::from_secs(1);
+
+const WITHIN_ADVICE: &str = "To wait for another node's change, begin the line with `within 5s`";
 
 const ERROR_PREFIX: &str = "(error)";
 
@@ -62,8 +68,10 @@ struct Console {
     start: u64,
     subscriptions: Option<Subscriptions>,
     inbox: Inbox,
-    /// The events after the last one that a line has expected.
-    unmatched: VecDeque<String>,
+    /// The events that no line has expected.
+    unmatched: Vec<String>,
+    /// How many of them came before the last expected one.
+    skipped: usize,
 }
 
 /// The events that are not in the transcript yet.
@@ -242,7 +250,15 @@ impl Player<'_> {
                     self.print_reply(&reply);
                 }
                 self.print_wait(began_at, within);
-                return verdict;
+                let may_be_early =
+                    within.is_zero() && request.is_read() && !reply.starts_with(ERROR_PREFIX);
+                return verdict.map_err(|it| {
+                    if may_be_early {
+                        format!("{it}\n{WITHIN_ADVICE}")
+                    } else {
+                        it
+                    }
+                });
             }
             self.wait(left.min(REPEAT_INTERVAL), |_| false)?;
         }
@@ -297,30 +313,30 @@ impl Player<'_> {
                 "n{node} has no subscription; add `n{node} SUBSCRIBE ..` after its start"
             ));
         }
-        let began_at = self.world.now();
+        if matches!(expected, ExpectedEvent::Nothing) {
+            self.wait(TIME_IN_FLIGHT, |_| false)?;
+            let unexpected = self.consoles[node].unmatched.first();
+            return unexpected.map_or(Ok(()), |it| Err(format!("n{node} has received: {it:.200}")));
+        }
         let position = |it: &Self| {
-            it.consoles[node]
-                .unmatched
-                .iter()
-                .position(|event| is_expected(event, expected))
+            let Console {
+                unmatched, skipped, ..
+            } = &it.consoles[node];
+            (*skipped..unmatched.len()).find(|index| is_expected(&unmatched[*index], expected))
         };
+        let began_at = self.world.now();
         self.wait(within, |it| position(it).is_some())?;
         self.print_wait(began_at, within);
-        let position = position(self);
-        let unmatched = &mut self.consoles[node].unmatched;
-        match (expected, position) {
-            (ExpectedEvent::Nothing, None) => Ok(()),
-            (ExpectedEvent::Nothing, Some(_)) => {
-                Err(format!("n{node} has received: {:.200}", unmatched[0]))
-            }
-            (_, Some(position)) => {
-                unmatched.drain(..=position);
+        match position(self) {
+            Some(position) => {
+                self.consoles[node].unmatched.remove(position);
+                self.consoles[node].skipped = position;
                 Ok(())
             }
-            (_, None) if within.is_zero() => Err(format!(
-                "n{node} has not received that. To wait for it, begin the line with `within 5s`"
-            )),
-            (_, None) => Err(format!("n{node} has not received that within {within:?}")),
+            None if within.is_zero() => {
+                Err(format!("n{node} has not received that. {WITHIN_ADVICE}"))
+            }
+            None => Err(format!("n{node} has not received that within {within:?}")),
         }
     }
 
@@ -377,7 +393,7 @@ impl Player<'_> {
                 };
                 self.world.context.record(kind, Some(node), event.clone());
                 self.print(&format!("    n{node} gets {event:.MAX_SHOWN_CHARS$}"));
-                self.consoles[node].unmatched.push_back(event);
+                self.consoles[node].unmatched.push(event);
             }
         }
     }
@@ -448,20 +464,32 @@ fn judge(reply: &str, expected: Option<&ExpectedReply>) -> StepResult {
             "the command failed: {shown}\nIf it should, add `contains {ERROR_PREFIX}`"
         )),
         None => Ok(()),
-        Some(ExpectedReply::Contains(text)) if reply.contains(text) => Ok(()),
+        Some(ExpectedReply::Contains(text)) if mentions(&values(reply), text) => Ok(()),
         Some(_) => Err(format!("the reply was: {shown}")),
     }
+}
+
+/// A reply without the numbers of its items, which `contains` must not match.
+fn values(reply: &str) -> String {
+    let is_number = |word: &&str| {
+        word.strip_suffix(')')
+            .is_some_and(|it| it.parse::<usize>().is_ok())
+    };
+    let mut words = words::split(reply);
+    words.retain(|it| !is_number(it));
+    words.join(" ")
 }
 
 /// Compares an event as the console prints it.
 fn is_expected(event: &str, expected: &ExpectedEvent) -> bool {
     match (expected, &words::split(event)[..]) {
-        (ExpectedEvent::Nothing, _) => true,
         (ExpectedEvent::Gap { topic }, ["gap", name, _]) => *name == reply::quote_if_needed(topic),
         (
             ExpectedEvent::Message { topic, payload },
             ["message", name, value] | ["pmessage", _, name, value],
         ) => *name == reply::quote_if_needed(topic) && *value == reply::quote(payload),
-        (ExpectedEvent::Gap { .. } | ExpectedEvent::Message { .. }, _) => false,
+        (ExpectedEvent::Gap { .. } | ExpectedEvent::Message { .. } | ExpectedEvent::Nothing, _) => {
+            false
+        }
     }
 }

@@ -59,7 +59,7 @@ pub(super) fn split(line: &str) -> (&str, Vec<&str>, &str) {
 }
 
 /// Whether the text has the name as a whole word, so that `p1` matches `player:p1` but not `p10`.
-fn mentions(text: &str, name: &str) -> bool {
+pub(crate) fn mentions(text: &str, name: &str) -> bool {
     let is_in_word = |it: char| it.is_alphanumeric() || "_-".contains(it);
     text.match_indices(name).any(|(start, _)| {
         !text[..start].ends_with(is_in_word) && !text[start + name.len()..].starts_with(is_in_word)
@@ -71,7 +71,7 @@ fn is_name(text: &str) -> bool {
 }
 
 fn is_json(text: &str) -> bool {
-    text.starts_with(['"', '{', '['])
+    text == "null" || text.starts_with(['"', '{', '['])
 }
 
 fn write_arg(f: &mut fmt::Formatter<'_>, arg: &[u8]) -> fmt::Result {

@@ -34,12 +34,16 @@ const [machine, text, follow] = ['machine', 'text', 'follow'].map(id => document
 const log = document.querySelector('.log');
 function filter() {
   const wanted = text.value.toLowerCase();
-  const literal = follow.value.replace(/[$()*+./?[\\\]^{|}]/g, '\\$&');
+  const literal = follow.value.trim().replace(/[$()*+./?[\\\]^{|}]/g, '\\$&');
   const followed = new RegExp(`(?<![\\p{L}\\p{N}_-])${literal}(?![\\p{L}\\p{N}_-])`, 'u');
-  for (const row of log.rows) {
-    const [, name, kind, line] = [...row.cells].map(cell => cell.textContent);
+  const rows = [...log.rows].map(row => [row, ...[...row.cells].map(cell => cell.textContent)]);
+  // Who subscribed when decides who got a message.
+  const published = rows.filter(([, , , , line]) => line.startsWith('publish ') && followed.test(line));
+  const topics = new Set(published.map(([, , , , line]) => line.split(' ')[1]));
+  for (const [row, , name, kind, line] of rows) {
+    const isRelated = line.startsWith('subscribe ') && topics.has(line.split(' ')[1]);
     const isOtherMachine = machine.value && name && name !== machine.value;
-    const isOtherName = follow.value && !['world', 'gap', 'PANIC'].includes(kind) && !followed.test(line);
+    const isOtherName = literal && !isRelated && !['world', 'gap', 'PANIC'].includes(kind) && !followed.test(line);
     row.hidden = isOtherMachine || isOtherName || !`${kind} ${line}`.toLowerCase().includes(wanted);
   }
 }
@@ -67,11 +71,6 @@ pub(crate) fn html(run: &FailedRun, title: &str, command: &str) -> String {
              replay with <code>{CALLS_VARIABLE}=alice</code>.</p>\n"
         ));
     }
-    page.push(format_args!(
-        "<p class=\"legend\">Click a key or a player to follow it. The lines <code>call</code>, \
-         <code>recv</code> and <code>gap</code> cover rosters, channels and <code>AnyPresence</code>, \
-         but not <code>ClusterPresence</code>, rooms, requests or actors.</p>\n"
-    ));
     let mut rows = String::new();
     for (number, entry) in entries.iter().enumerate() {
         // Writing to a string cannot fail.
@@ -120,7 +119,10 @@ fn filters(run: &FailedRun) -> String {
     format!(
         "<label>Machine <select id=\"machine\"><option value=\"\">all</option>{options}</select></label>\
          <label>Player or key <input id=\"follow\" type=\"search\"></label>\
-         <label>Text <input id=\"text\" type=\"search\"></label>"
+         <label>Text <input id=\"text\" type=\"search\"></label>\
+         <p class=\"legend\">Click a key or a player to follow it, or type its exact name. Injected \
+         delays are in brackets. Calls of <code>ClusterPresence</code>, rooms, requests and actors \
+         are not shown.</p>"
     )
 }
 
