@@ -23,7 +23,7 @@ use super::network::seed_name::SeedName;
 use super::simulation::Simulation;
 
 thread_local! {
-    static CONTEXT: OnceCell<Rc<Context>> = const { OnceCell::new() };
+    static CONTEXT: RefCell<Option<Rc<Context>>> = const { RefCell::new(None) };
 
     /// Set instead on a thread that runs blocking jobs.
     static OUTBOX: OnceCell<Arc<Outbox>> = const { OnceCell::new() };
@@ -109,7 +109,14 @@ impl Context {
             is_quiet: simulation.is_quiet,
             state: OnceCell::new(),
         });
-        CONTEXT.with(|slot| Rc::clone(slot.get_or_init(|| context)))
+        CONTEXT.set(Some(Rc::clone(&context)));
+        context
+    }
+
+    /// Drops the value of [`with_state`] before the thread ends. The destructor of a guard in it would
+    /// otherwise find tokio's thread-local variables destroyed, and abort the program.
+    pub(super) fn uninstall() {
+        drop(CONTEXT.take());
     }
 
     /// Adds an entry to the timeline.
@@ -178,7 +185,7 @@ pub(super) fn report(record: impl FnOnce(&Context) + Send + 'static) -> bool {
 }
 
 pub(crate) fn current() -> Option<Rc<Context>> {
-    CONTEXT.try_with(|slot| slot.get().cloned()).ok()?
+    CONTEXT.try_with(|slot| slot.borrow().clone()).ok()?
 }
 
 pub(super) fn set_machine(machine: Option<usize>) {

@@ -18,6 +18,7 @@ use headcount::Config;
 use headcount_cluster::primitives::knobs::{Knob, KnobGuard};
 
 use super::client::Client;
+use super::context::Context;
 use super::diagnostics::failure::{FailedRun, replay_command};
 use super::diagnostics::timeline::EntryKind;
 use super::diagnostics::{determinism, log_capture};
@@ -590,6 +591,7 @@ impl Simulation {
             let handle = builder.spawn_scoped(scope, || {
                 let outcome = catch_unwind(AssertUnwindSafe(run));
                 watchdog.end();
+                Context::uninstall();
                 outcome
             });
             let handle = handle.expect("cannot spawn the simulation's thread");
