@@ -1,5 +1,7 @@
 //! Name lists: arguments that accept one or more room, socket or node names.
 
+use std::sync::Arc;
+
 /// One name, or a list of them: `to("game-1")` and `to(["game-1", "game-2"])` both work.
 pub trait Names {
     /// Returns the names, in order.
@@ -17,6 +19,18 @@ macro_rules! impl_single_name {
 }
 
 impl_single_name!(&str, &String, String);
+
+impl Names for Arc<str> {
+    fn names(self) -> Vec<String> {
+        (*self).names()
+    }
+}
+
+impl Names for &Arc<str> {
+    fn names(self) -> Vec<String> {
+        (**self).names()
+    }
+}
 
 impl<T: AsRef<str>, const N: usize> Names for [T; N] {
     fn names(self) -> Vec<String> {
