@@ -47,7 +47,17 @@ const RECORD_NAMES: [&str; 7] = [
     "run",
     "seq",
 ];
-const RECORD_PREFIXES: [&str; 5] = ["owners:", "owned:", "rows:", "lost:", "connection:1:"];
+
+/// Tracked sessions belong to them, because nothing would end an imported one.
+const RECORD_PREFIXES: [&str; 7] = [
+    "owners:",
+    "owned:",
+    "rows:",
+    "lost:",
+    "connection:1:",
+    "lingering:1",
+    "presence:",
+];
 
 /// The result of reading a key.
 #[derive(Debug)]

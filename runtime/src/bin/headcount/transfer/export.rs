@@ -86,9 +86,11 @@ pub(crate) async fn run(args: &ExportArgs) -> Result<ExitCode, CliError> {
 /// Returns the number of written keys, and those that Redis already had.
 async fn copy(
     backup: &Backup,
-    keys: Vec<Blob>,
+    mut keys: Vec<Blob>,
     export: &Export,
 ) -> Result<(usize, Vec<Blob>), headcount::Error> {
+    // Redis keeps the deadlines of lingering sessions in another form, and would never end these.
+    keys.retain(|key| !key.starts_with(b"headcount:presence:") && **key != *b"headcount:linger:1");
     let progress = Progress::new("exporting");
     let (mut done, total, mut skipped) = (0, keys.len(), Vec::new());
     let writes = stream::iter(backup.batches(keys)).map(async |mut batch| {
