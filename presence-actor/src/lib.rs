@@ -46,7 +46,7 @@ pub mod internal {
     pub use crate::replica::commands::streams::StreamView;
     pub use crate::replica::presences::keys::{
         COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX, LOGIN_PREFIX, client_presence_location,
-        session_field, topic_key,
+        mark_field, marks_key, session_field, topic_key,
     };
     pub use crate::replica::presences::presences_from_fields;
     pub use crate::replica::reads::presence_inspect::{

@@ -7,6 +7,7 @@ use headcount_rpc::Requests;
 use crate::any_presence::AnyPresence;
 use crate::channel::Channel;
 use crate::config::Layers;
+use crate::data::{Counter, Hash, Key, Set};
 use crate::node::{Node, NodeBuilder, NodeError, StopReason};
 #[cfg(feature = "redis")]
 use crate::redis_node::RedisNode;
@@ -88,9 +89,32 @@ impl AnyNode {
     /// Like [`Node::channel`].
     pub fn channel<T>(&self, name: impl AsRef<str>) -> Channel<T> {
         match &self.0 {
-            Backend::Cluster(node) => Channel::new(self.presence(), &node.decoder, name.as_ref()),
+            Backend::Cluster(node) => Channel::new(self.presence(), &node.codec, name.as_ref()),
             #[cfg(feature = "redis")]
             Backend::Redis(node) => node.channel(name),
+        }
+    }
+
+    /// Like [`Node::set`].
+    pub fn set<T>(&self, name: impl AsRef<str>) -> Set<T> {
+        Set::new(self.data_key(name.as_ref()))
+    }
+
+    /// Like [`Node::hash`].
+    pub fn hash<K, V>(&self, name: impl AsRef<str>) -> Hash<K, V> {
+        Hash::new(self.data_key(name.as_ref()))
+    }
+
+    /// Like [`Node::counter`].
+    pub fn counter(&self, name: impl AsRef<str>) -> Counter {
+        Counter(self.data_key(name.as_ref()))
+    }
+
+    fn data_key(&self, name: &str) -> Key {
+        match &self.0 {
+            Backend::Cluster(node) => Key::new(self.presence(), &node.codec, name),
+            #[cfg(feature = "redis")]
+            Backend::Redis(node) => node.data_key(name),
         }
     }
 

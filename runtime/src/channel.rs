@@ -34,22 +34,22 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::any_presence::AnyPresence;
-use crate::json::{self, Decoder};
+use crate::json::Codec;
 
 /// A topic with messages of type `T`, from [`AnyNode::channel`](crate::AnyNode::channel). It is
 /// cheap to create and to clone, and does not keep its node running.
 pub struct Channel<T> {
     presence: AnyPresence,
-    decoder: Arc<Decoder>,
+    codec: Arc<Codec>,
     name: Arc<str>,
     message: PhantomData<fn(T) -> T>,
 }
 
 impl<T> Channel<T> {
-    pub(crate) fn new(presence: AnyPresence, decoder: &Arc<Decoder>, name: &str) -> Self {
+    pub(crate) fn new(presence: AnyPresence, codec: &Arc<Codec>, name: &str) -> Self {
         Self {
             presence,
-            decoder: Arc::clone(decoder),
+            codec: Arc::clone(codec),
             name: name.into(),
             message: PhantomData,
         }
@@ -69,7 +69,7 @@ impl<T> Channel<T> {
     where
         T: Serialize,
     {
-        let message = json::encode(message)?;
+        let message = self.codec.encode(&self.name, message)?;
         self.presence.publish(&*self.name, message).await.map(drop)
     }
 
@@ -89,7 +89,7 @@ impl<T> Clone for Channel<T> {
     fn clone(&self) -> Self {
         Self {
             presence: self.presence.clone(),
-            decoder: Arc::clone(&self.decoder),
+            codec: Arc::clone(&self.codec),
             name: Arc::clone(&self.name),
             message: PhantomData,
         }
@@ -144,9 +144,9 @@ impl<T: DeserializeOwned> Stream for Messages<T> {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Received<T>>> {
         let event = ready!(self.subscription.poll_next_unpin(context));
-        let Channel { decoder, name, .. } = &self.channel;
+        let Channel { codec, name, .. } = &self.channel;
         Poll::Ready(event.map(|event| match event {
-            Event::Message { payload, .. } => match decoder.decode(name, &payload) {
+            Event::Message { payload, .. } => match codec.decode(name, &payload) {
                 Some(message) => Received::Message(message),
                 None => Received::Undecodable(payload),
             },

@@ -42,6 +42,7 @@ pub mod backup;
 mod call;
 pub mod channel;
 pub mod config;
+pub mod data;
 #[doc(hidden)] // for the CLI
 pub mod doctor;
 mod json;

@@ -21,9 +21,10 @@ use headcount_rpc::Requests;
 
 use crate::channel::Channel;
 use crate::config::Config;
-use crate::json::Decoder;
+use crate::data::{Counter, Hash, Key, Set};
+use crate::json::Codec;
 use crate::node::{NodeBuilder, NodeError, warn_of_lost_settings};
-use crate::roster::{Admission, RedisAdmission, Roster};
+use crate::roster::{Admission, OfflineTasks, RedisAdmission, Roster};
 
 impl NodeBuilder {
     /// Uses Redis instead of a cluster. Accepts a URL such as `redis://127.0.0.1:6379/0`, or a
@@ -74,11 +75,14 @@ impl RedisNodeBuilder {
     pub async fn start(self) -> Result<RedisNode, NodeError> {
         let me = self.config.redis_node_name(headcount_redis::random())?;
         let membership = Membership::start(me, self.options, self.config.presence_limits()).await?;
+        let runtime = membership.presence.runtime().clone();
+        let spawn = move |task| drop(runtime.spawn(task));
         Ok(RedisNode {
+            offline_tasks: Arc::new(OfflineTasks::new(membership.presence.name(), spawn)),
             admission: Arc::new(RedisAdmission::new(membership.presence.clone())),
             inner: Arc::new(membership),
             namespaces: Arc::default(),
-            decoder: Arc::default(),
+            codec: Arc::default(),
         })
     }
 }
@@ -89,8 +93,9 @@ impl RedisNodeBuilder {
 pub struct RedisNode {
     inner: Arc<Membership>,
     namespaces: Arc<Namespaces>,
-    decoder: Arc<Decoder>,
+    codec: Arc<Codec>,
     admission: Arc<RedisAdmission>,
+    offline_tasks: Arc<OfflineTasks>,
 }
 
 impl fmt::Debug for RedisNode {
@@ -108,14 +113,34 @@ impl RedisNode {
         Roster::new(
             self.presence().into(),
             admission,
-            &self.decoder,
+            &self.offline_tasks,
+            &self.codec,
             name.as_ref(),
         )
     }
 
     /// Like [`Node::channel`](crate::Node::channel).
     pub fn channel<T>(&self, name: impl AsRef<str>) -> Channel<T> {
-        Channel::new(self.presence().into(), &self.decoder, name.as_ref())
+        Channel::new(self.presence().into(), &self.codec, name.as_ref())
+    }
+
+    /// Like [`Node::set`](crate::Node::set).
+    pub fn set<T>(&self, name: impl AsRef<str>) -> Set<T> {
+        Set::new(self.data_key(name.as_ref()))
+    }
+
+    /// Like [`Node::hash`](crate::Node::hash).
+    pub fn hash<K, V>(&self, name: impl AsRef<str>) -> Hash<K, V> {
+        Hash::new(self.data_key(name.as_ref()))
+    }
+
+    /// Like [`Node::counter`](crate::Node::counter).
+    pub fn counter(&self, name: impl AsRef<str>) -> Counter {
+        Counter(self.data_key(name.as_ref()))
+    }
+
+    pub(crate) fn data_key(&self, name: &str) -> Key {
+        Key::new(self.presence().into(), &self.codec, name)
     }
 
     /// Returns a handle to the data and pub/sub. Clones are cheap.
@@ -187,6 +212,7 @@ impl RedisNode {
     /// [`Error::Backend`] if this did not finish within five command timeouts. The message says
     /// what remains and when it will be removed.
     pub async fn leave(self) -> Result<(), Error> {
+        self.offline_tasks.leave().await;
         self.inner.leave().await
     }
 

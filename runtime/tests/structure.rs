@@ -29,8 +29,8 @@ const LAYERS: [(&str, &str); 6] = [
     ),
     (
         "runtime",
-        "call config persistence any_presence json channel roster node redis_node any_node \
-         service backup doctor metrics server start api",
+        "call config persistence simulation any_presence json channel data roster node redis_node \
+         any_node service backup doctor metrics server start api",
     ),
     ("simulations", "shared simulator verification cli+main"),
 ];

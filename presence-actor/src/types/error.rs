@@ -229,11 +229,27 @@ pub enum Error {
         /// The largest size.
         limit: usize,
     },
-    /// A value for a roster or a channel cannot be serialized as JSON.
+    /// A value for a roster, a channel or a typed hash cannot be serialized as JSON.
     #[error("ERR the value cannot be serialized as JSON: {reason}; change its type")]
     NotSerializable {
         /// The serializer's error, for example that a map's keys are not strings.
         reason: String,
+    },
+    /// A stored value is not of the type of its typed hash or counter.
+    #[error("ERR a value in {} is not a valid `{expected}`; if servers run different versions, give new fields a default", printable(.key))]
+    Undecodable {
+        /// The key.
+        key: Bytes,
+        /// The name of the type.
+        expected: &'static str,
+    },
+    /// A duration that a roster was given is too short or too long.
+    #[error("ERR `{name}` must be {allowed}")]
+    InvalidDuration {
+        /// The method or the argument.
+        name: &'static str,
+        /// Its range.
+        allowed: &'static str,
     },
 }
 

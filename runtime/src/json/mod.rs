@@ -1,54 +1,143 @@
-//! The JSON values of rosters and channels. They have no envelope, so that other languages read and
-//! write the same values.
+//! The JSON values of rosters, channels and hashes. They have no envelope, so that other languages read
+//! and write the same values.
 
+mod finite;
+
+use std::any::type_name;
+use std::cell::Cell;
 use std::time::Duration;
 
+use headcount_presence::{Error, Result};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use headcount_presence::{Error, Result};
+use self::finite::Checked;
 
 const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
-pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>> {
-    serde_json::to_vec(value).map_err(|error| Error::NotSerializable {
+/// Refuses NaN and infinity.
+pub(crate) fn encode_finite<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>> {
+    match encode(value)? {
+        (json, false) => Ok(json),
+        (_, true) => Err(Error::NotSerializable {
+            reason: "it has a number that is NaN or infinite".to_owned(),
+        }),
+    }
+}
+
+/// Also returns whether a NaN or an infinity has become `null`.
+fn encode<T: Serialize + ?Sized>(value: &T) -> Result<(Vec<u8>, bool)> {
+    let has_lost_a_number = Cell::new(false);
+    let json = serde_json::to_vec(&Checked(value, &has_lost_a_number));
+    let json = json.map_err(|error| Error::NotSerializable {
         reason: error.to_string(),
-    })
+    })?;
+    Ok((json, has_lost_a_number.get()))
 }
 
-/// A node's decoder, which limits its warnings: during a deploy, every value may be undecodable.
+/// An empty value, which Redis clients and `track` may store, reads as `null`.
+pub(crate) fn parse<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_slice(if json.is_empty() { b"null" } else { json })
+}
+
+/// A node's encoding and decoding, which limits its warnings: during a deploy, every value may be
+/// undecodable.
 #[derive(Debug, Default)]
-pub(crate) struct Decoder {
-    warned_at: Mutex<Option<Instant>>,
+pub(crate) struct Codec {
+    undecodable: RateLimit,
+    skipped: RateLimit,
+    not_finite: RateLimit,
 }
 
-impl Decoder {
-    /// An empty value, which Redis clients and `track` may store, reads as `null`.
-    pub(crate) fn decode<T: DeserializeOwned>(&self, topic: &str, json: &[u8]) -> Option<T> {
-        let json = if json.is_empty() { b"null" } else { json };
-        let decoded = serde_json::from_slice(json);
-        decoded
-            .inspect_err(|error| self.warn::<T>(topic, error))
-            .ok()
+#[derive(Debug, Default)]
+struct RateLimit(Mutex<Option<Instant>>);
+
+impl Codec {
+    /// Only warns of NaN and infinity, because readers whose field is an `Option` decode the `null`.
+    pub(crate) fn encode<T: Serialize + ?Sized>(&self, topic: &str, value: &T) -> Result<Vec<u8>> {
+        let (json, has_lost_a_number) = encode(value)?;
+        if has_lost_a_number && self.not_finite.allows() {
+            tracing::warn!(
+                ?topic,
+                value = type_name::<T>(),
+                "a number that is NaN or infinite is written as null, so readers may be unable to \
+                 decode the whole value; check the number before you write it"
+            );
+        }
+        Ok(json)
     }
 
-    fn warn<T>(&self, topic: &str, error: &serde_json::Error) {
-        let mut warned_at = self.warned_at.lock();
-        if warned_at.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
-            return;
+    pub(crate) fn decode<T: DeserializeOwned>(&self, topic: &str, json: &[u8]) -> Option<T> {
+        let decoded = parse(json);
+        if let Err(error) = &decoded
+            && self.undecodable.allows()
+        {
+            // The error's text may quote a player's data.
+            tracing::warn!(
+                ?topic,
+                expected = type_name::<T>(),
+                category = ?error.classify(),
+                column = error.column(),
+                "a value in a roster or a channel cannot be decoded; if servers run different \
+                 versions, give new fields a default"
+            );
         }
-        *warned_at = Some(Instant::now());
-        drop(warned_at);
-        // The error's text may quote a player's data.
-        tracing::warn!(
-            ?topic,
-            expected = std::any::type_name::<T>(),
-            category = ?error.classify(),
-            column = error.column(),
-            "a value in a roster or a channel cannot be decoded; if servers run different \
-             versions, give new fields a default"
-        );
+        decoded.ok()
+    }
+
+    pub(crate) fn warn_of_skipped_entry<T>(&self, key: &str) {
+        if self.skipped.allows() {
+            tracing::warn!(
+                ?key,
+                expected = type_name::<T>(),
+                "an entry of a set or a hash cannot be decoded, and is not listed; if servers run \
+                 different versions, give new fields a default"
+            );
+        }
+    }
+}
+
+impl RateLimit {
+    fn allows(&self) -> bool {
+        let mut last = self.0.lock();
+        let is_allowed = last.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+        if is_allowed {
+            *last = Some(Instant::now());
+        }
+        is_allowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[derive(Serialize)]
+    enum Shape {
+        Unit,
+        Newtype(f32),
+        Tuple(u128, f64),
+        Struct { at: Option<(char, Vec<f64>)> },
+    }
+
+    #[test]
+    fn a_number_that_is_not_finite_is_found_anywhere_and_other_values_are_unchanged() {
+        for number in [1.5, f64::NAN, f64::NEG_INFINITY] {
+            for shape in [
+                Shape::Newtype(number as f32),
+                Shape::Tuple(u128::MAX, number),
+                Shape::Struct {
+                    at: Some(('x', vec![0.0, number])),
+                },
+            ] {
+                let value = BTreeMap::from([(1, Shape::Unit), (2, shape)]);
+                let expected = (serde_json::to_vec(&value).unwrap(), !number.is_finite());
+                assert_eq!(encode(&value), Ok(expected));
+            }
+        }
     }
 }

@@ -26,6 +26,11 @@ pub(super) const OPTIONAL_GAUGES: &[(&str, &str, ReadOptional)] = &[
         "The free space on the volume of data_dir.",
         |node| node.disk.as_ref()?.status.lock().free_bytes,
     ),
+    (
+        "headcount_unhandled_offline_marks",
+        "Marked players in the rosters that this node reports to, and that no server handles.",
+        |node| node.offline_tasks.unhandled_marks(),
+    ),
     #[cfg(feature = "resp")]
     (
         "headcount_resp_certificate_expiry_time_seconds",

@@ -50,9 +50,10 @@ pub use self::members::{MemberEvent, Members};
 use crate::any_presence::AnyPresence;
 use crate::channel::Channel;
 use crate::config::Config;
-use crate::json::Decoder;
+use crate::data::{Counter, Hash, Key, Set};
+use crate::json::Codec;
 use crate::persistence::{DiskHandle, SyncTimes};
-use crate::roster::{Admission, ClusterAdmission, Roster};
+use crate::roster::{Admission, ClusterAdmission, OfflineTasks, Roster};
 
 #[doc(inline)]
 pub use headcount_cluster::{
@@ -125,8 +126,9 @@ pub struct Node {
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) services: Arc<NodeServices>,
-    pub(crate) decoder: Arc<Decoder>,
+    pub(crate) codec: Arc<Codec>,
     pub(crate) admission: Arc<ClusterAdmission>,
+    pub(crate) offline_tasks: Arc<OfflineTasks>,
     pub(crate) client_budget: Arc<ClientBudget>,
     pub(crate) member_cache: Arc<MembershipCache>,
     #[cfg(feature = "resp")]
@@ -178,12 +180,31 @@ impl Node {
 
     pub(crate) fn roster_on<M>(&self, presence: AnyPresence, name: &str) -> Roster<M> {
         let admission = Admission::Cluster(Arc::clone(&self.admission));
-        Roster::new(presence, admission, &self.decoder, name)
+        Roster::new(presence, admission, &self.offline_tasks, &self.codec, name)
     }
 
     /// Returns a handle to a pub/sub topic with messages of type `T`.
     pub fn channel<T>(&self, name: impl AsRef<str>) -> Channel<T> {
-        Channel::new(self.presence().into(), &self.decoder, name.as_ref())
+        Channel::new(self.presence().into(), &self.codec, name.as_ref())
+    }
+
+    /// Returns a handle to a [shared set with members of type `T`](crate::data).
+    pub fn set<T>(&self, name: impl AsRef<str>) -> Set<T> {
+        Set::new(self.data_key(name.as_ref()))
+    }
+
+    /// Returns a handle to a [shared hash with fields of type `K` and values of type `V`](crate::data).
+    pub fn hash<K, V>(&self, name: impl AsRef<str>) -> Hash<K, V> {
+        Hash::new(self.data_key(name.as_ref()))
+    }
+
+    /// Returns a handle to a [shared counter](crate::data).
+    pub fn counter(&self, name: impl AsRef<str>) -> Counter {
+        Counter(self.data_key(name.as_ref()))
+    }
+
+    fn data_key(&self, name: &str) -> Key {
+        Key::new(self.presence().into(), &self.codec, name)
     }
 
     /// Returns a handle to the data and pub/sub topics. It is cheap to clone and can be used from

@@ -34,6 +34,7 @@
 
 mod admission;
 mod guard;
+mod offline;
 mod recording;
 mod results;
 mod streams;
@@ -41,10 +42,11 @@ mod streams;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::time::Duration;
 
 use headcount_presence::api::track::{AllPlayers, FollowedPlayers};
-use headcount_presence::internal::Blob;
-use headcount_presence::{Result, Tracking as _};
+use headcount_presence::internal::{Blob, marks_key};
+use headcount_presence::{Error, Presence as _, Result, Tracked, Tracking as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -52,14 +54,20 @@ use serde::de::DeserializeOwned;
 pub(crate) use self::admission::RedisAdmission;
 pub(crate) use self::admission::{Admission, ClusterAdmission};
 pub use self::guard::Guard;
+pub(crate) use self::offline::OfflineTasks;
+pub use self::offline::{OfflineEvent, OfflineEvents};
 use self::results::Decoding;
 pub use self::results::{List, Page, Session, Update};
 pub use self::streams::{Follower, Updates};
-#[cfg(doc)]
-use crate::Error;
 use crate::any_presence::AnyPresence;
-use crate::json::{self, Decoder};
+use crate::json::Codec;
 use crate::simulation::SimulatedCall;
+
+const MAX_LINGER: Duration = Duration::from_mins(10);
+
+/// A shorter delay could report a player whose mark has arrived just before their session.
+const MIN_OFFLINE_DELAY: Duration = Duration::from_secs(1);
+const MAX_OFFLINE_DELAY: Duration = Duration::from_hours(24);
 
 /// The players in a topic, each with metadata of type `M`, from
 /// [`AnyNode::roster`](crate::AnyNode::roster). Use `()` for no metadata. It is cheap to create and to
@@ -78,7 +86,10 @@ use crate::simulation::SimulatedCall;
 pub struct Roster<M> {
     presence: AnyPresence,
     admission: Admission,
+    offline_tasks: Arc<OfflineTasks>,
     decoding: Decoding<M>,
+    linger: Duration,
+    reports_offline: bool,
 }
 
 #[allow(clippy::missing_errors_doc)] // the type lists the common ones
@@ -86,11 +97,12 @@ impl<M> Roster<M> {
     pub(crate) fn new(
         presence: AnyPresence,
         admission: Admission,
-        decoder: &Arc<Decoder>,
+        offline_tasks: &Arc<OfflineTasks>,
+        codec: &Arc<Codec>,
         name: &str,
     ) -> Self {
         let decoding = Decoding {
-            decoder: Arc::clone(decoder),
+            codec: Arc::clone(codec),
             name: name.into(),
             is_simulated: presence.is_simulated(),
             meta: PhantomData,
@@ -98,8 +110,98 @@ impl<M> Roster<M> {
         Self {
             presence,
             admission,
+            offline_tasks: Arc::clone(offline_tasks),
             decoding,
+            linger: Duration::ZERO,
+            reports_offline: false,
         }
+    }
+
+    /// Keeps each session of this handle for so long after its guard is dropped or its node leaves
+    /// gracefully, as in a page reload or a deploy. The default is zero. Beyond ten minutes, tracking
+    /// fails with [`Error::InvalidDuration`].
+    ///
+    /// A lingering session keeps its seat, and every read and stream on every server lists it. It ends
+    /// early when its player is tracked again through a handle that lingers, or at [`Guard::end`].
+    ///
+    /// The sessions of a server that crashes do not linger. Neither do those that are dropped while their
+    /// node or Redis is out of memory, or while most nodes are unreachable.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = headcount::Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+    /// let table = node.roster::<()>("table").linger(std::time::Duration::from_secs(60));
+    /// drop(table.try_track("alice", &(), 1).await?); // she reloads the page
+    /// assert!(table.try_track("bob", &(), 1).await?.is_none());
+    /// assert!(table.try_track("alice", &(), 1).await?.is_some());
+    /// # node.leave().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn linger(mut self, duration: Duration) -> Self {
+        self.linger = duration;
+        self
+    }
+
+    /// Makes each session of this handle cause an [`offline`](Self::offline) event once its player has
+    /// gone. Each such player has a *mark*, a shared entry, until that event is acknowledged. The node
+    /// logs a warning while no server handles them.
+    #[must_use]
+    pub fn report_offline(mut self) -> Self {
+        self.reports_offline = true;
+        self
+    }
+
+    /// Streams the players who have had no session for `after`, which begins when any lingering has ended.
+    /// Open it on several servers, with the same delay: one stream at a time gets the events, and another
+    /// takes over within about ten seconds of a crash, and then counts `after` anew.
+    ///
+    /// A player who was tracked with [`report_offline`](Self::report_offline) and stays away is reported at
+    /// least once, even if their server or the handler crashes. Other players are reported if a handler
+    /// has seen them. Without faults there is exactly one event. With faults, events can repeat, or be
+    /// about a player whose server is paused or cut off, and a player can always log in while one is being
+    /// handled. So make the handler idempotent.
+    ///
+    /// Up to 256 events can be unacknowledged, one for each player. A stream that acknowledges none for
+    /// 30 s lets another take over. A node that most others cannot reach gets no events.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = headcount::Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+    /// let online = node.roster::<()>("online").report_offline();
+    /// let mut events = online.offline(Duration::from_secs(1)).await?;
+    /// drop(online.track("alice", &()).await?);
+    ///
+    /// let event = events.recv().await.expect("the node runs");
+    /// assert_eq!(event.key(), "alice");
+    /// event.ack().await?;
+    /// # node.leave().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::InvalidDuration`] unless `after` is between a second and a day.
+    pub async fn offline(&self, after: Duration) -> Result<OfflineEvents> {
+        if !(MIN_OFFLINE_DELAY..=MAX_OFFLINE_DELAY).contains(&after) {
+            let (name, allowed) = ("after", "between a second and a day");
+            return Err(Error::InvalidDuration { name, allowed });
+        }
+        // The task could not tell the caller that the node has stopped, or that the name is too long.
+        let marks = marks_key(self.name().as_bytes());
+        self.presence.without_simulation().hlen(marks).await?;
+        let roster = &self.decoding.name;
+        Ok(OfflineEvents::open(
+            &self.offline_tasks,
+            &self.presence,
+            roster,
+            after,
+        ))
     }
 
     /// The topic's name.
@@ -116,9 +218,40 @@ impl<M> Roster<M> {
     where
         M: Serialize,
     {
-        let meta = json::encode(meta)?;
-        let tracking = self.presence.track(self.name(), key.as_ref(), meta);
-        tracking.await.map(Guard::new)
+        let (key, meta) = (key.as_ref(), self.decoding.codec.encode(self.name(), meta)?);
+        if !self.linger.is_zero() {
+            Box::pin(self.prepare_to_linger()).await?;
+        }
+        let tracked = if self.reports_offline {
+            Box::pin(self.presence.track_and_mark(self.name(), key, meta)).await?
+        } else {
+            self.presence.track(self.name(), key, meta).await?
+        };
+        Ok(self.guard(tracked))
+    }
+
+    async fn prepare_to_linger(&self) -> Result<()> {
+        if self.linger > MAX_LINGER {
+            let (name, allowed) = ("linger", "at most ten minutes");
+            return Err(Error::InvalidDuration { name, allowed });
+        }
+        // A node's first query builds the index, in which the guard finds its player's sessions.
+        if let Some(replica) = self.presence.cluster() {
+            replica.presence_count(self.name()).await?;
+        }
+        Ok(())
+    }
+
+    /// Only a session that reaches its caller lingers, and replaces its player's lingering ones.
+    fn guard(&self, mut tracked: Tracked) -> Guard<M> {
+        if !self.linger.is_zero() {
+            tracked.linger_on_drop(self.linger);
+        }
+        if self.reports_offline {
+            self.offline_tasks
+                .note_mark(&self.presence, &self.decoding.name);
+        }
+        Guard::new(tracked, &self.decoding)
     }
 
     /// Like [`track`](Self::track), but returns `None` if the roster already has `limit` other
@@ -140,8 +273,8 @@ impl<M> Roster<M> {
     ///
     /// Dropping the guard frees the seat, but a caller on another server may be refused until that
     /// has replicated or has reached Redis, so await [`Guard::end`] before you offer the seat to
-    /// someone else. A page reload gives the seat up for a moment, and a crashed server's seats are
-    /// free once its players are gone.
+    /// someone else. To keep it through a page reload, use [`linger`](Self::linger). A crashed server's
+    /// seats are free once its players are gone.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -170,8 +303,13 @@ impl<M> Roster<M> {
     where
         M: Serialize,
     {
-        let (key, meta) = (key.as_ref(), json::encode(meta)?);
-        let admit = |meta: Vec<u8>| (self.admission).admit(self.name(), key, meta.into(), limit);
+        let (key, meta) = (key.as_ref(), self.decoding.codec.encode(self.name(), meta)?);
+        if !self.linger.is_zero() {
+            Box::pin(self.prepare_to_linger()).await?;
+        }
+        let admit = |meta: Vec<u8>| {
+            (self.admission).admit(self.name(), key, meta.into(), limit, self.reports_offline)
+        };
         let seat = if self.decoding.is_simulated {
             let mut call = SimulatedCall::new("try_track", false);
             call.args(&[self.name().as_bytes(), key.as_bytes(), &meta]);
@@ -180,7 +318,7 @@ impl<M> Roster<M> {
         } else {
             Box::pin(admit(meta)).await
         };
-        Ok(seat?.map(Guard::new))
+        Ok(seat?.map(|tracked| self.guard(tracked)))
     }
 
     /// The number of players.
@@ -278,7 +416,10 @@ impl<M> Clone for Roster<M> {
         Self {
             presence: self.presence.clone(),
             admission: self.admission.clone(),
+            offline_tasks: Arc::clone(&self.offline_tasks),
             decoding: self.decoding.clone(),
+            linger: self.linger,
+            reports_offline: self.reports_offline,
         }
     }
 }

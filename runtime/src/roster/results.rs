@@ -9,7 +9,7 @@ use headcount_presence::{PresenceRef, Presences, Present};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::json::Decoder;
+use crate::json::Codec;
 
 /// One session of a player. In JSON: `{"reference":"..","meta":{"level":7}}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ pub struct Update<M> {
 
 /// A roster's name and the type of its metadata.
 pub(super) struct Decoding<M> {
-    pub(super) decoder: Arc<Decoder>,
+    pub(super) codec: Arc<Codec>,
     pub(super) name: Arc<str>,
     pub(super) is_simulated: bool,
     pub(super) meta: PhantomData<fn(M) -> M>,
@@ -91,7 +91,7 @@ impl<M: DeserializeOwned> Decoding<M> {
     pub(super) fn sessions(&self, sessions: &[Present]) -> Vec<Session<M>> {
         let decode = |session: &Present| Session {
             reference: session.reference,
-            meta: self.decoder.decode(&self.name, &session.meta),
+            meta: self.codec.decode(&self.name, &session.meta),
         };
         sessions.iter().map(decode).collect()
     }
@@ -100,7 +100,7 @@ impl<M: DeserializeOwned> Decoding<M> {
 impl<M> Clone for Decoding<M> {
     fn clone(&self) -> Self {
         Self {
-            decoder: Arc::clone(&self.decoder),
+            codec: Arc::clone(&self.codec),
             name: Arc::clone(&self.name),
             is_simulated: self.is_simulated,
             meta: PhantomData,

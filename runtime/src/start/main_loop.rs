@@ -28,6 +28,9 @@ const FIRST_SYNC_TIMEOUT: Duration = Duration::from_mins(1);
 /// The time allowed for the final sync if the graceful leave has used up its deadline.
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The part of a leave that is reserved for sending the sessions that linger.
+const LINGER_FLUSH_TIME: Duration = Duration::from_secs(1);
+
 pub(super) struct Runner {
     pub(super) cluster: Cluster,
     pub(super) node: Node,
@@ -155,7 +158,7 @@ impl Runner {
             services,
             ..
         } = &self.node;
-        services.leave().await;
+        futures::join!(services.leave(), self.node.offline_tasks.leave());
         let (finished_by, flushed_by) = (
             Instant::now() + FINISH_DEADLINE,
             Instant::now() + LEAVE_DEADLINE / 2,
@@ -179,6 +182,9 @@ impl Runner {
         wait_until(finished_by, || shared.write(|state, _| state.drain_calls())).await;
         services
             .finish_forwarding(flushed_by - FINISH_DEADLINE)
+            .await;
+        (self.node.presence())
+            .linger_all_sessions(flushed_by - LINGER_FLUSH_TIME)
             .await;
         dispatcher.close();
         shared.write(|state, _| state.close());

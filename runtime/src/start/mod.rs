@@ -46,7 +46,7 @@ use crate::node::{
 use crate::persistence::{
     ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
 };
-use crate::roster::ClusterAdmission;
+use crate::roster::{ClusterAdmission, OfflineTasks};
 use headcount_game::lease::{NodeServices, Threads};
 use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{ClusterTransport, Dispatcher};
@@ -203,6 +203,20 @@ fn start_services(
     writing
 }
 
+/// Starts the removal of lingering sessions, and returns what runs the tasks of offline events.
+fn start_roster_tasks(
+    me: &Member,
+    presence: &ClusterPresence,
+    node_thread: Spawner,
+) -> Arc<OfflineTasks> {
+    if !me.node.is_tool() {
+        let presence = presence.clone();
+        node_thread.spawn(async move || presence.expire_lingering_sessions().await);
+    }
+    let spawn = move |task| node_thread.spawn(move || task);
+    Arc::new(OfflineTasks::new(me.node.whole(), spawn))
+}
+
 /// Runs the node from startup until it stops.
 async fn run(
     joining: impl Future<Output = Result<Joined, NodeError>>,
@@ -282,6 +296,7 @@ async fn run(
     let _writing_copies = start_services(&services, &me, copies);
     let stopping = CancellationToken::new();
     let node_thread = Spawner::on_this_thread(stopping.clone());
+    let offline_tasks = start_roster_tasks(&me, &presence, node_thread.clone());
     let admission = Arc::new(ClusterAdmission::new(presence, &services, node_thread));
     let _admitting = stopping.drop_guard();
     // The thread's own handle, which neither keeps the node running nor can stop it.
@@ -296,8 +311,9 @@ async fn run(
         sync_times,
         services,
         namespaces: Arc::default(),
-        decoder: Arc::default(),
+        codec: Arc::default(),
         admission,
+        offline_tasks,
         #[cfg(feature = "resp")]
         resp: Arc::default(),
         member_cache: Arc::new(MembershipCache::new(&cluster)),

@@ -55,6 +55,8 @@ const TESTED_ELSEWHERE: [(&str, &str); 12] = [
     ("ForeignType", include_str!("../redis/commands.rs")),
     ("NotConfirmed", include_str!("../nodes/acknowledgement.rs")),
     ("NotSerializable", include_str!("../nodes/rosters.rs")),
+    ("Undecodable", include_str!("../nodes/typed_data.rs")),
+    ("InvalidDuration", include_str!("../nodes/visits.rs")),
     ("TryAgain", include_str!("../nodes/atomic.rs")),
     (
         "OutcomeUnknown",

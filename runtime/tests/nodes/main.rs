@@ -20,6 +20,8 @@ mod members;
 mod rosters;
 mod stuck_rule;
 mod tracking;
+mod typed_data;
+mod visits;
 
 use cluster_harness::wait;
 use runtime_harness::nodes;

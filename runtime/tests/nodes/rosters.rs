@@ -54,6 +54,8 @@ macro_rules! on_each_backend {
     };
 }
 
+pub(crate) use on_each_backend;
+
 on_each_backend!(
     an_update_has_all_sessions_of_each_changed_player,
     a_follower_gets_only_its_players_and_can_change_them,
@@ -65,12 +67,12 @@ on_each_backend!(
     streams_end_and_calls_fail_when_the_node_stops,
 );
 
-async fn cluster<const N: usize>() -> [AnyNode; N] {
+pub(crate) async fn cluster<const N: usize>() -> [AnyNode; N] {
     nodes(Limits::default()).await.map(AnyNode::from)
 }
 
 #[cfg(feature = "redis")]
-async fn on_redis() -> (runtime_harness::redis_server::Server, [AnyNode; 2]) {
+pub(crate) async fn on_redis() -> (runtime_harness::redis_server::Server, [AnyNode; 2]) {
     let (server, options) = runtime_harness::redis_server::Server::with_minimal_acl().await;
     let start = |name| {
         Box::pin(

@@ -21,6 +21,7 @@ use tokio::sync::{Notify, watch};
 use super::ack_waiters::AckWaiters;
 use super::bursts::Bursts;
 use super::loop_priority::LoopPriority;
+use crate::api::track::linger::Lingering;
 use crate::collections::blob::Blob;
 use crate::protocol::{Recipients, State};
 use crate::replica::store::watching::presence_watches::PresenceSelector;
@@ -58,6 +59,7 @@ pub struct Shared {
     pub(crate) history_branches: Mutex<BTreeMap<(Blob, MessageId), MessageId>>,
     /// What the streams of each presence topic or prefix share. `track` defines the types.
     pub(crate) presence_feeds: Mutex<BTreeMap<PresenceSelector, Weak<dyn Any + Send + Sync>>>,
+    pub(crate) lingering: Lingering,
     /// How long atomic commands waited, unless this node could execute them at once.
     pub atomic_waits: Histogram,
 }
@@ -87,6 +89,7 @@ impl Shared {
             ack_waiters: AckWaiters::default(),
             history_branches: Mutex::default(),
             presence_feeds: Mutex::default(),
+            lingering: Lingering::default(),
             atomic_waits: Histogram::default(),
         })
     }

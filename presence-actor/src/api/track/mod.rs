@@ -9,7 +9,7 @@
 //! what the core invalidates. An item compares that copy with its state at the previous item, so a
 //! slow reader gets fewer, larger items and never a gap. The streams of one topic or prefix share
 //! that work and its memory (`feed`). `queries` reads the core's index, and so does a
-//! `follower` of some players.
+//! `follower` of some players. Rosters can make a session `linger`, and leave `marks` for offline events.
 
 mod backlog;
 mod changes;
@@ -20,7 +20,9 @@ mod feed;
 mod follower;
 mod held;
 mod leave_delay;
+pub(crate) mod linger;
 pub(crate) mod login_changes;
+mod marks;
 mod player_changes;
 mod player_stream;
 mod queries;

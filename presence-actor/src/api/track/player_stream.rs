@@ -50,10 +50,14 @@ pub struct FollowedPlayers {
 #[allow(missing_docs, clippy::missing_errors_doc)]
 impl AllPlayers {
     pub fn open(local: LocalTopic) -> Result<Self> {
+        Self::of_hash(&local.presence, &topic_key(&local.topic), local.source)
+    }
+
+    pub(super) fn of_hash(presence: &ClusterPresence, key: &[u8], source: Source) -> Result<Self> {
         Ok(Self {
-            reader: Reader::open(local.presence.shared(), topic_key(&local.topic)[..].into())?,
+            reader: Reader::open(presence.shared(), key.into())?,
             delay: LeaveDelay::default(),
-            _source: local.source,
+            _source: source,
         })
     }
 

@@ -9,6 +9,9 @@ use crate::types::limits::Limits;
 /// The prefix of every topic's key.
 pub(crate) const KEY_PREFIX: &[u8] = b"headcount:presence:";
 
+/// The prefix of the hash with a topic's offline marks.
+pub(crate) const MARKS_PREFIX: &[u8] = b"headcount:offline:1:";
+
 /// The prefix of each account's key, whose fields are its logins.
 pub const LOGIN_PREFIX: &str = "headcount:player:1:";
 
@@ -29,6 +32,16 @@ pub fn topic_key(topic: &[u8]) -> Bytes {
 /// The field of a session that is tracked under a key.
 pub fn session_field(reference: PresenceRef, key: &[u8]) -> Bytes {
     [&reference.digits(), key].concat().into()
+}
+
+/// The key of a topic's offline marks.
+pub fn marks_key(topic: &[u8]) -> Bytes {
+    [MARKS_PREFIX, topic].concat().into()
+}
+
+/// The field of a player's offline mark. It has the form of a session's, so the same streams read it.
+pub fn mark_field(key: &[u8]) -> Bytes {
+    session_field(PresenceRef::MIN, key)
 }
 
 /// The key and the field of the presence that a client tracks under `key` and `id`.

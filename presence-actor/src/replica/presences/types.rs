@@ -73,8 +73,8 @@ impl fmt::Debug for PresenceRef {
 pub struct Present {
     /// The session's identifier.
     pub reference: PresenceRef,
-    /// The node on which it is tracked; `None` without a cluster, on the Redis backend, and for a
-    /// client of the Redis port, which may reconnect to any node.
+    /// The node on which it is tracked; `None` without a cluster, on the Redis backend, while it
+    /// lingers, and for a client of the Redis port, which may reconnect to any node.
     pub node: Option<NodeId>,
     /// Application-defined metadata, for example a name or a status.
     pub meta: Bytes,

@@ -102,13 +102,14 @@ impl Replica {
     }
 
     /// The author and visible metadata of a session's entry. A client's presence has no author, so
-    /// that it does not change when the client reconnects to another node.
+    /// that it does not change when the client reconnects to another node. A lingering session, which
+    /// is a shared entry, has none either.
     fn visible_meta<'a>(
         &'a self,
         register: &'a Register,
     ) -> Option<(Option<OriginIx>, VisibleValue<'a>)> {
         let (tag, ..) = register.winner(&self.origins, |tag| self.origins.is_visible(tag))?;
-        let author = (!tag.owner.is_client()).then_some(tag.origin);
+        let author = (!tag.owner.is_client() && !tag.owner.is_shared()).then_some(tag.origin);
         Some((author, register.view(&self.origins)?))
     }
 

@@ -21,6 +21,7 @@ use super::blocking_pops::PopPool;
 use super::error::{RedisFault, backend_error, wrong_type};
 use super::scripts::{PreparedScript, ScriptCall, Scripts, Sender};
 use crate::connections::command_connection::{LinkConnection, RedisLink, Timeouts};
+use crate::linger::Lingering;
 use crate::ownership::lease::RedisLeaseState;
 use crate::ownership::owned_cache::{OwnedCache, session_suffix};
 
@@ -102,6 +103,7 @@ pub(super) struct Backend {
     pub(super) runtime: Handle,
     pub(super) topics: RedisPubSub,
     pub(super) mirrors: Mirrors,
+    pub(super) lingering: Lingering,
     pub(super) pops: PopPool,
     pub(super) owned_cache: Mutex<OwnedCache>,
     pub(super) lease_state: watch::Sender<RedisLeaseState>,
@@ -316,7 +318,22 @@ impl Backend {
         }
     }
 
-    async fn write_in(
+    /// Runs an idempotent script until Redis has answered it. Later calls wait for that.
+    pub(super) fn write_in_background(self: &Arc<Self>, call: ScriptCall) {
+        let (backend, pending) = (Arc::clone(self), self.background_writes.begin());
+        self.runtime.spawn(async move {
+            let is_unanswered =
+                |result: Result<Value, RedisFault>| result.is_err_and(|it| it.is_unanswered());
+            while is_unanswered(backend.write_in(&backend.meta_writes, &call).await)
+                && backend.check_open().is_ok()
+            {
+                tokio::task::yield_now().await;
+            }
+            drop(pending);
+        });
+    }
+
+    pub(super) async fn write_in(
         self: &Arc<Self>,
         queue: &WriteQueue,
         call: &ScriptCall,

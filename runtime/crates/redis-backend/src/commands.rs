@@ -65,6 +65,7 @@ pub(super) struct SeatWrite<'a> {
     pub(super) field: &'a [u8],
     pub(super) meta: Bytes,
     pub(super) limit: usize,
+    pub(super) is_marked: bool,
 }
 
 impl RedisPresence {
@@ -201,6 +202,7 @@ impl RedisPresence {
                 let suffix = session_suffix(seat.session.session_number());
                 let call = call.arg(suffix).arg(seat.field).arg(&seat.meta);
                 call.arg(seat.limit.to_string())
+                    .arg(if seat.is_marked { "1" } else { "" })
             })
         };
         self.await_earlier_writes().await?;

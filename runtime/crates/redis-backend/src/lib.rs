@@ -19,6 +19,8 @@ mod connections;
 mod error;
 mod export;
 mod import;
+mod linger;
+mod marks;
 mod options;
 mod ownership;
 mod presence;

@@ -29,6 +29,7 @@ use super::options::{Dialers, RedisBuilder, connect_error};
 use super::scripts::Scripts;
 use crate::connections::command_connection::RedisLink;
 use crate::connections::server_checks::check_server;
+use crate::linger::Lingering;
 use crate::ownership::lease::{self, LeaseManager, RedisLeaseState};
 use crate::ownership::members::{self, RedisMember};
 use crate::ownership::owned_cache::OwnedCache;
@@ -130,6 +131,7 @@ impl RedisPresence {
             id: super::random(),
             lease: options.lease,
             mirrors: Mirrors::default(),
+            lingering: Lingering::default(),
             meta_prefix: [&options.key_prefix[..], b"headcount:"].concat(),
             name: options
                 .name
@@ -193,7 +195,10 @@ impl RedisPresence {
             return Ok(());
         }
         // A task, because a successor waits for the name even if the caller stops polling.
-        let leaving = executor::spawn(async move { lease::leave(self.backend()).await });
+        let leaving = executor::spawn(async move {
+            self.backend().linger_all_sessions().await;
+            lease::leave(self.backend()).await
+        });
         leaving.await.unwrap_or(Err(Error::Closed))
     }
 }

@@ -17,6 +17,8 @@
 //!   restart.
 //! - `connection:1:<id>`: the number of a process's latest connection, if it has reconnected.
 //!   Scripts from its earlier connections are refused.
+//! - `lingering:1`: lingering sessions, scored by their deadline; `lingering:1:<topic and player>`:
+//!   one player's
 //!
 //! A key with only shared entries has no records.
 
@@ -47,7 +49,7 @@ macro_rules! scripts {
 
 scripts!(
     sadd, remove, hset, set, exchange, count, del, acquire, renew, sweep, release, leave, reassert,
-    audit, expire, members, admit, page
+    audit, expire, members, admit, page, linger, mark
 );
 
 /// A script and its SHA-1 hash.

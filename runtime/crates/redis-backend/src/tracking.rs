@@ -53,6 +53,27 @@ impl RedisPresence {
         Ok(Tracked::from_entry(entry.reference, entry))
     }
 
+    /// Like [`track`](Self::track), and also writes the player's offline mark.
+    #[doc(hidden)] // for rosters
+    pub async fn track_and_mark(
+        &self,
+        topic: impl Arg,
+        key: impl Arg,
+        meta: impl Arg,
+    ) -> Result<Tracked> {
+        let request = SeatRequest::new(
+            self,
+            &topic.arg_bytes(),
+            &key.arg_bytes(),
+            &meta.arg_bytes(),
+            usize::MAX,
+            true,
+        )?;
+        self.admit(&request.entry.writer.hash_key, &[request.write()])
+            .await?;
+        Ok(request.into_seat())
+    }
+
     /// Decides a topic's requests in order, in one script. `None` is a refusal.
     #[doc(hidden)] // for rosters
     pub async fn try_track_all(
@@ -77,7 +98,7 @@ impl RedisPresence {
     #[doc(hidden)] // for rosters
     pub async fn local_topic(&self, topic: &[u8]) -> Result<LocalTopic> {
         self.await_earlier_writes().await?;
-        TopicMirror::current_copy(self.backend(), topic).await
+        TopicMirror::current_copy(self.backend(), topic_key(topic)).await
     }
 
     /// Like [`Tracking::presences`].
@@ -158,21 +179,27 @@ impl RedisPresence {
 pub struct SeatRequest {
     entry: RedisEntry,
     limit: usize,
+    is_marked: bool,
 }
 
 impl SeatRequest {
     /// Checks the sizes, and writes nothing.
     pub fn new(
         handle: &RedisPresence,
-        topic: &str,
-        key: &str,
+        topic: &[u8],
+        key: &[u8],
         meta: &[u8],
         limit: usize,
+        is_marked: bool,
     ) -> Result<Self> {
         let entry = RedisEntry::new(handle, &topic, &key, &meta)?;
         let limits = &handle.backend().limits;
         limits.check_values("hset", &[&entry.writer.field, meta])?;
-        Ok(Self { entry, limit })
+        Ok(Self {
+            entry,
+            limit,
+            is_marked,
+        })
     }
 
     fn write(&self) -> SeatWrite<'_> {
@@ -182,6 +209,7 @@ impl SeatRequest {
             field: &writer.field,
             meta: writer.meta.lock().clone(),
             limit: self.limit,
+            is_marked: self.is_marked,
         }
     }
 
@@ -196,18 +224,20 @@ struct RedisEntry {
     writer: Arc<MetaWriter>,
     /// The task that executes `set_meta`, from its first call.
     background: OnceLock<AbortOnDropHandle<()>>,
+    may_linger: bool,
     /// As in a cluster, a guard keeps its handle's session open.
     _handle: RedisPresence,
 }
 
 /// Writes a session's latest metadata. Dropping it ends the session.
-struct MetaWriter {
-    session: RedisPresence,
-    hash_key: Bytes,
-    field: Bytes,
-    meta: Mutex<Bytes>,
+#[derive(Debug)]
+pub(crate) struct MetaWriter {
+    pub(crate) session: RedisPresence,
+    pub(crate) hash_key: Bytes,
+    pub(crate) field: Bytes,
+    pub(crate) meta: Mutex<Bytes>,
     /// Held during a write, so that older metadata cannot overtake newer.
-    turn: tokio::sync::Mutex<()>,
+    pub(crate) turn: tokio::sync::Mutex<()>,
     is_changed: Notify,
     /// The earliest call of `set_meta` that no attempt to write has taken over yet.
     unwritten: Mutex<Option<PendingWrite>>,
@@ -238,6 +268,7 @@ impl RedisEntry {
             reference,
             writer,
             background: OnceLock::new(),
+            may_linger: false,
             _handle: handle.clone(),
         })
     }
@@ -247,6 +278,11 @@ impl Drop for RedisEntry {
     fn drop(&mut self) {
         // An aborted task keeps the session until its runtime has dropped it.
         self.writer.session.begin_ending();
+        if self.may_linger {
+            // The task that writes the metadata may have the turn.
+            drop(self.background.take());
+            self.writer.linger_after_drop();
+        }
     }
 }
 
@@ -284,6 +320,17 @@ impl TrackedEntry for RedisEntry {
             Ok(())
         }
         .boxed()
+    }
+
+    fn linger_on_drop(&mut self, linger: Duration) {
+        self.may_linger = true;
+        self.writer.linger_on_drop(linger);
+    }
+
+    fn cancel_linger(&self) {
+        if self.may_linger {
+            self.writer.cancel_linger();
+        }
     }
 }
 

@@ -131,8 +131,12 @@ impl ClusterAdmission {
         if self.is_full(roster, request).await? {
             return Ok(None);
         }
-        let tracking = self.presence.track(roster, &*request.key, &request.meta);
-        let tracked = tracking.await?;
+        let (key, meta) = (&*request.key, &request.meta);
+        let tracked = if request.is_marked {
+            self.presence.track_and_mark(roster, key, meta).await?
+        } else {
+            self.presence.track(roster, key, meta).await?
+        };
         // After a pause, another node may have given the seat away.
         if !lock.is_held() {
             return Err(NOT_DECIDED);
@@ -148,7 +152,8 @@ impl ClusterAdmission {
             return Ok(false);
         }
         let sessions = self.presence.presences_of(roster, &*request.key).await?;
-        // A session on another node may have ended, and its seat may have been taken since.
+        // A lingering session, or one on another node, may have ended,
+        // and its seat may have been taken since.
         let me = &self.services.me;
         let has_seat = sessions.iter().any(|it| it.node.as_ref() == Some(me));
         Ok(!has_seat && players + usize::from(sessions.is_empty()) > request.limit)

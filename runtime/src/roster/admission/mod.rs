@@ -36,9 +36,15 @@ impl Admission {
         key: &str,
         meta: Bytes,
         limit: usize,
+        is_marked: bool,
     ) -> Result<Option<Tracked>> {
         let key = key.into();
-        let request = Request { key, meta, limit };
+        let request = Request {
+            key,
+            meta,
+            limit,
+            is_marked,
+        };
         match self {
             Self::Cluster(admission) => admission.admit(roster, request).await,
             #[cfg(feature = "redis")]

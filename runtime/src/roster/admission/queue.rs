@@ -29,6 +29,7 @@ pub(super) struct Request {
     pub(super) key: Arc<str>,
     pub(super) meta: Bytes,
     pub(super) limit: usize,
+    pub(super) is_marked: bool,
 }
 
 pub(super) struct Waiter {

@@ -70,9 +70,15 @@ impl RedisAdmission {
             let Some(waiter) = queue.pop_if(|_| bytes < BYTES_PER_SCRIPT) else {
                 break;
             };
-            let Request { key, meta, limit } = &waiter.request;
+            let Request {
+                key,
+                meta,
+                limit,
+                is_marked,
+            } = &waiter.request;
             bytes += key.len() + meta.len();
-            match SeatRequest::new(&self.presence, &queue.roster, key, meta, *limit) {
+            let (roster, key) = (queue.roster.as_bytes(), key.as_bytes());
+            match SeatRequest::new(&self.presence, roster, key, meta, *limit, *is_marked) {
                 Ok(request) => batch.push((waiter, request)),
                 Err(error) => waiter.answer(Err(error)),
             }

@@ -8,3 +8,4 @@ mod room_outages;
 mod rooms;
 mod seats;
 mod topics;
+mod visits;

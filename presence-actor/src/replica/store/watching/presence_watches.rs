@@ -14,7 +14,7 @@ use crate::collections::blob::Blob;
 use crate::collections::segmented_map::SegmentedMap;
 use crate::format::dot::OriginIx;
 use crate::pubsub::{Mailbox, MailboxEvent};
-use crate::replica::presences::keys::{KEY_PREFIX, LOGIN_PREFIX};
+use crate::replica::presences::keys::{KEY_PREFIX, LOGIN_PREFIX, MARKS_PREFIX};
 use crate::replica::store::accounting::owner_index::PresenceLocation;
 
 /// What a stream follows.
@@ -183,6 +183,7 @@ impl PresenceWatches {
     /// Whether changes to a key must be reported.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         key.starts_with(KEY_PREFIX) && (self.stale.is_some() || self.sessions.get(key).is_some())
+            || key.starts_with(MARKS_PREFIX) && self.sessions.get(key).is_some()
             || self.logins.is_some() && key.starts_with(LOGIN_PREFIX.as_bytes())
     }
 
@@ -194,12 +195,15 @@ impl PresenceWatches {
         {
             self.missed += queue.push(Invalidation::One(account.into())) as u64;
         }
-        if !key.starts_with(KEY_PREFIX) {
-            return;
-        }
-        if let Some(queue) = self.sessions.get(key) {
+        let is_topic = key.starts_with(KEY_PREFIX);
+        if (is_topic || key.starts_with(MARKS_PREFIX))
+            && let Some(queue) = self.sessions.get(key)
+        {
             let event = field.cloned().map_or(Invalidation::All, Invalidation::One);
             self.missed += queue.push(event) as u64;
+        }
+        if !is_topic {
+            return;
         }
         if let Some(followers) = self.followers.get(key) {
             let (notified, dropped) = followers.invalidate(field);

@@ -34,10 +34,12 @@ local function fence_earlier_connections()
   call('SET', CONNECTION, connection, 'EX', DAY_SECONDS)
 end
 
--- Tells the watchers of a presence topic that a field has changed, or with '' that all may have.
+-- The prefixes of a presence topic's sessions, and of its offline marks.
+local TOPICS, MARKS = meta .. 'presence:', meta .. 'offline:1:'
+
+-- Tells the watchers of a presence topic or of its marks that a field has changed, or with '' that all may have.
 local function announce(key, field)
-  local topics = meta .. 'presence:'
-  if string.sub(key, 1, #topics) ~= topics then return end
+  if string.sub(key, 1, #TOPICS) ~= TOPICS and string.sub(key, 1, #MARKS) ~= MARKS then return end
   local prefix_length = #meta - #'headcount:'
   redis.pcall('PUBLISH', string.sub(key, 1, prefix_length) .. '\0' .. string.sub(key, prefix_length + 1), field)
 end

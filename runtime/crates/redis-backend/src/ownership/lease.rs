@@ -18,7 +18,7 @@
 //!
 //! A Redis that is full refuses only the restore, so leases and removals continue and can free it.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -101,6 +101,7 @@ struct Renewal {
     epoch: String,
     lost: Vec<(Bytes, Bytes)>,
     deadlines: Vec<(Bytes, Bytes)>,
+    has_lingering: bool,
 }
 
 impl LeaseManager {
@@ -121,7 +122,7 @@ impl LeaseManager {
     }
 
     /// Acquires the initial lease.
-    pub(crate) async fn start(backend: &Backend, lease: Duration) -> Result<Self, Error> {
+    pub(crate) async fn start(backend: &Arc<Backend>, lease: Duration) -> Result<Self, Error> {
         let retry_until = Instant::now() + backend.timeouts.startup;
         let mut manager = Self::new(lease);
         let (mut first_expiry, mut was_lost) = (None, false);
@@ -278,7 +279,7 @@ impl LeaseManager {
 
     /// Renews the lease, and brings Redis and the cache into agreement. Returns whether all owned
     /// entries are stored under the lease; restoring them can take several heartbeats.
-    async fn heartbeat(&mut self, backend: &Backend, started_at: Instant) -> bool {
+    async fn heartbeat(&mut self, backend: &Arc<Backend>, started_at: Instant) -> bool {
         let next = started_at + self.heartbeat_interval();
         let restored = match self.renew(backend).await {
             Ok(()) => self.restore_entries(backend, next).await,
@@ -322,7 +323,7 @@ impl LeaseManager {
     }
 
     /// Renews the lease or acquires a new one.
-    async fn renew(&mut self, backend: &Backend) -> Result<(), RedisFault> {
+    async fn renew(&mut self, backend: &Arc<Backend>) -> Result<(), RedisFault> {
         let started_at = Instant::now();
         let connection = backend
             .link
@@ -353,6 +354,9 @@ impl LeaseManager {
             }
         };
         self.update_health(started_at, &renewal);
+        if renewal.has_lingering {
+            backend.expire_lingering();
+        }
         *backend.lease_expiry.lock() = Some(started_at + self.lease);
         self.heartbeat_seq = renewal.seq;
         let is_new_epoch = !self.epoch.is_empty() && self.epoch != renewal.epoch;
@@ -579,6 +583,7 @@ impl Renewal {
             epoch: String::from_utf8_lossy(&reply::bulk(next())?.unwrap_or_default()).into_owned(),
             lost: reply::pairs(next())?,
             deadlines: reply::pairs(next())?,
+            has_lingering: reply::flag(next())?,
         })
     }
 
@@ -676,6 +681,7 @@ mod tests {
                 epoch: String::new(),
                 lost: Vec::new(),
                 deadlines: Vec::new(),
+                has_lingering: false,
             };
             manager.update_health(started_at, &renewal);
         }

@@ -46,6 +46,9 @@ pub(crate) const FAILOVER_TOPIC: &[u8] = b"\0headcount:failover:1";
 /// The prefix of the channels that notify watchers of presence topics.
 const PRESENCE_PREFIX: &[u8] = b"\0headcount:presence:";
 
+/// The same for their offline marks.
+const MARKS_PREFIX: &[u8] = b"\0headcount:offline:1:";
+
 /// How a [`presence_pattern`] begins. Only such a pattern receives those notifications.
 const PRESENCE_PATTERN_PREFIX: &[u8] = b"?headcount:presence:";
 
@@ -463,6 +466,7 @@ impl PubSubTask {
         } else if let Some(direct) = &self.direct
             && topic.starts_with(DIRECT_PREFIX)
             && !topic.starts_with(PRESENCE_PREFIX)
+            && !topic.starts_with(MARKS_PREFIX)
         {
             return (direct.on_message)(Some(payload));
         }

@@ -85,16 +85,19 @@ pub(super) type Barrier = oneshot::Sender<Result<()>>;
 
 impl TopicMirror {
     pub(crate) async fn watch(backend: &Arc<Backend>, topic: Bytes) -> Result<PresenceDiffs> {
-        let (mirror, copies) = Self::open(backend, &topic)?;
+        let (mirror, copies) = Self::open(backend, topic_key(&topic))?;
         let diffs = copies.watch_presences(&mirror.copy_topic).await?;
         mirror.catch_up().await?;
         Ok(diffs.with_source(topic, Some(mirror)))
     }
 
-    /// The copy of a topic, which is then kept for [`IDLE_LIFETIME`]. While notifications cannot
+    /// The copy of a topic or of its marks, which is then kept for [`IDLE_LIFETIME`]. While notifications cannot
     /// arrive, this fails rather than return stale data.
-    pub(crate) async fn current_copy(backend: &Arc<Backend>, topic: &[u8]) -> Result<LocalTopic> {
-        let (mirror, copies) = Self::open(backend, topic)?;
+    pub(crate) async fn current_copy(
+        backend: &Arc<Backend>,
+        hash_key: Bytes,
+    ) -> Result<LocalTopic> {
+        let (mirror, copies) = Self::open(backend, hash_key)?;
         await_subscribed(backend, &mirror.hash_key).await?;
         mirror.catch_up().await?;
         let idle_at = Instant::now() + IDLE_LIFETIME;
@@ -139,10 +142,9 @@ impl TopicMirror {
     }
 
     /// Returns the topic's mirror, and the store of all copies.
-    fn open<'a>(backend: &'a Arc<Backend>, topic: &[u8]) -> Result<(Arc<Self>, &'a LocalPresence)> {
+    fn open(backend: &Arc<Backend>, hash_key: Bytes) -> Result<(Arc<Self>, &LocalPresence)> {
         let copies = (backend.mirrors.copies).get_or_init(|| new_copies(&backend.limits));
         backend.check_open()?;
-        let hash_key = topic_key(topic);
         backend.limits.check_topic_key(&hash_key)?;
         let mut mirrors = backend.mirrors.by_hash_key.lock();
         if let Some(mirror) = mirrors.get(&hash_key).and_then(Weak::upgrade) {

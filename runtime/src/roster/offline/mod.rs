@@ -1,0 +1,137 @@
+//! Offline events: a marked player without a session is reported until a handler acknowledges that.
+//!
+//! The marks are shared entries, so they outlive the player's server and the handler. All open streams
+//! elect one `handler`, whose `ledger` decides when an event is due. `tasks` runs them for a node.
+
+mod handler;
+mod ledger;
+mod tasks;
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::mpsc::TryRecvError;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _};
+use headcount_cluster::platform::executor;
+use headcount_presence::Result;
+
+use self::handler::Handler;
+use self::ledger::Delivery;
+pub(crate) use self::tasks::OfflineTasks;
+use super::results::text;
+use crate::any_presence::AnyPresence;
+use crate::simulation::{RecordKind, record};
+
+/// A stream of [`OfflineEvent`]s, from [`Roster::offline`](super::Roster::offline). It ends with the
+/// node. Dropping it lets another stream take over.
+pub struct OfflineEvents {
+    roster: Arc<str>,
+    events: BoxStream<'static, OfflineEvent>,
+}
+
+/// A player has gone offline. If this is dropped without an [`ack`](Self::ack), the event returns after a
+/// second. If it is kept, it returns after 30 s.
+#[must_use = "the event returns unless you call `ack`"]
+pub struct OfflineEvent {
+    key: String,
+    delivery: Delivery,
+    handler: Arc<Handler>,
+}
+
+impl OfflineEvents {
+    pub(super) fn open(
+        tasks: &OfflineTasks,
+        presence: &AnyPresence,
+        roster: &Arc<str>,
+        after: Duration,
+    ) -> Self {
+        let (handler, stop_on_drop) = Handler::start(tasks, presence, roster, after);
+        let events =
+            futures::stream::unfold((handler, stop_on_drop), async |(handler, stop_on_drop)| {
+                let delivery = handler.next_delivery().await?;
+                let event = OfflineEvent {
+                    key: text(&delivery.player),
+                    delivery,
+                    handler: Arc::clone(&handler),
+                };
+                event.record(RecordKind::Delivery, "offline");
+                Some((event, (handler, stop_on_drop)))
+            });
+        Self {
+            roster: Arc::clone(roster),
+            events: events.fuse().boxed(),
+        }
+    }
+
+    /// Receives the next event, or `None` once the node has stopped. Cancel safe: dropping the future
+    /// loses no event.
+    pub async fn recv(&mut self) -> Option<OfflineEvent> {
+        self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if no event is due, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<OfflineEvent, TryRecvError> {
+        executor::try_recv(self)
+    }
+}
+
+impl OfflineEvent {
+    /// The player.
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Confirms that the event is handled. It waits neither for other nodes nor for Redis, so the event
+    /// can repeat if this server crashes right afterwards.
+    ///
+    /// # Errors
+    /// [`Error::Closed`](crate::Error::Closed). Another server then gets the event.
+    #[allow(clippy::unused_async)] // a backend may have to wait
+    pub async fn ack(self) -> Result<()> {
+        self.record(RecordKind::Call, "ack");
+        self.handler.acknowledge(&self.delivery)
+    }
+
+    fn record(&self, kind: RecordKind, action: &str) {
+        if self.handler.is_simulated {
+            let args = [self.handler.roster.as_bytes(), &self.delivery.player];
+            record(kind, action, &args, format_args!(""));
+        }
+    }
+}
+
+impl Drop for OfflineEvent {
+    fn drop(&mut self) {
+        self.handler.retry(&self.delivery);
+    }
+}
+
+impl Stream for OfflineEvents {
+    type Item = OfflineEvent;
+
+    fn poll_next(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<OfflineEvent>> {
+        self.events.poll_next_unpin(context)
+    }
+}
+
+impl fmt::Debug for OfflineEvents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("OfflineEvents").field(&self.roster).finish()
+    }
+}
+
+impl fmt::Debug for OfflineEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("OfflineEvent").field(&self.key).finish()
+    }
+}
