@@ -46,6 +46,8 @@ export {
   Roster,
   type RosterFollower,
   type RosterList,
+  type RosterOfflineOptions,
+  type RosterOptions,
   type RosterPage,
   type RosterSeat,
   type RosterSession,

@@ -15,7 +15,7 @@ import { Players } from "./game/players.js";
 import { type Ending, Presence } from "./data/presence.js";
 import { RoomHost } from "./native/room-host.js";
 import { Rooms, type RoomsOptions } from "./game/rooms.js";
-import { Roster } from "./data/roster.js";
+import { Roster, type RosterOptions } from "./data/roster.js";
 import { warn } from "./warnings.js";
 import { clearTimeout, performance, setTimeout } from "./timers.js";
 
@@ -197,7 +197,7 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /** Returns the players in a topic, such as a lobby or a room, each with metadata of type `Meta`. */
-  roster<Meta = unknown>(name: string, options: ValueOptions<Meta> = {}): Roster<Meta> {
+  roster<Meta = unknown>(name: string, options: RosterOptions<Meta> = {}): Roster<Meta> {
     return new Roster({ node: this.#id, handle: this.presence.handle, name }, this.#dispatcher, options);
   }
 

@@ -14,6 +14,7 @@ mod emitters;
 mod game;
 mod history;
 mod nodes;
+mod offline_events;
 mod presence_handles;
 mod presence_json;
 mod requests;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use headcount::roster::{Follower, List, Update, Updates};
@@ -25,17 +26,25 @@ use crate::tracking::{self, Guard};
 /// Any JSON value.
 pub(crate) type Meta = Box<RawValue>;
 
-/// A roster's name, its node, and that node's presence handle.
+/// A roster's name and options, its node, and that node's presence handle.
 #[napi(object)]
 pub struct RosterName {
     pub node: u32,
     pub handle: u32,
     pub name: String,
+    pub linger_ms: u32,
+    pub reports_offline: bool,
 }
 
 impl RosterName {
-    fn open(&self) -> Result<Roster<Meta>, CodedError> {
-        with_node(self.node, |node| node.roster(&self.name))
+    pub(crate) fn open(&self) -> Result<Roster<Meta>, CodedError> {
+        let roster = with_node(self.node, |node| node.roster(&self.name))?;
+        let roster = roster.linger(Duration::from_millis(self.linger_ms.into()));
+        Ok(if self.reports_offline {
+            roster.report_offline()
+        } else {
+            roster
+        })
     }
 
     fn query<F: Future<Output = Result<impl Serialize, Error>> + Send + 'static>(
@@ -58,19 +67,22 @@ pub(crate) fn parse_meta(json: &[u8]) -> Result<Meta, Error> {
     })
 }
 
-/// Like `track`, but the result is `false` if the roster has `limit` other players.
+/// Like `track`, with the roster's options. The result is `false` if it has `limit` other players.
 #[napi]
 pub fn try_track(
     roster: RosterName,
     key: String,
     meta: String,
-    limit: u32,
+    limit: Option<u32>,
     call: CallId,
 ) -> Result<ReturnValue, CodedError> {
     let opened = roster.open()?;
     tracking::start(roster.handle, call, async move {
         let meta = parse_meta(meta.as_bytes())?;
-        let guard = opened.try_track(key, &meta, limit as usize).await?;
+        let guard = match limit {
+            Some(limit) => opened.try_track(key, &meta, limit as usize).await?,
+            None => Some(opened.track(key, &meta).await?),
+        };
         Ok(guard.map(Guard::Json))
     })
 }

@@ -117,12 +117,15 @@ pub fn update_tracked(
     })
 }
 
-/// Ends a tracked session, also one that still waits.
+/// Ends a tracked session, also one that still waits, or lets it linger if its roster says so.
 #[napi]
-pub fn untrack(call: CallId) {
+pub fn untrack(call: CallId, may_linger: bool) {
     end_stream(call);
     if let Some((slot, _)) = TRACKED.with_borrow_mut(|all| all.remove(&call)) {
         *slot.pending.lock() = None;
+        if let Some(Guard::Json(guard)) = slot.guard.get().filter(|_| !may_linger) {
+            guard.cancel_linger();
+        }
     }
 }
 

@@ -8,6 +8,7 @@ import type { Ending } from "./presence.js";
 import { withSignal } from "../native/scope.js";
 import { startWatch } from "../native/shared-watches.js";
 import { startStream, whenActive } from "../native/streams.js";
+import { warnRarely } from "../warnings.js";
 import { type Tracked, track } from "./tracked.js";
 
 /** One session of a player, such as a browser tab. */
@@ -52,8 +53,28 @@ export interface RosterSeat<Meta> extends Omit<Tracked<Meta>, "end"> {
   end(): Promise<boolean>;
 }
 
+export interface RosterOptions<Meta> extends ValueOptions<Meta> {
+  /**
+   * Keeps each session of this object for so many milliseconds after its `signal` aborts or its node leaves, as in a page
+   * reload or a deploy. It keeps its seat, and all servers list it. It ends early at `end()`, or when its player is
+   * tracked again through a roster that lingers. The sessions of a server that crashes do not linger. At most 600,000.
+   */
+  linger?: number | undefined;
+  /** Makes each session of this object cause an event for `onOffline` once its player has gone. */
+  reportOffline?: boolean | undefined;
+}
+
+export interface RosterOfflineOptions {
+  /** For how many milliseconds a player must have had no session, after any lingering: from 1,000 to a day. */
+  after: number;
+  /** Ends the events when it aborts, so that another server takes over. */
+  signal?: AbortSignal | undefined;
+  /** Called when the node stops. */
+  end?: (error?: HeadcountError) => void;
+}
+
 export interface RosterTrackOptions {
-  /** Ends the session when it aborts. */
+  /** Ends the session when it aborts, or lets it linger. */
   signal?: AbortSignal | undefined;
 }
 
@@ -73,6 +94,9 @@ export interface RosterFollower extends Ending {
   /** Stops following a player. If they are listed, an update has them in `gone`, without a delay. */
   remove(key: string): void;
 }
+
+const MAX_LINGER_MS = 600_000;
+const DAY_MS = 86_400_000;
 
 const checkKey = (key: unknown): string => checkString("a player's key", key);
 
@@ -96,17 +120,26 @@ export class Roster<Meta = unknown> {
   readonly #parse: ValueOptions<Meta>["parse"];
 
   /** @internal */
-  constructor(roster: RosterName, dispatcher: Dispatcher, options: ValueOptions<Meta>) {
-    checkOptions("roster", options, { parse: "function" });
+  constructor(
+    roster: Pick<RosterName, "node" | "handle" | "name">,
+    dispatcher: Dispatcher,
+    options: RosterOptions<Meta>,
+  ) {
+    checkOptions("roster", options, { parse: "function", linger: "number", reportOffline: "boolean" });
     this.name = checkString("a roster's name", roster.name);
-    this.#roster = roster;
+    const lingerMs = checkInteger("linger, in milliseconds,", options.linger ?? 0, 0, MAX_LINGER_MS);
+    this.#roster = { ...roster, lingerMs, reportsOffline: options.reportOffline ?? false };
     this.#dispatcher = dispatcher;
     this.#parse = options.parse;
   }
 
   /** Adds a session for the player `key`, until it is ended or this node stops. */
   async track(key: string, meta: Meta, options: RosterTrackOptions = {}): Promise<Tracked<Meta>> {
-    const start = (call: number) => native.track(this.#roster.handle, this.name, checkKey(key), encode(meta), call);
+    const { handle, lingerMs, reportsOffline } = this.#roster;
+    const start = (call: number) =>
+      lingerMs > 0 || reportsOffline
+        ? native.tryTrack(this.#roster, checkKey(key), encode(meta), undefined, call)
+        : native.track(handle, this.name, checkKey(key), encode(meta), call);
     return (await this.#track(options, start)) as Tracked<Meta>;
   }
 
@@ -137,9 +170,46 @@ export class Roster<Meta = unknown> {
     return { ...session, end };
   }
 
-  #track(options: RosterTrackOptions, start: (call: number) => NativeValue): Promise<Tracked<Meta> | null> {
+  async #track(options: RosterTrackOptions, start: (call: number) => NativeValue): Promise<Tracked<Meta> | null> {
     checkOptions("track", options, { signal: "object" });
-    return withSignal(options.signal, (scope) => track(this.#dispatcher, this.#roster.handle, scope, start, encode));
+    let hasResolved = false;
+    const session = await withSignal(options.signal, (scope) =>
+      track(this.#dispatcher, this.#roster.handle, scope, start, encode, () => hasResolved),
+    );
+    hasResolved = true;
+    return session;
+  }
+
+  /**
+   * Calls `handler` for each player who has been offline for `after`. Call it on several servers: one at a time gets the
+   * events, and another takes over within about ten seconds of a crash.
+   *
+   * A player who was tracked with `reportOffline` and stays away is reported at least once, and without faults exactly
+   * once. With faults, events can repeat, or be about a player whose server is paused or cut off, so make the handler
+   * idempotent. If it throws or rejects, the event returns after a second, and if it does not settle, after 30 s. Up to
+   * 256 calls run at once.
+   */
+  async onOffline(handler: (event: { key: string }) => unknown, options: RosterOfflineOptions): Promise<Ending> {
+    checkFunction("the handler of onOffline", handler);
+    checkOptions("onOffline", options, { after: "number", signal: "object", end: "function" });
+    const after = checkInteger("after, in milliseconds,", options.after, 1000, DAY_MS);
+    let id = 0;
+    const start = (stream: number): void => native.watchOffline(this.#roster, after, (id = stream));
+    const handle = async (json: NativeValue): Promise<void> => {
+      const { key, number } = JSON.parse(json as string) as { key: string; number: number };
+      try {
+        await handler({ key });
+      } catch (error) {
+        const reason = error instanceof Error ? error.message : "it threw a value that is not an Error";
+        warnRarely("failed offline handler", `the handler of onOffline failed, so its event will return: ${reason}`);
+        return native.answerOffline(id, key, number, false);
+      }
+      native.answerOffline(id, key, number, true);
+    };
+    const receive = (json: NativeValue): void => void handle(json);
+    return withSignal(options.signal, (scope) =>
+      whenActive(startStream(this.#dispatcher, start, options, receive), scope),
+    );
   }
 
   /** Resolves with a player's sessions, or with none if the player is not there. */

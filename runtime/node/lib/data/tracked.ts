@@ -13,7 +13,7 @@ export interface Tracked<Meta = Data> extends Ending {
 
 /**
  * @internal Starts a session with `start`, and resolves with its handle, or with `null` if it was not admitted. `scope`
- * can end it, also before that.
+ * can end it, also before that. The session then lingers if `mayLinger` and its roster say so.
  */
 export async function track<Meta>(
   dispatcher: Dispatcher,
@@ -21,22 +21,25 @@ export async function track<Meta>(
   scope: Scope | undefined,
   start: (call: number) => NativeValue,
   encode: (meta: Meta) => Data,
+  mayLinger: () => boolean = () => false,
 ): Promise<Tracked<Meta> | null> {
   const session = nextCallId();
   /** The updates that wait for acknowledgements. Each would keep the session present. */
   let updates: Set<number> | undefined;
   let isEnded = false;
 
-  const end = (): void => {
+  const release = (lingers: boolean): void => {
     isEnded = true;
-    scope?.delete(end);
+    scope?.delete(abort);
     for (const call of updates ?? []) {
       dispatcher.resolve(call);
       native.endStream(call);
     }
     dispatcher.resolve(session);
-    native.untrack(session);
+    native.untrack(session, lingers);
   };
+  const end = (): void => release(false);
+  const abort = (): void => release(mayLinger());
 
   const update = async (meta: Meta): Promise<void> => {
     dispatcher.throwIfClosed();
@@ -52,7 +55,7 @@ export async function track<Meta>(
     }
   };
 
-  scope?.add(end);
+  scope?.add(abort);
   try {
     if ((start(session) ?? (await dispatcher.waitFor(session))) !== false) return { end, update };
   } catch (error) {

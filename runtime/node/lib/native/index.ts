@@ -14,11 +14,13 @@ export interface ActorKind {
   allowsServers?: boolean;
 }
 
-/** A roster's name, its node, and that node's presence handle. */
+/** A roster's name and options, its node, and that node's presence handle. */
 export interface RosterName {
   node: number;
   handle: number;
   name: string;
+  lingerMs: number;
+  reportsOffline: boolean;
 }
 
 /** A player on a leaderboard. */
@@ -87,7 +89,7 @@ export interface Native {
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
   track(handle: number, topic: Data, key: Data, meta: Data, call: number): boolean | undefined;
   updateTracked(handle: number, session: number, meta: Data, call: number): null | undefined;
-  untrack(call: number): void;
+  untrack(call: number, mayLinger: boolean): void;
   presences(handle: number, topic: Data, call: number): string | undefined;
   presenceCount(handle: number, topic: Data, call: number): string | undefined;
   presencesOf(handle: number, topic: Data, key: Data, call: number): string | undefined;
@@ -99,7 +101,9 @@ export interface Native {
   watchPresenceCounts(handle: number, prefix: Data, delayMs: number, stream: number): void;
   endStream(stream: number): void;
 
-  tryTrack(roster: RosterName, key: string, meta: string, limit: number, call: number): boolean | undefined;
+  tryTrack(roster: RosterName, key: string, meta: string, limit: number | undefined, call: number): boolean | undefined;
+  watchOffline(roster: RosterName, afterMs: number, stream: number): void;
+  answerOffline(stream: number, key: string, number: number, isHandled: boolean): void;
   rosterGet(roster: RosterName, key: string, call: number): string | undefined;
   rosterList(roster: RosterName, call: number): string | undefined;
   waitForReplication(handle: number, call: number): NativeValue;
