@@ -25,7 +25,7 @@ use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{any, get};
 use axum::serve::Listener;
-use headcount::{ClusterPresence, Node, Tracking as _};
+use headcount::{Node, Tracking as _};
 use headcount_examples::launcher::{self, BoxError, shutdown_signal};
 use tokio::net::TcpListener;
 
@@ -73,7 +73,7 @@ async fn serve(
     let routes = Router::new()
         .route("/", get(page))
         .route("/play", any(play))
-        .with_state(presence);
+        .with_state(node.clone());
     let serving = tokio::spawn(async { axum::serve(listener, routes).await });
     println!("{name} is open at http://{address}");
 
@@ -91,7 +91,7 @@ async fn serve(
 /// Accepts a player's connection, possibly from a page that another server served. If you identify
 /// players by cookie, check the request's `Origin` here.
 async fn play(
-    State(presence): State<ClusterPresence>,
+    State(node): State<Node>,
     player: Query<Player>,
     upgrade: WebSocketUpgrade,
 ) -> Response {
@@ -105,5 +105,5 @@ async fn play(
     }
     upgrade
         .max_message_size(MAX_REQUEST_BYTES)
-        .on_upgrade(|socket| room::play(presence, player, socket))
+        .on_upgrade(|socket| room::play(node, player, socket))
 }

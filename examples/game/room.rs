@@ -8,19 +8,20 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::ws::{Message, WebSocket};
-use headcount::{
-    ClusterPresence, Diff, Error, Event, Presence as _, Presences, Tracking as _, Watching as _,
-};
+use headcount::{Diff, Error, Event, Node, Presence as _, Presences, Tracking as _, Watching as _};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use crate::BoxError;
-use crate::stars::{self, text};
+use crate::stars;
 
 /// A browser is disconnected if it stops reading, or stops responding to pings, for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A player who reloads the page within this time has not left.
+const LINGER: Duration = Duration::from_secs(2);
 
 /// The rate limit: the minimum time between one browser's requests. It does not delay other
 /// players.
@@ -50,21 +51,18 @@ impl Player {
 }
 
 /// Serves a player until the connection closes.
-pub(crate) async fn play(presence: ClusterPresence, player: Player, mut socket: WebSocket) {
-    if let Err(error) = run_session(&presence, player, &mut socket).await {
+pub(crate) async fn play(node: Node, player: Player, mut socket: WebSocket) {
+    if let Err(error) = run_session(&node, player, &mut socket).await {
         let _ = send_json(&mut socket, json!({ "trouble": error.to_string() })).await; // the connection may be broken
     }
 }
 
-async fn run_session(
-    presence: &ClusterPresence,
-    player: Player,
-    socket: &mut WebSocket,
-) -> Result<(), BoxError> {
+async fn run_session(node: &Node, player: Player, socket: &mut WebSocket) -> Result<(), BoxError> {
     let Player { name, room } = player;
     let topic = format!("room:{room}");
-    // The player is present until this is dropped or the server dies.
-    let session = presence.track(&topic, &name, "").await?;
+    let presence = node.presence();
+    // The player is present until this is dropped and has lingered, or until the server dies.
+    let session = node.roster(&topic).linger(LINGER).track(&name, &()).await?;
     let me = session.reference().to_string();
     let mut players = presence.watch_presences(&topic).await?;
     let mut servers = presence.watch_presences("servers").await?;
@@ -76,14 +74,14 @@ async fn run_session(
 
     send_json(
         socket,
-        json!({ "you": me, "sky": stars::game_state(presence, &room).await? }),
+        json!({ "you": me, "sky": stars::game_state(node, &room).await? }),
     )
     .await?;
     loop {
         let update = tokio::select! {
             Some(diff) = players.recv() => json!({ "players": diff_to_json(&diff) }),
             Some(diff) = servers.recv() => json!({ "servers": diff_to_json(&diff) }),
-            Some(_) = changes.recv() => json!({ "sky": stars::game_state(presence, &room).await? }),
+            Some(_) = changes.recv() => json!({ "sky": stars::game_state(node, &room).await? }),
             Some(event) = chat.recv() => match event {
                 Event::Message { payload, .. } => match serde_json::from_slice::<Value>(&payload) {
                     Ok(line) if line["from"] != me => json!({ "line": line }),
@@ -151,6 +149,10 @@ fn sessions_to_json(presences: &Presences) -> Vec<Value> {
         }
     }
     all
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
 }
 
 async fn send_json(socket: &mut WebSocket, update: Value) -> Result<(), BoxError> {

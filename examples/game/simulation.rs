@@ -38,9 +38,9 @@ fn no_star_gives_two_points() {
         .sometimes("a point")
         .sometimes("a reconnect")
         .at_end("no star gives two points", |world| {
-            let state = world.read(world.running()[0], async |it| {
-                crate::stars::game_state(&it, "sky").await
-            });
+            let name = world.running()[0];
+            let node = world.node(name);
+            let state = world.read(name, async |_| crate::stars::game_state(&node, "sky").await);
             let sky = Sky::deserialize(state.unwrap()).unwrap();
             assert!(sky.points.values().sum::<u64>() <= sky.star, "{sky:?}");
         })

@@ -4,9 +4,7 @@
 //! compare-and-set to the next number. That command is atomic, because it runs on the key's home
 //! node, so a star never awards two points. Points are counters that any server can increment.
 
-use std::collections::BTreeMap;
-
-use headcount::{Bytes, ClusterPresence, Error, Presence as _};
+use headcount::{ClusterPresence, Error, Node, Presence as _};
 use serde_json::{Value, json};
 
 /// The star and the points of an idle room expire after this many seconds.
@@ -18,14 +16,10 @@ pub(crate) fn prefix(room: &str) -> String {
 }
 
 /// Reads the star and the points from this server's replica.
-pub(crate) async fn game_state(presence: &ClusterPresence, room: &str) -> Result<Value, Error> {
-    let star = presence.get(prefix(room) + "star").await?;
-    let points = presence.hgetall(prefix(room) + "points").await?;
-    let points: BTreeMap<String, i64> = points
-        .iter()
-        .map(|(player, points)| (text(player), number(points)))
-        .collect();
-    Ok(json!({ "star": star.as_ref().map_or(0, number), "points": points }))
+pub(crate) async fn game_state(node: &Node, room: &str) -> Result<Value, Error> {
+    let star = node.counter(prefix(room) + "star").get().await?;
+    let points = node.hash::<String, i64>(prefix(room) + "points");
+    Ok(json!({ "star": star, "points": points.entries().await? }))
 }
 
 /// Awards a player the point for a star, unless another was faster. This can take a few seconds
@@ -47,12 +41,4 @@ pub(crate) async fn take(
             .await?;
     }
     Ok(())
-}
-
-pub(crate) fn text(bytes: &Bytes) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
-
-fn number(bytes: &Bytes) -> i64 {
-    text(bytes).parse().unwrap_or_default()
 }

@@ -15,11 +15,14 @@ use headcount::AnyNode;
 use headcount::config::Layers;
 use headcount_examples::launcher;
 
+/// The players of a crashed server have this long to reconnect before they count as offline.
+const OFFLINE_AFTER: Duration = Duration::from_secs(3);
+
 #[tokio::main]
 async fn main() -> ExitCode {
     let hint = "Open two of the pages, and then reload one, or kill its process.";
     launcher::run("lobby", hint, async |listener, listen, seeds| {
-        let leave_delay = web::Data::new(leave_delay()?);
+        let linger = linger()?;
         let mut config = Layers::new().environment(std::env::vars_os())?.finish()?;
         // Nodes on Redis have no use for the launcher's addresses.
         if config.redis.url.is_none() {
@@ -33,13 +36,14 @@ async fn main() -> ExitCode {
             let page = async || web::Html::new(include_str!("page.html"));
             App::new()
                 .app_data(shared.clone())
-                .app_data(leave_delay.clone())
+                .app_data(web::Data::new(linger))
                 .route("/", web::get().to(page))
                 .route("/socket", web::get().to(connect))
         });
         let server = server.shutdown_timeout(0).listen(listener.into_std()?)?;
         tokio::select! {
             outcome = server.run() => outcome?, // until Ctrl-C or SIGTERM
+            Err(error) = player::record_logouts(&node, OFFLINE_AFTER) => return Err(error),
             reason = node.stopped() => return Err(reason.to_string().into()),
         }
         Ok(node.leave().await?)
@@ -47,11 +51,11 @@ async fn main() -> ExitCode {
     .await
 }
 
-/// A player who returns within this time, as after a reload, has not left. To hide a deploy too, it
-/// must exceed the time that all players of a server need to reconnect.
-fn leave_delay() -> Result<Duration, &'static str> {
-    let seconds = std::env::var("LEAVE_DELAY_SECONDS").map_or(Ok(5), |it| it.parse());
-    let seconds = seconds.map_err(|_| "set LEAVE_DELAY_SECONDS to a whole number")?;
+/// A player who returns within this time, as after a reload, keeps their seat. To hide a deploy too,
+/// it must exceed the time that all players of a server need to reconnect.
+fn linger() -> Result<Duration, &'static str> {
+    let seconds = std::env::var("LINGER_SECONDS").map_or(Ok(5), |it| it.parse());
+    let seconds = seconds.map_err(|_| "set LINGER_SECONDS to a whole number")?;
     Ok(Duration::from_secs(seconds))
 }
 
@@ -60,7 +64,7 @@ async fn connect(
     body: web::Payload,
     join: web::Query<player::Join>,
     node: web::Data<AnyNode>,
-    leave_delay: web::Data<Duration>,
+    linger: web::Data<Duration>,
 ) -> actix_web::Result<HttpResponse> {
     if !player::is_name(&join.room) || !player::is_name(&join.name) {
         let reason = "choose a room and a name of 1 to 24 characters each";
@@ -68,7 +72,7 @@ async fn connect(
     }
     let (response, mut socket, frames) = actix_ws::handle(&request, body)?;
     actix::spawn(async move {
-        if let Err(error) = player::serve(&node, **leave_delay, &join, &mut socket, frames).await {
+        if let Err(error) = player::serve(&node, **linger, &join, &mut socket, frames).await {
             eprintln!("a player was disconnected: {error}");
         }
         socket.close(None).await

@@ -1,13 +1,14 @@
 //! One player's connection. Everything that it starts ends when it returns.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use actix_ws::{Message as Frame, MessageStream, Session};
 use futures::StreamExt as _;
 use headcount::channel::Received;
+use headcount::data::Hash;
 use headcount::roster::Update;
-use headcount::{AnyNode, CountUpdate};
+use headcount::{AnyNode, Channel, CountUpdate, PresenceRef};
 use headcount_examples::launcher::BoxError;
 use serde::{Deserialize, Serialize};
 use tokio::time::{interval, timeout};
@@ -36,6 +37,14 @@ struct Chat {
     text: String,
 }
 
+/// A message for all connections of one player.
+#[derive(Serialize, Deserialize)]
+enum ToPlayer {
+    Whisper(Chat),
+    /// Ends these sessions, and spares a later login.
+    Kick(Vec<PresenceRef>),
+}
+
 #[derive(Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Output {
@@ -43,17 +52,47 @@ enum Output {
     Presence(Update<()>),
     Friends(Update<Status>),
     Chat(Chat),
-    Notice(&'static str),
+    Notice(String),
     Full(bool),
+    Kicked(bool),
 }
 
 pub(crate) fn is_name(text: &str) -> bool {
     (1..=24).contains(&text.chars().count())
 }
 
+fn notice(text: impl Into<String>) -> Output {
+    Output::Notice(text.into())
+}
+
+fn inbox_of(node: &AnyNode, name: &str) -> Channel<ToPlayer> {
+    node.channel(format!("player:{name}"))
+}
+
+/// When each player went offline.
+fn last_seen(node: &AnyNode) -> Hash<String, SystemTime> {
+    node.hash("last-seen")
+}
+
+/// Every server runs this, and one of them gets each event.
+pub(crate) async fn record_logouts(node: &AnyNode, after: Duration) -> Result<(), BoxError> {
+    let mut events = node.roster::<Status>("online").offline(after).await?;
+    while let Some(event) = events.recv().await {
+        // After an error, the dropped event returns.
+        if last_seen(node)
+            .insert(event.key(), &SystemTime::now())
+            .await
+            .is_ok()
+        {
+            event.ack().await?;
+        }
+    }
+    Ok(())
+}
+
 pub(crate) async fn serve(
     node: &AnyNode,
-    leave_delay: Duration,
+    linger: Duration,
     Join { room, name }: &Join,
     socket: &mut Session,
     mut frames: MessageStream,
@@ -63,7 +102,7 @@ pub(crate) async fn serve(
     } else {
         "private"
     };
-    let players = node.roster::<()>(format!("{prefix}:{room}"));
+    let players = node.roster::<()>(format!("{prefix}:{room}")).linger(linger);
     let chat = node.channel::<Chat>(players.name());
     let mut messages = chat.subscribe().await?;
     let seat = match &**room {
@@ -73,10 +112,22 @@ pub(crate) async fn serve(
     let Some(_seat) = seat else {
         return send(socket, &Output::Full(true)).await;
     };
-    let online = node.roster::<Status>("online");
+    // Subscribe first, so that a player who is listed is listening.
+    let mut inbox = inbox_of(node, name).subscribe().await?;
+    let online = node
+        .roster::<Status>("online")
+        .linger(linger)
+        .report_offline();
     let text = format!("in {room}");
     let me = online.track(name, &Status { text }).await?;
 
+    // A crash or a failover of Redis ends sessions without lingering. Hiding that in a duel would show
+    // a third player beside the one whose seat they have taken.
+    let leave_delay = if room == "duel" {
+        Duration::ZERO
+    } else {
+        linger / 2
+    };
     let mut followed = BTreeSet::<String>::new();
     let mut friends = online.follow(&followed).await?.delay_leaves(leave_delay);
     let mut here = players.watch().await?.delay_leaves(leave_delay);
@@ -90,7 +141,14 @@ pub(crate) async fn serve(
             Some(update) = friends.recv() => Output::Friends(update),
             Some(received) = messages.recv() => match received {
                 Received::Message(message) => Output::Chat(message),
-                _ => Output::Notice("Some messages may be missing."),
+                _ => notice("Some messages may be missing."),
+            },
+            Some(received) = inbox.recv() => match received {
+                Received::Message(ToPlayer::Whisper(message)) => Output::Chat(message),
+                Received::Message(ToPlayer::Kick(sessions)) if sessions.contains(&me.reference()) => {
+                    return send(socket, &Output::Kicked(true)).await;
+                }
+                _ => continue, // the chat reports a gap too
             },
             frame = frames.next() => {
                 is_silent = false;
@@ -98,7 +156,7 @@ pub(crate) async fn serve(
                     Some(Frame::Text(line)) => match line.split_once(' ') {
                         Some(("/status", text)) => me.set_meta(&Status { text: text.into() })?,
                         Some(("/follow", friend)) if !is_name(friend) || followed.len() == MAX_FRIENDS => {
-                            send(socket, &Output::Notice("Follow up to 100 names of 1 to 24 characters.")).await?;
+                            send(socket, &notice("Follow up to 100 names of 1 to 24 characters.")).await?;
                         }
                         Some(("/follow", friend)) => {
                             friends.add(friend)?;
@@ -108,8 +166,13 @@ pub(crate) async fn serve(
                             friends.remove(friend);
                             followed.remove(friend);
                         }
+                        Some((command @ ("/tell" | "/kick" | "/seen"), rest)) => {
+                            let outcome = about_player(node, name, command, rest).await;
+                            let reply = notice(outcome.unwrap_or_else(|it| it.to_string()));
+                            send(socket, &reply).await?;
+                        }
                         _ => if chat.publish(&Chat { name: name.clone(), text: line.into() }).await.is_err() {
-                            send(socket, &Output::Notice("Your message may not have been sent.")).await?;
+                            send(socket, &notice("Your message may not have been sent.")).await?;
                         },
                     },
                     Some(Frame::Close(_)) | None => return Ok(()),
@@ -127,6 +190,37 @@ pub(crate) async fn serve(
         };
         send(socket, &output).await?;
     }
+}
+
+/// Executes a command whose first word is a player, and returns the reply. A real game would let only
+/// moderators kick.
+async fn about_player(
+    node: &AnyNode,
+    from: &str,
+    command: &str,
+    rest: &str,
+) -> Result<String, BoxError> {
+    let (name, text) = rest.split_once(' ').unwrap_or((rest, ""));
+    let sessions = node.roster::<Status>("online").get(name).await?;
+    if sessions.is_empty() {
+        return Ok(match last_seen(node).get(name).await? {
+            Some(at) => format!(
+                "{name} left {} s ago.",
+                at.elapsed().unwrap_or_default().as_secs()
+            ),
+            None => format!("{name} is not online."),
+        });
+    }
+    let message = match command {
+        "/tell" => ToPlayer::Whisper(Chat {
+            name: format!("{from} (whispers)"),
+            text: text.into(),
+        }),
+        "/kick" => ToPlayer::Kick(sessions.iter().map(|it| it.reference).collect()),
+        _ => return Ok(format!("{name} is online.")),
+    };
+    inbox_of(node, name).publish(&message).await?;
+    Ok(format!("Sent to {name}."))
 }
 
 /// The caller waits, so a slow browser gets merged updates and gaps, not a growing queue.

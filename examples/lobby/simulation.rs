@@ -21,10 +21,10 @@ use tokio_tungstenite::tungstenite::{Message, protocol::Role};
 use crate::player::Join;
 
 const PLAYERS: usize = 4;
-const LEAVE_DELAY: Duration = Duration::from_secs(5);
+const LINGER: Duration = Duration::from_secs(5);
 
 /// Long enough for the servers to time out the connections of players who have vanished.
-const SETTLE_TIME: Duration = Duration::from_secs(40);
+const SETTLE_TIME: Duration = Duration::from_secs(45);
 
 /// What one page shows.
 #[derive(Debug, Default, Clone, PartialEq)]
@@ -48,6 +48,7 @@ async fn server() -> ServerResult {
     };
     let outcome: ServerResult = tokio::select! {
         outcome = serving => outcome,
+        Err(error) = crate::player::record_logouts(&node, crate::OFFLINE_AFTER) => Err(error),
         _ = terminate.recv() => Ok(()),
     };
     node.leave().await?;
@@ -73,7 +74,7 @@ async fn upgrade(node: AnyNode, mut stream: TcpStream) -> ServerResult {
     let body =
         web::Payload::from_request(&request, &mut dev::Payload::from(chunks.boxed_local())).await?;
     let (join, node) = (web::Query(Join { room, name }), web::Data::new(node));
-    let response = crate::connect(request, body, join, node, web::Data::new(LEAVE_DELAY)).await?;
+    let response = crate::connect(request, body, join, node, web::Data::new(LINGER)).await?;
     let mut frames = pin!(response.into_body());
     while let Some(frame) = std::future::poll_fn(|cx| frames.as_mut().poll_next(cx)).await {
         writer.write_all(&frame?).await?;
@@ -96,7 +97,7 @@ async fn browser(client: Client) -> ServerResult {
             with_state(|pages: &mut Pages| pages.insert(client.name().into(), page.clone()));
         }
     };
-    let last_visit = timeout(SETTLE_TIME + 2 * LEAVE_DELAY, visit(&client, false, show)).await;
+    let last_visit = timeout(SETTLE_TIME + 2 * LINGER, visit(&client, false, show)).await;
     assert!(
         last_visit.is_err(),
         "disconnected without a fault: {last_visit:?}"
