@@ -121,17 +121,22 @@ struct Player {
 }
 
 /// A time for which a player had a seat, through any reloads and deploys.
+#[derive(Debug)]
 struct Visit {
     began_at: Duration,
     /// The times between which it ends. `None` while the player is connected.
     ends: Option<Range<Duration>>,
 }
 
+impl Visit {
+    fn surely_covers(&self, at: Duration) -> bool {
+        self.began_at <= at && self.ends.as_ref().is_none_or(|ends| at < ends.start)
+    }
+}
+
 impl Player {
     fn is_surely_seated(&self, at: Duration) -> bool {
-        let covers =
-            |it: &Visit| it.began_at <= at && it.ends.as_ref().is_none_or(|ends| at < ends.start);
-        self.visits.iter().any(covers)
+        self.visits.iter().any(|it| it.surely_covers(at))
     }
 
     fn may_be_seated(&self, at: Duration) -> bool {
@@ -251,12 +256,14 @@ impl Game<'_> {
             };
             let (gone, events) = seen(|it| (times(&it.gone), times(&it.events)));
             let is_within_a_visit = |at: &&Duration| {
-                player.is_surely_seated(at.saturating_sub(DELAY)) && player.is_surely_seated(**at)
+                let sent_at = at.saturating_sub(DELAY);
+                (player.visits.iter()).any(|it| it.surely_covers(sent_at) && it.surely_covers(**at))
             };
             assert_eq!(
                 gone.iter().chain(&events).find(is_within_a_visit),
                 None,
-                "{name} was there"
+                "{name} was there: {:?}",
+                player.visits
             );
             let returns = player
                 .visits
