@@ -78,12 +78,10 @@ fn last_seen(node: &AnyNode) -> Hash<String, SystemTime> {
 pub(crate) async fn record_logouts(node: &AnyNode, after: Duration) -> Result<(), BoxError> {
     let mut events = node.roster::<Status>("online").offline(after).await?;
     while let Some(event) = events.recv().await {
+        #[allow(clippy::disallowed_methods)] // players are shown real times
+        let now = SystemTime::now();
         // After an error, the dropped event returns.
-        if last_seen(node)
-            .insert(event.key(), &SystemTime::now())
-            .await
-            .is_ok()
-        {
+        if last_seen(node).insert(event.key(), &now).await.is_ok() {
             event.ack().await?;
         }
     }

@@ -465,6 +465,7 @@ mod tests {
             | CliCommand::Emit(_)
             | CliCommand::Ask(_)
             | CliCommand::Keygen
+            | CliCommand::Simulate { .. }
             | CliCommand::Demo(_) => panic!("not node: {line}"),
         }
     }
