@@ -24,6 +24,23 @@ afterEach(async () => {
   await stopAll();
 });
 
+test("a room that is missing selects nobody, and the other rooms still count", TIMEOUT, async () => {
+  const server = await startServer("a", [], { create, connection: (socket) => socket.join(["room", null]) });
+  const socket = await client(server);
+  const emitter = emitterOn(server.node);
+  for (const missing of [undefined, null, false]) {
+    emitter.to(missing).emit("news", "nobody");
+    emitter.to([missing, missing]).emit("news", "nobody");
+    emitter.in(missing).disconnectSockets();
+    emitter.to([missing, "room"]).emit("news", "to");
+    emitter.except(missing).emit("news", "except");
+  }
+  emitter.socketsJoin([undefined, "joined"]);
+  await until(() => server.io.sockets.sockets.get(socket.id).rooms.has("joined"));
+  assert.deepEqual(server.io.sockets.sockets.get(socket.id).rooms, new Set([socket.id, "room", null, "joined"]));
+  await until(() => news(socket), ["to", "except", "to", "except", "to", "except"]);
+});
+
 test("a malformed packet is counted once and dropped", TIMEOUT, async () => {
   const server = await startServer("a", [], { create });
   server.io.of("/other");
@@ -42,7 +59,7 @@ test("a malformed packet is counted once and dropped", TIMEOUT, async () => {
       event(packet),
     ),
     ...["connect", "disconnect", "newListener"].map((name) => event({ data: [name] })),
-    ...[null, [], { rooms: "red" }, { rooms: [null] }, { rooms: { 0: "red" } }, { except: 0 }].map((opts) =>
+    ...[null, [], { rooms: "red" }, { rooms: [{}] }, { rooms: { 0: "red" } }, { except: 0 }].map((opts) =>
       event({}, opts),
     ),
     event({ data: ["news", range(200).reduce((inner) => [inner], 0)] }),

@@ -38,6 +38,7 @@ test("the decoder reads what only other encoders write", () => {
   for (const [bytes, value] of [
     ["ca 3fc00000", 1.5],
     ["81 07 01", { 7: 1 }],
+    ["83 c0 01 c3 02 c4 01 61 03", { null: 1, true: 2, a: 3 }],
     ["c7 0c ff 1dcd6500 ffffffffffffffff", new Date(-500)],
     // notepack.io 2
     ["d4 00 00", undefined],

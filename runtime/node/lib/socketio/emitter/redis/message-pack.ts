@@ -77,12 +77,12 @@ class Decoder {
   }
 
   #map(size: number, depth: number): object {
-    const entries: [string | number, unknown][] = [];
+    const entries: [string, unknown][] = [];
     while (entries.length < size) {
       const key = this.#value(depth + 1);
-      if (typeof key !== "string" && typeof key !== "number")
-        throw new Error("it has a map key that is neither a string nor a number");
-      entries.push([key, this.#value(depth + 1)]);
+      if (typeof key === "object" && key !== null && !Buffer.isBuffer(key))
+        throw new Error("it has a map key that is an array, a map or a date");
+      entries.push([String(key), this.#value(depth + 1)]);
     }
     // Unlike an assignment, this makes `__proto__` an ordinary key.
     return Object.fromEntries(entries);

@@ -6,6 +6,8 @@
 // | KEY-request#NAMESPACE#    | JSON                               | @socket.io/redis-emitter                |
 //
 // Namespaces and rooms may contain `#`, so a channel alone does not tell them apart. An event names its own namespace.
+import { randomUUID } from "node:crypto";
+
 import type { BroadcastFlags, BroadcastOptions, Room } from "socket.io-adapter";
 
 import { checkEvent, checkServerEvent } from "../../protocol/events.js";
@@ -20,6 +22,9 @@ const [JOIN, LEAVE, DISCONNECT, SERVER_SIDE_EMIT] = [2, 3, 4, 6];
 
 /** The longest request, in bytes. `JSON.parse` has no limits, and this length cannot hold more than `MAX_VALUES`. */
 const MAX_REQUEST_BYTES = 2 * MAX_VALUES;
+
+/** A room that no socket is in. Omitting a room instead could leave an empty list, which selects all clients. */
+const NO_ROOM = randomUUID();
 
 /** A call of an emitter. Its options select only this server's sockets, because every server receives it. */
 export type RedisCall = { namespace: string } & (
@@ -64,8 +69,10 @@ function decodeEvent(target: string, bytes: Buffer): RedisCall | undefined {
 
 function decodeRequest(namespace: string, bytes: Buffer): RedisCall {
   const { type, opts, rooms, close, data, requestId } = fieldsOf(parseJson(bytes), "request");
-  if (type === JOIN || type === LEAVE)
-    return { type: type === JOIN ? "join" : "leave", namespace, opts: optionsOf(opts), rooms: roomsOf(rooms) };
+  if (type === JOIN || type === LEAVE) {
+    const named = roomsOf(rooms).filter((room) => room !== NO_ROOM);
+    return { type: type === JOIN ? "join" : "leave", namespace, opts: optionsOf(opts), rooms: named };
+  }
   if (type === DISCONNECT) return { type: "disconnect", namespace, opts: optionsOf(opts), close: Boolean(close) };
   if (type !== SERVER_SIDE_EMIT || requestId !== undefined || !Array.isArray(data))
     throw new Error("it is not a request that emitters send");
@@ -107,7 +114,13 @@ function optionsOf(value: unknown): BroadcastOptions {
 /** No rooms select all clients, so only the known forms of an empty list count as one. */
 function roomsOf(value: unknown): Room[] {
   if ((value ?? "") === "" || (isMap(value) && Object.keys(value).length === 0)) return [];
-  if (Array.isArray(value) && value.every((room) => typeof room === "string" || typeof room === "number"))
-    return value as Room[];
-  throw new Error("its rooms are not a list of strings or numbers");
+  if (Array.isArray(value)) return value.map(roomOf);
+  throw new Error("its rooms are not a list");
+}
+
+/** An application may pass a missing id, or the result of `condition && id`. */
+function roomOf(value: unknown): Room {
+  if (typeof value === "string" || typeof value === "number") return value as Room;
+  if (value === null || value === undefined || typeof value === "boolean") return NO_ROOM;
+  throw new Error("one of its rooms is an object");
 }
