@@ -51,6 +51,15 @@ async fn server_with_silent_peer(nodes: &[Node; 2], state: SocketIoState) -> (Se
     (io, silent)
 }
 
+/// Otherwise the first broadcasts of two servers that open a namespace at once would both be lost.
+#[tokio::test]
+async fn the_first_broadcast_in_a_namespace_waits_until_other_servers_know_of_it() {
+    let nodes = nodes::<2>(Limits::default()).await;
+    let io = server(nodes[0].socketio());
+    io.emit("opponent", &()).await.unwrap();
+    assert_eq!(nodes[1].requests().nodes("socketio:/").len(), 1);
+}
+
 #[tokio::test]
 async fn a_server_that_does_not_answer_is_a_timeout_among_the_acks() {
     let nodes = nodes::<2>(Limits::default()).await;

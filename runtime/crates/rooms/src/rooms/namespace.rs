@@ -367,9 +367,10 @@ impl Namespace {
 
     /// The selected sockets, except those that have connected since the operation was sent.
     fn select(&self, filter: &SocketFilter, stamp: Option<WallMs>) -> Selected {
+        let times = stamp.zip(self.dispatcher.cluster_time());
         let mut selected = Selected::new();
         self.sockets.lock().for_each(filter, |socket| {
-            if !stamp.is_some_and(|stamp| supersedes(socket.connected_at, stamp)) {
+            if !times.is_some_and(|(stamp, now)| supersedes(socket.connected_at, stamp, now)) {
                 selected.insert(Arc::clone(&socket.id), (socket.clone(), Vec::new()));
             }
         });
@@ -404,7 +405,7 @@ impl Namespace {
             return ids;
         };
         let sockets = self.sockets.lock();
-        ids.retain(|id| !supersedes(sockets.get(id).and_then(|it| it.connected_at), stamp));
+        ids.retain(|id| !supersedes(sockets.get(id).and_then(|it| it.connected_at), stamp, now));
         drop(sockets);
         match moved {
             Some((kind, room)) => self.moves.lock().admit(kind, room, &ids, stamp, now),

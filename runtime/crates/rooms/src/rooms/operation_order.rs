@@ -42,9 +42,11 @@ impl Move {
     }
 }
 
-/// Whether something that happened at `time` supersedes an operation.
-pub(crate) fn supersedes(time: Option<WallMs>, stamp: WallMs) -> bool {
-    time.is_some_and(|time| Duration::from_millis(time.since_ms(stamp)) > TOLERANCE)
+/// Whether something that happened at `time` supersedes an operation. A time in the future does not:
+/// it was read from a wrong clock, and would supersede even the operations that are sent now.
+pub(crate) fn supersedes(time: Option<WallMs>, stamp: WallMs, now: WallMs) -> bool {
+    let is_after = |time: WallMs, other| Duration::from_millis(time.since_ms(other)) > TOLERANCE;
+    time.is_some_and(|time| is_after(time, stamp) && !is_after(time, now))
 }
 
 /// The stamps of a namespace's recent joins and leaves, including those that changed nothing.
@@ -104,7 +106,7 @@ impl<Id: Clone + Ord> RecentMoves<Id> {
         for socket in sockets {
             current.record(kind, socket, stamp);
             let earlier = previous.and_then(|it| it.last_opposite(kind, socket));
-            if !supersedes(current.last_opposite(kind, socket).max(earlier), stamp) {
+            if !supersedes(current.last_opposite(kind, socket).max(earlier), stamp, now) {
                 admitted.push(socket.clone());
             }
         }
@@ -180,6 +182,13 @@ mod tests {
             moves.admit(kind, room, &['b'], WallMs(2000), WallMs(2000));
             assert_eq!(applies(&mut moves, Join, 1000, 3000), !is_superseded);
         }
+    }
+
+    #[test]
+    fn a_move_from_before_the_clock_was_set_back_supersedes_nothing() {
+        let mut moves = RecentMoves::default();
+        applies(&mut moves, Leave, 30_000, 30_000);
+        assert!(applies(&mut moves, Join, 1000, 1000));
     }
 
     #[test]

@@ -1,17 +1,19 @@
 //! Execution of other servers' commands on the local Socket.IO clients.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::future::{join, join_all};
+use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::platform::executor;
 use headcount_cluster::primitives::codec;
 use headcount_presence::pubsub::Delivery;
 use serde::Serialize;
-use socketioxide_core::adapter::SocketEmitter;
 use socketioxide_core::adapter::errors::SocketError;
+use socketioxide_core::adapter::{BroadcastOptions, SocketEmitter};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::command::{AdapterCommand, Operation, encode};
@@ -27,6 +29,9 @@ use headcount_rpc::{
 
 /// The retry interval while an earlier namespace with the same path is still closing.
 const REOPEN_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The longest time for which the first calls in a namespace wait for the other servers.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often connections are polled, and a delayed gap is reported.
 const TICK: Duration = Duration::from_millis(200);
@@ -60,11 +65,33 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
             ),
         ];
         let (adapter, dispatcher) = (Arc::downgrade(self), Arc::clone(&self.dispatcher));
+        let (announcing, announced) = oneshot::channel();
+        let _ = self.announced.set(announced.shared());
         async move {
             let serving =
                 receivers.map(|(name, receiver)| serve_with_retry(&dispatcher, name, receiver));
+            let serving = async {
+                let mut serving = pin!(join_all(serving));
+                let early = executor::timeout(ANNOUNCE_TIMEOUT, &mut serving).await;
+                drop(announcing);
+                match early {
+                    Ok(handles) => handles,
+                    Err(_) => serving.await,
+                }
+            };
             // The commands of healthy servers do not wait until all have confirmed the names.
-            join(join_all(serving), Self::run_commands(adapter, queue)).await;
+            join(serving, Self::run_commands(adapter, queue)).await;
+        }
+    }
+
+    /// Waits until the prompt servers know of this namespace, unless `options` are local. Of two
+    /// servers that open it at once, at least one then knows the other.
+    pub(super) async fn wait_until_announced(&self, options: &BroadcastOptions) {
+        if let Some(announced) = self.announced.get()
+            && announced.peek().is_none()
+            && !options.is_local(self.local.server_id())
+        {
+            let _ = announced.clone().await;
         }
     }
 

@@ -22,9 +22,10 @@ mod operations;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::Shared;
 use headcount_cluster::platform::executor;
 use headcount_presence::pubsub::Delivery;
 use headcount_presence::pubsub::direct::Route;
@@ -131,6 +132,10 @@ impl SocketIoState {
 /// | `local()` | Restricts the operation to this server. |
 /// | headcount's `Emitter` | Sends events, changes rooms and disconnects clients. An event does not wait for an overdue server, nor count its clients; all servers must confirm the other calls. Its `fetch_sockets` omits this adapter's sockets. |
 ///
+/// The first calls in a new namespace wait until the other servers know of it, which takes a round
+/// trip and at most a second. Its first clients do not wait, so they can miss what another server
+/// sends before one of these calls has returned.
+///
 /// # Limitations
 /// - A broadcast above `max_message_bytes` reaches only local clients, and returns an error.
 /// - `emit`, `join`, `leave` and `disconnect` return an error if more than `peer_queue_bytes` are
@@ -153,6 +158,8 @@ pub struct HeadcountAdapter<E: SocketEmitter> {
     moves: Mutex<RecentMoves<Sid>>,
     connections: Mutex<Connections>,
     on_gap: Option<GapCallback>,
+    /// Completes once the other servers know of the namespace.
+    announced: OnceLock<Shared<oneshot::Receiver<Infallible>>>,
     /// Dropping this stops serving the namespace to other servers.
     open: Mutex<Option<oneshot::Sender<Infallible>>>,
 }
@@ -308,6 +315,7 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
             moves: Mutex::default(),
             connections: Mutex::default(),
             on_gap: state.on_gap.clone(),
+            announced: OnceLock::new(),
             open: Mutex::default(),
         }
     }
@@ -343,6 +351,7 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         packet: Packet,
         options: BroadcastOptions,
     ) -> Result<(), BroadcastError> {
+        self.wait_until_announced(&options).await;
         let sent = self.broadcast_remote(&packet, &options);
         self.local.broadcast(packet, options)?;
         Ok(sent.map_err(AdapterError::from)?)
@@ -354,6 +363,7 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         options: BroadcastOptions,
         timeout: Option<Duration>,
     ) -> Result<Self::AckStream, SocketIoError> {
+        self.wait_until_announced(&options).await;
         let remote = if options.is_local(self.local.server_id()) {
             None
         } else {
@@ -373,6 +383,7 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         options: BroadcastOptions,
         rooms: impl RoomParam,
     ) -> Result<(), SocketIoError> {
+        self.wait_until_announced(&options).await;
         let operation = Operation::Join(rooms.into_room_iter().collect());
         let (_, sent) = self.operate(&options, &operation);
         sent
@@ -383,18 +394,21 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         options: BroadcastOptions,
         rooms: impl RoomParam,
     ) -> Result<(), SocketIoError> {
+        self.wait_until_announced(&options).await;
         let operation = Operation::Leave(rooms.into_room_iter().collect());
         let (_, sent) = self.operate(&options, &operation);
         sent
     }
 
     async fn disconnect_socket(&self, options: BroadcastOptions) -> Result<(), BroadcastError> {
+        self.wait_until_announced(&options).await;
         let (applied, sent) = self.operate(&options, &Operation::Disconnect);
         applied?;
         Ok(sent.map_err(AdapterError::from)?)
     }
 
     async fn rooms(&self, options: BroadcastOptions) -> Result<Vec<Room>, SocketIoError> {
+        self.wait_until_announced(&options).await;
         let mut rooms: BTreeSet<Room> = self.local.rooms(options.clone()).into_iter().collect();
         if !options.is_local(self.local.server_id()) {
             self.query_others(&AdapterCommand::Rooms(options), &mut rooms)
@@ -407,6 +421,7 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         &self,
         options: BroadcastOptions,
     ) -> Result<Vec<RemoteSocketData>, SocketIoError> {
+        self.wait_until_announced(&options).await;
         let mut sockets = self.local.fetch_sockets(options.clone());
         if !options.is_local(self.local.server_id()) {
             self.query_others(&AdapterCommand::Sockets(options), &mut sockets)

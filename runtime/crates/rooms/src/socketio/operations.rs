@@ -62,9 +62,9 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         // `sockets` would list any client that is selected by id, even a remote one.
         let selected = self.local.fetch_sockets(options.clone());
         let mut clients: Vec<Sid> = selected.iter().map(|it| it.id).collect();
-        if let Some(stamp) = stamp {
+        if let Some((stamp, now)) = stamp.zip(self.dispatcher.cluster_time()) {
             let connections = self.connections.lock();
-            clients.retain(|id| !supersedes(connections.absent_at(*id), stamp));
+            clients.retain(|id| !supersedes(connections.absent_at(*id), stamp, now));
         }
         match operation {
             Operation::Join(rooms) => {
