@@ -16,6 +16,23 @@ export function queueMicrotask(callback: () => void): void {
   void Promise.resolve().then(callback);
 }
 
+/** Whether a promise resolves within `timeout` milliseconds. */
+export async function resolvesWithin(promise: Promise<unknown>, timeout: number): Promise<boolean> {
+  let timer: NodeJS.Timeout | undefined;
+  try {
+    return await Promise.race([
+      promise.then(() => true),
+      // After a stall of this process, timers run before the events that have arrived meanwhile.
+      new Promise<boolean>((resolve) => (timer = setTimeout(() => setImmediate(resolve, false), timeout))),
+    ]);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+/** The milliseconds since a time that the application has read from `Date.now`, which may be a fake or have been set. */
+export const applicationAge = (time: number): number => Math.max(0, Date.now() - time);
+
 const RealDate = Date;
 
 /** The milliseconds since 1970. */

@@ -259,6 +259,16 @@ pub fn all_rooms(rooms: u32) -> Result<Vec<String>, CodedError> {
     })
 }
 
+/// The number of sockets in a room, on all nodes.
+#[napi]
+pub fn room_size(rooms: u32, room: String) -> Result<f64, CodedError> {
+    with_rooms(rooms, |rooms, _| {
+        // This reads the local replica, so it completes immediately.
+        let size = rooms.size(room).now_or_never().unwrap_or(Ok(0));
+        Ok(size.map_err(|error| command_error(&error))? as f64)
+    })
+}
+
 /// The short form of a node's name, which peers use.
 #[napi]
 pub fn short_name(node: String) -> String {

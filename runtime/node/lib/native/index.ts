@@ -149,6 +149,7 @@ export interface Native {
   disconnectSocket(socket: number): void;
   nodesWith(rooms: number, to: string[]): string[];
   allRooms(rooms: number): string[];
+  roomSize(rooms: number, room: string): number;
   closeRooms(rooms: number): void;
   orderIn(rooms: number, to: string[], except: string[], operation: string, args: Data[], call: number): void;
 

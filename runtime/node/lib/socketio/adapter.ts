@@ -14,12 +14,12 @@ import {
 } from "socket.io-adapter";
 
 import { invokeCallback } from "../native/dispatcher.js";
-import type { HeadcountError } from "../errors.js";
+import { type HeadcountError, createError } from "../errors.js";
 import type { Node, NodeSource } from "../node.js";
 import type { NodeOptions } from "../options.js";
 import { Acknowledgements } from "./delivery/acknowledgements.js";
 import { type BatchReader, isBatch, readBatch } from "./protocol/batch.js";
-import { clusterTime, heldNodes, patienceFor, toClusterTime } from "./membership/cluster-view.js";
+import { clusterTime, clusterTimeAgo, heldNodes, patienceFor, unlessStopped } from "./membership/cluster-view.js";
 import { type Encoded, decode, encode, toBuffer } from "./protocol/codec.js";
 import { Departures } from "./delivery/departures.js";
 import { EmitterCommands } from "./emitter/commands.js";
@@ -54,7 +54,7 @@ import { RUN_ID_BYTES } from "./membership/node-inbox.js";
 import { type AdapterOptions, parseArguments } from "./options.js";
 import { Outbox } from "./delivery/outbox.js";
 import { Reconciliation } from "./delivery/reconciliation.js";
-import { RoomMap, RoomSet, storedForm } from "./protocol/room-names.js";
+import { RoomMap, RoomSet, isRegistrable, storedForm } from "./protocol/room-names.js";
 import { applyOperation } from "./membership/room-operations.js";
 import { type Client, forEachSelected } from "./membership/selection.js";
 import { SocketGaps } from "./delivery/socket-gaps.js";
@@ -63,9 +63,10 @@ import { type Replies, type Server, Servers } from "./membership/servers.js";
 import { type StoredSession, Sessions } from "./recovery/sessions.js";
 import { SharedNode } from "./shared.js";
 import type { SocketListener } from "./membership/sockets.js";
+import { Startup } from "./membership/startup.js";
 import { detectStalls } from "./delivery/stalls.js";
 import { tryOrWarn, warn, firstLine } from "./warnings.js";
-import { performance, wallTime } from "../timers.js";
+import { applicationAge, performance, wallTime } from "../timers.js";
 
 /** The size of a reply with resent messages, in bytes. */
 const RESEND_BYTES = 256 * 1024;
@@ -192,6 +193,9 @@ export function createAdapter(
  * started. But if a server stops after it has sent the event to a client that has not acknowledged it, the request
  * times out, as when a client disconnects.
  *
+ * Until the node is ready, they wait for it, and fail if it is not ready within their timeout. So do `allRooms` and
+ * `roomSize`.
+ *
  * A server discards a request that arrives after its timeout, and at least a second after it was made, by the cluster's
  * time. A missed request is not fetched. One that has timed out may still have been executed.
  *
@@ -233,9 +237,10 @@ export class HeadcountAdapter extends ClusterAdapter {
   readonly #inbox: Inbox;
   readonly #departures: Departures;
   #outbox: Outbox | undefined;
-  /** Resolves once the other servers know this one. Undefined until the node is ready. */
-  #joining: Promise<void> | undefined;
-  #sendBuffer: SendBuffer | undefined = new SendBuffer();
+  readonly #startup = new Startup();
+  readonly #sendBuffer = new SendBuffer();
+  /** The servers that have greeted this one while it was joining. */
+  readonly #greeters = new Set<string>();
   #membership: Membership | undefined;
   #isClosed = false;
   #closing: Promise<void> | undefined;
@@ -285,34 +290,34 @@ export class HeadcountAdapter extends ClusterAdapter {
       this.#sessions?.packets.duration,
     );
     shared.join();
-    if (shared.ready) this.#joining = this.#join(shared.ready);
+    if (shared.ready) void this.#join(shared.ready);
     else void this.#start();
     // Delay connections until the join completes, so that a connected client receives what any server sends.
     namespace.use((_, next) => {
-      if (!this.#joining || !this.#sendBuffer) next();
-      else void this.#joining.then(next);
+      if (this.#startup.isJoining) void this.#startup.reached("running").then(next);
+      else next();
     });
   }
 
   async #start(): Promise<void> {
     try {
-      const node = await this.#shared.start();
-      this.#joining = this.#join(node);
+      void this.#join(await this.#shared.start());
     } catch (error) {
+      this.#startup.advanceTo("running");
       // If the application stopped its node, the server continues alone. Other errors go to the application.
       if (!this.#isClosed && (error as Partial<HeadcountError>).code !== "CLOSED") throw error;
-      if (this.#sendBuffer?.isEmpty === false)
+      if (this.#sendBuffer.take().length > 0)
         warn(
           new Error(
             `packets in the namespace ${this.#namespace.name} were not sent to other servers, because the node stopped before it was ready`,
           ),
         );
-      this.#sendBuffer = undefined;
     }
   }
 
   async #join(node: Node): Promise<void> {
     const { name } = this.#namespace;
+    this.#startup.advanceTo("registering");
     try {
       const membership = await Membership.join(
         node,
@@ -340,24 +345,30 @@ export class HeadcountAdapter extends ClusterAdapter {
       Object.defineProperty(this, "uid", { get: () => membership.id });
       this.#membership = membership;
       this.#outbox = new Outbox(membership, this.#servers, this.#log, this.#shared.settings.toMembersOnly);
+      this.#startup.advanceTo("greeting");
       membership.sockets.registerAll();
-      for (const message of this.#sendBuffer?.take() ?? []) tryOrWarn(() => this.#sendBuffered(node, message));
-      if (this.#isClosed) {
-        await this.#leave();
-        return;
-      }
-      // Once they have replied, everything that they send reaches this server. A later reply reveals what did not.
-      const greeted = this.#servers.awaitPrompt(GREETING, RECOVERY_TIMEOUT_MS, (peer) => patienceFor(node, peer));
-      this.#greet([...this.#servers.others.keys()]);
-      await greeted;
+      for (const message of this.#sendBuffer.take()) tryOrWarn(() => this.#sendBuffered(node, message));
+      await (this.#isClosed ? this.#leave() : this.#exchangeGreetings(membership));
     } catch (error) {
       // Continue alone in this namespace. A client may have chosen a namespace name that is not a valid key.
       warn(error as Error);
     } finally {
-      this.#sendBuffer?.take();
-      this.#sendBuffer = undefined;
+      this.#sendBuffer.take();
+      this.#greeters.clear();
+      this.#startup.advanceTo("running");
       this.#inbox.open();
     }
+  }
+
+  /** Once a server has greeted this one, everything that it sends arrives here. A late greeting reveals what did not. */
+  async #exchangeGreetings(membership: Membership): Promise<void> {
+    const deadline = performance.now() + RECOVERY_TIMEOUT_MS;
+    this.#greet([...this.#servers.others.keys()]);
+    await membership.confirm(RECOVERY_TIMEOUT_MS);
+    if (this.#isClosed) return;
+    const missing = this.#servers.reachable().filter((name) => !this.#greeters.has(name));
+    const timeout = Math.max(0, deadline - performance.now());
+    await this.#servers.awaitPrompt(missing, GREETING, timeout, (peer) => patienceFor(membership.node, peer));
   }
 
   /** Sends a message that was buffered before this server had its id. */
@@ -365,7 +376,7 @@ export class HeadcountAdapter extends ClusterAdapter {
     const [, sequence, message] = decode(buffered) as Envelope;
     if (isExpired(message)) return;
     message.uid = this.uid;
-    if (isRoomOperation(message)) message.data.stamp &&= toClusterTime(node, message.data.stamp);
+    if (isRoomOperation(message)) message.data.stamp &&= clusterTimeAgo(node, performance.now() - message.data.stamp);
     if (message.type === MessageType.SOCKETS_JOIN) this.#outbox?.expectMembers(message.data.rooms);
     this.#outbox?.publish(message, sequence);
   }
@@ -375,10 +386,10 @@ export class HeadcountAdapter extends ClusterAdapter {
    */
   #greet(servers: string[]): void {
     const { ended } = this.#departures;
-    const { offset = "", knowsAll = false, departed = {} } = this.#sessions?.packets ?? {};
+    const { fullOffset: place = "", knowsAll = false, departed = {} } = this.#sessions?.packets ?? {};
     this.#sendTo(servers, {
       type: "greeting",
-      data: { requestId: GREETING, place: offset, knowsAll, departed, progress: this.#log.progress(), ended },
+      data: { requestId: GREETING, place, knowsAll, departed, progress: this.#log.progress(), ended },
     });
   }
 
@@ -444,7 +455,8 @@ export class HeadcountAdapter extends ClusterAdapter {
         // A recovered socket joins its rooms before Socket.IO lists it.
         const client = socket() ?? this.#namespace._preConnectSockets?.get(id);
         const node = this.#membership?.node;
-        return node && client && !client.recovered ? toClusterTime(node, client.handshake.issued) : undefined;
+        if (!node || !client || client.recovered) return undefined;
+        return clusterTimeAgo(node, applicationAge(client.handshake.issued));
       },
       event: (event) =>
         tryOrWarn(() => {
@@ -465,7 +477,7 @@ export class HeadcountAdapter extends ClusterAdapter {
     if (this.#closing) return this.#closing;
     this.#isClosed = true;
     // A server that is still joining sends its buffered messages first, and then leaves.
-    const left = this.#membership ? this.#leave() : Promise.resolve(this.#joining);
+    const left = this.#membership ? this.#leave() : this.#startup.settled();
     return (this.#closing = this.#shared.leave(left, this.#lastDisconnectAt));
   }
 
@@ -480,15 +492,35 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   /** Resolves with the number of servers in this namespace, including this one, but not those that are down. */
   override async serverCount(): Promise<number> {
-    await this.#joining;
+    await this.#startup.settled();
     return this.#isClosed ? 1 : 1 + this.#servers.others.size;
   }
 
   /** Resolves with the rooms of all servers, including each socket's own room. */
   async allRooms(): Promise<Set<Room>> {
-    await this.#joining;
+    await this.#startup.joined(this.#shared.settings.requestsTimeout);
     const clusterRooms = this.#membership?.sockets.all() ?? [];
     return new RoomSet([...this.rooms.keys(), ...clusterRooms.filter((room) => !this.rooms.has(room))]);
+  }
+
+  /**
+   * Resolves with the number of sockets in a room on all servers, from the local replica. It sends no message. It
+   * includes this server's changes at once and those of others after milliseconds, and omits servers that are down.
+   *
+   * ```js
+   * const players = await io.of("/").adapter.roomSize("lobby");
+   * ```
+   *
+   * It rejects for a name that the cluster cannot store: an empty one, one with a zero byte, or one near `max_key_bytes`.
+   */
+  async roomSize(room: Room): Promise<number> {
+    if (!isRegistrable(room))
+      throw createError(
+        "BADOPTION",
+        "roomSize cannot count a room whose name is empty or has a zero byte; use fetchSockets",
+      );
+    await this.#startup.joined(this.#shared.settings.requestsTimeout);
+    return unlessStopped(() => this.#membership?.sockets.size(room)) ?? this.rooms.get(room)?.size ?? 0;
   }
 
   /** Resolves with the ids of the sockets in any of these rooms, on all servers. `io.allSockets()` calls it. */
@@ -571,8 +603,7 @@ export class HeadcountAdapter extends ClusterAdapter {
       this.#servers.requestAll(() => undefined, opts.flags?.timeout ?? 0, requestId, consume);
     this.#membership?.refreshIfLeft();
     // A joining server buffers the packet, and does not know its recipients yet.
-    const replies =
-      (this.#joining && !this.#membership && this.#sendBuffer?.taken.then(awaitReplies)) || awaitReplies();
+    const replies = this.#startup.isBuffering ? this.#startup.reached("greeting").then(awaitReplies) : awaitReplies();
     this.#membership?.whileListening(() => replies).catch(warn);
     this.publish({ type: MessageType.BROADCAST, data: { packet, requestId, opts: toJson(opts) } });
     return replies;
@@ -597,7 +628,8 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   #operate(operation: RoomOperation): Promise<void> {
     if (!operation.data.opts.flags.local) {
-      operation.data.stamp = this.#membership ? clusterTime(this.#membership.node) : wallTime();
+      // A buffered operation's stamp is converted when it is sent.
+      operation.data.stamp = this.#membership ? clusterTime(this.#membership.node) : performance.now();
       this.publish(operation);
     }
     this.#applyOperation(operation);
@@ -647,7 +679,8 @@ export class HeadcountAdapter extends ClusterAdapter {
     let encoded: Buffer | undefined;
     tryOrWarn(() => {
       encoded = toBuffer(encodeEnvelope([this.#runId, this.#sequence, message, 1]));
-      if (!(isPlainBroadcast(message) && message.data.opts.flags.volatile)) this.#sendBuffer?.add(encoded);
+      const isVolatile = isPlainBroadcast(message) && message.data.opts.flags.volatile;
+      if (this.#startup.isBuffering && !isVolatile) this.#sendBuffer.add(encoded);
     });
     return encoded;
   }
@@ -766,6 +799,7 @@ export class HeadcountAdapter extends ClusterAdapter {
           this.#departures.confirm(message.data.ended ?? []);
           this.#reconciliation.receive(message);
         });
+        if (this.#startup.isJoining) this.#greeters.add(message.uid);
         this.#servers.receive(message);
         return;
       case "omitted":
@@ -774,6 +808,8 @@ export class HeadcountAdapter extends ClusterAdapter {
         this.#receiveControl({ ...message, ...message.data } as ClusterMessage);
         return;
       case "lost":
+        // A greeting tells a joining server that this one knows it, and the reported changes of the list may lag.
+        if (!this.#servers.others.has(message.uid)) this.#membership?.list.refresh([message.uid]);
         this.#greet([message.uid]);
         return;
       case "missed": {
@@ -818,7 +854,7 @@ export class HeadcountAdapter extends ClusterAdapter {
       settings: this.#shared.settings,
       recoveryGuard: this.#recoveryGuard,
       lost: () => this.#gaps.add(0),
-      joining: () => (this.#membership ? undefined : this.#joining),
+      joining: () => (this.#startup.isBuffering ? this.#startup.reached("running") : undefined),
       broadcast: (packet, opts) => void this.broadcast(packet, opts),
       disconnect: async (opts) => {
         void this.disconnectSockets(opts, false);
@@ -842,7 +878,7 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   async #request(send: (requestId: string) => void, timeout = this.#shared.settings.requestsTimeout): Promise<Replies> {
     // Once this server has joined, the request is sent at once, and so stays in order with the application's next calls.
-    if (this.#sendBuffer) await this.#joining;
+    if (this.#startup.phase !== "running") await this.#startup.joined(timeout);
     return (
       this.#membership?.whileListening(() => this.#servers.requestAll(send, timeout)) ?? { replies: [], missing: 0 }
     );
@@ -870,11 +906,13 @@ export class HeadcountAdapter extends ClusterAdapter {
     const event = packet.slice(0, -1);
     const send = (requestId: string): void =>
       this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: event } });
-    const { replies, missing } = await this.#request(send);
-    const responses = replies.map((reply) => (reply.data as { packet: unknown }).packet);
-    (callback as (error: Error | null, responses: unknown[]) => void)(
-      missing > 0 ? acknowledgementTimeout(responses.length, missing) : null,
-      responses,
+    const acknowledge = callback as (error: Error | null, responses: unknown[]) => void;
+    await this.#request(send).then(
+      ({ replies, missing }) => {
+        const responses = replies.map((reply) => (reply.data as { packet: unknown }).packet);
+        acknowledge(missing > 0 ? acknowledgementTimeout(responses.length, missing) : null, responses);
+      },
+      (error: unknown) => acknowledge(error as Error, []),
     );
   }
 
@@ -891,7 +929,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   async #restore(pid: string, offset: string): Promise<Session | null> {
-    await this.#joining;
+    await this.#startup.settled();
     await this.#reconciliation.finished(RECOVERY_TIMEOUT_MS);
     const membership = this.#membership;
     if (!membership || !this.#sessions || this.#isClosed) return null;

@@ -7,13 +7,6 @@ const MAX_BYTES = 16 * 1024 * 1024;
 export class SendBuffer {
   readonly #messages: Buffer[] = [];
   #bytes = 0;
-  #resolveTaken: (() => void) | undefined;
-  /** Resolves once the messages have been taken. */
-  readonly taken = new Promise<void>((resolve) => (this.#resolveTaken = resolve));
-
-  get isEmpty(): boolean {
-    return this.#messages.length === 0;
-  }
 
   /** Buffers a message. Throws if the buffer is full. */
   add(message: Buffer): void {
@@ -29,7 +22,6 @@ export class SendBuffer {
 
   /** Removes and returns all messages, in order. */
   take(): Buffer[] {
-    this.#resolveTaken?.();
     this.#bytes = 0;
     return this.#messages.splice(0);
   }

@@ -5,7 +5,7 @@ import { native } from "../../native/index.js";
 import type { Member, Node } from "../../node.js";
 import { wallTime } from "../../timers.js";
 
-function unlessStopped<Result>(read: () => Result): Result | undefined {
+export function unlessStopped<Result>(read: () => Result): Result | undefined {
   try {
     return read();
   } catch (error) {
@@ -19,6 +19,9 @@ export const clusterTime = (node: Node): number => unlessStopped(() => node.clus
 
 /** Converts a recent or imminent time on this machine's clock to the cluster's time. */
 export const toClusterTime = (node: Node, time: number): number => Math.round(time - wallTime() + clusterTime(node));
+
+/** The cluster's time this many milliseconds ago. */
+export const clusterTimeAgo = (node: Node, age: number): number => Math.round(clusterTime(node) - age);
 
 /** The short names of the peers for which the node holds messages, because they are paused or cut off. */
 export const heldNodes = (node: Node): string[] => unlessStopped(() => node.heldNodes()) ?? [];

@@ -7,7 +7,7 @@ import { fastPaths, native } from "../../native/index.js";
 import type { Node } from "../../node.js";
 import type { Ending } from "../../data/presence.js";
 import type { NodeState } from "./absence.js";
-import { heldNodes, stateOf } from "./cluster-view.js";
+import { heldNodes, stateOf, unlessStopped } from "./cluster-view.js";
 import { EmitterHandlers, type EmitterListener } from "../emitter/handlers.js";
 import type { Encoded } from "../protocol/codec.js";
 import { inboxTopic, nodeTopic } from "../protocol/names.js";
@@ -16,6 +16,7 @@ import { ID_SEPARATOR, ServerList, type ServerListListener, type ServerRecord } 
 import type { Server, Servers } from "./servers.js";
 import { type RegistryHost, SocketRegistry } from "./socket-registry.js";
 import { tryOrWarn, warn } from "../warnings.js";
+import { resolvesWithin } from "../../timers.js";
 
 /** For each node, the namespaces in which a server already uses the node's name as its id. */
 const namespacesByNode = new WeakMap<Node, Set<string>>();
@@ -133,9 +134,23 @@ export class Membership {
     for (const step of steps) if (step.status === "rejected") throw step.reason;
     await Promise.all([this.#emitters.open(this.#isOnlyApplication), this.sockets.update(this.list.hasOldServers)]);
     await this.list.add();
+    this.list.refresh();
     const served = this.sockets.nodesWith([]);
     for (const node of heldNodes(this.node))
       if (served?.includes(node) !== false && this.#hasHeldServer(node)) this.#servers.addHidden(node);
+  }
+
+  /**
+   * Waits until the prompt nodes list this server, for at most `timeout` milliseconds, and then reads the list again. Of
+   * two servers that join at once, at least one then knows the other.
+   */
+  async confirm(timeout: number): Promise<void> {
+    // A server that finds this one later reveals by its position what it has sent before.
+    await resolvesWithin(
+      this.node.replicate().catch(() => undefined),
+      timeout,
+    );
+    unlessStopped(() => this.list.refresh());
   }
 
   /** Receives messages and follows the list of servers, until the result is ended. */

@@ -201,9 +201,13 @@ export class Servers {
     return this.#await({ missing: new Set(recipients), waitsForAbsent: false, replies: [] }, send, timeout, requestId);
   }
 
-  /** Awaits the replies of the reachable servers, each for at most the `patience` with its node, if there is one. */
-  async awaitPrompt(requestId: string, timeout: number, patience: (node: string) => number | undefined): Promise<void> {
-    const names = this.reachable();
+  /** Awaits the replies of these listed servers, each for at most the `patience` with its node, if there is one. */
+  async awaitPrompt(
+    names: string[],
+    requestId: string,
+    timeout: number,
+    patience: (node: string) => number | undefined,
+  ): Promise<void> {
     const skip = (name: string): void => {
       const request = this.#requests.get(requestId);
       if (request) this.#settle(request, name);

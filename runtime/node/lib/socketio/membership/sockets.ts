@@ -5,7 +5,7 @@ import type { SocketInfo } from "../../game/rooms.js";
 import { type Encoded, tryDecode } from "../protocol/codec.js";
 import { roomToString } from "../protocol/room-names.js";
 import { warn } from "../warnings.js";
-import { sleep, wallTime } from "../../timers.js";
+import { performance, sleep } from "../../timers.js";
 
 /** How often to check whether another node has unregistered a socket, in milliseconds. */
 const POLL_INTERVAL_MS = 5;
@@ -109,9 +109,9 @@ export class Sockets {
 
   /** Waits until no node has registered this socket id. Resolves with `false` if one still has after `timeout` milliseconds. */
   async waitUntilUnregistered(id: string, timeout: number): Promise<boolean> {
-    const deadline = wallTime() + timeout;
+    const deadline = performance.now() + timeout;
     while ((await this.#fetch([id], [])).some((socket) => socket.id === id)) {
-      if (wallTime() >= deadline) return false;
+      if (performance.now() >= deadline) return false;
       await sleep(POLL_INTERVAL_MS);
     }
     return true;
@@ -126,6 +126,11 @@ export class Sockets {
   /** Returns the rooms of all nodes, including each socket's own room. */
   all(): string[] {
     return native.allRooms(this.#handle);
+  }
+
+  /** Returns the number of sockets in a room, on all nodes. */
+  size(room: unknown): number {
+    return native.roomSize(this.#handle, roomToString(room));
   }
 
   /** Returns the other nodes with a socket in one of these rooms, or with any socket if `rooms` is empty. */

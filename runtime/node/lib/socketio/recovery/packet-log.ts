@@ -51,6 +51,9 @@ export function parseOffset(text: string): Offset {
   return new Map(parts.map(([runId = "", sequence]) => [runId, Number(sequence) || 0]));
 }
 
+const formatOffset = (runs: [string, RunState][]): string =>
+  runs.map(([from, { last }]) => `${from} ${String(last)}`).join();
+
 const roomNames = (rooms: Iterable<unknown> = []): Set<string> => new Set([...rooms].map(roomToString));
 
 /** Returns a predicate for the packets addressed to a client with these room memberships. */
@@ -88,13 +91,18 @@ export class PacketLog {
   constructor(duration: number, ownRun?: string) {
     this.duration = duration;
     this.#ownRun = ownRun;
-    if (ownRun !== undefined) this.#add(ownRun, 0);
+    if (ownRun !== undefined) this.#add(ownRun);
     this.#incompleteUntil = performance.now() + duration;
   }
 
-  /** The offset after all packets so far. */
+  /** The offset after all packets so far. It omits the servers that have left without sending any. */
   get offset(): string {
     return this.#offset;
+  }
+
+  /** The same with those servers, which a new server must know because older offsets name them. */
+  get fullOffset(): string {
+    return formatOffset([...this.#runs]);
   }
 
   /** How often the offset has passed over packets that this server did not receive. */
@@ -160,16 +168,15 @@ export class PacketLog {
    * that number includes the message itself.
    */
   observe(from: string, sequence: number, counted: 0 | 1): void {
-    const run = this.#runs.get(from) ?? this.#add(from, 0);
+    const run = this.#runs.get(from) ?? this.#add(from);
     if (sequence - counted > run.last) {
       this.#markMissing(run, sequence - counted);
       this.#omissions++;
     }
+    if (sequence <= run.last && run.leftAt === Infinity) return;
     run.leftAt = Infinity;
-    if (sequence > run.last) {
-      run.last = sequence;
-      this.#updateOffset();
-    }
+    run.last = Math.max(run.last, sequence);
+    this.#updateOffset();
   }
 
   /**
@@ -182,10 +189,11 @@ export class PacketLog {
       if (this.#runs.has(from) || age >= this.duration) continue;
       // Treat the server as departed until it sends a message.
       const leftAt = performance.now() - age;
-      Object.assign(this.#add(from, last), { missingUpTo: last, missingSince: leftAt, leftAt });
+      this.#runs.set(from, { last, missingUpTo: last, missingSince: leftAt, evictedUpTo: 0, leftAt });
       if (last > 0) this.#omissions++;
     }
     if (knowsAll) this.#incompleteUntil = 0;
+    this.#updateOffset();
   }
 
   /** Learns of packets that another server received from servers that are no longer `running`. */
@@ -206,6 +214,7 @@ export class PacketLog {
       if (name === this.#ownRun || running.has(name)) continue;
       run.leftAt = Math.min(run.leftAt, performance.now());
     }
+    this.#updateOffset();
   }
 
   /** Whether an offset includes packets that have yet to arrive here. */
@@ -230,6 +239,7 @@ export class PacketLog {
   leave(from: string): void {
     const run = this.#runs.get(from);
     if (run) run.leftAt = performance.now();
+    this.#updateOffset();
   }
 
   /**
@@ -278,8 +288,8 @@ export class PacketLog {
     return runs.some(([name, run]) => (offset.get(name) ?? 0) < Math.max(run.evictedUpTo, run.missingUpTo));
   }
 
-  #add(from: string, last: number): RunState {
-    const run = { last, missingUpTo: 0, missingSince: 0, evictedUpTo: 0, leftAt: Infinity };
+  #add(from: string): RunState {
+    const run = { last: 0, missingUpTo: 0, missingSince: 0, evictedUpTo: 0, leftAt: Infinity };
     this.#runs.set(from, run);
     this.#updateOffset();
     return run;
@@ -291,6 +301,6 @@ export class PacketLog {
   }
 
   #updateOffset(): void {
-    this.#offset = [...this.#runs].map(([from, { last }]) => `${from} ${String(last)}`).join();
+    this.#offset = formatOffset([...this.#runs].filter(([, { last, leftAt }]) => last > 0 || leftAt === Infinity));
   }
 }
