@@ -32,15 +32,17 @@ async fn start(server: &Server) -> AnyNode {
 async fn the_examples_of_data_commands_hold() -> Outcome {
     let server = Server::start().await;
     let node = start(&server).await;
-    let presence = node.presence();
     example! { "data.md",
-        presence.sadd("maps", ["castle", "desert"]).await?;
-        assert!(presence.sismember("maps", "castle").await?);
-        presence.hset("room:1", "map", "castle").await?;
-        presence.hincrby("room:1", "round", 1).await?;
-        assert_eq!(presence.hget("room:1", "round").await?.unwrap(), "1");
-        presence.expire("room:1", 3600).await?;
-        assert_eq!(presence.incr("games").await?, 1);
+        let friends = node.set::<String>("friends:alice");
+        friends.add("bob").await?;
+        assert!(friends.contains("bob").await?);
+        let scores = node.hash::<String, i64>("scores");
+        scores.increment("alice", 10).await?;
+        assert_eq!(scores.get("alice").await?, Some(10));
+        assert_eq!(node.counter("games").add(1).await?, 1);
+        let presence = node.presence();
+        assert!(presence.sismember("friends:alice", "bob").await?);
+        presence.expire("scores", 3600).await?;
     }
     example! { "data.md",
         presence.incr("games").await?;
@@ -69,9 +71,9 @@ async fn the_example_of_rooms_holds() -> Outcome {
     let node = start(&server).await;
     example! { "topics.md",
         let rooms = node.rooms("/").await?;
-        let mut alice = rooms.connect("alice", "level 12").await?;
-        let bob = rooms.connect("bob", "").await?;
-        alice.join("arena").await?;
+        let mut alice = rooms.connect("socket-1", "level 12").await?;
+        let bob = rooms.connect("socket-2", "").await?;
+        alice.join(["arena", "player:alice"]).await?;
         bob.join(["arena", "lobby"]).await?;
         bob.to("arena").broadcast("hello").await?;
         match alice.recv().await {
@@ -80,7 +82,7 @@ async fn the_example_of_rooms_holds() -> Outcome {
             None => println!("she was disconnected: {:?}", alice.disconnect_reason()),
         }
         drop(alice);
-        assert_eq!(rooms.sockets("arena").await?, ["bob"]);
+        assert_eq!(rooms.sockets("arena").await?, ["socket-2"]);
     }
     Ok(())
 }
