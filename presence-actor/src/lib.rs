@@ -5,8 +5,8 @@
 //! [`ClusterPresence`] lets any thread read and write without a round trip, and
 //! [`PresenceActor`](actor::PresenceActor) handles all traffic with peers.
 //!
-//! Each layer uses only those before it: [`types`], `collections`, [`telemetry`], `format`, `crdts`,
-//! [`pubsub`], [`replica`], [`protocol`], [`api`] and [`actor`].
+//! Each layer uses only those before it: [`types`], `collections`, [`telemetry`], [`simulation`],
+//! `format`, `crdts`, [`pubsub`], [`replica`], [`protocol`], [`api`] and [`actor`].
 
 pub mod actor;
 pub mod api;
@@ -16,6 +16,7 @@ mod format;
 pub mod protocol;
 pub mod pubsub;
 pub mod replica;
+pub mod simulation;
 pub mod telemetry;
 pub mod types;
 

@@ -17,7 +17,7 @@ const LAYERS: [(&str, &str); 6] = [
     ),
     (
         "presence-actor",
-        "types collections telemetry format crdts pubsub \
+        "types collections telemetry simulation format crdts pubsub \
          replica/checks replica/presences replica/store replica/origin replica \
          protocol/event protocol/snapshot_scan protocol/peers protocol/topics protocol \
          api actor",

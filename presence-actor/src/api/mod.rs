@@ -6,7 +6,6 @@ pub(crate) mod immediate;
 pub mod local;
 pub mod parsed_command;
 pub mod presence;
-pub mod simulation;
 pub(crate) mod sorted_index;
 pub mod tokenizer;
 pub mod track;

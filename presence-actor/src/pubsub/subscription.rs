@@ -11,7 +11,7 @@ use futures::{Stream, StreamExt};
 use headcount_cluster::platform::executor;
 
 use super::{Mailbox, MailboxEvent};
-use crate::api::simulation::{RecordKind, record};
+use crate::simulation::{RecordKind, record};
 
 /// An item of a [`Subscription`].
 #[derive(Debug, Clone, PartialEq, Eq)]

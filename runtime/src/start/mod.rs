@@ -10,6 +10,7 @@
 //!   only the last
 //! - `keepalive`: link heartbeats while the node's thread is busy, which a simulated node does not
 //!   have either
+//! - `simulated`: what a program's start of a node does inside a simulation
 
 mod external_services;
 mod joining;
@@ -17,6 +18,7 @@ mod keepalive;
 mod last_copy;
 mod main_loop;
 mod own_ports;
+pub(crate) mod simulated;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +62,7 @@ impl NodeBuilder {
     /// # Errors
     /// [`NodeError`]. After an error, or if the future is dropped, nothing is left running.
     pub async fn start(self) -> Result<Node, NodeError> {
-        if let Some(simulated) = crate::simulation::start_node(&self.config) {
+        if let Some(simulated) = simulated::start_node(&self.config) {
             return simulated;
         }
         let resp = self.config.resp.listen.clone();

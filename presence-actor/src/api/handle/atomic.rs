@@ -13,12 +13,12 @@ use headcount_cluster::platform::executor;
 use tokio::time::Instant;
 
 use super::{ClusterPresence, Shared};
-use crate::api::simulation;
 use crate::collections::blob::Blob;
 use crate::format::atomic::{AtomicCommand, AtomicReply};
 use crate::format::element::End;
 use crate::protocol::State;
 use crate::protocol::atomic::{BlockingPopReply, CallStart, Executed};
+use crate::simulation;
 use crate::types::error::{Error, Result, TryAgain};
 
 impl ClusterPresence {

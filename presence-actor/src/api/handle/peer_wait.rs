@@ -11,9 +11,9 @@ use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor;
 
 use super::Shared;
-use crate::api::simulation;
 use crate::protocol::{Audience, Awaited, State};
 use crate::pubsub::SubscriptionKind;
+use crate::simulation;
 use crate::types::ack::Ack;
 use crate::types::error::{Error, Result};
 

@@ -11,11 +11,11 @@ use tokio::time::Instant;
 use super::linger::Location;
 use super::marks;
 use crate::api::handle::{ClusterPresence, PendingWrite};
-use crate::api::simulation::{RecordKind, record};
 use crate::format::dot::Owner;
 use crate::protocol::State;
 use crate::replica::presences::PresenceRef;
 use crate::replica::presences::keys::KEY_PREFIX;
+use crate::simulation::{RecordKind, record};
 use crate::types::args::Arg;
 use crate::types::error::{Error, Result};
 

@@ -269,7 +269,7 @@ impl RedisBuilder {
     /// [`Error::Backend`] if Redis is unreachable, the password is wrong, a live process has the
     /// same name, or the address is invalid.
     pub async fn connect(self) -> Result<RedisPresence, Error> {
-        if let Some(simulator) = headcount_presence::api::simulation::current() {
+        if let Some(simulator) = headcount_presence::simulation::current() {
             let message = "a simulation cannot connect to Redis, because no fault would reach it. Start \
                            the node with `AnyNode::from_env`, or leave `backend` unset in the test";
             simulator.refuse(message);
