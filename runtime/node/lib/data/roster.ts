@@ -202,7 +202,8 @@ export class Roster<Meta = unknown> {
       } catch (error) {
         const reason = error instanceof Error ? error.message : "it threw a value that is not an Error";
         warnRarely("failed offline handler", `the handler of onOffline failed, so its event will return: ${reason}`);
-        return native.answerOffline(id, key, number, false);
+        native.answerOffline(id, key, number, false);
+        return;
       }
       native.answerOffline(id, key, number, true);
     };
