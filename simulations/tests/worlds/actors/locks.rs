@@ -168,9 +168,12 @@ fn nodes_that_lock_in_a_loop_get_equal_turns() {
             }
             turns
         };
-        let mut turns = NODES
-            .map(|node| spawn(world, node, count_turns))
-            .map(|task| wait_for_task(world, task));
+        // Until the others' tickets have arrived, the home node would have the lock to itself.
+        let held = hold(world, "n0");
+        let tasks = NODES.map(|node| spawn(world, node, count_turns));
+        world.run_for(secs(1) / 2);
+        drop(held);
+        let mut turns = tasks.map(|task| wait_for_task(world, task));
         turns.sort_unstable();
         assert!(turns[0] >= 30 && turns[2] - turns[0] <= 2, "{turns:?}");
     });
