@@ -21,6 +21,7 @@ on_each_backend!(
     a_dropped_session_keeps_its_seat_and_its_latest_metadata_until_its_player_returns,
     a_lingering_session_ends_with_its_time_and_leaves_nothing,
     end_also_ends_the_player_s_lingering_sessions,
+    a_player_s_logins_drops_and_ends_take_effect_in_their_order,
     durations_beyond_their_limits_are_refused,
     an_event_returns_until_it_is_acknowledged,
     an_acknowledgement_spares_a_later_visit,
@@ -101,6 +102,25 @@ async fn end_also_ends_the_player_s_lingering_sessions(a: AnyNode, b: AnyNode) {
     assert_eq!(metas(&table, "ann").await, [3]);
     other.end().await.unwrap();
     assert_eq!(b.presence().exists(LINGER_KEYS).await, Ok(0));
+}
+
+async fn a_player_s_logins_drops_and_ends_take_effect_in_their_order(a: AnyNode, _: AnyNode) {
+    let table = a.roster::<u32>("table").linger(LONG);
+    let visits = (0..300).map(|player| {
+        let (table, player) = (table.clone(), player.to_string());
+        tokio::spawn(async move {
+            let first = table.track(&player, &1).await.unwrap();
+            let second = table.track(&player, &2).await.unwrap();
+            drop(first);
+            assert_eq!(metas(&table, &player).await, [1, 2]);
+            let third = table.track(&player, &3).await.unwrap();
+            assert_eq!(metas(&table, &player).await, [2, 3]);
+            drop(second);
+            third.end().await.unwrap();
+            assert_eq!(metas(&table, &player).await, [0; 0]);
+        })
+    });
+    try_join_all(visits).await.unwrap();
 }
 
 async fn durations_beyond_their_limits_are_refused(a: AnyNode, _: AnyNode) {

@@ -320,8 +320,18 @@ impl Backend {
 
     /// Runs an idempotent script until Redis has answered it. Later calls wait for that.
     pub(super) fn write_in_background(self: &Arc<Self>, call: ScriptCall) {
+        self.write_in_background_after(std::future::ready(()), call);
+    }
+
+    /// The same, once `turn` has completed. Its output is kept until the answer.
+    pub(super) fn write_in_background_after(
+        self: &Arc<Self>,
+        turn: impl Future<Output: Send> + Send + 'static,
+        call: ScriptCall,
+    ) {
         let (backend, pending) = (Arc::clone(self), self.background_writes.begin());
         self.runtime.spawn(async move {
+            let _turn = turn.await;
             let is_unanswered =
                 |result: Result<Value, RedisFault>| result.is_err_and(|it| it.is_unanswered());
             while is_unanswered(backend.write_in(&backend.meta_writes, &call).await)

@@ -15,9 +15,13 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::backend::Backend;
+use crate::background_writes::{Turn, Turns};
 use crate::connections::reply;
 use crate::scripts::ScriptCall;
 use crate::tracking::MetaWriter;
+
+/// The length of the reference that precedes the player in a session's field.
+const REFERENCE_DIGITS: usize = 32;
 
 /// How many sessions one script removes.
 const SESSIONS_PER_SCRIPT: usize = 500;
@@ -32,6 +36,8 @@ const CONCURRENT_SESSIONS: usize = 1_000;
 pub(crate) struct Lingering {
     /// The sessions that will linger, or are about to, by their handle.
     sessions: Mutex<BTreeMap<u64, (Weak<MetaWriter>, Duration)>>,
+    /// A login or an `end` removes the player's sessions that were dropped before it, and no others.
+    turns: Turns,
     has_changed: Arc<Notify>,
     expiry: OnceLock<AbortOnDropHandle<()>>,
 }
@@ -53,7 +59,9 @@ impl Backend {
         let all = futures::stream::iter(lingers).for_each_concurrent(
             CONCURRENT_SESSIONS,
             |(writer, linger)| async move {
-                writer.linger_until(Instant::now() + linger).await;
+                writer
+                    .linger_until(writer.take_turn(), Instant::now() + linger)
+                    .await;
             },
         );
         drop(executor::timeout(5 * self.timeouts.command, all).await);
@@ -82,13 +90,17 @@ impl MetaWriter {
             return;
         };
         let (writer, deadline) = (Arc::clone(self), Instant::now() + linger);
+        let turn = self.take_turn();
         self.session.runtime().spawn(async move {
-            writer.linger_until(deadline).await;
+            writer.linger_until(turn, deadline).await;
             writer.unregister();
         });
     }
 
-    async fn linger_until(&self, deadline: Instant) {
+    async fn linger_until(&self, turn: impl Future<Output = Turn>, deadline: Instant) {
+        let Ok(_player_s_turn) = executor::timeout_at(deadline, turn).await else {
+            return;
+        };
         // A later write of the metadata would give the field an owner again.
         let _turn = self.turn.lock().await;
         let backend = self.session.backend();
@@ -108,7 +120,13 @@ impl MetaWriter {
     fn end_lingering_of_player(&self) {
         self.session
             .backend()
-            .write_in_background(self.script("end"));
+            .write_in_background_after(self.take_turn(), self.script("end"));
+    }
+
+    fn take_turn(&self) -> impl Future<Output = Turn> + use<> {
+        let player = self.field.get(REFERENCE_DIGITS..).unwrap_or_default();
+        let turns = &self.session.backend().lingering.turns;
+        turns.take([&self.hash_key[..], player].concat())
     }
 
     fn script(&self, action: &str) -> ScriptCall {
