@@ -264,7 +264,8 @@ pub fn all_rooms(rooms: u32) -> Result<Vec<String>, CodedError> {
 pub fn room_size(rooms: u32, room: String) -> Result<f64, CodedError> {
     with_rooms(rooms, |rooms, _| {
         // This reads the local replica, so it completes immediately.
-        let size = rooms.size(room).now_or_never().unwrap_or(Ok(0));
+        let size = (rooms.check_room(&room))
+            .and_then(|()| rooms.size(&room).now_or_never().unwrap_or(Ok(0)));
         Ok(size.map_err(|error| command_error(&error))? as f64)
     })
 }

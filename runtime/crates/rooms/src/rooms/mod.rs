@@ -218,6 +218,15 @@ impl Rooms {
         self.namespace.admit(sockets, moved, Some(WallMs(stamp_ms)))
     }
 
+    /// Checks that a room's name is short enough for a socket to join it.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`].
+    #[doc(hidden)] // for the npm package, whose sockets can join any room on their own server
+    pub fn check_room(&self, room: &str) -> Result<(), Error> {
+        self.namespace.directory.check_rooms(&[room.to_owned()])
+    }
+
     /// Selects all sockets in the namespace.
     pub fn all(&self) -> Selection {
         Selection::new(self.clone())
