@@ -320,27 +320,26 @@ impl Backend {
 
     /// Runs an idempotent script until Redis has answered it. Later calls wait for that.
     pub(super) fn write_in_background(self: &Arc<Self>, call: ScriptCall) {
-        self.write_in_background_after(std::future::ready(()), call);
-    }
-
-    /// The same, once `turn` has completed. Its output is kept until the answer.
-    pub(super) fn write_in_background_after(
-        self: &Arc<Self>,
-        turn: impl Future<Output: Send> + Send + 'static,
-        call: ScriptCall,
-    ) {
         let (backend, pending) = (Arc::clone(self), self.background_writes.begin());
         self.runtime.spawn(async move {
-            let _turn = turn.await;
-            let is_unanswered =
-                |result: Result<Value, RedisFault>| result.is_err_and(|it| it.is_unanswered());
-            while is_unanswered(backend.write_in(&backend.meta_writes, &call).await)
-                && backend.check_open().is_ok()
-            {
-                tokio::task::yield_now().await;
-            }
+            drop(backend.write_until_answered(&call).await);
             drop(pending);
         });
+    }
+
+    /// Repeats an idempotent script until Redis has answered it, or this node has stopped.
+    pub(super) async fn write_until_answered(
+        self: &Arc<Self>,
+        call: &ScriptCall,
+    ) -> Result<Value, RedisFault> {
+        loop {
+            match self.write_in(&self.meta_writes, call).await {
+                Err(fault) if fault.is_unanswered() && self.check_open().is_ok() => {
+                    tokio::task::yield_now().await;
+                }
+                result => return result,
+            }
+        }
     }
 
     pub(super) async fn write_in(

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use headcount_cluster::platform::executor;
 use parking_lot::Mutex;
+use redis::Value;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -18,6 +19,7 @@ use crate::backend::Backend;
 use crate::background_writes::{Turn, Turns};
 use crate::connections::reply;
 use crate::scripts::ScriptCall;
+use crate::topics::invalidate_copies;
 use crate::tracking::MetaWriter;
 
 /// The length of the reference that precedes the player in a session's field.
@@ -112,15 +114,30 @@ impl MetaWriter {
             match backend.write_in(&backend.meta_writes, &call).await {
                 Err(fault) if fault.is_unanswered() && backend.check_open().is_ok() => {}
                 Err(_) => return,
-                Ok(_) => return backend.expire_lingering(),
+                Ok(_) => {
+                    invalidate_copies(backend, &self.hash_key, &self.field);
+                    return backend.expire_lingering();
+                }
             }
         }
     }
 
+    /// Later calls wait until the sessions are gone, also from this node's copies of the topic.
     fn end_lingering_of_player(&self) {
-        self.session
-            .backend()
-            .write_in_background_after(self.take_turn(), self.script("end"));
+        let (backend, hash_key) = (Arc::clone(self.session.backend()), self.hash_key.clone());
+        let (turn, call) = (self.take_turn(), self.script("end"));
+        let pending = backend.background_writes.begin();
+        self.session.runtime().spawn(async move {
+            let _turn = turn.await;
+            if let Ok(Value::Array(removed)) = backend.write_until_answered(&call).await {
+                for field in removed {
+                    if let Value::BulkString(field) = field {
+                        invalidate_copies(&backend, &hash_key, &field.into());
+                    }
+                }
+            }
+            drop(pending);
+        });
     }
 
     fn take_turn(&self) -> impl Future<Output = Turn> + use<> {

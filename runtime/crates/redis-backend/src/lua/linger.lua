@@ -1,6 +1,6 @@
 -- Lingering sessions: fields of a presence topic that have no owner, but a deadline. ARGV[2] is the action:
 -- - 'begin' with a field, its value and milliseconds: the session lingers, if it still has its owner.
--- - 'end' with a field: the other lingering sessions of that field's player are removed.
+-- - 'end' with a field: the other lingering sessions of that field's player are removed. Returns their fields.
 -- - 'expire' with a budget: those whose time has ended are removed. Returns the milliseconds until the next one's does,
 --   or -1 if none is left.
 local REFERENCE_DIGITS = 32
@@ -27,10 +27,14 @@ end
 
 local key, field = KEYS[2], ARGV[3]
 if ARGV[2] == 'end' then
+  local removed = {}
   for _, other in ipairs(call('SMEMBERS', fields_of_player(key, field))) do
-    if other ~= field then remove(key, other) end
+    if other ~= field then
+      remove(key, other)
+      removed[#removed + 1] = other
+    end
   end
-  return 0
+  return removed
 end
 
 local record, value = read_record(key, 'h' .. field), value_of(key, 'h' .. field)
