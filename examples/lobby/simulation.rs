@@ -90,7 +90,7 @@ async fn browser(client: Client) -> ServerResult {
         drop(timeout(Duration::from_secs(4), visit(&client, is_duel, |_| ())).await);
         sleep(Duration::from_millis(200)).await;
     }
-    // Whoever returns first must not change the pages of the others.
+    // The first player to return must not change the pages of the others.
     let settled_at = Instant::now() + SETTLE_TIME;
     let show = |page: &Page| {
         if Instant::now() < settled_at {

@@ -1,6 +1,6 @@
 //! Offline marks: a shared entry for each player whose absence has not been handled yet.
 //!
-//! A mark is written just before its session, so whoever has the session has the mark, and a crash
+//! A mark is written just before its session, so a node with the session has the mark, and a crash
 //! need write nothing. A player has one mark, and each write gives it a new value. A removal takes only
 //! the value that it has observed, so it spares the mark of a concurrent login.
 
@@ -96,7 +96,7 @@ impl ClusterPresence {
         })
     }
 
-    /// Whether a player whom this node does not list is probably offline.
+    /// Whether a player that this node does not list is probably offline.
     pub fn can_judge_absence(&self) -> bool {
         self.read(|state, _| state.ready().is_some() && !state.peers.is_outnumbered())
     }

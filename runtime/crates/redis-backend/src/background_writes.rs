@@ -4,8 +4,9 @@
 //! call is sent only when all earlier pending writes are finished. Sending it behind them would save
 //! a round trip, but they are batched and retried, and messages may use another connection.
 //!
-//! Background writes do not wait for each other, so a burst of them shares its round trips. Tasks on
-//! the node's runtime execute them, so no caller can block another.
+//! Background writes do not wait for each other, so a burst of them shares its round trips, unless
+//! they take [`Turns`] on one subject. Tasks on the node's runtime execute them, so no caller can
+//! block another.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

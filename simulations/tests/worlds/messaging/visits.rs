@@ -32,7 +32,7 @@ const FAILOVER: Duration = Duration::from_secs(14);
 /// What the servers have seen.
 #[derive(Default)]
 struct Seen {
-    /// The players whom each server's watcher lists.
+    /// The players that each server's watcher lists.
     lists: BTreeMap<String, BTreeSet<String>>,
     gone: Vec<(Duration, String)>,
     events: Vec<(Duration, String)>,
