@@ -184,6 +184,7 @@ fn sources() -> String {
         "presence-actor",
         "runtime",
         "runtime/crates/game",
+        "runtime/crates/locks",
         "runtime/crates/rooms",
         "runtime/crates/redis-backend",
         "runtime/crates/redis-port",

@@ -97,7 +97,9 @@ pub use config::Config;
 #[doc(inline)]
 pub use headcount_cluster::VERSION;
 #[doc(inline)]
-pub use headcount_game::{Lock, actors};
+pub use headcount_game::actors;
+#[doc(inline)]
+pub use headcount_locks::Lock;
 pub use node::Node;
 pub use presence::{Error, Presence, Watching};
 pub use roster::Roster;

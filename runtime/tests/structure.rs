@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 /// Each crate's layers, from the lowest to the highest. A layer is a file or folder below `src/`,
 /// or several that are joined by `+`. A file belongs to the innermost one that is listed.
-const LAYERS: [(&str, &str); 6] = [
+const LAYERS: [(&str, &str); 7] = [
     (
         "cluster",
         "primitives keyring config link event error counters core network encryption gossip net \
@@ -23,9 +23,10 @@ const LAYERS: [(&str, &str); 6] = [
          api actor",
     ),
     (ROOMS, "application rooms socketio"),
+    (LOCKS, "store topology lease wait_queue lock"),
     (
         GAME,
-        "store copies lease key_listener players wait_queue lock leaderboard actors+matchmaking",
+        "copies services key_listener players leaderboard actors+matchmaking",
     ),
     (
         "runtime",
@@ -36,6 +37,7 @@ const LAYERS: [(&str, &str); 6] = [
 ];
 
 const GAME: &str = "runtime/crates/game";
+const LOCKS: &str = "runtime/crates/locks";
 const REDIS_BACKEND: &str = "runtime/crates/redis-backend";
 const REDIS_PORT: &str = "runtime/crates/redis-port";
 const ROOMS: &str = "runtime/crates/rooms";
@@ -304,17 +306,23 @@ fn the_redis_protocol_server_sees_the_store_through_one_file() {
 }
 
 #[test]
-fn game_features_see_the_core_through_their_store() {
-    let src = src(GAME);
+fn rosters_and_locks_do_not_use_the_game_crate() {
+    let folders = [src("runtime").join("roster"), src(LOCKS)];
+    for (file, code) in folders.iter().flat_map(|it| sources(it)) {
+        assert!(!code.contains("headcount_game"), "{}", file.display());
+    }
+}
+
+#[test]
+fn locks_and_game_features_see_the_core_through_their_store() {
     let exceptions = [
         // A backup is made from the replica of a stopped node.
         ("actors/backups/archive.rs", "presence::protocol::"),
         // These pass a handle from the node to the store, and from the store to the application.
-        ("lease/mod.rs", "ClusterPresence"),
+        ("services/mod.rs", "ClusterPresence"),
         ("actors/context.rs", "ClusterPresence"),
     ];
-    for (file, code) in sources(&src) {
-        let file = file.strip_prefix(&src).unwrap();
+    for (file, code) in [LOCKS, GAME].iter().flat_map(|it| sources(&src(it))) {
         for text in [
             ".shared()",
             "presence::protocol::",
@@ -323,10 +331,10 @@ fn game_features_see_the_core_through_their_store() {
             "ImmediatePresence",
             "Presence as",
         ] {
-            let is_allowed = file.starts_with("store")
+            let is_allowed = file.starts_with(src(LOCKS).join("store"))
                 || exceptions
                     .iter()
-                    .any(|it| (Path::new(it.0), it.1) == (file, text));
+                    .any(|it| src(GAME).join(it.0) == file && it.1 == text);
             assert!(
                 is_allowed || !code.contains(text),
                 "{} uses {text}: add a method to `Store`",
@@ -339,7 +347,7 @@ fn game_features_see_the_core_through_their_store() {
 /// These panic outside tokio. `headcount_cluster::platform::executor` has replacements.
 #[test]
 fn code_that_users_poll_takes_no_timer_or_task_from_tokio() {
-    let crates = ["presence-actor", GAME, ROOMS, REDIS_BACKEND, RPC];
+    let crates = ["presence-actor", GAME, LOCKS, ROOMS, REDIS_BACKEND, RPC];
     let folders = crates
         .map(src)
         .into_iter()
@@ -365,6 +373,7 @@ fn only_four_modules_outside_the_native_module_allow_unsafe_code() {
         "presence-actor",
         "runtime",
         GAME,
+        LOCKS,
         ROOMS,
         REDIS_BACKEND,
         REDIS_PORT,

@@ -24,11 +24,12 @@ use headcount_cluster::platform::executor::{self, timeout};
 use headcount_cluster::platform::sync_stream::SyncStream;
 use headcount_cluster::primitives::limits::MAX_CLIENTS;
 use headcount_cluster::{Member, MemberDetails, NodeId, Origin, WallMs};
+use headcount_game::Players;
 use headcount_game::actors::durable_rooms::DurableRooms;
 use headcount_game::actors::{Actors, Hosted, Matchmaking};
 use headcount_game::leaderboard::Leaderboard;
-use headcount_game::lease::NodeServices;
-use headcount_game::{Lock, Players};
+use headcount_game::services::NodeServices;
+use headcount_locks::Lock;
 use headcount_presence::api::handle::Shared;
 use headcount_presence::internal::{Condition, Health, Symptom};
 use headcount_presence::protocol::QuorumShortfall;
@@ -509,7 +510,7 @@ impl Node {
     /// # Errors
     /// [`Error::Closed`], [`Error::TooLarge`], [`Error::OutOfMemory`].
     pub async fn lock(&self, name: impl AsRef<str>) -> Result<Lock, Error> {
-        Lock::acquire(&self.services, name.as_ref()).await
+        Lock::acquire(&self.services.leases, name.as_ref()).await
     }
 
     /// Like [`lock`](Self::lock), but returns `None` if another caller holds the lock, is waiting
@@ -519,7 +520,7 @@ impl Node {
     /// The errors of [`set_nx`](headcount_presence::Presence::set_nx). After an error, the caller
     /// does not hold the lock.
     pub async fn try_lock(&self, name: impl AsRef<str>) -> Result<Option<Lock>, Error> {
-        Lock::try_acquire(&self.services, name.as_ref()).await
+        Lock::try_acquire(&self.services.leases, name.as_ref()).await
     }
 
     /// Returns details of every other member that is Up or Down, sorted by name. They are at most

@@ -16,7 +16,7 @@ use crate::node::NodeError;
 use crate::persistence::{
     self, ConsensusFile, CopiesFile, DataFile, DiskStorage, FileStorage, SyncTimes,
 };
-use headcount_game::lease::renewal::LeaseTiming;
+use headcount_locks::lease::LeaseTiming;
 
 /// Validated settings.
 pub(super) struct JoinConfig {

@@ -49,7 +49,7 @@ use crate::persistence::{
     ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
 };
 use crate::roster::{ClusterAdmission, OfflineTasks};
-use headcount_game::lease::{NodeServices, Threads};
+use headcount_game::services::{NodeServices, Threads};
 use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{ClusterTransport, Dispatcher};
 
@@ -299,7 +299,11 @@ async fn run(
     let stopping = CancellationToken::new();
     let node_thread = Spawner::on_this_thread(stopping.clone());
     let offline_tasks = start_roster_tasks(&me, &presence, node_thread.clone());
-    let admission = Arc::new(ClusterAdmission::new(presence, &services, node_thread));
+    let admission = Arc::new(ClusterAdmission::new(
+        presence,
+        &services.leases,
+        node_thread,
+    ));
     let _admitting = stopping.drop_guard();
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {

@@ -8,14 +8,14 @@ use std::sync::{Arc, Weak};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use headcount_locks::store::Store;
 use headcount_presence::internal::{Blob, LOGIN_PREFIX};
 use headcount_presence::{Error, WatchEvent};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::lease::NodeServices;
-use crate::store::Store;
+use crate::services::NodeServices;
 
 /// The queue of the node's watch. After an overflow, all listeners read all their names.
 const WATCH_QUEUE: usize = 65_536;

@@ -1,4 +1,5 @@
-//! Game features, built on presence commands and requests. The crate `headcount` re-exports them.
+//! Game features, built on presence commands, leases and requests. The crate `headcount` re-exports
+//! them.
 
 // Some types are public only for the crate `headcount`.
 #![allow(missing_debug_implementations)]
@@ -8,15 +9,11 @@ pub mod actors;
 pub mod copies;
 mod key_listener;
 pub mod leaderboard;
-#[doc(hidden)] // for the node that starts it
-pub mod lease;
-mod lock;
 #[doc(hidden)] // for the benchmark of grouping
 pub mod matchmaking;
 mod players;
-mod store;
-mod wait_queue;
+#[doc(hidden)] // for the node that starts them
+pub mod services;
 
 pub use self::leaderboard::{Leaderboard, LeaderboardEntry};
-pub use self::lock::Lock;
 pub use self::players::{PlayerSession, Players, StatusChange, StatusChanges};

@@ -18,13 +18,13 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::platform::executor;
 use headcount_cluster::platform::sync_stream::SyncStream;
+use headcount_locks::store::Store;
 use headcount_presence::internal::LOGIN_PREFIX;
 use headcount_presence::{Arg, Error};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::key_listener::Listener;
-use crate::lease::NodeServices;
-use crate::store::Store;
+use crate::services::NodeServices;
 use headcount_presence::DisconnectReason;
 use headcount_presence::Names;
 

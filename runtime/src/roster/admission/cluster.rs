@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use headcount_cluster::platform::executor::{sleep, timeout};
 use headcount_cluster::platform::spawner::Spawner;
-use headcount_game::Lock;
-use headcount_game::lease::NodeServices;
+use headcount_locks::Lock;
+use headcount_locks::lease::Leases;
 use headcount_presence::{ClusterPresence, Error, Result, Tracking as _, TryAgain};
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -32,7 +32,7 @@ const NOT_DECIDED: Error = Error::TryAgain(TryAgain::SeatNotDecided);
 
 pub(crate) struct ClusterAdmission {
     presence: ClusterPresence,
-    services: Arc<NodeServices>,
+    leases: Arc<Leases>,
     node_thread: Spawner,
     queues: Queues,
 }
@@ -40,12 +40,12 @@ pub(crate) struct ClusterAdmission {
 impl ClusterAdmission {
     pub(crate) fn new(
         presence: ClusterPresence,
-        services: &Arc<NodeServices>,
+        leases: &Arc<Leases>,
         node_thread: Spawner,
     ) -> Self {
         Self {
             presence,
-            services: Arc::clone(services),
+            leases: Arc::clone(leases),
             node_thread,
             queues: Queues::default(),
         }
@@ -70,7 +70,7 @@ impl ClusterAdmission {
             let turn = tokio::select! {
                 biased;
                 emptied = self.refuse_until_empty(&queue) => emptied.map(|()| None),
-                lock = Lock::acquire(&self.services, &name) => lock.map(Some),
+                lock = Lock::acquire(&self.leases, &name) => lock.map(Some),
             };
             match turn {
                 Ok(Some(lock)) => self.take_turn(&queue, &lock).await,
@@ -154,7 +154,7 @@ impl ClusterAdmission {
         let sessions = self.presence.presences_of(roster, &*request.key).await?;
         // A lingering session, or one on another node, may have ended,
         // and its seat may have been taken since.
-        let me = &self.services.me;
+        let me = &self.leases.me;
         let has_seat = sessions.iter().any(|it| it.node.as_ref() == Some(me));
         Ok(!has_seat && players + usize::from(sessions.is_empty()) > request.limit)
     }

@@ -16,8 +16,8 @@ use super::instance::cell::TypedCells;
 use super::instance::failed::{self, FailedActor, FailureRecord};
 use super::placement::kind::ActorKind;
 use super::{ActorError, ActorRef, Hosted, Matchmaking, Pool, Rules, Seat};
-use crate::lease::NodeServices;
 use crate::matchmaking::Matchmaker;
+use crate::services::NodeServices;
 
 /// A handle to the actors of one kind on all nodes. Clones are cheap and can be used from any
 /// thread.

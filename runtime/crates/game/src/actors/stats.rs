@@ -8,8 +8,8 @@ use serde::Serialize;
 
 use super::instance::failed;
 use super::placement::kind::unescape;
-use crate::lease::NodeServices;
 pub use crate::matchmaking::ServerStats;
+use crate::services::NodeServices;
 
 /// The values of one kind on this node, except that `asleep` and `failed` count the whole cluster.
 #[derive(Debug, Default, Serialize)]

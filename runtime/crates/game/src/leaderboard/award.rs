@@ -23,6 +23,8 @@ use std::time::Duration;
 
 use headcount_cluster::WallMs;
 use headcount_cluster::platform::executor::sleep;
+use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
+use headcount_locks::wait_queue::{HeadProbe, WaitQueue, Wakeups};
 use headcount_presence::internal::Score;
 use headcount_presence::{Error, TryAgain};
 use parking_lot::Mutex;
@@ -33,8 +35,7 @@ use tokio::time::Instant;
 use super::receipts::Receipts;
 use super::record::{MAX_OVERHEAD_BYTES, MatchHash, Record, match_hash, record_key, rounded};
 use super::sweeper::{delete_record, delete_total, note_award, seems_deleted, warn_of_conflict};
-use crate::lease::{NodeServices, RETRY_BACKOFF};
-use crate::wait_queue::{HeadProbe, WaitQueue, Wakeups};
+use crate::services::NodeServices;
 
 /// The most awards in one commit. It bounds the size of a record to about 8 KiB.
 const MAX_BATCH: usize = 1023;

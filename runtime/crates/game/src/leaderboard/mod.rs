@@ -22,7 +22,7 @@ use self::award::Operator;
 pub use self::award::award;
 use self::receipts::Receipts;
 use self::record::{Record, Salt, record_key, rounded};
-use crate::lease::NodeServices;
+use crate::services::NodeServices;
 
 /// A leaderboard: the players in a hash, sorted by score. The highest score is first, unless the
 /// handle is [`lowest_first`](Self::lowest_first). Reads use the local replica.

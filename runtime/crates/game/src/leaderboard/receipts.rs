@@ -10,13 +10,13 @@
 
 use std::collections::BTreeMap;
 
+use headcount_locks::store::Store;
 use headcount_presence::internal::award_record::receipts_key;
 use headcount_presence::types::integer::parse_integer;
 use headcount_presence::{Error, Ttl};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::record::{MatchHash, Record, Salt};
-use crate::store::Store;
 
 const GENERATION_MS: u64 = 60_000;
 

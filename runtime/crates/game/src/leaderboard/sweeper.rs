@@ -15,13 +15,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use headcount_cluster::platform::executor::sleep;
 use headcount_cluster::{NodeId, WallMs};
+use headcount_locks::store::{Store, View};
 use headcount_presence::Error;
 use headcount_presence::internal::award_record::RECEIPTS_PREFIX;
 use parking_lot::Mutex;
 
 use super::record::{RECORD_PREFIX, Record, record_key, split_key};
-use crate::lease::NodeServices;
-use crate::store::{Store, View};
+use crate::services::NodeServices;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::platform::executor::{sleep, timeout};
+use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -18,7 +19,7 @@ use crate::actors::calls::router::ActorRouter;
 use crate::actors::error::check_name;
 use crate::actors::placement::kind::ActorKind;
 use crate::actors::{ActorError, Actors};
-use crate::lease::{NodeServices, RETRY_BACKOFF};
+use crate::services::NodeServices;
 
 /// How long a cancellation waits until this node's status shows it.
 const STATUS_WAIT: Duration = Duration::from_millis(500);

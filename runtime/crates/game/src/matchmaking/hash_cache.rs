@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::sync::mpsc::TryRecvError;
 
 use bytes::Bytes;
+use headcount_locks::store::Store;
 use headcount_presence::{Watch, WatchEvent};
 use serde::de::DeserializeOwned;
-
-use crate::store::Store;
 
 /// After more changes than this between two refreshes, all fields are read.
 const WATCH_QUEUE: usize = 65_536;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::platform::executor::{sleep, timeout};
+use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_presence::Error;
 use tokio::sync::oneshot;
 
@@ -16,7 +17,6 @@ use super::protocol::{Enqueue, MAX_COMPARED_ATTRIBUTES, Reservation, Reserve, ch
 use super::{Criteria, Found, Matchmaking, QueueStats, Ticket};
 use crate::actors::error::check_name;
 use crate::actors::{ActorError, Actors, Hosted, Seat};
-use crate::lease::RETRY_BACKOFF;
 use headcount_presence::Names;
 
 /// A named group of interchangeable matches, and its matchmaking queue. A hosted match ends when

@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use headcount_locks::store::Store;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Ticket;
 use crate::actors::json;
 use crate::actors::placement::kind::{ActorKind, unescape};
-use crate::lease::NodeServices;
-use crate::store::Store;
+use crate::services::NodeServices;
 
 /// A hash with a field `KIND:POOL` for each queue.
 const QUEUES_KEY: &str = "headcount:queues:1";

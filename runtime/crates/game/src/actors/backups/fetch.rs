@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use headcount_cluster::NodeId;
+use headcount_locks::lease::parse_origin;
 use headcount_rpc::Requests;
 
 use super::GET_REQUEST;
@@ -13,7 +14,6 @@ use super::pointer::{Pointer, decode_full};
 use crate::actors::placement::kind::ActorKind;
 use crate::actors::placement::placement_record::PlacementClaim;
 use crate::copies::record::{CopyId, Record};
-use crate::lease::renewal::parse_origin;
 
 pub(super) const GET_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -5,9 +5,8 @@
 //! on a ring of hashed names, so each node stores the copies of equally many hosts.
 
 use headcount_cluster::{NodeId, Origin};
+use headcount_locks::topology::Zone;
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::lease::topology::Zone;
 
 /// In a cluster of this many nodes or fewer, all nodes get every snapshot.
 pub(super) const MAX_NODES_WITHOUT_COPIES: usize = 3;

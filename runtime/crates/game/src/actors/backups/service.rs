@@ -12,7 +12,7 @@ use super::pointer::Pointer;
 use super::{GET_REQUEST, PUT_REQUEST};
 use crate::copies::record::{CopyId, Record};
 use crate::copies::store::reply;
-use crate::lease::NodeServices;
+use crate::services::NodeServices;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::router::ActorRouter;
 use crate::actors::instance::cell::ActorCell;
-use crate::lease::NodeServices;
+use crate::services::NodeServices;
 
 /// Followed by `KIND:ID`, the set of the actors for which that one waits, in the same form.
 const PREFIX: &str = "headcount:waits:1:";

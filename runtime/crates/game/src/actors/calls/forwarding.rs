@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor::sleep;
+use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_rpc::{RequestError, Requests};
 use parking_lot::{Mutex, ReentrantMutex};
 use tokio::time::Instant;
@@ -25,7 +26,6 @@ use crate::actors::ActorError;
 use crate::actors::instance::cell::{ActorCells, MAX_MAILBOX_BYTES, Rejection};
 use crate::actors::placement::host_status::Hosts;
 use crate::actors::placement::kind::ActorKind;
-use crate::lease::RETRY_BACKOFF;
 
 /// How long a message waits for its actor.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(15);

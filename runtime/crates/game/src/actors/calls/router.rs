@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor::{sleep, sleep_until, timeout_at};
+use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_presence::Error;
 use tokio::time::Instant;
 
@@ -21,7 +22,6 @@ use crate::actors::instance::cell::ActorCell;
 use crate::actors::placement::host_status::Hosts;
 use crate::actors::placement::kind::ActorKind;
 use crate::actors::placement::placement_record::PlacementClaim;
-use crate::lease::RETRY_BACKOFF;
 use headcount_rpc::{RequestError, Requests, envelope};
 
 /// The default call timeout. It is longer than a failover with the default settings.

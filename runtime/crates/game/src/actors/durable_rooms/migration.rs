@@ -27,7 +27,7 @@ use crate::actors::placement::cold_start::ColdStart;
 use crate::actors::placement::host_status::Hosts;
 use crate::actors::placement::kind::ActorKind;
 use crate::actors::placement::placement_record::{PlacementClaim, RELEASED_TERM};
-use crate::lease::NodeServices;
+use crate::services::NodeServices;
 
 const CLAIM_PREFIX: &str = "headcount:colyseus:durable:1:claim:";
 

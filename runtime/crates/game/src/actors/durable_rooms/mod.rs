@@ -33,7 +33,7 @@ use super::instance::failed::FailureRecord;
 use super::placement::cold_start::ColdStart;
 use super::placement::host_status::HostStatus;
 use super::placement::kind::ActorKind;
-use crate::lease::NodeServices;
+use crate::services::NodeServices;
 
 /// How long a host waits before it tries again to restore a room. The cause may be temporary, such
 /// as a database that `onCreate` could not reach.

@@ -13,6 +13,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use headcount_cluster::platform::executor::sleep;
+use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
@@ -27,7 +28,6 @@ use crate::actors::seats::seat_assignment::Seating;
 use crate::actors::snapshots::snapshot::Header;
 use crate::actors::snapshots::versions;
 use crate::actors::{ActorError, Calls, Here, Hosted};
-use crate::lease::RETRY_BACKOFF;
 
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
 

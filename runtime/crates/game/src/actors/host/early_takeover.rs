@@ -6,8 +6,9 @@
 //! it learns of that or loses its lease, so a kind must opt in. A host announces that for its term,
 //! which one of an older release never does.
 
+use headcount_locks::lease::parse_origin;
+
 use super::ActorHost;
-use crate::lease::renewal::parse_origin;
 
 impl ActorHost {
     /// Whether this host takes actors over early, and lets others take its own.

@@ -35,6 +35,8 @@ use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::WallMs;
 use headcount_cluster::platform::executor::sleep;
+use headcount_locks::lease::{LEASE_PREFIX, LeaseTerm};
+use headcount_locks::store::Store;
 use headcount_presence::{Error, Watch, WatchEvent};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -56,8 +58,6 @@ use super::instance::cell::{ActorCells, DesiredState};
 use super::placement::cold_start::ColdStart;
 use super::placement::host_status::{HostStatus, Hosts};
 use super::placement::kind::ActorKind;
-use crate::lease::renewal::{LEASE_PREFIX, LeaseTerm};
-use crate::store::Store;
 use headcount_rpc::{ServeError, Serving};
 
 /// The maximum number of claims that a host changes concurrently.

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, WallMs};
+use headcount_locks::lease::LeaseTerm;
 use headcount_presence::Error;
 use tokio::time::Instant;
 
@@ -34,7 +35,6 @@ use crate::actors::placement::placement_record::{PlacementClaim, RELEASED_TERM};
 use crate::actors::seats::seat_assignment::Seating;
 use crate::actors::snapshots::discarded;
 use crate::actors::snapshots::snapshot::Header;
-use crate::lease::renewal::LeaseTerm;
 
 /// How long other hosts wait for an actor's preferred host to take it over. Hosts without room
 /// wait twice as long.

@@ -174,7 +174,7 @@ fn plan(own: HostStatus, hosts: &Hosts) -> Option<(&NodeId, usize)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lease::topology::{Topology, Zone};
+    use headcount_locks::topology::{Topology, Zone};
 
     fn host(actors: usize, capacity: Option<usize>) -> HostStatus {
         HostStatus {

@@ -11,7 +11,7 @@ use crate::actors::Hosted;
 use crate::actors::instance::cell::{ActorCells, TypedCells};
 use crate::actors::instance::task::ActorTask;
 use crate::actors::placement::kind::ActorKind;
-use crate::lease::watchdog::ActorThread;
+use crate::services::watchdog::ActorThread;
 
 pub(crate) struct Runner {
     pub(crate) start: Box<dyn Fn(ActorTask) + Send>,

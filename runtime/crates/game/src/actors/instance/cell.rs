@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
+use headcount_locks::lease::LeaseTerm;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -25,8 +26,7 @@ use crate::actors::placement::placement_record::PlacementClaim;
 use crate::actors::snapshots::allowance::Allowance;
 use crate::actors::snapshots::confirmation::Fences;
 use crate::actors::{Calls, Hosted};
-use crate::lease::renewal::LeaseTerm;
-use crate::lease::watchdog::{ActorName, ActorThread};
+use crate::services::watchdog::{ActorName, ActorThread};
 
 /// The limit on the total size of the messages in a mailbox. An empty mailbox accepts any message.
 pub(in crate::actors) const MAX_MAILBOX_BYTES: usize = 16 << 20;

@@ -16,7 +16,7 @@ use crate::actors::backups::fetch::Fetched;
 use crate::actors::placement::kind::ActorKind;
 use crate::actors::placement::placement_record::{PlacementClaim, RELEASED_TERM};
 use crate::actors::snapshots::snapshot::keep_alarm;
-use crate::lease::NodeServices;
+use crate::services::NodeServices;
 
 /// A hash with a field `KIND:ID` for each failed actor.
 const FAILED_KEY: &str = "headcount:failed:1";

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin};
+use headcount_locks::lease::parse_origin;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::lease::NodeServices;
-use crate::lease::renewal::parse_origin;
+use crate::services::NodeServices;
 
 /// How long a new host waits for the data files of absent nodes.
 const COLD_START_TIMEOUT: Duration = Duration::from_mins(1);

@@ -27,8 +27,8 @@ use super::kind::ActorKind;
 use super::placement_record::PlacementClaim;
 use crate::actors::json;
 use crate::actors::snapshots::snapshot::has_history;
-use crate::lease::NodeServices;
-use crate::lease::side::SideMembership;
+use crate::services::NodeServices;
+use crate::services::side::SideMembership;
 
 /// Its value is the key of a claim, and its reply a [`Vote`].
 const VOTE_REQUEST: &str = "headcount:claims:vote";

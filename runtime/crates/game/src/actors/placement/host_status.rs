@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use headcount_cluster::NodeId;
 use headcount_cluster::primitives::rendezvous;
+use headcount_locks::store::Store;
+use headcount_locks::topology::Topology;
 use serde::{Deserialize, Serialize};
 
 use super::kind::{ActorKind, unescape};
 use super::placement_record::PlacementClaim;
 use crate::actors::snapshots::snapshot::Header;
-use crate::lease::NodeServices;
-use crate::lease::topology::Topology;
-use crate::store::Store;
+use crate::services::NodeServices;
 
 /// A hash with a field `KIND:NODE` for each host of each kind.
 const HOSTS_KEY: &str = "headcount:hosts:1";

@@ -8,11 +8,11 @@ use std::task::{Context, Poll};
 
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::platform::executor;
+use headcount_locks::store::Store;
 
 use crate::actors::calls::wire::{ActorCall, SeatCall};
 use crate::actors::error::check_name;
 use crate::actors::{ActorError, ActorRef, Hosted, Update, Updates};
-use crate::store::Store;
 
 /// A player's seat in a match. Dropping it leaves the match. It dereferences to the match's
 /// [`ActorRef`].

@@ -11,7 +11,7 @@ use headcount_presence::{Error, Ttl};
 use super::snapshot::has_history;
 use crate::actors::placement::kind::{ActorKind, unescape};
 use crate::actors::placement::placement_record::PlacementClaim;
-use crate::lease::NodeServices;
+use crate::services::NodeServices;
 
 /// Followed by `KIND:BIRTH:EPOCH:NODE`, a hash with the fields `id`, `node` and `snapshot`.
 const PREFIX: &str = "headcount:discarded:1:";

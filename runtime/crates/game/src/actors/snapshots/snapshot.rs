@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use headcount_cluster::platform::executor::sleep;
+use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_presence::Error;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,6 @@ use crate::actors::backups::outgoing::Reach;
 use crate::actors::seats::seat_assignment::Seating;
 use crate::actors::{ActorError, Here, Hosted, json};
 use crate::leaderboard::award::award;
-use crate::lease::RETRY_BACKOFF;
 
 /// The minimum interval between snapshots. Seat changes, alarms, awards and awaited saves bypass it.
 pub(in crate::actors) const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);

@@ -18,6 +18,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::platform::executor::{self, timeout};
 use headcount_cluster::platform::sync_stream::SyncStream;
+use headcount_locks::store::Store;
 use headcount_presence::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -32,7 +33,6 @@ use crate::matchmaking::Found;
 use crate::matchmaking::protocol::check_size;
 use crate::matchmaking::servers::{MATCH_TTL, MatchRecord};
 use crate::matchmaking::stats::milliseconds;
-use crate::store::Store;
 
 const KEY_PREFIX: &str = "headcount:status:1:";
 

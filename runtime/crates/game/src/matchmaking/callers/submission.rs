@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::platform::executor::sleep;
+use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
+use headcount_locks::store::Store;
 use headcount_presence::Error;
 use tokio::time::Instant;
 
@@ -13,10 +15,8 @@ use super::client::MatchmakerRef;
 use super::status::{self, TicketEntry};
 use super::{cancellation, exclusive};
 use crate::actors::ActorError;
-use crate::lease::RETRY_BACKOFF;
 use crate::matchmaking::Found;
 use crate::matchmaking::protocol::{Enqueue, Offer};
-use crate::store::Store;
 
 pub(in crate::matchmaking) struct Submission {
     matchmaker: MatchmakerRef,

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::NodeId;
+use headcount_locks::store::Store;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -21,7 +22,6 @@ use super::formation::MatchPlan;
 use crate::actors::json;
 use crate::actors::placement::kind::ActorKind;
 use crate::matchmaking::hash_cache::HashCache;
-use crate::store::Store;
 
 /// How long a rival's bids may take to arrive after its pass.
 const REPLICATION_MARGIN: Duration = Duration::from_millis(100);

@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use headcount_cluster::platform::executor::{sleep, timeout_at};
+use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_presence::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -23,7 +24,6 @@ use super::{Matchmaker, seating};
 use crate::actors::calls::router::ActorRouter;
 use crate::actors::seats::seat_assignment::Seating;
 use crate::actors::{ActorError, Here};
-use crate::lease::RETRY_BACKOFF;
 use crate::matchmaking::protocol::{OFFER_TTL, Offer};
 use crate::matchmaking::servers::Proposal;
 use crate::matchmaking::{Criteria, Found, Ticket};

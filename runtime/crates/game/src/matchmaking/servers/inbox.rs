@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use crate::matchmaking::grouping::normalize_numbers;
 use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor::sleep;
+use headcount_locks::store::Store;
 use headcount_presence::Error;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,6 @@ use crate::actors::{ActorError, Matchmaking, Ticket, json};
 use crate::key_listener::Listener;
 use crate::matchmaking::client_json::{JsonLimits, parse_fields};
 use crate::matchmaking::protocol::check_object;
-use crate::store::Store;
 
 const INBOX_PREFIX: &str = "headcount:inbox:1:";
 

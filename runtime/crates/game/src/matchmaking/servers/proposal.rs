@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use headcount_cluster::platform::executor::sleep;
+use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_presence::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -26,7 +27,6 @@ use crate::actors::error::{MAX_NAME_BYTES, check_name, excerpt};
 use crate::actors::placement::kind::{ActorKind, MAX_REASON_BYTES};
 use crate::actors::seats::seat_assignment::MAX_SEATS;
 use crate::actors::{ActorError, json};
-use crate::lease::RETRY_BACKOFF;
 use crate::matchmaking::Ticket;
 use crate::matchmaking::matchmaker::formation::{Failure, MatchPlan};
 use crate::matchmaking::matchmaker::queue::Group;

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::inbox::{ServerOffer, offers_key};
 use crate::actors::placement::kind::{ActorKind, SERVER_POOLS};
-use crate::lease::NodeServices;
+use crate::services::NodeServices;
 
 /// Clients choose the names of kinds. From this number, those without an offer are forgotten.
 const MAX_IDLE_KINDS: usize = 256;

@@ -22,8 +22,7 @@ use headcount_cluster::platform::executor::{sleep, timeout};
 use headcount_presence::Watch;
 use tokio::time::Instant;
 
-use crate::lease::NodeServices;
-use crate::lease::renewal::parse_origin;
+use crate::lease::{Leases, parse_origin};
 use crate::store::Store;
 
 /// How often a waiter checks what it does not watch, such as leases.
@@ -33,8 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// This node's access to a queue. Dropping it removes the node's entry.
-pub(crate) struct WaitQueue {
-    services: Arc<NodeServices>,
+pub struct WaitQueue {
+    leases: Arc<Leases>,
     store: Store,
     key: String,
     field: String,
@@ -42,7 +41,7 @@ pub(crate) struct WaitQueue {
 
 /// A node's entry in a queue.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct QueueEntry {
+pub struct QueueEntry {
     /// The ticket of the node's oldest waiter.
     first: u64,
     /// Breaks ties between tickets that were taken concurrently. Begins with the origin that the node
@@ -51,38 +50,35 @@ pub(crate) struct QueueEntry {
     /// The highest ticket that the node has taken.
     last: u64,
     /// The node's lease term, or empty.
-    pub(crate) term: String,
+    pub term: String,
 }
 
 impl QueueEntry {
-    fn is_of_lagging_node(&self, services: &NodeServices, lagging: &[NodeId]) -> bool {
+    fn is_of_lagging_node(&self, leases: &Leases, lagging: &[NodeId]) -> bool {
         let of_field = || parse_origin(str::from_utf8(&self.field).ok()?);
         let origin = parse_origin(&self.term).or_else(of_field);
-        let topology = services.topology();
+        let topology = leases.topology();
         let mut peers = lagging.iter().filter_map(|node| topology.peers.get(node));
         peers.any(|peer| Some(peer.origin) == origin)
     }
 }
 
 impl WaitQueue {
-    pub(crate) fn new(services: &Arc<NodeServices>, key: String) -> Self {
+    pub fn new(leases: &Arc<Leases>, key: String) -> Self {
         Self {
-            services: Arc::clone(services),
-            store: services.store.owned(),
+            leases: Arc::clone(leases),
+            store: leases.store.owned(),
             key,
-            field: services.token_of(services.store.origin()),
+            field: leases.token_of(leases.store.origin()),
         }
     }
 
     /// Returns the entries of a queue that are not skipped, in no particular order.
-    pub(crate) fn waiting(
-        services: &NodeServices,
-        key: &str,
-    ) -> impl Iterator<Item = QueueEntry> + use<> {
-        let mut entries: Vec<_> = Self::entries(&services.store, key).collect();
+    pub fn waiting(leases: &Leases, key: &str) -> impl Iterator<Item = QueueEntry> + use<> {
+        let mut entries: Vec<_> = Self::entries(&leases.store, key).collect();
         if !entries.is_empty() {
-            let lagging = services.store.lagging_nodes();
-            entries.retain(|entry| !entry.is_of_lagging_node(services, &lagging));
+            let lagging = leases.store.lagging_nodes();
+            entries.retain(|entry| !entry.is_of_lagging_node(leases, &lagging));
         }
         entries.into_iter()
     }
@@ -102,20 +98,20 @@ impl WaitQueue {
     }
 
     /// Returns a ticket that is higher than all visible ones.
-    pub(crate) fn next_ticket(&self) -> u64 {
+    pub fn next_ticket(&self) -> u64 {
         let entries = Self::entries(&self.store, &self.key);
         entries.map(|entry| entry.last).max().unwrap_or(0) + 1
     }
 
     /// Returns the entries of other nodes that go before a ticket.
-    pub(crate) fn ahead_of(&self, ticket: u64) -> impl Iterator<Item = QueueEntry> {
+    pub fn ahead_of(&self, ticket: u64) -> impl Iterator<Item = QueueEntry> {
         let own = self.field.as_bytes();
-        Self::waiting(&self.services, &self.key)
+        Self::waiting(&self.leases, &self.key)
             .filter(move |entry| entry.field != own && (entry.first, &*entry.field) < (ticket, own))
     }
 
     /// Writes this node's entry, if it has changed.
-    pub(crate) fn publish(&self, first: u64, last: u64, term: &str) {
+    pub fn publish(&self, first: u64, last: u64, term: &str) {
         let value = format!("{first} {last} {term}");
         let stored = self.store.hget(&self.key, &self.field);
         if stored.is_ok_and(|stored| stored.is_none_or(|stored| stored != value))
@@ -140,7 +136,7 @@ impl WaitQueue {
     }
 
     /// Removes this node's entry.
-    pub(crate) fn withdraw(&self) {
+    pub fn withdraw(&self) {
         // This fails only if there is no entry.
         drop(self.store.hdel(&self.key, &self.field));
     }
@@ -155,11 +151,11 @@ impl Drop for WaitQueue {
 /// Tests the first node of a queue when it does not take its turn. A paused node is found to lag
 /// only once it owes a confirmation.
 #[derive(Default)]
-pub(crate) struct HeadProbe(Option<(QueueEntry, Instant)>);
+pub struct HeadProbe(Option<(QueueEntry, Instant)>);
 
 impl HeadProbe {
     /// Notes whose turn it is. Writes nothing while the queue advances.
-    pub(crate) fn observe(&mut self, queue: &WaitQueue, head: QueueEntry) {
+    pub fn observe(&mut self, queue: &WaitQueue, head: QueueEntry) {
         let now = Instant::now();
         match &mut self.0 {
             Some((known, due)) if *known == head => {
@@ -174,16 +170,16 @@ impl HeadProbe {
 }
 
 /// Wakes a waiter when one of its keys changes. Beyond `max_watches` it only polls.
-pub(crate) struct Wakeups(SelectAll<Watch>);
+pub struct Wakeups(SelectAll<Watch>);
 
 impl Wakeups {
-    pub(crate) fn new(store: &Store, keys: &[&str]) -> Self {
+    pub fn new(store: &Store, keys: &[&str]) -> Self {
         let watch = |key: &&str| store.watch_with_queue(key.as_bytes(), 64).ok();
         Self(select_all(keys.iter().filter_map(watch)))
     }
 
     /// Waits until a key has changed since the previous call, or for [`POLL_INTERVAL`].
-    pub(crate) async fn wait(&mut self) {
+    pub async fn wait(&mut self) {
         if matches!(timeout(POLL_INTERVAL, self.0.next()).await, Ok(None)) {
             sleep(POLL_INTERVAL).await;
         }

@@ -1,4 +1,4 @@
-//! The interface to the core: everything that game features need from the node's replica.
+//! The interface to the core: what leases, locks and game features need from the node's replica.
 //!
 //! Only this module uses the core's state and its lock, which `runtime/tests/structure.rs` checks.
 //! A method is `async` exactly if it can wait for another node.
@@ -19,18 +19,18 @@ use headcount_presence::{
     Watching as _,
 };
 
-pub(crate) use self::view::{View, Writer};
+pub use self::view::{View, Writer};
 
 /// A handle to the node's data and topics. Clones are cheap.
 ///
 /// Invariant: the inner handle is neither atomic nor acknowledged, so local commands never wait.
 #[derive(Debug, Clone)]
-pub(crate) struct Store(ClusterPresence);
+pub struct Store(ClusterPresence);
 
 /// Defines a synchronous method for each of these presence commands.
 macro_rules! local_commands {
     ($($name:ident($($arg:ident: $type:ty),*) -> $reply:ty;)*) => {$(
-        pub(crate) fn $name(&self, $($arg: $type),*) -> Result<$reply, Error> {
+        pub fn $name(&self, $($arg: $type),*) -> Result<$reply, Error> {
             let reply = self.0.$name($($arg),*).now_or_never();
             reply.expect("a local command without acknowledgement completes immediately")
         }
@@ -40,7 +40,7 @@ macro_rules! local_commands {
 /// Defines a shorthand for each of these getters of [`View`].
 macro_rules! getters {
     ($($name:ident() -> $reply:ty;)*) => {$(
-        pub(crate) fn $name(&self) -> $reply {
+        pub fn $name(&self) -> $reply {
             self.read(|view| view.$name())
         }
     )*};
@@ -48,27 +48,29 @@ macro_rules! getters {
 
 impl Store {
     /// Returns a store on the same node as a handle. Its entries are shared.
-    pub(crate) fn new(presence: &ClusterPresence) -> Self {
+    pub fn new(presence: &ClusterPresence) -> Self {
         Self(ClusterPresence::new(presence.shared()))
     }
 
     /// Returns a store whose entries are removed with this node.
-    pub(crate) fn owned(&self) -> Self {
+    #[must_use]
+    pub fn owned(&self) -> Self {
         Self(self.0.owned())
     }
 
     /// Returns a store whose entries are removed with its last clone.
-    pub(crate) fn session(&self) -> Self {
+    #[must_use]
+    pub fn session(&self) -> Self {
         Self(self.0.session())
     }
 
     /// Returns a new handle for the application.
-    pub(crate) fn application_handle(&self) -> ClusterPresence {
+    pub fn application_handle(&self) -> ClusterPresence {
         ClusterPresence::new(self.0.shared())
     }
 
     /// The cluster's time.
-    pub(crate) fn now(&self) -> WallMs {
+    pub fn now(&self) -> WallMs {
         self.0.shared().now()
     }
 
@@ -111,7 +113,7 @@ impl Store {
     }
 
     /// Like `hset`, for a record that actors and locks need even if memory is full.
-    pub(crate) fn hset_beyond_memory_limit(
+    pub fn hset_beyond_memory_limit(
         &self,
         key: &str,
         field: &str,
@@ -122,45 +124,41 @@ impl Store {
     }
 
     /// Reads under the node's lock. The closure must be short, and must not use a `Store`.
-    pub(crate) fn read<R>(&self, read: impl FnOnce(View<'_>) -> R) -> R {
+    pub fn read<R>(&self, read: impl FnOnce(View<'_>) -> R) -> R {
         let shared = self.0.shared();
         shared.read(|state, now| read(View::new(state, now)))
     }
 
     /// Like [`read`](Self::read), for writes that depend on a read or ignore the memory limit.
-    pub(crate) fn write<R>(&self, write: impl FnOnce(&mut Writer<'_>) -> R) -> R {
+    pub fn write<R>(&self, write: impl FnOnce(&mut Writer<'_>) -> R) -> R {
         self.0
             .write(|state, owner, now| write(&mut Writer::new(state, owner, now)))
     }
 
     /// Watches a key, with room for `queue` changes.
-    pub(crate) fn watch_with_queue(&self, key: &[u8], queue: usize) -> Result<Watch, Error> {
+    pub fn watch_with_queue(&self, key: &[u8], queue: usize) -> Result<Watch, Error> {
         self.0.watch_with_queue(key, queue)
     }
 
     /// Watches all keys with a prefix, with room for `queue` changes.
-    pub(crate) fn watch_prefix_with_queue(
-        &self,
-        prefix: &[u8],
-        queue: usize,
-    ) -> Result<Watch, Error> {
+    pub fn watch_prefix_with_queue(&self, prefix: &[u8], queue: usize) -> Result<Watch, Error> {
         self.0.watch_prefix_with_queue(prefix, queue)
     }
 
-    pub(crate) fn watch_logins(&self) -> Result<LoginChanges, Error> {
+    pub fn watch_logins(&self) -> Result<LoginChanges, Error> {
         LoginChanges::open(&self.0)
     }
 
     /// Starts to maintain the sorted index of a hash.
-    pub(crate) fn sorted_index(&self, key: &str) -> Result<LiveIndex, Error> {
+    pub fn sorted_index(&self, key: &str) -> Result<LiveIndex, Error> {
         LiveIndex::start(&self.0, key.as_bytes(), Isolation::Committed)
     }
 
-    pub(crate) async fn set_nx(&self, key: impl Arg, value: impl Arg) -> Result<bool, Error> {
+    pub async fn set_nx(&self, key: impl Arg, value: impl Arg) -> Result<bool, Error> {
         self.0.set_nx(key, value).await
     }
 
-    pub(crate) async fn compare_and_set(
+    pub async fn compare_and_set(
         &self,
         key: impl Arg,
         expected: Option<&[u8]>,
@@ -169,7 +167,7 @@ impl Store {
         self.0.compare_and_set(key, expected, new).await
     }
 
-    pub(crate) async fn compare_and_set_ex(
+    pub async fn compare_and_set_ex(
         &self,
         key: impl Arg,
         expected: Option<&[u8]>,
@@ -180,33 +178,33 @@ impl Store {
     }
 
     /// Waits for at most `subscribe_wait` until the prompt peers have this node's writes.
-    pub(crate) async fn wait_for_replication(&self) {
+    pub async fn wait_for_replication(&self) {
         self.0.shared().wait_for_replication().await;
     }
 
     /// The same for a fraction of a second, whatever the settings.
-    pub(crate) async fn wait_briefly_for_replication(&self) {
+    pub async fn wait_briefly_for_replication(&self) {
         self.0.shared().wait_briefly_for_replication().await;
     }
 
     /// Also waits for these nodes if they are overdue.
-    pub(crate) async fn wait_for_replication_to(&self, nodes: &[NodeId]) {
+    pub async fn wait_for_replication_to(&self, nodes: &[NodeId]) {
         self.0.shared().wait_for_replication_to(nodes).await;
     }
 
     /// Also waits for all reachable peers that are overdue.
-    pub(crate) async fn wait_for_full_replication(&self) {
+    pub async fn wait_for_full_replication(&self) {
         self.0.shared().wait_for_full_replication().await;
     }
 
     /// Waits for all reachable peers, and returns whether the writes would survive this node.
-    pub(crate) async fn confirm_replication(&self) -> bool {
+    pub async fn confirm_replication(&self) -> bool {
         self.0.shared().confirm_replication().await
     }
 
     /// Makes the next user of a key see this node's writes. Home nodes since 0.1.3 ensure that
     /// themselves, so it waits only beside an older peer.
-    pub(crate) async fn replicate_for_older_homes(&self) {
+    pub async fn replicate_for_older_homes(&self) {
         if self.has_peer_without_causality() {
             self.wait_for_full_replication().await;
         }
@@ -214,12 +212,12 @@ impl Store {
 
     /// Asks the peers to confirm what this node has written, or home nodes have for it. A peer that
     /// does not becomes overdue.
-    pub(crate) fn request_acks(&self) {
+    pub fn request_acks(&self) {
         self.0.shared().write(|state, _| state.mark_writes());
     }
 
     /// Waits until any node that replaces this one as a home node will have its writes so far.
-    pub(crate) async fn replicate_to_next_home(&self) {
+    pub async fn replicate_to_next_home(&self) {
         /// A change of the view does not always wake the wait.
         const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -231,18 +229,18 @@ impl Store {
     }
 
     /// Publishes a transient message: an event of an actor must not follow those of its successor.
-    pub(crate) fn publish(&self, topic: &str, message: &[u8]) -> Result<usize, Error> {
+    pub fn publish(&self, topic: &str, message: &[u8]) -> Result<usize, Error> {
         self.0.publish_transient(topic.as_bytes(), message)
     }
 
     /// Subscribes to transient messages, and waits only for responsive peers. Also returns the interest version.
-    pub(crate) async fn subscribe(&self, topic: &str) -> Result<(Subscription, u64), Error> {
+    pub async fn subscribe(&self, topic: &str) -> Result<(Subscription, u64), Error> {
         self.0.subscribe_transient(topic.as_bytes()).await
     }
 
     /// Waits for at most `subscribe_wait` until a node has confirmed an interest version. Returns
     /// all peers that have not.
-    pub(crate) async fn wait_for_interest(&self, version: u64, node: &NodeId) -> Vec<NodeId> {
+    pub async fn wait_for_interest(&self, version: u64, node: &NodeId) -> Vec<NodeId> {
         let shared = self.0.shared();
         let wait = self.read(|view| view.limits().subscribe_wait);
         shared

@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use headcount_cluster::{NodeId, WallMs};
+use headcount_locks::store::Store;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-
-use crate::store::Store;
 
 /// How long a node that has become ready may need to see all running nodes.
 const JOIN_TIME: Duration = Duration::from_secs(2);

@@ -20,12 +20,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use headcount_cluster::platform::executor::{sleep, timeout};
+use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_presence::{Error, TryAgain, Watch, WatchEvent};
 
 use self::grant::Caller;
 use self::waiters::Waiters;
-use crate::lease::renewal::LeaseTerm;
-use crate::lease::{NodeServices, RETRY_BACKOFF};
+use crate::lease::{LeaseTerm, Leases};
 use crate::wait_queue::WaitQueue;
 
 /// How long an attempt with an unknown outcome may still turn out to have acquired the lock.
@@ -74,7 +74,7 @@ const MAX_QUEUED_CHANGES: usize = 65_536;
 /// ```
 #[must_use = "the lock is released when this is dropped"]
 pub struct Lock {
-    services: Arc<NodeServices>,
+    leases: Arc<Leases>,
     term: Arc<LeaseTerm>,
     key: String,
     value: String,
@@ -84,50 +84,46 @@ pub struct Lock {
 
 impl Lock {
     #[doc(hidden)]
-    pub async fn acquire(services: &Arc<NodeServices>, name: &str) -> Result<Self, Error> {
+    pub async fn acquire(leases: &Arc<Leases>, name: &str) -> Result<Self, Error> {
         let mut caller = Caller::new();
-        if services.term().is_some()
-            && let Some(outcome) = final_outcome(Self::try_for(&mut caller, services, name).await)
+        if leases.term().is_some()
+            && let Some(outcome) = final_outcome(Self::try_for(&mut caller, leases, name).await)
         {
             return outcome;
         }
-        let waiters = services.shared_instance(name, || Waiters::new(services, name));
+        let waiters = leases.shared_instance(name, || Waiters::new(leases, name));
         waiters.wait(caller).await
     }
 
     #[doc(hidden)]
-    pub async fn try_acquire(
-        services: &Arc<NodeServices>,
-        name: &str,
-    ) -> Result<Option<Self>, Error> {
-        Self::try_for(&mut Caller::new(), services, name).await
+    pub async fn try_acquire(leases: &Arc<Leases>, name: &str) -> Result<Option<Self>, Error> {
+        Self::try_for(&mut Caller::new(), leases, name).await
     }
 
     /// Acquires the lock if it has neither a holder nor a waiter. Repeats that if the caller misses
     /// the grant.
     async fn try_for(
         caller: &mut Caller,
-        services: &Arc<NodeServices>,
+        leases: &Arc<Leases>,
         name: &str,
     ) -> Result<Option<Self>, Error> {
         loop {
-            let home_wait = services.dispatcher.limits().home_wait;
-            let term = timeout(home_wait, wait_for_term(services)).await;
+            let term = timeout(leases.home_wait, wait_for_term(leases)).await;
             let term = term.unwrap_or(Err(Error::TryAgain(TryAgain::NoAnswer)))?;
-            if !seems_free(services, name) {
+            if !seems_free(leases, name) {
                 return Ok(None);
             }
-            if WaitQueue::waiting(services, &queue_key(name))
-                .any(|entry| services.is_lease_visible(&entry.term))
+            if WaitQueue::waiting(leases, &queue_key(name))
+                .any(|entry| leases.is_lease_visible(&entry.term))
             {
                 // The waiter may be paused, which shows only once it owes a confirmation.
-                services.store.request_acks();
+                leases.store.request_acks();
                 return Ok(None);
             }
             let (mut sender, receiver) = caller.channel();
-            let owner = Arc::clone(services);
+            let owner = Arc::clone(leases);
             let name = name.to_owned();
-            services.threads.node.spawn(async move || {
+            leases.node_thread.spawn(async move || {
                 let outcome = tokio::select! {
                     biased;
                     () = sender.cancelled() => return,
@@ -147,34 +143,34 @@ impl Lock {
 
     /// Acquires the lock if it has no holder, regardless of waiters.
     async fn take_if_free(
-        services: &Arc<NodeServices>,
+        leases: &Arc<Leases>,
         term: Arc<LeaseTerm>,
         name: &str,
     ) -> Result<Option<Self>, Error> {
         let key = lock_key(name);
-        let old = services.store.get(&key)?;
+        let old = leases.store.get(&key)?;
         if let Some(old) = &old
-            && !services.has_term_ended(term_of(old)).await?
+            && !leases.has_term_ended(term_of(old)).await?
         {
             return Ok(None);
         }
         let value = format!(
             "{} {} {}",
             term.name,
-            services.unique_token(),
-            services.me.as_str()
+            leases.unique_token(),
+            leases.me.as_str()
         );
-        watch_for_orphans(services);
-        services.locks.lock().values.insert(value.clone());
+        watch_for_orphans(leases);
+        leases.locks.lock().values.insert(value.clone());
         // Create the guard first, so that it releases the lock if the caller cancels this future.
         let mut lock = Self {
-            services: Arc::clone(services),
+            leases: Arc::clone(leases),
             term,
             key,
             value,
             is_outcome_known: false,
         };
-        let is_acquired = services
+        let is_acquired = leases
             .store
             .compare_and_set(&lock.key, old.as_deref(), Some(lock.value.as_bytes()))
             .await?;
@@ -184,7 +180,7 @@ impl Lock {
 
     /// Whether this node still holds the lock.
     pub fn is_held(&self) -> bool {
-        has_value(&self.services, &self.key, &self.value) && self.term.is_valid()
+        has_value(&self.leases, &self.key, &self.value) && self.term.is_valid()
     }
 
     /// Waits until this node has lost the lock. The loss is detected within 100 ms.
@@ -198,35 +194,35 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        let (services, key, value) = (
-            Arc::clone(&self.services),
+        let (leases, key, value) = (
+            Arc::clone(&self.leases),
             std::mem::take(&mut self.key),
             std::mem::take(&mut self.value),
         );
-        services.locks.lock().values.remove(&value);
+        leases.locks.lock().values.remove(&value);
         let is_outcome_known = self.is_outcome_known;
-        self.services.threads.node.spawn(async move || {
+        self.leases.node_thread.spawn(async move || {
             let mut backoff = RETRY_BACKOFF;
             if !is_outcome_known {
                 let visible = async {
-                    while !has_value(&services, &key, &value) {
+                    while !has_value(&leases, &key, &value) {
                         sleep(backoff.next_span()).await;
                     }
                 };
                 let _ = timeout(LATE_OUTCOME_TIMEOUT, visible).await;
             }
-            release(&services, &key, &value).await;
+            release(&leases, &key, &value).await;
         });
     }
 }
 
-async fn release(services: &NodeServices, key: &str, value: &str) {
-    let store = &services.store;
+async fn release(leases: &Leases, key: &str, value: &str) {
+    let store = &leases.store;
     store.replicate_for_older_homes().await;
     let mut backoff = RETRY_BACKOFF;
-    while has_value(services, key, value) {
+    while has_value(leases, key, value) {
         let on_home = store.compare_and_set(key, Some(value.as_bytes()), None);
-        let outcome = if services.requires_majority() {
+        let outcome = if leases.requires_majority() {
             on_home.await.map(drop)
         } else {
             // This node may keep its lease although it cannot reach the lock's home node. Peers relay
@@ -242,22 +238,22 @@ async fn release(services: &NodeServices, key: &str, value: &str) {
 }
 
 /// Starts [`release_orphans`] once. Beyond `max_watches`, the next acquisition tries again.
-fn watch_for_orphans(services: &Arc<NodeServices>) {
-    let (mut locks, prefix) = (services.locks.lock(), KEY_PREFIX.as_bytes());
+fn watch_for_orphans(leases: &Arc<Leases>) {
+    let (mut locks, prefix) = (leases.locks.lock(), KEY_PREFIX.as_bytes());
     if !locks.is_watched
-        && !services.requires_majority()
-        && let Ok(watch) = (services.store).watch_prefix_with_queue(prefix, MAX_QUEUED_CHANGES)
+        && !leases.requires_majority()
+        && let Ok(watch) = (leases.store).watch_prefix_with_queue(prefix, MAX_QUEUED_CHANGES)
     {
         locks.is_watched = true;
-        let weak = Arc::downgrade(services);
-        (services.threads.node).spawn(async move || release_orphans(weak, watch).await);
+        let weak = Arc::downgrade(leases);
+        (leases.node_thread).spawn(async move || release_orphans(weak, watch).await);
     }
 }
 
 /// Releases each value of this node that appears although no [`Lock`] holds it.
-async fn release_orphans(services: Weak<NodeServices>, mut watch: Watch) {
+async fn release_orphans(leases: Weak<Leases>, mut watch: Watch) {
     while let Some(event) = watch.recv().await
-        && let Some(services) = services.upgrade()
+        && let Some(leases) = leases.upgrade()
     {
         let changes = match event {
             WatchEvent::Change(change) => vec![change],
@@ -269,11 +265,11 @@ async fn release_orphans(services: Weak<NodeServices>, mut watch: Watch) {
             if value
                 .split(' ')
                 .nth(1)
-                .is_some_and(|it| services.is_own_token(it))
-                && !services.locks.lock().values.contains(&value)
+                .is_some_and(|it| leases.is_own_token(it))
+                && !leases.locks.lock().values.contains(&value)
             {
-                let owner = Arc::clone(&services);
-                (services.threads.node).spawn(async move || release(&owner, &key, &value).await);
+                let owner = Arc::clone(&leases);
+                (leases.node_thread).spawn(async move || release(&owner, &key, &value).await);
             }
         }
     }
@@ -303,10 +299,10 @@ fn queue_key(name: &str) -> String {
     format!("headcount:wait:1:{name}")
 }
 
-async fn wait_for_term(services: &Arc<NodeServices>) -> Result<Arc<LeaseTerm>, Error> {
+async fn wait_for_term(leases: &Arc<Leases>) -> Result<Arc<LeaseTerm>, Error> {
     let mut backoff = RETRY_BACKOFF;
-    while !services.leaving.is_cancelled() {
-        if let Some(term) = services.term() {
+    while !leases.leaving.is_cancelled() {
+        if let Some(term) = leases.term() {
             return Ok(term);
         }
         sleep(backoff.next_span()).await;
@@ -315,9 +311,9 @@ async fn wait_for_term(services: &Arc<NodeServices>) -> Result<Arc<LeaseTerm>, E
 }
 
 /// Whether the local replica shows no holder with a lease.
-fn seems_free(services: &NodeServices, name: &str) -> bool {
-    let value = services.store.get(lock_key(name)).ok().flatten();
-    value.is_none_or(|value| !services.is_lease_visible(term_of(&value)))
+fn seems_free(leases: &Leases, name: &str) -> bool {
+    let value = leases.store.get(lock_key(name)).ok().flatten();
+    value.is_none_or(|value| !leases.is_lease_visible(term_of(&value)))
 }
 
 /// The holder's term in a lock's value.
@@ -326,8 +322,8 @@ fn term_of(value: &[u8]) -> &str {
     value.split(' ').next().unwrap_or_default()
 }
 
-fn has_value(services: &NodeServices, key: &str, value: &str) -> bool {
-    services
+fn has_value(leases: &Leases, key: &str, value: &str) -> bool {
+    leases
         .store
         .get(key)
         .is_ok_and(|stored| stored.is_some_and(|stored| stored == value))

@@ -1,4 +1,4 @@
-//! What game features can read and write while they hold the node's lock.
+//! What the users of a `Store` can read and write while they hold the node's lock.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use headcount_presence::{Error, InspectLimits, Limits, Owner};
 
 /// The replica, and what the node knows of the cluster, at one instant.
 #[derive(Clone, Copy)]
-pub(crate) struct View<'a> {
+pub struct View<'a> {
     state: &'a State,
     now: WallMs,
 }
@@ -19,7 +19,7 @@ pub(crate) struct View<'a> {
 /// Exposes these getters of [`State`], which documents them.
 macro_rules! getters {
     ($($name:ident($($arg:ident: $type:ty),*) -> $reply:ty;)*) => {$(
-        pub(crate) fn $name(self, $($arg: $type),*) -> $reply {
+        pub fn $name(self, $($arg: $type),*) -> $reply {
             self.state.$name($($arg),*)
         }
     )*};
@@ -28,7 +28,7 @@ macro_rules! getters {
 /// Exposes these commands of the replica.
 macro_rules! read_commands {
     ($($name:ident($($arg:ident),*) -> $reply:ty;)*) => {$(
-        pub(crate) fn $name(self, $($arg: &[u8]),*) -> Result<$reply, Error> {
+        pub fn $name(self, $($arg: &[u8]),*) -> Result<$reply, Error> {
             self.state.$name($($arg,)* self.now)
         }
     )*};
@@ -40,22 +40,22 @@ impl<'a> View<'a> {
     }
 
     /// Whether the node has loaded the cluster's data.
-    pub(crate) fn is_ready(self) -> bool {
+    pub fn is_ready(self) -> bool {
         self.state.ready().is_some()
     }
 
     /// When a leaderboard was last deleted, if that was recently.
-    pub(crate) fn season_end(self, leaderboard: &str) -> Option<WallMs> {
+    pub fn season_end(self, leaderboard: &str) -> Option<WallMs> {
         self.state.season_end(leaderboard.as_bytes(), self.now)
     }
 
     /// Whether the memory and the voters' volumes have room for writes that add data.
-    pub(crate) fn has_room(self) -> bool {
+    pub fn has_room(self) -> bool {
         self.state.replica.check_memory().is_ok()
     }
 
     /// The nodes that own a visible entry of a key.
-    pub(crate) fn owners(self, key: &[u8]) -> Vec<NodeId> {
+    pub fn owners(self, key: &[u8]) -> Vec<NodeId> {
         let limits = InspectLimits {
             items: usize::MAX,
             bytes: 0,
@@ -121,7 +121,7 @@ impl<'a> View<'a> {
 }
 
 /// Exclusive access to the replica.
-pub(crate) struct Writer<'a> {
+pub struct Writer<'a> {
     state: &'a mut State,
     owner: Owner,
     now: WallMs,
@@ -132,47 +132,47 @@ impl<'a> Writer<'a> {
         Self { state, owner, now }
     }
 
-    pub(crate) fn view(&self) -> View<'_> {
+    pub fn view(&self) -> View<'_> {
         View::new(self.state, self.now)
     }
 
     /// Lets writes succeed although memory or the voters' volumes are full.
-    pub(crate) fn beyond_memory_limit<R>(&mut self, write: impl FnOnce(&mut Self) -> R) -> R {
+    pub fn beyond_memory_limit<R>(&mut self, write: impl FnOnce(&mut Self) -> R) -> R {
         let ignored = self.state.replica.ignore_memory_limit(true);
         let result = write(self);
         self.state.replica.ignore_memory_limit(ignored);
         result
     }
 
-    pub(crate) fn hset(&mut self, key: &[u8], pair: [&[u8]; 2]) -> Result<(), Error> {
+    pub fn hset(&mut self, key: &[u8], pair: [&[u8]; 2]) -> Result<(), Error> {
         let replica = &mut self.state.replica;
         replica.hset(self.owner, key, &pair, self.now).map(drop)
     }
 
-    pub(crate) fn hdel(&mut self, key: &[u8], field: &[u8]) -> Result<(), Error> {
+    pub fn hdel(&mut self, key: &[u8], field: &[u8]) -> Result<(), Error> {
         self.state.replica.hdel(key, &[field], self.now).map(drop)
     }
 
     /// Deletes a string if it has this value in the local replica.
-    pub(crate) fn del_if_equal(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+    pub fn del_if_equal(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         if self.view().get(key)?.as_deref() == Some(value) {
             self.state.replica.del(&[key], self.now)?;
         }
         Ok(())
     }
 
-    pub(crate) fn setex(&mut self, key: &[u8], value: &[u8], seconds: i64) -> Result<(), Error> {
+    pub fn setex(&mut self, key: &[u8], value: &[u8], seconds: i64) -> Result<(), Error> {
         let replica = &mut self.state.replica;
         replica.set(self.owner, key, value, Some(seconds), self.now)
     }
 
-    pub(crate) fn sadd(&mut self, key: &[u8], member: &[u8]) -> Result<(), Error> {
+    pub fn sadd(&mut self, key: &[u8], member: &[u8]) -> Result<(), Error> {
         let replica = &mut self.state.replica;
         replica.sadd(self.owner, key, &[member], self.now).map(drop)
     }
 
     /// Writes a player's score. Unlike `hset`, it never changes the player's award record.
-    pub(crate) fn copy_award_total(&mut self, key: &[u8], pair: [&[u8]; 2]) -> Result<(), Error> {
+    pub fn copy_award_total(&mut self, key: &[u8], pair: [&[u8]; 2]) -> Result<(), Error> {
         self.state.replica.copy_award_total(key, pair, self.now)
     }
 }

@@ -33,14 +33,14 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::NodeServices;
+use super::Leases;
 
 /// The key of the set of all terms, so that stale terms are cleaned up even if no claim refers to
 /// them.
 const TERMS_KEY: &str = "headcount:leases:1";
 
 /// Followed by a term, the key of its lease.
-pub(crate) const LEASE_PREFIX: &str = "headcount:lease:1:";
+pub const LEASE_PREFIX: &str = "headcount:lease:1:";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -73,7 +73,7 @@ pub struct LeaseTiming {
     pub clock: Arc<dyn WallClock>,
 }
 
-pub struct LeaseState {
+pub(super) struct LeaseState {
     renew_interval: Duration,
     duration: Duration,
     clock: Arc<dyn WallClock>,
@@ -86,9 +86,9 @@ pub struct LeaseState {
 
 /// A period during which a node has held its lease without interruption.
 #[derive(Debug)]
-pub(crate) struct LeaseTerm {
+pub struct LeaseTerm {
     /// Begins with the origin of its node.
-    pub(crate) name: String,
+    pub name: String,
     clock: Arc<dyn WallClock>,
     /// `None` once the term has ended.
     deadline: Mutex<Option<Deadline>>,
@@ -112,7 +112,7 @@ struct Deadline {
 }
 
 impl LeaseTerm {
-    pub(crate) fn is_valid(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         self.update(|deadline| deadline)
     }
 
@@ -150,19 +150,6 @@ impl LeaseState {
         }
     }
 
-    /// Looks for leases of crashed nodes without waiting for the next poll.
-    pub fn handle_member_change(&self) {
-        self.members_changed.notify_one();
-    }
-
-    /// Ends the term, because peers take this node's new incarnation as evidence that the old one
-    /// has crashed.
-    pub fn handle_reincarnation(&self) {
-        if let Some(term) = &*self.current.lock() {
-            term.end();
-        }
-    }
-
     /// The deadline that a renewal earns if it is sent now.
     fn deadline_from_now(&self) -> Deadline {
         Deadline {
@@ -177,24 +164,24 @@ impl LeaseState {
     }
 }
 
-impl NodeServices {
+impl Leases {
     /// Returns the current term, if it is valid. The first call starts acquiring the lease.
-    pub(crate) fn term(self: &Arc<Self>) -> Option<Arc<LeaseTerm>> {
-        self.leases.started.call_once(|| {
-            let services = Arc::clone(self);
-            self.threads.node.spawn(async move || {
-                if services.wait_until_ready().await {
-                    let predecessors = services.terms_of_predecessors();
+    pub fn term(self: &Arc<Self>) -> Option<Arc<LeaseTerm>> {
+        self.state.started.call_once(|| {
+            let leases = Arc::clone(self);
+            self.node_thread.spawn(async move || {
+                if leases.wait_until_ready().await {
+                    let predecessors = leases.terms_of_predecessors();
                     let tasks = futures::future::join3(
-                        services.maintain_lease(),
-                        services.relist_lost_leases(),
-                        services.revoke_stale_leases(&predecessors),
+                        leases.maintain_lease(),
+                        leases.relist_lost_leases(),
+                        leases.revoke_stale_leases(&predecessors),
                     );
-                    services.leases.closed.run_until_cancelled(tasks).await;
+                    leases.state.closed.run_until_cancelled(tasks).await;
                 }
             });
         });
-        self.leases
+        self.state
             .current
             .lock()
             .clone()
@@ -202,7 +189,7 @@ impl NodeServices {
     }
 
     /// Whether the term's lease exists in the local replica.
-    pub(crate) fn is_lease_visible(&self, term: &str) -> bool {
+    pub fn is_lease_visible(&self, term: &str) -> bool {
         let exists = self.store.exists(lease_key(term)) == Ok(1);
         // A renewal on one side of a partition survives a revocation on the other, so list the term
         // again.
@@ -214,7 +201,7 @@ impl NodeServices {
 
     /// Whether a term has ended. Asks the lease's home node, because a new lease may not have
     /// replicated here yet.
-    pub(crate) async fn has_term_ended(&self, term: &str) -> Result<bool, Error> {
+    pub async fn has_term_ended(&self, term: &str) -> Result<bool, Error> {
         Ok(!self.is_lease_visible(term)
             && self
                 .store
@@ -222,8 +209,22 @@ impl NodeServices {
                 .await?)
     }
 
-    pub(super) async fn release_lease(&self) {
-        let Some(term) = self.leases.close() else {
+    /// Looks for leases of crashed nodes without waiting for the next poll.
+    pub fn handle_member_change(&self) {
+        self.state.members_changed.notify_one();
+    }
+
+    /// Ends the term, because peers take this node's new incarnation as evidence that the old one
+    /// has crashed.
+    pub fn handle_reincarnation(&self) {
+        if let Some(term) = &*self.state.current.lock() {
+            term.end();
+        }
+    }
+
+    /// Ends this node's term and deletes its lease, so that other nodes need not wait for it to expire.
+    pub async fn release_lease(&self) {
+        let Some(term) = self.state.close() else {
             return;
         };
         self.store.replicate_for_older_homes().await;
@@ -240,32 +241,32 @@ impl NodeServices {
     async fn maintain_lease(&self) {
         loop {
             let Some((term, deadline)) = self.acquire_lease().await else {
-                sleep(self.leases.renew_interval).await;
+                sleep(self.state.renew_interval).await;
                 continue;
             };
-            *self.leases.current.lock() = Some(Arc::clone(&term));
+            *self.state.current.lock() = Some(Arc::clone(&term));
             let term = EndOnDrop(term);
             self.renew(&term.0, deadline).await;
             // A leaving node has ended the term itself.
-            if self.leases.closed.is_cancelled() {
+            if self.state.closed.is_cancelled() {
                 return;
             }
             tracing::warn!(node = %self.me, "this node could not renew its lease within {:?}: it was paused, \
                 suspended or partitioned, or its clock was set ahead. Its locks are released, and its actors are \
-                suspended or fail over to other nodes", self.leases.duration);
+                suspended or fail over to other nodes", self.state.duration);
         }
     }
 
     async fn acquire_lease(&self) -> Option<(Arc<LeaseTerm>, Deadline)> {
         let origin = self.origin();
         let name = self.new_term_name(origin);
-        let deadline = self.leases.deadline_from_now();
+        let deadline = self.state.deadline_from_now();
         self.store.sadd(TERMS_KEY, &name).ok()?;
         let acquired = self.store.set_nx(lease_key(&name), self.encode_lease(0));
         (acquired.await == Ok(true) && self.origin() == origin).then(|| {
             let term = LeaseTerm {
                 name,
-                clock: Arc::clone(&self.leases.clock),
+                clock: Arc::clone(&self.state.clock),
                 deadline: Mutex::new(Some(deadline)),
             };
             (Arc::new(term), deadline)
@@ -288,7 +289,7 @@ impl NodeServices {
     async fn renew(&self, term: &LeaseTerm, mut deadline: Deadline) {
         let mut count = 0;
         loop {
-            let due = deadline.monotonic + self.leases.renew_interval - self.leases.duration;
+            let due = deadline.monotonic + self.state.renew_interval - self.state.duration;
             let until_due = due.saturating_duration_since(Instant::now());
             sleep(until_due.min(POLL_INTERVAL)).await;
             let Some(old) = self
@@ -301,7 +302,7 @@ impl NodeServices {
                 continue;
             }
             count += 1;
-            let next = self.leases.deadline_from_now();
+            let next = self.state.deadline_from_now();
             let renewal = self.renew_once(&term.name, &old, count);
             if timeout_at(deadline.monotonic, renewal).await == Ok(true) && term.extend(next) {
                 deadline = next;
@@ -329,7 +330,7 @@ impl NodeServices {
     fn encode_lease(&self, count: u64) -> String {
         format!(
             "{} {count} {}",
-            self.leases.duration.as_millis() + 1,
+            self.state.duration.as_millis() + 1,
             self.me.as_str()
         )
     }
@@ -374,7 +375,7 @@ impl NodeServices {
                 value
                     .as_deref()
                     .and_then(parse_duration)
-                    .unwrap_or(self.leases.duration)
+                    .unwrap_or(self.state.duration)
             };
             let stale = seen.iter().filter(|(term, (value, since))| {
                 since.elapsed() > duration(value)
@@ -382,7 +383,7 @@ impl NodeServices {
                     || predecessors.contains(*term)
             });
             join_all(stale.map(|(term, (value, _))| self.revoke_lease(term, value.clone()))).await;
-            let _ = timeout(POLL_INTERVAL, self.leases.members_changed.notified()).await;
+            let _ = timeout(POLL_INTERVAL, self.state.members_changed.notified()).await;
         }
     }
 
@@ -438,7 +439,7 @@ fn lease_key(term: &str) -> String {
 }
 
 /// The origin of the node that holds a term.
-pub(crate) fn parse_origin(term: &str) -> Option<Origin> {
+pub fn parse_origin(term: &str) -> Option<Origin> {
     let digits = term.get(..ORIGIN_DIGITS)?;
     u64::from_str_radix(digits, 16).ok().map(Origin)
 }

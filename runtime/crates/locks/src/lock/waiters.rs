@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::grant::{Caller, GrantSender};
 use super::{Lock, final_outcome, lock_key, queue_key, seems_free};
-use crate::lease::NodeServices;
+use crate::lease::Leases;
 use crate::wait_queue::{HeadProbe, QueueEntry, WaitQueue, Wakeups};
 
 /// How long the waiters that are still polled get to enqueue again, before the lock passes on.
@@ -19,7 +19,7 @@ const REQUEUE_TIME: Duration = Duration::from_millis(50);
 /// This node's waiters for one lock. One task on the node's thread acquires the lock for them, so
 /// a caller whose thread is blocked does not stop the queue before its turn.
 pub(super) struct Waiters {
-    services: Arc<NodeServices>,
+    leases: Arc<Leases>,
     name: String,
     queue: WaitQueue,
     tickets: Mutex<Tickets>,
@@ -37,11 +37,11 @@ struct Tickets {
 struct TicketGuard<'a>(&'a Waiters, u64);
 
 impl Waiters {
-    pub(super) fn new(services: &Arc<NodeServices>, name: &str) -> Self {
+    pub(super) fn new(leases: &Arc<Leases>, name: &str) -> Self {
         Self {
-            services: Arc::clone(services),
+            leases: Arc::clone(leases),
             name: name.to_owned(),
-            queue: WaitQueue::new(services, queue_key(name)),
+            queue: WaitQueue::new(leases, queue_key(name)),
             tickets: Mutex::default(),
         }
     }
@@ -60,7 +60,7 @@ impl Waiters {
                 }
             }
         };
-        let outcome = self.services.leaving.run_until_cancelled(waiting).await;
+        let outcome = self.leases.leaving.run_until_cancelled(waiting).await;
         outcome.unwrap_or(Err(Error::Closed))
     }
 
@@ -76,28 +76,28 @@ impl Waiters {
         self.publish(&tickets);
         if !std::mem::replace(&mut tickets.has_task, true) {
             let waiters = Arc::clone(self);
-            let node_thread = &self.services.threads.node;
+            let node_thread = &self.leases.node_thread;
             node_thread.spawn(async move || waiters.serve().await);
         }
     }
 
     /// Hands the lock to each waiter in its turn, until none is left.
     async fn serve(&self) {
-        let services = &self.services;
+        let leases = &self.leases;
         let keys = [lock_key(&self.name), queue_key(&self.name)];
-        let mut wakeups = Wakeups::new(&services.store, &[&keys[0], &keys[1]]);
+        let mut wakeups = Wakeups::new(&leases.store, &[&keys[0], &keys[1]]);
         let mut probe = HeadProbe::default();
         while let Some(ticket) = self.oldest_ticket() {
-            let is_waiting = |entry: &QueueEntry| services.is_lease_visible(&entry.term);
+            let is_waiting = |entry: &QueueEntry| leases.is_lease_visible(&entry.term);
             if let Some(head) = self.queue.ahead_of(ticket).filter(is_waiting).min() {
-                if seems_free(services, &self.name) {
+                if seems_free(leases, &self.name) {
                     // A caller's thread must not change the entry while the probe rewrites it.
                     let _tickets = self.tickets.lock();
                     probe.observe(&self.queue, head);
                 }
-            } else if let Some(term) = services.term()
+            } else if let Some(term) = leases.term()
                 && let Some(outcome) =
-                    final_outcome(Lock::take_if_free(services, term, &self.name).await)
+                    final_outcome(Lock::take_if_free(leases, term, &self.name).await)
                 && let Some(sender) = self.remove(ticket)
             {
                 if let Some(_unclaimed) = sender.send(outcome.map(Some)).await {
@@ -137,7 +137,7 @@ impl Waiters {
         let Some(first) = tickets.waiting.keys().next() else {
             return self.queue.withdraw();
         };
-        let term = self.services.term();
+        let term = self.leases.term();
         let term = term.as_ref().map_or("", |term| &term.name);
         self.queue.publish(*first, tickets.last, term);
     }

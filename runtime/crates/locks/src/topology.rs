@@ -9,25 +9,25 @@ use std::collections::BTreeMap;
 use headcount_cluster::{Member, MemberDetails, MemberState, NodeId, Origin};
 
 #[derive(Debug)]
-pub(crate) struct Topology {
-    pub(crate) me: NodeId,
-    pub(crate) zone: Zone,
+pub struct Topology {
+    pub me: NodeId,
+    pub zone: Zone,
     /// The other members that are Up or Down, except tools.
-    pub(crate) peers: BTreeMap<NodeId, Peer>,
+    pub peers: BTreeMap<NodeId, Peer>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Peer {
-    pub(crate) origin: Origin,
-    pub(crate) is_up: bool,
-    pub(crate) zone: Zone,
+pub struct Peer {
+    pub origin: Origin,
+    pub is_up: bool,
+    pub zone: Zone,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Zone(pub(crate) String);
+pub struct Zone(pub String);
 
 impl Topology {
-    pub(crate) fn new(me: &Member, zone: Option<&str>, others: &[MemberDetails]) -> Self {
+    pub fn new(me: &Member, zone: Option<&str>, others: &[MemberDetails]) -> Self {
         let describe = |it: &MemberDetails| {
             let peer = Peer {
                 origin: it.member.origin(),
@@ -47,7 +47,7 @@ impl Topology {
         }
     }
 
-    pub(crate) fn region_of(&self, node: &NodeId) -> Option<&str> {
+    pub fn region_of(&self, node: &NodeId) -> Option<&str> {
         if *node == self.me {
             self.zone.region()
         } else {
@@ -61,7 +61,7 @@ impl Zone {
         Self(setting.map_or_else(|| member.addr.ip().to_string(), str::to_owned))
     }
 
-    pub(crate) fn region(&self) -> Option<&str> {
+    pub fn region(&self) -> Option<&str> {
         self.0.split_once('/').map(|(region, _)| region)
     }
 }
