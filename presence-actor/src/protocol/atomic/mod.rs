@@ -7,9 +7,9 @@
 //!
 //! The home node writes an ordinary operation that also carries the reply. Every node that has
 //! applied the operation therefore has the reply: a caller reads its own write, and a new home node
-//! knows its predecessor's replies. Calls are numbered, and a call that already has a reply is not
-//! executed again. The caller also sees what the key's previous users wrote ([`causality`]), and its
-//! own calls on a key stay in order ([`call_order`]).
+//! knows its predecessor's replies ([`stored_replies`]). Calls are numbered, and a call that already
+//! has a reply is not executed again. The caller also sees what the key's previous users wrote
+//! ([`causality`]), and its own calls on a key stay in order ([`call_order`]).
 //!
 //! A home node serves only while all nodes in its view share that view and have granted it a
 //! one-second lease, during which they support no other view. The resulting guarantees are
@@ -33,6 +33,7 @@ mod list_removal;
 pub(crate) mod primary;
 mod queue;
 mod requeue;
+mod stored_replies;
 mod timestamps;
 mod view;
 

@@ -7,28 +7,27 @@
 //! node's group may also lead to another. Two groups that started separately therefore merge as
 //! soon as one reaches a seed of the other.
 //!
-//! Each problem is logged once, and again when it is resolved. An unresponsive seed causes no
-//! warning before `join_timeout`, because nodes that start together do not answer at first. The
-//! first of the seeds to start logs only that it is waiting for the others, and gives them longer.
-//!
 //! A seed may expand to several addresses, through DNS or a port range. Processes bind and release
 //! the ports of a range over time, so unused ports are normal and are probed indefinitely.
+//!
+//! - `startup`: whether the node may start, and under which incarnation
+//! - `diagnostics`: what is logged and reported about unreachable seeds
+
+mod diagnostics;
+mod startup;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tracing::{info, warn};
-
 use super::dialing::{DialPurpose, DialResult};
 use super::seed_addrs::{SeedAddrs, Selection};
 use super::{Core, Output, Phase, Timer};
-use crate::error::StartError;
 use crate::event::ClusterEvent;
 use crate::link::handshake::Refusal;
 use crate::primitives::addr::canonical;
 use crate::primitives::backoff::Backoff;
-use crate::primitives::id::{Incarnation, NodeId, Origin};
+use crate::primitives::id::{NodeId, Origin};
 use crate::primitives::limits::MAX_ADDRS_PER_SEED;
 use crate::primitives::member::{Member, MemberState};
 use crate::primitives::ports;
@@ -41,10 +40,6 @@ const START_PROBE_MAX: Duration = Duration::from_secs(1);
 /// The fewest gossip rounds between two early rounds of probes. Several fit into
 /// [`DISCOVERY_ROUNDS`].
 const EARLY_PROBE_ROUNDS: u32 = 3;
-
-/// How long the first seed waits for another to start before it warns. The warning must come in the
-/// end, because a wrong port or a firewall that rejects connections looks the same.
-const SEED_START_WARNING_DELAY: Duration = Duration::from_mins(1);
 
 /// The configured seeds and their probe results.
 #[derive(Debug)]
@@ -103,15 +98,6 @@ enum ProbeOutcome {
     DuplicateName,
 }
 
-/// The startup decision after a round of probes.
-enum StartDecision {
-    Proceed,
-    Reincarnate(Incarnation),
-    /// The node must not start, unless the outcome changes before `join_timeout`.
-    FailAtTimeout(StartError),
-    Fail(StartError),
-}
-
 impl Seeds {
     pub(super) fn new(names: &[String]) -> Self {
         Self {
@@ -149,37 +135,6 @@ impl Seeds {
             .filter(|seed| seed.outcome != Some(ProbeOutcome::OwnAddress))
     }
 
-    /// Whether this node is a seed, and nothing has been listening at any of the others.
-    fn is_first_to_start(&self) -> bool {
-        (1..self.all.len()).contains(&self.other_count())
-            && self.others().all(|seed| seed.is_unstarted)
-    }
-
-    /// Logs the seeds that have become unreachable in this round. One that has responded before
-    /// gets only the later warning, because single lookups and probes fail in healthy clusters too.
-    fn log_unreachable(&mut self, node: &NodeId, now: Duration) {
-        let is_first = self.is_first_to_start();
-        let mut awaited = Vec::new();
-        for seed in &mut self.all {
-            let (Some(ProbeOutcome::Unreachable(why)), None) =
-                (&seed.outcome, seed.unreachable_since)
-            else {
-                continue;
-            };
-            seed.unreachable_since = Some(now);
-            seed.is_awaited = is_first;
-            let (is_new, seed) = (!seed.has_responded(), seed.name.as_str());
-            if is_first {
-                awaited.push(seed);
-            } else if is_new {
-                info!(%node, addr = %seed, "seed {seed} is not responding: {why}; this node keeps retrying");
-            }
-        }
-        if !awaited.is_empty() {
-            info!(%node, "this node is the first; waiting for the other seeds to start: {}", awaited.join(", "));
-        }
-    }
-
     fn refusals(&self) -> impl Iterator<Item = (&str, &Refusal)> {
         self.all.iter().filter_map(|seed| match &seed.outcome {
             Some(ProbeOutcome::Refused(refusal)) => Some((seed.name.as_str(), refusal)),
@@ -192,33 +147,9 @@ impl Seeds {
             | None => None,
         })
     }
-
-    /// Each seed that was not reached, and why.
-    fn failures(&self) -> Vec<(String, String)> {
-        let why = |seed: &Seed| match seed.outcome.as_ref()? {
-            ProbeOutcome::Unreachable(why) => Some(why.clone()),
-            ProbeOutcome::Refused(refusal) => Some(refusal.to_string()),
-            ProbeOutcome::OwnAddress if seed.is_range() => None,
-            ProbeOutcome::OwnAddress => Some("it is this node itself".to_owned()),
-            ProbeOutcome::DuplicateName => {
-                Some("the process there has this node's name".to_owned())
-            }
-            ProbeOutcome::Accepted(_) => None,
-        };
-        self.all
-            .iter()
-            .filter_map(|seed| Some((seed.name.clone(), why(seed)?)))
-            .collect()
-    }
 }
 
 impl Core {
-    /// Starts joining: probes the seeds to find out whether this node may start, and under which
-    /// incarnation. [`Output::Started`] follows.
-    pub fn start(&mut self) {
-        self.probe_seeds();
-    }
-
     /// The addresses at which seeds last accepted this node. A seed with the name of another live
     /// member is omitted, because gossiping with it would stop the older of the two.
     pub(super) fn seed_addrs(&self) -> Vec<SocketAddr> {
@@ -237,17 +168,6 @@ impl Core {
             && !seeds.was_reached
             && self.since_start() >= self.config.join_timeout / 2;
         self.members().next().is_none() && (seeds.all.is_empty() || are_seeds_dead)
-    }
-
-    /// Each seed and why it failed, if no node could have joined through any of them for half of
-    /// `join_timeout`. Otherwise the list is empty.
-    pub fn dead_seeds(&self) -> Vec<(String, String)> {
-        match self.seeds.all_dead_since {
-            Some(since) if self.now >= since + self.config.join_timeout / 2 => {
-                self.seeds.failures()
-            }
-            Some(_) | None => Vec::new(),
-        }
     }
 
     /// Handles a node's refusal of this node's gossip, because it knows none of the incarnations.
@@ -458,132 +378,6 @@ impl Core {
         }
     }
 
-    // ---- startup
-
-    /// Starts the node after the first round, unless its name is in use, every seed refuses it, or
-    /// `require_join` is set and no seed has accepted it.
-    fn start_or_retry(&mut self) {
-        let has_timed_out = self.since_start() >= self.config.join_timeout;
-        let must_wait = self.config.require_join && self.seeds.accepted_count() == 0;
-        let failure = match self.start_decision() {
-            StartDecision::Reincarnate(above) => {
-                self.replace_stale_incarnation(above);
-                return;
-            }
-            StartDecision::Proceed if !must_wait => {
-                self.outputs.push_back(Output::StartGossip);
-                return;
-            }
-            StartDecision::Proceed if has_timed_out => Some(StartError::NobodyReached {
-                tried: self.seeds.failures(),
-            }),
-            StartDecision::FailAtTimeout(error) if has_timed_out => Some(error),
-            StartDecision::Fail(error) => Some(error),
-            StartDecision::Proceed | StartDecision::FailAtTimeout(_) => None,
-        };
-        if let Some(error) = failure {
-            self.outputs.push_back(Output::Started(Err(error)));
-        } else {
-            let wait = self.seeds.backoff.next_delay(&mut self.rng);
-            self.set_timer(wait, Timer::Probe);
-        }
-    }
-
-    /// Replaces a stale incarnation before any node other than the seeds has seen it.
-    fn replace_stale_incarnation(&mut self, above: Incarnation) {
-        self.reincarnate_above = None;
-        let old = self.me.incarnation;
-        self.take_incarnation_above(above);
-        info!(node = %self.me.node, "a seed knows incarnation {above} of this node, so this node starts as {} instead of {old}", self.me.incarnation);
-        for seed in &mut self.seeds.all {
-            // A refusal under an old incarnation says nothing about the new one.
-            seed.outcome = None;
-        }
-        self.probe_seeds();
-    }
-
-    fn start_decision(&self) -> StartDecision {
-        for (seed, refusal) in self.seeds.refusals() {
-            if let Refusal::NameInUse { addr, incarnation } = refusal {
-                return StartDecision::FailAtTimeout(StartError::NameInUse {
-                    node: self.me.node.to_string(),
-                    seed: seed.to_owned(),
-                    addr: *addr,
-                    incarnation: *incarnation,
-                });
-            }
-        }
-        let known = self
-            .seeds
-            .refusals()
-            .filter_map(|(_, refusal)| match refusal {
-                Refusal::StaleIncarnation { known } => Some(*known),
-                Refusal::Gone => Some(self.me.incarnation),
-                Refusal::OtherCluster { .. }
-                | Refusal::OtherKey
-                | Refusal::OtherSetting { .. }
-                | Refusal::IncompatibleVersion { .. }
-                | Refusal::NameInUse { .. }
-                | Refusal::ClusterFull
-                | Refusal::NotYou { .. }
-                | Refusal::Yourself
-                | Refusal::Unready => None,
-            });
-        if let Some(above) = known.max() {
-            return StartDecision::Reincarnate(above);
-        }
-        let permanent = self
-            .seeds
-            .refusals()
-            .filter(|(_, refusal)| is_permanent(refusal))
-            .count();
-        if permanent == 0 || self.seeds.accepted_count() > 0 {
-            return StartDecision::Proceed;
-        }
-        let refusals = self
-            .seeds
-            .refusals()
-            .map(|(seed, refusal)| (seed.to_owned(), refusal.clone()))
-            .collect();
-        let error = StartError::Refused { refusals };
-        // One address may now belong to another cluster, while the others belong to nodes that are
-        // still starting.
-        if permanent == self.seeds.other_count() {
-            StartDecision::Fail(error)
-        } else {
-            StartDecision::FailAtTimeout(error)
-        }
-    }
-
-    /// Completes the join: adds the seeds that accepted this node as members, and reports the
-    /// result of the first round.
-    pub(super) fn finish_join(&mut self) {
-        self.phase = Phase::Running;
-        self.seeds.backoff = Backoff::new(MIN_PROBE_DELAY, MAX_PROBE_DELAY);
-        for seed in 0..self.seeds.all.len() {
-            if let Some(ProbeOutcome::Accepted(members)) = self.seeds.all[seed].outcome.clone() {
-                for member in members {
-                    self.admit_seed(member);
-                }
-            }
-        }
-        self.resolve_name_conflicts();
-        let accepted = self.seeds.accepted_count();
-        self.emit(ClusterEvent::SeedsTried { accepted });
-        self.seeds.may_be_alone = accepted == 0;
-        if self.seeds.all.is_empty() {
-            self.report_alone();
-        } else {
-            self.schedule_probe();
-        }
-        if self.reincarnate_above.is_some() {
-            self.schedule_reincarnation();
-        }
-        self.outputs.push_back(Output::Started(Ok(())));
-    }
-
-    // ---- after startup
-
     /// Ends a round of probes, and schedules the next.
     fn continue_probing(&mut self) {
         self.resolve_name_conflicts();
@@ -667,66 +461,6 @@ impl Core {
             self.config.join_timeout
         }
     }
-
-    /// Reports that this node continues alone. Nothing is logged if other nodes have found it, or
-    /// if a seed was reached and has since gone. A node that is waiting for `cluster_size` nodes
-    /// logs that instead, and so does the first seed to start.
-    fn report_alone(&mut self) {
-        self.seeds.may_be_alone = false;
-        let tried = self.seeds.failures();
-        if self.membership.members().next().is_none()
-            && !self.seeds.was_reached
-            && !self.seeds.is_first_to_start()
-            && !self.is_below_expected_size()
-        {
-            self.log_alone(&tried);
-        }
-        self.emit(ClusterEvent::Alone { tried });
-    }
-
-    fn log_alone(&mut self, tried: &[(String, String)]) {
-        let node = &self.me.node;
-        if self.seeds.all.is_empty() {
-            info!(
-                %node,
-                "no seeds are set: this node runs alone until another node uses it as a seed, and does so again after \
-                 a restart, even if other nodes are running; set the same `seeds` on every node, including the first"
-            );
-        } else if self.seeds.other_count() == 0 {
-            let list: Vec<&str> = self
-                .seeds
-                .all
-                .iter()
-                .map(|seed| seed.name.as_str())
-                .collect();
-            if self.seeds.all.iter().any(Seed::is_range) {
-                info!(%node, "no other node is running at {}: this node is the first, and others will find it \
-                    there", list.join(", "));
-                return;
-            }
-            warn!(
-                %node,
-                "the seed list contains only this node ({}): it runs alone until another node appears there or uses it \
-                 as a seed; add other nodes to `seeds`",
-                list.join(", ")
-            );
-        } else {
-            let list: Vec<String> = tried
-                .iter()
-                .map(|(seed, why)| format!("{seed}: {why}"))
-                .collect();
-            warn!(
-                %node,
-                "no seed was reached within {:?}; this node continues alone, keeps retrying, and will merge with the \
-                 cluster when a seed responds. Check that the seeds are running, that `seeds` has their addresses, and \
-                 that the firewall allows UDP and TCP to their ports. It tried {}",
-                self.config.join_timeout, list.join("; ")
-            );
-            for seed in &mut self.seeds.all {
-                seed.is_reported_missing = seed.unreachable_since.is_some();
-            }
-        }
-    }
 }
 
 impl Seed {
@@ -753,65 +487,13 @@ impl Seed {
         self.spare_ports > 0
     }
 
-    /// Whether a node with this node's settings could not join through this seed.
-    fn is_dead(&self) -> bool {
-        match &self.outcome {
-            Some(ProbeOutcome::Unreachable(_)) => self.own_addr.is_none(),
-            Some(ProbeOutcome::Refused(refusal)) => {
-                self.own_addr.is_none() && is_permanent(refusal)
-            }
-            Some(
-                ProbeOutcome::Accepted(_) | ProbeOutcome::OwnAddress | ProbeOutcome::DuplicateName,
-            )
-            | None => false,
-        }
-    }
-
-    fn has_responded(&self) -> bool {
-        !self.last_members.is_empty()
-    }
-
     fn record_outcome(&mut self, node: &NodeId, outcome: ProbeOutcome) {
-        let seed = &self.name;
-        match &outcome {
-            ProbeOutcome::Accepted(members) => {
-                let was_logged = self.is_reported_missing || !self.has_responded();
-                if self.unreachable_since.take().is_some() && was_logged {
-                    info!(%node, addr = %seed, "seed {seed} is now responding");
-                }
-                self.last_members.clone_from(members);
-                self.is_unstarted = false;
-                self.is_reported_missing = false;
-            }
-            ProbeOutcome::Unreachable(_) => {}
-            ProbeOutcome::Refused(_) | ProbeOutcome::OwnAddress | ProbeOutcome::DuplicateName => {
-                self.is_reported_missing = false;
-                self.unreachable_since = None;
-            }
+        self.log_recovery(node, &outcome);
+        if let ProbeOutcome::Accepted(members) = &outcome {
+            self.last_members.clone_from(members);
+            self.is_unstarted = false;
         }
         self.outcome = Some(outcome);
-    }
-
-    /// Warns about a seed that has been unreachable for too long to be merely starting.
-    fn warn_if_unreachable(&mut self, node: &NodeId, now: Duration, timeout: Duration) {
-        let (Some(ProbeOutcome::Unreachable(why)), Some(since)) =
-            (&self.outcome, self.unreachable_since)
-        else {
-            return;
-        };
-        let timeout = if self.is_awaited && self.is_unstarted {
-            timeout.max(SEED_START_WARNING_DELAY)
-        } else {
-            timeout
-        };
-        if now >= since + timeout && !std::mem::replace(&mut self.is_reported_missing, true) {
-            let seed = &self.name;
-            warn!(
-                %node, addr = %seed,
-                "seed {seed} has not been reached for {timeout:?}: {why}; this node keeps retrying without further \
-                 warnings. Start the seed, correct `seeds`, or open its port for UDP and TCP"
-            );
-        }
     }
 }
 
@@ -870,41 +552,7 @@ mod tests {
     use crate::core::fixtures::{accepted_by, no_answer, peer, probe_for, seeded_core};
     use crate::link::handshake::PROTOCOL_MAX;
     use crate::primitives::clock::WallMs;
-
-    const MINUTE: Duration = Duration::from_mins(1);
-
-    #[test]
-    fn dead_seeds_are_reported_after_a_delay_and_until_one_responds() {
-        let mut core = seeded_core(&["127.0.0.1:2", "127.0.0.1:3"]);
-        for dead in [no_answer(), DialResult::Refused(Refusal::OtherKey)] {
-            probe_for(&mut core, Duration::from_secs(4), &[], |_| dead.clone());
-            assert_eq!(core.dead_seeds(), []);
-            probe_for(&mut core, MINUTE, &[], |_| dead.clone());
-            assert_eq!(core.dead_seeds().len(), 2);
-            probe_for(&mut core, MINUTE, &[], |to| match to.port() {
-                2 => accepted_by(peer(0)),
-                _ => dead.clone(),
-            });
-            assert_eq!(core.dead_seeds(), []);
-        }
-    }
-
-    #[test]
-    fn a_node_that_is_a_seed_or_has_none_reports_no_dead_seeds() {
-        let lists: [&[&str]; 5] = [
-            &[],
-            &["127.0.0.1:1"],
-            &["127.0.0.1:1", "10.0.0.2:1"],
-            &["127.0.0.1:1-4"],
-            &["headcount:1"],
-        ];
-        for seeds in lists {
-            let mut core = seeded_core(seeds);
-            let resolved = [core.me.addr, ([10, 0, 0, 2], 1).into()];
-            probe_for(&mut core, MINUTE, &resolved, |_| no_answer());
-            assert_eq!(core.dead_seeds(), [], "{seeds:?}");
-        }
-    }
+    use crate::primitives::id::Incarnation;
 
     #[test]
     fn a_linked_seed_that_crashes_during_a_round_stays_down() {
