@@ -15,9 +15,8 @@ use std::time::Duration;
 
 use super::{Core, Output};
 use crate::event::ClusterEvent;
-use crate::link::Link;
 use crate::link::frame::ControlFrame;
-use crate::link::handshake::PROTOCOL_WITH_CORRECTIONS;
+use crate::link::{Capabilities, Capability, Link};
 use crate::primitives::clock::{ClockStatus, Correction, WallMs};
 use crate::primitives::id::Origin;
 use crate::primitives::member::{Member, MemberState};
@@ -105,7 +104,7 @@ impl Core {
             ping,
             wall,
             self.clock_sync.correction,
-            link.version(),
+            link.capabilities(),
         ));
         self.outputs.push_back(Output::Send(link.clone()));
     }
@@ -268,9 +267,14 @@ fn next_correction(current_ms: i64, target_ms: i64) -> i64 {
     }
 }
 
-/// The answer to a ping on a link with this protocol version.
-fn ping_reply(ping: u64, wall: WallMs, correction: Correction, version: u16) -> ControlFrame {
-    if version >= PROTOCOL_WITH_CORRECTIONS {
+/// The answer to a ping on a link with these capabilities.
+fn ping_reply(
+    ping: u64,
+    wall: WallMs,
+    correction: Correction,
+    capabilities: Capabilities,
+) -> ControlFrame {
+    if capabilities.has(Capability::ClockCorrections) {
         return ControlFrame::Pong {
             ping,
             wall,
@@ -415,7 +419,7 @@ mod tests {
                 1,
                 WallMs(9_000),
                 Correction { by_ms, status },
-                PROTOCOL_WITH_CORRECTIONS - 1,
+                Capabilities::of(Capability::ClockCorrections.first_version() - 1),
             )
         };
         let pong = |wall| ControlFrame::Pong {
@@ -439,7 +443,7 @@ mod tests {
                 1,
                 WallMs(2),
                 Correction { by_ms: -3, status },
-                PROTOCOL_WITH_CORRECTIONS,
+                Capabilities::of(Capability::ClockCorrections.first_version()),
             );
             let mut payload = pong.payload().to_vec();
             assert_eq!(ControlFrame::parse(&payload), Ok(pong));

@@ -19,9 +19,8 @@ use std::time::Duration;
 
 use super::dialing::DialPurpose;
 use super::{Core, DialResult, Output, Phase, Timer};
-use crate::link::Link;
 use crate::link::frame::ControlFrame;
-use crate::link::handshake::PROTOCOL_WITH_PROBES;
+use crate::link::{Capability, Link};
 use crate::primitives::id::Origin;
 use crate::primitives::member::{Member, MemberState};
 use crate::primitives::probe::Probe;
@@ -189,7 +188,7 @@ impl Core {
         detection
             .requests
             .retain(|_, request| !request.link.is_closed());
-        if link.version() < PROTOCOL_WITH_PROBES {
+        if !link.capabilities().has(Capability::LivenessProbes) {
             return;
         }
         detection
@@ -208,7 +207,7 @@ impl Core {
 
     /// Starts to check the peer of a link that was lost.
     pub(super) fn check_lost_peer(&mut self, link: &Link) {
-        if link.version() >= PROTOCOL_WITH_PROBES && self.is_up(&link.peer().node) {
+        if link.capabilities().has(Capability::LivenessProbes) && self.is_up(&link.peer().node) {
             self.start_check(link.peer().clone(), true);
         }
     }
@@ -256,7 +255,7 @@ impl Core {
             let request = check.request();
             let links = self
                 .links()
-                .filter(|link| link.version() >= PROTOCOL_WITH_PROBES);
+                .filter(|link| link.capabilities().has(Capability::LivenessProbes));
             for link in links.cloned().collect::<Vec<Link>>() {
                 self.send_control(link, &request);
             }
@@ -383,8 +382,8 @@ mod tests {
     use crate::primitives::clock::WallMs;
     use crate::primitives::id::{Incarnation, NodeId};
 
-    const OLD: u16 = PROTOCOL_WITH_PROBES - 1;
-    const NEW: u16 = PROTOCOL_WITH_PROBES;
+    const OLD: u16 = Capability::LivenessProbes.first_version() - 1;
+    const NEW: u16 = Capability::LivenessProbes.first_version();
 
     /// A node that is linked with a suspect and a witness.
     struct Harness {

@@ -15,9 +15,8 @@ use super::log::Level;
 use super::{ClockSample, Core, Output, Phase, Timer};
 use crate::config::ClusterConfig;
 use crate::event::ClusterEvent;
-use crate::link::Link;
 use crate::link::frame::ControlFrame;
-use crate::link::handshake::PROTOCOL_WITH_PINGS;
+use crate::link::{Capability, Link};
 use crate::primitives::id::NodeId;
 use crate::primitives::member::Member;
 
@@ -57,7 +56,7 @@ pub(super) struct ActiveLink {
 
 impl ActiveLink {
     pub(super) fn supports_pings(&self) -> bool {
-        self.link.version() >= PROTOCOL_WITH_PINGS
+        self.link.capabilities().has(Capability::Pings)
     }
 
     /// Whether it has received data the detection time after it was established. That it is still

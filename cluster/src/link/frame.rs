@@ -41,7 +41,7 @@ pub enum ControlFrame {
     /// The sender acknowledges a leave.
     LeaveAck,
     /// A heartbeat that also requests the peer's time. It carries a number chosen by the sender.
-    /// Requires [`PROTOCOL_WITH_PINGS`](super::handshake::PROTOCOL_WITH_PINGS) or later.
+    /// Requires [`Pings`](super::Capability::Pings).
     Ping(u64),
     /// The reply to a ping.
     Pong {
@@ -50,14 +50,14 @@ pub enum ControlFrame {
         /// The sender's wall clock time.
         wall: WallMs,
         /// The sender's correction of that clock. Requires
-        /// [`PROTOCOL_WITH_CORRECTIONS`](super::handshake::PROTOCOL_WITH_CORRECTIONS) or later.
+        /// [`ClockCorrections`](super::Capability::ClockCorrections).
         correction: Option<Correction>,
     },
     /// A gossip message that cannot be delivered over UDP. Requires
-    /// [`PROTOCOL_WITH_PINGS`](super::handshake::PROTOCOL_WITH_PINGS) or later.
+    /// [`Pings`](super::Capability::Pings).
     Gossip(Bytes),
     /// Asks whether a member is unreachable from the peer too. Requires
-    /// [`PROTOCOL_WITH_PROBES`](super::handshake::PROTOCOL_WITH_PROBES) or later.
+    /// [`LivenessProbes`](super::Capability::LivenessProbes).
     CheckRequest {
         /// The member that may have crashed.
         member: Origin,

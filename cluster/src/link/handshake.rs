@@ -27,17 +27,6 @@ pub const PROTOCOL_MIN: u16 = 1;
 /// The newest link protocol version that this build supports.
 pub const PROTOCOL_MAX: u16 = 11;
 
-/// The first link protocol version in which nodes answer [pings](super::frame::ControlFrame::Ping).
-pub const PROTOCOL_WITH_PINGS: u16 = 2;
-
-/// The first link protocol version in which a pong includes the sender's
-/// [clock correction](crate::primitives::clock::Correction).
-pub const PROTOCOL_WITH_CORRECTIONS: u16 = 6;
-
-/// The first link protocol version in which nodes answer [liveness probes](crate::primitives::probe) and
-/// [check requests](super::frame::ControlFrame::CheckRequest).
-pub const PROTOCOL_WITH_PROBES: u16 = 6;
-
 /// What every handshake message begins with.
 const MAGIC: [u8; 8] = *b"\x89hdcnt\r\n";
 

@@ -7,6 +7,7 @@
 //! [`handshake`], [`client_handshake`], [`outbox`]. Other threads write to an idle link through its
 //! [`DirectWriter`].
 
+mod capabilities;
 pub mod client_handshake;
 pub mod direct_write;
 pub mod frame;
@@ -25,6 +26,7 @@ use tokio::sync::Notify;
 use crate::config::ClusterConfig;
 use crate::primitives::knobs::Knob;
 use crate::primitives::member::Member;
+pub use capabilities::{Capabilities, Capability};
 use direct_write::DirectWriter;
 pub use frame::Class;
 use outbox::Outbox;
@@ -147,6 +149,11 @@ impl Link {
     /// The negotiated link protocol version.
     pub fn version(&self) -> u16 {
         self.inner.version
+    }
+
+    /// What that version supports.
+    pub fn capabilities(&self) -> Capabilities {
+        Capabilities::of(self.version())
     }
 
     /// The link's number, which this node never reuses.

@@ -22,71 +22,9 @@ use crate::format::subscription_kind::SubscriptionKind;
 use crate::telemetry::health::SlowCause;
 use crate::types::limits::{MAX_POSITION, MAX_SEQUENCE};
 
-/// The first link protocol version with voter and dropped-message frames.
-pub(crate) const LINK_PROTOCOL_WITH_VOTES: u16 = 2;
-
-/// The first link protocol version that sends large messages in parts.
-pub(crate) const LINK_PROTOCOL_WITH_PARTS: u16 = 3;
-
-/// The first link protocol version that delays acknowledgements unless the writer is waiting for
-/// them.
-pub(crate) const LINK_PROTOCOL_WITH_AWAITS: u16 = 4;
-
-/// The first link protocol version in which atomic commands and their replies list their causal
-/// dependencies.
-pub(crate) const LINK_PROTOCOL_WITH_CAUSALITY: u16 = 6;
-
 /// How many operations of other homes a call may name. A caller that depends on more writes a fence
 /// instead.
 pub(crate) const MAX_DEPENDENCIES: usize = 4;
-
-/// The first link protocol version in which nodes compare their replicas.
-pub(crate) const LINK_PROTOCOL_WITH_DIGESTS: u16 = 6;
-
-/// The first link protocol version in which a primary can be the home node of every key.
-pub(crate) const LINK_PROTOCOL_WITH_PRIMARY: u16 = 6;
-
-/// The first link protocol version in which nodes check deadlines before they remove expired keys.
-pub(crate) const LINK_PROTOCOL_WITH_EXPIRY_CHECKS: u16 = 7;
-
-/// The first link protocol version that sends large frames in fragments.
-pub(crate) const LINK_PROTOCOL_WITH_FRAGMENTS: u16 = 7;
-
-/// The first link protocol version with `Restored` and `RedisHost`.
-pub(crate) const LINK_PROTOCOL_WITH_RESTORES: u16 = 7;
-
-/// The first link protocol version in which `majority` uses Raft.
-pub(crate) const LINK_PROTOCOL_WITH_RAFT: u16 = 7;
-
-/// The first link protocol version with `LeaveAck`.
-pub(crate) const LINK_PROTOCOL_WITH_LEAVE_ACKS: u16 = 8;
-
-/// The first link protocol version with `DiskFull`, as a frame and as a rejection.
-pub(crate) const LINK_PROTOCOL_WITH_FULL_DISKS: u16 = 8;
-
-/// The first link protocol version whose nodes vote on conflicting claims of an actor.
-pub(crate) const LINK_PROTOCOL_WITH_CLAIM_VOTES: u16 = 8;
-
-/// The first link protocol version in which messages are acknowledged, and resume on the next link.
-pub(crate) const LINK_PROTOCOL_WITH_RESUMPTION: u16 = 9;
-
-/// The first link protocol version whose nodes request every acknowledgement that they wait for.
-pub(crate) const LINK_PROTOCOL_WITH_REQUESTED_ACKS: u16 = 9;
-
-/// The first link protocol version with `LeaseRenewal`.
-pub(crate) const LINK_PROTOCOL_WITH_RENEWALS: u16 = 9;
-
-/// The first link protocol version that detects slow nodes.
-pub(crate) const LINK_PROTOCOL_WITH_PROBES: u16 = 9;
-
-/// The first link protocol version with `OpsUnavailable`.
-pub(crate) const LINK_PROTOCOL_WITH_REFUSALS: u16 = 10;
-
-/// The first link protocol version whose nodes hold the packets of rooms, and reply to `PublishQuery`.
-pub(crate) const LINK_PROTOCOL_WITH_HELD_PACKETS: u16 = 10;
-
-/// The first link protocol version with `Position`.
-pub(crate) const LINK_PROTOCOL_WITH_POSITIONS: u16 = 11;
 
 /// What has delayed the reply to a probe.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -260,7 +198,7 @@ pub(crate) enum Frame {
     PopsReply,
     /// For releases before 0.1.4: a hash of the sender's `voters`, and whether it counts towards
     /// their majority. This and later variants are only sent to nodes that support
-    /// [`LINK_PROTOCOL_WITH_VOTES`].
+    /// `Capability::Votes`.
     Vote {
         voters: u64,
         votes: bool,
@@ -277,19 +215,19 @@ pub(crate) enum Frame {
     },
     /// A part of a large message, the next of the sender's; bytes of a
     /// [`Message`](crate::pubsub::message::Message) follow. `after` is the last of the sender's own
-    /// operations before it. It goes only to nodes that speak [`LINK_PROTOCOL_WITH_PARTS`].
+    /// operations before it. It goes only to nodes that have `Capability::MessageParts`.
     MessagePart {
         after: u64,
         is_last: bool,
     },
-    /// The sender waits for `Applied` up to this operation. It goes only to nodes that speak
-    /// [`LINK_PROTOCOL_WITH_AWAITS`].
+    /// The sender waits for `Applied` up to this operation. It goes only to nodes that have
+    /// `Capability::DelayedAcks`.
     AckRequest {
         seq: u64,
     },
     /// An `AtomicRequest` that also waits for `dependencies`, the writes that other home nodes made
     /// for the caller. This and the next two variants are only sent to nodes that support
-    /// [`LINK_PROTOCOL_WITH_CAUSALITY`].
+    /// `Capability::Causality`.
     AtomicRequestAfter {
         number: u64,
         command: AtomicCommand,
@@ -309,7 +247,7 @@ pub(crate) enum Frame {
         last: Dot,
     },
     /// Asks which of these entries the receiver lacks once it has applied `vector`. It goes only to
-    /// nodes that speak [`LINK_PROTOCOL_WITH_DIGESTS`].
+    /// nodes that have `Capability::Digests`.
     CompareRequest {
         id: u64,
         vector: WireVector,
@@ -322,10 +260,10 @@ pub(crate) enum Frame {
         missing: Vec<u32>,
     },
     /// What the sender offers to Redis clients, unless that is nothing. It goes only to nodes that
-    /// speak [`LINK_PROTOCOL_WITH_PRIMARY`].
+    /// have `Capability::Primary`.
     RedisRole(RedisRole),
     /// Asks for an `ExpiryReport`, before expired keys are removed or to measure the lag. It goes only
-    /// to nodes that speak [`LINK_PROTOCOL_WITH_EXPIRY_CHECKS`].
+    /// to nodes that have `Capability::ExpiryChecks`.
     ExpiryCheck {
         number: u64,
     },
@@ -335,13 +273,13 @@ pub(crate) enum Frame {
         report: ExpiryReport,
     },
     /// The next bytes of a large frame follow. Snapshots use a link's bulk queue, whose frames are
-    /// reassembled separately. It goes only to nodes that speak [`LINK_PROTOCOL_WITH_FRAGMENTS`].
+    /// reassembled separately. It goes only to nodes that have `Capability::Fragments`.
     Fragment {
         is_bulk: bool,
         is_last: bool,
     },
     /// When a backup was last restored, if ever. It precedes `Hello`. This and the next go only to
-    /// nodes that speak [`LINK_PROTOCOL_WITH_RESTORES`].
+    /// nodes that have `Capability::Restores`.
     Restored {
         at: WallMs,
     },
@@ -350,7 +288,7 @@ pub(crate) enum Frame {
         host: String,
         port: u16,
     },
-    /// This and the next go only to nodes that speak [`LINK_PROTOCOL_WITH_RAFT`].
+    /// This and the next go only to nodes that have `Capability::Raft`.
     Status(Box<Status>),
     /// A message from the voter in the sender's last `Status`.
     Raft {
@@ -364,7 +302,7 @@ pub(crate) enum Frame {
     DiskFull(bool),
     /// How many messages and `Missed` frames the sender has received from this incarnation of the
     /// peer. The first on a link follows `Hello`, and the peer resends the rest. This and the next
-    /// go only to nodes that speak [`LINK_PROTOCOL_WITH_RESUMPTION`].
+    /// go only to nodes that have `Capability::Resumption`.
     Received {
         count: u64,
     },
@@ -373,10 +311,10 @@ pub(crate) enum Frame {
         is_last: bool,
     },
     /// A `LeaseRequest` from a home node that is serving. Its grant has an empty vector. It goes only
-    /// to nodes that speak [`LINK_PROTOCOL_WITH_RENEWALS`].
+    /// to nodes that have `Capability::LeaseRenewals`.
     LeaseRenewal(LeaseTerms),
     /// Asks for a `ProbeReply`. `verdict` says why the sender finds the receiver slow, if it does.
-    /// This and the next two go only to nodes that speak [`LINK_PROTOCOL_WITH_PROBES`].
+    /// This and the next two go only to nodes that have `Capability::SlowNodeProbes`.
     Probe {
         verdict: Option<SlowCause>,
     },
@@ -384,12 +322,12 @@ pub(crate) enum Frame {
     /// Why the sender serves no atomic commands, or `None` when it has recovered.
     Slow(Option<SlowCause>),
     /// The sender cannot push, or cannot serve a `Fetch` for, the next operations of this origin that
-    /// the receiver lacks. It goes only to nodes that speak [`LINK_PROTOCOL_WITH_REFUSALS`].
+    /// the receiver lacks. It goes only to nodes that have `Capability::OpsUnavailable`.
     OpsUnavailable {
         origin: Origin,
     },
     /// The sender has published before it first learned of the receiver's subscriptions. This and the
-    /// next two go only to nodes that speak [`LINK_PROTOCOL_WITH_HELD_PACKETS`].
+    /// next two go only to nodes that have `Capability::HeldPackets`.
     EarlierPublishes,
     /// Asks for a `PublishReport` on these topics and patterns.
     PublishQuery {
@@ -400,8 +338,8 @@ pub(crate) enum Frame {
     PublishReport {
         ages_ms: Vec<Option<u64>>,
     },
-    /// The sender's last operation, which may not have been pushed yet. It goes only to nodes that speak
-    /// [`LINK_PROTOCOL_WITH_POSITIONS`].
+    /// The sender's last operation, which may not have been pushed yet. It goes only to nodes that have
+    /// `Capability::Positions`.
     Position {
         seq: u64,
     },

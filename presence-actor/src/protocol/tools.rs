@@ -7,9 +7,10 @@
 use std::collections::BTreeSet;
 
 use headcount_cluster::NodeId;
+use headcount_cluster::link::Capability;
 
 use super::State;
-use super::peers::{LINK_PROTOCOL_WITH_TOOLS, Peer};
+use super::peers::Peer;
 
 /// What a tool does with the cluster's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +55,7 @@ impl State {
     /// Whether all frames to a peer are held back. An older release counts every `Hello` towards its
     /// startup quorum, so between a tool and a node it gets none until the node is ready.
     pub(super) fn withholds_frames_from(&self, peer: &Peer) -> bool {
-        peer.link.version < LINK_PROTOCOL_WITH_TOOLS
+        !peer.link.has(Capability::Tools)
             && peer.link.sync_target.is_none()
             && (self.is_tool() || peer.is_tool() && !self.readiness.is_ready())
     }

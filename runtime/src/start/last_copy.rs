@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use headcount_cluster::link::Capability;
 use headcount_cluster::{Cluster, LeaveOutcome, NodeId};
 use headcount_game::actors::backups::GET_REQUEST;
 
@@ -14,9 +15,6 @@ use crate::node::Node;
 
 /// The target of the log lines of a leave, which the npm package writes before the process exits.
 pub(super) const LOG_TARGET: &str = "headcount::leave";
-
-/// From this version of the link protocol on, every node serves [`GET_REQUEST`] until it leaves.
-const LINK_PROTOCOL_WITH_COPIES: u16 = 7;
 
 /// The peers that have the data and are not leaving.
 pub(super) struct StayingPeers(BTreeSet<NodeId>);
@@ -29,7 +27,7 @@ impl StayingPeers {
         let links = cluster.links();
         let staying = links.iter().filter(|link| {
             ready.contains(&link.peer().origin())
-                && (link.version() < LINK_PROTOCOL_WITH_COPIES
+                && (!link.capabilities().has(Capability::Copies)
                     || serving.contains(&link.peer().node))
         });
         Self(staying.map(|link| link.peer().node.clone()).collect())

@@ -8,6 +8,7 @@
 #![allow(missing_docs)] // the names of fields and variants say it
 
 use headcount_cluster::WallMs;
+use headcount_cluster::link::Capability;
 use serde::{Deserialize, Serialize};
 
 use super::NewEntry;
@@ -87,18 +88,18 @@ impl Edit {
         self.values().map(|value| value.len()).sum()
     }
 
-    /// The first link protocol version in which a home node executes it.
-    pub(crate) fn protocol_version(&self) -> u16 {
+    /// What a home node needs to execute it.
+    pub(crate) fn capability(&self) -> Capability {
         match self {
             Self::Set { .. }
             | Self::GetDel
             | Self::Splice { .. }
             | Self::SetField { .. }
-            | Self::PopMember { .. } => 5,
+            | Self::PopMember { .. } => Capability::Edits,
             Self::AppendMessage { .. }
             | Self::ClearHistory
             | Self::UpdateScore { .. }
-            | Self::AppendEntry(_) => 6,
+            | Self::AppendEntry(_) => Capability::StreamAndScoreEdits,
         }
     }
 

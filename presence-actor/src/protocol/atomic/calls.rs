@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::channel::oneshot;
+use headcount_cluster::link::Capability;
 use headcount_cluster::primitives::knobs::Knob;
 use headcount_cluster::{Origin, WallMs};
 
@@ -316,7 +317,7 @@ impl State {
             || self
                 .peers
                 .get(&home)
-                .is_some_and(|peer| !peer.link.supports_causality())
+                .is_some_and(|peer| !peer.link.has(Capability::Causality))
         {
             Frame::AtomicRequest {
                 number,

@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use headcount_cluster::Origin;
+use headcount_cluster::link::Capability;
 use headcount_cluster::primitives::knobs::Knob;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -21,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::format::atomic::{AtomicReply, Dot, Rejection};
 use crate::format::encoding::op::OpKind;
 use crate::format::op::{Action, Op};
-use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_FULL_DISKS, WireVector};
+use crate::format::wire::{Frame, WireVector};
 use crate::protocol::State;
 use crate::protocol::peers::Peer;
 use crate::replica::writes::fence::advance_vector;
@@ -226,7 +227,7 @@ impl State {
         number: u64,
         outcome: Result<AtomicReply, Rejection>,
     ) {
-        let is_older = |peer: &Peer| peer.link.version < LINK_PROTOCOL_WITH_FULL_DISKS;
+        let is_older = |peer: &Peer| !peer.link.has(Capability::FullDisks);
         let outcome = match outcome {
             Err(Rejection::DiskFull { node }) if self.peers.get(&caller).is_some_and(is_older) => {
                 Err(Rejection::Other(Error::DiskFull { node }.to_string()))
@@ -237,7 +238,7 @@ impl State {
         let may_lag = self
             .peers
             .get(&caller)
-            .is_some_and(|peer| peer.link.supports_causality() && peer.applied < after);
+            .is_some_and(|peer| peer.link.has(Capability::Causality) && peer.applied < after);
         let frame = if may_lag {
             Frame::AtomicReplyAfter {
                 number,

@@ -36,10 +36,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headcount_cluster::link::Capability;
 use headcount_cluster::{Hlc, NodeId, Origin, WallMs};
 
 use super::timestamps::TimestampBounds;
-use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_RENEWALS, LeaseTerms, WireVector};
+use crate::format::wire::{Frame, LeaseTerms, WireVector};
 use crate::protocol::peers::Peer;
 use crate::protocol::{State, StateEvent};
 use crate::replica::CallContext;
@@ -411,8 +412,9 @@ impl State {
             until,
         };
         for other in others {
-            let version = self.peers.get(&other).map_or(0, |peer| peer.link.version);
-            let frame = if is_renewal && version >= LINK_PROTOCOL_WITH_RENEWALS {
+            let peer = self.peers.get(&other);
+            let can_renew = peer.is_some_and(|it| it.link.has(Capability::LeaseRenewals));
+            let frame = if is_renewal && can_renew {
                 Frame::LeaseRenewal(terms)
             } else {
                 Frame::LeaseRequest(terms)

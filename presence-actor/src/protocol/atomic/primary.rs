@@ -14,12 +14,11 @@
 
 use std::net::SocketAddr;
 
+use headcount_cluster::link::Capability;
 use headcount_cluster::{Incarnation, NodeId, Origin, WallMs};
 
 use crate::format::atomic::{AtomicCommand, AtomicReply, Dot};
-use crate::format::wire::{
-    Frame, LINK_PROTOCOL_WITH_PRIMARY, LINK_PROTOCOL_WITH_RESTORES, RedisRole,
-};
+use crate::format::wire::{Frame, RedisRole};
 use crate::protocol::State;
 use crate::protocol::peers::Peer;
 use crate::types::error::{Error, Result};
@@ -173,10 +172,9 @@ impl State {
     }
 
     fn peer_without_primary_mode(&self) -> Option<&Peer> {
-        let is_older = |version| version < LINK_PROTOCOL_WITH_PRIMARY;
         self.peers_in_view()
             .map(|(_, peer)| peer)
-            .find(|peer| peer.known_version.is_some_and(is_older))
+            .find(|peer| peer.is_known_to_lack(Capability::Primary))
     }
 
     /// Announces the address of this node's Redis port to its peers, and the host and port that
@@ -237,10 +235,10 @@ impl State {
     pub(crate) fn send_redis_role(&mut self, to: Origin) {
         let role = self.redis_role();
         if let Some(peer) = self.peers.get(&to)
-            && peer.link.version >= LINK_PROTOCOL_WITH_PRIMARY
+            && peer.link.has(Capability::Primary)
             && role != RedisRole::default()
         {
-            if peer.link.version >= LINK_PROTOCOL_WITH_RESTORES
+            if peer.link.has(Capability::Restores)
                 && let Some((host, port)) = self.atomic.primary.redis_host.clone()
             {
                 self.peers.send(to, &Frame::RedisHost { host, port });

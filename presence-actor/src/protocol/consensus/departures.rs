@@ -10,11 +10,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use headcount_cluster::link::Capability;
 use headcount_cluster::{NodeId, Origin};
 
 use super::voters::is_live;
 use crate::format::consensus::{Availability, Status, VoterId};
-use crate::format::wire::LINK_PROTOCOL_WITH_LEAVE_ACKS;
 use crate::protocol::State;
 use crate::protocol::peers::Peer;
 use crate::telemetry::uptime::Uptime;
@@ -73,7 +73,7 @@ impl State {
     pub(super) fn may_return(&self, id: VoterId) -> bool {
         let departure = self.consensus.departures.get(&id);
         departure.is_some_and(|it| it.has_disk && self.age_of(*it) < self.limits.grace)
-            && self.peers.all_support(LINK_PROTOCOL_WITH_LEAVE_ACKS)
+            && self.peers.all_support(Capability::LeaveAcks)
     }
 
     /// Whether the leaving voters can wait longer for their replacements.
@@ -128,7 +128,7 @@ impl State {
         let is_voter = |it: &Status| self.consensus.known.configuration.is_voter(it.id);
         self.is_leaving()
             && self.limits.voters.is_empty()
-            && peer.link.version >= LINK_PROTOCOL_WITH_LEAVE_ACKS
+            && peer.link.has(Capability::LeaveAcks)
             && !peer.link.has_acked_leave
             && peer.live_status().is_some_and(is_voter)
             && !self.consensus.storage.is_stalled(self.uptime.round())

@@ -7,6 +7,7 @@
 
 use std::cmp::Reverse;
 
+use headcount_cluster::link::Capability;
 use headcount_cluster::{Incarnation, NodeId, Origin};
 use rand::RngExt as _;
 use xxhash_rust::xxh3::xxh3_64;
@@ -14,9 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::raft::Raft;
 use super::voters::{have_same_setting, is_live};
 use crate::format::consensus::{Availability, KnownVoters, Position, Role, Status, VoterId};
-use crate::format::wire::{
-    Frame, LINK_PROTOCOL_WITH_LEAVE_ACKS, LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_VOTES,
-};
+use crate::format::wire::Frame;
 use crate::protocol::atomic::Leader;
 use crate::protocol::peers::Handshake;
 use crate::protocol::{State, StateEvent};
@@ -213,7 +212,7 @@ impl State {
     pub(crate) fn send_status(&mut self, to: Origin) {
         if let Some(status) = &self.consensus.announced
             && let Some(peer) = self.peers.get(&to)
-            && peer.link.version >= LINK_PROTOCOL_WITH_RAFT
+            && peer.link.has(Capability::Raft)
             && peer.link.handshake == Handshake::Complete
         {
             self.peers
@@ -226,7 +225,8 @@ impl State {
         let voters = self.voters_setting();
         if self.requires_majority()
             && let Some(peer) = self.peers.get(&to)
-            && (LINK_PROTOCOL_WITH_VOTES..LINK_PROTOCOL_WITH_RAFT).contains(&peer.link.version)
+            && peer.link.has(Capability::Votes)
+            && !peer.link.has(Capability::Raft)
         {
             self.peers.send(
                 to,
@@ -261,8 +261,8 @@ impl State {
             // What was sent on an earlier link may be lost.
             self.consensus.raft.send_heartbeat(status.id);
         }
-        let needs_ack = status.availability == Availability::Leaving
-            && peer.link.version >= LINK_PROTOCOL_WITH_LEAVE_ACKS;
+        let needs_ack =
+            status.availability == Availability::Leaving && peer.link.has(Capability::LeaveAcks);
         peer.status = Some(status);
         if needs_ack {
             self.peers.send(from, &Frame::LeaveAck);

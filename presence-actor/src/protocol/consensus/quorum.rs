@@ -5,11 +5,12 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use headcount_cluster::link::Capability;
 use headcount_cluster::{GoneReason, NodeId, Origin};
 
 use super::generation::may_proceed;
 use crate::format::consensus::{Availability, Configuration, VoterId};
-use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_VOTES};
+use crate::format::wire::Frame;
 use crate::protocol::peers::Peer;
 use crate::protocol::{State, StateEvent};
 use crate::types::error::TryAgain;
@@ -326,7 +327,7 @@ impl State {
         let declare_gone = |origin| StateEvent::DeclareGone(origin, GoneReason::Forgotten);
         self.events.extend(down.into_iter().map(declare_gone));
         // Nodes of version 0.1.0 would not understand the frame.
-        let understands = |peer: &Peer| peer.link.version >= LINK_PROTOCOL_WITH_VOTES;
+        let understands = |peer: &Peer| peer.link.has(Capability::Votes);
         self.peers
             .broadcast(understands, &Frame::Forget { node: node.clone() });
         self.consensus.needs_review = true;

@@ -8,8 +8,9 @@
 use std::collections::BTreeMap;
 
 use headcount_cluster::Origin;
+use headcount_cluster::link::Capability;
 
-use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_FULL_DISKS};
+use crate::format::wire::Frame;
 use crate::protocol::State;
 use crate::protocol::peers::Peer;
 use crate::telemetry::health::DiskSpace;
@@ -66,9 +67,8 @@ impl State {
 
     fn report_volume(&mut self) {
         let frame = Frame::DiskFull(self.disk_space() == DiskSpace::Full);
-        let understands = |peer: &Peer| {
-            peer.is_established() && peer.link.version >= LINK_PROTOCOL_WITH_FULL_DISKS
-        };
+        let understands =
+            |peer: &Peer| peer.is_established() && peer.link.has(Capability::FullDisks);
         self.peers.broadcast(understands, &frame);
     }
 

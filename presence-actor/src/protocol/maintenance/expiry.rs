@@ -18,6 +18,7 @@
 
 use std::collections::BTreeMap;
 
+use headcount_cluster::link::Capability;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 use super::isolation::Isolation;
@@ -25,7 +26,7 @@ use super::timers::ClockCheck;
 use crate::collections::blob::Blob;
 use crate::crdts::Erasure;
 use crate::crdts::deadline::Deadline;
-use crate::format::wire::{ExpiryReport, Frame, LINK_PROTOCOL_WITH_EXPIRY_CHECKS};
+use crate::format::wire::{ExpiryReport, Frame};
 use crate::protocol::State;
 use crate::protocol::atomic::Chore;
 use crate::protocol::event::StateEvent;
@@ -231,7 +232,7 @@ impl State {
         let number = check.number;
         let is_awaited = |peer: &Peer| {
             peer.is_established()
-                && peer.link.version >= LINK_PROTOCOL_WITH_EXPIRY_CHECKS
+                && peer.link.has(Capability::ExpiryChecks)
                 && !check.reports.contains_key(&peer.member.origin())
         };
         self.peers
@@ -272,7 +273,7 @@ impl State {
         };
         // A node before 0.1.4 cannot be asked.
         let has_answered = |origin: Origin, peer: &Peer| {
-            peer.is_established() && peer.link.version < LINK_PROTOCOL_WITH_EXPIRY_CHECKS
+            peer.is_established() && !peer.link.has(Capability::ExpiryChecks)
                 || check.reports.contains_key(&origin)
         };
         // After a pause, the peers are still in the view although their links have ended.

@@ -10,9 +10,10 @@
 
 use std::collections::BTreeMap;
 
+use headcount_cluster::link::Capability;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
-use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_PROBES, ProbeReply};
+use crate::format::wire::{Frame, ProbeReply};
 use crate::protocol::peers::{MAX_WAIT_MS, Peer};
 use crate::protocol::{State, StateEvent};
 use crate::telemetry::health::SlowCause;
@@ -110,7 +111,7 @@ impl State {
         let peers = self.peers.iter().filter(|(origin, peer)| {
             peer.up
                 && peer.ready
-                && peer.known_version >= Some(LINK_PROTOCOL_WITH_PROBES)
+                && peer.is_known_to_have(Capability::SlowNodeProbes)
                 && is_eligible(**origin)
         });
         peers.map(|(origin, _)| *origin).collect()
@@ -215,7 +216,7 @@ impl State {
         (2 * verdicts().count() >= prompt_peers().count()
             && (self.slow_nodes.own != OwnState::Prompt || 2 * all_verdicts > compared.len() + 1)
             // An older node would keep this one in its view, and so agree with nobody on a lease.
-            && self.peers.all_support(LINK_PROTOCOL_WITH_PROBES)
+            && self.peers.all_support(Capability::SlowNodeProbes)
             && !is_only_primary)
             .then_some(cause)
     }
@@ -289,5 +290,5 @@ impl State {
 }
 
 fn understands(peer: &Peer) -> bool {
-    peer.is_established() && peer.link.version >= LINK_PROTOCOL_WITH_PROBES
+    peer.is_established() && peer.link.has(Capability::SlowNodeProbes)
 }

@@ -6,9 +6,10 @@
 //! are acknowledged immediately.
 
 use headcount_cluster::Origin;
+use headcount_cluster::link::{Capabilities, Capability};
 
 use super::Peers;
-use crate::format::wire::{Frame, LINK_PROTOCOL_WITH_AWAITS, LINK_PROTOCOL_WITH_REQUESTED_ACKS};
+use crate::format::wire::Frame;
 use crate::protocol::Replica;
 
 /// This many operations are acknowledged without a request, so that a writer's count of unconfirmed
@@ -28,8 +29,8 @@ pub(crate) struct LinkAcks {
 }
 
 impl LinkAcks {
-    pub(super) fn new(version: u16) -> Self {
-        let is_older = version < LINK_PROTOCOL_WITH_REQUESTED_ACKS;
+    pub(super) fn new(capabilities: Capabilities) -> Self {
+        let is_older = !capabilities.has(Capability::RequestedAcks);
         Self {
             urgent_through: if is_older { u64::MAX } else { 0 },
             ..Self::default()
@@ -71,7 +72,7 @@ impl Peers {
         };
         let mut is_requested = false;
         for peer in self.values_mut() {
-            if peer.applied < seq && peer.link.version >= LINK_PROTOCOL_WITH_AWAITS {
+            if peer.applied < seq && peer.link.has(Capability::DelayedAcks) {
                 peer.link.acks.to_request = Some(seq);
                 is_requested = true;
             }

@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use bytes::Bytes;
+use headcount_cluster::link::Capability;
 use headcount_cluster::{Member, NodeId, Origin, WallMs};
 use smallvec::SmallVec;
 
@@ -33,8 +34,8 @@ pub use self::overdue::PATIENCE;
 use self::overdue::RequestLog;
 pub(crate) use self::overdue::{Audience, Awaited};
 pub(crate) use self::peer::{
-    CompareRequest, FIRST_LINK_ROUNDS, Handshake, LINK_PROTOCOL_WITH_TOOLS, OutgoingSnapshot, Peer,
-    Repair, SendTurn, ServedSnapshot,
+    CompareRequest, FIRST_LINK_ROUNDS, Handshake, OutgoingSnapshot, Peer, Repair, SendTurn,
+    ServedSnapshot,
 };
 pub(crate) use self::response_times::MAX_WAIT_MS;
 use crate::format::wire::{self, Frame};
@@ -139,10 +140,9 @@ impl Peers {
         self.by_origin.remove(&origin);
     }
 
-    /// Whether no peer is known to have an older link protocol.
-    pub(crate) fn all_support(&self, version: u16) -> bool {
-        self.values()
-            .all(|peer| peer.known_version.is_none_or(|it| it >= version))
+    /// Whether no peer is known to lack a capability.
+    pub(crate) fn all_support(&self, capability: Capability) -> bool {
+        self.values().all(|peer| !peer.is_known_to_lack(capability))
     }
 
     /// Adds to a peer's outbox.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use headcount_cluster::link::{Capabilities, Capability};
 use headcount_cluster::{Member, Origin, WallMs};
 
 use super::Fragments;
@@ -14,11 +15,7 @@ use crate::collections::blob::Blob;
 use crate::format::atomic::{AtomicCommand, Dot};
 use crate::format::consensus::Status;
 use crate::format::dot::OriginIx;
-use crate::format::wire::{
-    KeyDigests, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_HELD_PACKETS,
-    LINK_PROTOCOL_WITH_POSITIONS, LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_RESUMPTION,
-    LINK_PROTOCOL_WITH_VOTES, RedisRole, WireVector,
-};
+use crate::format::wire::{KeyDigests, KnownVersions, RedisRole, WireVector};
 use crate::protocol::Replica;
 use crate::protocol::peers::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::protocol::snapshot_scan::SnapshotScan;
@@ -29,9 +26,6 @@ use crate::telemetry::uptime::Uptime;
 
 /// Gossip rounds to wait for the first link to a peer: three seconds by default.
 pub(crate) const FIRST_LINK_ROUNDS: u64 = 15;
-
-/// From this version of the link protocol on, nodes tell tools from other nodes.
-pub(crate) const LINK_PROTOCOL_WITH_TOOLS: u16 = 8;
 
 /// The node names of the tools before 0.1.5.
 const OLD_TOOL_NAMES: [&str; 4] = ["import", "export", "backup", "restore"];
@@ -82,8 +76,8 @@ pub(crate) struct Peer {
     /// Whether it is Down, and no longer counts as a possible side of a partition.
     pub(crate) is_presumed_dead: bool,
     pub(crate) link: PeerLink,
-    /// The protocol version of its latest link, which is kept after that link has ended.
-    pub(crate) known_version: Option<u16>,
+    /// The capabilities of its latest link, which are kept after that link has ended.
+    pub(crate) known_capabilities: Option<Capabilities>,
     /// How many links to the peer have broken since it last acknowledged this node's subscriptions.
     /// Its transient messages may be lost until it does so again.
     pub(crate) broken_links: u32,
@@ -151,8 +145,8 @@ pub(crate) struct PeerLink {
     pub(crate) acks: LinkAcks,
     /// Whether this node's position must precede the next frame from the queue.
     pub(crate) is_position_due: bool,
-    /// The version of the link protocol; zero without a link.
-    pub(crate) version: u16,
+    /// Empty without a link.
+    capabilities: Capabilities,
     pub(crate) compare_request: Option<CompareRequest>,
     /// The interest version that was sent when the link opened.
     pub(crate) initial_interest: u64,
@@ -208,22 +202,21 @@ pub(crate) struct ServedSnapshot {
 }
 
 impl PeerLink {
+    #[inline]
+    pub(crate) fn has(&self, capability: Capability) -> bool {
+        self.capabilities.has(capability)
+    }
+
     /// Whether the peer can execute a command as its home node.
     pub(crate) fn supports(&self, command: &AtomicCommand) -> bool {
         match command {
-            AtomicCommand::Edit { edit, .. } => self.version >= edit.protocol_version(),
+            AtomicCommand::Edit { edit, .. } => self.has(edit.capability()),
             AtomicCommand::Pop { .. }
             | AtomicCommand::SetNx { .. }
             | AtomicCommand::Getset { .. }
             | AtomicCommand::CompareAndSet { .. }
             | AtomicCommand::Increment { .. } => true,
         }
-    }
-
-    /// Whether the peer understands calls and replies that name their dependencies, and serves
-    /// fetches.
-    pub(crate) fn supports_causality(&self) -> bool {
-        self.version >= LINK_PROTOCOL_WITH_CAUSALITY
     }
 }
 
@@ -235,7 +228,7 @@ impl Peer {
             down_since: Uptime::default(),
             is_presumed_dead: false,
             link: PeerLink::default(),
-            known_version: None,
+            known_capabilities: None,
             broken_links: 0,
             interest_acked: None,
             interest_caught_up: 0,
@@ -267,14 +260,27 @@ impl Peer {
         self.link.handshake == Handshake::Complete
     }
 
+    /// Whether its latest link had a capability. False before its first link.
+    #[inline]
+    pub(crate) fn is_known_to_have(&self, capability: Capability) -> bool {
+        self.known_capabilities.is_some_and(|it| it.has(capability))
+    }
+
+    /// Whether its latest link lacked a capability. Also false before its first link.
+    #[inline]
+    pub(crate) fn is_known_to_lack(&self, capability: Capability) -> bool {
+        self.known_capabilities
+            .is_some_and(|it| !it.has(capability))
+    }
+
     /// Whether the messages to and from the peer resume after a broken link.
     pub(crate) fn is_resumable(&self) -> bool {
-        self.known_version >= Some(LINK_PROTOCOL_WITH_RESUMPTION)
+        self.is_known_to_have(Capability::Resumption)
     }
 
     /// Whether it holds the packets of rooms, and reports when it has published.
     pub(crate) fn holds_packets(&self) -> bool {
-        self.known_version >= Some(LINK_PROTOCOL_WITH_HELD_PACKETS)
+        self.is_known_to_have(Capability::HeldPackets)
     }
 
     /// Whether it is Down or has no link, and its outbox still accepts resumable messages.
@@ -306,7 +312,7 @@ impl Peer {
 
     /// Reports this node's last operation before anything else that is queued.
     pub(crate) fn announce_position(&mut self) {
-        self.link.is_position_due = self.link.version >= LINK_PROTOCOL_WITH_POSITIONS;
+        self.link.is_position_due = self.link.has(Capability::Positions);
     }
 
     /// Whether the peer has pending output, given that `head` is the last local operation.
@@ -427,8 +433,8 @@ impl Peer {
         }
     }
 
-    pub(crate) fn open_link(&mut self, version: u16) {
-        if self.is_resumable() && version < LINK_PROTOCOL_WITH_RESUMPTION {
+    pub(crate) fn open_link(&mut self, capabilities: Capabilities) {
+        if self.is_resumable() && !capabilities.has(Capability::Resumption) {
             // This link would never resume the backlog.
             self.outbox = PeerOutbox::default();
             self.interrupted_at = None;
@@ -438,9 +444,9 @@ impl Peer {
             self.gap_due_at = None;
         }
         self.link.handshake = Handshake::Linked;
-        self.link.acks = LinkAcks::new(version);
-        self.link.version = version;
-        self.known_version = Some(version);
+        self.link.acks = LinkAcks::new(capabilities);
+        self.link.capabilities = capabilities;
+        self.known_capabilities = Some(capabilities);
         self.has_ended = false;
     }
 
@@ -494,7 +500,7 @@ impl Peer {
     /// Notifies the peer that a message on a topic was dropped, if it is linked and supports the
     /// notification.
     pub(crate) fn report_missed(&mut self, topic: &[u8]) {
-        if self.link.version >= LINK_PROTOCOL_WITH_VOTES {
+        if self.link.has(Capability::MissedMessages) {
             self.outbox.enqueue_missed(topic);
             self.announce_position();
         }
@@ -504,14 +510,14 @@ impl Peer {
     /// it has a configured port.
     pub(crate) fn is_tool(&self) -> bool {
         self.member.node.is_tool()
-            || self.known_version < Some(LINK_PROTOCOL_WITH_TOOLS)
+            || !self.is_known_to_have(Capability::Tools)
                 && self.member.addr.port() >= MIN_EPHEMERAL_PORT
                 && OLD_TOOL_NAMES.contains(&self.member.node.as_str())
     }
 
     /// Whether it runs a release before 0.1.4, which has another protocol for `majority`.
     pub(crate) fn is_before_raft(&self) -> bool {
-        (self.known_version).is_some_and(|version| version < LINK_PROTOCOL_WITH_RAFT)
+        self.is_known_to_lack(Capability::Raft)
     }
 
     /// Its status, if it is Up and has reported that on the current link.

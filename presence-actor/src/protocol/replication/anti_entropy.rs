@@ -14,6 +14,7 @@
 //! A `Pull` covers all origins. It is the only request that leads to a snapshot, and the only one
 //! that an older release always answers.
 
+use headcount_cluster::link::Capability;
 use headcount_cluster::{Origin, WallMs};
 use rand::seq::SliceRandom as _;
 
@@ -21,9 +22,7 @@ use super::pulls::{Arrival, Push, RequestKind, Source, Stream};
 use crate::format::atomic::Dot;
 use crate::format::dot::OriginIx;
 use crate::format::term_origin;
-use crate::format::wire::{
-    self, ExpiryReport, Frame, LINK_PROTOCOL_WITH_EXPIRY_CHECKS, LINK_PROTOCOL_WITH_REFUSALS,
-};
+use crate::format::wire::{self, ExpiryReport, Frame};
 use crate::protocol::State;
 use crate::protocol::peers::Peer;
 use crate::types::limits::{MAX_SEQUENCE, STALL_TIMEOUT_ROUNDS};
@@ -73,9 +72,8 @@ impl State {
 
     /// Asks a peer for its version vector. Returns the number of the request, if the peer supports it.
     pub(in crate::protocol) fn request_report(&mut self, from: Origin) -> Option<u64> {
-        let version = self.peers.get(&from)?.link.version;
-        let number =
-            (version >= LINK_PROTOCOL_WITH_EXPIRY_CHECKS).then(|| self.expiry.next_number())?;
+        let is_supported = self.peers.get(&from)?.link.has(Capability::ExpiryChecks);
+        let number = is_supported.then(|| self.expiry.next_number())?;
         self.peers.send(from, &Frame::ExpiryCheck { number });
         Some(number)
     }
@@ -391,7 +389,11 @@ impl State {
         let missing_bytes = (stream.target() - received).saturating_mul(op_bytes);
         let source = stream.third_node()?;
         let last = source.last.min(stream.awaited);
-        let serves_fetches = self.peers.get(&source.peer)?.link.supports_causality();
+        let serves_fetches = self
+            .peers
+            .get(&source.peer)?
+            .link
+            .has(Capability::Causality);
         (serves_fetches && missing_bytes <= MAX_HEDGED_BYTES)
             .then_some(Remedy::Fetch(Source { last, ..source }, RequestKind::Fetch))
     }
@@ -410,7 +412,7 @@ impl State {
 
     /// Whether a peer says so when it cannot send operations.
     pub(super) fn refuses_explicitly(&self, peer: Origin) -> bool {
-        (self.peers.get(&peer)).is_some_and(|it| it.link.version >= LINK_PROTOCOL_WITH_REFUSALS)
+        (self.peers.get(&peer)).is_some_and(|it| it.link.has(Capability::OpsUnavailable))
     }
 
     fn send_fetch(&mut self, origin: Origin, Source { peer, last }: Source) {

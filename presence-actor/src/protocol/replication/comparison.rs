@@ -20,10 +20,11 @@
 use std::ops::Bound::{Excluded, Unbounded};
 
 use headcount_cluster::Origin;
+use headcount_cluster::link::Capability;
 use headcount_cluster::primitives::knobs::Knob;
 
 use crate::collections::blob::Blob;
-use crate::format::wire::{EntryDigest, Frame, KeyDigests, LINK_PROTOCOL_WITH_DIGESTS, WireVector};
+use crate::format::wire::{EntryDigest, Frame, KeyDigests, WireVector};
 use crate::protocol::peers::{CompareRequest, Peer};
 use crate::protocol::{State, StateEvent};
 use crate::replica::store::scan::ScanCursor;
@@ -141,10 +142,7 @@ impl State {
             .range((Excluded(self.origin()), Unbounded))
             .chain(self.peers.iter());
         let is_eligible = |peer: &Peer| {
-            peer.up
-                && peer.ready
-                && peer.is_established()
-                && peer.link.version >= LINK_PROTOCOL_WITH_DIGESTS
+            peer.up && peer.ready && peer.is_established() && peer.link.has(Capability::Digests)
         };
         ring.find(|(_, peer)| is_eligible(peer))
             .map(|(origin, _)| *origin)

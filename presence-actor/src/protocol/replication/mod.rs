@@ -24,12 +24,10 @@ mod tombstones;
 mod transmit;
 pub(crate) mod write_mark;
 
+use headcount_cluster::link::{Capabilities, Capability};
 use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
 
-use crate::format::wire::{
-    Frame, LINK_PROTOCOL_WITH_CLAIM_VOTES, LINK_PROTOCOL_WITH_FRAGMENTS, LINK_PROTOCOL_WITH_PARTS,
-    LINK_PROTOCOL_WITH_RESTORES, LINK_PROTOCOL_WITH_RESUMPTION,
-};
+use crate::format::wire::Frame;
 use crate::protocol::State;
 use crate::protocol::peers::Peer;
 
@@ -60,11 +58,12 @@ impl State {
         let restored_at = self.restored_at();
         let peer = self.peers.get_or_add(member);
         peer.broken_links += u32::from(is_replaced || peer.interrupted_at.is_some());
-        peer.open_link(version);
+        let capabilities = Capabilities::of(version);
+        peer.open_link(capabilities);
         peer.link.initial_interest = self.pubsub.interest_version();
         let receipt = peer.receipts.acknowledge();
         self.peers.queue(member.origin(), |outbox| {
-            if let Some(at) = restored_at.filter(|_| version >= LINK_PROTOCOL_WITH_RESTORES) {
+            if let Some(at) = restored_at.filter(|_| capabilities.has(Capability::Restores)) {
                 outbox.send(&Frame::Restored { at });
             }
             outbox.send(&Frame::Hello {
@@ -74,12 +73,12 @@ impl State {
                 up,
                 absent,
             });
-            if version >= LINK_PROTOCOL_WITH_RESUMPTION {
+            if capabilities.has(Capability::Resumption) {
                 outbox.send(&receipt);
                 outbox.enable_resumption(self.replica.limits.peer_queue_bytes);
             }
             self.pubsub.send_all_interest(outbox);
-            if version >= LINK_PROTOCOL_WITH_PARTS {
+            if capabilities.has(Capability::MessageParts) {
                 outbox.enable_chunking(self.batch_sizes.part_bytes);
             }
             if self.replica.closed {
@@ -95,8 +94,8 @@ impl State {
 
     /// Turns off what a member of an older release cannot handle.
     fn adapt_to_oldest_peer(&mut self) {
-        self.replica.has_peer_before_0_1_4 = !self.peers.all_support(LINK_PROTOCOL_WITH_FRAGMENTS);
-        self.replica.reports_conflicts = self.peers.all_support(LINK_PROTOCOL_WITH_CLAIM_VOTES);
+        self.replica.has_peer_before_0_1_4 = !self.peers.all_support(Capability::Fragments);
+        self.replica.reports_conflicts = self.peers.all_support(Capability::ClaimVotes);
     }
 
     /// Handles the closing of the link to a peer.

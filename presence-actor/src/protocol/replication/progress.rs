@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use headcount_cluster::link::Capability;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 use crate::protocol::State;
@@ -67,13 +68,12 @@ impl State {
     pub fn has_peer_without_causality(&self) -> bool {
         self.peers
             .reachable(&self.replica)
-            .any(|peer| !peer.link.supports_causality())
+            .any(|peer| !peer.link.has(Capability::Causality))
     }
 
     /// Whether a member, reachable or not, is known to be older than 0.1.3.
     pub fn has_older_member(&self) -> bool {
-        let mut versions = self.peers.values().filter_map(|peer| peer.known_version);
-        versions.any(|version| version < crate::format::wire::LINK_PROTOCOL_WITH_CAUSALITY)
+        !self.peers.all_support(Capability::Causality)
     }
 
     /// How many local operations the slowest reachable peer has not acknowledged. If no peer is

@@ -1,10 +1,11 @@
 //! Frame scheduling: chooses what to send to a peer when its link has room.
 
 use bytes::Bytes;
+use headcount_cluster::link::Capability;
 use headcount_cluster::primitives::knobs::Knob;
 use headcount_cluster::{Class, Origin};
 
-use crate::format::wire::{self, Frame, LINK_PROTOCOL_WITH_FRAGMENTS, LINK_PROTOCOL_WITH_REFUSALS};
+use crate::format::wire::{self, Frame};
 use crate::protocol::State;
 use crate::protocol::event::StateEvent;
 use crate::protocol::peers::outbox::Due;
@@ -121,8 +122,8 @@ impl State {
             // The log was pruned past the peer's cursor. An older release detects that from a vector.
             peer.link.cursor = None;
             let origin = me.origin;
-            return (peer.link.version >= LINK_PROTOCOL_WITH_REFUSALS)
-                .then(|| wire::encode(&Frame::OpsUnavailable { origin }));
+            let is_supported = peer.link.has(Capability::OpsUnavailable);
+            return is_supported.then(|| wire::encode(&Frame::OpsUnavailable { origin }));
         };
         let mut bytes = wire::encode(&Frame::Ops {
             origin: me.origin,
@@ -154,7 +155,7 @@ impl State {
                 return Some(frame);
             }
             let peer = self.peers.get_mut(to)?;
-            if peer.link.version < LINK_PROTOCOL_WITH_FRAGMENTS {
+            if !peer.link.has(Capability::Fragments) {
                 if frame.len() > MAX_UNCHUNKED_BYTES + 1024 * 1024 {
                     let peer = peer.member.node.clone();
                     self.events.push_back(StateEvent::ValueTooLong { peer });

@@ -145,7 +145,7 @@ impl PubSub {
         peers: &Peers,
         origin: Origin,
     ) {
-        let is_harmless = |peer: &Peer| peer.known_version.is_some() || peer.is_tool();
+        let is_harmless = |peer: &Peer| peer.known_capabilities.is_some() || peer.is_tool();
         if !peers.get(&origin).is_some_and(is_harmless) {
             self.record_gap(replica, Delivery::Resumable);
         }

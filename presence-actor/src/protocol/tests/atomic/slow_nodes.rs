@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use headcount_cluster::link::Capability;
+
 use super::faults::{ROUND_MS, key_where};
 use super::*;
-use crate::format::wire::LINK_PROTOCOL_WITH_PROBES;
 use crate::protocol::{State, StateEvent};
 use crate::telemetry::health::{Condition, SlowCause};
 
@@ -278,7 +279,7 @@ fn no_node_is_slow_while_one_runs_an_older_release() {
     for node in 0..old {
         world.set_status(node, old, true);
         world.set_status(old, node, true);
-        world.link_with_version(LINK_PROTOCOL_WITH_PROBES - 1, node, old);
+        world.link_with_version(Capability::SlowNodeProbes.first_version() - 1, node, old);
     }
     world.flap(&[0], FLAPS);
     assert_eq!(world.slow(), [""; 0]);

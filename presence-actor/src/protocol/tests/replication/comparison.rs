@@ -1,13 +1,13 @@
 //! The background comparison finds and repairs differences, and raises no false alarms.
 
 use headcount_cluster::GoneReason;
+use headcount_cluster::link::Capability;
 use proptest::prelude::*;
 
 use super::convergence::{perform, step, test_config};
 use crate::crdts::Erasure;
 use crate::format::dot::Owner;
 use crate::format::element::End;
-use crate::format::wire::LINK_PROTOCOL_WITH_DIGESTS;
 use crate::protocol::StateEvent;
 use crate::protocol::replication::comparison::PAUSE_ROUNDS;
 use crate::protocol::tests::data::tombstones::{deleted_in_a_partition, heal};
@@ -206,7 +206,7 @@ fn expired_hidden_and_dropped_entries_are_not_differences() {
 fn a_released_peer_is_sent_no_digests() {
     let mut world = World::new(2);
     world.cut(0, 1);
-    world.link_with_version(LINK_PROTOCOL_WITH_DIGESTS - 1, 0, 1);
+    world.link_with_version(Capability::Digests.first_version() - 1, 0, 1);
     world.set(0, "k", "v");
     world.run_rounds(PASS_ROUNDS);
     assert_eq!(compared_entries(&world), 0);

@@ -1,10 +1,10 @@
 //! Confirmations and the last gap follow the writes that preceded the missed messages.
 
+use headcount_cluster::link::Capability;
 use headcount_cluster::link::handshake::PROTOCOL_MAX;
 
 use super::resumption::{ROUNDS_UNTIL_DISCARDED, RedisClient, publish, subscribed, texts};
 use crate::format::dot::Owner;
-use crate::format::wire::LINK_PROTOCOL_WITH_POSITIONS;
 use crate::protocol::tests::atomic::faults::InFlightFrame;
 use crate::protocol::tests::world::{World, member};
 use crate::pubsub::SubscriptionKind::Topic;
@@ -80,7 +80,7 @@ fn a_node_that_always_lags_keeps_confirming_subscriptions() {
 
 #[test]
 fn a_gap_is_repeated_after_the_missed_writes_for_applications_only() {
-    for version in [PROTOCOL_MAX, LINK_PROTOCOL_WITH_POSITIONS - 1] {
+    for version in [PROTOCOL_MAX, Capability::Positions.first_version() - 1] {
         let (mut world, mailbox) = subscribed();
         let node = &mut world.nodes[1];
         let (handle, reader) = (

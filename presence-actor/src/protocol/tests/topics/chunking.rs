@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use headcount_cluster::link::Capability;
 use proptest::prelude::*;
 
 use crate::format::wire::{self, Frame};
@@ -144,7 +145,7 @@ fn a_partly_sent_message_is_sent_again_when_its_link_breaks() {
 
 #[test]
 fn an_older_peer_gets_messages_that_fit_a_frame_and_a_gap_for_the_rest() {
-    for version in 1..wire::LINK_PROTOCOL_WITH_PARTS {
+    for version in 1..Capability::MessageParts.first_version() {
         let mut world = World::new(2);
         world.cut(0, 1);
         world.link_with_version(version, 0, 1);

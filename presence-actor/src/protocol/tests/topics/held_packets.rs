@@ -1,10 +1,10 @@
 //! Resumable messages on direct topics, which carry the packets of rooms.
 
 use headcount_cluster::ClusterEvent;
+use headcount_cluster::link::Capability;
 
 use super::direct::arrivals;
 use super::resumption::{ROUNDS_OF_30_S, ROUNDS_UNTIL_DISCARDED, relink, report_crash};
-use crate::format::wire::LINK_PROTOCOL_WITH_RESUMPTION;
 use crate::protocol::tests::world::{World, member};
 use crate::pubsub::Delivery;
 use crate::pubsub::direct::{DirectMessage, Reach, SendOutcome};
@@ -126,7 +126,7 @@ fn a_broken_link_to_a_peer_of_0_1_6_is_a_gap_at_once() {
     for (node, peer) in [(0, 1), (1, 0)] {
         world.nodes[node].handle_member_up(&world.members[peer], world.now);
     }
-    world.link_with_version(LINK_PROTOCOL_WITH_RESUMPTION, 0, 1);
+    world.link_with_version(Capability::Resumption.first_version(), 0, 1);
     let mut world = receiving(world);
     break_link(&mut world);
     assert_eq!(arrivals(&mut world, 1), ["a gap"]);

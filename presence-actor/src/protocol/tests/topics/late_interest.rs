@@ -1,8 +1,9 @@
 //! Subscriptions that a peer learns of late: a Redis client is disconnected only if it may have missed
 //! a message.
 
+use headcount_cluster::link::Capability;
+
 use super::resumption::{RedisClient, publish, relink, subscribed};
-use crate::format::wire::LINK_PROTOCOL_WITH_RESUMPTION;
 use crate::protocol::tests::world::{World, member};
 use crate::pubsub::SubscriptionKind::{Pattern, Topic};
 use crate::types::limits::Limits;
@@ -83,7 +84,7 @@ fn a_peer_of_0_1_6_is_assumed_to_have_published() {
     for (node, peer) in [(0, 1), (1, 0)] {
         world.nodes[node].handle_member_up(&world.members[peer], world.now);
     }
-    world.link_with_version(LINK_PROTOCOL_WITH_RESUMPTION, 0, 1);
+    world.link_with_version(Capability::Resumption.first_version(), 0, 1);
     world.settle();
     let client = RedisClient::subscribe(&mut world, b"room");
     world.settle();
