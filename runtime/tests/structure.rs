@@ -344,6 +344,55 @@ fn locks_and_game_features_see_the_core_through_their_store() {
     }
 }
 
+/// Whether a string literal begins like a reserved name, and not like a message or a module path.
+fn has_reserved_literal(code: &str) -> bool {
+    code.match_indices("headcount:").any(|(start, prefix)| {
+        let openings = ["\"", "\"\\0", "\"?", "}"];
+        openings.iter().any(|it| code[..start].ends_with(it))
+            && !code[start + prefix.len()..].starts_with([' ', ':'])
+    })
+}
+
+#[test]
+fn reserved_names_are_defined_in_one_table() {
+    let crates = [
+        "presence-actor",
+        "runtime",
+        "runtime/bevy",
+        "runtime/node",
+        GAME,
+        LOCKS,
+        ROOMS,
+        REDIS_BACKEND,
+        REDIS_PORT,
+        RPC,
+    ];
+    let all = crates.iter().flat_map(|it| sources(&src(it)));
+    let files: Vec<PathBuf> = all
+        // A message may quote the prefix.
+        .filter(|(_, code)| has_reserved_literal(&code.replace("\\\"", "")))
+        .map(|(file, _)| file)
+        .collect();
+    assert_eq!(
+        files,
+        [src("presence-actor").join("types/reserved_keys.rs")]
+    );
+}
+
+#[test]
+fn reserved_literals_are_distinguished_from_messages_and_paths() {
+    for (code, is_reserved) in [
+        (r#"b"headcount:lock:1:""#, true),
+        (r#"["headcount:", category]"#, true),
+        (r#"format!("\0headcount:to:{node}")"#, true),
+        (r#"format!("{prefix}headcount:disks")"#, true),
+        (r#""headcount: warning""#, false),
+        (r#""headcount::leave""#, false),
+    ] {
+        assert_eq!(has_reserved_literal(code), is_reserved, "{code}");
+    }
+}
+
 /// These panic outside tokio. `headcount_cluster::platform::executor` has replacements.
 #[test]
 fn code_that_users_poll_takes_no_timer_or_task_from_tokio() {

@@ -17,12 +17,7 @@ use headcount_cluster::{Member, NodeId, Origin, WallMs};
 use super::subscription_registry::Promise;
 use super::{Delivery, SubscriptionKind, message};
 use crate::collections::blob::Blob;
-
-/// The prefix of every direct topic.
-pub const DIRECT_PREFIX: &[u8] = b"\0headcount:";
-
-/// The direct topic for replies. Each reply identifies its request, so they need no ordering.
-pub const REPLY_TOPIC: &[u8] = b"\0headcount:reply";
+use crate::types::reserved_keys::DIRECT_PREFIX;
 
 /// Whether a topic is a direct one.
 pub(crate) fn is_direct(topic: &[u8]) -> bool {

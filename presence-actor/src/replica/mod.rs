@@ -24,7 +24,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use headcount_cluster::{Hlc, HlcClock, Member, NodeId, Origin, WallMs};
 
-pub use self::persistent_nodes::PERSISTENT_NODES_KEY;
 use self::reads::presence_queries::Indexer;
 use self::sessions::client_sessions::ClientSessions;
 use self::writes::transaction::TransactionStage;

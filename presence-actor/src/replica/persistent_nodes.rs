@@ -12,9 +12,7 @@ use crate::collections::borrowed_bytes::{Raw, RawList};
 use crate::format::dot::Owner;
 use crate::format::op::Action;
 use crate::replica::store::containers::register::Register;
-
-/// The key of the hash that lists the nodes with a `data_dir`.
-pub const PERSISTENT_NODES_KEY: &[u8] = b"headcount:disks";
+use crate::types::reserved_keys::PERSISTENT_NODES_KEY;
 
 /// A field of that hash that records the last `FORGET` of a persistent node. It is not a valid node
 /// name. Its text is stored in data files, so it cannot change.

@@ -8,28 +8,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-/// The prefix of the keys that are hidden from database 0: those of the other databases, and those
-/// of rooms, actors, leases and the like.
-const RESERVED_PREFIX: &[u8] = b"headcount:";
-
-const PREFIXES: [&str; Database::COUNT] = [
-    "",
-    "headcount:db:1:1:",
-    "headcount:db:1:2:",
-    "headcount:db:1:3:",
-    "headcount:db:1:4:",
-    "headcount:db:1:5:",
-    "headcount:db:1:6:",
-    "headcount:db:1:7:",
-    "headcount:db:1:8:",
-    "headcount:db:1:9:",
-    "headcount:db:1:10:",
-    "headcount:db:1:11:",
-    "headcount:db:1:12:",
-    "headcount:db:1:13:",
-    "headcount:db:1:14:",
-    "headcount:db:1:15:",
-];
+use crate::types::reserved_keys::{DATABASE_PREFIXES, RESERVED_PREFIX};
 
 /// A database number. The default is 0, which the presence API uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +17,7 @@ pub struct Database(u8);
 
 impl Database {
     /// The number of databases.
-    pub const COUNT: usize = 16;
+    pub const COUNT: usize = DATABASE_PREFIXES.len();
 
     /// The database with this number, if there is one.
     pub fn new(number: impl TryInto<u8>) -> Option<Self> {
@@ -99,7 +78,7 @@ impl Database {
 
     /// What precedes the names of this database's keys in storage.
     pub fn prefix(self) -> &'static [u8] {
-        PREFIXES[usize::from(self.0)].as_bytes()
+        DATABASE_PREFIXES[usize::from(self.0)].as_bytes()
     }
 }
 

@@ -13,5 +13,7 @@ pub(crate) mod message_id;
 pub(crate) mod name_lists;
 pub(crate) mod notification_flags;
 pub mod reply;
+#[doc(hidden)] // for the other crates
+pub mod reserved_keys;
 pub(crate) mod score;
 pub mod values;

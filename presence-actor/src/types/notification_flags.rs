@@ -2,10 +2,6 @@
 
 use std::fmt::{self, Write as _};
 
-/// The key that stores the flags for the whole cluster, as their letters. It exists only while some
-/// flag is set, so that nodes need not look it up otherwise.
-pub(crate) const FLAGS_KEY: &[u8] = b"headcount:config:1:notify-keyspace-events";
-
 /// The letter of each flag, in the order of their bits. That is also the order of `CONFIG GET`.
 const LETTERS: &[u8] = b"g$lshzxetdnKE";
 

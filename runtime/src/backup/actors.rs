@@ -7,11 +7,12 @@
 use std::collections::BTreeSet;
 
 use headcount_cluster::Origin;
-use headcount_game::actors::backups::archive::{
-    CLAIM_PREFIX, FetchedCopies, StoredActor, WantedCopy,
-};
+use headcount_game::actors::backups::archive::{FetchedCopies, StoredActor, WantedCopy};
 use headcount_presence::api::handle::Shared;
 use headcount_presence::internal::Blob;
+use headcount_presence::types::reserved_keys::{
+    ANY_LEASE_PREFIX, CLAIM_PREFIX, RESTORED_ORIGINS_KEY,
+};
 
 use super::{Backup, stored_keys};
 use crate::{ClusterPresence, Error, Node, Presence as _};
@@ -19,11 +20,7 @@ use crate::{ClusterPresence, Error, Node, Presence as _};
 /// Later passes repeat failed requests, and find the actors that have moved or saved meanwhile.
 const MAX_FETCH_PASSES: usize = 3;
 
-/// A set with some origins of each backup whose actors were restored.
-const RESTORED_ORIGINS_KEY: &str = "headcount:restored:1:origins";
 const MAX_RECORDED_ORIGINS: usize = 16;
-
-const LEASE_PREFIX: &[u8] = b"headcount:lease:";
 
 /// What a restore does with a backup's actors.
 #[derive(Default)]
@@ -56,7 +53,7 @@ impl Backup {
     }
 
     pub(super) fn plan_actors(&self, cluster: &Shared) -> ActorPlan {
-        let has_leases = !stored_keys(cluster, LEASE_PREFIX).is_empty();
+        let has_leases = !stored_keys(cluster, ANY_LEASE_PREFIX).is_empty();
         let mut plan = ActorPlan {
             has_continued: has_leases && self.is_ancestor_of(cluster),
             ..ActorPlan::default()

@@ -20,6 +20,7 @@ use headcount_cluster::{SystemClock, WallClock as _, WallMs};
 use headcount_presence::api::handle::Shared;
 use headcount_presence::internal::{Blob, Database, KeyDump};
 use headcount_presence::protocol::{Checkpoint, Restore};
+use headcount_presence::types::reserved_keys::HISTORY_PREFIX;
 
 pub use self::restore::{RestoreOptions, RestoreReport};
 use crate::persistence::{self, format};
@@ -27,8 +28,6 @@ use crate::{DiskError, Limits, Node, NodeId};
 
 /// The node name in a backup's header.
 const NODE_NAME: &str = "backup";
-
-const HISTORY_PREFIX: &[u8] = b"headcount:history:1:";
 
 /// A batch ends at this many keys or bytes.
 const BATCH_KEYS: usize = 1000;

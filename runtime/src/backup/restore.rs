@@ -7,10 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use headcount_presence::internal::{Blob, Database, Loaded};
+use headcount_presence::types::reserved_keys::{
+    AWARD_PREFIX, BACKFILL_PREFIX, CLAIM_PREFIX, CONFIG_PREFIX, EPOCH_FLOOR_PREFIX, EPOCHS_PREFIX,
+    FAILED_KEY, HISTORY_PREFIX, LEASE_PREFIX, LOCK_PREFIX, OPEN_PREFIX, PERSISTENT_NODES_KEY,
+    POOL_PREFIX, RECEIPTS_PREFIX, RESTORED_KEY, SAVE_REQUEST, SCRIPTS_KEY, SEATS_PREFIX,
+    SORTED_SETS_KEY, TERMS_KEY,
+};
 
 use super::actors::ActorPlan;
 use super::{BATCH_KEYS, Backup, stored_keys};
-use crate::node::SAVE_REQUEST;
 use crate::{Ack, ClusterPresence, Error, Node, Presence as _};
 
 /// How long the other nodes may take to apply a batch, and to save everything.
@@ -84,19 +89,35 @@ impl Class {
         if Database::of(key).is_some() {
             return Self::User;
         }
-        match key.split(|byte| *byte == b':').nth(1).unwrap_or_default() {
-            b"awarded" | b"receipts" => Self::Award,
-            b"history" | b"scripts" | b"config" => Self::Auxiliary,
-            b"epochs" | b"epoch_floor" | b"failed" | b"seats" | b"pool" | b"open" | b"backfill" => {
-                Self::ActorIndex
-            }
-            b"actor" => Self::Actor,
-            b"disks" | b"restored" | b"sorted-sets" | b"lock" | b"lease" | b"leases" => {
-                Self::Skipped
-            }
-            _ => Self::ActorState,
+        if has_category(key, &[AWARD_PREFIX, RECEIPTS_PREFIX]) {
+            Self::Award
+        } else if has_category(key, &[HISTORY_PREFIX, SCRIPTS_KEY, CONFIG_PREFIX]) {
+            Self::Auxiliary
+        } else if has_category(key, &[EPOCHS_PREFIX, EPOCH_FLOOR_PREFIX, FAILED_KEY])
+            || has_category(
+                key,
+                &[SEATS_PREFIX, POOL_PREFIX, OPEN_PREFIX, BACKFILL_PREFIX],
+            )
+        {
+            Self::ActorIndex
+        } else if has_category(key, &[CLAIM_PREFIX]) {
+            Self::Actor
+        } else if has_category(key, &[PERSISTENT_NODES_KEY, RESTORED_KEY, SORTED_SETS_KEY])
+            || has_category(key, &[LOCK_PREFIX, LEASE_PREFIX, TERMS_KEY])
+        {
+            Self::Skipped
+        } else {
+            Self::ActorState
         }
     }
+}
+
+/// Whether a reserved key has the same second part as one of these, whatever its format version.
+fn has_category(key: &[u8], rows: &[impl AsRef<[u8]>]) -> bool {
+    let is_colon = |byte: &u8| *byte == b':';
+    let category = key.split(is_colon).nth(1);
+    rows.iter()
+        .any(|row| row.as_ref().split(is_colon).nth(1) == category)
 }
 
 impl RestoreOptions {

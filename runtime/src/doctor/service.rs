@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_presence::types::reserved_keys::REPORT_REQUEST;
 use headcount_rpc::ReceiverEvent;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -14,7 +15,6 @@ use super::{Diagnosis, Finding, live, settings};
 use crate::config::seed_routes::is_remote_address;
 use crate::{Config, MemberState, Node, NodeId, RequestError, VERSION};
 
-const REPORT_REQUEST: &str = "headcount:doctor:1";
 /// The body of a request that needs no findings. Nodes before 0.1.6 ignore it.
 const ONLY_SETTINGS: &[u8] = b"settings";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);

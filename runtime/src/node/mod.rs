@@ -33,6 +33,7 @@ use headcount_locks::Lock;
 use headcount_presence::api::handle::Shared;
 use headcount_presence::internal::{Condition, Health, Symptom};
 use headcount_presence::protocol::QuorumShortfall;
+use headcount_presence::types::reserved_keys::SAVE_REQUEST;
 use headcount_presence::{Error, ImmediatePresence};
 use headcount_rooms::Application;
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
@@ -87,9 +88,6 @@ pub const FINISH_DEADLINE: Duration = Duration::from_secs(2);
 
 /// How often a leaving node checks whether its peers have all its writes.
 pub const FLUSH_INTERVAL: Duration = Duration::from_millis(2);
-
-/// The name of the request that asks a node to sync its data file.
-pub(crate) const SAVE_REQUEST: &str = "headcount:save";
 
 /// A running node. Clones are handles to the same node, which stops immediately when the last one
 /// is dropped.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use headcount_cluster::link::Capability;
 use headcount_cluster::{Cluster, LeaveOutcome, NodeId};
-use headcount_game::actors::backups::GET_REQUEST;
+use headcount_presence::types::reserved_keys::GET_COPY_REQUEST;
 
 use crate::backup;
 use crate::node::Node;
@@ -23,7 +23,7 @@ impl StayingPeers {
     /// The peers must have acknowledged that this node has withdrawn its request handlers.
     pub(super) fn find(node: &Node, cluster: &Cluster) -> Self {
         let ready = node.shared.read(|state, _| state.merged_peers());
-        let serving = node.dispatcher.other_nodes(GET_REQUEST);
+        let serving = node.dispatcher.other_nodes(GET_COPY_REQUEST);
         let links = cluster.links();
         let staying = links.iter().filter(|link| {
             ready.contains(&link.peer().origin())

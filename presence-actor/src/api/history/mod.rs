@@ -20,11 +20,12 @@ use crate::api::handle::{ClusterPresence, HasHandle as _};
 use crate::api::local::LocalPresence;
 use crate::collections::blob::Blob;
 use crate::format::atomic::{AtomicCommand, AtomicReply, Edit};
-use crate::format::encoding::history::{KEY_PREFIX, StoredMessage};
+use crate::format::encoding::history::StoredMessage;
 use crate::types::args::Arg;
 use crate::types::error::{Error, Result};
 use crate::types::limits::{MAX_HISTORY_AGE, MAX_HISTORY_LEN};
 use crate::types::message_id::MessageId;
+use crate::types::reserved_keys::HISTORY_PREFIX;
 
 const DEFAULT_MAX_LEN: usize = 1000;
 
@@ -85,7 +86,7 @@ impl ClusterPresence {
     pub fn history(&self, topic: impl Arg) -> History {
         History {
             presence: self.with_shared_entries(),
-            key: [KEY_PREFIX, &topic.arg_bytes()].concat()[..].into(),
+            key: [HISTORY_PREFIX, &topic.arg_bytes()].concat()[..].into(),
             max_len: DEFAULT_MAX_LEN,
             max_age: None,
         }
@@ -195,7 +196,7 @@ impl History {
     }
 
     fn check_topic(&self) -> Result<()> {
-        if *self.key == *KEY_PREFIX {
+        if *self.key == *HISTORY_PREFIX {
             return Err(Error::EmptyName { what: "topic" });
         }
         let limit = self.presence.read(|state, _| state.limits().max_key_bytes);
@@ -204,8 +205,8 @@ impl History {
         }
         Err(Error::TooLarge {
             what: "topic",
-            bytes: self.key.len() - KEY_PREFIX.len(),
-            limit: limit.saturating_sub(KEY_PREFIX.len()),
+            bytes: self.key.len() - HISTORY_PREFIX.len(),
+            limit: limit.saturating_sub(HISTORY_PREFIX.len()),
             name: "max_key_bytes",
         })
     }

@@ -174,7 +174,7 @@ async fn each_limit_is_accepted_at_its_bound_and_refused_beyond_it() {
     }
     let limits = Limits::default();
     for (excess, is_valid) in [(0, true), (1, false)] {
-        let topic = "t".repeat(limits.max_key_bytes - KEY_PREFIX.len() + excess);
+        let topic = "t".repeat(limits.max_key_bytes - HISTORY_PREFIX.len() + excess);
         let payload = "p".repeat(limits.max_value_bytes + excess);
         for outcome in [
             presence.history(topic).publish("x").await,

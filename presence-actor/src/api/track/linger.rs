@@ -23,11 +23,8 @@ use crate::replica::presences::PresenceRef;
 use crate::replica::presences::keys::{KEY_PREFIX, parse_field, session_field};
 use crate::replica::store::watching::watches::Isolation;
 use crate::types::error::Result;
+use crate::types::reserved_keys::DEADLINES_KEY;
 use crate::types::score::Score;
-
-/// A hash with the deadline of each lingering session, in milliseconds of cluster time. Its fields are
-/// the length of the topic's key, a colon, that key, and the session's field.
-const DEADLINES_KEY: &[u8] = b"headcount:linger:1";
 
 /// How long a session is left to its own node, so that usually only one node removes it.
 const OVERDUE_AFTER_MS: u64 = 1_000;

@@ -2,11 +2,7 @@
 //!
 //! The record belongs to one field of a hash. `headcount-game` defines the rest of its format.
 
-/// The prefix of every record's key.
-pub const KEY_PREFIX: &str = "headcount:awarded:1:";
-
-/// The prefix of the keys of receipts, which every award writes.
-pub const RECEIPTS_PREFIX: &str = "headcount:receipts:1:";
+use crate::types::reserved_keys::{AWARD_PREFIX, RECEIPTS_PREFIX, SEASON_END_PREFIX};
 
 /// The first byte of the trailer, which follows a record's 8-byte words.
 pub const VERSION: u8 = 2;
@@ -19,7 +15,7 @@ pub const IS_TOTAL_OUTDATED: u8 = 4;
 
 /// The key of a player's record.
 pub fn key(leaderboard: &str, player: &str) -> String {
-    format!("{KEY_PREFIX}{}:{leaderboard}:{player}", leaderboard.len())
+    format!("{AWARD_PREFIX}{}:{leaderboard}:{player}", leaderboard.len())
 }
 
 /// The key of the index of a leaderboard's receipts.
@@ -29,7 +25,7 @@ pub fn receipts_key(leaderboard: &str) -> String {
 
 /// The key of the time at which a leaderboard was deleted.
 pub(crate) fn season_end_key(leaderboard: &[u8]) -> Vec<u8> {
-    [b"headcount:season_end:1:", leaderboard].concat()
+    [SEASON_END_PREFIX, leaderboard].concat()
 }
 
 /// A record of release 0.1.2 has no trailer, and counts as copied.

@@ -13,9 +13,6 @@ use super::EncodedElement;
 use crate::format::element::ElementKey;
 use crate::types::message_id::MessageId;
 
-/// The prefix of every history's key.
-pub(crate) const KEY_PREFIX: &[u8] = b"headcount:history:1:";
-
 const HEADER_BYTES: usize = 24;
 
 /// An element of a history's list.

@@ -16,12 +16,12 @@ use std::sync::LazyLock;
 use headcount_cluster::primitives::codec;
 use headcount_cluster::{Hlc, Origin};
 
-use super::history;
 use super::stream::ElementKind;
 use crate::collections::borrowed_bytes::{Raw, RawList};
 use crate::format::dot::Owner;
 use crate::format::element::ElementKey;
 use crate::format::op::{Action, ObservedContribution, ObservedEntries, Op};
+use crate::types::reserved_keys::HISTORY_PREFIX;
 
 const NO_STAMP: Hlc = Hlc(0);
 
@@ -55,7 +55,7 @@ impl<'a> OpKind<'a> {
         {
             Self::Expiry { key: key.0 }
         } else if let Action::Pop { key, element, .. } = &op.action
-            && !key.0.starts_with(history::KEY_PREFIX)
+            && !key.0.starts_with(HISTORY_PREFIX)
             && ElementKind::of(element) == ElementKind::List
         {
             let key = key.0;

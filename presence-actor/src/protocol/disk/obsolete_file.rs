@@ -10,9 +10,7 @@ use crate::format::dot::Owner;
 use crate::protocol::State;
 use crate::replica::Replica;
 use crate::types::error::Result;
-
-/// A string with the time of the last restore, in milliseconds.
-const RESTORED_KEY: &[u8] = b"headcount:restored:1";
+use crate::types::reserved_keys::RESTORED_KEY;
 
 impl Replica {
     /// Records that a restore has changed the data.

@@ -7,13 +7,10 @@ use headcount_cluster::WallMs;
 
 use crate::format::atomic::{AtomicCommand, AtomicReply};
 use crate::format::dot::Owner;
-use crate::format::encoding::award_record;
 use crate::replica::checks::{expiry, positive_deadline};
-use crate::replica::merging::conflicting_claims::CLAIM_PREFIX;
 use crate::replica::{CallContext, Replica};
 use crate::types::error::Result;
-
-const LOCK_PREFIX: &[u8] = b"headcount:lock:1:";
+use crate::types::reserved_keys::MemoryExemption;
 
 impl Replica {
     /// Validates a command before it is sent, so that invalid arguments fail on the caller's node.
@@ -168,14 +165,14 @@ impl Replica {
 
 /// Whether a `compare_and_set` is exempt from the memory limit. None of these accumulates data.
 fn is_needed_to_free_memory(key: &[u8], expected: Option<&[u8]>, new: &[u8]) -> bool {
-    if key.starts_with(CLAIM_PREFIX) {
+    if MemoryExemption::Replace.covers(key) {
         // An actor can end only while it runs, so it must be able to wake, move and fail over.
         expected.is_some()
-    } else if key.starts_with(award_record::KEY_PREFIX.as_bytes()) {
+    } else if MemoryExemption::NoGrowth.covers(key) {
         // The records of a deleted leaderboard are confirmed before they are deleted.
         expected.is_some_and(|old| new.len() <= old.len())
     } else {
         // A job that deletes data may need a lock, which is stored only while it is held.
-        key.starts_with(LOCK_PREFIX)
+        MemoryExemption::CompareAndSet.covers(key)
     }
 }

@@ -15,11 +15,8 @@ use crate::format::dot::Owner;
 use crate::replica::Replica;
 use crate::replica::store::containers::set::Members;
 use crate::replica::store::key_state::{Fields, KeyState};
-use crate::replica::store::keyspace::SORTED_SETS_KEY;
+use crate::types::reserved_keys::{MARKED_SINCE_KEY, SORTED_SETS_KEY};
 use crate::types::score::Score;
-
-/// A string whose timestamp says since when a cluster in primary mode has marked all sorted sets.
-const MARKED_SINCE_KEY: &[u8] = b"headcount:sorted-sets:1:since";
 
 /// How many values of an unmarked hash are examined, so that `TYPE` takes constant time.
 const SAMPLED_VALUES: usize = 64;

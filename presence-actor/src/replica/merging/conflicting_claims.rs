@@ -10,11 +10,10 @@ use headcount_cluster::WallMs;
 use crate::crdts::register::{Content, Entry};
 use crate::replica::Replica;
 use crate::types::error::Result;
+use crate::types::reserved_keys::CLAIM_PREFIX;
 
 /// Separates the claims in the value that is expected of a conflict.
 const CLAIM_SEPARATOR: u8 = b'\n';
-
-pub(in crate::replica) const CLAIM_PREFIX: &[u8] = b"headcount:actor:1:";
 
 impl Replica {
     /// The different concurrent values of a string or field, beginning with the one that this
@@ -41,7 +40,7 @@ impl Replica {
     /// What `compare_and_set` must expect in order to replace a key.
     pub fn expected_value(&self, key: &[u8], now: WallMs) -> Result<Option<Bytes>> {
         let value = self.get(key, now)?;
-        if value.is_some() && key.starts_with(CLAIM_PREFIX) {
+        if value.is_some() && key.starts_with(CLAIM_PREFIX.as_bytes()) {
             let mut claims = self.conflicting_values(key, None);
             if !claims.is_empty() {
                 claims.sort();
@@ -58,7 +57,7 @@ impl Replica {
 pub(super) fn put_successor_first(key: &[u8], replaced: &Entry, entries: &mut [Entry]) {
     let same_host = entries
         .iter()
-        .position(|it| key.starts_with(CLAIM_PREFIX) && host(it) == host(replaced));
+        .position(|it| key.starts_with(CLAIM_PREFIX.as_bytes()) && host(it) == host(replaced));
     if let Some(successor) = same_host.or(entries.len().checked_sub(1)) {
         entries[..=successor].rotate_right(1);
     }

@@ -5,15 +5,8 @@ use bytes::Bytes;
 use super::types::PresenceRef;
 use crate::types::error::{Error, Result};
 use crate::types::limits::Limits;
-
-/// The prefix of every topic's key.
-pub(crate) const KEY_PREFIX: &[u8] = b"headcount:presence:";
-
-/// The prefix of the hash with a topic's offline marks.
-pub(crate) const MARKS_PREFIX: &[u8] = b"headcount:offline:1:";
-
-/// The prefix of each account's key, whose fields are its logins.
-pub const LOGIN_PREFIX: &str = "headcount:player:1:";
+pub use crate::types::reserved_keys::{COUNTS_CHANNEL_PREFIX, LOGIN_PREFIX};
+pub(crate) use crate::types::reserved_keys::{MARKS_PREFIX, PRESENCE_PREFIX as KEY_PREFIX};
 
 /// The keys that have an ephemeral field for each player. A node can own hundreds of thousands, so
 /// their readers are notified in slices when it goes Down or returns.
@@ -21,8 +14,6 @@ pub(crate) const SWEPT_PREFIXES: [&[u8]; 2] = [KEY_PREFIX, LOGIN_PREFIX.as_bytes
 
 /// The channel on which the Redis port and the console send a topic's diffs.
 pub const DIFFS_CHANNEL_PREFIX: &[u8] = KEY_PREFIX;
-/// The channel on which they send the counts of the topics with a prefix.
-pub const COUNTS_CHANNEL_PREFIX: &[u8] = b"headcount:presence-counts:";
 
 /// The key of a topic's entries.
 pub fn topic_key(topic: &[u8]) -> Bytes {

@@ -6,7 +6,8 @@ use headcount_cluster::WallMs;
 use crate::format::dot::Owner;
 use crate::replica::Replica;
 use crate::types::error::Result;
-use crate::types::notification_flags::{FLAGS_KEY, NotificationFlags};
+use crate::types::notification_flags::NotificationFlags;
+use crate::types::reserved_keys::FLAGS_KEY;
 
 impl Replica {
     /// The cluster's `notify-keyspace-events`. While it is empty, this costs no lookup.

@@ -27,11 +27,8 @@ use crate::crdts::deadline::{self, ExpiryEntry, ValueExpiry};
 use crate::crdts::{Erasure, list, register, set};
 use crate::format::dot::{OriginIx, Owner, Tag};
 use crate::format::element::ElementKey;
-use crate::format::encoding::award_record;
 use crate::format::op::{Action, CounterStep, Op};
-
-/// The set of the keys that are sorted sets.
-pub(crate) const SORTED_SETS_KEY: &[u8] = b"headcount:sorted-sets:1";
+use crate::types::reserved_keys::{AWARD_PREFIX, SORTED_SETS_KEY};
 
 /// How much of an operation is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -421,7 +418,7 @@ impl Keyspace {
         let ledger = &mut self.ledger;
         let state = self.keys.get_or_insert_with(key, || {
             ledger.key_added(key);
-            self.may_have_award_records |= key.starts_with(award_record::KEY_PREFIX.as_bytes());
+            self.may_have_award_records |= key.starts_with(AWARD_PREFIX.as_bytes());
             self.may_have_sorted_sets |= key == SORTED_SETS_KEY;
             KeyState::default()
         });

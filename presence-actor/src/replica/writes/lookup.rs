@@ -6,10 +6,7 @@ use crate::replica::store::key_state::KeyState;
 use crate::replica::{Freshness, Replica};
 use crate::types::error::{Error, Result, TryAgain};
 use crate::types::reply::Type;
-
-/// The prefix of the keys that store leases. They are exempt from the memory limit: without them
-/// all hosted actors would pause, and none could stop and free its snapshot.
-const LEASE_KEY_PREFIX: &[u8] = b"headcount:lease";
+use crate::types::reserved_keys::MemoryExemption;
 
 impl Replica {
     #[inline]
@@ -31,7 +28,7 @@ impl Replica {
     #[inline]
     pub(in crate::replica) fn check_key_and_memory(&self, key: &[u8]) -> Result<()> {
         self.check_key(key)?;
-        if key.starts_with(LEASE_KEY_PREFIX) {
+        if MemoryExemption::Always.covers(key) {
             return Ok(());
         }
         self.check_memory()

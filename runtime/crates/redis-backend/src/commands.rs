@@ -15,8 +15,8 @@ use bytes::Bytes;
 use headcount_cluster::{SystemClock, WallClock, WallMs};
 use headcount_presence::api::presence::Result;
 use headcount_presence::pubsub::SubscriptionKind;
-use headcount_presence::pubsub::direct::DIRECT_PREFIX;
 use headcount_presence::replica::checks::{expiry, positive_deadline};
+use headcount_presence::types::reserved_keys::DIRECT_PREFIX;
 use headcount_presence::{
     Ack, Arg, ArgBytes, Args, Error, Presence, Subscription, Ttl, Type, Values,
 };

@@ -14,6 +14,7 @@ use headcount_cluster::MemberState;
 use headcount_cluster::platform::executor;
 use headcount_presence::api::presence::Result;
 use headcount_presence::internal::SessionNumbers;
+use headcount_presence::types::reserved_keys::{FAILOVER_TOPIC, RESERVED_PREFIX};
 use headcount_presence::{Ack, Error, Limits};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -33,7 +34,7 @@ use crate::linger::Lingering;
 use crate::ownership::lease::{self, LeaseManager, RedisLeaseState};
 use crate::ownership::members::{self, RedisMember};
 use crate::ownership::owned_cache::OwnedCache;
-use crate::topics::pubsub::{FAILOVER_TOPIC, RedisPubSub};
+use crate::topics::pubsub::RedisPubSub;
 use crate::topics::topic_mirror::Mirrors;
 use crate::write_queue::WriteQueue;
 #[cfg(doc)]
@@ -132,7 +133,7 @@ impl RedisPresence {
             lease: options.lease,
             mirrors: Mirrors::default(),
             lingering: Lingering::default(),
-            meta_prefix: [&options.key_prefix[..], b"headcount:"].concat(),
+            meta_prefix: [&options.key_prefix[..], RESERVED_PREFIX].concat(),
             name: options
                 .name
                 .unwrap_or_else(|| format!("node-{:016x}", super::random::<u64>())),

@@ -37,7 +37,6 @@ pub use self::acl::{DEFAULT_USER, UserSettings, Users};
 use self::channels::presence_channels::ChannelRegistry;
 use self::channels::reserved::PublishFilter;
 pub use self::channels::reserved::is_reserved_channel;
-pub use self::channels::status_channels::STATUS_CHANNEL_PREFIX;
 use self::connection::clients::{ClientRegistry, DisconnectReason};
 use self::execution::blocking::Waiters;
 use self::execution::sorted_index::SortedIndexes;

@@ -32,6 +32,7 @@ pub(crate) use headcount_presence::pubsub::SubscriptionKind;
 pub(crate) use headcount_presence::replica::checks::deadline_at;
 pub(crate) use headcount_presence::types::integer::parse_integer;
 pub(crate) use headcount_presence::types::limits::SLICE_ENTRIES;
+pub(crate) use headcount_presence::types::reserved_keys;
 pub(crate) use headcount_presence::{
     ClusterPresence, CountUpdates, Error, Event, Limits, Owner, Presence, PresenceDiffs, Presences,
     Stats, Tracking, TryAgain, Type, Watch,

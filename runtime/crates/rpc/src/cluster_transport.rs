@@ -11,9 +11,10 @@ use headcount_presence::api::handle::{PeerWait, Shared};
 use headcount_presence::protocol::State;
 use headcount_presence::pubsub::direct::{DirectMessage, Route, SendOutcome};
 use headcount_presence::pubsub::{Delivery, QueueBudget};
+use headcount_presence::types::reserved_keys::REPLY_TOPIC;
 
 use super::RequestError;
-use super::envelope::{REPLY_TOPIC, topic_of};
+use super::envelope::topic_of;
 use super::transport::{InFlight, Recipients, SendReport, TooLong, Transport};
 
 /// The transport that uses this node's links.

@@ -18,11 +18,12 @@ use headcount_cluster::{NodeId, Origin, WallMs};
 use headcount_presence::api::handle::PeerWait;
 use headcount_presence::pubsub::direct::{DirectEvent, Route};
 use headcount_presence::pubsub::{Delivery, QueueBudget};
+use headcount_presence::types::reserved_keys::REPLY_TOPIC;
 use headcount_presence::{Error, Limits};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
-use super::envelope::{self, Outcome, REPLY_TOPIC, ReplyHeader, RequestHeader, topic_of};
+use super::envelope::{self, Outcome, ReplyHeader, RequestHeader, topic_of};
 use super::incoming::{IncomingRequest, Responder};
 use super::pending::PendingRequests;
 use super::transport::{Recipients, TooLong, Transport};

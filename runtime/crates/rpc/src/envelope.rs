@@ -6,8 +6,7 @@
 
 use bytes::Bytes;
 use headcount_cluster::primitives::codec::{self, CodecError};
-use headcount_presence::pubsub::direct::DIRECT_PREFIX;
-pub use headcount_presence::pubsub::direct::REPLY_TOPIC;
+use headcount_presence::types::reserved_keys::DIRECT_PREFIX;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -71,6 +70,8 @@ pub fn decode<T: DeserializeOwned>(payload: &Bytes) -> Result<(T, Bytes), CodecE
 
 #[cfg(test)]
 mod tests {
+    use headcount_presence::types::reserved_keys::REPLY_TOPIC;
+
     use super::*;
 
     #[test]

@@ -10,14 +10,12 @@ use headcount_cluster::platform::executor::{sleep, timeout};
 use headcount_cluster::platform::spawner::Spawner;
 use headcount_locks::Lock;
 use headcount_locks::lease::Leases;
+use headcount_presence::types::reserved_keys::ADMISSION_LOCK_PREFIX;
 use headcount_presence::{ClusterPresence, Error, Result, Tracking as _, TryAgain};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::queue::{Decision, Queue, Queues, Request};
-
-/// Followed by the roster's name. The number is the version of this protocol.
-const LOCK_PREFIX: &str = "headcount:seats:1:";
 
 /// How many requests are decided before the node's other tasks run.
 const REQUESTS_PER_SLICE: usize = 128;
@@ -65,7 +63,7 @@ impl ClusterAdmission {
     }
 
     async fn serve(&self, mut queue: Queue) {
-        let name = format!("{LOCK_PREFIX}{}", queue.roster);
+        let name = format!("{ADMISSION_LOCK_PREFIX}{}", queue.roster);
         while !queue.close_if_empty() {
             let turn = tokio::select! {
                 biased;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use headcount_cluster::platform::executor::{sleep, timeout_at};
 use headcount_presence::api::track::AllPlayers;
+use headcount_presence::types::reserved_keys::OFFLINE_HANDLER_PREFIX;
 use headcount_presence::{Error, Presence as _, Result};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -32,7 +33,7 @@ const PAUSE_AFTER_RESIGNING: Duration = Duration::from_secs(3);
 
 /// The key of a roster's lease. The number is the version of this protocol.
 pub(super) fn lease_key(roster: &str) -> String {
-    format!("headcount:offline-handler:1:{roster}")
+    format!("{OFFLINE_HANDLER_PREFIX}{roster}")
 }
 
 pub(super) struct Handler {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_presence::types::reserved_keys::STATUS_REQUEST;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::task::JoinSet;
@@ -15,9 +16,6 @@ use tokio::task::JoinSet;
 use super::status::StatusQuery;
 use crate::{MemberState, Node, RequestError};
 use headcount_rpc::ReceiverEvent;
-
-/// The name of the status request.
-const STATUS_REQUEST: &str = "headcount:facts";
 
 /// The timeout for each node's reply. It is shorter than the lifetime of an HTTP connection.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);

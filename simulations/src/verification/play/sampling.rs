@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use futures::FutureExt;
 use headcount::{ClusterPresence, Error, Presence, Stats, Type};
 use headcount_cluster::WallMs;
-use headcount_presence::protocol::{PERSISTENT_NODES_KEY, State};
+use headcount_presence::protocol::State;
+use headcount_presence::types::reserved_keys::PERSISTENT_NODES_KEY;
 
 use super::final_requests;
 use crate::shared::plan::commands;

@@ -12,8 +12,8 @@ use headcount_cluster::primitives::knobs::Knob;
 use super::topic_item::TopicItem;
 use crate::collections::blob::Blob;
 use crate::format::wire::{self, Frame};
-use crate::pubsub::direct::REPLY_TOPIC;
 use crate::types::limits::MAX_OVERTAKING_BYTES;
+use crate::types::reserved_keys::REPLY_TOPIC;
 
 /// The queue of large messages and of those waiting behind them, oldest first.
 #[derive(Debug, Default)]

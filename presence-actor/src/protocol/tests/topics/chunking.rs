@@ -13,8 +13,9 @@ use crate::protocol::tests::replication::small_batches::SMALL;
 use crate::protocol::tests::world::{World, drain};
 use crate::pubsub::Delivery;
 use crate::pubsub::Event;
-use crate::pubsub::direct::{DirectMessage, REPLY_TOPIC, SendOutcome};
+use crate::pubsub::direct::{DirectMessage, SendOutcome};
 use crate::types::limits::{Limits, MAX_REASSEMBLED_BYTES, MAX_UNCHUNKED_BYTES};
+use crate::types::reserved_keys::REPLY_TOPIC;
 
 fn payloads(events: &[Event]) -> Vec<&Bytes> {
     events

@@ -9,9 +9,10 @@ use crate::internal::{ListenerMessage, MessageListener};
 use crate::protocol::StateEvent;
 use crate::protocol::peers::FIRST_LINK_ROUNDS;
 use crate::protocol::tests::world::{World, drain, member};
-use crate::pubsub::direct::{DIRECT_PREFIX, DirectEvent};
+use crate::pubsub::direct::DirectEvent;
 use crate::pubsub::{Event, SubscriptionKind};
 use crate::types::limits::Limits;
+use crate::types::reserved_keys::DIRECT_PREFIX;
 
 /// The link protocol of 0.1.5.
 const WITHOUT_RESUMPTION: u16 = 8;

@@ -14,9 +14,8 @@ use super::session_counts::SessionCounts;
 use crate::collections::blob::Blob;
 use crate::format::dot::{OriginIx, Owner, Tag};
 use crate::format::element::ElementKey;
-use crate::format::encoding::award_record;
 use crate::types::database::{Database, KeyCounts};
-use crate::types::notification_flags::FLAGS_KEY;
+use crate::types::reserved_keys::{AWARD_PREFIX, FLAGS_KEY, RECEIPTS_PREFIX};
 
 /// The location of an entry within its key. Names are those in the key's table, so that the owner
 /// index can share them.
@@ -217,6 +216,6 @@ fn owned_slot(slot: Slot<'_>, tag: &Tag) -> Option<OwnedSlot> {
 }
 
 fn is_award_key(key: &[u8]) -> bool {
-    let prefixes = [award_record::KEY_PREFIX, award_record::RECEIPTS_PREFIX];
+    let prefixes = [AWARD_PREFIX, RECEIPTS_PREFIX];
     prefixes.iter().any(|it| key.starts_with(it.as_bytes()))
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use headcount_cluster::NodeId;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::POOL_PREFIX;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::calls::router::ActorRouter;
@@ -298,7 +299,7 @@ impl<A: Hosted> Actors<A> {
             })
         };
         let mut matches: Vec<Listed> = kind
-            .listed_matches("pool", pool.as_ref())
+            .listed_matches(POOL_PREFIX, pool.as_ref())
             .into_iter()
             .filter_map(listed)
             .collect();

@@ -26,6 +26,7 @@ use headcount_cluster::platform::executor::sleep;
 use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_locks::wait_queue::{HeadProbe, WaitQueue, Wakeups};
 use headcount_presence::internal::Score;
+use headcount_presence::types::reserved_keys::TURNS_PREFIX;
 use headcount_presence::{Error, TryAgain};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -131,10 +132,7 @@ fn submit(services: &Arc<NodeServices>, leaderboard: &str, player: &str, award: 
     let committer = Committer {
         services: Arc::clone(services),
         pending,
-        queue_key: format!(
-            "headcount:turns:1:{}:{leaderboard}:{player}",
-            leaderboard.len()
-        ),
+        queue_key: format!("{TURNS_PREFIX}{}:{leaderboard}:{player}", leaderboard.len()),
         key,
         leaderboard: leaderboard.to_owned(),
         player: player.to_owned(),

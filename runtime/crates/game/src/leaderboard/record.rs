@@ -11,10 +11,8 @@
 
 use headcount_cluster::WallMs;
 use headcount_presence::internal::Score;
+pub(super) use headcount_presence::internal::award_record::key as record_key;
 use headcount_presence::internal::award_record::{IS_COPIED, IS_TOTAL_OUTDATED, VERSION};
-pub(super) use headcount_presence::internal::award_record::{
-    KEY_PREFIX as RECORD_PREFIX, key as record_key,
-};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A record keeps this many matches, or all those of its latest batch if that was larger.

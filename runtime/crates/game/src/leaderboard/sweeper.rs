@@ -17,10 +17,10 @@ use headcount_cluster::platform::executor::sleep;
 use headcount_cluster::{NodeId, WallMs};
 use headcount_locks::store::{Store, View};
 use headcount_presence::Error;
-use headcount_presence::internal::award_record::RECEIPTS_PREFIX;
+use headcount_presence::types::reserved_keys::{AWARD_PREFIX, RECEIPTS_PREFIX};
 use parking_lot::Mutex;
 
-use super::record::{RECORD_PREFIX, Record, record_key, split_key};
+use super::record::{Record, record_key, split_key};
 use crate::services::NodeServices;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -230,7 +230,7 @@ impl Sweeper {
         let mut records = Vec::new();
         for _ in 0..SEGMENTS_PER_SLICE {
             self.cursor = view.scan_stored_keys(self.cursor, |key| {
-                if let Some((leaderboard, rest)) = split_key(key, RECORD_PREFIX)
+                if let Some((leaderboard, rest)) = split_key(key, AWARD_PREFIX)
                     && let Some(player) = rest.strip_prefix(':')
                     && match view.season_end(leaderboard) {
                         Some(end) => now.0.abs_diff(end.0) >= SEASON_END_GRACE_MS,
@@ -241,7 +241,7 @@ impl Sweeper {
                     && seems_deleted(view, (leaderboard, player), Record::parse(Some(&stored)))
                 {
                     records.push((leaderboard.to_owned(), player.to_owned(), stored.to_vec()));
-                } else if let Some((leaderboard, rest)) = split_key(key, RECORD_PREFIX)
+                } else if let Some((leaderboard, rest)) = split_key(key, AWARD_PREFIX)
                     && let Some(player) = rest.strip_prefix(':')
                     && view.has_concurrent_values(key)
                 {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use headcount_locks::store::Store;
+use headcount_presence::types::reserved_keys::QUEUES_KEY;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -11,9 +12,6 @@ use super::Ticket;
 use crate::actors::json;
 use crate::actors::placement::kind::{ActorKind, unescape};
 use crate::services::NodeServices;
-
-/// A hash with a field `KIND:POOL` for each queue.
-const QUEUES_KEY: &str = "headcount:queues:1";
 
 /// The interval between updates while the queue keeps its length.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use self::renewal::LeaseState;
-pub use self::renewal::{LEASE_PREFIX, LeaseTerm, LeaseTiming, parse_origin};
+pub use self::renewal::{LeaseTerm, LeaseTiming, parse_origin};
 use crate::store::Store;
 use crate::topology::Topology;
 

@@ -27,6 +27,7 @@ use futures::future::join_all;
 use headcount_cluster::platform::executor::{sleep, timeout, timeout_at};
 use headcount_cluster::primitives::rendezvous;
 use headcount_cluster::{Origin, WallClock, WallMs};
+use headcount_presence::types::reserved_keys::{LEASE_PREFIX, TERMS_KEY};
 use headcount_presence::{Error, HomeRequires};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -34,13 +35,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Leases;
-
-/// The key of the set of all terms, so that stale terms are cleaned up even if no claim refers to
-/// them.
-const TERMS_KEY: &str = "headcount:leases:1";
-
-/// Followed by a term, the key of its lease.
-pub const LEASE_PREFIX: &str = "headcount:lease:1:";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use headcount_cluster::platform::executor::{sleep, timeout};
 use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
+use headcount_presence::types::reserved_keys::{LOCK_PREFIX, LOCK_QUEUE_PREFIX};
 use headcount_presence::{Error, TryAgain, Watch, WatchEvent};
 
 use self::grant::Caller;
@@ -33,8 +34,6 @@ const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// With `any`, how long a release waits for the home node before it becomes an ordinary write.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(250);
-
-const KEY_PREFIX: &str = "headcount:lock:1:";
 
 /// How many changes to locks are queued. Beyond it, the node scans all its keys for locks.
 const MAX_QUEUED_CHANGES: usize = 65_536;
@@ -239,7 +238,7 @@ async fn release(leases: &Leases, key: &str, value: &str) {
 
 /// Starts [`release_orphans`] once. Beyond `max_watches`, the next acquisition tries again.
 fn watch_for_orphans(leases: &Arc<Leases>) {
-    let (mut locks, prefix) = (leases.locks.lock(), KEY_PREFIX.as_bytes());
+    let (mut locks, prefix) = (leases.locks.lock(), LOCK_PREFIX.as_bytes());
     if !locks.is_watched
         && !leases.requires_majority()
         && let Ok(watch) = (leases.store).watch_prefix_with_queue(prefix, MAX_QUEUED_CHANGES)
@@ -292,11 +291,11 @@ fn final_outcome(attempt: Result<Option<Lock>, Error>) -> Option<Result<Lock, Er
 }
 
 fn lock_key(name: &str) -> String {
-    format!("{KEY_PREFIX}{name}")
+    format!("{LOCK_PREFIX}{name}")
 }
 
 fn queue_key(name: &str) -> String {
-    format!("headcount:wait:1:{name}")
+    format!("{LOCK_QUEUE_PREFIX}{name}")
 }
 
 async fn wait_for_term(leases: &Arc<Leases>) -> Result<Arc<LeaseTerm>, Error> {

@@ -14,6 +14,7 @@ use headcount_presence::Error;
 use headcount_presence::internal::{
     Blob, Contents, KeyDump, Score, StreamDump, StreamId, StreamTotals,
 };
+use headcount_presence::types::reserved_keys::RESERVED_PREFIX;
 use redis::{FromRedisValue, Pipeline, Value};
 
 use super::Import;
@@ -466,7 +467,7 @@ pub(super) fn classify_error(error: Error) -> Result<ImportRefusal, Error> {
 
 /// Whether a key is an ownership record of a `RedisPresence`.
 fn is_ownership_record(key: &[u8]) -> bool {
-    let Some(record) = key.strip_prefix(b"headcount:") else {
+    let Some(record) = key.strip_prefix(RESERVED_PREFIX) else {
         return false;
     };
     RECORD_NAMES.iter().any(|name| record == name.as_bytes())

@@ -24,6 +24,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::platform::executor;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::FAILOVER_TOPIC;
 use redis::Value;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -33,7 +34,6 @@ use super::owned_cache::{OwnedCache, session_suffix};
 use crate::backend::{Backend, LeaseCheck, LeaseRequest};
 use crate::connections::reply;
 use crate::error::{RedisFault, backend_error};
-use crate::topics::pubsub::FAILOVER_TOPIC;
 
 // A script blocks Redis, so each of these is sized to take it at most about 10 ms.
 

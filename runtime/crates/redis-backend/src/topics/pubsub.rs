@@ -22,7 +22,10 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::platform::executor::{self, timeout};
 use headcount_presence::pubsub::SubscriptionKind;
-use headcount_presence::pubsub::direct::DIRECT_PREFIX;
+use headcount_presence::types::reserved_keys::{
+    DIRECT_PREFIX, FAILOVER_TOPIC, MARKS_TOPIC_PREFIX, PRESENCE_PATTERN_PREFIX,
+    PRESENCE_TOPIC_PREFIX, PROBE_TOPIC_PREFIX,
+};
 use headcount_presence::{Error, Event, Limits, Subscribers};
 use parking_lot::Mutex;
 use redis::aio::{PubSubSink, PubSubStream};
@@ -38,19 +41,6 @@ use crate::connections::command_connection::{ReconnectBackoff, RedisLink, Timeou
 use crate::connections::connect::Dialer;
 use crate::connections::reply;
 use crate::error::RedisFault;
-
-/// A node publishes here when it has followed a failover. What it has published until then went to
-/// the old primary, so subscribers get a gap. It does the same when it has restored its entries.
-pub(crate) const FAILOVER_TOPIC: &[u8] = b"\0headcount:failover:1";
-
-/// The prefix of the channels that notify watchers of presence topics.
-const PRESENCE_PREFIX: &[u8] = b"\0headcount:presence:";
-
-/// The same for their offline marks.
-const MARKS_PREFIX: &[u8] = b"\0headcount:offline:1:";
-
-/// How a [`presence_pattern`] begins. Only such a pattern receives those notifications.
-const PRESENCE_PATTERN_PREFIX: &[u8] = b"?headcount:presence:";
 
 /// How often in a row the task reconnects to reach the publishing connection's server. It then stays,
 /// because the two may be meant to differ, as with a subscriber on a replica.
@@ -332,7 +322,7 @@ impl PubSubTask {
         sink: &PubSubSink,
         if_unknown: bool,
     ) -> BoxFuture<'static, Result<bool, RedisError>> {
-        let probe = format!("\0headcount:probe:{:016x}", crate::random::<u64>());
+        let probe = format!("{PROBE_TOPIC_PREFIX}{:016x}", crate::random::<u64>());
         let probe = (SubscriptionKind::Topic, Bytes::from(probe));
         let mut lookup = redis::cmd("PUBSUB");
         lookup
@@ -465,8 +455,8 @@ impl PubSubTask {
             return self.notify_gap(self.table.receiving());
         } else if let Some(direct) = &self.direct
             && topic.starts_with(DIRECT_PREFIX)
-            && !topic.starts_with(PRESENCE_PREFIX)
-            && !topic.starts_with(MARKS_PREFIX)
+            && !topic.starts_with(PRESENCE_TOPIC_PREFIX)
+            && !topic.starts_with(MARKS_TOPIC_PREFIX)
         {
             return (direct.on_message)(Some(payload));
         }

@@ -24,6 +24,7 @@ use headcount_presence::Error;
 use headcount_presence::api::handle::PeerWait;
 use headcount_presence::pubsub::direct::{DirectEvent, LossCount, Reach, Route};
 use headcount_presence::pubsub::{Delivery, QueueBudget};
+use headcount_presence::types::reserved_keys::{BROADCAST_TOPIC, NODE_TOPIC_PREFIX, REPLY_TOPIC};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
@@ -39,12 +40,9 @@ use crate::error::RedisFault;
 use crate::ownership::members::RedisMembers;
 
 use headcount_cluster::MemberState;
-use headcount_rpc::envelope::{self, REPLY_TOPIC, topic_of};
+use headcount_rpc::envelope::{self, topic_of};
 use headcount_rpc::transport::{InFlight, Recipients, SendReport, TooLong, Transport};
 use headcount_rpc::{Dispatcher, RequestError};
-
-/// The broadcast topic. Its message format is version 1; a new format needs a new topic.
-const BROADCAST_TOPIC: &[u8] = b"\0headcount:all:1";
 
 /// The maximum number of messages published in one pipeline.
 const MAX_PUBLISH_BATCH: usize = 256;
@@ -628,7 +626,7 @@ impl Transport for RedisTransport {
 
 /// The topic for messages to one node.
 fn node_topic(origin: Origin) -> Vec<u8> {
-    format!("\0headcount:to:{:016x}", origin.0).into_bytes()
+    format!("{NODE_TOPIC_PREFIX}{:016x}", origin.0).into_bytes()
 }
 
 /// Publishes queued messages in order. After a failure, it publishes `gap` until that succeeds.

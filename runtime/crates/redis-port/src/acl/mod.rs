@@ -4,10 +4,9 @@
 //! checks those of a script, by the rules that are forwarded with it.
 //!
 //! - `permissions`: what one user may do; `users`: the logins; this file: sessions and `ACL`
-//! - `redis_names`: commands that only Redis has; `protected_keys`: keys that need `@dangerous`
+//! - `redis_names`: commands that only Redis has
 
 mod permissions;
-mod protected_keys;
 mod redis_names;
 #[cfg(test)]
 mod tests;

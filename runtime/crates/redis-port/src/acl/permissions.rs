@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use super::protected_keys::is_protected;
 use super::redis_names;
 use crate::commands::{self, prelude::*};
 use crate::protocol::error::excerpt;
 use crate::store::matches;
+use crate::store::reserved_keys::is_protected;
 
 /// The arguments of a command that a user's patterns must match.
 #[derive(Clone, Copy)]

@@ -18,10 +18,11 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::status_channels::{self, STATUS_CHANNEL_PREFIX};
+use super::status_channels::{self};
 use crate::ServerState;
 use crate::connection::clients::Client;
 use crate::protocol::error::RespResult;
+use crate::store::reserved_keys::STATUS_CHANNEL_PREFIX;
 use crate::store::{
     COUNTS_CHANNEL_PREFIX, CountUpdates, DIFFS_CHANNEL_PREFIX, Error, ListenerMessage,
     PresenceDiffs, Tracking as _,

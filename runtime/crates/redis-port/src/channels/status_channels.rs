@@ -9,9 +9,7 @@ use crate::acl::Permissions;
 use crate::commands;
 use crate::execution::context::Args;
 use crate::protocol::error::RespResult;
-
-/// It is followed by `KIND:PLAYER`. In the kind, `%` and `:` are written as `%25` and `%3A`.
-pub const STATUS_CHANNEL_PREFIX: &[u8] = b"headcount:match-status:";
+use crate::store::reserved_keys::STATUS_CHANNEL_PREFIX;
 
 /// Opens the stream of a status channel. Its first item is the current status.
 pub(crate) fn open(server: &ServerState, channel: &[u8]) -> RespResult<BoxStream<'static, String>> {

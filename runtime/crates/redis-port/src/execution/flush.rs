@@ -18,6 +18,7 @@ use crate::ServerState;
 use crate::commands::prelude::*;
 use crate::connection::clients::DisconnectReason;
 use crate::connection::session::Session;
+use crate::store::reserved_keys::FLUSH_REQUEST;
 use crate::store::{Database, Owner, SLICE_ENTRIES, Writer};
 
 #[rustfmt::skip]
@@ -25,9 +26,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     standalone("flushdb", -1, Keys::NONE, &[KEYSPACE, DANGEROUS], flushdb).with(&[ON_PRIMARY, LOGGED]).in_console(no_flush),
     standalone("flushall", -1, Keys::NONE, &[KEYSPACE, DANGEROUS], flushall).with(&[ON_PRIMARY, LOGGED]).in_console(no_flush),
 ];
-
-/// The name of the requests, which includes the version of their format.
-const REQUEST_NAME: &str = "headcount:flush:1";
 
 /// How long a slow node can delay the deletion.
 const COPY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -73,7 +71,7 @@ async fn announce(server: &ServerState, phase: &Phase) {
     server.store.wait_for_full_replication().await;
     let requests = server.requests.clone().timeout(COPY_TIMEOUT);
     // This fails only if the node is stopping or overloaded.
-    let failures = match requests.ask_all::<()>(REQUEST_NAME, phase) {
+    let failures = match requests.ask_all::<()>(FLUSH_REQUEST, phase) {
         Ok(mut replies) => {
             let mut failures = Vec::new();
             while let Some((_, reply)) = replies.recv().await {
@@ -141,7 +139,7 @@ pub(crate) async fn serve(server: Arc<ServerState>) {
             owners.lock().extend(affected);
         }
     };
-    if let Ok(_serving) = requests.serve(REQUEST_NAME, handle).await {
+    if let Ok(_serving) = requests.serve(FLUSH_REQUEST, handle).await {
         std::future::pending::<()>().await;
     }
 }

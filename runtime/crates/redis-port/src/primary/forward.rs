@@ -23,11 +23,9 @@ use crate::execution::watch::{self, WatchHolder, WatchTicket};
 use crate::protocol::error::ErrorReply;
 use crate::protocol::parser::RequestParser;
 use crate::store::Database;
+use crate::store::reserved_keys::RESP_REQUEST;
 use headcount_rpc::RequestError;
 use headcount_rpc::transport::Recipients;
-
-/// The name of the requests, which includes the version of their format.
-pub(super) const REQUEST_NAME: &str = "headcount:resp:1";
 
 /// The size at which a batch, or the reply to one, takes no further command.
 const BATCH_BYTES: usize = 256 * 1024;
@@ -116,7 +114,7 @@ impl Session {
                 Ok(inbox.execute(request.into()).await)
             } else {
                 let requests = server.requests.clone().timeout(REPLY_TIMEOUT);
-                requests.ask_bytes(&primary, REQUEST_NAME, request).await
+                requests.ask_bytes(&primary, RESP_REQUEST, request).await
             };
             server.has_forwarded.store(true, Ordering::Release);
             let step = match reply {
@@ -209,7 +207,7 @@ pub(crate) fn send_unwatch(server: &ServerState, primary: &NodeId, token: u64) {
     server
         .requests
         .dispatcher
-        .send_one_way(&to, REQUEST_NAME, &[&request]);
+        .send_one_way(&to, RESP_REQUEST, &[&request]);
 }
 
 #[cfg(test)]
@@ -246,7 +244,7 @@ mod tests {
         let server = server_state(&node.await.unwrap(), &Config::default());
         let error = RequestError::NotServed {
             node: NodeId::new("b").unwrap(),
-            name: REQUEST_NAME.into(),
+            name: RESP_REQUEST.into(),
         };
         let step = handle_failure(&server, &batch_of(&["incr"]), &error);
         assert_eq!(step.consumed, 0, "it is retried until `home_wait` is over");

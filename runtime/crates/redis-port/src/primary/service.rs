@@ -15,7 +15,7 @@ use headcount_cluster::primitives::codec;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::forward::{REQUEST_NAME, Reply, Request, batch_bytes};
+use super::forward::{Reply, Request, batch_bytes};
 use super::rounds::{LeaderInbox, Rounds, Submission};
 use crate::ServerState;
 use crate::acl::Permissions;
@@ -23,6 +23,7 @@ use crate::connection::session::Session;
 use crate::execution::watch::{WatchGuard, WatchHolder};
 use crate::protocol::parser::RequestParser;
 use crate::protocol::replies::Protocol;
+use crate::store::reserved_keys::RESP_REQUEST;
 use headcount_rpc::{IncomingRequest, ReceiverEvent};
 
 /// The number of idle sessions that are kept for reuse.
@@ -55,7 +56,7 @@ pub(crate) async fn serve(server: Arc<ServerState>) {
         }
     });
     let dispatcher = Arc::clone(&server.requests.dispatcher);
-    let Ok(_serving) = dispatcher.serve(REQUEST_NAME, receiver).await else {
+    let Ok(_serving) = dispatcher.serve(RESP_REQUEST, receiver).await else {
         return;
     };
     let mut inbox = (server.leader_inbox.as_ref()).and_then(LeaderInbox::take_receiver);

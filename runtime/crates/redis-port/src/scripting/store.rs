@@ -6,14 +6,8 @@
 use rand::rngs::SmallRng;
 
 use crate::protocol::error::RespResult;
+use crate::store::reserved_keys::{EVICTABLE_KEY, SCRIPTS_KEY};
 use crate::store::{Owner, Reader, Writer};
-
-/// A hash from each script's digest to its body.
-const BODIES: &[u8] = b"headcount:scripts:1";
-
-/// A hash whose fields are the digests that only `EVAL` has stored. They are evicted first, so a
-/// program that builds a new script for each call cannot displace those of `SCRIPT LOAD`.
-const EVICTABLE: &[u8] = b"headcount:scripts:1:evictable";
 
 /// The maximum number of stored scripts.
 pub(super) const MAX_SCRIPTS: usize = 1000;
@@ -55,12 +49,12 @@ pub(super) enum StoredBy {
 }
 
 pub(super) fn contains(store: Reader<'_>, digest: Digest) -> RespResult<bool> {
-    Ok(store.hexists(BODIES, &digest.0)?)
+    Ok(store.hexists(SCRIPTS_KEY, &digest.0)?)
 }
 
 /// The stored body. Clients can write to the key, so a body with another digest is ignored.
 pub(super) fn body(store: Reader<'_>, digest: Digest) -> RespResult<Option<bytes::Bytes>> {
-    let body = store.hget(BODIES, &digest.0)?;
+    let body = store.hget(SCRIPTS_KEY, &digest.0)?;
     Ok(body.filter(|body| Digest::of(body) == digest))
 }
 
@@ -71,7 +65,7 @@ pub(super) fn insert(
     rng: &mut SmallRng,
 ) -> RespResult {
     let field = digest.as_bytes();
-    let stored = store.hash(BODIES)?.get(field);
+    let stored = store.hash(SCRIPTS_KEY)?.get(field);
     if stored.is_none_or(|stored| *stored != *body) {
         if body.len() > MAX_EXEMPT_BYTES {
             store.check_memory()?;
@@ -79,35 +73,39 @@ pub(super) fn insert(
         let add = |store: &mut Writer<'_>, key, value| {
             store.beyond_memory_limit(|it| it.hset(Owner::SHARED, key, &[field, value]))
         };
-        add(store, BODIES, body)?;
+        add(store, SCRIPTS_KEY, body)?;
         evict(store, digest, rng)?;
         if by == StoredBy::Eval {
-            add(store, EVICTABLE, b"")?;
+            add(store, EVICTABLE_KEY, b"")?;
         }
     }
     if by == StoredBy::Load {
-        store.hdel(EVICTABLE, &[field])?;
+        store.hdel(EVICTABLE_KEY, &[field])?;
     }
     Ok(())
 }
 
 /// Removes random scripts other than `newest` until the limit holds.
 fn evict(store: &mut Writer<'_>, newest: Digest, rng: &mut SmallRng) -> RespResult {
-    while store.hlen(BODIES)? > MAX_SCRIPTS {
-        let has_evictable = store.hlen(EVICTABLE)? > 0;
-        let candidates = store.hash(if has_evictable { EVICTABLE } else { BODIES })?;
+    while store.hlen(SCRIPTS_KEY)? > MAX_SCRIPTS {
+        let has_evictable = store.hlen(EVICTABLE_KEY)? > 0;
+        let candidates = store.hash(if has_evictable {
+            EVICTABLE_KEY
+        } else {
+            SCRIPTS_KEY
+        })?;
         let Some(victim) = candidates.random(rng).map(|(field, _)| field.to_vec()) else {
             break;
         };
-        store.hdel(EVICTABLE, &[&victim])?;
+        store.hdel(EVICTABLE_KEY, &[&victim])?;
         if victim != newest.0 {
-            store.hdel(BODIES, &[&victim])?;
+            store.hdel(SCRIPTS_KEY, &[&victim])?;
         }
     }
     Ok(())
 }
 
 pub(super) fn clear(store: &mut Writer<'_>) -> RespResult {
-    store.del(&[BODIES, EVICTABLE])?;
+    store.del(&[SCRIPTS_KEY, EVICTABLE_KEY])?;
     Ok(())
 }

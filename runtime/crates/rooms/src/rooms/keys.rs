@@ -17,15 +17,10 @@
 //! the room named after its id, which needs no entry.
 
 use futures::future::{try_join, try_join_all};
-use headcount_presence::{Error, Presence};
-
-/// The prefix of all namespaces' keys in a cluster.
-const PREFIX: &str = "headcount:rooms:";
-
-/// The prefix of the sockets hash, the only key that socket.io-redis does not have. The number is
-/// the version of its value format.
+use headcount_presence::types::reserved_keys::ROOMS_PREFIX;
 #[cfg(feature = "redis")]
-const SOCKETS_PREFIX: &str = "headcount:sockets:1:";
+use headcount_presence::types::reserved_keys::SOCKETS_PREFIX;
+use headcount_presence::{Error, Presence};
 
 /// How many rooms are written concurrently. Bounded because Redis serves no other client during a
 /// write.
@@ -52,7 +47,7 @@ pub(super) enum SocketChange {
 
 impl NamespaceKeys {
     pub(super) fn for_cluster(namespace: &str) -> Self {
-        let key = |kind| format!("{PREFIX}{namespace}\0{kind}");
+        let key = |kind| format!("{ROOMS_PREFIX}{namespace}\0{kind}");
         Self {
             sockets: key("i"),
             rooms: key("r"),

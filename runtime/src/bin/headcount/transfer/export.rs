@@ -7,6 +7,7 @@ use futures::{StreamExt as _, stream};
 use headcount::backup::Backup;
 use headcount_presence::internal::{Blob, Database, matches};
 use headcount_presence::protocol::Access;
+use headcount_presence::types::reserved_keys::{DEADLINES_KEY, PRESENCE_PREFIX};
 use headcount_redis::Export;
 use indicatif::HumanCount;
 
@@ -90,7 +91,7 @@ async fn copy(
     export: &Export,
 ) -> Result<(usize, Vec<Blob>), headcount::Error> {
     // Redis keeps the deadlines of lingering sessions in another form, and would never end these.
-    keys.retain(|key| !key.starts_with(b"headcount:presence:") && **key != *b"headcount:linger:1");
+    keys.retain(|key| !key.starts_with(PRESENCE_PREFIX) && **key != *DEADLINES_KEY);
     let progress = Progress::new("exporting");
     let (mut done, total, mut skipped) = (0, keys.len(), Vec::new());
     let writes = stream::iter(backup.batches(keys)).map(async |mut batch| {

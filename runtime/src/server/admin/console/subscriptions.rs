@@ -10,6 +10,8 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use headcount_presence::internal::{COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX};
+#[cfg(feature = "resp")]
+use headcount_presence::types::reserved_keys::STATUS_CHANNEL_PREFIX;
 use serde::Serialize;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -155,7 +157,7 @@ async fn subscribe(presence: &impl Presence, name: Bytes) -> Result<Events, Erro
         });
     }
     #[cfg(feature = "resp")]
-    if name.starts_with(headcount_resp::STATUS_CHANNEL_PREFIX) {
+    if name.starts_with(STATUS_CHANNEL_PREFIX) {
         return Err(Error::Backend {
             backend: "console",
             message: "only the Redis port has status channels; use MATCH STATUS".into(),

@@ -10,16 +10,13 @@ use futures::future::join_all;
 use headcount_cluster::{NodeId, WallMs};
 use headcount_presence::internal::{Blob, Contents};
 use headcount_presence::protocol::Replica;
+use headcount_presence::types::reserved_keys::{CLAIM_PREFIX, GET_COPY_REQUEST, SAVED_PREFIX};
 use headcount_rpc::Requests;
 
-use super::GET_REQUEST;
 use super::fetch::GET_TIMEOUT;
 use super::pointer::{Pointer, decode_full, full_field};
 use crate::actors::placement::placement_record::PlacementClaim;
 use crate::copies::record::{CopyId, Record};
-
-/// Followed by `KIND:ID`, the key of a claim.
-pub const CLAIM_PREFIX: &str = "headcount:actor:1:";
 
 /// How many actors' copies are requested at a time.
 const FETCH_BATCH: usize = 32;
@@ -44,7 +41,7 @@ impl StoredActor {
         let claim = PlacementClaim::parse(&text).filter(|_| !kind.ends_with("%pools"))?;
         Some(Self {
             claim: key.into(),
-            snapshots: format!("headcount:saved:1:{kind}:{}", claim.creation_id),
+            snapshots: format!("{SAVED_PREFIX}{kind}:{}", claim.creation_id),
         })
     }
 
@@ -89,7 +86,7 @@ impl FetchedCopies {
     pub async fn fetch(&mut self, requests: Requests, mut wanted: Vec<WantedCopy>) -> bool {
         wanted.retain(|it| !self.latest.contains_key(&it.id));
         let requests = &requests.timeout(GET_TIMEOUT);
-        let mut responsive = BTreeSet::from_iter(requests.nodes(GET_REQUEST));
+        let mut responsive = BTreeSet::from_iter(requests.nodes(GET_COPY_REQUEST));
         for batch in wanted.chunks(FETCH_BATCH) {
             let asking = batch.iter().map(|it| it.ask(requests, &responsive));
             let replies = join_all(asking).await;
@@ -157,7 +154,9 @@ impl WantedCopy {
         let request = &Bytes::from(request.encode());
         let named = self.pointer.nodes.iter().filter(|it| nodes.contains(&it.0));
         join_all(named.map(|(node, _)| async move {
-            let reply = requests.ask_bytes(node, GET_REQUEST, request.clone()).await;
+            let reply = requests
+                .ask_bytes(node, GET_COPY_REQUEST, request.clone())
+                .await;
             (node, reply.ok().and_then(|it| Record::decode_all(&it)))
         }))
         .await

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures::future::join_all;
 use headcount_cluster::NodeId;
 use headcount_locks::lease::parse_origin;
+use headcount_presence::types::reserved_keys::{GET_COPY_REQUEST, SAVED_PREFIX};
 use headcount_rpc::Requests;
 
-use super::GET_REQUEST;
 use super::pointer::{Pointer, decode_full};
 use crate::actors::placement::kind::ActorKind;
 use crate::actors::placement::placement_record::PlacementClaim;
@@ -92,7 +92,7 @@ async fn follow(
     };
     let wanted = Record {
         id: CopyId {
-            key: kind.key("saved", &claim.creation_id),
+            key: kind.key(SAVED_PREFIX, &claim.creation_id),
             epoch: pointer.epoch,
         },
         sequence: 0,
@@ -100,9 +100,10 @@ async fn follow(
     };
     let request = Bytes::from(wanted.encode());
     let requests = Requests::new(&kind.services.dispatcher).timeout(GET_TIMEOUT);
-    let mut asked = requests.nodes(GET_REQUEST);
+    let mut asked = requests.nodes(GET_COPY_REQUEST);
     asked.retain(|node| pointer.nodes.iter().any(|(named, _)| named == node));
-    let replies = (asked.iter()).map(|node| requests.ask_bytes(node, GET_REQUEST, request.clone()));
+    let replies =
+        (asked.iter()).map(|node| requests.ask_bytes(node, GET_COPY_REQUEST, request.clone()));
     let replies = Box::pin(join_all(replies)).await;
     let confirmed: BTreeSet<NodeId> = pointer.confirmed().cloned().collect();
     let mut is_complete = confirmed.is_empty();

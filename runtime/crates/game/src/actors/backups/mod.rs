@@ -26,11 +26,3 @@ pub(super) mod sender;
 mod service;
 
 pub use self::service::start;
-
-/// Served by the nodes that accept copies. A request is a flag that asks for a disk sync, followed
-/// by records, and its reply is `Result<(), String>`.
-const PUT_REQUEST: &str = "headcount:copies:1:put";
-
-/// Served by all nodes. A request is a record without a snapshot, and its reply is the stored
-/// record, or empty.
-pub const GET_REQUEST: &str = "headcount:copies:1:get";

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::Origin;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::SAVED_PREFIX;
 use tokio::time::Instant;
 
 use super::pointer::{Pointer, encode_full};
@@ -274,7 +275,7 @@ impl ActorCell {
 
     /// The copy that a backup node lacks, and whether it would be the node's first.
     pub(super) fn copy_for(&self, origin: Origin) -> Option<(Record, bool)> {
-        let key = self.kind.key("saved", &self.claim().creation_id);
+        let key = self.kind.key(SAVED_PREFIX, &self.claim().creation_id);
         let outgoing = self.outgoing.lock();
         let copy = outgoing.copy.as_ref()?;
         let (_, acked) = copy.nodes.iter().find(|(node, _)| node.origin == origin)?;
@@ -302,6 +303,6 @@ impl ActorCell {
 /// Whether a snapshot can be sent as a copy, and later be stored in the field `full`.
 fn fits_in_a_copy(kind: &ActorKind, claim: &PlacementClaim, snapshot: &[u8]) -> bool {
     let limits = kind.services.dispatcher.limits();
-    let overhead = 2 * record::HEADER_BYTES + kind.key("saved", &claim.creation_id).len();
+    let overhead = 2 * record::HEADER_BYTES + kind.key(SAVED_PREFIX, &claim.creation_id).len();
     snapshot.len() + overhead <= limits.max_value_bytes.min(limits.max_message_bytes)
 }

@@ -11,12 +11,12 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use headcount_cluster::Origin;
+use headcount_presence::types::reserved_keys::PUT_COPY_REQUEST;
 use headcount_rpc::{RequestError, Requests, envelope};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::PUT_REQUEST;
 use super::selection::{BackupNode, Candidate, MAX_NODES_WITHOUT_COPIES, Request, select};
 use crate::actors::instance::cell::{ActorCell, ActorCells};
 use crate::actors::placement::kind::ActorKind;
@@ -170,7 +170,7 @@ impl Sender {
         if topology.peers.len() < MAX_NODES_WITHOUT_COPIES || services.has_older_peer() {
             return Vec::new();
         }
-        let accepting = services.dispatcher.other_nodes(PUT_REQUEST);
+        let accepting = services.dispatcher.other_nodes(PUT_COPY_REQUEST);
         services.store.read(|view| {
             let candidates = accepting.into_iter().filter_map(|name| {
                 let peer = topology.peers.get(&name).filter(|peer| peer.is_up)?;
@@ -327,7 +327,7 @@ impl Queue {
         let request = [envelope::encode(&needs_sync), records].concat();
         let requests = Requests::new(dispatcher).timeout(PUT_TIMEOUT);
         Some(async move {
-            let reply = requests.ask_bytes(name, PUT_REQUEST, request).await;
+            let reply = requests.ask_bytes(name, PUT_COPY_REQUEST, request).await;
             let decode = |reply| match envelope::decode(&reply) {
                 Ok((result, _)) => result,
                 Err(error) => Err(error.to_string()),

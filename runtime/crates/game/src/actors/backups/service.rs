@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::platform::executor::{sleep, timeout};
+use headcount_presence::types::reserved_keys::{GET_COPY_REQUEST, PUT_COPY_REQUEST};
 use headcount_rpc::{IncomingRequest, envelope};
 
 use super::pointer::Pointer;
-use super::{GET_REQUEST, PUT_REQUEST};
 use crate::copies::record::{CopyId, Record};
 use crate::copies::store::reply;
 use crate::services::NodeServices;
@@ -34,10 +34,10 @@ pub fn start(services: &Arc<NodeServices>) {
     node.spawn(async move || {
         let mut getting = None;
         let serve_and_sweep = async {
-            getting = services.serve(GET_REQUEST, handle_get).await;
+            getting = services.serve(GET_COPY_REQUEST, handle_get).await;
             // A sweep needs the cluster's pointers.
             if services.wait_until_ready().await {
-                let _putting = services.serve(PUT_REQUEST, handle_put).await;
+                let _putting = services.serve(PUT_COPY_REQUEST, handle_put).await;
                 loop {
                     sleep(SWEEP_INTERVAL).await;
                     sweep(&services).await;

@@ -13,14 +13,12 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{self, Either};
 use headcount_cluster::platform::executor::sleep;
+use headcount_presence::types::reserved_keys::WAITS_PREFIX;
 use tokio::time::Instant;
 
 use super::router::ActorRouter;
 use crate::actors::instance::cell::ActorCell;
 use crate::services::NodeServices;
-
-/// Followed by `KIND:ID`, the set of the actors for which that one waits, in the same form.
-const PREFIX: &str = "headcount:waits:1:";
 
 /// How long a call lasts before it is slow, and then the interval between searches.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,7 +54,7 @@ async fn watch(caller: Weak<ActorCell>, target: String, interval: Duration) -> I
     );
     let session = services.store.session();
     // Without the edge, a deadlock is only not logged.
-    drop(session.sadd([PREFIX, &name].concat(), &target));
+    drop(session.sadd([WAITS_PREFIX, &name].concat(), &target));
     loop {
         sleep(interval).await;
         if caller.is_waiting.load(Ordering::Relaxed)
@@ -84,7 +82,7 @@ fn find_path(services: &NodeServices, from: &str, to: &str) -> Option<Vec<String
         }
         for next in services
             .store
-            .smembers([PREFIX, &actor].concat())
+            .smembers([WAITS_PREFIX, &actor].concat())
             .unwrap_or_default()
         {
             let next = String::from_utf8_lossy(&next).into_owned();

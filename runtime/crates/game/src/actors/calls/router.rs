@@ -12,6 +12,7 @@ use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor::{sleep, sleep_until, timeout_at};
 use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::CLAIM_PREFIX;
 use tokio::time::Instant;
 
 use super::wire::{ActorCall, CallStatus};
@@ -172,7 +173,7 @@ impl ActorRouter {
 
     pub(in crate::actors) fn host_for_create(&self, id: &str) -> Result<NodeId, ActorError> {
         let hosts = Hosts::read(&self.kind);
-        let key = self.kind.key("actor", id);
+        let key = self.kind.key(CLAIM_PREFIX, id);
         let me = &self.kind.services.me;
         let host = match self.kind.claim(id)? {
             // Only its own host knows at once that an actor has ended.

@@ -13,6 +13,10 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::platform::executor::sleep;
+use headcount_presence::types::reserved_keys::{
+    CLAIM_PREFIX, MIGRATING_PREFIX, OLD_CLAIM_PREFIX, OLD_HOSTS_KEY, OLD_INDEX_KEY,
+    OLD_SNAPSHOTS_PREFIX, SAVED_PREFIX,
+};
 use headcount_presence::{Error, Watch, WatchEvent};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -28,20 +32,6 @@ use crate::actors::placement::host_status::Hosts;
 use crate::actors::placement::kind::ActorKind;
 use crate::actors::placement::placement_record::{PlacementClaim, RELEASED_TERM};
 use crate::services::NodeServices;
-
-const CLAIM_PREFIX: &str = "headcount:colyseus:durable:1:claim:";
-
-/// Followed by `BIRTH:ID`, a hash of snapshots by epoch.
-const SNAPSHOTS_PREFIX: &str = "headcount:colyseus:durable:1:saved:";
-
-/// The set of `BIRTH:ID` for all rooms with snapshots.
-const INDEX_KEY: &str = "headcount:colyseus:durable:1:rooms";
-
-/// The hash of the running hosts of release 0.1.3.
-const HOSTS_KEY: &str = "headcount:colyseus:durable:1:hosts";
-
-/// The prefix of the name in a marked claim.
-const MARK: &str = "headcount:migrating:";
 
 /// How often rooms that run on hosts of release 0.1.3 are checked for a second instance, and how
 /// long such a host gets to notice that it has lost one.
@@ -116,8 +106,9 @@ impl Migration {
         let mut needs_all = watch.is_none();
         if needs_all {
             let store = &services.store;
-            *watch =
-                (store.watch_prefix_with_queue(CLAIM_PREFIX.as_bytes(), MAX_QUEUED_CHANGES)).ok();
+            *watch = (store
+                .watch_prefix_with_queue(OLD_CLAIM_PREFIX.as_bytes(), MAX_QUEUED_CHANGES))
+            .ok();
         }
         let Some(watch) = watch else { return };
         let mut changes = Vec::new();
@@ -133,7 +124,9 @@ impl Migration {
         }
         for change in changes {
             let claim = change.new.and_then(OldClaim::parse);
-            match claim.filter(|it| it.name.strip_prefix(MARK).unwrap_or(&it.name) == self.name) {
+            match claim.filter(|it| {
+                it.name.strip_prefix(MIGRATING_PREFIX).unwrap_or(&it.name) == self.name
+            }) {
                 Some(claim) => claims.insert(change.key, claim),
                 None => claims.remove(&change.key),
             };
@@ -185,7 +178,7 @@ impl Migration {
     /// Takes an old claim. Its next epoch makes a host that still runs the room stop.
     async fn mark(&self, old: &OldClaim, term: &str) -> Result<Option<OldClaim>, Error> {
         let marked = OldClaim {
-            name: format!("{MARK}{}", self.name),
+            name: format!("{MIGRATING_PREFIX}{}", self.name),
             epoch: old.epoch + 1,
             term: Some(term.to_owned()),
             is_doubtful: false,
@@ -209,7 +202,7 @@ impl Migration {
             || FailureRecord::read(kind, id).is_some();
         if !has_migrated && let Some(snapshot) = self.old_snapshot(marked)? {
             let hosts = Hosts::read(kind);
-            let next = hosts.for_existing(&kind.key("actor", id), None, 0, None);
+            let next = hosts.for_existing(&kind.key(CLAIM_PREFIX, id), None, 0, None);
             let claim = PlacementClaim {
                 node: next.unwrap_or(&kind.services.me).clone(),
                 term: RELEASED_TERM.into(),
@@ -240,7 +233,7 @@ impl Migration {
         let store = &self.kind.services.store;
         store.del(snapshots_key(&marked.member()))?;
         if self.swap(&marked.room_id, Some(marked), None).await? {
-            store.srem(INDEX_KEY, marked.member())?;
+            store.srem(OLD_INDEX_KEY, marked.member())?;
         }
         Ok(())
     }
@@ -277,7 +270,7 @@ impl Migration {
         if services.is_in_minority() || services.is_missing_files() {
             return Ok(unclaimed);
         }
-        for member in services.store.smembers(INDEX_KEY)? {
+        for member in services.store.smembers(OLD_INDEX_KEY)? {
             let member = String::from_utf8_lossy(&member).into_owned();
             let (birth, id) = member.split_once(':').unwrap_or_default();
             if OldClaim::read(services, id).is_some_and(|old| old.birth == birth) {
@@ -285,7 +278,7 @@ impl Migration {
             }
             if earlier.contains(&member) {
                 services.store.del(snapshots_key(&member))?;
-                services.store.srem(INDEX_KEY, member)?;
+                services.store.srem(OLD_INDEX_KEY, member)?;
             } else {
                 unclaimed.insert(member);
             }
@@ -297,7 +290,7 @@ impl Migration {
     pub(super) async fn hand_back(&self) {
         let kind = &self.kind;
         let services = &kind.services;
-        let old_hosts = services.store.hgetall(HOSTS_KEY).unwrap_or_default();
+        let old_hosts = services.store.hgetall(OLD_HOSTS_KEY).unwrap_or_default();
         let has_old_host = old_hosts.into_iter().any(|(_, json)| {
             serde_json::from_slice::<OldHost>(&json).is_ok_and(|it| it.names.contains(&self.name))
         });
@@ -343,12 +336,12 @@ impl Migration {
         }
         .encoded();
         let marked = OldClaim {
-            name: format!("{MARK}{}", self.name),
+            name: format!("{MIGRATING_PREFIX}{}", self.name),
             term: Some(term.to_owned()),
             ..released.clone()
         }
         .encoded();
-        store.sadd(INDEX_KEY, marked.member())?;
+        store.sadd(OLD_INDEX_KEY, marked.member())?;
         if !self.swap(id, None, Some(&marked)).await? {
             return Ok(());
         }
@@ -360,7 +353,7 @@ impl Migration {
         if !kind.swap_claim(id, Some(claim), None).await? {
             return self.delete_old(&marked).await;
         }
-        store.del(kind.key("saved", &claim.creation_id))?;
+        store.del(kind.key(SAVED_PREFIX, &claim.creation_id))?;
         self.swap(id, Some(&marked), Some(&released)).await?;
         Ok(())
     }
@@ -386,7 +379,7 @@ impl OldClaim {
     pub(super) fn terms(
         services: &NodeServices,
     ) -> impl Iterator<Item = (Bytes, Box<str>)> + use<> {
-        let entries = services.entries_with_prefix(CLAIM_PREFIX);
+        let entries = services.entries_with_prefix(OLD_CLAIM_PREFIX);
         let claims = entries.into_iter().flatten();
         claims.filter_map(|entry| {
             let claim = Self::parse(entry.new?)?;
@@ -397,7 +390,7 @@ impl OldClaim {
 
     /// The term of the host of release 0.1.3 that has claimed the room.
     pub(super) fn host_term(&self) -> Option<&str> {
-        (self.term.as_deref()).filter(|_| !self.name.starts_with(MARK))
+        (self.term.as_deref()).filter(|_| !self.name.starts_with(MIGRATING_PREFIX))
     }
 
     fn parse(text: Bytes) -> Option<Self> {
@@ -419,9 +412,9 @@ impl OldClaim {
 }
 
 fn claim_key(id: &str) -> String {
-    [CLAIM_PREFIX, id].concat()
+    [OLD_CLAIM_PREFIX, id].concat()
 }
 
 fn snapshots_key(member: &str) -> String {
-    [SNAPSHOTS_PREFIX, member].concat()
+    [OLD_SNAPSHOTS_PREFIX, member].concat()
 }

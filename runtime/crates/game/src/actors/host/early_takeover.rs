@@ -7,6 +7,7 @@
 //! which one of an older release never does.
 
 use headcount_locks::lease::parse_origin;
+use headcount_presence::types::reserved_keys::EARLY_PREFIX;
 
 use super::ActorHost;
 
@@ -61,6 +62,6 @@ impl ActorHost {
     }
 
     fn announcements_key(&self) -> String {
-        self.kind.key("early", "terms")
+        self.kind.key(EARLY_PREFIX, "terms")
     }
 }

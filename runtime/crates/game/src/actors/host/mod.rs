@@ -35,8 +35,9 @@ use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::WallMs;
 use headcount_cluster::platform::executor::sleep;
-use headcount_locks::lease::{LEASE_PREFIX, LeaseTerm};
+use headcount_locks::lease::LeaseTerm;
 use headcount_locks::store::Store;
+use headcount_presence::types::reserved_keys::{CLAIM_PREFIX, LEASE_PREFIX};
 use headcount_presence::{Error, Watch, WatchEvent};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -214,7 +215,7 @@ async fn spawn_host(
         mpsc::channel(services.dispatcher.limits().max_handled_requests.max(1));
     let claims = services
         .store
-        .watch_prefix_with_queue(kind.key("actor", "").as_bytes(), MAX_QUEUED_CHANGES)?;
+        .watch_prefix_with_queue(kind.key(CLAIM_PREFIX, "").as_bytes(), MAX_QUEUED_CHANGES)?;
     let leases =
         (services.store).watch_prefix_with_queue(LEASE_PREFIX.as_bytes(), MAX_QUEUED_CHANGES)?;
     let serving = services
@@ -465,7 +466,7 @@ impl ActorHost {
     /// ids.
     fn mark_pending(&self, event: Option<WatchEvent>, claims: &mut Watch, ids: &mut PendingIds) {
         let mut mark = |id: Arc<str>| _ = ids.entry(id).or_insert_with(Instant::now);
-        let prefix = self.kind.key("actor", "").len();
+        let prefix = self.kind.key(CLAIM_PREFIX, "").len();
         let changes = if let Some(WatchEvent::Change(change)) = event {
             self.count_sleeper(&change);
             if self.runner.idle_timeout.is_some()

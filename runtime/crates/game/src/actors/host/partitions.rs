@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::{NodeId, Origin};
+use headcount_presence::types::reserved_keys::{CLAIM_PREFIX, SAVED_PREFIX};
 use tokio::time::Instant;
 
 use super::placement::ReconcileResult;
@@ -203,7 +204,7 @@ impl ActorHost {
         kind.store_winner(&new, &read_snapshot())?;
         let text = new.to_string();
         let swapped = store.compare_and_set(
-            kind.key("actor", id),
+            kind.key(CLAIM_PREFIX, id),
             Some(&conflict.expected),
             Some(text.as_bytes()),
         );
@@ -211,7 +212,7 @@ impl ActorHost {
             return Ok(false);
         }
         kind.store_snapshot(&new, &read_snapshot(), true)?;
-        store.persist(kind.key("saved", &new.creation_id))?;
+        store.persist(kind.key(SAVED_PREFIX, &new.creation_id))?;
         match cell.filter(|it| it.exit().is_none()) {
             Some(cell) => cell.resume(new, term),
             None => self.remove(id),

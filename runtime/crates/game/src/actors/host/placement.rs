@@ -15,6 +15,7 @@ use bytes::Bytes;
 use headcount_cluster::{NodeId, WallMs};
 use headcount_locks::lease::LeaseTerm;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::SAVED_PREFIX;
 use tokio::time::Instant;
 
 use super::ActorHost;
@@ -215,7 +216,7 @@ impl ActorHost {
                     self.kind
                         .services
                         .store
-                        .hdel(self.kind.key("saved", &own.creation_id), own.epoch)?;
+                        .hdel(self.kind.key(SAVED_PREFIX, &own.creation_id), own.epoch)?;
                 }
             }
         }
@@ -444,7 +445,7 @@ impl ActorHost {
                 self.kind
                     .services
                     .store
-                    .persist(self.kind.key("saved", &new.creation_id)),
+                    .persist(self.kind.key(SAVED_PREFIX, &new.creation_id)),
             );
             drop(FailureRecord::remove(&self.kind, &cell.id));
             // If the other side has ended the actor, this claim survives the heal, and so must its
@@ -487,7 +488,7 @@ impl ActorHost {
             return Ok(false);
         }
         // The previous host may have died while it was stopping the actor as failed.
-        let key = self.kind.key("saved", &new.creation_id);
+        let key = self.kind.key(SAVED_PREFIX, &new.creation_id);
         drop(self.kind.services.store.persist(key));
         // Changing the claim has brought the replica up to date.
         if self.kind.nearest_snapshot(old).unwrap_or_default() != fetched.stored {
@@ -706,7 +707,7 @@ impl ActorHost {
             self.kind
                 .services
                 .store
-                .del(self.kind.key("saved", &claim.creation_id)),
+                .del(self.kind.key(SAVED_PREFIX, &claim.creation_id)),
         );
     }
 }

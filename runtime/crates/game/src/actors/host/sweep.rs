@@ -10,6 +10,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_presence::types::reserved_keys::{
+    BACKFILL_PREFIX, CLAIM_PREFIX, OPEN_PREFIX, POOL_PREFIX, SAVED_PREFIX, SEATS_PREFIX,
+};
 use headcount_presence::{Change, Error, Ttl};
 use tokio::time::Instant;
 
@@ -74,26 +77,26 @@ impl ActorHost {
     fn find_orphans(&self) -> Result<BTreeSet<Orphan>, Error> {
         let kind = &self.kind;
         let mut owners = BTreeSet::from_iter(FailureRecord::prune(kind)?);
-        let claims = self.scan("actor")?;
+        let claims = self.scan(CLAIM_PREFIX)?;
         owners.extend(
             claims.filter_map(|(_, entry)| Some(PlacementClaim::parse(&entry.new?)?.creation_id)),
         );
         let mut orphans = BTreeSet::new();
-        for (creation_id, Change { key, .. }) in self.scan("saved")? {
+        for (creation_id, Change { key, .. }) in self.scan(SAVED_PREFIX)? {
             // Release 0.1.2 keeps a failed actor's snapshot with a TTL and no record.
             if !owners.contains(&*creation_id) && !self.has_ttl(&key)? {
                 orphans.insert(Orphan::Snapshot { key });
             }
         }
-        let listings = self.scan("pool")?.chain(self.scan("open")?);
-        for (_, Change { key, field, .. }) in listings.chain(self.scan("backfill")?) {
+        let listings = self.scan(POOL_PREFIX)?.chain(self.scan(OPEN_PREFIX)?);
+        for (_, Change { key, field, .. }) in listings.chain(self.scan(BACKFILL_PREFIX)?) {
             if let Some(id) = field
                 && kind.claim(&String::from_utf8_lossy(&id))?.is_none()
             {
                 orphans.insert(Orphan::Listing { key, id });
             }
         }
-        for (player, Change { key, field, .. }) in self.scan("seats")? {
+        for (player, Change { key, field, .. }) in self.scan(SEATS_PREFIX)? {
             if let Some(id) = field
                 && !kind.has_seat(&String::from_utf8_lossy(&id), &player)
             {
@@ -107,9 +110,9 @@ impl ActorHost {
         Ok(self.kind.services.store.ttl(key)? != Ttl::Never)
     }
 
-    /// Returns the entries of this kind's keys of a category, each with the last part of its key.
-    fn scan(&self, category: &str) -> Result<impl Iterator<Item = (String, Change)>, Error> {
-        let prefix = self.kind.key(category, "");
+    /// Returns the entries of this kind's keys of a family, each with the last part of its key.
+    fn scan(&self, family: &str) -> Result<impl Iterator<Item = (String, Change)>, Error> {
+        let prefix = self.kind.key(family, "");
         let entries = self.kind.services.entries_with_prefix(&prefix)?;
         Ok(entries.into_iter().map(move |entry| {
             let name = String::from_utf8_lossy(&entry.key[prefix.len()..]).into_owned();

@@ -12,6 +12,7 @@ use actix::{ActorContext as _, ActorFuture, AsyncContext as _};
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::platform::executor::sleep_until;
 use headcount_presence::Watch;
+use headcount_presence::types::reserved_keys::SEATED_PREFIX;
 use tokio::time::{Instant, Sleep};
 
 use super::actor_future::address;
@@ -108,7 +109,7 @@ impl<A: Hosted> Driver<A> {
         }
         let (store, key, now) = (
             &cell.kind.services.store,
-            cell.kind.key("seated", &cell.id),
+            cell.kind.key(SEATED_PREFIX, &cell.id),
             Instant::now(),
         );
         if self.watch.is_none() {

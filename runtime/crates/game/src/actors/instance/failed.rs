@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use headcount_cluster::NodeId;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::{FAILED_KEY, SAVED_PREFIX};
 use serde::{Deserialize, Serialize};
 
 use crate::actors::ActorError;
@@ -17,9 +18,6 @@ use crate::actors::placement::kind::ActorKind;
 use crate::actors::placement::placement_record::{PlacementClaim, RELEASED_TERM};
 use crate::actors::snapshots::snapshot::keep_alarm;
 use crate::services::NodeServices;
-
-/// A hash with a field `KIND:ID` for each failed actor.
-const FAILED_KEY: &str = "headcount:failed:1";
 
 /// How long the snapshot of a failed actor is kept, in seconds.
 const SNAPSHOT_TTL_SECONDS: i64 = 7 * 24 * 60 * 60;
@@ -106,7 +104,7 @@ impl FailureRecord {
         reason: &str,
     ) -> Result<bool, Error> {
         let store = &kind.services.store;
-        let key = kind.key("saved", &claim.creation_id);
+        let key = kind.key(SAVED_PREFIX, &claim.creation_id);
         Self::write(kind, id, claim, reason, true)?;
         store.expire(&key, SNAPSHOT_TTL_SECONDS)?;
         // A host that sees the id as free must also see the record, or it would create a blank
@@ -156,7 +154,7 @@ impl FailureRecord {
     }
 
     fn snapshot_key(&self, kind: &ActorKind) -> String {
-        kind.key("saved", &self.creation_id)
+        kind.key(SAVED_PREFIX, &self.creation_id)
     }
 }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin};
 use headcount_locks::lease::parse_origin;
+use headcount_presence::types::reserved_keys::OUTLIVED_KEY;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -20,9 +21,6 @@ use crate::services::NodeServices;
 
 /// How long a new host waits for the data files of absent nodes.
 const COLD_START_TIMEOUT: Duration = Duration::from_mins(1);
-
-/// The set of the outlived nodes.
-const OUTLIVED_KEY: &str = "headcount:outlived:1";
 
 pub(crate) struct ColdStart {
     deadline: Instant,

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use headcount_cluster::NodeId;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::{CLAIM_PREFIX, VOTE_REQUEST};
 use headcount_rpc::{IncomingRequest, Requests};
 use serde::{Deserialize, Serialize};
 
@@ -29,9 +30,6 @@ use crate::actors::json;
 use crate::actors::snapshots::snapshot::has_history;
 use crate::services::NodeServices;
 use crate::services::side::SideMembership;
-
-/// Its value is the key of a claim, and its reply a [`Vote`].
-const VOTE_REQUEST: &str = "headcount:claims:vote";
 
 const VOTE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -68,7 +66,7 @@ pub(crate) struct Tally<'a> {
 
 impl Conflict {
     pub(crate) fn read(kind: &ActorKind, id: &str) -> Option<Self> {
-        let key = kind.key("actor", id);
+        let key = kind.key(CLAIM_PREFIX, id);
         kind.services.store.read(|view| {
             let values = view.conflicting_values(key.as_bytes(), None);
             let claims: Vec<_> = values

@@ -5,6 +5,7 @@
 //! because concurrent writes must keep the highest number.
 
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::{EPOCH_FLOOR_PREFIX, EPOCHS_PREFIX};
 
 use super::kind::ActorKind;
 
@@ -63,9 +64,9 @@ fn parse(text: &[u8]) -> Option<u64> {
 }
 
 fn records_key(kind: &ActorKind) -> String {
-    format!("headcount:epochs:1:{}", kind.name)
+    format!("{EPOCHS_PREFIX}{}", kind.name)
 }
 
 fn floor_key(kind: &ActorKind) -> String {
-    format!("headcount:epoch_floor:1:{}", kind.name)
+    format!("{EPOCH_FLOOR_PREFIX}{}", kind.name)
 }

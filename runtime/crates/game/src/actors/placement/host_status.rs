@@ -9,15 +9,13 @@ use headcount_cluster::NodeId;
 use headcount_cluster::primitives::rendezvous;
 use headcount_locks::store::Store;
 use headcount_locks::topology::Topology;
+use headcount_presence::types::reserved_keys::{CLAIM_PREFIX, HOSTS_KEY};
 use serde::{Deserialize, Serialize};
 
 use super::kind::{ActorKind, unescape};
 use super::placement_record::PlacementClaim;
 use crate::actors::snapshots::snapshot::Header;
 use crate::services::NodeServices;
-
-/// A hash with a field `KIND:NODE` for each host of each kind.
-const HOSTS_KEY: &str = "headcount:hosts:1";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -132,7 +130,12 @@ impl Hosts {
             (versions.clone().min() != versions.max()).then(|| kind.nearest_snapshot(claim));
         let header = snapshot.flatten().and_then(|it| Header::parse(&it).ok());
         let version = header.map_or(0, |it| it.version);
-        self.for_existing(&kind.key("actor", id), claim.region(), version, excluded)
+        self.for_existing(
+            &kind.key(CLAIM_PREFIX, id),
+            claim.region(),
+            version,
+            excluded,
+        )
     }
 
     pub(in crate::actors) fn for_existing(

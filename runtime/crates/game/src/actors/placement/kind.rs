@@ -11,6 +11,10 @@ use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor::timeout;
 use headcount_locks::store::Writer;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::{
+    ACTOR_REQUEST_PREFIX, BACKFILL_PREFIX, CLAIM_PREFIX, EVENTS_PREFIX, OPEN_PREFIX, POOL_PREFIX,
+    RESERVED_PREFIX, SAVED_PREFIX, SEATS_PREFIX,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -124,7 +128,7 @@ impl ActorKind {
         Arc::new(Self {
             given_bytes,
             services: Arc::clone(services),
-            request_name: format!("headcount:actors:{name}"),
+            request_name: format!("{ACTOR_REQUEST_PREFIX}{name}"),
             name,
             outbox: Outbox::default(),
             counters: OnceLock::new(),
@@ -154,8 +158,10 @@ impl ActorKind {
         })
     }
 
-    pub(crate) fn key(&self, category: &str, name: &str) -> String {
-        ["headcount:", category, ":1:", &self.name, ":", name].concat()
+    /// The name of one of this kind's keys or topics, below a prefix of `reserved_keys`.
+    pub(crate) fn key(&self, prefix: &str, name: &str) -> String {
+        debug_assert!(prefix.as_bytes().starts_with(RESERVED_PREFIX));
+        [prefix, &self.name, ":", name].concat()
     }
 
     /// Reads a JSON record from the local replica.
@@ -238,14 +244,14 @@ impl ActorKind {
 
     /// Reads an actor's claim from the local replica.
     pub(crate) fn claim(&self, id: &str) -> Result<Option<PlacementClaim>, Error> {
-        own_claim(&self.services, self.key("actor", id).as_bytes())
+        own_claim(&self.services, self.key(CLAIM_PREFIX, id).as_bytes())
     }
 
     /// Reads all claims from the local replica, each with its actor's id.
     pub(in crate::actors) fn claims(
         &self,
     ) -> impl Iterator<Item = (String, PlacementClaim)> + use<> {
-        let prefix = self.key("actor", "");
+        let prefix = self.key(CLAIM_PREFIX, "");
         let entries = self.services.entries_with_prefix(&prefix);
         entries.into_iter().flatten().filter_map(move |entry| {
             let id = String::from_utf8_lossy(&entry.key[prefix.len()..]).into_owned();
@@ -268,7 +274,7 @@ impl ActorKind {
         let [old, new] = [old, new].map(|claim| claim.map(|claim| claim.to_string().into_bytes()));
         self.services
             .store
-            .compare_and_set(self.key("actor", id), old.as_deref(), new.as_deref())
+            .compare_and_set(self.key(CLAIM_PREFIX, id), old.as_deref(), new.as_deref())
             .await
     }
 
@@ -294,7 +300,10 @@ impl ActorKind {
     /// The snapshots of an epoch that several sides of a partition have used, in the order in which
     /// they reached this node.
     pub(super) fn concurrent_snapshots(&self, claim: &PlacementClaim, epoch: u64) -> Vec<Bytes> {
-        let (key, field) = (self.key("saved", &claim.creation_id), epoch.to_string());
+        let (key, field) = (
+            self.key(SAVED_PREFIX, &claim.creation_id),
+            epoch.to_string(),
+        );
         self.services
             .store
             .read(|view| view.conflicting_values(key.as_bytes(), Some(field.as_bytes())))
@@ -327,7 +336,7 @@ impl ActorKind {
     /// removal.
     pub(in crate::actors) fn rewrite_snapshot(&self, claim: &PlacementClaim) -> Result<(), Error> {
         let (key, field) = (
-            self.key("saved", &claim.creation_id),
+            self.key(SAVED_PREFIX, &claim.creation_id),
             claim.epoch.to_string(),
         );
         self.services.store.write(|writer| {
@@ -398,7 +407,7 @@ impl ActorKind {
         ignores_memory_limit: bool,
     ) -> Result<(), Error> {
         let store = &self.services.store;
-        let key = self.key("saved", &claim.creation_id);
+        let key = self.key(SAVED_PREFIX, &claim.creation_id);
         let own = claim.epoch.to_string();
         match self.write_field(claim, &own, snapshot, ignores_memory_limit)? {
             Previous::Absent => {
@@ -434,7 +443,7 @@ impl ActorKind {
         value: &[u8],
         ignores_memory_limit: bool,
     ) -> Result<Previous, Error> {
-        let key = self.key("saved", &claim.creation_id);
+        let key = self.key(SAVED_PREFIX, &claim.creation_id);
         self.services.store.write(|writer| {
             if let Some(other) = writer
                 .view()
@@ -541,12 +550,12 @@ impl ActorKind {
     }
 
     fn field(&self, claim: &PlacementClaim, field: &str) -> Option<Bytes> {
-        let key = self.key("saved", &claim.creation_id);
+        let key = self.key(SAVED_PREFIX, &claim.creation_id);
         self.services.store.hget(key, field).ok()?
     }
 
     fn write_note(&self, claim: &PlacementClaim, field: &str, text: &str) -> Result<(), Error> {
-        let key = self.key("saved", &claim.creation_id);
+        let key = self.key(SAVED_PREFIX, &claim.creation_id);
         self.services.store.write(|writer| {
             let limit = writer.view().limits().max_value_bytes.min(MAX_REASON_BYTES);
             let pair = [field, &text[..text.floor_char_boundary(limit)]].map(str::as_bytes);
@@ -557,7 +566,7 @@ impl ActorKind {
     }
 
     fn remove_note(&self, claim: &PlacementClaim, field: &str) -> Result<(), Error> {
-        let key = self.key("saved", &claim.creation_id);
+        let key = self.key(SAVED_PREFIX, &claim.creation_id);
         self.services.store.hdel(key, field).map(drop)
     }
 
@@ -568,7 +577,7 @@ impl ActorKind {
         let fields = self
             .services
             .store
-            .hgetall(self.key("saved", &claim.creation_id))
+            .hgetall(self.key(SAVED_PREFIX, &claim.creation_id))
             .unwrap_or_default();
         let winner = self
             .field(claim, &winner_field(claim))
@@ -599,7 +608,7 @@ impl ActorKind {
     ) -> Result<(), Error> {
         self.services
             .store
-            .publish(&self.key("events", id), &with_header(header, value))
+            .publish(&self.key(EVENTS_PREFIX, id), &with_header(header, value))
             .map(drop)
     }
 
@@ -611,9 +620,9 @@ impl ActorKind {
         let free = seating.map(Seating::free_seats);
         let backfill = seating.map(Seating::backfill_seats);
         for (list, free) in [
-            ("pool", free),
-            ("open", free.filter(|free| *free > 0)),
-            ("backfill", backfill.filter(|free| *free > 0)),
+            (POOL_PREFIX, free),
+            (OPEN_PREFIX, free.filter(|free| *free > 0)),
+            (BACKFILL_PREFIX, backfill.filter(|free| *free > 0)),
         ] {
             let key = self.key(list, pool);
             // Errors are ignored here: a node that is full logs that itself.
@@ -637,7 +646,7 @@ impl ActorKind {
     /// Adds a match to the index of a player's seats, or removes it.
     pub(crate) fn index_seat(&self, id: &str, player: &str, has_seat: bool) {
         let store = &self.services.store;
-        let key = self.key("seats", player);
+        let key = self.key(SEATS_PREFIX, player);
         // Errors are ignored here: a node that is full logs that itself.
         if has_seat {
             drop(store.sadd(key, id));
@@ -650,7 +659,7 @@ impl ActorKind {
     /// The ids of the actors in which a player has a seat, sorted. The index may be stale after a
     /// crash, so each entry is checked against the actor's snapshot.
     pub(in crate::actors) fn seats_of(&self, player: &str) -> Vec<String> {
-        let indexed = self.services.store.smembers(self.key("seats", player));
+        let indexed = self.services.store.smembers(self.key(SEATS_PREFIX, player));
         let mut ids: Vec<String> = (indexed.unwrap_or_default().iter())
             .map(|id| String::from_utf8_lossy(id).into_owned())
             .filter(|id| self.has_seat(id, player))
@@ -669,7 +678,7 @@ impl ActorKind {
         Some(Seating::parse(&self.nearest_snapshot(claim)?).ok()?.0)
     }
 
-    /// The matches on the list `"pool"`, `"open"` or `"backfill"`, with their free seats.
+    /// The matches listed below `POOL_PREFIX`, `OPEN_PREFIX` or `BACKFILL_PREFIX`, with their free seats.
     pub(crate) fn listed_matches(&self, list: &str, pool: &str) -> Vec<(usize, String)> {
         let fields = self
             .services

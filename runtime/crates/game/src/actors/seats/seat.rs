@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::platform::executor;
 use headcount_locks::store::Store;
+use headcount_presence::types::reserved_keys::SEATED_PREFIX;
 
 use crate::actors::calls::wire::{ActorCall, SeatCall};
 use crate::actors::error::check_name;
@@ -77,7 +78,7 @@ impl<A: Hosted> Seat<A> {
         // Subscribe first, so that the player receives the events that `joined` emits.
         let updates = Updates::open(&router, &actor.id, Some(player.clone())).await?;
         let session = router.kind.services.store.session();
-        session.sadd(router.kind.key("seated", &actor.id), &player)?;
+        session.sadd(router.kind.key(SEATED_PREFIX, &actor.id), &player)?;
         // Cancelling here does not free the seat immediately, because it may be reserved for the
         // player's next attempt.
         joining

@@ -18,6 +18,7 @@ use futures::{FutureExt as _, Stream, StreamExt as _};
 use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor::{self, timeout};
 use headcount_cluster::platform::sync_stream::SyncStream;
+use headcount_presence::types::reserved_keys::EVENTS_PREFIX;
 use headcount_presence::{Event, Subscription};
 use serde::de::DeserializeOwned;
 
@@ -75,7 +76,7 @@ impl<E: DeserializeOwned + Send + 'static> Updates<E> {
         player: Option<String>,
     ) -> Result<Self, ActorError> {
         let store = &router.kind.services.store;
-        let topic = router.kind.key("events", id);
+        let topic = router.kind.key(EVENTS_PREFIX, id);
         let (subscription, version) = store.subscribe(&topic).await?;
         let claim = router.wait_for_claim(id).await?;
         // The host must know of the subscription, however slow it is.

@@ -6,15 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::NodeId;
+use headcount_presence::types::reserved_keys::DISCARDED_PREFIX;
 use headcount_presence::{Error, Ttl};
 
 use super::snapshot::has_history;
 use crate::actors::placement::kind::{ActorKind, unescape};
 use crate::actors::placement::placement_record::PlacementClaim;
 use crate::services::NodeServices;
-
-/// Followed by `KIND:BIRTH:EPOCH:NODE`, a hash with the fields `id`, `node` and `snapshot`.
-const PREFIX: &str = "headcount:discarded:1:";
 
 const TTL_SECONDS: i64 = 24 * 60 * 60;
 
@@ -61,7 +59,7 @@ pub(in crate::actors) fn keep(
         );
         match store(
             kind,
-            &kind.key("discarded", &name),
+            &kind.key(DISCARDED_PREFIX, &name),
             id,
             &loser.node,
             snapshot,
@@ -97,13 +95,15 @@ fn store(
 /// Returns the discarded states of all kinds, sorted by kind, id and age. It reads all key names.
 pub fn list(services: &Arc<NodeServices>) -> Vec<DiscardedState> {
     let store = &services.store;
-    let entries = services.entries_with_prefix(PREFIX).unwrap_or_default();
+    let entries = services
+        .entries_with_prefix(DISCARDED_PREFIX)
+        .unwrap_or_default();
     let snapshots = entries
         .into_iter()
         .filter(|it| it.field.as_deref() == Some(b"snapshot"));
     let mut states: Vec<_> = snapshots
         .filter_map(|entry| {
-            let (kind, _) = str::from_utf8(&entry.key[PREFIX.len()..])
+            let (kind, _) = str::from_utf8(&entry.key[DISCARDED_PREFIX.len()..])
                 .ok()?
                 .split_once(':')?;
             let text =

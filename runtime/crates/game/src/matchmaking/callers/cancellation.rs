@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use headcount_cluster::platform::executor::timeout;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::{
+    CANCELLED_PREFIX, OFFER_PREFIX, OPEN_TICKETS_PREFIX,
+};
 
 use crate::actors::json;
 use crate::actors::placement::kind::ActorKind;
@@ -25,11 +28,11 @@ pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_mins(1);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn index_key(kind: &ActorKind, player: &str) -> String {
-    kind.key("open_tickets", player)
+    kind.key(OPEN_TICKETS_PREFIX, player)
 }
 
 fn record_key(kind: &ActorKind, ticket: &str) -> String {
-    kind.key("cancelled", ticket)
+    kind.key(CANCELLED_PREFIX, ticket)
 }
 
 pub(super) fn open_ticket(kind: &ActorKind, request: &Enqueue, pool: &str) -> Result<(), Error> {
@@ -82,7 +85,7 @@ pub(in crate::matchmaking) async fn commit(kind: &ActorKind, ticket: &str, offer
                 // A predecessor's uncommitted offer may still arrive. It loses against this later
                 // write, whereas a deletion removes only what this node has received.
                 it.setex(
-                    kind.key("offer", ticket).as_bytes(),
+                    kind.key(OFFER_PREFIX, ticket).as_bytes(),
                     json::record(&None::<Found>).as_bytes(),
                     OFFER_TTL.as_secs() as i64,
                 )?;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use headcount_cluster::platform::executor::sleep;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::DETACHED_PREFIX;
 use serde_json::json;
 
 use super::cancellation;
@@ -106,7 +107,7 @@ pub(in crate::matchmaking) fn record_cancellation(
 impl Record {
     fn new(kind: &Arc<ActorKind>, ticket: &str) -> Self {
         Self {
-            key: kind.key("detached", ticket),
+            key: kind.key(DETACHED_PREFIX, ticket),
             kind: Arc::clone(kind),
         }
     }

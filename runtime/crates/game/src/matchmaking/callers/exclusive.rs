@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use headcount_cluster::platform::executor::sleep;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::{TICKET_PREFIX, TIMESTAMP_PREFIX};
 
 use super::status::TicketEntry;
 use crate::actors::placement::kind::ActorKind;
@@ -114,7 +115,7 @@ pub(in crate::matchmaking) async fn replaced(kind: &ActorKind, request: &Enqueue
 
 fn write_registers(kind: &ActorKind, request: &Enqueue) -> Result<(), Error> {
     // A node that has a register must have the timestamp, so that is written first and lasts longer.
-    let key = kind.key("timestamp", &request.id);
+    let key = kind.key(TIMESTAMP_PREFIX, &request.id);
     kind.write_record(
         &key,
         &request.timestamp,
@@ -123,7 +124,7 @@ fn write_registers(kind: &ActorKind, request: &Enqueue) -> Result<(), Error> {
     let store = &kind.services.store;
     for player in &request.ticket.players {
         store.setex(
-            kind.key("ticket", player),
+            kind.key(TICKET_PREFIX, player),
             &request.id,
             REGISTER_TTL.as_secs() as i64,
         )?;
@@ -142,12 +143,16 @@ fn has_lost_register(kind: &ActorKind, request: &Enqueue) -> bool {
 
 /// The id in a player's register.
 fn holder(kind: &ActorKind, player: &str) -> Option<String> {
-    let id = kind.services.store.get(kind.key("ticket", player)).ok()??;
+    let id = kind
+        .services
+        .store
+        .get(kind.key(TICKET_PREFIX, player))
+        .ok()??;
     String::from_utf8(id.into()).ok()
 }
 
 fn timestamp_of(kind: &ActorKind, ticket: &str) -> Option<u64> {
-    kind.read_record(&kind.key("timestamp", ticket))
+    kind.read_record(&kind.key(TIMESTAMP_PREFIX, ticket))
 }
 
 /// The waiting tickets of a ticket's players.

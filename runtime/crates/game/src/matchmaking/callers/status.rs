@@ -20,6 +20,7 @@ use headcount_cluster::platform::executor::{self, timeout};
 use headcount_cluster::platform::sync_stream::SyncStream;
 use headcount_locks::store::Store;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::{RESULT_PREFIX, STATUS_PREFIX};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -33,8 +34,6 @@ use crate::matchmaking::Found;
 use crate::matchmaking::protocol::check_size;
 use crate::matchmaking::servers::{MATCH_TTL, MatchRecord};
 use crate::matchmaking::stats::milliseconds;
-
-const KEY_PREFIX: &str = "headcount:status:1:";
 
 const RESULT_TTL: Duration = Duration::from_hours(1);
 pub(in crate::matchmaking) const MAX_RESULT_BYTES: usize = 64 << 10;
@@ -164,15 +163,15 @@ struct Follower {
 }
 
 fn tickets_key(kind: &ActorKind, player: &str) -> String {
-    [KEY_PREFIX, &kind.name, ":tickets:", player].concat()
+    [STATUS_PREFIX, &kind.name, ":tickets:", player].concat()
 }
 
 fn match_key(kind: &ActorKind, player: &str) -> String {
-    [KEY_PREFIX, &kind.name, ":match:", player].concat()
+    [STATUS_PREFIX, &kind.name, ":match:", player].concat()
 }
 
 fn latest_ticket_key(kind: &ActorKind, player: &str) -> String {
-    [KEY_PREFIX, &kind.name, ":latest:", player].concat()
+    [STATUS_PREFIX, &kind.name, ":latest:", player].concat()
 }
 
 impl TicketEntry {
@@ -262,7 +261,7 @@ pub(super) fn enter_match(kind: &ActorKind, players: &[String], found: &Found) {
 pub(crate) fn leave_match(kind: &ActorKind, player: &str, id: &str) {
     // A short match can have its result before the ticket's node has named the match.
     if LatestMatch::read(kind, player).is_some_and(|it| it.id == id && !it.has_result)
-        && kind.services.store.exists(kind.key("result", id)) == Ok(0)
+        && kind.services.store.exists(kind.key(RESULT_PREFIX, id)) == Ok(0)
     {
         kind.delete_record(&match_key(kind, player));
     }
@@ -278,7 +277,7 @@ pub(crate) fn set_result(
     let result = json::to_value(result)
         .map_err(|error| ActorError::invalid(format!("the result is invalid: {error}")))?;
     check_size("a result", &result, MAX_RESULT_BYTES).map_err(ActorError::invalid)?;
-    kind.write_record(&kind.key("result", id), &result, RESULT_TTL)?;
+    kind.write_record(&kind.key(RESULT_PREFIX, id), &result, RESULT_TTL)?;
     let queued: BTreeSet<_> = seating
         .tickets
         .iter()
@@ -305,7 +304,7 @@ pub(crate) fn set_result(
 }
 
 pub(in crate::matchmaking) fn result(kind: &ActorKind, id: &str) -> Option<Value> {
-    kind.read_record(&kind.key("result", id))
+    kind.read_record(&kind.key(RESULT_PREFIX, id))
 }
 
 pub(in crate::matchmaking) fn read(
@@ -471,9 +470,9 @@ impl Follower {
 impl MatchStatuses {
     pub(in crate::matchmaking) fn open(kind: &Arc<ActorKind>, player: &str) -> Result<Self, Error> {
         let names = [tickets_key, match_key, latest_ticket_key]
-            .map(|key| key(kind, player).split_off(KEY_PREFIX.len()));
+            .map(|key| key(kind, player).split_off(STATUS_PREFIX.len()));
         let follower = Follower {
-            listener: Listener::open(&kind.services, KEY_PREFIX, &names)?,
+            listener: Listener::open(&kind.services, STATUS_PREFIX, &names)?,
             kind: Arc::clone(kind),
             player: player.to_owned(),
             reported: None,

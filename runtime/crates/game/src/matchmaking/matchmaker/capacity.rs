@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::matchmaking::grouping::{Criteria, Pass, Site, Ticket, Vacancy};
 use bytes::Bytes;
+use headcount_presence::types::reserved_keys::BACKFILL_PREFIX;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -268,7 +269,7 @@ impl Capacity {
                 .filter(|it| hosts.contains(&it.node))?;
             Some((id, self.kind.stored_seating(&claim)?, None))
         };
-        let listed = self.kind.listed_matches("backfill", &self.pool);
+        let listed = self.kind.listed_matches(BACKFILL_PREFIX, &self.pool);
         listed.into_iter().filter_map(running).collect()
     }
 

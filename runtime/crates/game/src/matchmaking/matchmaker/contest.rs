@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use headcount_cluster::NodeId;
 use headcount_locks::store::Store;
+use headcount_presence::types::reserved_keys::{DEMANDS_PREFIX, SHORTAGES_PREFIX};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -71,12 +72,12 @@ struct Demand {
 }
 
 fn demands_key(kind: &ActorKind) -> String {
-    ["headcount:demands:1:", &kind.name].concat()
+    [DEMANDS_PREFIX, &kind.name].concat()
 }
 
 /// A hash with the milliseconds between two passes of each pool that is short of room.
 fn shortages_key(kind: &ActorKind) -> String {
-    ["headcount:shortages:1:", &kind.name].concat()
+    [SHORTAGES_PREFIX, &kind.name].concat()
 }
 
 impl Contest {

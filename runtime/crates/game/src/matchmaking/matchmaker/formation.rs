@@ -14,6 +14,7 @@ use std::time::Duration;
 use headcount_cluster::platform::executor::{sleep, timeout_at};
 use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::OFFER_PREFIX;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -186,7 +187,7 @@ impl Formations {
         let Some(ticket) = group.ids.last() else {
             return;
         };
-        let key = kind.key("offer", ticket);
+        let key = kind.key(OFFER_PREFIX, ticket);
         let mut backoff = RETRY_BACKOFF;
         loop {
             // An offer that exceeds a limit is not stored at all, and its match starts without that.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::matchmaking::grouping::{Criteria, Entry};
+use headcount_presence::types::reserved_keys::OFFER_PREFIX;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -222,7 +223,11 @@ impl Queue {
     /// This matchmaker's own decision comes first, because an offer that its predecessor could not
     /// commit arrives when a partition heals.
     fn final_offer(&self, id: &str) -> Option<Offer> {
-        let stored = || self.kind.read_record(&self.kind.key("offer", id)).flatten();
+        let stored = || {
+            self.kind
+                .read_record(&self.kind.key(OFFER_PREFIX, id))
+                .flatten()
+        };
         self.ended
             .get(id)
             .map(|(offer, _)| offer.clone())
@@ -404,7 +409,7 @@ impl Queue {
             // Errors are ignored here: a node that is full logs that itself.
             drop(
                 self.kind
-                    .write_record(&self.kind.key("offer", id), found, OFFER_TTL),
+                    .write_record(&self.kind.key(OFFER_PREFIX, id), found, OFFER_TTL),
             );
         }
     }

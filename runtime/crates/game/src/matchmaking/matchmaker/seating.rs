@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use headcount_presence::types::reserved_keys::{CLAIM_PREFIX, OPEN_PREFIX};
+
 use super::backfill::Admission;
 use super::formation::MatchPlan;
 use crate::actors::calls::router::ActorRouter;
@@ -59,7 +61,7 @@ fn new_match_id(kind: &ActorKind, needs_tickets: bool) -> Option<String> {
     }
     let hosts = Hosts::read(kind);
     ids.find(|id| {
-        let host = hosts.for_new(&kind.key("actor", id));
+        let host = hosts.for_new(&kind.key(CLAIM_PREFIX, id));
         host.is_some_and(|host| HostStatus::read(kind, host).is_some())
     })
 }
@@ -72,7 +74,7 @@ pub(in crate::matchmaking) async fn reserve(
     seats: usize,
 ) -> Option<Reservation> {
     let kind = &matches.kind;
-    let mut open = kind.listed_matches("open", pool);
+    let mut open = kind.listed_matches(OPEN_PREFIX, pool);
     let mut hosts = kind.hosts();
     let preferred = Hosts::read(kind).for_new_players();
     open.sort();

@@ -11,6 +11,7 @@ use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor::sleep;
 use headcount_locks::store::Store;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::{INBOX_PREFIX, SERVERS_PREFIX};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -23,8 +24,6 @@ use crate::actors::{ActorError, Matchmaking, Ticket, json};
 use crate::key_listener::Listener;
 use crate::matchmaking::client_json::{JsonLimits, parse_fields};
 use crate::matchmaking::protocol::check_object;
-
-const INBOX_PREFIX: &str = "headcount:inbox:1:";
 
 /// What matchmakers know of a server.
 #[derive(Serialize, Deserialize)]
@@ -73,7 +72,7 @@ pub(super) struct Delivery<'a> {
 }
 
 pub(super) fn offers_key(kind: &ActorKind) -> String {
-    ["headcount:servers:1:", &kind.name].concat()
+    [SERVERS_PREFIX, &kind.name].concat()
 }
 
 fn inbox_key(kind: &ActorKind, address: &str) -> String {

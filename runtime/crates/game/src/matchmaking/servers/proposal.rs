@@ -16,6 +16,9 @@ use std::time::Duration;
 use headcount_cluster::platform::executor::sleep;
 use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_presence::Error;
+use headcount_presence::types::reserved_keys::{
+    COUNTED_PREFIX, EXTENDED_PREFIX, PROPOSAL_PREFIX, PROPOSED_PREFIX,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -100,7 +103,7 @@ impl Proposal {
         kind: &ActorKind,
         group: &Group,
     ) -> Result<Self, Failure> {
-        let left = time_left(kind, &kind.key("proposal", &self.id)).unwrap_or_default();
+        let left = time_left(kind, &kind.key(PROPOSAL_PREFIX, &self.id)).unwrap_or_default();
         let age = PROPOSAL_TTL.saturating_sub(left);
         let cause = self.wait_for_server(kind, group, age, None).await;
         self.conclude(kind, cause).await
@@ -123,9 +126,9 @@ impl Proposal {
     }
 
     fn store(&self, kind: &ActorKind, group: &Group) -> Result<(), Error> {
-        kind.write_record(&kind.key("proposal", &self.id), self, PROPOSAL_TTL)?;
+        kind.write_record(&kind.key(PROPOSAL_PREFIX, &self.id), self, PROPOSAL_TTL)?;
         for ticket in &group.ids {
-            kind.write_record(&kind.key("proposed", ticket), &self.id, POINTER_TTL)?;
+            kind.write_record(&kind.key(PROPOSED_PREFIX, ticket), &self.id, POINTER_TTL)?;
         }
         Ok(())
     }
@@ -135,7 +138,7 @@ impl Proposal {
         let Some(ticket) = group.ids.last() else {
             return Ok(true);
         };
-        let key = kind.key("proposed", ticket);
+        let key = kind.key(PROPOSED_PREFIX, ticket);
         kind.commit_record(&key, &self.id, POINTER_TTL).await
     }
 
@@ -156,7 +159,7 @@ impl Proposal {
         age: Duration,
         delivery: Option<&Delivery<'_>>,
     ) -> Failure {
-        let key = kind.key("proposal", &self.id);
+        let key = kind.key(PROPOSAL_PREFIX, &self.id);
         // Comparing the bytes saves parsing them in each round.
         let stored = || kind.services.store.get(&key);
         let first = stored();
@@ -178,7 +181,7 @@ impl Proposal {
     }
 
     fn is_overdue(&self, kind: &ActorKind, age: Duration) -> bool {
-        let is_extended = || kind.read_record(&kind.key("extended", &self.id)) == Some(true);
+        let is_extended = || kind.read_record(&kind.key(EXTENDED_PREFIX, &self.id)) == Some(true);
         age > EXTENDED_ACCEPT_TIMEOUT || age > ACCEPT_TIMEOUT && !is_extended()
     }
 
@@ -189,12 +192,12 @@ impl Proposal {
             && Self::read(kind, id).is_some_and(|it| it.is_pending())
         {
             // A node that is full logs that itself.
-            drop(kind.write_record(&kind.key("counted", id), &true, PROPOSAL_TTL));
+            drop(kind.write_record(&kind.key(COUNTED_PREFIX, id), &true, PROPOSAL_TTL));
         }
     }
 
     fn is_counted(kind: &ActorKind, id: &str) -> bool {
-        kind.read_record(&kind.key("counted", id)) == Some(true)
+        kind.read_record(&kind.key(COUNTED_PREFIX, id)) == Some(true)
     }
 
     /// Restarts the time that the server has to answer, so that the death of one that is loading a
@@ -203,14 +206,14 @@ impl Proposal {
         check_name("the assignment id", id)?;
         let is_pending = Self::read(kind, id).is_some_and(|it| it.is_pending());
         if is_pending {
-            kind.write_record(&kind.key("extended", id), &true, ACCEPT_TIMEOUT)?;
+            kind.write_record(&kind.key(EXTENDED_PREFIX, id), &true, ACCEPT_TIMEOUT)?;
         }
         Ok(is_pending)
     }
 
     /// The ticket's proposal, if that is pending or accepted.
     pub(in crate::matchmaking) fn of_ticket(kind: &ActorKind, ticket: &str) -> Option<Self> {
-        let id: String = kind.read_record(&kind.key("proposed", ticket))?;
+        let id: String = kind.read_record(&kind.key(PROPOSED_PREFIX, ticket))?;
         Self::read(kind, &id).filter(|it| it.is_pending() || it.is_accepted())
     }
 
@@ -307,7 +310,7 @@ impl Proposal {
     /// while the outcome is unknown.
     async fn decide(kind: &ActorKind, id: &str, decision: Decision) -> Result<Option<Self>, Error> {
         let store = &kind.services.store;
-        let key = kind.key("proposal", id);
+        let key = kind.key(PROPOSAL_PREFIX, id);
         let mut backoff = RETRY_BACKOFF;
         loop {
             let stored = store.get(&key)?;
@@ -366,7 +369,7 @@ impl Proposal {
     }
 
     pub(super) fn read(kind: &ActorKind, id: &str) -> Option<Self> {
-        kind.read_record(&kind.key("proposal", id))
+        kind.read_record(&kind.key(PROPOSAL_PREFIX, id))
     }
 
     /// A new match gets the id of its proposal.

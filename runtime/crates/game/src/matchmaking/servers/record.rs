@@ -6,6 +6,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_presence::types::reserved_keys::{
+    MATCH_PREFIX, RESULT_PREFIX, RUNNING_PREFIX, WANTS_BACKFILL_PREFIX,
+};
 use headcount_presence::{Error, Ttl};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -40,15 +43,16 @@ pub(crate) struct MatchRecord {
 
 impl MatchRecord {
     pub(crate) fn read(kind: &ActorKind, id: &str) -> Option<Self> {
-        kind.read_record(&kind.key("match", id))
+        kind.read_record(&kind.key(MATCH_PREFIX, id))
     }
 
     pub(crate) fn json(kind: &ActorKind, id: &str) -> Option<Bytes> {
-        kind.services.store.get(kind.key("match", id)).ok()?
+        kind.services.store.get(kind.key(MATCH_PREFIX, id)).ok()?
     }
 
     pub(crate) fn is_running(kind: &ActorKind, id: &str) -> bool {
-        kind.read_record::<bool>(&kind.key("running", id)).is_some()
+        kind.read_record::<bool>(&kind.key(RUNNING_PREFIX, id))
+            .is_some()
     }
 
     pub(super) fn create(
@@ -60,7 +64,7 @@ impl MatchRecord {
         // The server's offer says whether it wants players.
         seating.set_backfill(true);
         kind.write_record(
-            &kind.key("match", id),
+            &kind.key(MATCH_PREFIX, id),
             &Self { address, seating },
             MATCH_TTL,
         )?;
@@ -69,37 +73,37 @@ impl MatchRecord {
 
     /// It has a key of its own, because a server may set it before the record exists.
     pub(super) fn stored_backfill(kind: &ActorKind, id: &str) -> Option<bool> {
-        kind.read_record(&kind.key("wants_backfill", id))
+        kind.read_record(&kind.key(WANTS_BACKFILL_PREFIX, id))
     }
 
     pub(super) fn store_backfill(kind: &ActorKind, id: &str, is_wanted: bool) {
         if Self::stored_backfill(kind, id) != Some(is_wanted) {
             // A node that is full logs that itself.
-            drop(kind.write_record(&kind.key("wants_backfill", id), &is_wanted, MATCH_TTL));
+            drop(kind.write_record(&kind.key(WANTS_BACKFILL_PREFIX, id), &is_wanted, MATCH_TTL));
         }
     }
 
     /// How long the match counts as running without another heartbeat.
     pub(in crate::matchmaking) fn heartbeat_left(kind: &ActorKind, id: &str) -> Duration {
-        time_left(kind, &kind.key("running", id)).unwrap_or_default()
+        time_left(kind, &kind.key(RUNNING_PREFIX, id)).unwrap_or_default()
     }
 
     pub(super) fn renew(kind: &ActorKind, id: &str) -> Result<(), Error> {
         if Self::heartbeat_left(kind, id) >= HEARTBEAT_TTL {
             return Ok(());
         }
-        let key = kind.key("match", id);
+        let key = kind.key(MATCH_PREFIX, id);
         let Some(left) = time_left(kind, &key) else {
             return Ok(());
         };
         if MATCH_TTL.saturating_sub(left) > RECORD_RENEWAL_INTERVAL {
-            for key in [key, kind.key("wants_backfill", id)] {
+            for key in [key, kind.key(WANTS_BACKFILL_PREFIX, id)] {
                 let store = &kind.services.store;
                 store.expire(key, MATCH_TTL.as_secs() as i64)?;
             }
         }
         kind.write_record(
-            &kind.key("running", id),
+            &kind.key(RUNNING_PREFIX, id),
             &true,
             HEARTBEAT_TTL + HEARTBEAT_SLACK,
         )
@@ -117,7 +121,7 @@ impl MatchRecord {
         };
         let has_changed = change(&mut record);
         if has_changed {
-            kind.write_record(&kind.key("match", id), &record, MATCH_TTL)?;
+            kind.write_record(&kind.key(MATCH_PREFIX, id), &record, MATCH_TTL)?;
         }
         Ok(has_changed)
     }
@@ -144,7 +148,7 @@ impl MatchRecord {
             status::set_result(kind, id, &record.seating, result)?;
         } else if json::to_value(result)
             .ok()
-            .is_none_or(|it| Some(it) != kind.read_record(&kind.key("result", id)))
+            .is_none_or(|it| Some(it) != kind.read_record(&kind.key(RESULT_PREFIX, id)))
         {
             return Err(ActorError::invalid(format!(
                 "the match {id:?} is unknown or has already ended, so the result was not stored"
@@ -156,15 +160,15 @@ impl MatchRecord {
     /// Returns false if the match had ended before.
     pub(crate) fn end(kind: &ActorKind, id: &str) -> bool {
         let _guard = UPDATES.lock();
-        kind.delete_record(&kind.key("wants_backfill", id));
+        kind.delete_record(&kind.key(WANTS_BACKFILL_PREFIX, id));
         let Some(record) = Self::read(kind, id) else {
             return false;
         };
         for player in record.seating.players() {
             status::leave_match(kind, &player, id);
         }
-        kind.delete_record(&kind.key("running", id));
-        kind.delete_record(&kind.key("match", id));
+        kind.delete_record(&kind.key(RUNNING_PREFIX, id));
+        kind.delete_record(&kind.key(MATCH_PREFIX, id));
         true
     }
 }

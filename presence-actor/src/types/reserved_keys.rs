@@ -1,0 +1,264 @@
+//! Reserved names: the keys, topics, requests and locks that headcount itself uses.
+//!
+//! Other releases and stored data use these names, so none may change. A number in a name is the
+//! version of its format. `runtime/tests/structure.rs` rejects such literals elsewhere in the crates,
+//! and `docs/internals/actors.md` describes the keys of game features. The npm package defines its own
+//! names, which have no rules, below `colyseus`, `followed`, `gap` and `socket.io`.
+
+/// The prefix of the keys that are hidden from database 0: those of the other databases, and those
+/// of rooms, actors, leases and the like.
+pub const RESERVED_PREFIX: &[u8] = b"headcount:";
+
+/// Defines a constant for each row, and the rules of its optional columns `acl` and `memory`. The rules
+/// expand to comparisons with constants, so that a write never searches the table.
+macro_rules! keys {
+    ($(
+        $(#[$doc:meta])*
+        $name:ident: $type:ty = $text:literal $(, acl: $acl:ident)? $(, memory: $memory:ident)?;
+    )*) => {
+        $($(#[$doc])* pub const $name: $type = $text;)*
+
+        impl Acl {
+            /// Whether a key belongs to the [family](is_in_family) of a row with this rule.
+            fn covers(self, key: &[u8]) -> bool {
+                $($(if matches!(self, Self::$acl) && is_in_family(key, $name.as_ref()) {
+                    return true;
+                })?)*
+                false
+            }
+        }
+
+        impl MemoryExemption {
+            /// Whether a key begins with a row that has this exemption.
+            #[inline]
+            pub(crate) fn covers(self, key: &[u8]) -> bool {
+                $($(if matches!(self, Self::$memory) && key.starts_with($name.as_ref()) {
+                    return true;
+                })?)*
+                false
+            }
+        }
+
+        #[cfg(test)]
+        pub(crate) fn all_rows() -> Vec<&'static [u8]> {
+            vec![$($name.as_ref()),*]
+        }
+    };
+}
+
+keys! {
+    // Tracking and rosters
+    /// Followed by a topic, the hash of its tracked sessions.
+    PRESENCE_PREFIX: &[u8] = b"headcount:presence:";
+    /// The prefix of the hash with a topic's offline marks.
+    MARKS_PREFIX: &[u8] = b"headcount:offline:1:";
+    /// A hash with the deadline of each lingering session, in milliseconds of cluster time. Its fields are
+    /// the length of the topic's key, a colon, that key, and the session's field.
+    DEADLINES_KEY: &[u8] = b"headcount:linger:1";
+    OFFLINE_HANDLER_PREFIX: &str = "headcount:offline-handler:1:";
+
+    // Topic history
+    HISTORY_PREFIX: &[u8] = b"headcount:history:1:";
+
+    // Persistence and backups
+    /// The key of the hash that lists the nodes with a `data_dir`.
+    PERSISTENT_NODES_KEY: &[u8] = b"headcount:disks", acl: Protected;
+    /// A string with the time of the last restore, in milliseconds.
+    RESTORED_KEY: &[u8] = b"headcount:restored:1", acl: Protected;
+    /// A set with some origins of each backup whose actors were restored.
+    RESTORED_ORIGINS_KEY: &str = "headcount:restored:1:origins", acl: Protected;
+
+    // The Redis port
+    CONFIG_PREFIX: &[u8] = b"headcount:config:1:", acl: Protected;
+    /// The letters of the flags. It exists only while one is set, so that nodes need not look it up
+    /// otherwise.
+    FLAGS_KEY: &[u8] = b"headcount:config:1:notify-keyspace-events", acl: Protected;
+    /// The set of the keys that are sorted sets.
+    SORTED_SETS_KEY: &[u8] = b"headcount:sorted-sets:1", acl: Protected;
+    /// A string whose timestamp says since when a cluster in primary mode has marked all sorted sets.
+    MARKED_SINCE_KEY: &[u8] = b"headcount:sorted-sets:1:since", acl: Protected;
+    /// A hash from each script's digest to its body.
+    SCRIPTS_KEY: &[u8] = b"headcount:scripts:1", acl: Protected;
+    /// A hash whose fields are the digests that only `EVAL` has stored. They are evicted first, so a
+    /// program that builds a new script for each call cannot displace those of `SCRIPT LOAD`.
+    EVICTABLE_KEY: &[u8] = b"headcount:scripts:1:evictable", acl: Protected;
+
+    // Rooms
+    /// The prefix of all namespaces' keys in a cluster.
+    ROOMS_PREFIX: &str = "headcount:rooms:";
+    /// The prefix of the sockets hash, the only key that socket.io-redis does not have.
+    SOCKETS_PREFIX: &str = "headcount:sockets:1:";
+
+    // Leases and locks
+    /// It covers the next three rows. Without leases all hosted actors would pause, and none could
+    /// stop and free its snapshot.
+    LEASES_COMMON_PREFIX: &str = "headcount:lease", memory: Always;
+    /// The leases of every format version.
+    ANY_LEASE_PREFIX: &[u8] = b"headcount:lease:", acl: Protected;
+    /// Followed by a term, the key of its lease.
+    LEASE_PREFIX: &str = "headcount:lease:1:", acl: Protected;
+    /// The set of all terms, so that stale ones are cleaned up even if no claim refers to them.
+    TERMS_KEY: &str = "headcount:leases:1", acl: Protected;
+    LOCK_PREFIX: &str = "headcount:lock:1:", acl: Protected, memory: CompareAndSet;
+    LOCK_QUEUE_PREFIX: &str = "headcount:wait:1:", acl: Protected;
+
+    // Players and leaderboards
+    /// The prefix of each account's key, whose fields are its logins.
+    LOGIN_PREFIX: &str = "headcount:player:1:";
+    /// The replica runs `update_award_records` when a leaderboard is written, also by a Redis client.
+    AWARD_PREFIX: &str = "headcount:awarded:1:", memory: NoGrowth;
+    RECEIPTS_PREFIX: &str = "headcount:receipts:1:";
+    SEASON_END_PREFIX: &[u8] = b"headcount:season_end:1:";
+    TURNS_PREFIX: &str = "headcount:turns:1:";
+
+    // Hosted actors
+    /// The replica reports concurrent values of a claim: see `conflicting_claims.rs`.
+    CLAIM_PREFIX: &str = "headcount:actor:1:", acl: Protected, memory: Replace;
+    SAVED_PREFIX: &str = "headcount:saved:1:", acl: Protected;
+    EPOCHS_PREFIX: &str = "headcount:epochs:1:", acl: Protected;
+    EPOCH_FLOOR_PREFIX: &str = "headcount:epoch_floor:1:", acl: Protected;
+    FAILED_KEY: &str = "headcount:failed:1", acl: Protected;
+    HOSTS_KEY: &str = "headcount:hosts:1", acl: Protected;
+    OUTLIVED_KEY: &str = "headcount:outlived:1", acl: Protected;
+    DISCARDED_PREFIX: &str = "headcount:discarded:1:";
+    WAITS_PREFIX: &str = "headcount:waits:1:";
+    EARLY_PREFIX: &str = "headcount:early:1:";
+    SEATS_PREFIX: &str = "headcount:seats:1:";
+    SEATED_PREFIX: &str = "headcount:seated:1:";
+
+    // Durable rooms of release 0.1.3
+    OLD_CLAIM_PREFIX: &str = "headcount:colyseus:durable:1:claim:";
+    /// Followed by `BIRTH:ID`, a hash of snapshots by epoch.
+    OLD_SNAPSHOTS_PREFIX: &str = "headcount:colyseus:durable:1:saved:";
+    /// The set of `BIRTH:ID` for all rooms with snapshots.
+    OLD_INDEX_KEY: &str = "headcount:colyseus:durable:1:rooms";
+    /// The hash of the running hosts of release 0.1.3.
+    OLD_HOSTS_KEY: &str = "headcount:colyseus:durable:1:hosts";
+
+    // Matchmaking
+    POOL_PREFIX: &str = "headcount:pool:1:";
+    OPEN_PREFIX: &str = "headcount:open:1:";
+    BACKFILL_PREFIX: &str = "headcount:backfill:1:";
+    TICKET_PREFIX: &str = "headcount:ticket:1:";
+    TIMESTAMP_PREFIX: &str = "headcount:timestamp:1:";
+    OFFER_PREFIX: &str = "headcount:offer:1:";
+    OPEN_TICKETS_PREFIX: &str = "headcount:open_tickets:1:";
+    CANCELLED_PREFIX: &str = "headcount:cancelled:1:";
+    DETACHED_PREFIX: &str = "headcount:detached:1:";
+    RESULT_PREFIX: &str = "headcount:result:1:";
+    STATUS_PREFIX: &str = "headcount:status:1:";
+    QUEUES_KEY: &str = "headcount:queues:1";
+    DEMANDS_PREFIX: &str = "headcount:demands:1:";
+    SHORTAGES_PREFIX: &str = "headcount:shortages:1:";
+
+    // Matchmaking for game servers
+    SERVERS_PREFIX: &str = "headcount:servers:1:";
+    INBOX_PREFIX: &str = "headcount:inbox:1:";
+    PROPOSAL_PREFIX: &str = "headcount:proposal:1:";
+    PROPOSED_PREFIX: &str = "headcount:proposed:1:";
+    COUNTED_PREFIX: &str = "headcount:counted:1:";
+    EXTENDED_PREFIX: &str = "headcount:extended:1:";
+    MATCH_PREFIX: &str = "headcount:match:1:";
+    RUNNING_PREFIX: &str = "headcount:running:1:";
+    WANTS_BACKFILL_PREFIX: &str = "headcount:wants_backfill:1:";
+}
+
+/// The prefix of each numbered database of the Redis port.
+pub(super) const DATABASE_PREFIXES: [&str; 16] = [
+    "",
+    "headcount:db:1:1:",
+    "headcount:db:1:2:",
+    "headcount:db:1:3:",
+    "headcount:db:1:4:",
+    "headcount:db:1:5:",
+    "headcount:db:1:6:",
+    "headcount:db:1:7:",
+    "headcount:db:1:8:",
+    "headcount:db:1:9:",
+    "headcount:db:1:10:",
+    "headcount:db:1:11:",
+    "headcount:db:1:12:",
+    "headcount:db:1:13:",
+    "headcount:db:1:14:",
+    "headcount:db:1:15:",
+];
+
+// Topics
+/// The prefix of every direct topic.
+pub const DIRECT_PREFIX: &[u8] = b"\0headcount:";
+/// The direct topic for replies. Each reply identifies its request, so they need no ordering.
+pub const REPLY_TOPIC: &[u8] = b"\0headcount:reply";
+/// The Redis port and the console send the counts of the topics with a prefix here.
+pub const COUNTS_CHANNEL_PREFIX: &[u8] = b"headcount:presence-counts:";
+/// It is followed by `KIND:PLAYER`. In the kind, `%` and `:` are written as `%25` and `%3A`.
+pub const STATUS_CHANNEL_PREFIX: &[u8] = b"headcount:match-status:";
+pub const EVENTS_PREFIX: &str = "headcount:events:1:";
+
+// Topics of the Redis backend
+/// A node publishes here when it has followed a failover. What it has published until then went to
+/// the old primary, so subscribers get a gap. It does the same when it has restored its entries.
+pub const FAILOVER_TOPIC: &[u8] = b"\0headcount:failover:1";
+/// The prefix of the channels that notify watchers of presence topics.
+pub const PRESENCE_TOPIC_PREFIX: &[u8] = b"\0headcount:presence:";
+/// The same for their offline marks.
+pub const MARKS_TOPIC_PREFIX: &[u8] = b"\0headcount:offline:1:";
+/// How a `presence_pattern` begins. Only such a pattern receives those notifications.
+pub const PRESENCE_PATTERN_PREFIX: &[u8] = b"?headcount:presence:";
+/// The broadcast topic. Its message format is version 1; a new format needs a new topic.
+pub const BROADCAST_TOPIC: &[u8] = b"\0headcount:all:1";
+pub const NODE_TOPIC_PREFIX: &str = "\0headcount:to:";
+pub const PROBE_TOPIC_PREFIX: &str = "\0headcount:probe:";
+
+// Requests
+/// Asks a node to sync its data file.
+pub const SAVE_REQUEST: &str = "headcount:save";
+pub const REPORT_REQUEST: &str = "headcount:doctor:1";
+pub const STATUS_REQUEST: &str = "headcount:facts";
+pub const FLUSH_REQUEST: &str = "headcount:flush:1";
+pub const RESP_REQUEST: &str = "headcount:resp:1";
+pub const ACTOR_REQUEST_PREFIX: &str = "headcount:actors:";
+/// Its value is the key of a claim, and its reply a `Vote`.
+pub const VOTE_REQUEST: &str = "headcount:claims:vote";
+/// Served by the nodes that accept copies. A request is a flag that asks for a disk sync, followed
+/// by records, and its reply is `Result<(), String>`.
+pub const PUT_COPY_REQUEST: &str = "headcount:copies:1:put";
+/// Served by all nodes. A request is a record without a snapshot, and its reply is the stored
+/// record, or empty.
+pub const GET_COPY_REQUEST: &str = "headcount:copies:1:get";
+
+// Names of locks and of durable rooms
+/// Followed by a roster's name.
+pub const ADMISSION_LOCK_PREFIX: &str = "headcount:seats:1:";
+/// Begins the name in a claim of release 0.1.3 while its room is migrated.
+pub const MIGRATING_PREFIX: &str = "headcount:migrating:";
+
+/// The writes to a key that succeed although memory or the voters' volumes are full.
+#[derive(Clone, Copy)]
+pub(crate) enum MemoryExemption {
+    Always,
+    /// Every `compare_and_set`.
+    CompareAndSet,
+    /// A `compare_and_set` that expects a value.
+    Replace,
+    /// A `compare_and_set` that expects a value which is at least as long as the new one.
+    NoGrowth,
+}
+
+#[derive(Clone, Copy)]
+enum Acl {
+    /// The cluster depends on the key. `docs/guides/deploy/access-control.md` lists these.
+    Protected,
+}
+
+/// Whether only a Redis user with `@dangerous` may write a key. That applies in every database, because
+/// `MOVE` and `COPY` can write to database 0 from any other.
+#[inline]
+pub fn is_protected(key: &[u8]) -> bool {
+    key.starts_with(RESERVED_PREFIX) && Acl::Protected.covers(key)
+}
+
+/// Whether a key is `NAME` or begins with `NAME:`, where `NAME` is the row without a final colon.
+fn is_in_family(key: &[u8], row: &[u8]) -> bool {
+    let name = row.strip_suffix(b":").unwrap_or(row);
+    matches!(key.strip_prefix(name), Some([] | [b':', ..]))
+}
