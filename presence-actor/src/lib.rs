@@ -2,8 +2,8 @@
 //!
 //! The core, [`State`](protocol::State), is a deterministic state machine: it takes commands and frames
 //! and returns frames and events, with no I/O, clock or task. Two thin shells wrap it.
-//! [`ClusterPresence`] lets any thread read and write without a round trip, and
-//! [`PresenceActor`](actor::PresenceActor) handles all traffic with peers.
+//! [`PresenceActor`](actor::PresenceActor) owns it and handles all traffic with peers, and
+//! [`ClusterPresence`] lets any thread run commands on it without a round trip.
 //!
 //! Each layer uses only those before it: [`types`], `collections`, [`telemetry`], [`simulation`],
 //! `format`, `crdts`, [`pubsub`], [`replica`], [`protocol`], [`api`] and [`actor`].
@@ -20,8 +20,7 @@ pub mod simulation;
 pub mod telemetry;
 pub mod types;
 
-/// Internals for servers that execute batches of commands directly on the [`State`](protocol::State),
-/// under one lock.
+/// Internals for servers that execute [batches](api::batch) of commands under one lock.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::api::sorted_index::{LiveIndex, SortedScores};

@@ -93,35 +93,35 @@ pub use api::{
 pub use bytes::Bytes;
 pub use call::{Call, block_on};
 pub use channel::Channel;
-pub use config::Config;
+pub use config::{Config, HomeRequires};
 #[doc(inline)]
 pub use headcount_cluster::VERSION;
 #[doc(inline)]
 pub use headcount_game::actors;
 #[doc(inline)]
 pub use headcount_locks::Lock;
-pub use node::Node;
-pub use presence::{Error, Presence, Watching};
+pub use node::{AnyNode, Node};
+pub use presence::{ClusterPresence, Error, LocalPresence, Presence, Watching};
+pub use rooms::SocketEvent;
 pub use roster::Roster;
 pub use tracking::Tracking;
 
 // These names are documented in the modules, and released programs import them from here.
 #[doc(hidden)]
 pub use self::{
-    config::{ClusterKey, ConfigError, HomeRequires, KeyError, KeyMode, Limits, RespMode},
+    config::{ClusterKey, ConfigError, KeyError, KeyMode, Limits, RespMode},
     membership::{
         GoneReason, Incarnation, Member, MemberDetails, MemberEvent, MemberState, Members, NodeId,
         Origin,
     },
     node::{
-        AnyNode, ClientError, ClusterStats, DiskError, ForgetError, LeaveReport, NodeBuilder,
-        NodeError, NodeStats, Ready, ReadyBy, RemoteConsole, SaveError, Stats, StopReason,
+        ClientError, ClusterStats, DiskError, ForgetError, LeaveReport, NodeBuilder, NodeError,
+        NodeStats, Ready, ReadyBy, RemoteConsole, SaveError, Stats, StopReason,
     },
     players::{Leaderboard, LeaderboardEntry, PlayerSession, Players, StatusChange, StatusChanges},
     presence::{
-        Ack, AnyPresence, Arg, ArgBytes, Args, Author, Change, ChangeKind, ClusterPresence,
-        Command, ImmediatePresence, LocalPresence, Reply, TryAgain, Ttl, Type, Values, Watch,
-        WatchEvent,
+        Ack, AnyPresence, Arg, ArgBytes, Args, Author, Change, ChangeKind, Command,
+        ImmediatePresence, Reply, TryAgain, Ttl, Type, Values, Watch, WatchEvent,
     },
     pubsub::{
         Event, History, HistoryEvent, HistoryMessage, HistorySubscription, MessageId, Subscription,
@@ -129,7 +129,7 @@ pub use self::{
     requests::{Asked, Replies, RequestError, Requests, ServeError, Serving},
     rooms::{
         Acks, DisconnectReason, Emitter, Names, Packet, RoomChange, RoomChanges, Rooms, RoomsError,
-        Selection, Socket, SocketEvent, SocketInfo,
+        Selection, Socket, SocketInfo,
     },
     tracking::{
         CountUpdate, CountUpdates, Diff, PresenceCount, PresenceDiffs, PresencePage, PresenceRef,

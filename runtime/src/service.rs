@@ -1,12 +1,13 @@
-//! An address for actix applications: [`PresenceService`] and its messages.
+//! Addresses for actix applications: the node's own [`PresenceActor`], and [`PresenceService`], an
+//! ordered queue for one connection on any backend. Both take the same messages.
 //!
 //! | message | result | the recipient gets |
 //! |---|---|---|
 //! | [`Command`] | its [`Reply`] | |
 //! | [`Track`] | a [`Tracked`] guard | |
-//! | [`Subscribe`] | [`Forwarding`] | [`Event`] |
-//! | [`WatchPresences`] | [`Forwarding`] | [`Diff`] |
-//! | [`WatchPresenceCounts`] | [`Forwarding`] | [`CountUpdate`] |
+//! | [`Subscribe`] | [`Forwarding`] | [`Event`](crate::pubsub::Event) |
+//! | [`WatchPresences`] | [`Forwarding`] | [`Diff`](crate::tracking::Diff) |
+//! | [`WatchPresenceCounts`] | [`Forwarding`] | [`CountUpdate`](crate::tracking::CountUpdate) |
 //!
 //! ```
 //! use actix::prelude::*;
@@ -42,17 +43,20 @@ use std::time::Duration;
 use actix::dev::MessageResponse;
 use actix::fut::wrap_future;
 use actix::{
-    Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, Recipient,
-    ResponseFuture, WrapFuture as _,
+    Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, ResponseFuture,
+    WrapFuture as _,
 };
 use bytes::Bytes;
-use futures::{FutureExt as _, Stream, StreamExt as _};
-use headcount_presence::{
-    Arg, Command, CountUpdate, Diff, Error, Event, Presence as _, Reply, Result, Tracked,
+use futures::FutureExt as _;
+#[doc(inline)]
+pub use headcount_presence::actor::{
+    Forwarding, PresenceActor, Subscribe, Track, WatchPresenceCounts, WatchPresences,
 };
+use headcount_presence::actor::{execute_and_reply, start_now};
+use headcount_presence::{Command, Error, Presence as _, Reply, Result, Tracked};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::task::{AbortHandle, JoinHandle, yield_now};
+use tokio::task::{JoinHandle, yield_now};
 use tokio::time::timeout;
 
 use crate::any_presence::AnyPresence;
@@ -67,14 +71,11 @@ const MAX_BATCHED_MESSAGE_BYTES: usize = 16 * 1024;
 /// How often a blocking pop checks whether it is blocked, after which later messages may run.
 const POP_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// How often a silent stream checks whether its recipient has stopped.
-const RECIPIENT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-
 /// An actor that executes messages on a presence handle of any backend.
 ///
 /// It runs on the thread that starts it. Start one for each player connection, so that one player's
 /// commands do not wait for another's. It holds no data:
-/// replication is the job of the node's own actor, which has another mailbox and another thread.
+/// replication is the job of the node's [`PresenceActor`], which has another mailbox and another thread.
 ///
 /// Messages take effect in the order of their arrival, also with `do_send`. Each [`Command`] and
 /// [`Track`] finishes before the next message starts, except for a pop that finds its lists empty and
@@ -130,11 +131,7 @@ impl PresenceService {
             return self.in_order(context, work);
         }
         self.yield_if_due(context);
-        let mut work = Box::pin(work);
-        match work.as_mut().now_or_never() {
-            Some(result) => Box::pin(std::future::ready(result)),
-            None => work,
-        }
+        start_now(work)
     }
 
     /// Returns whether the thread's other tasks are due.
@@ -204,7 +201,11 @@ impl MessageResponse<PresenceService, Command> for CommandResponse {
             }
             if let Command::Blpop { keys, .. } | Command::Brpop { keys, .. } = &self.command {
                 let keys = keys.clone();
-                let pop = actix::spawn(execute_pop(self.command, self.presence.clone(), caller));
+                let pop = actix::spawn(execute_and_reply(
+                    self.command,
+                    self.presence.clone(),
+                    caller,
+                ));
                 return wait_until_served_or_blocked(pop, &self.presence, &keys).await;
             }
             let reply = self.command.execute(&self.presence).await;
@@ -264,22 +265,6 @@ impl PublishBatch {
     }
 }
 
-/// Cancels the pop if its caller stops waiting, so that it takes no element.
-async fn execute_pop(
-    pop: Command,
-    presence: AnyPresence,
-    caller: Option<oneshot::Sender<Result<Reply>>>,
-) {
-    let Some(mut caller) = caller else {
-        return drop(pop.execute(&presence).await);
-    };
-    tokio::select! {
-        biased;
-        () = caller.closed() => {}
-        reply = pop.execute(&presence) => drop(caller.send(reply)),
-    }
-}
-
 /// Returns when a pop has its result, or its lists have no element that it could get.
 async fn wait_until_served_or_blocked(
     mut pop: JoinHandle<()>,
@@ -291,65 +276,16 @@ async fn wait_until_served_or_blocked(
     {}
 }
 
-/// Marks a key as present in a topic, as [`track`](AnyPresence::track) does. Use `send`, and keep the
-/// result: the session ends when that guard is dropped.
-#[derive(Debug, Message)]
-#[rtype(result = "Result<Tracked>")]
-pub struct Track {
-    topic: Bytes,
-    key: Bytes,
-    meta: Bytes,
-}
-
-#[allow(clippy::needless_pass_by_value)] // like the arguments of a command
-impl Track {
-    /// The arguments are those of [`track`](AnyPresence::track).
-    pub fn new(topic: impl Arg, key: impl Arg, meta: impl Arg) -> Self {
-        Self {
-            topic: copy(&topic),
-            key: copy(&key),
-            meta: copy(&meta),
-        }
-    }
-}
-
 impl Handler<Track> for PresenceService {
     type Result = ResponseFuture<Result<Tracked>>;
 
     fn handle(&mut self, track: Track, context: &mut Context<Self>) -> Self::Result {
         let presence = self.presence.clone();
-        self.in_order(context, async move {
-            presence.track(track.topic, track.key, track.meta).await
-        })
-    }
-}
-
-/// Sends the messages of a topic or a pattern to a recipient. A slow recipient gets an [`Event::Gap`].
-#[derive(Debug, Message)]
-#[rtype(result = "Result<Forwarding>")]
-pub struct Subscribe {
-    name: Bytes,
-    is_pattern: bool,
-    recipient: Recipient<Event>,
-}
-
-#[allow(clippy::needless_pass_by_value)] // like the arguments of a command
-impl Subscribe {
-    /// Subscribes to one topic.
-    pub fn topic(topic: impl Arg, recipient: Recipient<Event>) -> Self {
-        Self {
-            name: copy(&topic),
-            is_pattern: false,
-            recipient,
-        }
-    }
-
-    /// Subscribes to all topics that match a pattern.
-    pub fn pattern(pattern: impl Arg, recipient: Recipient<Event>) -> Self {
-        Self {
-            is_pattern: true,
-            ..Self::topic(pattern, recipient)
-        }
+        let [topic, key, meta] = track.into_args();
+        self.in_order(
+            context,
+            async move { presence.track(topic, key, meta).await },
+        )
     }
 }
 
@@ -357,15 +293,7 @@ impl Handler<Subscribe> for PresenceService {
     type Result = ResponseFuture<Result<Forwarding>>;
 
     fn handle(&mut self, subscribe: Subscribe, context: &mut Context<Self>) -> Self::Result {
-        let presence = self.presence.clone();
-        let work = async move {
-            let events = if subscribe.is_pattern {
-                presence.psubscribe(subscribe.name).await?
-            } else {
-                presence.subscribe(subscribe.name).await?
-            };
-            Ok(Forwarding::start(events, subscribe.recipient))
-        };
+        let work = subscribe.execute(self.presence.clone());
         // A node subscribes at once, and then only waits for its peers. With Redis, a later message
         // could overtake it on another connection.
         if self.presence.cluster().is_some() {
@@ -376,66 +304,13 @@ impl Handler<Subscribe> for PresenceService {
     }
 }
 
-/// Sends a topic's joins and leaves to a recipient, starting with all who are present. A slow
-/// recipient gets fewer, larger diffs.
-#[derive(Debug, Message)]
-#[rtype(result = "Result<Forwarding>")]
-pub struct WatchPresences {
-    topic: Bytes,
-    leave_delay: Option<Duration>,
-    recipient: Recipient<Diff>,
-}
-
-#[allow(clippy::needless_pass_by_value)] // like the arguments of a command
-impl WatchPresences {
-    /// Watches one topic.
-    pub fn new(topic: impl Arg, recipient: Recipient<Diff>) -> Self {
-        Self {
-            topic: copy(&topic),
-            leave_delay: None,
-            recipient,
-        }
-    }
-
-    /// Like [`PresenceDiffs::delay_leaves`](crate::PresenceDiffs::delay_leaves).
-    #[must_use]
-    pub fn delay_leaves(mut self, delay: Duration) -> Self {
-        self.leave_delay = Some(delay);
-        self
-    }
-}
-
 impl Handler<WatchPresences> for PresenceService {
     type Result = ResponseFuture<Result<Forwarding>>;
 
     fn handle(&mut self, watch: WatchPresences, context: &mut Context<Self>) -> Self::Result {
         let presence = self.presence.clone();
-        self.in_background(context, async move {
-            let mut diffs = presence.watch_presences(watch.topic).await?;
-            if let Some(delay) = watch.leave_delay {
-                diffs = diffs.delay_leaves(delay);
-            }
-            Ok(Forwarding::start(diffs, watch.recipient))
-        })
-    }
-}
-
-/// Sends the counts of all topics with a prefix to a recipient.
-#[derive(Debug, Message)]
-#[rtype(result = "Result<Forwarding>")]
-pub struct WatchPresenceCounts {
-    prefix: Bytes,
-    recipient: Recipient<CountUpdate>,
-}
-
-#[allow(clippy::needless_pass_by_value)] // like the arguments of a command
-impl WatchPresenceCounts {
-    /// Watches the topics that begin with `prefix`.
-    pub fn new(prefix: impl Arg, recipient: Recipient<CountUpdate>) -> Self {
-        Self {
-            prefix: copy(&prefix),
-            recipient,
-        }
+        let open = async move |topic| presence.watch_presences(topic).await;
+        self.in_background(context, watch.execute(open))
     }
 }
 
@@ -444,45 +319,7 @@ impl Handler<WatchPresenceCounts> for PresenceService {
 
     fn handle(&mut self, watch: WatchPresenceCounts, context: &mut Context<Self>) -> Self::Result {
         let presence = self.presence.clone();
-        self.in_background(context, async move {
-            let updates = presence.watch_presence_counts(watch.prefix).await?;
-            Ok(Forwarding::start(updates, watch.recipient))
-        })
+        let open = async move |prefix| presence.watch_presence_counts(prefix).await;
+        self.in_background(context, watch.execute(open))
     }
-}
-
-/// A subscription that delivers to a recipient, one message at a time. It lasts until it is
-/// [cancelled](Self::cancel), the recipient stops, or the node does. Dropping this does not end it.
-///
-/// It holds the recipient's address, so that actor stops only by calling `stop`.
-///
-/// On a silent topic, it notices within 10 s that the recipient has stopped.
-#[derive(Debug, Clone)]
-pub struct Forwarding(AbortHandle);
-
-impl Forwarding {
-    fn start<M: Message<Result = ()> + Send + 'static>(
-        mut items: impl Stream<Item = M> + Unpin + 'static,
-        recipient: Recipient<M>,
-    ) -> Self {
-        let task = actix::spawn(async move {
-            while recipient.connected() {
-                match timeout(RECIPIENT_CHECK_INTERVAL, items.next()).await {
-                    Ok(Some(item)) => drop(recipient.send(item).await),
-                    Ok(None) => return,
-                    Err(_) => {}
-                }
-            }
-        });
-        Self(task.abort_handle())
-    }
-
-    /// Ends the subscription. A message that is already in the recipient's mailbox still arrives.
-    pub fn cancel(&self) {
-        self.0.abort();
-    }
-}
-
-fn copy(arg: &impl Arg) -> Bytes {
-    Bytes::copy_from_slice(&arg.arg_bytes())
 }

@@ -289,6 +289,58 @@ fn raft_is_built_on_atomic_commands_and_the_driver_on_both() {
     }
 }
 
+/// Whether code names a mutable reference to the core or to its replica.
+fn has_mutable_core(code: &str) -> bool {
+    let words: Vec<&str> = identifiers(code).collect();
+    (words.windows(2)).any(|it| matches!(it, ["mut", "State" | "Replica"]))
+}
+
+/// The functions with this head that have such a reference in their signature.
+fn lenders_of_the_core(head: &str) -> Vec<String> {
+    let sources = sources(&src("presence-actor"));
+    let functions = sources
+        .iter()
+        .flat_map(|(_, code)| code.split(head).skip(1));
+    let signatures = functions.map(|it| it.split('{').next().unwrap());
+    let lenders = signatures.filter(|it| has_mutable_core(it));
+    lenders
+        .map(|it| identifiers(it).next().unwrap().to_owned())
+        .collect()
+}
+
+#[test]
+fn no_other_crate_gets_mutable_access_to_the_state() {
+    for head in ["pub fn ", "pub async fn ", "pub const fn "] {
+        assert_eq!(
+            lenders_of_the_core(head),
+            [""; 0],
+            "add a command to `Writer` instead"
+        );
+    }
+    assert!(lenders_of_the_core("pub(crate) fn ").contains(&"write_fair".to_owned()));
+    for shell in ["api", "actor"] {
+        for (file, code) in sources(&src("presence-actor").join(shell)) {
+            assert!(!code.contains("DerefMut"), "{}", file.display());
+        }
+    }
+    let crates = [
+        "runtime",
+        "runtime/node",
+        GAME,
+        LOCKS,
+        ROOMS,
+        REDIS_BACKEND,
+        REDIS_PORT,
+        RPC,
+    ];
+    let core_world = src("simulations").join("verification");
+    for folder in crates.map(src).into_iter().chain([core_world]) {
+        for (file, code) in sources(&folder) {
+            assert!(!has_mutable_core(&code), "{}", file.display());
+        }
+    }
+}
+
 /// The files in these crates whose code contains a text.
 fn files_with(text: &str, crates: &[&str]) -> Vec<String> {
     let all = crates.iter().flat_map(|it| sources(&src(it)));

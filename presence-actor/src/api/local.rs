@@ -41,6 +41,12 @@ impl LocalPresence {
         ImmediatePresence::new(self.handle.without_waiting())
     }
 
+    /// Rejects all commands, and ends subscriptions and watches.
+    #[doc(hidden)] // for the Redis backend
+    pub fn close_state(&self) {
+        drop(self.handle.shared().write_topics(State::close));
+    }
+
     /// Creates an empty presence with the given limits and clock.
     #[doc(hidden)]
     pub fn with_limits(limits: Limits, clock: Arc<dyn WallClock>) -> Self {

@@ -1,5 +1,6 @@
 //! The API: the command trait, and the handles that implement it on any thread.
 
+pub mod batch;
 pub mod handle;
 pub(crate) mod history;
 pub(crate) mod immediate;

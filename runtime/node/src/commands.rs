@@ -193,10 +193,8 @@ static FAST_PATHS: [(&str, FastPath); 13] = [
     }),
     ("hsetBeyondMemoryLimit", |handle, args| {
         args.with_bytes(|[key, field, value]| {
-            let written = handle.presence.write(|state, owner, now| {
-                state
-                    .replica
-                    .beyond_memory_limit(|it| it.hset(owner, key, &[field, value], now))
+            let written = handle.presence.batch(|writer, owner| {
+                writer.beyond_memory_limit(|it| it.hset(owner, key, &[field, value]))
             });
             written.map_err(|error| command_error(&error))
         })

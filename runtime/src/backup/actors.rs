@@ -48,7 +48,10 @@ impl Backup {
 
     pub(super) fn add_copies(&self, copies: &FetchedCopies) {
         for wanted in wanted_copies(&self.shared) {
-            (self.shared).write(|state, _| copies.resolve(&wanted, &mut state.replica, self.now));
+            self.shared.batch(|writer| {
+                writer.now = self.now;
+                copies.resolve(&wanted, writer);
+            });
         }
     }
 

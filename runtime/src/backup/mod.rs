@@ -92,7 +92,7 @@ impl Backup {
         persistence::replay(parsed, &mut restore, |at| progress(at, file.len()))
             .map_err(corrupt)?;
         Ok(Self {
-            shared: Shared::with_actor(restore.into_state(), Arc::new(SystemClock)),
+            shared: Shared::of_backup(restore, Arc::new(SystemClock)),
             now,
         })
     }

@@ -171,19 +171,19 @@ impl Backup {
             let replace = options.replace && class <= Class::Award;
             let (mut done, total) = (0, keys.len());
             for batch in self.batches(keys) {
-                let loading = presence.write_confirmed(|replica, now| {
+                let loading = presence.batch_confirmed(|writer| {
                     batch
                         .iter()
                         .map(|(key, dump)| {
                             let outcome = if class == Class::ActorIndex {
-                                replica.load_missing(key, dump, now)?
+                                writer.load_missing(key, dump)?
                             } else {
-                                replica.load(key, dump, replace, now)?
+                                writer.load(key, dump, replace)?
                             };
                             if matches!(outcome, Loaded::Written)
                                 && !std::mem::replace(&mut is_recorded, true)
                             {
-                                replica.record_restore(now)?;
+                                writer.record_restore()?;
                             }
                             Ok(outcome)
                         })
@@ -218,11 +218,11 @@ impl Backup {
         });
         let mut deleted = 0;
         for batch in keys.chunks(BATCH_KEYS) {
-            let removing = presence.write_confirmed(|replica, now| {
+            let removing = presence.batch_confirmed(|writer| {
                 batch.iter().try_fold(0, |count, key| {
-                    let is_removed = replica.remove_shared(key, now)?;
+                    let is_removed = writer.remove_shared(key)?;
                     if is_removed && deleted + count == 0 {
-                        replica.record_restore(now)?;
+                        writer.record_restore()?;
                     }
                     Ok(count + usize::from(is_removed))
                 })

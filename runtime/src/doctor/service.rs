@@ -185,8 +185,7 @@ pub async fn adopt_memory_limit(node: &Node) {
         .flatten()
         .filter_map(|it| it.settings.get("limits.max_memory_bytes")?.parse().ok());
     if let Some(bytes) = limits.min() {
-        node.shared
-            .write(|state, _| state.replica.set_memory_limit(bytes));
+        node.actor.set_memory_limit(bytes).await;
     }
 }
 

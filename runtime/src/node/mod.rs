@@ -13,6 +13,7 @@ mod lifecycle_results;
 mod members;
 #[cfg(feature = "resp")]
 mod resp;
+mod save;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -20,29 +21,28 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headcount_cluster::platform::executor::{self, timeout};
+use actix::Addr;
+use headcount_cluster::platform::executor;
 use headcount_cluster::platform::sync_stream::SyncStream;
 use headcount_cluster::primitives::limits::MAX_CLIENTS;
-use headcount_cluster::{Member, MemberDetails, NodeId, Origin, WallMs};
+use headcount_cluster::{Member, MemberDetails, NodeId, WallMs};
 use headcount_game::Players;
 use headcount_game::actors::durable_rooms::DurableRooms;
 use headcount_game::actors::{Actors, Hosted, Matchmaking};
 use headcount_game::leaderboard::Leaderboard;
 use headcount_game::services::NodeServices;
 use headcount_locks::Lock;
+use headcount_presence::actor::{ActorHandle, PresenceActor};
 use headcount_presence::api::handle::Shared;
 use headcount_presence::internal::{Condition, Health, Symptom};
 use headcount_presence::protocol::QuorumShortfall;
-use headcount_presence::types::reserved_keys::SAVE_REQUEST;
 use headcount_presence::{Error, ImmediatePresence};
 use headcount_rooms::Application;
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use headcount_rpc::client::budget::ClientBudget;
-use headcount_rpc::{Asked, Dispatcher, Requests};
+use headcount_rpc::{Dispatcher, Requests};
 use tokio::runtime::Handle;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
-use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 pub use self::builder::NodeBuilder;
 pub(crate) use self::builder::warn_of_lost_settings;
@@ -122,6 +122,7 @@ pub const FLUSH_INTERVAL: Duration = Duration::from_millis(2);
 #[derive(Clone)]
 pub struct Node {
     pub(crate) shared: Arc<Shared>,
+    pub(crate) actor: Arc<ActorHandle>,
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) services: Arc<NodeServices>,
@@ -210,6 +211,40 @@ impl Node {
     /// any thread.
     pub fn presence(&self) -> ClusterPresence {
         ClusterPresence::new(&self.shared)
+    }
+
+    /// Returns the address of the actor that owns this node's state, for the messages in
+    /// [`service`](crate::service). It works on any thread, and does not keep the node running.
+    ///
+    /// Messages start in the order of their arrival, and later ones overtake one that waits, such as
+    /// an atomic command. A blocked pop is cancelled if the future of its `send` is dropped. For
+    /// strict order, an owner or acknowledgements, use a
+    /// [`PresenceService`](crate::service::PresenceService). [`presence`](Self::presence) is faster
+    /// than either, because its calls need no mailbox.
+    ///
+    /// The actor alternates between these messages and its other work, so a flood stops neither
+    /// replication nor a leave. But `do_send` queues without limit and hides errors, so use `send`
+    /// where a client sets the pace. A [`leave`](Self::leave) does not wait for queued messages:
+    /// writes then fail with [`Error::Closed`], and finally `send` itself does.
+    ///
+    /// # Examples
+    /// ```
+    /// use headcount::service::Track;
+    /// use headcount::{Command, Node, Reply};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+    /// node.ready().await?;
+    /// let actor = node.presence_actor();
+    /// let _alice = actor.send(Track::new("room:1", "alice", "")).await??;
+    /// let add = Command::Sadd { key: "rooms".into(), members: vec!["room:1".into()] };
+    /// assert_eq!(actor.send(add).await??, Reply::Integer(1));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn presence_actor(&self) -> Addr<PresenceActor> {
+        self.actor.address.clone()
     }
 
     /// Returns a synchronous handle to the same data and topics, for a game loop. Its calls never
@@ -578,7 +613,7 @@ impl Node {
     /// Makes a node that is waiting for the [rest of its cluster](NodeBuilder::cluster_size)
     /// continue without the missing nodes and their data. Returns whether it was waiting.
     pub fn proceed(&self) -> bool {
-        let had_waited = self.shared.write(|state, _| state.proceed());
+        let had_waited = self.shared.proceed();
         if had_waited {
             tracing::warn!(node = %self.me().node, "this node was instructed to proceed without waiting for the \
                 remaining nodes");
@@ -600,134 +635,9 @@ impl Node {
     /// [`ForgetError`], in which case nothing has changed.
     pub fn forget(&self, name: &str) -> Result<(), ForgetError> {
         let node = NodeId::new(name).map_err(|_| ForgetError::Unknown)?;
-        let forgotten = self.shared.write(|state, _| state.forget_node(&node));
+        let forgotten = self.shared.forget_node(&node);
         self.shared.wake();
         forgotten
-    }
-
-    /// Waits until everything that this node currently has is on disk on the given number of
-    /// `nodes`. This covers every write that has returned, including pops, lock operations and
-    /// atomic increments. If `nodes` is 1 and this node has a [`data_dir`](NodeBuilder::data_dir),
-    /// its own disk is used.
-    ///
-    /// Without this call, a write reaches the disk within a second. Concurrent callers share one
-    /// sync. After [`leave`](Self::leave), a call for one node reports whether this node's file is
-    /// complete.
-    ///
-    /// # Errors
-    /// [`SaveError`], no later than the timeout `within`.
-    #[doc(alias("fsync", "flush"))]
-    pub async fn save(&self, nodes: usize, within: Duration) -> Result<(), SaveError> {
-        let not_saved = |saved, reason| SaveError::NotSaved {
-            wanted: nodes,
-            saved,
-            reason,
-        };
-        if let (Some(disk), 1) = (&self.disk, nodes) {
-            let timed_out = |_| Err(format!("the disk did not respond within {within:?}"));
-            return timeout(within, disk.sync())
-                .await
-                .unwrap_or_else(timed_out)
-                .map_err(|reason| not_saved(0, reason));
-        }
-        // Each node replies once it has applied the writes in this node's version vector and synced
-        // its file. The vector also covers writes that home nodes made on the caller's behalf.
-        let requests = self.requests().timeout(within);
-        let found = requests.nodes(SAVE_REQUEST).len();
-        if found < nodes {
-            return Err(SaveError::TooFewDisks {
-                wanted: nodes,
-                found,
-            });
-        }
-        let vector: Vec<(Origin, u64)> = self
-            .shared
-            .read(|state, _| state.vector())
-            .dots
-            .into_iter()
-            .collect();
-        let sent = requests.ask_all::<Result<(), String>>(SAVE_REQUEST, &vector);
-        let mut replies = sent.map_err(|error| not_saved(0, error.to_string()))?;
-        let (mut saved, mut reason) = (0, "a node has left".to_owned());
-        while saved < nodes {
-            match replies.recv().await {
-                Some((_, Ok(Ok(())))) => saved += 1,
-                Some((node, Ok(Err(message)))) => reason = format!("on {node}, {message}"),
-                Some((_, Err(error))) => reason = error.to_string(),
-                None => return Err(not_saved(saved, reason)),
-            }
-        }
-        Ok(())
-    }
-
-    /// Asks the other nodes with a `data_dir` to persist everything that this node currently has,
-    /// until `wanted` of them confirm. Retries after failures and includes nodes that join in the
-    /// meantime. `saved` holds the number of confirmations so far, for a caller that cancels the
-    /// wait.
-    #[cfg(feature = "resp")]
-    pub(crate) async fn save_on_peers(&self, wanted: usize, saved: &mut usize) {
-        /// How long one slow node can delay the next attempt on the others.
-        const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-        let vector: Vec<(Origin, u64)> = self
-            .shared
-            .read(|state, _| state.vector())
-            .dots
-            .into_iter()
-            .collect();
-        let requests = self.requests().timeout(ATTEMPT_TIMEOUT);
-        let mut confirmed = Vec::new();
-        let mut backoff = headcount_cluster::primitives::backoff::RETRY_BACKOFF;
-        while confirmed.len() < wanted {
-            let missing = self
-                .dispatcher
-                .other_nodes(SAVE_REQUEST)
-                .into_iter()
-                .filter(|node| !confirmed.contains(node));
-            if let Ok(mut replies) =
-                requests.ask_each::<Result<(), String>>(missing, SAVE_REQUEST, &vector)
-            {
-                while let Some((node, reply)) = replies.recv().await {
-                    if let Ok(Ok(())) = reply {
-                        confirmed.push(node);
-                        *saved = confirmed.len();
-                    }
-                    if confirmed.len() == wanted {
-                        return;
-                    }
-                }
-            }
-            executor::sleep(backoff.next_span()).await;
-        }
-    }
-
-    /// Serves save requests from other nodes until the returned set is dropped, if this node has a
-    /// data file.
-    pub(crate) fn serve_save_requests(&self) -> JoinSet<()> {
-        let (mut task, requests, shared) =
-            (JoinSet::new(), self.requests(), Arc::clone(&self.shared));
-        let Some(disk) = self.disk.clone() else {
-            return task;
-        };
-        let save = move |request: Asked<Vec<(Origin, u64)>>| {
-            let (shared, disk) = (Arc::clone(&shared), disk.clone());
-            async move {
-                let has_all = shared.wait_until(request.deadline - Instant::now(), |state| {
-                    state.has_applied(&request.value)
-                });
-                if has_all.await {
-                    disk.sync().await
-                } else {
-                    Err("the writes were not replicated in time".to_owned())
-                }
-            }
-        };
-        task.spawn_local(async move {
-            // This fails only if the node is stopping.
-            if let Ok(_serving) = requests.serve(SAVE_REQUEST, save).await {
-                std::future::pending::<()>().await;
-            }
-        });
-        task
     }
 
     /// Returns the bound TCP address on which this node serves [Redis clients](NodeBuilder::resp),

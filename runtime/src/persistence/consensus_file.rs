@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{ClusterConfig, NodeId};
+use headcount_presence::actor::LogSource;
 use headcount_presence::api::handle::Shared;
 use headcount_presence::protocol::{LogWrite, State, StoredLog};
 use tokio::time::sleep;
@@ -73,19 +74,21 @@ impl ConsensusFile {
         })
     }
 
-    /// Passes the contents to a state that was restored from the data file.
-    pub(crate) fn restore(&mut self, state: &mut State) {
-        if !state.open_log(std::mem::take(&mut self.stored)) {
-            warn!(node = %self.node, "{} is ignored, because the data file beside it is older. This node votes again \
-                when it has caught up with the others", self.storage.path().display());
-        }
+    /// Takes the contents that were loaded.
+    pub(crate) fn take_stored(&mut self) -> StoredLog {
+        std::mem::take(&mut self.stored)
+    }
+
+    pub(crate) fn warn_of_older_data(&self) {
+        warn!(node = %self.node, "{} is ignored, because the data file beside it is older. This node votes again \
+            when it has caught up with the others", self.storage.path().display());
     }
 
     /// Keeps the file up to date until the future is dropped.
-    pub(crate) async fn run(mut self, shared: Arc<Shared>, data: DiskHandle) {
+    pub(crate) async fn run(mut self, shared: Arc<Shared>, source: LogSource, data: DiskHandle) {
         let mut has_failed = false;
         loop {
-            let Some(write) = shared.write_topics(State::take_log_write) else {
+            let Some(write) = source.take() else {
                 shared.wait_until(IDLE_TIMEOUT, State::has_log_write).await;
                 continue;
             };
@@ -96,7 +99,7 @@ impl ConsensusFile {
                         succeeds, and atomic commands fail if most voters cannot; if the disk is full, free up \
                         space", path.display());
                 }
-                shared.write_topics(|state| state.handle_log_failed(&write));
+                source.report_failed(&write);
                 drop(self.storage.execute(vec![StorageOp::Discard]).await);
                 self.budget.lock().discard_next(NodeFile::Consensus);
                 sleep(RETRY_INTERVAL).await;
@@ -104,12 +107,7 @@ impl ConsensusFile {
                 if std::mem::take(&mut has_failed) {
                     info!(node = %self.node, "{} was rewritten and is up to date", path.display());
                 }
-                shared.write(|state, _| {
-                    self.budget.lock().exchange_with(state);
-                    state.handle_log_saved(&write);
-                });
-                // The commit may have applied writes that callers wait for.
-                shared.wake();
+                source.report_saved(&write, &self.budget);
             }
         }
     }

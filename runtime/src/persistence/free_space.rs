@@ -13,6 +13,7 @@
 use std::io;
 use std::sync::Arc;
 
+use headcount_presence::actor::DiskBudget;
 use headcount_presence::internal::DiskSpace;
 use headcount_presence::protocol::{Checkpoint, State};
 use parking_lot::Mutex;
@@ -74,20 +75,20 @@ enum Policy {
     Draining,
 }
 
-impl Budget {
-    /// Reports the space to the core, and takes from it what the limits depend on.
-    pub(super) fn exchange_with(&mut self, state: &mut State) {
-        if state.requires_majority() {
-            self.policy = Policy::WithLog;
-            self.min_checkpoint_bytes = Checkpoint::min_bytes(state);
-            self.set_live_bytes(NodeFile::Data, state.data_bytes() as u64);
-            state.handle_disk_space(self.space());
-            if state.is_out_of_disk_space() {
-                self.policy = Policy::Draining;
-            }
-        }
+impl DiskBudget for Budget {
+    fn update(&mut self, state: &State) -> DiskSpace {
+        self.policy = Policy::WithLog;
+        self.min_checkpoint_bytes = Checkpoint::min_bytes(state);
+        self.set_live_bytes(NodeFile::Data, state.data_bytes() as u64);
+        self.space()
     }
 
+    fn set_draining(&mut self) {
+        self.policy = Policy::Draining;
+    }
+}
+
+impl Budget {
     /// Takes a measurement that began when the files had [`used_bytes`](Self::used_bytes).
     pub(super) fn set_measured(&mut self, used_bytes: u64, free_bytes: Option<u64>) {
         let measured = free_bytes.map(|free| free.saturating_add(used_bytes));

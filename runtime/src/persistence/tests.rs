@@ -214,7 +214,7 @@ fn load_consensus(file: &[u8], data: Sample) -> Vec<u8> {
             &config(),
             &budget,
         ));
-        file.expect("a damaged log is ignored").restore(&mut state);
+        state.open_log(file.expect("a damaged log is ignored").take_stored());
     });
     let write = state.take_log_write().unwrap();
     state.handle_log_saved(&write);

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor::sleep;
+use headcount_presence::actor::JournalSource;
 use headcount_presence::api::handle::Shared;
 use headcount_presence::protocol::{Checkpoint, Journal};
 use parking_lot::Mutex;
@@ -110,6 +111,7 @@ impl DiskHandle {
 pub(crate) struct DiskWriter {
     node: NodeId,
     shared: Arc<Shared>,
+    source: JournalSource,
     file: DataFile,
     requests: mpsc::Receiver<Waiter>,
     waiters: Vec<Waiter>,
@@ -133,6 +135,7 @@ impl DiskWriter {
     pub(crate) fn spawn(
         node: NodeId,
         shared: Arc<Shared>,
+        source: JournalSource,
         file: DataFile,
     ) -> (DiskHandle, JoinSet<()>) {
         let (sender, receiver) = mpsc::channel(MAX_WAITERS);
@@ -145,6 +148,7 @@ impl DiskWriter {
             status: Arc::clone(&status),
             node,
             shared,
+            source,
             requests: receiver,
             waiters: Vec::new(),
             due_at: Instant::now(),
@@ -190,15 +194,9 @@ impl DiskWriter {
 
     async fn write_once(&mut self) {
         self.update_budget().await;
-        let needs_rewrite = self.needs_rewrite();
-        let (journal, checkpoint) = self.shared.write(|state, _| {
-            (
-                state.take_journal(),
-                needs_rewrite.then(|| Checkpoint::begin(state)),
-            )
-        });
+        let (journal, checkpoint) = self.source.take(self.needs_rewrite());
         self.append(journal, drop).await;
-        if let Some(checkpoint) = checkpoint.flatten() {
+        if let Some(checkpoint) = checkpoint {
             self.rewrite(checkpoint).await;
         }
     }
@@ -212,7 +210,7 @@ impl DiskWriter {
             self.status.lock().free_bytes = free_bytes;
             self.measure_at = Instant::now() + MEASURE_INTERVAL;
         }
-        (self.shared).write_topics(|state| budget.lock().exchange_with(state));
+        self.source.report_space(budget);
         if budget.lock().is_full() && self.warn_at <= Instant::now() {
             self.warn_at = Instant::now() + FULL_WARNING_INTERVAL;
             warn!(node = %self.node, "the volume of {} has room only for deletions and compaction. Writes that add \
@@ -297,10 +295,8 @@ impl DiskWriter {
 
     fn reply_to_waiters(&mut self) {
         if self.failure.is_none() {
-            self.shared.write(|state, _| {
-                state.handle_saved(self.file.length);
-                self.file.budget.lock().exchange_with(state);
-            });
+            self.source
+                .report_saved(self.file.length, &self.file.budget);
         }
         let mut status = self.status.lock();
         status.has_write_failed = self.failure.is_some();
@@ -375,7 +371,7 @@ impl DiskWriter {
         self.update_budget().await;
         self.waiters
             .extend(std::iter::from_fn(|| self.requests.try_recv().ok()).take(MAX_WAITERS));
-        let journal = self.shared.write(|state, _| state.take_journal());
+        let (journal, _) = self.source.take(false);
         let has_gap = journal.has_gap();
         self.append(journal, |block| backlog.push(block)).await;
         if has_gap {

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use headcount_cluster::{Cluster, ClusterConfig, ClusterEvent, World};
 use headcount_presence::Limits;
-use headcount_presence::protocol::{Restore, State};
+use headcount_presence::actor::{Driver, JournalSource, LogSource};
+use headcount_presence::protocol::Restore;
 use tokio::sync::mpsc;
 
-use crate::HomeRequires;
 use crate::config::Config;
 use crate::node::NodeError;
 use crate::persistence::{
@@ -28,10 +28,10 @@ pub(super) struct JoinConfig {
 pub(super) struct Joined {
     pub(super) cluster: Cluster,
     pub(super) events: mpsc::Receiver<ClusterEvent>,
-    pub(super) state: State,
-    pub(super) file: Option<DataFile>,
+    pub(super) driver: Driver,
+    pub(super) file: Option<(DataFile, JournalSource)>,
     pub(super) copies: Option<CopiesFile>,
-    pub(super) consensus: Option<ConsensusFile>,
+    pub(super) consensus: Option<(ConsensusFile, LogSource)>,
     pub(super) sync_times: Option<Arc<SyncTimes>>,
     pub(super) cluster_name: Arc<str>,
     pub(super) zone: Option<String>,
@@ -70,11 +70,11 @@ impl JoinConfig {
         let bound = Cluster::bind(self.cluster, world, |port| Reverse(modified_at(port))).await?;
         let Some(data_dir) = self.data_dir else {
             let (cluster, events) = Cluster::join(bound).await?;
-            let state = State::clustered(&cluster.me(), self.limits, cluster.clock().now(), seed);
+            let driver = Driver::new(&cluster.me(), self.limits, cluster.clock(), seed);
             return Ok(Joined {
                 cluster,
                 events,
-                state,
+                driver,
                 file: None,
                 copies: None,
                 consensus: None,
@@ -92,22 +92,23 @@ impl JoinConfig {
             sync_times = Some(Arc::clone(&files.sync_times));
             Box::new(files)
         };
-        let uses_raft = self.limits.home_requires == HomeRequires::Majority;
         let mut restore = Restore::new(bound.config.node.clone(), self.limits, now, seed);
         let (copies, consensus) = (storage.copies(), storage.consensus());
         let file = persistence::read(storage, &bound.config, &mut restore).await?;
         let copies = CopiesFile::load(copies, &bound.config, &file.budget).await?;
         let mut consensus = ConsensusFile::load(consensus, &bound.config, &file.budget).await?;
         let (cluster, events) = Cluster::join(bound).await?;
-        let mut state = restore.finish(&cluster.me());
-        consensus.restore(&mut state);
-        let consensus = (uses_raft || state.retire_log(now)).then_some(consensus);
+        let log = consensus.take_stored();
+        let (driver, sources) = Driver::restore(&cluster.me(), restore, log, now, cluster.clock());
+        if sources.is_log_ignored {
+            consensus.warn_of_older_data();
+        }
         Ok(Joined {
-            state,
-            consensus,
+            driver,
+            consensus: sources.log.map(|source| (consensus, source)),
             cluster,
             events,
-            file: Some(file),
+            file: Some((file, sources.journal)),
             copies: Some(copies),
             sync_times,
             cluster_name,

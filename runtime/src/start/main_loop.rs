@@ -8,7 +8,6 @@ use futures::future::{FutureExt as _, OptionFuture};
 use headcount_cluster::Cluster;
 use headcount_presence::actor::PresenceEvent;
 use headcount_presence::api::handle::PeerWait;
-use headcount_presence::protocol::State;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -91,22 +90,14 @@ impl Runner {
     fn refresh(&self) -> Option<StopReason> {
         self.node.member_cache.refresh(&self.cluster);
         (self.node.services).update_topology(&self.node.me(), &self.node.member_details());
-        if self.node.is_ready() {
-            self.end_legacy_sorted_sets();
+        if self.node.is_ready() && self.node.dispatcher.limits().is_primary_candidate {
+            self.node.actor.recheck_legacy_sorted_sets();
         }
         let disk = self.node.disk.as_ref()?;
         let is_obsolete = self.node.shared.read(|state, _| state.has_obsolete_file());
         is_obsolete.then(|| StopReason::ObsoleteFile {
             path: disk.path.clone(),
         })
-    }
-
-    fn end_legacy_sorted_sets(&self) {
-        if self.node.dispatcher.limits().is_primary_candidate {
-            self.node
-                .shared
-                .write(|state, now| state.replica.end_legacy_sorted_sets(now));
-        }
     }
 
     /// Handles an event from the presence actor. Returns the reason if the node must stop.
@@ -139,7 +130,6 @@ impl Runner {
     }
 
     fn set_ready(&mut self, by: ReadyBy) {
-        self.end_legacy_sorted_sets();
         self.ready.send_replace(Some(by));
         self.serve_clients();
     }
@@ -154,6 +144,7 @@ impl Runner {
     async fn leave(mut self) -> LeaveReport {
         let Node {
             shared,
+            actor,
             dispatcher,
             services,
             ..
@@ -168,26 +159,27 @@ impl Runner {
             OptionFuture::from(self.clients.map(AdminService::shutdown)),
             self.listeners.drain()
         );
-        let (withdrawn, last) = (
-            shared.write_topics(State::unregister_all_receivers),
-            dispatcher.last_request(),
-        );
-        let is_withdrawn = || shared.read(|state, _| state.acked_interest_version() >= withdrawn);
+        let withdrawn = actor.withdraw().await;
+        let last = dispatcher.last_request();
+        let acked = || shared.read(|state, _| state.acked_interest_version());
+        let is_withdrawn = || withdrawn.is_none_or(|version| acked() >= version);
         // Reserve some time for the calls in case a handler hangs.
         wait_until(finished_by - FINISH_DEADLINE / 4, || {
             is_withdrawn() && dispatcher.has_finished(last)
         })
         .await;
         let staying = StayingPeers::find(&self.node, &self.cluster);
-        wait_until(finished_by, || shared.write(|state, _| state.drain_calls())).await;
+        while !actor.drain().await && Instant::now() < finished_by {
+            tokio::time::sleep(FLUSH_INTERVAL).await;
+        }
         services
             .finish_forwarding(flushed_by - FINISH_DEADLINE)
             .await;
         (self.node.presence())
             .linger_all_sessions(flushed_by - LINGER_FLUSH_TIME)
             .await;
-        dispatcher.close();
-        shared.write(|state, _| state.close());
+        // The message is sent first, so that the callers whose requests fail find the state closed.
+        futures::join!(actor.close(), async { dispatcher.close() });
         wait_until(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
         shared.read(|state, _| {
             for peer in state.nodes_with_backlog() {
@@ -227,11 +219,14 @@ impl Runner {
 async fn prepare_for_ready(node: Node, by: ReadyBy) -> ReadyBy {
     // Peers' calls wait for this node only once they know that it is ready. One more round trip
     // brings the writes that they have confirmed without it in the meantime.
-    let version = node.shared.write_topics(State::announce_writes);
+    let version = node.shared.announce_writes();
     (node.shared.wait_for_interest(version, PeerWait::Prompt)).await;
     if node.disk.is_some() {
         // After `ready`, an operator may stop the next node or copy this node's file.
         drop(node.save(1, FIRST_SYNC_TIMEOUT).await);
+    }
+    if node.dispatcher.limits().is_primary_candidate {
+        node.actor.end_legacy_sorted_sets().await;
     }
     by
 }

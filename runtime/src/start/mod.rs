@@ -23,7 +23,6 @@ pub(crate) mod simulated;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::Actor;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use headcount_cluster::platform::open_files::{self, NODE_FILES};
@@ -31,7 +30,7 @@ use headcount_cluster::platform::spawner::Spawner;
 use headcount_cluster::primitives::clock::ExactClock;
 use headcount_cluster::{Member, WallClock, World};
 use headcount_presence::ClusterPresence;
-use headcount_presence::actor::PresenceActor;
+use headcount_presence::actor::{JournalSource, LogSource, PresenceActor};
 use headcount_presence::api::handle::Shared;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -176,12 +175,12 @@ fn await_later_incarnation(clock: &dyn WallClock) {
 fn start_writing(
     me: &Member,
     shared: &Arc<Shared>,
-    file: DataFile,
-    consensus: Option<ConsensusFile>,
+    (file, journal): (DataFile, JournalSource),
+    consensus: Option<(ConsensusFile, LogSource)>,
 ) -> (DiskHandle, JoinSet<()>) {
-    let (disk, mut writing) = DiskWriter::spawn(me.node.clone(), Arc::clone(shared), file);
-    if let Some(file) = consensus {
-        writing.spawn_local(file.run(Arc::clone(shared), disk.clone()));
+    let (disk, mut writing) = DiskWriter::spawn(me.node.clone(), Arc::clone(shared), journal, file);
+    if let Some((file, log)) = consensus {
+        writing.spawn_local(file.run(Arc::clone(shared), log, disk.clone()));
     }
     (disk, writing)
 }
@@ -233,7 +232,7 @@ async fn run(
     let Joined {
         cluster,
         events,
-        mut state,
+        driver,
         file,
         copies,
         consensus,
@@ -245,10 +244,10 @@ async fn run(
         Ok(joined) => joined,
         Err(error) => return drop(started.send(Err(error))),
     };
-    state.await_clock_check();
-    let (me, limits) = (cluster.me(), state.limits().clone());
+    let shared = Arc::clone(driver.shared());
+    let me = cluster.me();
+    let limits = shared.read(|state, _| state.limits().clone());
     let gossip_interval = limits.gossip_interval;
-    let shared = Shared::with_actor(state, cluster.clock());
     if matches!(host, Host::OwnThread(_)) {
         shared.enable_loop_priority();
     }
@@ -273,10 +272,9 @@ async fn run(
         Arc::new(ClusterTransport(Arc::clone(&shared))),
     );
     let receiver = Arc::clone(&dispatcher);
-    PresenceActor::new(Arc::clone(&shared), events, event_tx, move |direct_event| {
+    let actor = PresenceActor::spawn(driver, events, event_tx, move |direct_event| {
         receiver.dispatch(direct_event);
-    })
-    .start();
+    });
     shared.wake();
     // Let the actor start. If it were dropped before its first poll, it would start during the
     // drop, when the timers no longer exist.
@@ -312,6 +310,7 @@ async fn run(
         client_budget: shared
             .read(|state, _| ClientBudget::new(state.limits().max_client_memory_bytes)),
         shared,
+        actor: Arc::new(actor),
         dispatcher,
         disk,
         sync_times,
@@ -365,5 +364,5 @@ async fn run(
     }
     node.services.close();
     node.dispatcher.close();
-    node.shared.write(|state, _| state.close());
+    node.actor.close_now();
 }

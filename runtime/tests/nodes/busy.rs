@@ -40,7 +40,7 @@ async fn peers_keep_a_node_up_and_linked_while_its_state_is_locked() {
     let holder = std::thread::spawn(move || {
         presence
             .shared()
-            .write(|_, _| (locked.send(()), released.recv()))
+            .batch(|_| (locked.send(()), released.recv()))
     });
     is_locked.await.unwrap();
     // Two crashes are detected one after the other, so the lock is held for twice as long as a

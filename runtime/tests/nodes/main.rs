@@ -17,6 +17,7 @@ mod large_join;
 mod large_messages;
 mod late_joiner;
 mod members;
+mod presence_actor;
 mod rosters;
 mod stuck_rule;
 mod tracking;

@@ -275,8 +275,8 @@ fn a_write_that_waited_for_the_lock_does_not_get_an_earlier_time_that_would_end_
     let node = single_node();
     let shared = node.presence().shared().clone();
     std::thread::scope(|scope| {
-        let (waiter, released_at) = shared.write(|_, _| {
-            let waiter = scope.spawn(|| shared.write(|_, now| now));
+        let (waiter, released_at) = shared.batch(|_| {
+            let waiter = scope.spawn(|| shared.batch(|writer| writer.now));
             std::thread::sleep(Duration::from_millis(100));
             (waiter, shared.now())
         });

@@ -121,7 +121,7 @@ async fn a_broadcast_that_misses_a_congested_server_fails_and_still_reaches_loca
     receiver.recv().await.expect("the server greets");
     // A node stops reading from its links while its state is locked.
     let (stalled, (stall, end)) = (nodes[1].presence(), mpsc::sync_channel(0));
-    std::thread::spawn(move || stalled.shared().write(|_, _| end.iter().count()));
+    std::thread::spawn(move || stalled.shared().batch(|_| end.iter().count()));
     stall.send(()).unwrap();
     let data = Bytes::from(vec![0; 100_000]);
     for _ in 0..1_000 {

@@ -30,8 +30,7 @@ impl ClusterPresence {
 
     /// Begins a command other than a pop while the caller holds the state lock, so that several
     /// calls can share one write to the link. The call must be dropped only after the lock has been released.
-    #[doc(hidden)] // for the Redis protocol
-    pub fn begin_atomic(
+    pub(crate) fn begin_atomic(
         &self,
         state: &mut State,
         command: AtomicCommand,

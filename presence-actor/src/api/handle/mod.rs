@@ -21,6 +21,7 @@ use headcount_cluster::WallMs;
 pub use self::atomic::{AtomicCall, CallGuard};
 pub use self::peer_wait::PeerWait;
 pub use self::shared::{SendGuard, Shared};
+use crate::api::batch::Writer;
 use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::{Replica, State};
@@ -97,14 +98,21 @@ impl ClusterPresence {
         self.with_new_scope(|state| state.replica.open_client_session().owner())
     }
 
-    /// Writes to the replica, and waits for as many peers as this handle demands.
+    /// Runs a batch of commands under the state lock. The closure gets this handle's owner.
     #[doc(hidden)]
-    pub async fn write_confirmed<R>(
+    pub fn batch<R>(&self, batch: impl FnOnce(&mut Writer<'_>, Owner) -> R) -> R {
+        self.shared()
+            .batch(|writer| batch(writer, self.scope.owner))
+    }
+
+    /// Runs a batch, and waits for as many peers as this handle demands.
+    #[doc(hidden)]
+    pub async fn batch_confirmed<R>(
         &self,
-        write: impl FnOnce(&mut Replica, WallMs) -> Result<R>,
+        batch: impl FnOnce(&mut Writer<'_>) -> Result<R>,
     ) -> Result<R> {
-        self.confirm(self.begin_write(|replica, _, now| write(replica, now)))
-            .await
+        let written = self.begin_state_write(|state, _, now| batch(&mut Writer::new(state, now)));
+        self.confirm(written).await
     }
 
     /// The shared state that this handle accesses.
@@ -149,9 +157,8 @@ impl ClusterPresence {
     }
 
     /// Writes under the state lock. The closure gets this handle's owner.
-    #[doc(hidden)]
     #[inline]
-    pub fn write<R>(&self, write: impl FnOnce(&mut State, Owner, WallMs) -> R) -> R {
+    pub(crate) fn write<R>(&self, write: impl FnOnce(&mut State, Owner, WallMs) -> R) -> R {
         self.scope
             .shared
             .write(|state, now| write(state, self.scope.owner, now))
@@ -163,9 +170,17 @@ impl ClusterPresence {
         &self,
         write: impl FnOnce(&mut Replica, Owner, WallMs) -> Result<R>,
     ) -> Result<PendingWrite<R>> {
+        self.begin_state_write(|state, owner, now| write(&mut state.replica, owner, now))
+    }
+
+    #[inline]
+    fn begin_state_write<R>(
+        &self,
+        write: impl FnOnce(&mut State, Owner, WallMs) -> Result<R>,
+    ) -> Result<PendingWrite<R>> {
         self.write(|state, owner, now| {
             let wanted = state.peers.needed_for(self.ack_policy.ack)?;
-            let value = write(&mut state.replica, owner, now)?;
+            let value = write(state, owner, now)?;
             if wanted > 0 {
                 state.request_acks();
             }

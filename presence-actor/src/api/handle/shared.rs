@@ -5,6 +5,8 @@
 //! same lock to apply peers' frames, one batch at a time. A write that must be replicated wakes the
 //! actor if it is idle. Data for a few peers is written by the calling thread itself if their links
 //! are idle.
+//!
+//! Only this crate gets `&mut State`. The others run a batch of named commands on a [`Writer`].
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -14,16 +16,18 @@ use std::time::Duration;
 
 use headcount_cluster::link::direct_write::DirectWriter;
 use headcount_cluster::platform::executor;
-use headcount_cluster::{Origin, WallClock, WallMs};
+use headcount_cluster::{NodeId, Origin, WallClock, WallMs};
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 
 use super::ack_waiters::AckWaiters;
 use super::bursts::Bursts;
 use super::loop_priority::LoopPriority;
+use crate::api::batch::Writer;
 use crate::api::track::linger::Lingering;
 use crate::collections::blob::Blob;
-use crate::protocol::{Recipients, State};
+use crate::protocol::consensus::ForgetError;
+use crate::protocol::{Recipients, Restore, State};
 use crate::replica::store::watching::presence_watches::PresenceSelector;
 use crate::telemetry::histogram::Histogram;
 use crate::types::message_id::MessageId;
@@ -71,8 +75,13 @@ impl Shared {
     }
 
     /// Creates a state that an actor will drive.
-    pub fn with_actor(state: State, clock: Arc<dyn WallClock>) -> Arc<Self> {
+    pub(crate) fn with_actor(state: State, clock: Arc<dyn WallClock>) -> Arc<Self> {
         Self::new(state, clock, true)
+    }
+
+    /// The contents of a backup. Nothing drives this state, so its expired keys stay.
+    pub fn of_backup(contents: Restore, clock: Arc<dyn WallClock>) -> Arc<Self> {
+        Self::with_actor(contents.into_state(), clock)
     }
 
     fn new(state: State, clock: Arc<dyn WallClock>, with_actor: bool) -> Arc<Self> {
@@ -126,16 +135,42 @@ impl Shared {
     /// Writes. The closure runs under the lock: it should be short. Wakes the actor when there is
     /// something to send.
     #[inline]
-    pub fn write<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
+    pub(crate) fn write<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
         self.write_with_unlock(write, |state| drop(state))
     }
 
-    /// Like [`write`](Self::write), but does not wake the actor for frames. Also returns whether
+    /// Runs a short batch of commands under the lock. Wakes the actor when there is something to send.
+    #[inline]
+    pub fn batch<R>(&self, batch: impl FnOnce(&mut Writer<'_>) -> R) -> R {
+        self.write(|state, now| batch(&mut Writer::new(state, now)))
+    }
+
+    /// Runs one of many batches. Waiting threads get the lock before the next.
+    pub fn batch_fair<R>(&self, batch: impl FnOnce(&mut Writer<'_>) -> R) -> R {
+        self.write_fair(|state, now| batch(&mut Writer::new(state, now)))
+    }
+
+    /// Runs a batch that involves no key, and so needs no time.
+    #[inline]
+    pub fn batch_topics<R>(&self, batch: impl FnOnce(&mut Writer<'_>) -> R) -> R {
+        self.write_topics(|state| batch(&mut Writer::new(state, WallMs(0))))
+    }
+
+    /// The same for a request or a reply. The caller must hold no lock when it drops the [`SendGuard`].
+    #[inline]
+    pub fn batch_topics_and_send<R>(
+        &self,
+        batch: impl FnOnce(&mut Writer<'_>) -> R,
+    ) -> (R, SendGuard<'_>) {
+        self.write_topics_and_send(|state| batch(&mut Writer::new(state, WallMs(0))))
+    }
+
+    /// Like [`batch`](Self::batch), but does not wake the actor for frames. Also returns whether
     /// there may be any, in which case the caller must soon call [`send_unsent`](Self::send_unsent).
     #[inline]
-    pub fn write_unsent<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> (R, bool) {
+    pub fn batch_unsent<R>(&self, batch: impl FnOnce(&mut Writer<'_>) -> R) -> (R, bool) {
         self.write(|state, now| {
-            let result = write(state, now);
+            let result = batch(&mut Writer::new(state, now));
             state.drive_atomic(now);
             (result, state.take_frame_output())
         })
@@ -153,7 +188,7 @@ impl Shared {
 
     /// Performs one step of a longer write, then unlocks fairly so that waiting threads run before
     /// the next step.
-    pub fn write_fair<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
+    pub(crate) fn write_fair<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
         self.yield_to_loops();
         self.write_with_unlock(write, |state| RwLockWriteGuard::unlock_fair(state))
     }
@@ -210,7 +245,7 @@ impl Shared {
     /// Runs a pub/sub change. It skips the clock and the processing of atomic commands, neither of
     /// which is involved.
     #[inline]
-    pub fn write_topics<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+    pub(crate) fn write_topics<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = self.lock();
         let result = change(&mut state);
         self.unlock_and_wake(state, |state| drop(state));
@@ -220,7 +255,7 @@ impl Shared {
     /// Like [`write_topics`](Self::write_topics), for a call or a message. The caller must hold no
     /// lock when it drops the [`SendGuard`].
     #[inline]
-    pub fn write_topics_and_send<R>(
+    pub(crate) fn write_topics_and_send<R>(
         &self,
         change: impl FnOnce(&mut State) -> R,
     ) -> (R, SendGuard<'_>) {
@@ -341,6 +376,22 @@ impl Shared {
         });
     }
 
+    /// See [`State::announce_writes`].
+    pub fn announce_writes(&self) -> u64 {
+        self.write_topics(State::announce_writes)
+    }
+
+    /// See [`State::proceed`]. It is not a message, because its caller cannot await one and may be on
+    /// the actor's thread.
+    pub fn proceed(&self) -> bool {
+        self.write(|state, _| state.proceed())
+    }
+
+    /// See [`State::forget_node`]. It is not a message for the same reason.
+    pub fn forget_node(&self, node: &NodeId) -> Result<(), ForgetError> {
+        self.write(|state, _| state.forget_node(node))
+    }
+
     /// Waits until enough peers have confirmed, or fails with the number that confirmed in time.
     pub(super) async fn wait_for_peers(
         &self,
@@ -359,7 +410,7 @@ impl Shared {
     }
 }
 
-/// Sends what was [posted](Shared::write_topics_and_send) when it is dropped.
+/// Sends what was [posted](Shared::batch_topics_and_send) when it is dropped.
 #[derive(Debug)]
 pub struct SendGuard<'a> {
     shared: &'a Shared,

@@ -35,7 +35,7 @@ impl LockProbe {
             loop {
                 std::thread::sleep(PROBE_INTERVAL);
                 // The write lock, so that it also waits for readers.
-                shared.write_topics(|_| {
+                shared.batch_topics(|_| {
                     for (file, before) in &mut threads {
                         let used = cpu_nanos(file).unwrap_or(*before);
                         let since = used - std::mem::replace(before, used);

@@ -24,10 +24,10 @@ pub struct ClusterTransport(pub Arc<Shared>);
 impl ClusterTransport {
     async fn announce(&self, name: &str, wait: PeerWait) -> Result<(), Error> {
         let topic = topic_of(name);
-        let version = (self.0).write_topics(|state| state.register_receiver(&topic))?;
+        let version = (self.0).batch_topics(|writer| writer.register_receiver(&topic))?;
         self.0.wait_for_interest(version, wait).await;
         let now = self.0.now();
-        (self.0).write_topics(|state| state.end_receiver_wait(&topic, now));
+        (self.0).batch_topics(|writer| writer.end_receiver_wait(&topic, now));
         Ok(())
     }
 }
@@ -43,7 +43,7 @@ impl Transport for ClusterTransport {
 
     fn end_serving(&self, name: &str) {
         self.0
-            .write_topics(|state| state.unregister_receiver(&topic_of(name)));
+            .batch_topics(|writer| writer.unregister_receiver(&topic_of(name)));
     }
 
     fn nodes(&self, topic: &[u8]) -> Vec<NodeId> {
@@ -57,7 +57,8 @@ impl Transport for ClusterTransport {
 
     fn route(&self, topic: &[u8]) -> Vec<Route> {
         let now = self.0.now();
-        self.0.write_topics(|state| state.route_message(topic, now))
+        self.0
+            .batch_topics(|writer| writer.route_message(topic, now))
     }
 
     fn wait_until_overdue<'a>(&'a self, node: &'a NodeId) -> BoxFuture<'a, ()> {
@@ -84,42 +85,43 @@ impl Transport for ClusterTransport {
         delivery: Delivery,
     ) -> SendReport<'_> {
         let message = DirectMessage::new(topic, payload);
-        let (nodes, send_guard) = self.0.write_topics_and_send(|state| {
+        let (nodes, send_guard) = self.0.batch_topics_and_send(|writer| {
             let nodes = match (to, delivery) {
                 (Recipients::Nodes(nodes), _) => nodes.clone(),
                 (Recipients::All, Delivery::Transient) => {
-                    (state.receivers(topic).map(|(node, _)| node.clone())).collect()
+                    let receivers = writer.state().receivers(topic);
+                    receivers.map(|(node, _)| node.clone()).collect()
                 }
                 (Recipients::All, Delivery::Resumable) => {
-                    let routes = state.route_message(topic, self.0.now());
+                    let routes = writer.route_message(topic, self.0.now());
                     routes.into_iter().map(|route| route.node).collect()
                 }
             };
             let send = |node: NodeId| {
-                let peer = state.receiver(topic, &node);
-                let sent = match peer.map(|peer| (peer, state.publish_to(peer, &message, delivery)))
-                {
-                    Some((peer, SendOutcome::Queued(since))) => Ok(InFlight {
-                        peer,
-                        delivery,
-                        since,
-                    }),
-                    Some((_, SendOutcome::NotLinked)) => {
-                        Err(RequestError::Unreachable { node: node.clone() })
-                    }
-                    Some((_, SendOutcome::Full)) => {
-                        Err(RequestError::Congested { node: node.clone() })
-                    }
-                    Some((_, SendOutcome::TooLong { limit })) => {
-                        let bytes = payload.iter().map(|part| part.len()).sum();
-                        Err(RequestError::TooLargeForNode {
-                            node: node.clone(),
-                            bytes,
-                            limit,
-                        })
-                    }
-                    None => Err(not_served_error(state, &node, name)),
-                };
+                let peer = writer.state().receiver(topic, &node);
+                let sent =
+                    match peer.map(|peer| (peer, writer.publish_to(peer, &message, delivery))) {
+                        Some((peer, SendOutcome::Queued(since))) => Ok(InFlight {
+                            peer,
+                            delivery,
+                            since,
+                        }),
+                        Some((_, SendOutcome::NotLinked)) => {
+                            Err(RequestError::Unreachable { node: node.clone() })
+                        }
+                        Some((_, SendOutcome::Full)) => {
+                            Err(RequestError::Congested { node: node.clone() })
+                        }
+                        Some((_, SendOutcome::TooLong { limit })) => {
+                            let bytes = payload.iter().map(|part| part.len()).sum();
+                            Err(RequestError::TooLargeForNode {
+                                node: node.clone(),
+                                bytes,
+                                limit,
+                            })
+                        }
+                        None => Err(not_served_error(writer.state(), &node, name)),
+                    };
                 (node, sent)
             };
             nodes.into_iter().map(send).collect()
@@ -134,7 +136,7 @@ impl Transport for ClusterTransport {
         let message = DirectMessage::new(REPLY_TOPIC, payload);
         match self
             .0
-            .write_topics_and_send(|state| state.publish_to(peer, &message, delivery))
+            .batch_topics_and_send(|writer| writer.publish_to(peer, &message, delivery))
             .0
         {
             SendOutcome::Full => {

@@ -4,7 +4,9 @@
 use std::sync::mpsc;
 
 use futures::FutureExt as _;
+use headcount::service::PresenceActor;
 use headcount::{Tracking as _, Watching as _};
+use headcount_cluster::ClusterEvent;
 use serde_json::{Value, json};
 
 use super::*;
@@ -310,7 +312,7 @@ fn a_paused_node_does_not_execute_the_writes_of_a_client_that_gave_up() {
     let (pause, paused) = mpsc::channel();
     let presence = node.presence();
     let lock_holder = std::thread::spawn(move || {
-        presence.shared().write(|_, _| {
+        presence.shared().batch(|_| {
             pause.send(()).unwrap();
             resumed.recv().unwrap();
         });
@@ -330,16 +332,28 @@ fn a_paused_node_does_not_execute_the_writes_of_a_client_that_gave_up() {
     );
 }
 
+/// Gives the presence actor the cluster's event for this member's next incarnation.
+#[derive(actix::Message)]
+#[rtype(result = "()")]
+struct Reincarnate(headcount::Member);
+
+impl actix::Handler<Reincarnate> for PresenceActor {
+    type Result = ();
+
+    fn handle(&mut self, Reincarnate(old): Reincarnate, context: &mut Self::Context) {
+        let mut new = old.clone();
+        new.incarnation.0 += 1;
+        let event = ClusterEvent::Reincarnated { old, new };
+        actix::StreamHandler::handle(self, vec![event], context);
+    }
+}
+
 #[test]
 fn a_node_that_was_declared_gone_disconnects_the_owners_of_entries() {
     let [node] = cluster(|config| config.client_grace = Duration::ZERO);
     let mut server = register(&node);
     let mut reader = connect(&node);
-    let mut next = node.me();
-    next.incarnation.0 += 1;
-    node.presence()
-        .shared()
-        .write(|state, now| state.handle_reincarnated(&next, now));
+    headcount::block_on(node.presence_actor().send(Reincarnate(node.me()))).unwrap();
     assert_eq!(server.call("PING"), "closed");
     until("the entries are gone", || reader.call(COUNT_KEYS) == ":0");
     let _server = reclaim(&node);

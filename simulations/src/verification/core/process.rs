@@ -4,6 +4,8 @@
 //! cluster core's outputs are executed here, and the presence layer's by the [`Shell`]. The limit
 //! on incarnations, which comes from the datagram size, is not modelled.
 
+#![allow(clippy::redundant_closure_for_method_calls)] // `Protocol::method` fixes the lifetime
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -18,7 +20,6 @@ use headcount_cluster::core::{Core, DialResult, Output, Phase};
 use headcount_cluster::link::frame::ControlFrame;
 use headcount_cluster::link::handshake::{Hello, HelloReply, Intent, PROTOCOL_MAX};
 use headcount_cluster::{Class, ClusterClock, ClusterConfig, ClusterEvent, Link, WallClock};
-use headcount_presence::protocol::State;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
@@ -355,7 +356,7 @@ impl Process {
         }
         self.drain_core(net);
         if let Some(shell) = &self.shell {
-            shell.shared().write(State::handle_gossip);
+            shell.driver.drive(|core| core.handle_gossip());
             shell.shared().wake();
         }
         self.run_shell(net, Shell::start_work);
@@ -587,7 +588,7 @@ impl Process {
         let Some(shell) = self.shell.as_ref().filter(|_| self.leaving.is_none()) else {
             return false;
         };
-        shell.shared().write(|state, _| state.drain_calls());
+        shell.driver.drive(|core| core.drain_calls());
         self.leaving = Some(LeavePhase::Finishing { since: net.now });
         self.schedule_at(net, net.now, Timer::Leave);
         true
@@ -596,11 +597,11 @@ impl Process {
     fn continue_leave(&mut self, net: &mut Net) {
         if let (Some(LeavePhase::Finishing { since }), Some(shell)) = (&self.leaving, &self.shell) {
             if net.now < since + micros(FINISH_DEADLINE)
-                && !shell.shared().write(|state, _| state.drain_calls())
+                && !shell.driver.drive(|core| core.drain_calls())
             {
                 return self.schedule_after(net, FLUSH_INTERVAL, Timer::Leave);
             }
-            shell.shared().write(|state, _| state.close());
+            shell.driver.drive(|core| core.close());
             self.leaving = Some(LeavePhase::Flushing {
                 until: since + micros(LEAVE_DEADLINE / 2),
             });

@@ -5,6 +5,8 @@
 //! for all links is collected in one pass, under a single lock. Work that would block readers is
 //! done in slices, with other events in between.
 
+#![allow(clippy::redundant_closure_for_method_calls)] // `Protocol::method` fixes the lifetime
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +14,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount::{ClusterPresence, Limits, Member};
 use headcount_cluster::{Class, ClusterEvent, GoneReason, Link, Origin, WallClock};
-use headcount_presence::actor::READ_QUORUM_LIFETIME;
+use headcount_presence::actor::{Driver, READ_QUORUM_LIFETIME};
 use headcount_presence::api::handle::Shared;
-use headcount_presence::protocol::TICK_INTERVAL;
-use headcount_presence::protocol::{State, StateEvent};
+use headcount_presence::protocol::{StateEvent, TICK_INTERVAL};
 
 use super::event::Timer;
 
@@ -25,6 +26,7 @@ const SLICE_DURATION: Duration = Duration::from_micros(200);
 /// A presence state and the bookkeeping needed to drive it.
 #[derive(Debug)]
 pub(super) struct Shell {
+    pub(super) driver: Driver,
     presence: ClusterPresence,
     links: BTreeMap<Origin, Link>,
     is_working: bool,
@@ -51,11 +53,10 @@ pub(super) type Scheduler<'a> = &'a mut dyn FnMut(Duration, Timer);
 
 impl Shell {
     pub(super) fn new(me: &Member, limits: Limits, clock: Arc<dyn WallClock>, seed: u64) -> Self {
-        let mut state = State::clustered(me, limits, clock.now(), seed);
-        state.await_clock_check();
-        let presence = ClusterPresence::new(&Shared::with_actor(state, clock));
+        let driver = Driver::new(me, limits, clock, seed);
         Self {
-            presence,
+            presence: ClusterPresence::new(driver.shared()),
+            driver,
             links: BTreeMap::new(),
             is_working: false,
             has_deadline_timer: false,
@@ -73,8 +74,7 @@ impl Shell {
 
     /// Passes a cluster event to the state.
     pub(super) fn handle_event(&mut self, event: ClusterEvent) {
-        self.shared()
-            .write(|state, now| state.handle_cluster(&event, now));
+        self.driver.drive(|core| core.handle_cluster(&event));
         match event {
             ClusterEvent::LinkUp { peer, link } => {
                 self.links.insert(peer.origin(), link);
@@ -93,13 +93,12 @@ impl Shell {
     /// Passes a frame to the state. Returns `false` if it is invalid.
     pub(super) fn handle_frame(&self, from: Origin, payload: &Bytes) -> bool {
         let shared = self.shared();
-        let mut handled = shared.write(|state, now| {
-            state
-                .handle_frame(from, payload, now)
-                .map(|()| state.has_backlog())
+        let mut handled = self.driver.drive(|core| {
+            core.handle_frame(from, payload)
+                .map(|()| core.has_backlog())
         });
         while let Ok(true) = handled {
-            handled = shared.write(State::handle_backlog);
+            handled = self.driver.drive(|core| core.handle_backlog());
         }
         shared.wake();
         handled.is_ok()
@@ -120,7 +119,7 @@ impl Shell {
     /// Handles [`Timer::ReadQuorum`].
     pub(super) fn reset_read_quorum(&mut self, _: Scheduler<'_>) {
         self.has_quorum_timer = false;
-        self.shared().write(|state, _| state.reset_read_quorum());
+        self.driver.drive(|core| core.reset_read_quorum());
     }
 
     /// Handles [`Timer::Deadlines`].
@@ -139,8 +138,8 @@ impl Shell {
     /// Runs the next slice of work. Handles [`Timer::Work`].
     pub(super) fn continue_work(&mut self, schedule: Scheduler<'_>) {
         let (is_working, _deferred_drop) = self
-            .shared()
-            .write(|state, now| (state.work(now), state.take_deferred_drop()));
+            .driver
+            .drive(|core| (core.work(), core.take_deferred_drop()));
         let was_working = std::mem::replace(&mut self.is_working, is_working);
         if is_working {
             schedule(SLICE_DURATION, Timer::Work);
@@ -157,23 +156,21 @@ impl Shell {
             return None;
         }
         let mut output = PumpOutput::default();
-        shared.write(|state, _| {
-            for origin in state.peers_with_output() {
+        self.driver.drive(|core| {
+            for origin in core.peers_with_output() {
                 let Some(link) = self.links.get(&origin) else {
                     continue;
                 };
                 fill(link, Class::Stream, || {
-                    state
-                        .poll_stream(origin)
-                        .or_else(|| state.poll_part(origin))
+                    core.poll_stream(origin).or_else(|| core.poll_part(origin))
                 });
-                fill(link, Class::Bulk, || state.poll_bulk(origin));
+                fill(link, Class::Bulk, || core.poll_bulk(origin));
                 output.filled.push(link.clone());
-                if state.is_peer_overflowing(origin) {
+                if core.is_peer_overflowing(origin) {
                     output.overloaded.push(link.clone());
                 }
             }
-            while let Some(event) = state.poll_event() {
+            while let Some(event) = core.poll_event() {
                 output.assumes_clock |= event == StateEvent::ClockTrusted;
                 if let StateEvent::DeclareGone(origin, reason) = event {
                     output.gone.push((origin, reason));

@@ -465,7 +465,7 @@ async fn run_recorded<T>(
 ) -> T {
     // The first write would also perform any home-node work that has become due. Flush that now, so
     // that it is not attributed to this command.
-    shared.write(|_, _| ());
+    shared.batch(|_| ());
     let (origin, saw, loading) =
         shared.read(|state, _| (state.origin(), full_vector(state), state.is_loading()));
     let ready = shared.read(|state, _| state.ready().is_some());

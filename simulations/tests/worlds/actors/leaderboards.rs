@@ -278,9 +278,9 @@ async fn award_as_released(node: &Node, id: u32) {
         let sum = i64::from_le_bytes(*sum);
         if is_counted || recent.contains(&hash) {
             let sum = sum.to_string();
-            presence.shared().write(|state, now| {
+            presence.shared().batch(|writer| {
                 let pair = [b"ann", sum.as_bytes()];
-                state.replica.copy_award_total(b"wins", pair, now).unwrap();
+                writer.copy_award_total(b"wins", pair).unwrap();
             });
             if presence.compare_and_set(key, old, old).await.unwrap() {
                 return;

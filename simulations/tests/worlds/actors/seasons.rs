@@ -89,12 +89,12 @@ fn a_deletion_on_each_side_of_a_partition_spares_the_new_season() {
 fn a_deleted_season_can_be_restored_with_its_records() {
     run_default(|world| {
         award_all(world, "n0", "old", 900);
-        world.node("n0").presence().shared().write(|state, now| {
+        world.node("n0").presence().shared().batch(|writer| {
             let keys = ["wins", "headcount:awarded:1:4:wins:0"].map(str::as_bytes);
-            let backup = keys.map(|key| (key, state.dump(key, now).unwrap()));
-            state.replica.del(&keys[..1], now).unwrap();
+            let backup = keys.map(|key| (key, writer.dump(key).unwrap()));
+            writer.del(&keys[..1]).unwrap();
             for (key, dump) in backup {
-                state.replica.load(key, &dump, true, now).unwrap();
+                writer.load(key, &dump, true).unwrap();
             }
         });
         world.run_for(secs(5));
@@ -112,22 +112,19 @@ fn scores_that_are_written_back_after_a_deletion_stay() {
             let presence = world.node("n1").presence();
             presence
                 .shared()
-                .write(|state, now| state.replica.rename_key(b"wins", b"old", now))
+                .batch(|writer| writer.rename_key(b"wins", b"old"))
                 .unwrap();
             world.run_for(secs(1) / 10);
             let players = (0..PLAYERS).map(|it| it.to_string());
             let scores: Vec<_> = players
                 .map(|it| (it.as_bytes().into(), b"900"[..].into()))
                 .collect();
-            let written = presence.write(|state, owner, now| match command {
-                "RENAME" => state.replica.rename_key(b"old", b"wins", now),
-                "COPY" => state.replica.copy_key(b"old", b"wins", now),
-                "ZUNIONSTORE" => state.replica.store_sorted_set(b"wins", &scores, now),
+            let written = presence.batch(|writer, owner| match command {
+                "RENAME" => writer.rename_key(b"old", b"wins"),
+                "COPY" => writer.copy_key(b"old", b"wins"),
+                "ZUNIONSTORE" => writer.store_sorted_set(b"wins", &scores),
                 _ => scores.iter().try_for_each(|(player, score)| {
-                    state
-                        .replica
-                        .hset(owner, b"wins", &[player, score], now)
-                        .map(drop)
+                    writer.hset(owner, b"wins", &[player, score]).map(drop)
                 }),
             });
             written.unwrap();

@@ -132,7 +132,7 @@ impl Store {
     /// Like [`read`](Self::read), for writes that depend on a read or ignore the memory limit.
     pub fn write<R>(&self, write: impl FnOnce(&mut Writer<'_>) -> R) -> R {
         self.0
-            .write(|state, owner, now| write(&mut Writer::new(state, owner, now)))
+            .batch(|batch, owner| write(&mut Writer::new(batch.reborrow(), owner)))
     }
 
     /// Watches a key, with room for `queue` changes.
@@ -213,7 +213,7 @@ impl Store {
     /// Asks the peers to confirm what this node has written, or home nodes have for it. A peer that
     /// does not becomes overdue.
     pub fn request_acks(&self) {
-        self.0.shared().write(|state, _| state.mark_writes());
+        self.0.batch(|batch, _| batch.mark_writes());
     }
 
     /// Waits until any node that replaces this one as a home node will have its writes so far.

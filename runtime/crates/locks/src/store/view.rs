@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin, WallMs};
+use headcount_presence::api::batch;
 use headcount_presence::internal::Table;
 use headcount_presence::protocol::State;
 use headcount_presence::{Error, InspectLimits, Limits, Owner};
@@ -120,59 +121,55 @@ impl<'a> View<'a> {
     }
 }
 
-/// Exclusive access to the replica.
+/// A batch of writes, whose entries have the store's owner.
 pub struct Writer<'a> {
-    state: &'a mut State,
+    batch: batch::Writer<'a>,
     owner: Owner,
-    now: WallMs,
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(state: &'a mut State, owner: Owner, now: WallMs) -> Self {
-        Self { state, owner, now }
+    pub(super) fn new(batch: batch::Writer<'a>, owner: Owner) -> Self {
+        Self { batch, owner }
     }
 
     pub fn view(&self) -> View<'_> {
-        View::new(self.state, self.now)
+        View::new(self.batch.state(), self.batch.now)
     }
 
     /// Lets writes succeed although memory or the voters' volumes are full.
     pub fn beyond_memory_limit<R>(&mut self, write: impl FnOnce(&mut Self) -> R) -> R {
-        let ignored = self.state.replica.ignore_memory_limit(true);
+        let ignored = self.batch.ignore_memory_limit(true);
         let result = write(self);
-        self.state.replica.ignore_memory_limit(ignored);
+        self.batch.ignore_memory_limit(ignored);
         result
     }
 
     pub fn hset(&mut self, key: &[u8], pair: [&[u8]; 2]) -> Result<(), Error> {
-        let replica = &mut self.state.replica;
-        replica.hset(self.owner, key, &pair, self.now).map(drop)
+        self.batch.hset(self.owner, key, &pair).map(drop)
     }
 
     pub fn hdel(&mut self, key: &[u8], field: &[u8]) -> Result<(), Error> {
-        self.state.replica.hdel(key, &[field], self.now).map(drop)
+        self.batch.hdel(key, &[field]).map(drop)
     }
 
     /// Deletes a string if it has this value in the local replica.
     pub fn del_if_equal(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         if self.view().get(key)?.as_deref() == Some(value) {
-            self.state.replica.del(&[key], self.now)?;
+            self.batch.del(&[key])?;
         }
         Ok(())
     }
 
     pub fn setex(&mut self, key: &[u8], value: &[u8], seconds: i64) -> Result<(), Error> {
-        let replica = &mut self.state.replica;
-        replica.set(self.owner, key, value, Some(seconds), self.now)
+        self.batch.set(self.owner, key, value, Some(seconds))
     }
 
     pub fn sadd(&mut self, key: &[u8], member: &[u8]) -> Result<(), Error> {
-        let replica = &mut self.state.replica;
-        replica.sadd(self.owner, key, &[member], self.now).map(drop)
+        self.batch.sadd(self.owner, key, &[member]).map(drop)
     }
 
     /// Writes a player's score. Unlike `hset`, it never changes the player's award record.
     pub fn copy_award_total(&mut self, key: &[u8], pair: [&[u8]; 2]) -> Result<(), Error> {
-        self.state.replica.copy_award_total(key, pair, self.now)
+        self.batch.copy_award_total(key, pair)
     }
 }

@@ -77,15 +77,13 @@ impl<P: Presence> ImportTarget<'_, P> {
         };
         // A key that is being replaced looks new.
         drop(self.completing.lock().await);
-        let loading = handle.write_confirmed(|replica, now| {
+        let loading = handle.batch_confirmed(|writer| {
             let outcomes = keys.iter().map(|(key, dump)| {
                 let key = self.database.stored_key(key);
-                if replica.type_of(&key, now).is_some()
-                    && !matches!(dump.contents, Contents::Stream(_))
-                {
+                if writer.type_of(&key).is_some() && !matches!(dump.contents, Contents::Stream(_)) {
                     return Ok(None);
                 }
-                Ok(Some(match replica.load(&key, dump, self.replace, now) {
+                Ok(Some(match writer.load(&key, dump, self.replace) {
                     Ok(Loaded::Written) => KeyOutcome::copied(&dump.contents),
                     Ok(Loaded::Equal) => KeyOutcome::Present,
                     Ok(Loaded::Occupied) => KeyOutcome::Refused(ImportRefusal::Occupied),
@@ -153,12 +151,12 @@ impl<P: Presence> ImportTarget<'_, P> {
             self.presence.expire(key, ttl).await?;
         }
         if let Some(handle) = self.replica() {
-            let finishing = handle.write_confirmed(|replica, now| {
+            let finishing = handle.batch_confirmed(|writer| {
                 if matches!(dump.contents, Contents::SortedSet(_)) {
-                    replica.mark_sorted_set(key, now);
+                    writer.mark_sorted_set(key);
                 }
                 let exact = dump.deadline.filter(|_| !is_present);
-                exact.map(|at| replica.expire_at(key, at, now)).transpose()
+                exact.map(|at| writer.expire_at(key, at)).transpose()
             });
             finishing.await?;
         }

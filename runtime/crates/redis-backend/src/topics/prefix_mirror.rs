@@ -15,7 +15,6 @@ use headcount_cluster::platform::executor::{self, timeout};
 use headcount_presence::api::handle::HasHandle as _;
 use headcount_presence::api::presence::Result;
 use headcount_presence::internal::topic_key;
-use headcount_presence::protocol::State;
 use headcount_presence::pubsub::SubscriptionKind;
 use headcount_presence::{
     CountUpdates, Error, Event, LocalPresence, Presence as _, PresenceCount, Subscription,
@@ -148,7 +147,7 @@ impl PrefixMirror {
 
 impl Drop for PrefixMirror {
     fn drop(&mut self) {
-        self.copy.handle().shared().write_topics(State::close);
+        self.copy.close_state();
     }
 }
 

@@ -18,7 +18,6 @@ use headcount_presence::api::handle::HasHandle as _;
 use headcount_presence::api::presence::Result;
 use headcount_presence::api::track::LocalTopic;
 use headcount_presence::internal::topic_key;
-use headcount_presence::protocol::State;
 use headcount_presence::pubsub::SubscriptionKind;
 use headcount_presence::types::limits::MAX_CONFIGURABLE_VALUE_BYTES;
 use headcount_presence::{
@@ -61,7 +60,7 @@ impl Mirrors {
     /// Ends all streams.
     pub(crate) fn close(&self) {
         if let Some(copies) = self.copies.get() {
-            copies.handle().shared().write_topics(State::close);
+            copies.close_state();
         }
         self.prefixes.close();
     }
@@ -213,7 +212,7 @@ pub(super) fn new_copies(backend_limits: &Limits) -> LocalPresence {
     limits.max_value_bytes = MAX_CONFIGURABLE_VALUE_BYTES;
     limits.max_memory_bytes = backend_limits.max_memory_bytes;
     let copies = LocalPresence::with_limits(limits, Arc::new(SystemClock));
-    (copies.handle().shared()).write(|state, _| state.replica.ignore_memory_limit(true));
+    (copies.handle().shared()).batch(|writer| writer.ignore_memory_limit(true));
     copies
 }
 

@@ -13,7 +13,6 @@ use futures::future::{BoxFuture, FutureExt as _, Shared, join, try_join};
 use headcount_cluster::platform::executor;
 use headcount_cluster::{NodeId, WallMs};
 use headcount_presence::api::handle::{PeerWait, Shared as SharedState};
-use headcount_presence::protocol::State;
 use headcount_presence::pubsub::{Delivery, Mailbox};
 use headcount_presence::{DisconnectReason, Error};
 use parking_lot::Mutex;
@@ -482,7 +481,7 @@ impl Namespace {
     /// Redis, where packets go to all nodes.
     pub(super) async fn confirm_join(&self, joined: Vec<Arc<str>>, rooms: &[String]) {
         if let Ok(Some(replica)) = self.directory.replica() {
-            let announce = || replica.shared().write_topics(State::announce_writes);
+            let announce = || replica.shared().announce_writes();
             let version = self.sockets.lock().version_of(rooms, announce);
             self.wait_for_peers(replica.shared(), version, joined).await;
         }
@@ -491,7 +490,7 @@ impl Namespace {
     /// The same for a new socket's own room.
     pub(super) async fn confirm_connect(&self, id: Arc<str>) {
         if let Ok(Some(replica)) = self.directory.replica() {
-            let version = replica.shared().write_topics(State::announce_writes);
+            let version = replica.shared().announce_writes();
             self.wait_for_peers(replica.shared(), version, vec![id])
                 .await;
         }

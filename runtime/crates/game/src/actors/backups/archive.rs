@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use futures::future::join_all;
 use headcount_cluster::{NodeId, WallMs};
+use headcount_presence::api::batch::Writer;
 use headcount_presence::internal::{Blob, Contents};
 use headcount_presence::protocol::Replica;
 use headcount_presence::types::reserved_keys::{CLAIM_PREFIX, GET_COPY_REQUEST, SAVED_PREFIX};
@@ -117,10 +118,10 @@ impl FetchedCopies {
 
     /// Replaces a pointer in a stopped node's replica with the latest snapshot. If the copy is
     /// missing, the pointer stays, so that the actor never resumes from an older state by itself.
-    pub fn resolve(&self, wanted: &WantedCopy, replica: &mut Replica, now: WallMs) {
+    pub fn resolve(&self, wanted: &WantedCopy, writer: &mut Writer<'_>) {
         let key = wanted.id.key.as_bytes();
         let is_missing = self.missing.contains(&wanted.id);
-        let Some(mut dump) = replica.dump(key, now).filter(|_| !is_missing) else {
+        let Some(mut dump) = writer.dump(key).filter(|_| !is_missing) else {
             return;
         };
         let Contents::Hash(fields) = &mut dump.contents else {
@@ -135,7 +136,7 @@ impl FetchedCopies {
         let latest = copy.into_iter().chain(full).max_by_key(|it| it.0);
         fields.retain(|(name, _)| *name != wanted.field && !is_full(name));
         fields.extend(latest.map(|(_, snapshot)| (wanted.field.clone(), snapshot[..].into())));
-        replica.amend(key, &dump, now);
+        writer.amend(key, &dump);
     }
 }
 

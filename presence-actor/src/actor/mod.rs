@@ -1,18 +1,33 @@
-//! The presence actor: the I/O and timer shell around the core.
+//! The presence actor: the owner of a node's state, and its I/O and timer shell.
 //!
 //! It makes no decisions. Cluster events and frames are passed to the core in arrival order, and
 //! frames are sent whenever the core may have output and a link has capacity. Work that would block
 //! readers is done in slices, yielding to the thread's other tasks in between. Nothing here is
 //! `Send`: it runs on the cluster's thread, with or without an actix system, and therefore also in
 //! a simulation.
+//!
+//! - `driver`: its exclusive right to run the protocols
+//! - `lifecycle`: the node's messages to it
+//! - `messages`, `mailbox`: the applications' messages, and how it handles them
+//! - `disk`: what the disk writers take from the state
 
+#![allow(clippy::redundant_closure_for_method_calls)] // `Protocol::method` fixes the lifetime
+
+mod disk;
+mod driver;
+mod lifecycle;
+mod mailbox;
+mod messages;
+
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actix::dev::channel::{AddressReceiver, channel};
 use actix::{
-    Actor, ActorFutureExt as _, AsyncContext, Context, Message, StreamHandler, WrapFuture as _,
+    Actor, ActorFutureExt as _, Addr, AsyncContext, Context, StreamHandler, WrapFuture as _,
 };
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -23,16 +38,19 @@ use headcount_cluster::{
 use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
 
-use crate::api::handle::Shared;
-use crate::api::parsed_command::Command;
+pub use self::disk::{DiskBudget, DiskSources, JournalSource, LogSource};
+pub use self::driver::{Driver, Protocol};
+pub use self::lifecycle::ActorHandle;
+pub use self::mailbox::start_now;
+pub use self::messages::{
+    Forwarding, Subscribe, Track, WatchPresenceCounts, WatchPresences, execute_and_reply,
+};
+use crate::api::handle::{ClusterPresence, Shared};
 use crate::format::wire;
 use crate::protocol::monitoring::log;
 use crate::protocol::replication::readiness::ReadyBy;
-use crate::protocol::{State, StateEvent, TICK_INTERVAL};
-use crate::pubsub::Event;
+use crate::protocol::{StateEvent, TICK_INTERVAL};
 use crate::pubsub::direct::DirectEvent;
-use crate::replica::presences::{CountUpdate, Diff};
-use crate::types::reply::Reply;
 
 /// How long the leader asks only its fastest followers to confirm reads. It is the longest delay that
 /// one of them can cause.
@@ -69,11 +87,20 @@ pub enum PresenceEvent {
 }
 
 /// Polls the core for the next frame to send to a peer.
-type PollFrame = fn(&mut State, Origin) -> Option<Bytes>;
+type PollFrame = fn(&mut Protocol<'_>, Origin) -> Option<Bytes>;
 
-/// The actor that exchanges frames between the core and peers.
+/// The actor that owns a node's state. It applies peers' writes, membership changes and timers to
+/// that state, and sends local writes and messages to the peers.
+///
+/// Each node runs one on its own thread. `Node::presence_actor` returns its address, which takes
+/// [`Command`](crate::Command), [`Track`], [`Subscribe`], [`WatchPresences`] and
+/// [`WatchPresenceCounts`].
 pub struct PresenceActor {
-    shared: Arc<Shared>,
+    driver: Driver,
+    /// The applications' mailbox, until the actor has started.
+    mailbox: Option<AddressReceiver<Self>>,
+    /// The handle that executes their messages.
+    presence: OnceCell<ClusterPresence>,
     /// This node's name, for log lines: several nodes may share one log.
     node: String,
     links: BTreeMap<Origin, Link>,
@@ -97,19 +124,24 @@ impl fmt::Debug for PresenceActor {
 }
 
 impl PresenceActor {
-    /// Creates an actor for `shared`, driven by cluster events. `notify` receives events for the
+    /// Starts the actor in this `LocalSet`, until `cluster` ends. `notify` receives events for the
     /// owner. `on_direct` is called synchronously and in order for messages on direct topics; it
     /// blocks the node, so it must be fast.
-    pub fn new(
-        shared: Arc<Shared>,
+    #[doc(hidden)] // for the node
+    pub fn spawn(
+        driver: Driver,
         cluster: mpsc::Receiver<ClusterEvent>,
         notify: mpsc::UnboundedSender<PresenceEvent>,
         on_direct: impl Fn(DirectEvent) + 'static,
-    ) -> Self {
+    ) -> ActorHandle {
+        let shared = Arc::clone(driver.shared());
         let node = shared.read(|state, _| state.name().to_owned());
         let on_direct = Box::new(on_direct);
-        Self {
-            shared,
+        let (sender, mailbox) = channel(mailbox::CAPACITY);
+        let actor = Self {
+            driver,
+            mailbox: Some(mailbox),
+            presence: OnceCell::new(),
             node,
             links: BTreeMap::new(),
             cluster: Some(cluster),
@@ -118,7 +150,21 @@ impl PresenceActor {
             last_sender: None,
             working: false,
             has_quorum_timer: false,
+        };
+        ActorHandle {
+            address: Addr::new(sender),
+            lifecycle: actor.start(),
+            shared,
         }
+    }
+
+    fn shared(&self) -> &Arc<Shared> {
+        self.driver.shared()
+    }
+
+    fn presence(&self) -> ClusterPresence {
+        let create = || ClusterPresence::new(self.shared());
+        self.presence.get_or_init(create).clone()
     }
 
     fn notify(&self, event: PresenceEvent) {
@@ -128,14 +174,14 @@ impl PresenceActor {
 
     /// Sends pending frames on every link that has capacity.
     fn flush(&mut self, context: &mut Context<Self>) {
-        self.shared.yield_to_loops();
+        self.shared().yield_to_loops();
         let (mut pending_peers, has_read_quorum) = self
-            .shared
-            .write(|state, _| (state.peers_with_output(), state.has_read_quorum()));
+            .driver
+            .drive(|core| (core.peers_with_output(), core.has_read_quorum()));
         if has_read_quorum && !std::mem::replace(&mut self.has_quorum_timer, true) {
             context.run_later(READ_QUORUM_LIFETIME, |actor, _| {
                 actor.has_quorum_timer = false;
-                actor.shared.write(|state, _| state.reset_read_quorum());
+                actor.driver.drive(|core| core.reset_read_quorum());
             });
         }
         pending_peers.sort_by_key(|origin| Some(*origin) != self.last_sender);
@@ -147,11 +193,8 @@ impl PresenceActor {
             // Usually only a few small frames are pending, and one lock acquisition collects them
             // all.
             if link.is_below_low_watermark() {
-                let (frames, has_more) = self.shared.write_topics(|state| {
-                    (
-                        state.poll_direct_write(origin),
-                        state.has_output_for(origin),
-                    )
+                let (frames, has_more) = self.driver.drive_topics(|core| {
+                    (core.poll_direct_write(origin), core.has_output_for(origin))
                 });
                 if !(frames
                     .into_iter()
@@ -161,14 +204,15 @@ impl PresenceActor {
                     continue;
                 }
             }
-            self.flush_class(origin, link, Class::Stream, State::poll_stream);
+            self.flush_class(origin, link, Class::Stream, |core, to| core.poll_stream(to));
             // One part at a time, so that small frames are not delayed for long.
+            let poll_part: PollFrame = |core, to| core.poll_part(to);
             while link.is_below_low_watermark()
-                && self.send_next(origin, link, Class::Stream, State::poll_part)
+                && self.send_next(origin, link, Class::Stream, poll_part)
             {}
-            self.flush_class(origin, link, Class::Bulk, State::poll_bulk);
+            self.flush_class(origin, link, Class::Bulk, |core, to| core.poll_bulk(to));
             if self
-                .shared
+                .shared()
                 .read(|state, _| state.is_peer_overflowing(origin))
             {
                 warn!(node = %self.node, peer = %link.peer().node, "{} is not reading from its link; closing the \
@@ -176,7 +220,7 @@ impl PresenceActor {
                 link.close("the peer is not reading");
             }
         }
-        self.shared.notify_progress();
+        self.shared().notify_progress();
         self.report_events();
     }
 
@@ -186,8 +230,8 @@ impl PresenceActor {
 
     /// Sends the next frame. Returns whether there was one and the link is still usable.
     fn send_next(&self, origin: Origin, link: &Link, class: Class, poll: PollFrame) -> bool {
-        self.shared
-            .write_fair(|state, _| poll(state, origin))
+        self.driver
+            .drive_fair(|core| poll(core, origin))
             .is_some_and(|frame| self.send(link, class, frame))
     }
 
@@ -207,7 +251,7 @@ impl PresenceActor {
 
     /// Reports the core's pending notices.
     fn report_events(&self) {
-        while let Some(event) = self.shared.write(|state, _| state.poll_event()) {
+        while let Some(event) = self.driver.drive(|core| core.poll_event()) {
             match event {
                 StateEvent::Ready(by) => self.notify(PresenceEvent::Ready(by)),
                 StateEvent::DeclareGone(origin, reason) => {
@@ -228,8 +272,8 @@ impl PresenceActor {
 
     /// Delivers the messages received on direct topics.
     fn deliver_direct(&self) {
-        self.shared
-            .write_topics(State::take_arrivals)
+        self.driver
+            .drive_topics(|core| core.take_arrivals())
             .into_iter()
             .for_each(&self.on_direct);
     }
@@ -239,8 +283,8 @@ impl PresenceActor {
         // The leftovers of a snapshot load are large, so they are dropped after the lock is
         // released.
         let (working, _deferred_drop) = self
-            .shared
-            .write_fair(|state, now| (state.work(now), state.take_deferred_drop()));
+            .driver
+            .drive_fair(|core| (core.work(), core.take_deferred_drop()));
         self.deliver_direct();
         self.working = working;
         if self.working {
@@ -252,17 +296,19 @@ impl PresenceActor {
                     .map(|(), actor, context| actor.work(context)),
             );
         } else {
-            self.shared.wake();
+            self.shared().wake();
         }
     }
 
     /// Schedules the next gossip round one interval from now. Rounds missed during a pause are not
     /// made up, because rounds measure how long peers have had to respond.
     fn schedule_gossip(&mut self, context: &mut Context<Self>) {
-        let gossip_interval = self.shared.read(|state, _| state.limits().gossip_interval);
+        let gossip_interval = self
+            .shared()
+            .read(|state, _| state.limits().gossip_interval);
         context.run_later(gossip_interval, |actor, context| {
-            actor.shared.write(State::handle_gossip);
-            actor.shared.wake();
+            actor.driver.drive(|core| core.handle_gossip());
+            actor.shared().wake();
             actor.start_work(context);
             actor.schedule_gossip(context);
         });
@@ -291,7 +337,7 @@ impl PresenceActor {
             }
             ClusterEvent::LinkUp { peer, link } => {
                 debug!(node = %self.node, peer = %peer.node, "link up");
-                self.shared
+                self.shared()
                     .direct_writers
                     .lock()
                     .insert(peer.origin(), Arc::clone(link.direct_writer()));
@@ -305,7 +351,7 @@ impl PresenceActor {
                 warn!(node = %self.node, old = %old.incarnation, new = %new.incarnation, "peers had declared this node \
                     Gone; it is rejoining with a new incarnation and rewriting its ephemeral entries");
                 self.links.clear();
-                self.shared.direct_writers.lock().clear();
+                self.shared().direct_writers.lock().clear();
                 self.start_work(context);
                 self.notify(PresenceEvent::Reincarnated(new));
             }
@@ -337,7 +383,7 @@ impl PresenceActor {
 
     fn remove_link(&mut self, peer: Origin) {
         self.links.remove(&peer);
-        self.shared.direct_writers.lock().remove(&peer);
+        self.shared().direct_writers.lock().remove(&peer);
     }
 
     /// Applies small frames under one lock acquisition: handing the lock over after each costs more
@@ -345,18 +391,18 @@ impl PresenceActor {
     fn apply_frames(&self, from: Origin, frames: &[Bytes]) {
         let (mut frames, mut handled) = (frames.iter(), Ok::<_, CodecError>(true));
         while let Ok(true) = handled {
-            handled = self.shared.write_fair(|state, now| {
-                state.handle_backlog(now)?;
-                while !state.has_backlog()
+            handled = self.driver.drive_fair(|core| {
+                core.handle_backlog()?;
+                while !core.has_backlog()
                     && let Some(frame) = frames.next()
                 {
-                    state.handle_frame(from, frame, now)?;
-                    state.drive_atomic(now);
-                    if state.has_atomic_work(now) {
+                    core.handle_frame(from, frame)?;
+                    core.drive_atomic();
+                    if core.has_atomic_work() {
                         break;
                     }
                 }
-                Ok(state.has_backlog() || frames.len() > 0)
+                Ok(core.has_backlog() || frames.len() > 0)
             });
         }
         if let Err(garbage) = handled
@@ -388,8 +434,11 @@ impl Actor for PresenceActor {
                 .ready_chunks(MAX_EVENT_BATCH),
             );
         }
+        if let Some(mailbox) = self.mailbox.take() {
+            context.add_stream(mailbox);
+        }
         context.add_stream(futures::stream::unfold(
-            Arc::clone(&self.shared),
+            Arc::clone(self.shared()),
             |shared| async {
                 shared.wait_for_wake().await;
                 Some((Woken, shared))
@@ -398,23 +447,6 @@ impl Actor for PresenceActor {
         context.run_interval(TICK_INTERVAL, Self::start_work);
         self.schedule_gossip(context);
     }
-}
-
-// The messages of `PresenceService` and its recipients. Only this crate can implement the trait.
-impl Message for Command {
-    type Result = crate::Result<Reply>;
-}
-
-impl Message for Event {
-    type Result = ();
-}
-
-impl Message for Diff {
-    type Result = ();
-}
-
-impl Message for CountUpdate {
-    type Result = ();
 }
 
 /// The core may have something to send.
@@ -427,6 +459,7 @@ impl StreamHandler<Woken> for PresenceActor {
     }
 }
 
+#[doc(hidden)]
 impl StreamHandler<Vec<ClusterEvent>> for PresenceActor {
     fn handle(&mut self, events: Vec<ClusterEvent>, context: &mut Self::Context) {
         let has_only_messages = events.iter().all(is_messages);
@@ -442,15 +475,14 @@ impl StreamHandler<Vec<ClusterEvent>> for PresenceActor {
                 self.apply_frames(from, &frames);
                 self.last_sender = Some(from);
             } else {
-                self.shared
-                    .write(|state, now| state.handle_cluster(&event, now));
+                self.driver.drive(|core| core.handle_cluster(&event));
                 self.apply_cluster_event(event, context);
             }
         }
         self.deliver_direct();
         if !has_only_messages {
             self.start_work(context);
-            self.shared.wake();
+            self.shared().wake();
         }
     }
 }

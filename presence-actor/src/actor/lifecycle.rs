@@ -1,0 +1,120 @@
+//! Lifecycle messages, with which a node prepares its state and takes it out of service.
+//!
+//! They have a mailbox of their own, so they never wait behind an application's messages.
+
+use std::sync::Arc;
+
+use actix::{Addr, Context, Handler, Message};
+
+use super::PresenceActor;
+use crate::api::handle::Shared;
+
+/// The node's handle to its presence actor. It does not keep the actor running.
+#[derive(Debug)]
+pub struct ActorHandle {
+    /// The address for applications.
+    pub address: Addr<PresenceActor>,
+    pub(super) lifecycle: Addr<PresenceActor>,
+    pub(super) shared: Arc<Shared>,
+}
+
+impl ActorHandle {
+    /// Stops serving requests. Returns the interest version that peers will confirm, unless the actor
+    /// has stopped.
+    pub async fn withdraw(&self) -> Option<u64> {
+        self.lifecycle.send(Withdraw).await.ok()
+    }
+
+    /// Rejects new atomic commands. Returns whether no earlier one can still get a reply.
+    pub async fn drain(&self) -> bool {
+        self.lifecycle.send(Drain).await.unwrap_or(true)
+    }
+
+    /// Rejects all commands, and ends subscriptions and watches.
+    pub async fn close(&self) {
+        if self.lifecycle.send(Close).await.is_err() {
+            self.close_now();
+        }
+    }
+
+    /// The same without the actor, which must not answer another frame once its node is killed.
+    pub fn close_now(&self) {
+        drop(self.shared.write(|state, _| state.close()));
+    }
+
+    /// Ends the rule of release 0.1.3 for sorted sets, if no such node is left. This one must be ready.
+    pub async fn end_legacy_sorted_sets(&self) {
+        _ = self.lifecycle.send(EndLegacySortedSets).await;
+    }
+
+    /// The same without waiting.
+    pub fn recheck_legacy_sorted_sets(&self) {
+        self.lifecycle.do_send(EndLegacySortedSets);
+    }
+
+    /// Changes `max_memory_bytes`.
+    pub async fn set_memory_limit(&self, bytes: usize) {
+        _ = self.lifecycle.send(SetMemoryLimit(bytes)).await;
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "u64")]
+struct Withdraw;
+
+impl Handler<Withdraw> for PresenceActor {
+    type Result = u64;
+
+    fn handle(&mut self, _: Withdraw, _: &mut Context<Self>) -> u64 {
+        (self.driver).drive_topics(|core| core.unregister_all_receivers())
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "bool")]
+struct Drain;
+
+impl Handler<Drain> for PresenceActor {
+    type Result = bool;
+
+    fn handle(&mut self, _: Drain, _: &mut Context<Self>) -> bool {
+        self.driver.drive(|core| core.drain_calls())
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Close;
+
+impl Handler<Close> for PresenceActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Close, _: &mut Context<Self>) {
+        // Ending the subscriptions takes long, so they are dropped after the lock is released.
+        drop(self.driver.drive(|core| core.close()));
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct EndLegacySortedSets;
+
+impl Handler<EndLegacySortedSets> for PresenceActor {
+    type Result = ();
+
+    fn handle(&mut self, _: EndLegacySortedSets, _: &mut Context<Self>) {
+        self.driver.drive(|core| core.end_legacy_sorted_sets());
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct SetMemoryLimit(usize);
+
+impl Handler<SetMemoryLimit> for PresenceActor {
+    type Result = ();
+
+    fn handle(&mut self, SetMemoryLimit(bytes): SetMemoryLimit, _: &mut Context<Self>) {
+        self.driver.drive(|core| core.set_memory_limit(bytes));
+    }
+}
