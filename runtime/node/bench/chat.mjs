@@ -2,7 +2,8 @@
 // CPU time is summed over three servers and Valkey, and excludes the players. It needs Linux.
 //
 //   runtime/node/build && node bench/chat.mjs socket.io|ws [rounds]     (in the directory that the build prints)
-import { ask, cpuMicroseconds, median, startWorker } from "./processes.mjs";
+import { compare } from "./comparison.mjs";
+import { ask, cpuMicroseconds, startWorker } from "./processes.mjs";
 import { startRedis } from "./redis.mjs";
 
 const SERVERS = 3;
@@ -23,7 +24,7 @@ async function startStack(protocol, redis) {
   }
   const players = await startWorker("chat/players.mjs");
   await ask(players, "connect", { protocol, ports, count: PLAYERS });
-  return { players, processes: redis ? [...servers, redis] : servers, rounds: [] };
+  return { players, processes: redis ? [...servers, redis] : servers };
 }
 
 async function measure({ players, processes }, rate, seconds) {
@@ -36,21 +37,8 @@ const [protocol, rounds = 15] = process.argv.slice(2);
 const rate = MESSAGES_PER_SECOND[protocol];
 if (!rate || !(rounds > 0)) throw new Error("pass socket.io or ws, and optionally the number of rounds");
 const redis = await startRedis();
-const stacks = { headcount: await startStack(protocol), Valkey: await startStack(protocol, redis) };
-const [ours, theirs] = Object.values(stacks);
-await Promise.all([ours, theirs].map((stack) => measure(stack, rate, WARM_UP_MESSAGES / rate)));
-for (let round = 0; round < rounds; round++)
-  for (const stack of round % 2 ? [ours, theirs] : [theirs, ours])
-    stack.rounds.push(await measure(stack, rate, ROUND_SECONDS));
-
-const rows = {};
-for (const name of Object.keys(ours.rounds[0])) {
-  const [headcount, Valkey] = [ours, theirs].map((stack) => stack.rounds.map((round) => round[name]));
-  const ratios = headcount.map((value, round) => value / Valkey[round]);
-  const [lowest, highest] = [Math.min(...ratios), Math.max(...ratios)];
-  const row = { headcount: median(headcount), Valkey: median(Valkey), ratio: median(ratios), lowest, highest };
-  rows[name] = Object.fromEntries(Object.entries(row).map(([column, value]) => [column, Number(value.toFixed(2))]));
-}
+const stacks = [await startStack(protocol), await startStack(protocol, redis)];
+await Promise.all(stacks.map((stack) => measure(stack, rate, WARM_UP_MESSAGES / rate)));
 console.log(`${PLAYERS} players, ${rate} messages a second; for a message with its six deliveries`);
-console.table(rows);
+await compare(stacks, rounds, (stack) => measure(stack, rate, ROUND_SECONDS));
 process.exit();

@@ -1,4 +1,4 @@
-// The child processes of a benchmark: starting them, calling them, and their CPU time.
+// The child processes of a benchmark: starting them, calling them, and their CPU time and memory.
 import { fork } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
@@ -13,6 +13,11 @@ export async function startWorker(script) {
   });
   await once(worker, "message");
   return worker;
+}
+
+/** Ends a worker as a crash would. */
+export function kill(worker) {
+  worker.removeAllListeners("exit").kill("SIGKILL");
 }
 
 export async function ask(worker, command, options) {
@@ -33,4 +38,9 @@ export function cpuMicroseconds(processes) {
     fs.readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`),
   );
   return threads.reduce((sum, thread) => sum + parseInt(fs.readFileSync(`${thread}/schedstat`, "utf8")) / 1000, 0);
+}
+
+export function residentMegabytes(processes) {
+  const kibibytes = ({ pid }) => Number(/VmRSS:\s*(\d+)/.exec(fs.readFileSync(`/proc/${pid}/status`, "utf8"))[1]);
+  return processes.reduce((sum, it) => sum + (kibibytes(it) * 1024) / 1e6, 0);
 }

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { WebSocket } from "ws";
 
+import { percentile } from "../comparison.mjs";
 import { serve } from "../processes.mjs";
 
 const ROOM_SIZE = 6;
@@ -74,8 +75,6 @@ serve({
       if (performance.now() > deadline) throw new Error(`${latencies.length} deliveries of ${sent} messages`);
       await sleep(100);
     } while (latencies.length < expected);
-    const sorted = Float64Array.from(latencies).sort();
-    const percentile = (share) => sorted[Math.floor(sorted.length * share)];
-    return { sent, "median ms": percentile(0.5), "99 % ms": percentile(0.99) };
+    return { sent, "median ms": percentile(latencies, 0.5), "99 % ms": percentile(latencies, 0.99) };
   },
 });

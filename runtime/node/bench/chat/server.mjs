@@ -42,7 +42,7 @@ function serveWebSockets(http, store) {
     await subscribed;
     const { players, leave } = await store.enter(room, name);
     sockets.add(socket);
-    socket.on("message", (text) => store.publish(room, JSON.stringify({ name, text: text.toString() })));
+    socket.on("message", (text) => store.publish(room, { name, text: text.toString() }));
     socket.on("close", () => {
       sockets.delete(socket);
       leave();
@@ -51,16 +51,17 @@ function serveWebSockets(http, store) {
   });
 }
 
-function headcountStore({ presence }) {
+function headcountStore(node) {
   return {
     async subscribe(room, send) {
-      await presence.subscribe(room, send);
-      await presence.watchPresences(room, ({ arrived, gone }) => send(JSON.stringify({ arrived, gone })));
+      await node.channel(room).subscribe((line) => send(JSON.stringify(line)));
+      await node.roster(room).watch(({ arrived, gone }) => send(JSON.stringify({ arrived, gone })));
     },
-    publish: (room, text) => presence.publish(room, text),
+    publish: (room, line) => node.channel(room).publish(line),
     async enter(room, name) {
-      const session = await presence.track(room, name);
-      return { players: Object.keys(await presence.presences(room)), leave: () => session.end() };
+      const roster = node.roster(room);
+      const session = await roster.track(name, null);
+      return { players: Object.keys(await roster.list()), leave: () => session.end() };
     },
   };
 }
@@ -75,7 +76,7 @@ function redisStore(redis, subscriber) {
       senders.set(room, send);
       return subscriber.subscribe(room);
     },
-    publish: (room, text) => redis.publish(room, text),
+    publish: (room, line) => redis.publish(room, JSON.stringify(line)),
     async enter(room, name) {
       const [, , [, players]] = await announce(room, [name], []).sadd(room, name).smembers(room).exec();
       return { players, leave: () => announce(room, [], [name]).srem(room, name).exec() };
