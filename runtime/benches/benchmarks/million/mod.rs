@@ -2,8 +2,9 @@
 //!
 //! `cargo bench -p headcount --all-features -- million [PLAYERS]` needs Linux and 8 GB of memory.
 //! This process is the load balancer: the players of a server that ends reconnect to its replacement.
-//! It fails if a call fails or a count is wrong.
+//! It fails if a call fails, a count is wrong, or a server exceeds the limit on memory or on the lock.
 
+mod lag;
 mod lock_probe;
 mod player;
 mod server;
@@ -12,7 +13,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::ChildStdout;
 use std::time::{Duration, Instant};
 
-use self::player::GROUPS;
+use self::player::{GROUPS, SESSION};
 use crate::harness::competitor::Competitor;
 use crate::harness::measure::{MILLION, subprocess};
 use crate::harness::process;
@@ -23,11 +24,18 @@ const SERVERS: usize = 4;
 /// How long the cost of the sessions that begin and end is measured.
 const STEADY_WINDOW: Duration = Duration::from_secs(20);
 
+/// The most resident memory of a server, for each million players or part of one.
+const MAX_MB_PER_MILLION: f64 = 1500.0;
+
+/// The most processor time for which a thread may hold the state lock.
+const MAX_LOCK_MS: f64 = 50.0;
+
 struct Cluster {
     players: u64,
     seeds: Vec<String>,
     servers: Vec<Server>,
     step: Step,
+    exceeded_limits: Vec<String>,
 }
 
 struct Server {
@@ -44,6 +52,8 @@ struct Step {
     ready_after: Option<Duration>,
     longest_lock_ms: f64,
     peak_mb: f64,
+    status_lag_ms: f64,
+    message_lag_ms: f64,
 }
 
 pub(crate) fn run(args: &[String]) {
@@ -54,19 +64,21 @@ pub(crate) fn run(args: &[String]) {
     }
     let players = (args.first()).map_or(MILLION, |it| it.parse().expect("a number of players"));
     println!(
-        "{:28}{:>10}{:>10}{:>10}{:>10}",
-        "", "time, s", "ready, s", "lock, ms", "peak, MB"
+        "{:28}{:>10}{:>10}{:>10}{:>10}{:>18}{:>18}",
+        "", "time, s", "ready, s", "lock, ms", "peak, MB", "status p99, ms", "message p99, ms"
     );
     let mut cluster = Cluster::start(players);
     let empty_mb = cluster.sum(process::resident_mb);
     cluster.connect((0..GROUPS).collect());
     cluster.end_step("all players connect");
 
-    let cpu_before = cluster.sum(process::cpu_micros);
-    std::thread::sleep(STEADY_WINDOW);
-    let cores = (cluster.sum(process::cpu_micros) - cpu_before) / STEADY_WINDOW.as_micros() as f64;
+    let session_micros = cluster.measure_session();
     let bytes = (cluster.sum(process::resident_mb) - empty_mb) * 1e6 / players as f64;
     cluster.end_step("sessions begin and end");
+
+    cluster.call_all("start-chatting");
+    let chatting_micros = cluster.measure_session();
+    cluster.end_step("with statuses and messages");
 
     for number in 1..=SERVERS {
         let mut server = cluster.servers.remove(0);
@@ -89,7 +101,10 @@ pub(crate) fn run(args: &[String]) {
 
     let servers = SERVERS as f64;
     println!("{:.0} bytes for each player on each node", bytes / servers);
-    println!("{:.2} cores on each node for sessions", cores / servers);
+    println!("{session_micros:.0} us for a session on each node");
+    println!("{chatting_micros:.0} us with its status and its message");
+    let exceeded = &cluster.exceeded_limits;
+    assert!(exceeded.is_empty(), "{}", exceeded.join("\n"));
 }
 
 impl Cluster {
@@ -105,6 +120,7 @@ impl Cluster {
             seeds,
             servers,
             step: Step::new(),
+            exceeded_limits: Vec::new(),
         }
     }
 
@@ -113,6 +129,7 @@ impl Cluster {
         let mut server = Server::start(self.players, address, &self.seeds);
         server.reply();
         self.step.ready_after = Some(started.elapsed());
+        server.call("start-chatting");
         self.servers.push(server);
     }
 
@@ -125,6 +142,14 @@ impl Cluster {
             server.call(&format!("connect {group}"));
         }
         self.call_all("await-players");
+    }
+
+    /// The microseconds of processor time that each node takes for a session.
+    fn measure_session(&self) -> f64 {
+        let before = self.sum(process::cpu_micros);
+        std::thread::sleep(STEADY_WINDOW);
+        let sessions = self.players as f64 * STEADY_WINDOW.div_duration_f64(SESSION);
+        (self.sum(process::cpu_micros) - before) / sessions / SERVERS as f64
     }
 
     fn call_all(&mut self, command: &str) {
@@ -141,12 +166,24 @@ impl Cluster {
         self.servers.iter_mut().for_each(|it| step.record(it));
         let ready = (step.ready_after).map(|it| format!("{:.1}", it.as_secs_f64()));
         println!(
-            "{title:28}{:10.1}{:>10}{:10.1}{:10.0}",
+            "{title:28}{:10.1}{:>10}{:10.1}{:10.0}{:18.1}{:18.1}",
             step.started.elapsed().as_secs_f64(),
             ready.unwrap_or_default(),
             step.longest_lock_ms,
-            step.peak_mb
+            step.peak_mb,
+            step.status_lag_ms,
+            step.message_lag_ms
         );
+        let max_mb = MAX_MB_PER_MILLION * self.players.div_ceil(MILLION) as f64;
+        for (result, limit, unit) in [
+            (step.peak_mb, max_mb, "MB of memory"),
+            (step.longest_lock_ms, MAX_LOCK_MS, "ms with the lock"),
+        ] {
+            if result > limit {
+                let message = format!("{title}: {result:.0} {unit}, and the limit is {limit}");
+                self.exceeded_limits.push(message);
+            }
+        }
     }
 }
 
@@ -192,12 +229,19 @@ impl Step {
             ready_after: None,
             longest_lock_ms: 0.0,
             peak_mb: 0.0,
+            status_lag_ms: 0.0,
+            message_lag_ms: 0.0,
         }
     }
 
     fn record(&mut self, server: &mut Server) {
-        let lock_ms = server.call("longest-lock").parse().expect("a number");
-        self.longest_lock_ms = self.longest_lock_ms.max(lock_ms);
+        for (worst, command) in [
+            (&mut self.longest_lock_ms, "longest-lock"),
+            (&mut self.status_lag_ms, "status-lag"),
+            (&mut self.message_lag_ms, "message-lag"),
+        ] {
+            *worst = worst.max(server.call(command).parse().expect("a number"));
+        }
         let peak_mb = process::peak_resident_mb(&server.process.0);
         self.peak_mb = self.peak_mb.max(peak_mb);
     }

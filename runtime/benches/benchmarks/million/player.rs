@@ -2,17 +2,21 @@
 //!
 //! It is tracked in a room of six, and subscribes to a topic of its own. One in ten is also in the
 //! roster `online`, where it follows 100 others. After ten minutes it disconnects and connects again.
+//! Halfway through a session it changes its status, and sends a message to the next player.
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use headcount::roster::{Follower, Guard};
+use headcount::roster::{Follower, Guard, Update};
 use headcount::{Error, Event, Node, Presence as _, Subscription};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
+use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+
+use super::lag::{Lags, Stamp};
 
 /// Players move between servers in this many groups. Neighbours are in different groups, so a room
 /// spans the servers.
@@ -20,7 +24,7 @@ pub(super) const GROUPS: u64 = 61;
 pub(super) const ROOM_SIZE: u64 = 6;
 pub(super) const PLAYERS_PER_FOLLOWER: u64 = 10;
 const FRIENDS: u64 = 100;
-const SESSION: Duration = Duration::from_mins(10);
+pub(super) const SESSION: Duration = Duration::from_mins(10);
 
 /// How many players of a server connect at once, as its listener's backlog would allow.
 const CONCURRENT_JOINS: usize = 256;
@@ -35,20 +39,30 @@ pub(super) struct Host {
     pub(super) connecting: Cell<usize>,
     /// The followed players who are missing from their followers' lists.
     pub(super) missing_friends: Cell<u64>,
+    /// How many messages of the final check have arrived.
     pub(super) received: Cell<u64>,
+    pub(super) status_lags: Lags,
+    pub(super) message_lags: Lags,
+    pub(super) is_chatting: Cell<bool>,
     pub(super) ends_sessions: Cell<bool>,
     pub(super) is_leaving: Cell<bool>,
 }
 
+#[derive(Serialize, Deserialize)]
+enum Status {
+    Online,
+    Playing(Stamp),
+}
+
 struct Connection {
-    _seat: Guard<String>,
+    seat: Guard<Status>,
     inbox: Subscription,
     friends: Option<Box<Friends>>,
 }
 
 struct Friends {
-    _me: Guard<String>,
-    follower: Follower<String>,
+    me: Guard<Status>,
+    follower: Follower<Status>,
     missing: u64,
 }
 
@@ -61,6 +75,9 @@ impl Host {
             connecting: Cell::new(0),
             missing_friends: Cell::new(0),
             received: Cell::new(0),
+            status_lags: Lags::default(),
+            message_lags: Lags::default(),
+            is_chatting: Cell::new(false),
             ends_sessions: Cell::new(true),
             is_leaving: Cell::new(false),
         })
@@ -94,15 +111,17 @@ impl Host {
             // Boxed, so that a connected player does not keep its memory.
             let mut connection = Box::pin(self.join(player)).await?;
             self.connecting.update(|it| it - 1);
-            let mut duration = std::mem::replace(&mut session, SESSION);
-            loop {
-                let receiving = async { while self.receive(&mut connection).await.is_some() {} };
-                if timeout(duration, receiving).await.is_ok() {
-                    return Err(Error::Closed);
-                } else if self.ends_sessions.get() {
-                    break;
+            let mut remaining = std::mem::replace(&mut session, SESSION);
+            if let Some(until_halfway) = remaining.checked_sub(SESSION / 2) {
+                self.receive_for(until_halfway, &mut connection).await?;
+                if self.is_chatting.get() {
+                    Box::pin(self.chat(player, &connection)).await?;
                 }
-                duration = SESSION;
+                remaining = SESSION / 2;
+            }
+            self.receive_for(remaining, &mut connection).await?;
+            while !self.ends_sessions.get() {
+                self.receive_for(SESSION, &mut connection).await?;
             }
             self.connecting.update(|it| it + 1);
             let missing = connection.friends.map_or(0, |it| it.missing);
@@ -112,7 +131,7 @@ impl Host {
 
     async fn join(&self, player: u64) -> Result<Connection, Error> {
         let _permit = self.joins.acquire().await;
-        let (name, status) = (name_of(player), "online".to_owned());
+        let (name, status) = (name_of(player), Status::Online);
         let inbox = self.node.presence().subscribe(topic_of(player)).await?;
         let room = self.node.roster(format!("room:{}", player / ROOM_SIZE));
         let seat = room.track(&name, &status).await?;
@@ -120,17 +139,27 @@ impl Host {
         if player.is_multiple_of(PLAYERS_PER_FOLLOWER) {
             let online = self.node.roster("online");
             friends = Some(Box::new(Friends {
-                _me: online.track(&name, &status).await?,
+                me: online.track(&name, &status).await?,
                 follower: online.follow(self.friends_of(player)).await?,
                 missing: FRIENDS,
             }));
             self.missing_friends.update(|it| it + FRIENDS);
         }
         Ok(Connection {
-            _seat: seat,
+            seat,
             inbox,
             friends,
         })
+    }
+
+    async fn chat(&self, player: u64, connection: &Connection) -> Result<(), Error> {
+        let status = Status::Playing(Stamp::now());
+        connection.seat.update(&status).await?;
+        if let Some(friends) = &connection.friends {
+            friends.me.update(&status).await?;
+        }
+        let inbox = self.node.channel(topic_of((player + 1) % self.players));
+        inbox.publish(&Stamp::now()).await
     }
 
     fn friends_of(&self, player: u64) -> Vec<String> {
@@ -141,13 +170,21 @@ impl Host {
         friends.into_iter().map(name).collect()
     }
 
+    async fn receive_for(&self, time: Duration, connection: &mut Connection) -> Result<(), Error> {
+        let receiving = async { while self.receive(connection).await.is_some() {} };
+        let ended = timeout(time, receiving).await;
+        ended.map_or(Ok(()), |()| Err(Error::Closed))
+    }
+
     /// Handles one event. Returns `None` if a stream has ended.
     async fn receive(&self, Connection { inbox, friends, .. }: &mut Connection) -> Option<()> {
         let update_friends = async {
             let Some(friends) = friends else {
                 return std::future::pending().await;
             };
-            let missing = FRIENDS - friends.follower.recv().await?.count as u64;
+            let update = friends.follower.recv().await?;
+            self.record_statuses(&update);
+            let missing = FRIENDS - update.count as u64;
             let before = std::mem::replace(&mut friends.missing, missing);
             self.missing_friends.update(|it| it + missing - before);
             Some(())
@@ -155,9 +192,24 @@ impl Host {
         tokio::select! {
             updated = update_friends => updated,
             event = inbox.recv() => {
-                let is_message = matches!(event?, Event::Message { .. });
-                self.received.update(|it| it + u64::from(is_message));
+                if let Event::Message { payload, .. } = event? {
+                    match serde_json::from_slice(&payload) {
+                        Ok(sent) => self.message_lags.record(sent),
+                        Err(_) => self.received.update(|it| it + 1),
+                    }
+                }
                 Some(())
+            }
+        }
+    }
+
+    fn record_statuses(&self, update: &Update<Status>) {
+        // A snapshot has old statuses, and so has a player whose earlier session is still listed.
+        for sessions in update.players.values().filter(|_| !update.snapshot) {
+            if let [session] = &sessions[..]
+                && let Some(Status::Playing(since)) = session.meta
+            {
+                self.status_lags.record(since);
             }
         }
     }

@@ -39,7 +39,10 @@ async fn serve(host: &Rc<Host>, probe: &LockProbe) {
                 host.connect(group);
             }
             ["await-players"] => until(&line, async || host.has_connected()).await,
-            ["longest-lock"] => print!("{}", probe.take_longest().as_secs_f64() * 1e3),
+            ["start-chatting"] => host.is_chatting.set(true),
+            ["longest-lock"] => print_millis(probe.take_longest()),
+            ["status-lag"] => print_millis(host.status_lags.take_p99()),
+            ["message-lag"] => print_millis(host.message_lags.take_p99()),
             ["leave"] => {
                 host.is_leaving.set(true);
                 host.node.clone().leave().await;
@@ -54,6 +57,10 @@ async fn serve(host: &Rc<Host>, probe: &LockProbe) {
         println!();
     }
     std::process::exit(0);
+}
+
+fn print_millis(time: Duration) {
+    print!("{}", time.as_secs_f64() * 1e3);
 }
 
 /// Waits until every room, the roster and each list of friends has exactly its players. Then
