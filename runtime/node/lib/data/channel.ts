@@ -45,25 +45,26 @@ export class Channel<Message = unknown> {
   async subscribe(listener: (message: Message) => void, options: ChannelSubscribeOptions = {}): Promise<Ending> {
     checkFunction("the listener of subscribe", listener);
     checkOptions("subscribe", options, { signal: "object", gap: "function", undecodable: "function", end: "function" });
-    const receive = (bytes: Buffer): void => {
+    const receive = (payload: string | Buffer): void => {
       let message: Message;
       try {
-        message = this.#decode(bytes);
+        message = this.#decode(payload);
       } catch (error) {
-        if (options.undecodable) options.undecodable(bytes, error);
+        if (options.undecodable) options.undecodable(Buffer.from(payload), error);
         else warnOfUndecodable("channel", this.name);
         return;
       }
       listener(message);
     };
+    const callbacks = { ...options, prefersText: true };
     return withSignal(options.signal, (scope) =>
-      whenActive(this.#presence.raw().startSubscription(this.name, receive, options), scope),
+      whenActive(this.#presence.raw().startSubscription(this.name, receive, callbacks), scope),
     );
   }
 
-  #decode(bytes: Buffer): Message {
-    if (!isUtf8(bytes)) throw new SyntaxError("the message is not valid UTF-8");
-    const value: unknown = bytes.length === 0 ? null : JSON.parse(bytes.toString());
+  #decode(payload: string | Buffer): Message {
+    if (typeof payload !== "string" && !isUtf8(payload)) throw new SyntaxError("the message is not valid UTF-8");
+    const value: unknown = payload.length === 0 ? null : JSON.parse(payload.toString());
     return this.#parse ? this.#parse(value) : (value as Message);
   }
 }

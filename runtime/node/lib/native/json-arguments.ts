@@ -1,15 +1,29 @@
 // Checks of arguments that are passed to the native module as JSON.
 import { createError } from "../errors.js";
 
+/** It also ends the check of a circular value. */
+const MAX_PLAIN_DEPTH = 8;
+
 /** Like `JSON.stringify`, but refuses the values that it would silently turn into `null` or `{}`. */
 export function toJson(root: unknown): string {
-  return JSON.stringify(root ?? null, (name, value: unknown) => {
+  // A replacer makes it several times slower.
+  if (isPlain(root, MAX_PLAIN_DEPTH)) return JSON.stringify(root ?? null);
+  return JSON.stringify(root, (name, value: unknown) => {
     if (typeof value === "number" && !Number.isFinite(value))
       throw createError("BADOPTION", `the value of "${name}" is infinite or NaN`);
     if (value instanceof Set || value instanceof Map)
       throw createError("BADOPTION", `the value of "${name}" must be an array or a plain object`);
     return value;
   });
+}
+
+/** Whether a value has only arrays, object literals and primitives, and no number that is not finite. */
+function isPlain(value: unknown, depth: number): boolean {
+  if (typeof value === "number") return Number.isFinite(value);
+  if (typeof value !== "object" || value === null) return typeof value !== "function";
+  const prototype: unknown = Object.getPrototypeOf(value);
+  if (depth === 0 || (prototype !== Object.prototype && prototype !== Array.prototype)) return false;
+  return Object.values(value).every((inner) => isPlain(inner, depth - 1));
 }
 
 export function checkInteger(what: string, value: number, min: number, max = 2 ** 31 - 1): number {
