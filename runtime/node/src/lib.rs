@@ -11,6 +11,7 @@
 mod bridge;
 mod commands;
 mod emitters;
+mod follower_groups;
 mod game;
 mod history;
 mod nodes;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::task::AtomicWaker;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::bridge::event_queue::EventQueue;
 
@@ -27,6 +27,11 @@ impl<T> Steered<T> {
         let result = change(&mut self.stream.lock());
         self.task.wake();
         result
+    }
+
+    /// Locks the stream for a change that its task need not notice.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+        self.stream.lock()
     }
 
     /// Polls `forward`, which queues one item, until it returns `None`.

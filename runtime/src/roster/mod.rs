@@ -45,8 +45,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_presence::api::track::{AllPlayers, FollowedPlayers};
+#[doc(hidden)] // for the npm package
+pub use headcount_presence::api::track::{FollowerGroup, GroupUpdate};
 use headcount_presence::internal::{Blob, marks_key};
-use headcount_presence::{Error, Presence as _, Result, Tracked, Tracking as _};
+use headcount_presence::{Error, Presence as _, Present, Result, Tracked, Tracking as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -408,6 +410,21 @@ impl<M> Roster<M> {
         self.decoding
             .record_read("follow", keys.iter().map(|key| &**key), &());
         Ok(Follower::new(players, self.decoding.clone()))
+    }
+
+    /// Opens one stream for many followers.
+    #[doc(hidden)] // for the npm package
+    pub async fn follower_group(&self) -> Result<FollowerGroup> {
+        FollowerGroup::open(self.presence.local_topic(self.name()).await?).await
+    }
+
+    /// Decodes the sessions in an update of a group.
+    #[doc(hidden)] // for the npm package
+    pub fn decode_sessions(&self, sessions: &[Present]) -> Vec<Session<M>>
+    where
+        M: DeserializeOwned,
+    {
+        self.decoding.sessions(sessions)
     }
 }
 

@@ -29,24 +29,40 @@ const PLAYERS_PER_SLICE: usize = 1024;
 /// The memory of a followed key in a follower and in the core, without a long key's allocation.
 const FOLLOW_BYTES: usize = 80;
 
-pub(super) struct Follower {
+/// `T` is what its owner stores with each key.
+pub(super) struct Follower<T = ()> {
     shared: Weak<Shared>,
     hash_key: Blob,
     id: FollowerId,
     invalidations: Invalidations,
-    /// Each followed key, with the digest of the sessions last reported, if there were any.
-    reported: BTreeMap<Blob, Option<NonZeroU64>>,
+    reported: BTreeMap<Blob, Followed<T>>,
     has_reported: bool,
     key_bytes: usize,
     memory: IndexMemory,
 }
 
-impl Follower {
-    pub(super) async fn open(shared: &Arc<Shared>, topic: &[u8], keys: &[Blob]) -> Result<Self> {
+#[derive(Default)]
+pub(super) struct Followed<T> {
+    /// The digest of the sessions last reported, if there were any.
+    digest: Option<NonZeroU64>,
+    pub(super) data: T,
+}
+
+impl<T: Default> Follower<T> {
+    /// It queues `watcher_queue` invalidations, or `min_queue` if that is more.
+    pub(super) async fn open(
+        shared: &Arc<Shared>,
+        topic: &[u8],
+        keys: &[Blob],
+        min_queue: usize,
+    ) -> Result<Self> {
         let hash_key = Blob::from(&topic_key(topic)[..]);
         let (added, memory) = shared.write(|state, _| {
             let replica = &mut state.replica;
-            (replica.add_follower(&hash_key), replica.index_memory())
+            (
+                replica.add_follower(&hash_key, min_queue),
+                replica.index_memory(),
+            )
         });
         let (id, invalidations) = added?;
         let mut follower = Self {
@@ -60,7 +76,7 @@ impl Follower {
             memory,
         };
         query(shared, |_| ()).await?;
-        for slice in keys.chunks(Knob::SliceEntries.cap(PLAYERS_PER_SLICE)) {
+        for slice in slices(keys) {
             follower.register(slice)?;
         }
         // A map that is built from a list has full nodes.
@@ -79,17 +95,30 @@ impl Follower {
 
     /// Stops following a key, and wakes the stream. Returns whether it was reported as present.
     pub(super) fn remove(&mut self, key: Blob) -> bool {
-        let Some(digest) = self.reported.remove(&key) else {
+        let Some(was_present) = self.reported.get(&key).map(Followed::is_present) else {
             return false;
         };
-        self.key_bytes -= memory_of(&key);
-        self.memory.set(self.key_bytes);
-        self.unregister(std::slice::from_ref(&key));
+        self.forget(std::slice::from_ref(&key));
         self.invalidations.push(Invalidation::One(key));
-        digest.is_some()
+        was_present
     }
 
-    fn register(&mut self, keys: &[Blob]) -> Result<()> {
+    /// Stops following these keys, all of which it must follow.
+    pub(super) fn forget(&mut self, keys: &[Blob]) {
+        for key in keys {
+            self.reported.remove(key);
+            self.key_bytes -= memory_of(key);
+        }
+        self.memory.set(self.key_bytes);
+        self.unregister(keys);
+    }
+
+    /// Also returns the key as it is stored.
+    pub(super) fn followed_mut(&mut self, key: &Blob) -> Option<(&Blob, &mut Followed<T>)> {
+        self.reported.range_mut::<Blob, _>(key..=key).next()
+    }
+
+    pub(super) fn register(&mut self, keys: &[Blob]) -> Result<()> {
         let shared = self.shared.upgrade().ok_or(Error::Closed)?;
         shared.write(|state, _| {
             state.replica.check_follows(keys)?;
@@ -97,23 +126,13 @@ impl Follower {
             for key in keys {
                 if !self.reported.contains_key(key) {
                     self.key_bytes += memory_of(key);
-                    self.reported.insert(followers.follow(key, self.id), None);
+                    let stored = followers.follow(key, self.id);
+                    self.reported.insert(stored, Followed::default());
                 }
             }
             self.memory.set(self.key_bytes);
             Ok(())
         })
-    }
-
-    fn unregister(&self, keys: &[Blob]) {
-        if let Some(shared) = self.shared.upgrade() {
-            shared.write(|state, _| {
-                let followers = state.replica.followers_mut(&self.hash_key);
-                for key in keys {
-                    followers.unfollow(key, self.id);
-                }
-            });
-        }
     }
 
     pub(super) fn poll_next(&mut self, waker: &Waker) -> Poll<Option<PlayerChanges>> {
@@ -136,7 +155,7 @@ impl Follower {
         }
         keys.sort_unstable();
         keys.dedup();
-        for slice in keys.chunks(Knob::SliceEntries.cap(PLAYERS_PER_SLICE)) {
+        for slice in slices(&keys) {
             // A node that has stopped reports no more changes.
             for (key, sessions) in slice.iter().zip(self.read(slice).unwrap_or_default()) {
                 self.compare(key, sessions, &mut changes);
@@ -151,7 +170,7 @@ impl Follower {
         }
     }
 
-    fn read(&self, keys: &[Blob]) -> Result<Vec<Vec<Present>>> {
+    pub(super) fn read(&self, keys: &[Blob]) -> Result<Vec<Vec<Present>>> {
         let shared = self.shared.upgrade().ok_or(Error::Closed)?;
         let topic = &self.hash_key[KEY_PREFIX.len()..];
         query_built(&shared, |queries| {
@@ -160,12 +179,17 @@ impl Follower {
         })
     }
 
-    fn compare(&mut self, key: &Blob, sessions: Vec<Present>, changes: &mut PlayerChanges) {
+    pub(super) fn compare(
+        &mut self,
+        key: &Blob,
+        sessions: Vec<Present>,
+        changes: &mut PlayerChanges,
+    ) {
         let Some(reported) = self.reported.get_mut(key) else {
             return;
         };
         let current = digest(&sessions);
-        let before = std::mem::replace(reported, current);
+        let before = std::mem::replace(&mut reported.digest, current);
         if before == current {
             return;
         }
@@ -180,16 +204,41 @@ impl Follower {
     }
 }
 
-impl Drop for Follower {
+impl<T> Follower<T> {
+    fn unregister(&self, keys: &[Blob]) {
+        let Some(shared) = self.shared.upgrade() else {
+            return;
+        };
+        for slice in slices(keys) {
+            shared.write(|state, _| {
+                let followers = state.replica.followers_mut(&self.hash_key);
+                for key in slice {
+                    followers.unfollow(key, self.id);
+                }
+            });
+        }
+    }
+}
+
+impl<T> Drop for Follower<T> {
     fn drop(&mut self) {
         let keys: Vec<Blob> = std::mem::take(&mut self.reported).into_keys().collect();
-        for slice in keys.chunks(Knob::SliceEntries.cap(PLAYERS_PER_SLICE)) {
-            self.unregister(slice);
-        }
+        self.unregister(&keys);
         if let Some(shared) = self.shared.upgrade() {
             shared.write(|state, _| state.replica.remove_follower(&self.hash_key, self.id));
         }
     }
+}
+
+impl<T> Followed<T> {
+    pub(super) fn is_present(&self) -> bool {
+        self.digest.is_some()
+    }
+}
+
+/// Divides keys into those of each lock acquisition.
+pub(super) fn slices(keys: &[Blob]) -> impl Iterator<Item = &[Blob]> {
+    keys.chunks(Knob::SliceEntries.cap(PLAYERS_PER_SLICE))
 }
 
 /// Counts a long key for each follower, although they share it.

@@ -18,6 +18,7 @@ mod counts;
 mod diffs;
 mod feed;
 mod follower;
+mod follower_group;
 mod held;
 mod leave_delay;
 pub(crate) mod linger;
@@ -32,6 +33,8 @@ mod tracking;
 
 pub use self::counts::CountUpdates;
 pub use self::diffs::PresenceDiffs;
+#[doc(hidden)] // for the npm package
+pub use self::follower_group::{FollowerGroup, GroupChange, GroupUpdate};
 #[doc(hidden)] // for rosters
 pub use self::player_changes::PlayerChanges;
 #[doc(hidden)] // for rosters

@@ -77,7 +77,7 @@ impl AllPlayers {
 impl FollowedPlayers {
     pub async fn open(local: LocalTopic, keys: &[Blob]) -> Result<Self> {
         Ok(Self {
-            follower: Follower::open(local.presence.shared(), &local.topic, keys).await?,
+            follower: Follower::open(local.presence.shared(), &local.topic, keys, 0).await?,
             delay: LeaveDelay::default(),
             _source: local.source,
         })

@@ -171,7 +171,7 @@ fn followed_players_join_leave_and_crash_in_steps() {
     // Each player has 20 followers.
     let followers: Vec<_> = (names.chunks(FRIENDS).cycle().take(20 * PLAYERS / FRIENDS))
         .map(|friends| {
-            let (id, queue) = replica.add_follower(&roster).unwrap();
+            let (id, queue) = replica.add_follower(&roster, 0).unwrap();
             for friend in friends {
                 replica.followers_mut(&roster).follow(friend.as_bytes(), id);
             }

@@ -104,10 +104,14 @@ impl Replica {
     }
 
     /// Adds a follower of a topic, without keys. Returns its id and its queue.
-    pub(crate) fn add_follower(&mut self, hash_key: &[u8]) -> Result<(FollowerId, Invalidations)> {
+    pub(crate) fn add_follower(
+        &mut self,
+        hash_key: &[u8],
+        min_queue: usize,
+    ) -> Result<(FollowerId, Invalidations)> {
         self.limits.check_topic_key(hash_key)?;
         self.check_new_watch(hash_key)?;
-        let queue = Arc::new(Mailbox::new(self.limits.watcher_queue));
+        let queue = Arc::new(Mailbox::new(self.limits.watcher_queue.max(min_queue)));
         let id = (self.keyspace.watches.presences).add_follower(hash_key, Arc::clone(&queue));
         Ok((id, queue))
     }

@@ -1,11 +1,12 @@
 // Rosters: who is online, or in a room, across all servers.
 import type { Dispatcher } from "../native/dispatcher.js";
 import { type HeadcountError, createError } from "../errors.js";
+import { type FollowerListener, type StartedFollower, joinFollowerGroup } from "../native/follower-groups.js";
 import { type NativeValue, type RosterName, native } from "../native/index.js";
 import { checkDelay, checkFunction, checkInteger, checkOptions, checkString } from "../native/json-arguments.js";
 import { type ValueOptions, encode, warnOfUndecodable } from "./json-values.js";
 import type { Ending } from "./presence.js";
-import { withSignal } from "../native/scope.js";
+import { type Scope, withSignal } from "../native/scope.js";
 import { startWatch } from "../native/shared-watches.js";
 import { startStream, whenActive } from "../native/streams.js";
 import { warnRarely } from "../warnings.js";
@@ -256,13 +257,16 @@ export class Roster<Meta = unknown> {
       name: delay === 0 ? `roster ${this.name}` : undefined,
       open: (stream: number, id: number) => native.watchRoster(this.#roster, delay, stream, id),
     };
-    const item = (json: string): void => listener(this.#decodeUpdate(json));
+    const item = (json: string): void => listener(this.#decodeUpdate(parseUpdate(json)));
     return withSignal(options.signal, (scope) =>
       whenActive(startWatch(this.#dispatcher, source, { item, end: options.end }), scope),
     );
   }
 
-  /** Like `watch`, but only for some players, such as a friends list. A change costs only its followers. */
+  /**
+   * Like `watch`, but only for some players, such as a friends list. A change costs only its followers. A process's
+   * followers of one roster share that work and count as one of `maxWatches`, except those with `delayLeaves`.
+   */
   async follow(
     keys: Iterable<string>,
     listener: (update: RosterUpdate<Meta>) => void,
@@ -271,27 +275,36 @@ export class Roster<Meta = unknown> {
     const delay = checkWatch("follow", listener, options);
     if (typeof keys !== "object" || !(Symbol.iterator in Object(keys)))
       throw createError("BADOPTION", "the first argument of follow must be an array or a set of keys");
+    const item = (update: RosterUpdate<unknown>): void => listener(this.#decodeUpdate(update));
+    const callbacks = { item, end: options.end };
+    return withSignal(options.signal, (scope) => {
+      const checked = Array.from(keys, checkKey);
+      const follower =
+        delay === 0
+          ? joinFollowerGroup(this.#dispatcher, this.#roster, checked, callbacks)
+          : this.#startDelayedFollower(checked, delay, callbacks);
+      return whenFollowing(follower, scope);
+    });
+  }
+
+  /** It has a stream of its own, because it must not inherit the delayed leaves of others. */
+  #startDelayedFollower(keys: string[], delay: number, listener: FollowerListener): StartedFollower {
     let id = 0;
-    const start = (stream: number): void =>
-      native.followRoster(this.#roster, Array.from(keys, checkKey), delay, (id = stream));
-    const receive = (json: NativeValue): void => {
+    const start = (stream: number): void => native.followRoster(this.#roster, keys, delay, (id = stream));
+    const stream = startStream(this.#dispatcher, start, listener, (json) => {
       this.#dispatcher.resolve(id);
-      listener(this.#decodeUpdate(json as string));
-    };
-    const following = await withSignal(options.signal, (scope) =>
-      whenActive(startStream(this.#dispatcher, start, options, receive), scope),
-    );
-    return followerOf(id, following);
+      listener.item(parseUpdate(json as string));
+    });
+    return { ...stream, add: (key) => native.addFollowed(id, key), remove: (key) => native.removeFollowed(id, key) };
   }
 
   async #query<Result>(start: (call: number) => string | undefined): Promise<Result> {
     return JSON.parse((await this.#dispatcher.call(start)) as string) as Result;
   }
 
-  #decodeUpdate(json: string): RosterUpdate<Meta> {
-    const update = JSON.parse(json) as RosterUpdate<Meta>;
+  #decodeUpdate(update: RosterUpdate<unknown>): RosterUpdate<Meta> {
     this.#decodeList(update.players);
-    return update;
+    return update as RosterUpdate<Meta>;
   }
 
   #decodeList(players: RosterList<unknown>): RosterList<Meta> {
@@ -321,13 +334,16 @@ function checkWatch(method: string, listener: unknown, options: RosterWatchOptio
   return checkDelay(options.delayLeaves);
 }
 
-function followerOf(stream: number, following: Ending): RosterFollower {
+const parseUpdate = (json: string): RosterUpdate<unknown> => JSON.parse(json) as RosterUpdate<unknown>;
+
+async function whenFollowing(follower: StartedFollower, scope: Scope | undefined): Promise<RosterFollower> {
+  const following = await whenActive(follower, scope);
   return {
     add(key) {
-      if (!native.addFollowed(stream, checkKey(key)))
+      if (!follower.add(checkKey(key)))
         throw createError("CLOSED", "this follower has ended; follow the players again");
     },
-    remove: (key) => native.removeFollowed(stream, checkKey(key)),
+    remove: (key) => follower.remove(checkKey(key)),
     end: () => following.end(),
   };
 }

@@ -111,6 +111,10 @@ export interface Native {
   rosterPage(roster: RosterName, after: string | undefined, size: number, call: number): string | undefined;
   watchRoster(roster: RosterName, delayMs: number, stream: number, listener: number): void;
   followRoster(roster: RosterName, keys: string[], delayMs: number, stream: number): void;
+  openFollowerGroup(roster: RosterName, stream: number): void;
+  followInGroup(stream: number, member: number, keys: string[]): void;
+  unfollowInGroup(stream: number, member: number, key: string): void;
+  leaveGroup(stream: number, member: number): void;
   addFollowed(stream: number, key: string): boolean;
   removeFollowed(stream: number, key: string): void;
 

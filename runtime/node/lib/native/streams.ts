@@ -8,7 +8,7 @@ import type { Scope } from "./scope.js";
 import { warnRarely } from "../warnings.js";
 
 interface StreamCallbacks {
-  end?: (error?: HeadcountError) => void;
+  end?: ((error?: HeadcountError) => void) | undefined;
 }
 
 /** A stream that can be ended before it is active. */

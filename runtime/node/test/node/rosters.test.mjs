@@ -6,6 +6,7 @@ import { after, before, test } from "node:test";
 import { createClient } from "redis";
 
 import { startNode, waitForReplication } from "../harness/nodes.mjs";
+import { metasOf, mirror } from "../harness/rosters.mjs";
 import { until } from "../harness/until.mjs";
 import { nextWarning } from "../harness/warnings.mjs";
 
@@ -17,25 +18,6 @@ before(async () => {
   b = await startNode({ name: "b" }, [a]);
 });
 after(() => [a, b].forEach((node) => node.kill()));
-
-const metasOf = (players) =>
-  Object.fromEntries(Object.entries(players).map(([key, sessions]) => [key, sessions.map(({ meta }) => meta)]));
-
-/** A listener that keeps a list as a browser would, and checks each update against it. */
-function mirror() {
-  const players = new Map();
-  const listener = (update) => {
-    assert.deepEqual(Object.keys(update), ["snapshot", "players", "arrived", "gone", "count"]);
-    assert.equal(update.snapshot, listener.updates.length === 0);
-    const arrived = Object.keys(update.players).filter((key) => !players.has(key));
-    assert.deepEqual(update.arrived.toSorted(), arrived.sort());
-    for (const [key, sessions] of Object.entries(update.players)) players.set(key, sessions);
-    for (const key of update.gone) assert.ok(players.delete(key), key);
-    assert.equal(update.count, players.size);
-    listener.updates.push(update);
-  };
-  return Object.assign(listener, { updates: [], metas: () => metasOf(Object.fromEntries(players)) });
-}
 
 test("another node lists, counts and pages the sessions, whose references outlast updates", async () => {
   const [here, there] = [a.roster("lobby"), b.roster("lobby")];
@@ -266,6 +248,9 @@ test("invalid arguments are refused, and leave nothing behind", async () => {
     () => room.follow([7], ignore),
     () => chat.publish(ignore),
     () => chat.publish({ id: 1n }),
+    () => chat.publish([{ scores: [NaN] }]),
+    () => chat.publish({ toJSON: () => Infinity }),
+    () => chat.publish({ items: Object.assign(new Map([["sword", 1]]), { capacity: 9 }) }),
     () => chat.subscribe(ignore, { gap: true }),
   ];
   for (const call of calls) await assert.rejects(async () => call(), { code: "BADOPTION" }, String(call));
