@@ -1,14 +1,17 @@
-//! Rosters, whose metadata stays JSON text. Results cross to JavaScript in the JSON of the Rust types.
+//! Rosters, whose metadata stays JSON text.
+//!
+//! Results cross to JavaScript as JSON. Players are pairs of a key and its sessions, because V8 would
+//! create a hidden class for each combination of keys in an object.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use headcount::roster::{Follower, List, Update, Updates};
+use headcount::roster::{Follower, List, Session, Update, Updates};
 use headcount::{Error, Roster};
 use napi_derive::napi;
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::bridge::event_queue::{CallId, QueuedEvent};
@@ -112,7 +115,9 @@ pub fn roster_get(
 /// Returns all players.
 #[napi]
 pub fn roster_list(roster: RosterName, call: CallId) -> Result<ReturnValue, CodedError> {
-    roster.query(call, |roster| async move { roster.list().await })
+    roster.query(call, |roster| async move {
+        Ok(Vec::from_iter(roster.list().await?))
+    })
 }
 
 /// Returns the number of players.
@@ -130,7 +135,8 @@ pub fn roster_page(
     call: CallId,
 ) -> Result<ReturnValue, CodedError> {
     roster.query(call, |roster| async move {
-        roster.page(after.as_deref(), size as usize).await
+        let page = roster.page(after.as_deref(), size as usize).await?;
+        Ok((Vec::from_iter(page.players), page.next))
     })
 }
 
@@ -163,7 +169,7 @@ impl Changes for RosterChanges {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<String>> {
         let update = ready!(self.updates.poll_next_unpin(context));
         Poll::Ready(update.map(|update| {
-            let text = to_json(&update);
+            let text = update_to_json(&update);
             if let Some(players) = &mut self.players {
                 players.extend(update.players);
                 for key in &update.gone {
@@ -177,29 +183,34 @@ impl Changes for RosterChanges {
     fn snapshot(&self) -> String {
         let empty = List::new();
         let players = self.players.as_ref().unwrap_or(&empty);
-        to_json(&FirstUpdate {
+        to_json(&UpdateJson {
             snapshot: true,
-            players,
-            arrived: players,
-            gone: [],
+            players: players.iter().collect(),
+            arrived: players.keys().collect(),
+            gone: &[],
             count: players.len(),
         })
     }
 }
 
-/// A first [`Update`] that borrows its players.
+/// An [`Update`] that borrows its players.
 #[derive(Serialize)]
-struct FirstUpdate<'a> {
+struct UpdateJson<'a> {
     snapshot: bool,
-    players: &'a List<Meta>,
-    #[serde(serialize_with = "serialize_keys")]
-    arrived: &'a List<Meta>,
-    gone: [String; 0],
+    players: Vec<(&'a String, &'a Vec<Session<Meta>>)>,
+    arrived: Vec<&'a String>,
+    gone: &'a [String],
     count: usize,
 }
 
-fn serialize_keys<S: Serializer>(players: &List<Meta>, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_seq(players.keys())
+fn update_to_json(update: &Update<Meta>) -> String {
+    to_json(&UpdateJson {
+        snapshot: update.snapshot,
+        players: update.players.iter().collect(),
+        arrived: update.arrived.iter().collect(),
+        gone: &update.gone,
+        count: update.count,
+    })
 }
 
 /// `None` while it opens, which may wait for the index.
@@ -224,7 +235,7 @@ pub fn follow_roster(
             }
             following.steer(|it| *it = Some(follower));
             let push = |update: Update<Meta>| {
-                let item = ReturnValue::Text(to_json(&update));
+                let item = ReturnValue::Text(update_to_json(&update));
                 queue.push(stream, QueuedEvent::Item(item));
             };
             let forward = |follower: &mut Following, context: &mut Context<'_>| match follower {

@@ -1,7 +1,13 @@
 // Rosters: who is online, or in a room, across all servers.
 import type { Dispatcher } from "../native/dispatcher.js";
 import { type HeadcountError, createError } from "../errors.js";
-import { type FollowerListener, type StartedFollower, joinFollowerGroup } from "../native/follower-groups.js";
+import {
+  type FollowerListener,
+  type NativeUpdate,
+  type PlayerEntries,
+  type StartedFollower,
+  joinFollowerGroup,
+} from "../native/follower-groups.js";
 import { type NativeValue, type RosterName, native } from "../native/index.js";
 import { checkDelay, checkFunction, checkInteger, checkOptions, checkString } from "../native/json-arguments.js";
 import { type ValueOptions, encode, warnOfUndecodable } from "./json-values.js";
@@ -129,7 +135,14 @@ export class Roster<Meta = unknown> {
     checkOptions("roster", options, { parse: "function", linger: "number", reportOffline: "boolean" });
     this.name = checkString("a roster's name", roster.name);
     const lingerMs = checkInteger("linger, in milliseconds,", options.linger ?? 0, 0, MAX_LINGER_MS);
-    this.#roster = { ...roster, lingerMs, reportsOffline: options.reportOffline ?? false };
+    // A spread with further properties takes a slow path in V8.
+    this.#roster = {
+      node: roster.node,
+      handle: roster.handle,
+      name: roster.name,
+      lingerMs,
+      reportsOffline: options.reportOffline ?? false,
+    };
     this.#dispatcher = dispatcher;
     this.#parse = options.parse;
   }
@@ -231,10 +244,10 @@ export class Roster<Meta = unknown> {
   async page(options: { after?: string | null | undefined; size?: number } = {}): Promise<RosterPage<Meta>> {
     checkOptions("page", options, { after: "string", size: "number" });
     const size = checkInteger("the size of a page", options.size ?? 100, 1, 10_000);
-    const page = await this.#query<RosterPage<unknown>>((call) =>
+    const [players, next] = await this.#query<[PlayerEntries, string | null]>((call) =>
       native.rosterPage(this.#roster, options.after ?? undefined, size, call),
     );
-    return { ...page, players: this.#decodeList(page.players) };
+    return { players: this.#decodeList(players), next };
   }
 
   /** Resolves with the number of players. */
@@ -275,7 +288,7 @@ export class Roster<Meta = unknown> {
     const delay = checkWatch("follow", listener, options);
     if (typeof keys !== "object" || !(Symbol.iterator in Object(keys)))
       throw createError("BADOPTION", "the first argument of follow must be an array or a set of keys");
-    const item = (update: RosterUpdate<unknown>): void => listener(this.#decodeUpdate(update));
+    const item = (update: NativeUpdate): void => listener(this.#decodeUpdate(update));
     const callbacks = { item, end: options.end };
     return withSignal(options.signal, (scope) => {
       const checked = Array.from(keys, checkKey);
@@ -302,14 +315,14 @@ export class Roster<Meta = unknown> {
     return JSON.parse((await this.#dispatcher.call(start)) as string) as Result;
   }
 
-  #decodeUpdate(update: RosterUpdate<unknown>): RosterUpdate<Meta> {
-    this.#decodeList(update.players);
-    return update as RosterUpdate<Meta>;
+  #decodeUpdate({ snapshot, players, arrived, gone, count }: NativeUpdate): RosterUpdate<Meta> {
+    return { snapshot, players: this.#decodeList(players), arrived, gone, count };
   }
 
-  #decodeList(players: RosterList<unknown>): RosterList<Meta> {
-    if (this.#parse) for (const sessions of Object.values(players)) this.#decodeSessions(sessions);
-    return Object.setPrototypeOf(players, null) as RosterList<Meta>;
+  #decodeList(entries: PlayerEntries): RosterList<Meta> {
+    const players = Object.create(null) as RosterList<Meta>;
+    for (const [key, sessions] of entries) players[key] = this.#decodeSessions(sessions);
+    return players;
   }
 
   #decodeSessions(sessions: RosterSession<unknown>[]): RosterSession<Meta>[] {
@@ -334,7 +347,7 @@ function checkWatch(method: string, listener: unknown, options: RosterWatchOptio
   return checkDelay(options.delayLeaves);
 }
 
-const parseUpdate = (json: string): RosterUpdate<unknown> => JSON.parse(json) as RosterUpdate<unknown>;
+const parseUpdate = (json: string): NativeUpdate => JSON.parse(json) as NativeUpdate;
 
 async function whenFollowing(follower: StartedFollower, scope: Scope | undefined): Promise<RosterFollower> {
   const following = await whenActive(follower, scope);

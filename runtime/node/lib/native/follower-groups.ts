@@ -2,11 +2,18 @@
 import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
 import { type HeadcountError, createError } from "../errors.js";
 import { type NativeValue, type RosterName, native } from "./index.js";
-import type { RosterList, RosterSession, RosterUpdate } from "../data/roster.js";
+import type { RosterSession, RosterUpdate } from "../data/roster.js";
 import { type StartedStream, startStream } from "./streams.js";
 
+export type PlayerEntries = [key: string, sessions: RosterSession<unknown>[]][];
+
+/** An update as the native module sends it. */
+export interface NativeUpdate extends Omit<RosterUpdate<unknown>, "players"> {
+  players: PlayerEntries;
+}
+
 export interface FollowerListener {
-  item(update: RosterUpdate<unknown>): void;
+  item(update: NativeUpdate): void;
   end?: ((error?: HeadcountError) => void) | undefined;
 }
 
@@ -117,12 +124,12 @@ class FollowerGroup {
 
   #deliver(member: Member, changes: Change[]): void {
     const snapshot = member.count === undefined;
-    const players = Object.create(null) as RosterList<unknown>;
+    const players: PlayerEntries = [];
     const arrived: string[] = [];
     const gone: string[] = [];
     for (const [key, sessions, hasArrived] of changes) {
       if (sessions === null) gone.push(key);
-      else players[key] = JSON.parse(sessions) as RosterSession<unknown>[];
+      else players.push([key, JSON.parse(sessions) as RosterSession<unknown>[]]);
       if (hasArrived) arrived.push(key);
     }
     const count = (member.count = (member.count ?? 0) + arrived.length - gone.length);
