@@ -174,8 +174,8 @@ impl<T: Default> Follower<T> {
         let shared = self.shared.upgrade().ok_or(Error::Closed)?;
         let topic = &self.hash_key[KEY_PREFIX.len()..];
         query_built(&shared, |queries| {
-            let sessions = keys.iter().map(|key| queries.sessions_of(topic, key));
-            sessions.collect()
+            let read = queries.player_reader(topic);
+            keys.iter().map(|key| read(key)).collect()
         })
     }
 

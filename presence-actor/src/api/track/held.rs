@@ -35,6 +35,10 @@ impl<K: Ord + Clone, V> HeldLeaves<K, V> {
         self.delay = delay.min(MAX_DELAY);
     }
 
+    pub(super) fn has_delay(&self) -> bool {
+        !self.delay.is_zero()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.held.is_empty()
     }

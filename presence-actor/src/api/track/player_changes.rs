@@ -33,8 +33,10 @@ impl Delayable for PlayerChanges {
 
     fn hold(&mut self, held: &mut Held<Self>, _: &mut usize, now: Instant) {
         self.arrived.retain(|key| held.cancel(key).is_none());
-        for key in self.gone.drain(..) {
-            held.hold(key, (), now);
+        if held.has_delay() {
+            for key in self.gone.drain(..) {
+                held.hold(key, (), now);
+            }
         }
     }
 

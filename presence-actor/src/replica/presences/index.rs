@@ -4,7 +4,7 @@
 //! session, and a pair of key and topic while the key has a session there.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{self, Included, Unbounded};
+use std::ops::Bound::{self, Unbounded};
 
 use super::types::PresenceRef;
 use crate::collections::blob::Blob;
@@ -28,7 +28,7 @@ pub(crate) struct PresenceIndex {
 type Session = (Blob, PresenceRef);
 
 #[derive(Debug, Default)]
-struct Topic {
+pub(crate) struct Topic {
     sessions: SmallMap<Session, ()>,
     players: usize,
 }
@@ -43,15 +43,13 @@ pub(crate) struct Occupancy {
 impl PresenceIndex {
     /// Adds a session. Returns whether it is new.
     pub(crate) fn insert(&mut self, topic: &[u8], key: &[u8], reference: PresenceRef) -> bool {
-        let bounds = (Included(topic), Included(topic));
-        let found = self.topics.range_mut::<[u8], _>(bounds).next();
-        let (name, entry) = if let Some((name, entry)) = found {
-            (name.clone(), entry)
-        } else {
+        // Short blobs compare faster than slices.
+        let entry = self.topics.entry(topic.into());
+        let name = entry.key().clone();
+        let entry = entry.or_insert_with(|| {
             self.bytes += TOPIC_BYTES + Blob::heap_bytes(topic.len());
-            let name = Blob::from(topic);
-            (name.clone(), self.topics.entry(name).or_default())
-        };
+            Topic::default()
+        });
         let key = entry.stored_key(key).cloned().unwrap_or_else(|| {
             let key = Blob::from(key);
             entry.players += 1;
@@ -67,7 +65,8 @@ impl PresenceIndex {
     /// Removes a session. Returns whether it was listed.
     pub(crate) fn remove(&mut self, topic: &[u8], key: &[u8], reference: PresenceRef) -> bool {
         let session = (Blob::from(key), reference);
-        let Some(entry) = self.topics.get_mut(topic) else {
+        let name = Blob::from(topic);
+        let Some(entry) = self.topics.get_mut(&name) else {
             return false;
         };
         if entry.sessions.remove(&session).is_none() {
@@ -77,11 +76,11 @@ impl PresenceIndex {
         if entry.stored_key(key).is_none() {
             entry.players -= 1;
             self.bytes -= PLAYER_BYTES + Blob::heap_bytes(key.len());
-            self.by_key.remove(&(session.0, topic.into()));
+            self.by_key.remove(&(session.0, name.clone()));
         }
         if entry.sessions.is_empty() {
             self.bytes -= TOPIC_BYTES + Blob::heap_bytes(topic.len());
-            self.topics.remove(topic);
+            self.topics.remove(&name);
         }
         true
     }
@@ -99,6 +98,10 @@ impl PresenceIndex {
     pub(crate) fn occupancy(&self, topic: &[u8]) -> Occupancy {
         let entry = self.topics.get(topic);
         entry.map(Topic::occupancy).unwrap_or_default()
+    }
+
+    pub(crate) fn topic(&self, topic: &[u8]) -> Option<&Topic> {
+        self.topics.get(topic)
     }
 
     /// A topic's sessions in the order of their keys, beginning with those of `first_key`.
@@ -154,7 +157,10 @@ impl Topic {
         }
     }
 
-    fn sessions_from(&self, first_key: &[u8]) -> impl Iterator<Item = &Session> + use<'_> {
+    pub(crate) fn sessions_from(
+        &self,
+        first_key: &[u8],
+    ) -> impl Iterator<Item = &Session> + use<'_> {
         let entries = (self.sessions).starting_at(&(first_key.into(), PresenceRef::MIN));
         entries.map(|(session, ())| session)
     }

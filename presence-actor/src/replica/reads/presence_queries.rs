@@ -160,16 +160,25 @@ impl<'a> PresenceQueries<'a> {
     }
 
     pub(crate) fn sessions_of(self, topic: &[u8], key: &[u8]) -> Vec<Present> {
-        let Some(fields) = self.fields_of(topic) else {
-            return Vec::new();
-        };
-        if fields.registers.len() > MAX_SCANNED_SESSIONS {
-            let listed = self.index.sessions_from(topic, key);
-            return listed
+        self.player_reader(topic)(key)
+    }
+
+    /// Looks up a topic once, and returns a function that reads a player's sessions in it.
+    pub(crate) fn player_reader(self, topic: &[u8]) -> impl Fn(&[u8]) -> Vec<Present> {
+        let fields = self.fields_of(topic);
+        let is_large = fields.is_some_and(|it| it.registers.len() > MAX_SCANNED_SESSIONS);
+        let listed = is_large.then(|| self.index.topic(topic)).flatten();
+        move |key| match (fields, listed) {
+            (Some(fields), Some(listed)) => (listed.sessions_from(key))
                 .take_while(|(known, _)| known.equals(key))
                 .filter_map(|(_, reference)| self.read(fields, key, *reference))
-                .collect();
+                .collect(),
+            (Some(fields), None) if !is_large => self.scan_for(fields, key),
+            _ => Vec::new(),
         }
+    }
+
+    fn scan_for(self, fields: &Fields, key: &[u8]) -> Vec<Present> {
         let stored = fields.registers.iter();
         let mut sessions: Vec<Present> = stored
             .filter(|(field, _)| field.get(PresenceRef::DIGITS..) == Some(key))

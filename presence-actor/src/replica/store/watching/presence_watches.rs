@@ -63,7 +63,6 @@ pub(crate) struct PresenceWatches {
     logins: Option<Invalidations>,
     /// By hash key. They need the index.
     followers: SegmentedMap<Followers>,
-    next_follower: u64,
     len: usize,
     /// What the index must read again. `None` while there is no index.
     stale: Option<Vec<StaleEntry>>,
@@ -81,7 +80,6 @@ impl PresenceWatches {
             sessions: SegmentedMap::new(seed),
             counts: BTreeMap::new(),
             followers: SegmentedMap::new(seed),
-            next_follower: 0,
             logins: None,
             len: 0,
             stale: None,
@@ -137,11 +135,8 @@ impl PresenceWatches {
     }
 
     pub(crate) fn add_follower(&mut self, hash_key: &[u8], queue: Invalidations) -> FollowerId {
-        let id = FollowerId(self.next_follower);
-        self.next_follower += 1;
         self.len += 1;
-        self.followers_mut(hash_key).queues.insert(id, queue);
-        id
+        self.followers_mut(hash_key).add(queue)
     }
 
     pub(crate) fn followers_mut(&mut self, hash_key: &[u8]) -> &mut Followers {
@@ -150,10 +145,10 @@ impl PresenceWatches {
 
     /// The follower must have stopped following its keys.
     pub(crate) fn remove_follower(&mut self, hash_key: &[u8], id: FollowerId) {
-        let queues = &mut self.followers_mut(hash_key).queues;
+        let followers = self.followers_mut(hash_key);
         // A node that stops removes all followers.
-        let was_listed = queues.remove(&id).is_some();
-        if queues.is_empty() {
+        let was_listed = followers.remove(id);
+        if followers.is_empty() {
             self.followers.remove(hash_key);
         }
         self.len -= usize::from(was_listed);
@@ -166,7 +161,7 @@ impl PresenceWatches {
     /// Ends all streams.
     pub(crate) fn close(&self) {
         let counts = self.counts.values().flat_map(BTreeMap::values);
-        let followers = self.followers.values().flat_map(|it| it.queues.values());
+        let followers = self.followers.values().flat_map(Followers::queues);
         (self
             .sessions
             .values()
