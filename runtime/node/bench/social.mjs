@@ -106,6 +106,8 @@ const stacks = [await startStack(), await startStack(redis)];
 for (const load of loads) {
   const [weights, rate] = load === "mix" ? [MIX, settings.rate] : [{ [load]: 1 }, settings.rate / 4];
   console.log(`${load}, ${rate} a second; for each operation`);
+  // A new load makes V8 compile again.
+  for (const stack of [...stacks, ...stacks]) await measure(stack, weights, rate);
   await compare(stacks, settings.rounds, (stack) => measure(stack, weights, rate));
 }
 await compare(stacks, 1, crash);

@@ -13,7 +13,7 @@ export interface NativeUpdate extends Omit<RosterUpdate<unknown>, "players"> {
 }
 
 export interface FollowerListener {
-  item(update: NativeUpdate): void;
+  item: (update: NativeUpdate) => void;
   end?: ((error?: HeadcountError) => void) | undefined;
 }
 
@@ -24,9 +24,7 @@ export interface StartedFollower extends StartedStream {
   remove(key: string): void;
 }
 
-interface Member {
-  readonly id: number;
-  readonly listener: FollowerListener;
+interface Member extends FollowerListener {
   /** The number of players that it lists. It has none before its snapshot. */
   count: number | undefined;
 }
@@ -68,10 +66,10 @@ class FollowerGroup {
     };
   }
 
-  join(keys: string[], listener: FollowerListener): StartedFollower {
+  join(keys: string[], { item, end }: FollowerListener): StartedFollower {
     const id = nextCallId();
     const active = this.#dispatcher.waitFor(id);
-    this.#members.set(id, { id, listener, count: undefined });
+    this.#members.set(id, { item, end, count: undefined });
     if (this.#waiting) this.#waiting.set(id, keys);
     else this.#admit(id, keys);
     const add = (key: string): boolean => {
@@ -106,23 +104,15 @@ class FollowerGroup {
 
   #receive(item: NativeValue): void {
     const [snapshotOf, changes] = JSON.parse(item as string) as [number | null, Change[]];
-    const changesOf = new Map<number, Change[]>();
-    if (snapshotOf !== null) changesOf.set(snapshotOf, []);
-    for (const change of changes) {
-      for (const id of change[3]) {
-        const earlier = changesOf.get(id);
-        if (earlier) earlier.push(change);
-        else changesOf.set(id, [change]);
-      }
-    }
-    changesOf.forEach((changes, id) => {
-      // An earlier listener may have ended it.
-      const member = this.#members.get(id);
-      if (member) this.#deliver(member, changes);
-    });
+    if (snapshotOf !== null) this.#deliver(snapshotOf, changes);
+    else if (changes.length === 1) for (const id of changes[0]?.[3] ?? []) this.#deliver(id, changes);
+    else for (const [id, own] of groupByMember(changes)) this.#deliver(id, own);
   }
 
-  #deliver(member: Member, changes: Change[]): void {
+  #deliver(id: number, changes: Change[]): void {
+    // An earlier listener may have ended it.
+    const member = this.#members.get(id);
+    if (!member) return;
     const snapshot = member.count === undefined;
     const players: PlayerEntries = [];
     const arrived: string[] = [];
@@ -133,16 +123,29 @@ class FollowerGroup {
       if (hasArrived) arrived.push(key);
     }
     const count = (member.count = (member.count ?? 0) + arrived.length - gone.length);
-    if (snapshot) this.#dispatcher.resolve(member.id);
-    invokeCallback(() => member.listener.item({ snapshot, players, arrived, gone, count }));
+    if (snapshot) this.#dispatcher.resolve(id);
+    invokeCallback(() => member.item({ snapshot, players, arrived, gone, count }));
   }
 
   #end(error?: HeadcountError): void {
-    for (const { id, listener, count } of this.#members.values()) {
+    for (const [id, { end, count }] of this.#members) {
       if (count === undefined)
         this.#dispatcher.reject(id, error ?? createError("CLOSED", "this node has left the cluster"));
       this.#leave(id);
-      if (count !== undefined) invokeCallback(() => listener.end?.(error));
+      if (count !== undefined) invokeCallback(() => end?.(error));
     }
   }
+}
+
+function groupByMember(changes: Change[]): Map<number, Change[]> {
+  const changesOf = new Map<number, Change[]>();
+  for (const change of changes) {
+    const [, , , members] = change;
+    for (const id of members) {
+      const earlier = changesOf.get(id);
+      if (earlier) earlier.push(change);
+      else changesOf.set(id, [change]);
+    }
+  }
+  return changesOf;
 }
