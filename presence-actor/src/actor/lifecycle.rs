@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use actix::{Addr, Context, Handler, Message};
+use tokio::sync::oneshot;
 
 use super::PresenceActor;
 use crate::api::handle::Shared;
@@ -19,6 +20,13 @@ pub struct ActorHandle {
 }
 
 impl ActorHandle {
+    /// Returns a test of whether the applications' messages so far have left the mailbox.
+    pub fn mark_mailbox(&self) -> impl Fn() -> bool + use<> {
+        let (sender, receiver) = oneshot::channel();
+        self.address.do_send(Marker { _queued: receiver });
+        move || sender.is_closed()
+    }
+
     /// Stops serving requests. Returns the interest version that peers will confirm, unless the actor
     /// has stopped.
     pub async fn withdraw(&self) -> Option<u64> {
@@ -56,6 +64,19 @@ impl ActorHandle {
     pub async fn set_memory_limit(&self, bytes: usize) {
         _ = self.lifecycle.send(SetMemoryLimit(bytes)).await;
     }
+}
+
+/// The only one of these messages that goes through the applications' mailbox.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Marker {
+    _queued: oneshot::Receiver<()>,
+}
+
+impl Handler<Marker> for PresenceActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Marker, _: &mut Context<Self>) {}
 }
 
 #[derive(Message)]

@@ -224,8 +224,9 @@ impl Node {
     ///
     /// The actor alternates between these messages and its other work, so a flood stops neither
     /// replication nor a leave. But `do_send` queues without limit and hides errors, so use `send`
-    /// where a client sets the pace. A [`leave`](Self::leave) does not wait for queued messages:
-    /// writes then fail with [`Error::Closed`], and finally `send` itself does.
+    /// where a client sets the pace. A [`leave`](Self::leave) first executes the messages that
+    /// were sent before it, for up to 1.5 s. Then it logs a warning, writes fail with
+    /// [`Error::Closed`], and finally `send` itself does.
     ///
     /// # Examples
     /// ```

@@ -159,15 +159,20 @@ impl Runner {
             OptionFuture::from(self.clients.map(AdminService::shutdown)),
             self.listeners.drain()
         );
+        let is_mailbox_drained = actor.mark_mailbox();
         let withdrawn = actor.withdraw().await;
         let last = dispatcher.last_request();
         let acked = || shared.read(|state, _| state.acked_interest_version());
         let is_withdrawn = || withdrawn.is_none_or(|version| acked() >= version);
         // Reserve some time for the calls in case a handler hangs.
         wait_until(finished_by - FINISH_DEADLINE / 4, || {
-            is_withdrawn() && dispatcher.has_finished(last)
+            is_withdrawn() && dispatcher.has_finished(last) && is_mailbox_drained()
         })
         .await;
+        if !is_mailbox_drained() {
+            tracing::warn!(target: LOG_TARGET, node = %self.node.me().node, "this node is leaving with messages in its \
+                presence actor's mailbox, which may fail. Await the last `send` before you leave");
+        }
         let staying = StayingPeers::find(&self.node, &self.cluster);
         while !actor.drain().await && Instant::now() < finished_by {
             tokio::time::sleep(FLUSH_INTERVAL).await;

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::pin::pin;
+use std::time::Duration;
 
 use actix::{Actor, Addr, Context, Handler, MailboxError, Message, Recipient};
 use futures::StreamExt as _;
@@ -146,20 +147,46 @@ impl Handler<Pause> for PresenceActor {
     }
 }
 
-#[tokio::test]
-async fn a_leave_overtakes_queued_messages() {
+/// Occupies the node's thread for at least this long.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Work(Duration);
+
+impl Handler<Work> for PresenceActor {
+    type Result = ();
+
+    fn handle(&mut self, work: Work, _: &mut Context<Self>) {
+        std::thread::sleep(work.0);
+    }
+}
+
+/// Queues a write behind other messages, leaves before any has run, and returns the write's result.
+async fn leave_with_backlog(
+    count: usize,
+    each: Duration,
+) -> Result<Result<Reply, Error>, MailboxError> {
     let node = start(builder("a")).await;
     let actor = node.presence_actor();
     let (resume, resumed) = std::sync::mpsc::channel();
     actor.do_send(Pause(resumed));
-    let write = command("INCR flood");
-    (0..200_000).for_each(|_| actor.do_send(write.clone()));
-    let last = actor.send(write);
+    (0..count).for_each(|_| actor.do_send(Work(each)));
+    let last = actor.clone().send(command("INCR count"));
     let mut leave = pin!(node.leave());
     assert!(futures::poll!(&mut leave).is_pending());
     drop(resume);
     in_time(leave).await;
-    let reply = in_time(last).await;
+    in_time(last).await
+}
+
+#[tokio::test]
+async fn a_leave_executes_the_messages_that_were_sent_before_it() {
+    let reply = leave_with_backlog(30_000, Duration::ZERO).await;
+    assert_eq!(reply, Ok(Ok(Reply::Integer(1))));
+}
+
+#[tokio::test]
+async fn a_leave_overtakes_a_long_backlog() {
+    let reply = leave_with_backlog(200_000, Duration::from_micros(100)).await;
     assert!(matches!(
         reply,
         Ok(Err(Error::Closed)) | Err(MailboxError::Closed)
