@@ -192,7 +192,7 @@ impl WatchPresenceCounts {
 /// A subscription that delivers to a recipient, one message at a time. It lasts until it is
 /// [cancelled](Self::cancel), the recipient stops, or the node does. Dropping this does not end it.
 ///
-/// It holds the recipient's address, so that actor stops only by calling `stop`.
+/// While it lasts, it holds the recipient's address, so that actor stops only by calling `stop`.
 ///
 /// On a silent topic, it notices within 10 s that the recipient has stopped.
 #[derive(Debug, Clone)]
