@@ -155,6 +155,7 @@ struct Work(Duration);
 impl Handler<Work> for PresenceActor {
     type Result = ();
 
+    #[allow(clippy::disallowed_methods)] // it blocks the thread, and waits for nothing
     fn handle(&mut self, work: Work, _: &mut Context<Self>) {
         std::thread::sleep(work.0);
     }
