@@ -1,4 +1,4 @@
-//! Typed shared data: a [`Set`], a [`Hash`] and a [`Counter`].
+//! Typed shared data: a [`Set`], a [`Hash`](struct@Hash) and a [`Counter`].
 //!
 //! Each method is one command of [`Presence`](crate::Presence) on the key with that name, so Node.js
 //! and Redis clients share the data. Members and fields are plain text, through `Display` and `FromStr`,
