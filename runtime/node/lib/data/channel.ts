@@ -56,7 +56,8 @@ export class Channel<Message = unknown> {
       }
       listener(message);
     };
-    const callbacks = { ...options, prefersText: true };
+    const callbacks: Others = { prefersText: true, end: (error) => options.end?.(error) };
+    if (options.gap) callbacks.gap = options.gap.bind(options);
     return withSignal(options.signal, (scope) =>
       whenActive(this.#presence.raw().startSubscription(this.name, receive, callbacks), scope),
     );

@@ -290,7 +290,7 @@ export class Roster<Meta = unknown> {
     if (typeof keys !== "object" || !(Symbol.iterator in Object(keys)))
       throw createError("BADOPTION", "the first argument of follow must be an array or a set of keys");
     const item = (update: NativeUpdate): void => listener(this.#decodeUpdate(update));
-    const callbacks = { item, end: options.end };
+    const callbacks = { item, end: options.end?.bind(options) };
     return withSignal(options.signal, (scope) => {
       const checked = Array.from(keys, checkKey);
       const follower =

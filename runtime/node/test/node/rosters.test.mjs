@@ -279,3 +279,29 @@ test("a crash removes a node's players, and ends its own streams and calls", asy
   assert.equal(end.mock.callCount(), 4);
   await until(() => [seen.metas(), gap.mock.callCount() > 0], [{}, true]);
 });
+
+test("callbacks may be methods of the options", async (context) => {
+  const sender = await startNode({ name: "sender" });
+  const receiver = await startNode({ name: "receiver" }, [sender]);
+  context.after(() => [sender, receiver].forEach((node) => node.kill()));
+  class Callbacks {
+    #calls = new Set();
+    gap() {
+      this.#calls.add("gap");
+    }
+    end() {
+      this.#calls.add("end");
+    }
+    get calls() {
+      return [...this.#calls];
+    }
+  }
+  const [subscriber, follower] = [new Callbacks(), new Callbacks()];
+  await receiver.channel("methods").subscribe(() => {}, subscriber);
+  await receiver.roster("methods").follow([], () => {}, follower);
+  await until(() => sender.presence.publish("methods", "1"), 1);
+  sender.kill();
+  await until(() => subscriber.calls, ["gap"]);
+  receiver.kill();
+  await until(() => [subscriber.calls, follower.calls], [["gap", "end"], ["end"]]);
+});
