@@ -37,8 +37,8 @@ const VOTE_DEADLINE: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 pub(super) struct Partitions {
-    /// The peers that were Up at the last check, each with whether it has a data file.
-    present: BTreeMap<NodeId, bool>,
+    /// The peers that were Up at the last check.
+    present: BTreeSet<NodeId>,
     /// The missing nodes for which the claims have yet to be renewed, and when that is due.
     missing: BTreeMap<NodeId, Instant>,
     /// The actors whose claims have yet to be renewed.
@@ -65,18 +65,19 @@ impl ActorHost {
         } = &mut *self.partitions.borrow_mut();
         services.store.read(|view| {
             let up = topology.peers.iter().filter(|(_, peer)| peer.is_up);
-            let up = up.map(|(node, _)| (node.clone(), view.is_registered_as_persistent(node)));
-            for (node, has_file) in std::mem::replace(present, up.collect()) {
+            let up = up.map(|(node, _)| node.clone());
+            for node in std::mem::replace(present, up.collect()) {
                 let delay = match topology.peers.get(&node) {
                     Some(peer) if !view.has_crashed(peer.origin) => RENEWAL_DELAY,
-                    None if !has_file => continue,
+                    // A node that has left may still have its file, although that is no longer registered.
+                    None if !view.has_persistence() => continue,
                     // A firewall can look like a crash.
                     Some(_) | None => RENEWAL_DELAY_AFTER_STOP.min(view.limits().grace / 2),
                 };
                 missing.insert(node, now + delay);
             }
         });
-        missing.retain(|node, _| !present.contains_key(node));
+        missing.retain(|node, _| !present.contains(node));
         if missing.values().any(|at| *at <= now) && !services.store.may_be_cut_off() {
             missing.clear();
             *unrenewed = self.cells.by_id.read().keys().cloned().collect();
