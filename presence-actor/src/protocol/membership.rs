@@ -244,7 +244,7 @@ impl State {
         if self.requires_majority() {
             return !self.lacks_majority();
         }
-        self.peers.sees_majority()
+        self.peers.sees_majority() && !self.awaits_most_files()
     }
 
     /// Whether at least half of the members that may be running are Down. Always `false` with

@@ -167,6 +167,14 @@ impl State {
         !self.disk.awaited_nodes.is_empty()
     }
 
+    /// Whether this node has started from its file, and has yet to meet most of the nodes that it names.
+    /// They are not members, so no rule of `Peers` counts them, but they may be running behind a partition.
+    pub(super) fn awaits_most_files(&self) -> bool {
+        self.disk.awaits_files
+            && !self.disk.has_merged_all_files
+            && self.disk.awaited_nodes.len() > self.peers.up_count()
+    }
+
     /// The nodes that make [`is_missing_files`](Self::is_missing_files) true.
     pub fn awaited_files(&self) -> &BTreeSet<NodeId> {
         &self.disk.awaited_nodes

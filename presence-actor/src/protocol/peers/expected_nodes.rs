@@ -15,6 +15,9 @@
 //! | [`are_most_absent`](Peers::are_most_absent) | whether unknown authors time out | silent or timed out |
 //! | [`is_majority_of_known`](Peers::is_majority_of_known) | whether Raft may start | Down or timed out |
 //! | [`running_nodes`](Peers::running_nodes) | who votes on conflicting claims | only those that are rejoining |
+//!
+//! A node that has restarted from its file has no peers yet, so `State` also counts the nodes that the
+//! file names.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -478,7 +478,7 @@ impl State {
     /// those, and the period does not run.
     pub(crate) fn expire_unknown_origins(&mut self, now: WallMs) {
         let age = self.uptime.uptime();
-        if self.peers.are_most_absent() {
+        if self.peers.are_most_absent() || self.awaits_most_files() {
             self.origin_gc.outnumbered_at = age;
         }
         for ix in self.origins.indices() {
