@@ -404,10 +404,12 @@ impl State {
         (state.buffer.mean_op_bytes()).or_else(|| state.log.mean_op_bytes())
     }
 
-    /// The peer that pushes an origin's operations, if it has a link.
+    /// The peer that pushes an origin's operations, if it has a link. That of a node that is Down may
+    /// stay open for a long time without delivering anything.
     fn linked_author(&self, origin: Origin) -> Option<Origin> {
-        Some(self.node_behind(origin))
-            .filter(|author| self.peers.get(author).is_some_and(Peer::is_established))
+        let author = self.node_behind(origin);
+        let peer = self.peers.get(&author)?;
+        (peer.up && peer.is_established()).then_some(author)
     }
 
     /// Whether a peer says so when it cannot send operations.
