@@ -2,6 +2,10 @@
 //!
 //! A test lists the few seeds that it normally runs. An environment variable overrides them, to run
 //! more seeds or to repeat one without editing the test.
+//!
+//! `HEADCOUNT_SIMULATION_OFFSET=1000` instead gives every test other random draws, also a test with a
+//! literal seed. It is added to the seed where a world is created, so a test still chooses the same
+//! cases, and an exploration the same faults.
 
 use std::env::VarError;
 use std::ops::Range;
@@ -14,6 +18,9 @@ pub use self::from_env as asked_for;
 /// range, or `HEADCOUNT_SIMULATION_SEEDS=7` for one. It is unrelated to `HEADCOUNT_SEEDS`, which
 /// lists a node's seed nodes.
 pub const SEEDS_VARIABLE: &str = "HEADCOUNT_SIMULATION_SEEDS";
+
+/// The environment variable with a number that is added to the seed of every world.
+pub(crate) const OFFSET_VARIABLE: &str = "HEADCOUNT_SIMULATION_OFFSET";
 
 /// Returns the seeds to run: those in [`SEEDS_VARIABLE`] if it is set, otherwise `default`.
 ///
@@ -29,15 +36,31 @@ pub fn seeds(default: Range<u64>) -> Range<u64> {
 /// # Panics
 /// In the same cases as [`seeds`].
 pub fn from_env() -> Option<Range<u64>> {
-    let value = match std::env::var(SEEDS_VARIABLE) {
-        Ok(value) => value,
-        Err(VarError::NotPresent) => return None,
-        Err(VarError::NotUnicode(value)) => panic!(
-            "{SEEDS_VARIABLE} is {}, which is not UTF-8",
-            value.display()
-        ),
-    };
+    let value = read_variable(SEEDS_VARIABLE)?;
     Some(parse(&value).unwrap_or_else(|why| panic!("{SEEDS_VARIABLE} is {value:?}: {why}")))
+}
+
+/// Returns the number in [`OFFSET_VARIABLE`], or 0.
+///
+/// # Panics
+/// If it is not a number.
+pub(crate) fn offset() -> u64 {
+    read_variable(OFFSET_VARIABLE).map_or(0, |value| {
+        let offset = value.trim().parse();
+        offset.unwrap_or_else(|_| {
+            panic!("{OFFSET_VARIABLE} is {value:?}: expected a number such as 1000")
+        })
+    })
+}
+
+fn read_variable(name: &str) -> Option<String> {
+    match std::env::var(name) {
+        Ok(value) => Some(value),
+        Err(VarError::NotPresent) => None,
+        Err(VarError::NotUnicode(value)) => {
+            panic!("{name} is {}, which is not UTF-8", value.display())
+        }
+    }
 }
 
 /// Parses a seed or a range of seeds.

@@ -26,7 +26,7 @@ use super::hooks;
 use super::machine::node_address;
 use super::machine::watchdog::Watchdog;
 use super::network::seed_name::SeedName;
-use super::seeds::SEEDS_VARIABLE;
+use super::seeds::{self, SEEDS_VARIABLE};
 use super::server::{MainResult, Program, Server, ServerResult};
 use super::service::Service;
 use super::world::World;
@@ -75,6 +75,8 @@ pub(crate) enum PanicPolicy {
 #[allow(clippy::struct_excessive_bools)] // they are independent
 pub struct Simulation {
     pub(crate) seed: u64,
+    /// See [`Self::shifted_seed`].
+    offset: u64,
     pub(crate) names: Vec<String>,
     pub(crate) config: Config,
     pub(crate) zones: BTreeMap<String, String>,
@@ -124,6 +126,7 @@ impl Simulation {
         let ms = Duration::from_millis;
         let simulation = Self {
             seed: 0,
+            offset: seeds::offset(),
             names: Vec::new(),
             config: Config::default(),
             zones: BTreeMap::new(),
@@ -162,6 +165,8 @@ impl Simulation {
         let seeds = std::mem::take(&mut simulation.config.seeds);
         simulation.config = plan.settings.config();
         simulation.config.seeds = seeds;
+        // A swarm gets new draws from new seeds, and a regression seed must keep its own.
+        simulation.offset = 0;
         simulation.keeps_trace = false;
         simulation.auto_start = true;
         simulation.knobs = knobs::for_plan(plan);
@@ -178,6 +183,11 @@ impl Simulation {
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = seed;
         self
+    }
+
+    /// The source of the world's random draws. Reports show the seed that the test has chosen.
+    pub(crate) fn shifted_seed(&self) -> u64 {
+        self.seed.wrapping_add(self.offset)
     }
 
     /// Sets the number of machines, which are named `n0`, `n1` and so on.
@@ -568,7 +578,7 @@ impl Simulation {
         let (seed, hang_timeout) = (self.seed, self.hang_timeout);
         let watchdog = &Arc::new(Watchdog::default());
         let run = move || {
-            entropy::seed_thread(self.seed);
+            entropy::seed_thread(self.shifted_seed());
             let _knobs = KnobGuard::set(&self.knobs);
             let _log = log_capture::install(self.is_quiet);
             hooks::install();

@@ -74,13 +74,13 @@ impl World {
         let has_player_networks = simulation.player_networks == Some(true);
         let fabric = Arc::new(Fabric::new(
             &time,
-            simulation.seed,
+            simulation.shifted_seed(),
             trace,
             has_player_networks,
         ));
         let mut world = Self {
             context: Context::install(&fabric, watchdog, &simulation),
-            order: SeededRng::new(!simulation.seed),
+            order: SeededRng::new(!simulation.shifted_seed()),
             simulation,
             time,
             fabric,

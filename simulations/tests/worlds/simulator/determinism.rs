@@ -14,6 +14,8 @@ use crate::inspect::{TIMEOUT, drain_messages, field, members, owned_entries, set
 /// Passes the seed to the subprocess that prints its trace.
 const SEED_VARIABLE: &str = "HEADCOUNT_TEST_SEED";
 
+const OFFSET_VARIABLE: &str = "HEADCOUNT_SIMULATION_OFFSET";
+
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 fn history(seed: u64) -> Trace {
@@ -152,12 +154,41 @@ fn one_seed_gives_one_history_and_another_seed_another() {
 fn two_processes_give_the_same_history() {
     for seed in [3, 4] {
         let here = format!("{:016x}", history(seed).hash());
-        assert_eq!(hash_in_subprocess(seed), here, "seed {seed}");
+        assert_eq!(hash_in_subprocess(seed, None), here, "seed {seed}");
     }
 }
 
+#[test]
+fn the_offset_is_added_to_the_seed() {
+    assert_eq!(
+        hash_in_subprocess(3, Some(1000)),
+        hash_in_subprocess(1003, Some(0))
+    );
+}
+
+#[test]
+fn a_failure_is_replayed_with_its_offset_and_an_invalid_offset_is_refused() {
+    const NAME: &str = "simulator::determinism::a_failure_is_replayed_with_its_offset_and_an_invalid_offset_is_refused";
+    if std::env::var_os(SEED_VARIABLE).is_some() {
+        Simulation::new(1).run(|_| panic!("it fails on purpose"));
+    }
+    let report = |offset| {
+        let output = Command::new(std::env::current_exe().unwrap())
+            .args([NAME, "--exact", "--include-ignored", "--nocapture"])
+            .envs([(SEED_VARIABLE, "1"), (OFFSET_VARIABLE, offset)])
+            .env_remove("CARGO_PKG_NAME")
+            .output();
+        String::from_utf8(output.unwrap().stderr).unwrap()
+    };
+    let command = format!(
+        "{OFFSET_VARIABLE}=77 HEADCOUNT_SIMULATION_SEEDS=1 cargo test {NAME} -- --include-ignored"
+    );
+    assert!(report("77").contains(&command), "{}", report("77"));
+    assert!(report("-1").contains("is \"-1\": expected a number"));
+}
+
 /// Memory addresses differ between processes, and a history must not depend on them.
-fn hash_in_subprocess(seed: u64) -> String {
+fn hash_in_subprocess(seed: u64, offset: Option<u64>) -> String {
     let output = Command::new(std::env::current_exe().unwrap())
         .args([
             "simulator::determinism::a_history_is_printed",
@@ -166,6 +197,7 @@ fn hash_in_subprocess(seed: u64) -> String {
             "--nocapture",
         ])
         .env(SEED_VARIABLE, seed.to_string())
+        .envs(offset.map(|it| (OFFSET_VARIABLE, it.to_string())))
         .output()
         .unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);

@@ -116,9 +116,24 @@ pub(crate) fn test_name() -> Option<String> {
     (hash.len() == 16 && is_path && name != "main").then_some(name)
 }
 
-/// The shell command that runs the current test or program again, with a variable set.
+/// The shell command that runs the current test or program again, with a variable set, and with the
+/// same offset.
 pub(crate) fn replay_command(variable: &str, value: &str) -> String {
-    let command = match (test_name(), env::var("CARGO_PKG_NAME")) {
+    let offset = Some(seeds::offset()).filter(|it| *it != 0);
+    let offset = offset.map(|it| (seeds::OFFSET_VARIABLE, it.to_string()));
+    let variables = [(variable, value.to_owned())].into_iter().chain(offset);
+    variables.fold(current_command(), |command, (variable, value)| {
+        if is_powershell() {
+            let value = value.replace('\'', "''");
+            format!("$env:{variable}='{value}'; {command}; $env:{variable}=$null")
+        } else {
+            format!("{variable}={} {command}", quote(&value))
+        }
+    })
+}
+
+fn current_command() -> String {
+    let mut command = match (test_name(), env::var("CARGO_PKG_NAME")) {
         (Some(test), Ok(package)) => format!("cargo test -p {package} {test}"),
         (Some(test), Err(_)) => format!("cargo test {test}"),
         (None, _) => env::args_os()
@@ -126,12 +141,14 @@ pub(crate) fn replay_command(variable: &str, value: &str) -> String {
             .collect::<Vec<_>>()
             .join(" "),
     };
-    if is_powershell() {
-        let value = value.replace('\'', "''");
-        format!("$env:{variable}='{value}'; & {command}; $env:{variable}=$null")
-    } else {
-        format!("{variable}={} {command}", quote(value))
+    let runs_ignored = env::args_os().any(|it| it == "--ignored" || it == "--include-ignored");
+    if runs_ignored && test_name().is_some() {
+        command.push_str(" -- --include-ignored");
     }
+    if is_powershell() {
+        command.insert_str(0, "& ");
+    }
+    command
 }
 
 /// Whether commands are printed for PowerShell. Git Bash sets `MSYSTEM`.

@@ -35,7 +35,7 @@ impl World {
         self.machines.push(Machine::new(MachineParams {
             name,
             index,
-            seed: self.simulation.seed,
+            seed: self.simulation.shifted_seed(),
             role,
             fabric: Arc::clone(&self.fabric),
             clock: Arc::new(MachineClock::new(&self.time)),
