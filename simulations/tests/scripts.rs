@@ -253,3 +253,9 @@ fn text_stays_text_in_the_transcript_and_the_report() {
     assert!(code == 0 && !output.contains('\u{1b}'), "{output}");
     assert!(page.contains("Passed") && page.contains("&lt;i&gt;k") && !page.contains("<i>"));
 }
+
+#[test]
+fn the_script_of_release_0_1_8_still_passes() {
+    let script = include_str!("../../runtime/tests/released/ninth/script.txt");
+    assert_ends(script, 0, &[]);
+}
