@@ -534,3 +534,105 @@ fn lua_is_not_a_default_feature() {
     let defaults = manifest.find(|line| line.starts_with("default = "));
     assert!(!defaults.unwrap().contains("lua"));
 }
+
+/// The files of the tests in simulated clusters, with their code.
+fn simulated_tests() -> Vec<(PathBuf, String)> {
+    let folders = ["runtime/tests/simulated", "simulations/tests/worlds"];
+    let files = folders.map(|it| rust_files(src(it).parent().unwrap()));
+    assert!(files.iter().all(|it| !it.is_empty()));
+    let with_code = |file| (PathBuf::clone(file), fs::read_to_string(file).unwrap());
+    files.iter().flatten().map(with_code).collect()
+}
+
+/// Whether code selects seeds in a way that can leave out a failing one.
+fn picks_seeds(code: &str) -> bool {
+    let code: String = code.split_whitespace().collect();
+    let after = |call| code.split(call).skip(1);
+    let is_from_zero = |rest: &str| {
+        let next = rest.split_once(')').map_or("", |it| it.1);
+        rest.starts_with("0..") && ![".chain(", ".skip"].iter().any(|it| next.starts_with(it))
+    };
+    // `dns_seeds(` and `.seeds(` are about seed nodes.
+    let ranges = code.match_indices("seeds(").filter(|(at, _)| {
+        let before = &code[..*at];
+        !before.ends_with(['.', '_'])
+    });
+    let mut ranges = ranges.map(|(at, call)| &code[at + call.len()..]);
+    let mut literals = after("Simulation::new(").chain(after(".seed("));
+    let is_chosen = |rest: &str| {
+        let literal = rest.split(')').next().unwrap().replace('_', "");
+        literal.parse::<u64>().is_ok_and(|seed| seed > 1)
+    };
+    !ranges.all(is_from_zero)
+        || !after("seeds_with(").all(is_from_zero)
+        || literals.any(is_chosen)
+        || code.contains("seeds::from_env")
+}
+
+#[test]
+fn simulated_tests_run_the_seeds_from_zero() {
+    for (file, code) in simulated_tests() {
+        // The tests of the simulator itself need certain histories.
+        let tests_simulator = (file.iter()).any(|it| it == "exploration" || it == "simulator");
+        assert!(
+            tests_simulator || !picks_seeds(&code),
+            "{} picks its seeds. Use a range from 0, add others with `seeds_with`, and list a fault \
+             that you cannot fix in simulations/open-failures.toml",
+            file.display()
+        );
+    }
+}
+
+#[test]
+fn picked_seeds_are_distinguished_from_ranges() {
+    for picked in [
+        "for seed in seeds(1..4) {",
+        "seeds(0..3)\n    .chain([19])",
+        "seeds_with(2..4, &[])",
+        "Simulation::new(8)",
+        "Simulation::of(NAMES).seed(1_000)",
+    ] {
+        assert!(picks_seeds(picked), "{picked}");
+    }
+    assert!(!picks_seeds(
+        r#"seeds(0..4).zip(cases); seeds_with(0..2, &[(19, "why")]); Simulation::new(1).seeds(["a"])"#
+    ));
+}
+
+#[test]
+fn each_open_failure_names_a_test_and_a_known_limit() {
+    #[derive(serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Failure {
+        test: String,
+        message: String,
+        rate: String,
+        known_limit: String,
+        loses_data: bool,
+    }
+    let read = |path| fs::read_to_string(src(path).parent().unwrap()).unwrap();
+    let (list, limits) = (
+        read("simulations/open-failures.toml"),
+        read("docs/concepts/known-limits.md"),
+    );
+    let tables: BTreeMap<String, Vec<Failure>> = toml::from_str(&list).unwrap();
+    let tests = simulated_tests();
+    for it in tables.values().flatten() {
+        // The checks read the file without a TOML parser.
+        let entry = format!(
+            "[[failure]]\ntest = \"{}\"\nmessage = \"{}\"\nrate = \"{}\"\nknown_limit = \"{}\"\nloses_data = {}\n",
+            it.test, it.message, it.rate, it.known_limit, it.loses_data
+        );
+        assert!(list.contains(&entry), "write it as\n{entry}");
+        assert!(!it.message.is_empty() && !it.rate.is_empty(), "{entry}");
+        let function = format!("fn {}(", it.test.rsplit("::").next().unwrap());
+        assert!(
+            tests.iter().any(|(_, code)| code.contains(&function)),
+            "no such test:\n{entry}"
+        );
+        assert!(
+            limits.contains(&format!("# {}\n", it.known_limit)),
+            "no such known limit:\n{entry}"
+        );
+    }
+}

@@ -14,5 +14,6 @@ pub mod nodes;
 pub mod process;
 #[cfg(feature = "redis")]
 pub mod redis_server;
+pub mod simulated;
 pub mod watchdog;
 pub mod wire;

@@ -1,4 +1,5 @@
-//! Small simulations in the full world, one file for each topic.
+//! Small simulations in the full world, one file for each topic. The few that plain `cargo test` runs
+//! are in `runtime/tests/simulated/`.
 
 // All of this is test code, its helpers too.
 #![allow(clippy::unwrap_used)]
@@ -6,14 +7,14 @@
 mod actors;
 mod exploration;
 mod healing;
-mod inspect;
 mod matchmaking;
 mod membership;
 mod messaging;
 mod persistence;
 mod players;
 mod redis_clients;
-mod seeds;
 mod simulator;
 mod unpolled_calls;
 mod whole_game;
+
+use runtime_harness::simulated::{inspect, seeds, tasks};

@@ -115,6 +115,7 @@ fn a_power_failure_keeps_each_write_older_than_a_second_exactly_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_atomic_result_saved_by_a_majority_is_never_repeated() {
     for seed in seeds(0..3) {
         with_disks(seed)

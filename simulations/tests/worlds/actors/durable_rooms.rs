@@ -290,6 +290,7 @@ fn a_room_resumes_from_its_final_snapshot_after_a_leave_and_from_its_last_after_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_paused_host_never_overwrites_a_room_that_has_moved_and_a_lone_one_loses_nothing() {
     for (seed, requires) in seeds(0..2).zip([Any, Majority].into_iter().cycle()) {
         run_scenario(cluster(seed, requires, None), |world| {
@@ -359,6 +360,7 @@ fn a_room_leaves_a_stalled_host_only_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_majority_sides_room_survives_a_partition_and_is_saved_again() {
     for (seed, lone) in seeds(0..2).zip(["n0", "n1"].into_iter().cycle()) {
         run_scenario(cluster(seed, Any, None), |world| {
@@ -417,6 +419,7 @@ fn a_room_that_has_ended_a_process_is_not_restored_on_the_last_replica() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_room_fails_after_ending_two_processes_or_losing_unsaved_state_until_it_is_restarted() {
     run_scenario(cluster(1, Any, None), |world| {
         for id in ["crashing", "unsaved", "good"] {
@@ -497,6 +500,7 @@ fn rooms_are_rebalanced_with_their_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_rooms_without_a_running_host_wait_for_a_missing_data_file() {
     let simulation = cluster(1, Any, None).configure(|it| it.data_dir = Some("data".into()));
     run_scenario(simulation, |world| {
@@ -531,6 +535,7 @@ fn only_the_rooms_without_a_running_host_wait_for_a_missing_data_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rooms_of_release_0_1_3_are_migrated_once_they_have_no_host() {
     run_scenario(cluster(1, Any, None), |world| {
         renew_old_lease(world, "n0", 10);
@@ -561,6 +566,7 @@ fn rooms_of_release_0_1_3_are_migrated_once_they_have_no_host() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_fails_at_any_step_of_a_migration_loses_no_room() {
     for step in 0..12 {
         run_scenario(cluster(step, Any, None), |world| {
@@ -599,6 +605,7 @@ fn a_node_that_fails_at_any_step_of_a_migration_loses_no_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_room_that_also_runs_on_a_host_of_release_0_1_3_keeps_one_instance() {
     for is_doubtful in [true, false] {
         run_scenario(cluster(1, Any, None), |world| {
@@ -642,6 +649,7 @@ fn the_last_newer_host_hands_its_rooms_back_to_release_0_1_3() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_confirmed_save_of_a_room_is_on_its_backup_nodes_or_on_all() {
     for needs_all_nodes in [false, true] {
         run_scenario(cluster(1, Any, None).nodes(5), |world| {

@@ -10,11 +10,10 @@ use headcount_simulations::{Simulation, World};
 use rand::RngExt as _;
 use tokio::time::{sleep, timeout};
 
-use super::tally::{
-    NODES, TallyCommand, ask, cluster, create, run_default, run_scenario, spawn, wait_for_task,
-};
+use super::tally::{NODES, TallyCommand, ask, cluster, create, run_default, run_scenario};
 use crate::inspect::{field, secs};
 use crate::membership::log::{capture_warnings, warnings_with};
+use crate::tasks::{spawn, wait_for_task};
 
 #[test]
 fn a_leaderboard_agrees_with_a_sorted_hash_after_each_write() {
@@ -207,6 +206,7 @@ fn at_a_thousand_awards_a_second_no_node_starves() {
 /// One of the victims is the record's home node. The slow link keeps the victim's receipts from the
 /// node that retries.
 #[test]
+#[ignore = "slow"]
 fn awards_that_a_crash_interrupts_at_any_step_count_once_when_retried() {
     for (at, victim) in NODES.into_iter().enumerate() {
         let retrier = NODES[(at + 1) % 3];
@@ -672,6 +672,7 @@ fn an_award_continues_from_a_score_that_was_written_directly_and_still_counts_on
 }
 
 #[test]
+#[ignore = "slow"]
 fn awards_on_both_sides_of_a_partition_are_reported_once() {
     capture_warnings();
     run_default(|world| {

@@ -10,8 +10,9 @@ use headcount::{Lock, Node, Presence as _};
 use headcount_simulations::{Simulation, World, seeds};
 use tokio::time::{Instant, sleep};
 
-use super::tally::{NODES, spawn, wait_for_task};
+use super::tally::NODES;
 use crate::inspect::{members, secs, value};
+use crate::tasks::{spawn, wait_for_task};
 
 const fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -65,12 +66,13 @@ fn leader_first(world: &World) -> [&'static str; 3] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn healthy_nodes_keep_their_locks_beside_a_deaf_node_or_a_broken_link() {
     let deaf = |world: &mut World| world.partition_one_way(&["n0", "n1"], &["n2"]);
     let broken_link = |world: &mut World| world.partition(&["n0"], &["n2"]);
     // Either end of a broken link may be excluded, and then counts as the sick node.
     for (fault, ends) in [(deaf as fn(&mut World), &[0][..]), (broken_link, &[0, 2])] {
-        for seed in seeds(1..7) {
+        for seed in seeds(0..7) {
             cluster(seed, Any).tick(ms(10)).run(|world| {
                 let locks = start(world);
                 world.run_for(ms(seed * 130 % 1000));
@@ -84,6 +86,7 @@ fn healthy_nodes_keep_their_locks_beside_a_deaf_node_or_a_broken_link() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn healthy_nodes_keep_their_locks_and_pass_them_on_beside_a_saturated_node() {
     for seed in seeds(0..2) {
         let simulation = cluster(seed, Any).tick(ms(10)).bandwidth("n2", 125_000);
@@ -165,6 +168,7 @@ fn a_holder_that_cannot_reach_the_home_node_releases_its_lock_with_its_writes() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiters_at_a_broken_link_block_no_free_lock() {
     let names = || (0..24).map(|it| format!("job:{it}"));
     for seed in seeds(0..2) {

@@ -6,8 +6,9 @@ use headcount_simulations::{Simulation, World};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::tally::{NODES, cluster, run_default, run_scenario, spawn, wait_for_task};
+use super::tally::{NODES, cluster, run_default, run_scenario};
 use crate::inspect::{secs, value};
+use crate::tasks::{spawn, wait_for_task};
 
 async fn lock(node: Node) -> Lock {
     node.lock("boss").await.unwrap()

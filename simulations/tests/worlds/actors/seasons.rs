@@ -6,8 +6,9 @@ use headcount::Presence as _;
 use headcount_simulations::World;
 use tokio::time::sleep;
 
-use super::tally::{NODES, cluster, run_default, run_scenario, spawn, wait_for_task};
+use super::tally::{NODES, cluster, run_default, run_scenario};
 use crate::inspect::secs;
+use crate::tasks::{spawn, wait_for_task};
 
 const PLAYERS: u32 = 60;
 
@@ -37,6 +38,7 @@ fn points(world: &mut World, node: &str) -> Vec<i64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_old_score_survives_a_deletion_and_no_new_one_is_lost() {
     for (home_requires, awards_again) in [
         (Any, false),
@@ -103,6 +105,7 @@ fn a_deleted_season_can_be_restored_with_its_records() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scores_that_are_written_back_after_a_deletion_stay() {
     run_default(|world| {
         for command in ["RENAME", "COPY", "ZUNIONSTORE", "HSET"] {

@@ -10,10 +10,9 @@ use headcount::actors::{ActorError, Actors, Calls, Here, Hosted, Update};
 use headcount::{HomeRequires, Node, Watching as _};
 use headcount_simulations::{Simulation, World};
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::inspect::{TIMEOUT, secs};
+use crate::inspect::secs;
 
 pub(crate) const NODES: [&str; 3] = ["n0", "n1", "n2"];
 
@@ -224,26 +223,6 @@ pub(crate) fn on<T: 'static>(
 ) -> T {
     let tallies = tallies(&world.node(node));
     world.on(node, async move |_| call(tallies).await)
-}
-
-/// Spawns a task in a node's process.
-pub(crate) fn spawn<T: 'static>(
-    world: &mut World,
-    node: &str,
-    task: impl AsyncFnOnce(Node) -> T + 'static,
-) -> JoinHandle<T> {
-    let handle = world.node(node);
-    world
-        .on(node, async move |_| {
-            (tokio::task::spawn_local(task(handle).boxed_local()),)
-        })
-        .0
-}
-
-#[track_caller]
-pub(crate) fn wait_for_task<T>(world: &mut World, task: JoinHandle<T>) -> T {
-    world.until("a task ends", TIMEOUT, |_| task.is_finished());
-    task.now_or_never().unwrap().unwrap()
 }
 
 pub(crate) fn ask(

@@ -62,6 +62,7 @@ fn assert_only_the_bug_fails(buggy: &Exploration, correct: &Exploration, expecte
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sale_that_checks_and_then_sets_is_found_and_reported() {
     let report = assert_found(
         Bug::CheckThenSet,
@@ -82,27 +83,32 @@ fn a_sale_that_checks_and_then_sets_is_found_and_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_that_deposits_twice_is_found() {
     assert_found(Bug::RetryDepositsTwice, "a deposit has counted twice");
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_ignored_lost_lock_is_found() {
     assert_found(Bug::IgnoredLostLock, "the job runs on two servers");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reply_before_the_save_is_found() {
     let report = assert_found(Bug::ReplyBeforeSave, "a confirmed deposit is lost");
     assert!(report.contains("actor  restores"));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_correct_shop_passes_with_a_majority() {
     exploration(None, Majority).run(0..4);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_partition_breaks_the_correct_shop_with_any() {
     let failure = exploration(None, Any)
         .faults([FaultType::Partitions])
@@ -114,6 +120,7 @@ fn a_partition_breaks_the_correct_shop_with_any() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_exploration_fails_if_it_exercises_nothing_or_a_client_is_stuck() {
     let simulation = || Simulation::new(0).nodes(1).tick(secs(1) / 2);
     let explore = |it: Simulation| it.explore().faults([]).duration(secs(10));

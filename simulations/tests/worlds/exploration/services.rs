@@ -67,12 +67,14 @@ fn checkout(has_bug: bool) -> Exploration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_charge_after_a_timeout_is_found() {
     let report = assert_only_the_bug_fails(&checkout(true), &checkout(false), "is charged twice");
     assert!(report.contains("retries order"));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_correct_checkout_passes() {
     checkout(false).run(0..2);
 }

@@ -13,16 +13,17 @@ mod players;
 mod readers;
 mod script;
 
-use headcount_simulations::full::seeds::from_env;
+use headcount_simulations::seeds;
 
 use self::case::{Case, OUTAGES};
 use self::script::Script;
 
 /// `HEADCOUNT_SIMULATION_SEEDS=0..16` runs each outage with `any` and with `majority`.
 #[test]
+#[ignore = "slow"]
 fn nothing_stale_comes_back_after_an_outage() {
     let mut failures = Vec::new();
-    for seed in from_env().unwrap_or(0..OUTAGES.len() as u64) {
+    for seed in seeds(0..OUTAGES.len() as u64) {
         let case = Case::new(seed);
         let violations = case.simulation().run(|world| {
             let mut script = Script::new(world, case);

@@ -7,8 +7,9 @@ use headcount_simulations::World;
 use super::servers::{
     duel, matchmaker_first, on, poll_detached, queue, run, serve, serve_with, simulation, status,
 };
-use crate::actors::tally::{run_scenario, spawn, wait_for_task};
+use crate::actors::tally::run_scenario;
 use crate::inspect::secs;
+use crate::tasks::{spawn, wait_for_task};
 
 fn cancel_ann(world: &mut World, node: &str) -> bool {
     on(world, node, async |it| it.cancel("ann").await.unwrap())
@@ -128,6 +129,7 @@ fn cancelling_settles_the_assignment_of_a_ticket_whose_node_has_crashed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_id_of_a_cancelled_ticket_can_be_used_again_once_its_outcome_has_expired() {
     run_scenario(simulation(1).tick(secs(1) / 50), |world| {
         poll_detached(world, "n0", "ann");

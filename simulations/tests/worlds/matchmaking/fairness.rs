@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::actors::tally::{run_scenario, spawn, wait_for_task};
+use crate::actors::tally::run_scenario;
 use crate::inspect::secs;
+use crate::tasks::{spawn, wait_for_task};
 
 pub(crate) struct Game {
     here: Here<Self>,

@@ -5,8 +5,8 @@ use headcount_simulations::World;
 use serde_json::{Value, json};
 
 use super::servers::{on, run, status};
-use crate::actors::tally::spawn;
 use crate::inspect::secs;
+use crate::tasks::spawn;
 
 /// Sends `MATCH OFFER`, and starts the match that it gets.
 fn offer(world: &mut World, running: &[String]) -> Option<String> {
@@ -23,6 +23,7 @@ fn offer(world: &mut World, running: &[String]) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_offer_rarely_renews_its_matches_and_each_lasts_for_thirty_seconds() {
     const MATCHES: usize = 20;
     run(|world| {

@@ -5,8 +5,8 @@ use headcount_simulations::World;
 use serde_json::{Value, json};
 
 use super::servers::{duel, on, queue, run, serve, status};
-use crate::actors::tally::wait_for_task;
 use crate::inspect::secs;
+use crate::tasks::wait_for_task;
 
 /// Starts a match for ann and a partner, on a new server.
 fn start(world: &mut World, node: &str, partner: &str) -> ServerMatch {

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::servers::{
     duel, follow, matchmaker_first, on, poll_detached, queue, run, serve, serve_with,
 };
-use crate::actors::tally::wait_for_task;
 use crate::inspect::secs;
+use crate::tasks::wait_for_task;
 
 const POOLS: [fn(&Matchmaking) -> Pool; 2] = [duel, |it| it.pool("other", 2)];
 

@@ -10,10 +10,11 @@ use headcount_simulations::World;
 use tokio::time::timeout;
 
 use crate::actors::tally::{
-    NODES, Tally, TallyCommand, ask, collect_updates, host_first, on, run_default, spawn, tallies,
-    tally_keys, wait_for_task,
+    NODES, Tally, TallyCommand, ask, collect_updates, host_first, on, run_default, tallies,
+    tally_keys,
 };
 use crate::inspect::secs;
+use crate::tasks::{spawn, wait_for_task};
 
 fn join(world: &mut World, node: &str, player: &'static str) -> Seat<Tally> {
     on(world, node, async move |tallies| {
@@ -75,6 +76,7 @@ fn a_hundred_joins_make_fifty_matches_and_each_player_is_notified() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_join_that_is_dropped_at_any_step_leaves_no_seat_and_no_match() {
     run_default(|world| {
         let finished = on(world, "n0", async |tallies| {

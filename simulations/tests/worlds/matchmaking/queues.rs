@@ -13,9 +13,10 @@ use tokio::time::{sleep, timeout};
 
 use super::servers::Queued;
 use crate::actors::tally::{
-    NODES, cluster, collect_updates, on, run_default, run_scenario, spawn, tallies, wait_for_task,
+    NODES, cluster, collect_updates, on, run_default, run_scenario, tallies,
 };
 use crate::inspect::{secs, value};
+use crate::tasks::{spawn, wait_for_task};
 
 const MATCHMAKER_CLAIM: &str = "headcount:actor:1:tally%pools:ranked";
 
@@ -160,6 +161,7 @@ fn check_crowd(seed: u64, count: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_player_of_a_crowd_is_in_one_group_or_waits() {
     seeds(0..2).for_each(|seed| check_crowd(seed, 500));
 }

@@ -5,8 +5,8 @@ use headcount::actors::{ActorError, Matchmaking, Pool, ServerOptions};
 use headcount_simulations::World;
 
 use super::servers::{Queued, on, queue, run, serve};
-use crate::actors::tally::{spawn, wait_for_task};
 use crate::inspect::secs;
+use crate::tasks::{spawn, wait_for_task};
 
 fn ranked(matchmaking: &Matchmaking) -> Pool {
     matchmaking.pool("ranked", 2).exclusive()

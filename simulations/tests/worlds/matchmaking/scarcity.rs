@@ -9,8 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use super::fairness::{games, host};
 use super::servers::{accept, duel, on, queue, regional, run, serve, serve_with, status};
-use crate::actors::tally::{NODES, spawn, wait_for_task};
+use crate::actors::tally::NODES;
 use crate::inspect::{TIMEOUT, secs};
+use crate::tasks::{spawn, wait_for_task};
 
 /// The pool of each player, in order of arrival. Taking turns would not keep this order.
 const ARRIVALS: [usize; 12] = [0, 1, 2, 2, 2, 1, 0, 0, 1, 2, 1, 0];

@@ -16,8 +16,9 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::actors::tally::{NODES, run_scenario, spawn, wait_for_task};
+use crate::actors::tally::{NODES, run_scenario};
 use crate::inspect::{TIMEOUT, secs, value};
+use crate::tasks::{spawn, wait_for_task};
 
 type Log<T> = Rc<RefCell<Vec<T>>>;
 pub(crate) type Queued = JoinHandle<Result<Found, ActorError>>;
@@ -353,6 +354,7 @@ fn a_cancellation_at_any_step_says_whether_the_match_has_started() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_player_stays_matched_while_the_server_lives_and_is_idle_after_its_death() {
     run(|world| {
         let _matches = serve(world, "n0", ServerOptions::new("s"));
@@ -448,6 +450,7 @@ fn is_queued(world: &World, node: &str, player: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_extends_its_assignment_has_up_to_ninety_seconds() {
     // The seconds of extensions and of silence before the server accepts.
     for (extended, silent, is_in_time) in
@@ -476,6 +479,7 @@ fn a_server_that_extends_its_assignment_has_up_to_ninety_seconds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_server_gets_a_player_twice_when_the_matchmaker_fails() {
     const PLAYERS: usize = 60;
     for seed in seeds(0..5) {

@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::actors::tally::{NODES, run_scenario, spawn, wait_for_task};
+use crate::actors::tally::{NODES, run_scenario};
 use crate::inspect::secs;
+use crate::tasks::{spawn, wait_for_task};
 
 thread_local! {
     /// The tickets that each match had when it last began.
@@ -319,6 +320,7 @@ fn an_exclusive_ticket_on_a_partitioned_node_is_replaced_when_the_partition_heal
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ticket_that_is_dropped_at_any_step_leaves_its_partner_with_one_seat() {
     run(1, HomeRequires::Any, |world| {
         for step in 0..20 {
@@ -340,6 +342,7 @@ fn a_ticket_that_is_dropped_at_any_step_leaves_its_partner_with_one_seat() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_caller_that_disagrees_never_evicts_a_waiting_ticket() {
     run(1, HomeRequires::Any, |world| {
         let waiting = submit(world, "n1", duel, Ticket::new("ann", 0));

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use headcount::{Presence as _, Ttl};
-use headcount_simulations::{Simulation, World};
+use headcount_simulations::{Simulation, World, seeds};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-
-use crate::seeds::seeds;
 
 const NODES: [&str; 4] = ["n0", "n1", "n2", "n3"];
 const SECOND: Duration = Duration::from_secs(1);
@@ -72,6 +70,7 @@ fn running(world: &World) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_restarts_with_a_wrong_clock_deletes_nothing() {
     for (nodes, has_disks) in [(3, true), (3, false), (2, true), (2, false)] {
         for (ahead_ms, ttl) in [
@@ -220,8 +219,9 @@ fn nodes_follow_when_all_clocks_are_set() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_wrong_clock_deletes_nothing_under_random_restarts_and_partitions() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         let mut rng = SmallRng::seed_from_u64(seed);
         let nodes = &NODES[..rng.random_range(2..=NODES.len())];
         cluster(seed, nodes.len(), rng.random()).run(move |world| {

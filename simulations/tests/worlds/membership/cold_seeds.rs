@@ -52,6 +52,7 @@ fn double_grants(gossip: Duration, grace: Duration, dead_for: Duration) -> Vec<S
 /// Gossip forgets dead nodes, so the survivors must keep contacting them. This also applies to the
 /// tests below.
 #[test]
+#[ignore = "slow"]
 fn seeds_dead_for_a_minute_are_found_before_they_form_a_new_cluster() {
     let secs = Duration::from_secs;
     let twice = double_grants(Duration::from_millis(200), secs(600), secs(60));
@@ -59,6 +60,7 @@ fn seeds_dead_for_a_minute_are_found_before_they_form_a_new_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn timed_out_seeds_are_found_before_they_form_a_new_cluster() {
     let secs = Duration::from_secs;
     let twice = double_grants(Duration::from_millis(200), secs(30), secs(60));
@@ -66,6 +68,7 @@ fn timed_out_seeds_are_found_before_they_form_a_new_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_fast_gossip_seeds_are_found_before_they_form_a_new_cluster() {
     let secs = Duration::from_secs;
     let twice = double_grants(Duration::from_millis(50), secs(600), secs(10));

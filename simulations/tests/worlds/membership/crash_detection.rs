@@ -5,10 +5,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use headcount::HomeRequires::{Any, Majority};
 use headcount::{MemberState, Presence};
-use headcount_simulations::{Simulation, World};
+use headcount_simulations::{Simulation, World, seeds};
 
 use crate::inspect::{members, secs, set, value};
-use crate::seeds::seeds;
 
 const HALF_A_SECOND: Duration = Duration::from_millis(500);
 
@@ -57,12 +56,10 @@ fn assert_all_stay_up(world: &mut World, span: Duration) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_entries_of_crashed_nodes_are_hidden_within_half_a_second_and_stay_hidden() {
     for (nodes, victims) in [(2, 1), (3, 1), (3, 2), (5, 2)] {
-        for (seed, requires) in seeds(&[2, 3])
-            .into_iter()
-            .zip([Any, Majority].into_iter().cycle())
-        {
+        for (seed, requires) in seeds(0..4).zip([Any, Majority].into_iter().cycle()) {
             let simulation = Simulation::new(seed).nodes(nodes);
             simulation
                 .configure(|config| config.home_requires = requires)
@@ -82,7 +79,7 @@ fn the_entries_of_crashed_nodes_are_hidden_within_half_a_second_and_stay_hidden(
 
 #[test]
 fn atomic_commands_do_not_wait_for_a_crashed_node() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         for (requires, expected) in [
             (Any, secs(0)..secs(7) / 10),
             (Majority, secs(0)..secs(1) / 2),
@@ -117,7 +114,7 @@ fn a_node_that_loses_power_or_is_paused_is_down_only_after_the_detection_time() 
 
 #[test]
 fn a_node_whose_tcp_is_rejected_is_not_taken_for_crashed_even_with_packet_loss() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::new(seed).run(|world| {
             start(world);
             for other in ["n0", "n1"] {
@@ -139,7 +136,7 @@ fn a_node_whose_tcp_is_rejected_is_not_taken_for_crashed_even_with_packet_loss()
 
 #[test]
 fn a_node_that_one_peer_can_reach_stays_up() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::new(seed).nodes(4).run(|world| {
             start(world);
             // For n0, both n2 and n3 look crashed, and n1 agrees about n3. But n2 reaches n3.
@@ -154,10 +151,7 @@ fn a_node_that_one_peer_can_reach_stays_up() {
 
 #[test]
 fn a_firewall_that_rejects_everything_is_a_partition_and_heals_as_one() {
-    for (seed, length) in seeds(&[2, 3])
-        .into_iter()
-        .zip([1, 5, 40].into_iter().cycle())
-    {
+    for (seed, length) in seeds(0..4).zip([1, 5, 40].into_iter().cycle()) {
         Simulation::new(seed).run(|world| {
             start(world);
             let before = world.node("n2").me();

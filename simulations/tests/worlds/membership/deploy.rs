@@ -8,11 +8,10 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use headcount::{Asked, HomeRequires, Presence};
-use headcount_simulations::{Server, ServerResult, Simulation};
+use headcount_simulations::{Server, ServerResult, Simulation, seeds};
 use tokio::time::{Instant, interval, sleep};
 
 use crate::inspect::{TIMEOUT, secs};
-use crate::seeds::seeds;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -75,10 +74,7 @@ fn no_call_fails_or_waits_for_a_timer_while_all_nodes_are_restarted_in_turn() {
         (HomeRequires::Majority, 0),
         (HomeRequires::Majority, 3),
     ];
-    for (seed, (requires, voters)) in seeds(&[2, 3])
-        .into_iter()
-        .map(|seed| (seed, clusters[seed as usize % 3]))
-    {
+    for (seed, (requires, voters)) in seeds(0..4).map(|seed| (seed, clusters[seed as usize % 3])) {
         let longest = Arc::new(Mutex::new(Duration::ZERO));
         let recorded = Arc::clone(&longest);
         let simulation = Simulation::of(NAMES)
@@ -134,7 +130,7 @@ async fn pipeline(server: Server, replies: Arc<AtomicUsize>) -> ServerResult {
 #[test]
 fn pipelined_calls_keep_their_order_and_succeed_while_home_nodes_change() {
     for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        for seed in seeds(&[]) {
+        for seed in seeds(0..2) {
             let replies = Arc::new(AtomicUsize::new(0));
             let counted = Arc::clone(&replies);
             Simulation::of(["a", "b", "c"])

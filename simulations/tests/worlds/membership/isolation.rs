@@ -7,7 +7,7 @@ use headcount::{MemberState, Presence as _};
 use headcount_simulations::{Simulation, World};
 
 use crate::inspect::{members, run_command, secs, set};
-use crate::seeds::seeds;
+use crate::seeds::seeds_with;
 
 const HEALTHY: [&str; 2] = ["a", "b"];
 const GRACE: Duration = Duration::from_secs(15);
@@ -18,6 +18,7 @@ fn the_players_of_a_deaf_node_are_hidden_until_it_recovers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_receives_no_large_packets_does_not_flap() {
     check_isolation(|world, healthy| world.drop_large_packets(healthy, "c"));
 }
@@ -32,9 +33,11 @@ fn a_node_that_exchanges_no_large_packets_does_not_flap() {
 
 /// `impair` breaks the path between a healthy node and `c`, for longer than the grace period.
 fn check_isolation(impair: fn(&mut World, &str)) {
-    // With lost large packets, the first atomic commands miss their bound in seeds 2, 4 and 6: see
-    // "A sick node delays others" in the known limits.
-    for seed in seeds(&[8]) {
+    let stalled = "the home node lacks writes of `c`, and waited for them on its stalled link";
+    for seed in seeds_with(
+        0..3,
+        &[(4, stalled), (6, stalled), (8, "it once replaced seed 2")],
+    ) {
         let simulation = Simulation::of(["a", "b", "c"])
             .seed(seed)
             .configure(|config| {

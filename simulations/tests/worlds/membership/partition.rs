@@ -1,16 +1,15 @@
 //! Network partitions and their healing.
 
 use headcount::{MemberState, Presence};
-use headcount_simulations::{Simulation, World};
+use headcount_simulations::{Simulation, World, seeds};
 
 use crate::inspect::{TIMEOUT, field, members, owned_entries, secs, set, value};
-use crate::seeds::seeds;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 #[test]
 fn both_sides_of_a_partition_write_and_agree_after_it() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
             world.on("a", async |presence| {
@@ -69,7 +68,7 @@ fn both_sides_of_a_partition_write_and_agree_after_it() {
 
 #[test]
 fn owned_entries_are_hidden_in_a_partition_and_return_within_two_seconds() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
             for name in NAMES {
@@ -103,7 +102,7 @@ fn owned_entries_are_hidden_in_a_partition_and_return_within_two_seconds() {
 
 #[test]
 fn a_timed_out_node_rejoins_with_a_new_incarnation_and_its_owned_entries() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(NAMES)
             .seed(seed)
             .configure(|config| config.grace = secs(3))
@@ -192,7 +191,7 @@ fn a_minority_that_returns_after_the_grace_period_does_not_disturb_the_majority(
     for (minority, restarted) in [(1, None), (2, None), (2, Some("b"))] {
         let (minority, majority) = all[..minority + 3].split_at(minority);
         let names = [minority, majority].concat();
-        for seed in seeds(&[]) {
+        for seed in seeds(0..2) {
             let simulation = Simulation::of(names.clone()).seed(seed);
             let simulation = simulation.configure(|config| config.grace = secs(3));
             simulation.run(|world| {
@@ -245,7 +244,7 @@ fn a_minority_that_returns_after_the_grace_period_does_not_disturb_the_majority(
 /// cross within one round trip.
 #[test]
 fn after_a_heal_the_nodes_agree_on_one_connection() {
-    for seed in seeds(&[2, 3]) {
+    for seed in seeds(0..4) {
         Simulation::of(["a", "b"]).seed(seed).run(|world| {
             let links_established = |world: &World| {
                 ["a", "b"].map(|node| world.node(node).stats().cluster.links_established)
@@ -270,7 +269,7 @@ fn after_a_heal_the_nodes_agree_on_one_connection() {
 
 #[test]
 fn writes_travel_through_a_third_node_within_a_second_while_one_link_is_broken() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
             world.settle();

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use headcount_simulations::{Simulation, World};
-
-use crate::seeds::seeds;
+use headcount_simulations::{Simulation, World, seeds};
 
 fn halves_merge(with_seed_name: fn(Simulation) -> Simulation) {
-    for seed in seeds(&[3]) {
+    for seed in seeds(0..4) {
         with_seed_name(Simulation::new(seed).nodes(4)).run(|world| {
             world.partition(&["n0", "n1"], &["n2", "n3"]);
             world.start_all();

@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use headcount::Presence as _;
-use headcount_simulations::{Simulation, World};
+use headcount_simulations::{Simulation, World, seeds};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-
-use crate::seeds::seeds;
 
 /// A lease lasts a second, so these are on both sides of that and of its renewal.
 const GOSSIP_MS: [Range<u64>; 3] = [100..450, 450..1_000, 1_000..2_000];
@@ -37,7 +35,7 @@ fn key_served_by_n0(world: &mut World) -> String {
 
 #[test]
 fn a_home_node_that_is_in_use_never_waits_for_its_lease() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         let mut random = SmallRng::seed_from_u64(seed);
         for range in GOSSIP_MS {
             let gossip = Duration::from_millis(random.random_range(range));

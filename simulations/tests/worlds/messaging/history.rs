@@ -145,6 +145,7 @@ fn partition_each_node(world: &mut World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_majority_no_id_is_used_twice_across_partitions_and_wrong_clocks() {
     for seed in seeds(0..3) {
         let (clients, stored) = run(seed, HomeRequires::Majority, |world| {

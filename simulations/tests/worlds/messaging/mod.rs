@@ -1,4 +1,4 @@
-//! Topics, presence, rooms and requests.
+//! History, presence, rooms and requests.
 
 mod history;
 mod presence;
@@ -6,6 +6,4 @@ mod requests;
 mod room_isolation;
 mod room_outages;
 mod rooms;
-mod seats;
-mod topics;
 mod visits;

@@ -9,14 +9,13 @@ use headcount::{
     Bytes, Command, CountUpdate, CountUpdates, Diff, Event, ImmediatePresence, Presence as _,
     PresenceCount, PresenceDiffs, Reply, Tracked,
 };
-use headcount_simulations::{Simulation, World};
+use headcount_simulations::{Simulation, World, seeds};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::mpsc;
 
 use crate::inspect::secs;
-use crate::seeds::seeds;
 
 const NODES: [&str; 3] = ["n0", "n1", "n2"];
 const ROOMS: [&str; 3] = ["room:1", "room:2", "shop"];
@@ -197,7 +196,7 @@ fn compare_rosters(world: &mut World, servers: Servers, may_lag: bool) -> Server
 
 #[test]
 fn every_query_agrees_with_the_full_list_under_random_faults() {
-    for seed in seeds(&[2]) {
+    for seed in seeds(0..3) {
         let simulation = Simulation::of(NODES).seed(seed);
         simulation
             .configure(|config| config.grace = secs(10))

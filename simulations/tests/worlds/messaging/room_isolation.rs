@@ -6,13 +6,12 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::join;
 use headcount::{HomeRequires, Limits, Rooms, RoomsError, SocketEvent};
-use headcount_simulations::{Simulation, World};
+use headcount_simulations::{Simulation, World, seeds};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
 use super::room_outages::{connect, received};
 use crate::inspect::secs;
-use crate::seeds::seeds;
 
 type Fault = (&'static str, fn(&mut World));
 
@@ -38,7 +37,7 @@ fn run_with(
     configure: impl Fn(Simulation) -> Simulation,
     scenario: impl Fn(&mut World, &[Rooms; 3]) + Sync,
 ) {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         configure(Simulation::of(["a", "b", "c"]).seed(seed)).run(|world| {
             world.start_all();
             world.settle();
@@ -168,6 +167,7 @@ fn a_kick_reaches_a_socket_that_a_sick_node_has_not_listed_yet() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_sockets_of_a_crashed_node_fail_no_kick() {
     for requires in [HomeRequires::Any, HomeRequires::Majority] {
         run_with(

@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use headcount::{HomeRequires, Presence as _, Rooms, RoomsError, Socket, SocketEvent};
-use headcount_simulations::{Simulation, World};
+use headcount_simulations::{Simulation, World, seeds};
 use tokio::task::spawn_local;
 
 use crate::inspect::secs;
-use crate::seeds::seeds;
 
 /// What happens to the node `c`, which has the player.
 #[derive(Debug, Clone, Copy)]
@@ -36,7 +35,7 @@ impl Fault {
 
 /// Runs a scenario for each fault, with the rooms of the nodes `a`, `b` and `c`.
 fn for_each_fault(scenario: impl Fn(&mut World, Fault, &[Rooms; 3]) + Sync) {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         for fault in [Fault::Pause, Fault::Partition] {
             Simulation::of(["a", "b", "c"]).seed(seed).run(|world| {
                 // Stamps must not depend on the machines' clocks.
@@ -217,7 +216,7 @@ fn an_ask_waits_for_a_stalled_node_unless_its_sockets_are_elsewhere() {
 
 #[test]
 fn a_rolling_deploy_causes_no_gap() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         for requires in [HomeRequires::Any, HomeRequires::Majority] {
             let simulation = Simulation::of(["a", "b", "c"]).seed(seed);
             let simulation = simulation.configure(move |config| config.home_requires = requires);

@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use headcount::roster::{Guard, OfflineEvent};
 use headcount::{Error, HomeRequires, Node, Presence as _, Roster};
-use headcount_simulations::{Server, ServerResult, Simulation, World, with_state};
+use headcount_simulations::{Server, ServerResult, Simulation, World, seeds, with_state};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::actors::tally::{spawn, wait_for_task};
 use crate::inspect::secs;
-use crate::seeds::seeds;
+use crate::tasks::{spawn, wait_for_task};
 
 const NODES: [&str; 3] = ["n0", "n1", "n2"];
 const SEATS: usize = 3;
@@ -338,14 +337,14 @@ fn play(seed: u64, has_faults: bool) {
 
 #[test]
 fn without_faults_seats_lists_and_events_are_those_of_the_model() {
-    for seed in seeds(&[2]) {
+    for seed in seeds(0..3) {
         play(seed, false);
     }
 }
 
 #[test]
 fn through_deploys_and_crashes_no_seat_and_no_event_is_lost() {
-    for seed in seeds(&[2]) {
+    for seed in seeds(0..3) {
         play(seed, true);
     }
 }
@@ -397,7 +396,7 @@ fn acknowledge(world: &mut World, (node, event): (String, OfflineEvent)) {
 fn a_player_is_reported_whenever_their_server_or_the_handler_crashes() {
     use Step::{Acknowledged, Ended, Reported, Tracked, TrackedAgain};
 
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         cluster(seed, false)
             .tick(Duration::from_millis(20))
             .run(|world| {

@@ -92,6 +92,7 @@ fn drain(world: &mut World, node: &str, keys: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_volumes_refuse_growth_but_stay_ready_restart_and_can_be_drained() {
     for seed in seeds(0..1) {
         run(seed, |world, [first, second, _]| {
@@ -130,6 +131,7 @@ fn full_volumes_refuse_growth_but_stay_ready_restart_and_can_be_drained() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn volumes_of_four_times_the_data_outlast_a_burst_of_overwrites() {
     for seed in seeds(0..1) {
         run(seed, |world, [first, ..]| {
@@ -197,6 +199,7 @@ fn small_members_count_with_their_size_in_a_checkpoint() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_voter_that_returns_to_full_volumes_catches_up() {
     run(0, |world, [first, _, third]| {
         resize(world, &NODES, VOLUME_BYTES);
@@ -213,6 +216,7 @@ fn a_voter_that_returns_to_full_volumes_catches_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_small_volume_stops_no_write_and_recovers_after_deletions() {
     for seed in seeds(0..3) {
         run(seed, |world, [first, _, third]| {
@@ -229,6 +233,7 @@ fn one_small_volume_stops_no_write_and_recovers_after_deletions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_small_volume_that_a_snapshot_would_nearly_fill_recovers_after_deletions() {
     run(0, |world, [first, _, third]| {
         world.lose_disk(third);

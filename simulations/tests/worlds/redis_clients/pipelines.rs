@@ -64,6 +64,7 @@ fn fifty_transactions_or_publishes_share_their_rounds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_write_takes_no_round_trip_for_each_of_its_entries() {
     run(
         |config| config.data_dir = Some("data".into()),

@@ -8,10 +8,9 @@ use headcount_simulations::plan::{Fault, FaultKind, Plan, Settings};
 use headcount_simulations::scenarios::by_name;
 use headcount_simulations::stage::Stage;
 use headcount_simulations::trial::{Trial, WorldKind};
-use headcount_simulations::{Simulation, World};
+use headcount_simulations::{Simulation, World, seeds};
 
 use crate::inspect::{TIMEOUT, members, value};
-use crate::seeds::seeds;
 
 const NODES: usize = 3;
 
@@ -33,6 +32,7 @@ fn plan(seed: u64) -> Plan {
 
 /// All nodes run from the beginning of a plan.
 #[test]
+#[ignore = "slow"]
 fn every_node_that_is_called_before_quiescence_is_running() {
     let plan = by_name("split-brain")
         .unwrap()
@@ -195,6 +195,7 @@ fn throttled_data_arrives_soon_after_the_bandwidth_limit_is_lifted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_each_kind_of_fault_all_that_run_agree_and_the_fault_was_counted() {
     for (kind, faults) in faults() {
         let run_once = |_: usize| {
@@ -240,7 +241,7 @@ fn after_each_kind_of_fault_all_that_run_agree_and_the_fault_was_counted() {
 
 #[test]
 fn an_interrupted_snapshot_is_still_loaded() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         let mut plan = plan(seed);
         plan.settings.oplog_bytes = 20_000;
         Simulation::of_plan(&plan).run(|world| {
@@ -280,7 +281,7 @@ fn an_interrupted_snapshot_is_still_loaded() {
 
 #[test]
 fn a_one_way_cut_is_detected_and_heals() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         run_scenario(seed, |world| {
             world.inject(&Fault::Cut { from: 0, to: 1 });
             world.until("n1 considers n0 Down or has no link", TIMEOUT, |world| {

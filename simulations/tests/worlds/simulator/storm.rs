@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use headcount::{ClusterPresence, Presence};
-use headcount_simulations::{Simulation, World, entropy};
+use headcount_simulations::{Simulation, World, entropy, seeds};
 
 use crate::inspect::{TIMEOUT, members, secs, value};
-use crate::seeds::seeds;
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
@@ -214,7 +213,7 @@ fn view(world: &World, name: &str, key: &str) -> String {
 
 #[test]
 fn after_commands_and_partitions_at_random_all_agree_and_every_count_is_exact() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
             let added = run_storm(world, seed, false);
@@ -225,7 +224,7 @@ fn after_commands_and_partitions_at_random_all_agree_and_every_count_is_exact() 
 
 #[test]
 fn after_partitions_that_last_beyond_the_grace_all_agree_and_every_count_is_exact() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(NAMES)
             .seed(seed)
             .configure(|config| config.grace = secs(2))
@@ -239,7 +238,7 @@ fn after_partitions_that_last_beyond_the_grace_all_agree_and_every_count_is_exac
 
 #[test]
 fn after_random_crashes_all_agree_and_no_dead_nodes_entries_remain() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(NAMES)
             .seed(seed)
             .configure(|config| config.grace = secs(4))

@@ -48,18 +48,20 @@ fn the_game_keeps_its_promises() {
         let plan = FaultPlan::from_json(&json).unwrap();
         play(Setup::new(plan.seed), &plan).unwrap();
     } else {
-        sweep::run(seeds(1..3));
+        sweep::run(seeds(0..3));
     }
 }
 
 /// In this seed, a side with most nodes but few voters is asked to cancel a ticket just after it has
 /// marked the others Down, and before it knows that it has no majority.
 #[test]
+#[ignore = "slow"]
 fn a_cancellation_just_after_a_partition_holds() {
     sweep::run(130_129..130_130);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_starved_leader_or_a_flapping_home_node_does_not_stall_the_others() {
     for seed in [7, 127] {
         sweep::run(seed..seed + 1);

@@ -12,9 +12,10 @@ use headcount_simulations::{Simulation, World, seeds};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::actors::tally::{NODES, run_scenario, spawn, wait_for_task};
+use crate::actors::tally::{NODES, run_scenario};
 use crate::inspect::{run_command, secs};
 use crate::membership::log::{capture_warnings, warnings_with};
+use crate::tasks::{spawn, wait_for_task};
 
 const CURRENT: u8 = 0;
 /// A version that cannot read the snapshots of the others.
@@ -170,6 +171,7 @@ fn spread(world: &World) -> [usize; 3] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_hosts_get_their_share_gradually_and_no_call_message_or_event_is_lost() {
     for seed in seeds(0..2) {
         run(seed, |world| {
@@ -307,6 +309,7 @@ fn a_draining_host_takes_no_actors_and_lets_its_own_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn open_handlers_get_the_handover_timeout_when_a_host_is_dropped_or_leaves() {
     let default: fn(&Guilds) -> Guilds = Guilds::clone;
     let longer: fn(&Guilds) -> Guilds = |guilds| guilds.handover_timeout(secs(10));
@@ -341,6 +344,7 @@ fn open_handlers_get_the_handover_timeout_when_a_host_is_dropped_or_leaves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_host_that_cannot_read_the_snapshots_passes_them_on() {
     capture_warnings();
     for (seed, crashes) in seeds(0..2).zip([false, true].into_iter().cycle()) {
@@ -372,6 +376,7 @@ fn a_host_that_cannot_read_the_snapshots_passes_them_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_canary_that_panics_gives_its_actors_back_and_gets_no_more() {
     run(1, |world| {
         let _old = ["n0", "n1"].map(|node| host::<CURRENT>(world, node));
@@ -436,6 +441,7 @@ fn actors_that_have_ended_on_a_minority_side_use_up_no_capacity() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_snapshot_that_no_host_can_read_waits_for_the_rollback() {
     run(1, |world| {
         let old = host::<CURRENT>(world, "n0");

@@ -69,6 +69,7 @@ fn the_actors_of_a_host_that_has_not_opted_in_wait_for_its_lease() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn behind_a_rejecting_firewall_nothing_is_confirmed_twice() {
     for seed in seeds(0..6) {
         let simulation = cluster(seed, "").latency(secs(1) / 500..secs(1) / 100);

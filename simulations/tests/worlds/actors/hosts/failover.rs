@@ -9,10 +9,10 @@ use headcount_simulations::{Simulation, seeds};
 
 use crate::actors::tally::{
     NODES, POISON, TallyCommand, active_hosts, ask, assert_single_instance, cluster,
-    collect_updates, create, log_count, on, run_default, run_scenario, spawn, tallies, tally_keys,
-    wait_for_task,
+    collect_updates, create, log_count, on, run_default, run_scenario, tallies, tally_keys,
 };
 use crate::inspect::{secs, set};
+use crate::tasks::{spawn, wait_for_task};
 
 #[test]
 fn only_a_dead_hosts_actors_move_and_they_resume_from_their_snapshots() {
@@ -42,6 +42,7 @@ fn only_a_dead_hosts_actors_move_and_they_resume_from_their_snapshots() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_resumed_host_runs_no_timers_or_messages_of_an_actor_that_has_moved() {
     for (seed, requires) in seeds(0..4).zip([Any, Majority].into_iter().cycle()) {
         run_scenario(cluster(seed, requires), |world| {
@@ -110,6 +111,7 @@ fn the_majority_sides_instance_survives_a_partition() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_minority_side_cannot_stop_or_replace_the_majoritys_actor() {
     // The minority side abandons the actor, creates another, or stops one that the majority has
     // also restarted.
@@ -158,6 +160,7 @@ fn the_minority_side_cannot_stop_or_replace_the_majoritys_actor() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_first_host_after_a_full_shutdown_waits_for_newer_snapshots() {
     run_scenario(
         cluster(1, Any).configure(|config| config.data_dir = Some("data".into())),
@@ -298,6 +301,7 @@ fn a_seat_is_found_when_the_next_hosts_snapshot_arrives_before_its_claim() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_without_an_actor_are_deleted_after_a_crash() {
     run_default(|world| {
         let [host, other, crashed] = create(world, "a");

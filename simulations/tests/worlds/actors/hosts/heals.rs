@@ -24,6 +24,7 @@ fn run(simulation: Simulation, nodes: &[&str], scenario: impl FnOnce(&mut World)
 }
 
 #[test]
+#[ignore = "slow"]
 fn machines_that_are_lost_a_minute_apart_block_no_save_but_the_last_for_a_minute() {
     run(cluster::<false>(1, 4), &["n0", "n1", "n2", "n3"], |world| {
         for (lost, gold) in [("n3", 2), ("n2", 3)] {
@@ -45,6 +46,7 @@ fn machines_that_are_lost_a_minute_apart_block_no_save_but_the_last_for_a_minute
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_has_lost_two_others_at_once_confirms_nothing_after_a_minute() {
     run(cluster::<false>(1, 3), &["n0", "n1", "n2"], |world| {
         world.partition(&["n0"], &["n1", "n2"]);
@@ -57,6 +59,7 @@ fn a_node_that_has_lost_two_others_at_once_confirms_nothing_after_a_minute() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn blank_actors_never_replace_those_with_a_history() {
     // The late side is as large, or larger. Its actors are read, saved and moved, but not changed.
     for (early, late) in [("n0", &["n1"][..]), ("n1", &["n0"]), ("n2", &["n0", "n1"])] {
@@ -108,6 +111,7 @@ fn a_late_server_loses_to_a_node_that_takes_it_for_the_other_side() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_actor_that_has_ended_does_not_begin_blank_after_its_paused_host_has_crashed() {
     run(cluster::<false>(1, 3), &["n0", "n1", "n2"], |world| {
         world.pause("n2");
@@ -132,6 +136,7 @@ fn an_actor_that_has_ended_does_not_begin_blank_after_its_paused_host_has_crashe
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_heal_of_two_nodes_discards_no_save_that_it_confirms() {
     for seed in seeds(0..2) {
         let simulation = cluster::<false>(seed, 2).latency(secs(1) / 30..secs(1) / 10);
@@ -190,6 +195,7 @@ fn the_survivor_of_the_larger_side_wins_after_the_host_has_crashed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_operator_can_read_the_discarded_states_for_a_day() {
     // Two nodes decide by the doubtful claims, and five by a vote, whose losers have backup nodes.
     for (nodes, small) in [(&["n0", "n1"][..], 1), (&["n0", "n1", "n2", "n3", "n4"], 2)] {

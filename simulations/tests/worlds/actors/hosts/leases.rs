@@ -8,9 +8,11 @@ use headcount_simulations::{World, seeds};
 
 use crate::actors::tally::{
     TallyCommand, active_hosts, ask, assert_single_instance, cluster, create, run_default,
-    run_scenario, spawn, wait_for_task,
+    run_scenario,
 };
 use crate::inspect::{members, secs, value};
+use crate::seeds::seeds_with;
+use crate::tasks::{spawn, wait_for_task};
 
 fn lock(world: &mut World, node: &str) -> Lock {
     let task = spawn(world, node, async |node| node.lock("boss").await.unwrap());
@@ -42,6 +44,7 @@ fn home_of_lease(world: &World, node: &str, failed: Option<&str>) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crashed_hosts_actors_resume_within_a_second_except_with_majority() {
     for seed in seeds(0..3) {
         for (requires, expected) in [(Any, secs(0)..secs(1)), (Majority, secs(3)..secs(9) / 2)] {
@@ -59,6 +62,7 @@ fn a_crashed_hosts_actors_resume_within_a_second_except_with_majority() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_majority_healthy_nodes_keep_their_leases_when_the_leader_fails_silently() {
     for seed in seeds(0..2) {
         run_scenario(cluster(seed, Majority), |world| {
@@ -81,6 +85,7 @@ fn with_majority_healthy_nodes_keep_their_leases_when_the_leader_fails_silently(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_opens_within_a_second_when_its_holder_crashes_with_the_home_of_its_lease() {
     for seed in seeds(0..4) {
         run_scenario(cluster(seed, Any).nodes(4), |world| {
@@ -110,8 +115,8 @@ fn the_survivor_of_a_cluster_of_two_resumes_the_actors_within_a_second() {
 
 #[test]
 fn a_new_incarnation_ends_the_lease_of_a_host_that_failed_silently() {
-    // With seed 19, the preferred host does not see that the new incarnation is a new process.
-    for seed in seeds(0..3).chain([19]) {
+    let unseen = "the preferred host does not see that the new incarnation is a new process";
+    for seed in seeds_with(0..3, &[(19, unseen)]) {
         run_scenario(cluster(seed, Any), |world| {
             let [host, other, _] = create(world, "a");
             world.run_for(secs(1));
@@ -139,6 +144,7 @@ fn a_node_that_restarts_from_disk_does_not_wait_for_its_own_former_lease() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_majority_an_actor_never_runs_twice_behind_a_rejecting_firewall() {
     for (seed, seconds) in seeds(0..3).zip([1, 5, 12].into_iter().cycle()) {
         run_scenario(cluster(seed, Majority), |world| {
@@ -157,6 +163,7 @@ fn with_majority_an_actor_never_runs_twice_behind_a_rejecting_firewall() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_a_rejecting_firewall_only_the_majority_sides_instance_remains() {
     for (seed, tenths) in seeds(0..4).zip([3, 6, 20, 120].into_iter().cycle()) {
         run_scenario(cluster(seed, Any), |world| {

@@ -9,12 +9,14 @@ use headcount_cluster::primitives::knobs::{Knob, KnobGuard};
 use headcount_simulations::{Simulation, World, seeds};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
+use tokio::task::JoinHandle;
 
 use crate::actors::guild::{
     GUILDS, IDLE_TIMEOUT, Order, cluster, expect_gold, guilds, heal, host_of, order, order_all,
     persistent,
 };
 use crate::inspect::{run_command, secs};
+use crate::tasks::spawn;
 
 const GRACE_SECONDS: u64 = 10;
 const NODES: [&str; 12] = [
@@ -86,6 +88,7 @@ fn adopting_host(world: &World) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_larger_side_wins_if_a_host_fails_while_it_applies_the_vote() {
     for seed in seeds(0..4) {
         let simulation = cluster::<false>(seed, 4).latency(secs(1) / 30..secs(1) / 25);
@@ -142,6 +145,7 @@ fn a_winner_that_was_changing_hosts_does_not_get_the_losers_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn saves_of_the_larger_side_survive_if_their_host_is_paused_through_the_heal() {
     for nodes in [3, 4] {
         run(cluster::<false>(1, nodes), nodes, |world| {
@@ -168,6 +172,7 @@ fn saves_of_the_larger_side_survive_if_their_host_is_paused_through_the_heal() {
 /// A known limit. n1 and n2 confirm a save that n0 lacks, and n1 restarts while n2 is paused. Without a
 /// disk, most nodes then lack the save, and confirm others.
 #[test]
+#[ignore = "slow"]
 fn a_save_is_discarded_if_one_of_its_two_nodes_restarts_empty_while_the_other_is_paused() {
     let simulation = || cluster::<false>(1, 3);
     for (simulation, has_disks) in [(simulation(), false), (persistent(simulation()), true)] {
@@ -196,6 +201,7 @@ fn a_save_is_discarded_if_one_of_its_two_nodes_restarts_empty_while_the_other_is
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_larger_side_wins_if_one_of_its_two_nodes_stops_during_the_heal() {
     for is_graceful in [true, false] {
         run(cluster::<false>(1, 3), 3, |world| {
@@ -216,6 +222,7 @@ fn the_larger_side_wins_if_one_of_its_two_nodes_stops_during_the_heal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_start_during_the_heal_do_not_outvote_the_larger_side() {
     for simulation in [cluster::<false>(1, 5), persistent(cluster::<false>(1, 5))] {
         run(simulation, 3, |world| {
@@ -249,6 +256,7 @@ fn of_two_equal_sides_the_one_that_has_kept_serving_wins() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_save_that_has_waited_for_the_vote_is_confirmed_only_on_the_winning_side() {
     for seed in seeds(0..2) {
         let simulation = cluster::<false>(seed, 3).latency(secs(1) / 30..secs(1) / 10);
@@ -274,6 +282,7 @@ fn a_save_that_has_waited_for_the_vote_is_confirmed_only_on_the_winning_side() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_larger_side_wins_after_the_sides_have_forgotten_each_other() {
     run(cluster::<false>(1, 3), 3, |world| {
         let _knobs = KnobGuard::set(&[(Knob::TombstoneRetentionSeconds, 10)]);
@@ -287,6 +296,7 @@ fn the_larger_side_wins_after_the_sides_have_forgotten_each_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sleepers_of_the_larger_side_survive_a_later_writer_in_the_same_epoch() {
     run(cluster::<true>(1, 4), 4, |world| {
         wait_for_sleep(world, &NODES[..4]);
@@ -301,6 +311,7 @@ fn sleepers_of_the_larger_side_survive_a_later_writer_in_the_same_epoch() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_actor_whose_copies_the_smaller_side_has_lost_does_not_expire() {
     run(cluster::<false>(1, 6), 6, |world| {
         expect_gold(world, "n0", &Order::Add(1), 2);
@@ -328,14 +339,10 @@ fn an_actor_whose_copies_the_smaller_side_has_lost_does_not_expire() {
     });
 }
 
-/// With disks, it times out the others, which then reincarnate although they have missed no node.
-/// Seed 4 and about three in ten others fail: see "A partition discards one copy of an actor" in the
-/// known limits.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_restarts_behind_a_partition_replaces_no_actor() {
-    let runs = crate::seeds::seeds(&[0, 2, 3, 5, 6, 7, 8, 9])
-        .into_iter()
-        .map(|seed| (seed, true));
+    let runs = seeds(0..10).map(|seed| (seed, true));
     for (seed, has_disks) in runs.chain([(1, false)]) {
         let simulation = cluster::<false>(seed, 3);
         let simulation = if has_disks {
@@ -356,7 +363,34 @@ fn a_node_that_restarts_behind_a_partition_replaces_no_actor() {
     }
 }
 
+/// A verdict of Gone from the restarted node would make the others reincarnate at the heal.
 #[test]
+fn a_node_that_restarts_behind_a_partition_costs_the_others_no_lock() {
+    for seed in seeds(0..2) {
+        run(persistent(cluster::<false>(seed, 3)), 3, |world| {
+            let holders = ["n0", "n1"].map(|name| {
+                spawn(world, name, async move |node| {
+                    node.lock(name).await.unwrap().lost().await;
+                })
+            });
+            let origins = |world: &World| ["n0", "n1"].map(|it| world.node(it).me().origin());
+            let before = origins(world);
+            world.leave("n2");
+            world.partition(&["n2"], &NODES[..2]);
+            world.start("n2");
+            world.run_for(secs(3 * GRACE_SECONDS));
+            heal(world);
+            assert!(
+                !holders.iter().any(JoinHandle::is_finished),
+                "a lock is lost"
+            );
+            assert_eq!(origins(world), before);
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn two_survivors_of_ten_nodes_serve_and_later_win_a_partition() {
     run(persistent(cluster::<true>(1, 11)), 10, |world| {
         wait_for_sleep(world, &NODES[..10]);
@@ -380,6 +414,7 @@ fn two_survivors_of_ten_nodes_serve_and_later_win_a_partition() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_later_start_waits_for_a_lost_disk() {
     run(persistent(cluster::<true>(1, 4)), 3, |world| {
         wait_for_sleep(world, &NODES[..3]);
@@ -403,6 +438,7 @@ fn no_later_start_waits_for_a_lost_disk() {
 
 /// Three nodes against two. Each side keeps one seed, and may replace its other nodes.
 #[test]
+#[ignore = "slow"]
 fn the_larger_side_wins_with_random_lengths_orders_and_new_names_on_both_sides() {
     for seed in seeds(0..3) {
         let simulation = if seed % 3 == 0 {

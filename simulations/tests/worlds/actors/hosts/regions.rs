@@ -23,6 +23,7 @@ fn count_in_europe(world: &World, observer: &str, ids: &[String]) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn actors_start_and_fail_over_in_their_region_and_return_to_it() {
     run_scenario(two_regions(), |world| {
         let ids: Vec<String> = (0..20).map(|id| id.to_string()).collect();

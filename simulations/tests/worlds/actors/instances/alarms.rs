@@ -137,6 +137,7 @@ fn an_actor_answers_calls_while_its_alarm_is_retried() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_actor_fails_when_its_alarm_has_panicked_for_five_minutes() {
     run(|world| {
         IS_BANK_DOWN.set(true);

@@ -6,10 +6,9 @@ use futures::StreamExt as _;
 use headcount::Presence as _;
 use tokio::time::Instant;
 
-use crate::actors::tally::{
-    Tally, TallyCommand, ask, collect_updates, create, on, run_default, spawn, wait_for_task,
-};
+use crate::actors::tally::{Tally, TallyCommand, ask, collect_updates, create, on, run_default};
 use crate::inspect::secs;
+use crate::tasks::{spawn, wait_for_task};
 
 #[test]
 fn a_paused_node_delays_only_the_first_join_and_only_briefly() {

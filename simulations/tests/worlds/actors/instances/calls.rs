@@ -8,9 +8,10 @@ use tokio::time::sleep;
 
 use crate::actors::tally::{
     NODES, POISON, TallyCommand, ask, cluster, collect_updates, create, log_count, on, run_default,
-    run_scenario, spawn, tallies, tally_keys, wait_for_task,
+    run_scenario, tallies, tally_keys,
 };
 use crate::inspect::secs;
+use crate::tasks::{spawn, wait_for_task};
 
 #[test]
 fn concurrent_creates_reach_the_same_actor_deterministically() {

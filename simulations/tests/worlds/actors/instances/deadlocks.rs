@@ -113,6 +113,7 @@ fn pass(nodes: usize, routes: &'static [&str]) -> (bool, Vec<String>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_deadlock_is_logged_with_its_actors_on_one_node_or_several() {
     let cases: [(&[&str], &str); 3] = [
         (&["A A"], r#""relay:A" waits for "relay:A","#),

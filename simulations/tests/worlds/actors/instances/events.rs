@@ -4,10 +4,9 @@ use futures::StreamExt as _;
 use headcount::Presence as _;
 use tokio::time::sleep;
 
-use crate::actors::tally::{
-    TallyCommand, ask, collect_updates, create, on, run_default, spawn, tallies, wait_for_task,
-};
+use crate::actors::tally::{TallyCommand, ask, collect_updates, create, on, run_default, tallies};
 use crate::inspect::secs;
+use crate::tasks::{spawn, wait_for_task};
 
 #[test]
 fn a_private_event_reaches_only_its_players_in_order_with_the_others() {
@@ -40,6 +39,7 @@ fn a_private_event_reaches_only_its_players_in_order_with_the_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_that_was_paused_gets_a_gap_before_the_events_jump() {
     for pause in [4, 9] {
         run_default(|world| {

@@ -66,6 +66,7 @@ fn an_idle_actor_sleeps_and_each_kind_of_call_wakes_it_on_any_host() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn calls_that_meet_an_actor_as_it_falls_asleep_are_handled_once() {
     run_scenario(cluster::<true>(1, 3), |world| {
         let ids: Vec<String> = (0..100).map(|id| id.to_string()).collect();
@@ -90,6 +91,7 @@ fn calls_that_meet_an_actor_as_it_falls_asleep_are_handled_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_call_overtakes_a_tell_to_an_actor_that_sleeps_or_is_falling_asleep() {
     run_scenario(cluster::<true>(1, 3), |world| {
         // After the rebalancing, many actors are not on their preferred host.
@@ -134,6 +136,7 @@ fn no_call_overtakes_a_tell_to_an_actor_that_sleeps_or_is_falling_asleep() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_actor_stays_awake_with_a_seat_and_during_a_partition() {
     run_scenario(cluster::<true>(1, 3), |world| {
         let host = create(world, "n0", "a");
@@ -187,6 +190,7 @@ fn an_alarm_is_replaced_cancelled_and_delivered_on_time_to_a_sleeper_whose_host_
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_alarm_survives_a_move_and_is_repeated_if_its_host_crashes_in_the_handler() {
     for seed in seeds(0..2) {
         run_scenario(
@@ -215,6 +219,7 @@ fn an_alarm_survives_a_move_and_is_repeated_if_its_host_crashes_in_the_handler()
 }
 
 #[test]
+#[ignore = "slow"]
 fn alarms_that_came_due_during_a_full_shutdown_are_delivered() {
     run_scenario(persistent(cluster::<true>(1, 4)), |world| {
         for (id, delay) in [("asleep", 20), ("awake", 10)] {

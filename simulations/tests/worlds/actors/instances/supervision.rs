@@ -4,11 +4,12 @@ use headcount::actors::ActorError;
 use headcount_simulations::World;
 
 use crate::actors::tally::{
-    TICK_POISON, TallyCommand, ask, collect_updates, create, log_count, on, run_default, spawn,
-    tallies, tally_keys, wait_for_task,
+    TICK_POISON, TallyCommand, ask, collect_updates, create, log_count, on, run_default, tallies,
+    tally_keys,
 };
 use crate::inspect::{run_command, secs};
 use crate::membership::log::{capture_warnings, warnings_with};
+use crate::tasks::{spawn, wait_for_task};
 
 fn failed_ids(world: &World, node: &str) -> Vec<String> {
     let failed = tallies(&world.node(node)).failed();
@@ -46,6 +47,7 @@ fn a_match_whose_tick_panics_backs_off_and_then_stops_although_a_player_calls_it
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_deserted_match_whose_left_hook_panics_stops() {
     run_default(|world| {
         on(world, "n0", async |tallies| {
@@ -57,6 +59,7 @@ fn a_deserted_match_whose_left_hook_panics_stops() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failures_that_are_minutes_apart_do_not_stop_an_actor() {
     run_default(|world| {
         let [host, ..] = create(world, "a");
@@ -73,6 +76,7 @@ fn failures_that_are_minutes_apart_do_not_stop_an_actor() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_actor_keeps_its_id_and_snapshot_until_an_operator_restarts_or_discards_it() {
     run_default(|world| {
         let [host, other, _] = create(world, "a");

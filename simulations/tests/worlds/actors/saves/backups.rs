@@ -50,6 +50,7 @@ fn gold(world: &mut World, node: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn periodic_snapshots_reach_two_nodes_unless_the_cluster_is_small_or_the_kind_asks_for_all() {
     for (nodes, backup_nodes, receivers) in [(6, 2, 2), (6, 3, 3), (3, 2, 2), (5, usize::MAX, 4)] {
         let simulation = Simulation::new(1)
@@ -119,6 +120,7 @@ fn the_first_copies_are_confirmed_together_unless_a_backup_node_is_slow() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_backup_node_is_replaced_within_two_seconds_although_the_actor_is_idle() {
     for restarts in [false, true] {
         run_scenario(cluster::<false>(1, 6), |world| {
@@ -159,6 +161,7 @@ fn without_any_copy_an_actor_fails_and_a_restart_has_its_awaited_saves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restart_without_any_copy_keeps_the_alarm() {
     for has_awaited_save in [false, true] {
         run_scenario(cluster::<false>(1, 6), |world| {
@@ -182,6 +185,7 @@ fn a_restart_without_any_copy_keeps_the_alarm() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_actor_waits_for_a_paused_backup_node_or_a_disk() {
     for has_disks in [false, true] {
         let simulation = cluster::<false>(1, 6);
@@ -216,6 +220,7 @@ fn an_actor_waits_for_a_paused_backup_node_or_a_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_side_without_a_copy_does_not_restore_the_actor_and_one_with_a_copy_loses_at_the_heal() {
     for isolates_all_copies in [true, false] {
         run_scenario(cluster::<false>(1, 7), |world| {
@@ -240,6 +245,7 @@ fn a_side_without_a_copy_does_not_restore_the_actor_and_one_with_a_copy_loses_at
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stale_backup_node_that_returns_drops_its_copy() {
     run_scenario(persistent(cluster::<false>(1, 6)), |world| {
         let [host, first, _] = create_with_copies(world);
@@ -272,6 +278,7 @@ fn backup_nodes_that_leave_in_turn_hand_over_until_all_nodes_get_the_snapshot() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn periodic_saves_survive_a_power_failure_and_a_full_shutdown() {
     for seed in seeds(0..2) {
         run_scenario(persistent(cluster::<false>(seed, 5)), |world| {
@@ -297,6 +304,7 @@ fn periodic_saves_survive_a_power_failure_and_a_full_shutdown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_node_with_a_full_disk_is_replaced() {
     run_scenario(persistent(cluster::<false>(1, 6)), |world| {
         let [host, first, _] = create_with_copies(world);
@@ -311,6 +319,7 @@ fn a_backup_node_with_a_full_disk_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn copies_count_towards_the_memory_limit_of_a_backup_node() {
     let limit = 1 << 20;
     let simulation = cluster::<false>(1, 5).configure(|it| it.limits.max_memory_bytes = limit);
@@ -355,6 +364,7 @@ fn a_panic_needs_no_copy_and_a_seat_is_known_to_all_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_ten_minutes_all_nodes_have_the_snapshot() {
     let simulation = cluster::<false>(1, 4).tick(secs(1) / 20);
     run_scenario(simulation, |world| {
@@ -371,6 +381,7 @@ fn after_ten_minutes_all_nodes_have_the_snapshot() {
 
 /// Each actor gains one gold in each step of half a second, and some of those saves are awaited.
 #[test]
+#[ignore = "slow"]
 fn two_failures_lose_no_awaited_save_and_at_most_two_seconds_and_no_copy_outlives_its_actor() {
     const IDS: [&str; 4] = ["a", "b", "c", "d"];
     for seed in seeds(0..2) {

@@ -56,6 +56,7 @@ pub(crate) fn winners(world: &mut World, node: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_is_cut_off_with_most_nodes_confirms_no_save_and_no_award() {
     for (seed, order) in
         seeds(0..2).zip([Order::AddAndWait(7), Order::AddAndAward(7)].iter().cycle())

@@ -38,6 +38,7 @@ fn key_count(world: &World) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sleepers_get_their_alarms_answer_and_end() {
     for (nodes, home_requires) in [(1, Any), (3, Majority), (4, Any)] {
         run(nodes, home_requires, |world| {

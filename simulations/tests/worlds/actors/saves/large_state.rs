@@ -85,6 +85,7 @@ fn grow(world: &mut World, node: &str, bytes: usize) -> Option<(usize, String)> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_actor_with_five_megabytes_of_state_moves_with_the_default_limits() {
     run(
         |_| {},

@@ -156,6 +156,7 @@ fn divide(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_match_has_one_winner_if_its_host_crashes_in_the_wait_after_the_award() {
     for id in ["started", "timer", "future"] {
         run(|world| {

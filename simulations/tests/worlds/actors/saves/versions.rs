@@ -169,6 +169,7 @@ fn deploy(world: &mut World) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_a_version_a_rolling_deploy_loses_no_new_field_and_logs_nothing() {
     run(3, &[Build::Old, Build::New], |world| {
         assert_eq!(deploy(world), 0);
@@ -178,6 +179,7 @@ fn with_a_version_a_rolling_deploy_loses_no_new_field_and_logs_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_version_a_host_warns_of_the_field_that_it_drops() {
     run(3, &[Build::Old, Build::NewWithoutVersion], |world| {
         assert!(deploy(world) > 0);

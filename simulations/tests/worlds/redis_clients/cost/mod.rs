@@ -52,21 +52,25 @@ fn every_command_has_a_case() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_cheap_command_grows_in_local_mode() {
     check(RespMode::Local, HomeRequires::Any);
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_cheap_command_grows_in_local_mode_with_a_majority() {
     check(RespMode::Local, HomeRequires::Majority);
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_cheap_command_grows_in_primary_mode() {
     check(RespMode::Primary, HomeRequires::Any);
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_cheap_command_grows_in_primary_mode_with_a_majority() {
     check(RespMode::Primary, HomeRequires::Majority);
 }

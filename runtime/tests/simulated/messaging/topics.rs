@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use headcount::{Presence, Subscription};
-use headcount_simulations::{Simulation, World};
+use headcount_simulations::{Simulation, World, seeds};
 
 use crate::inspect::{TIMEOUT, drain_messages, secs};
-use crate::seeds::seeds;
 
 const MESSAGES: usize = 500;
 
@@ -40,7 +39,7 @@ fn receive_all(world: &mut World, subscription: &mut Subscription, expected: usi
 
 #[test]
 fn a_message_published_after_subscribing_is_received_once_and_in_order() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(["a", "b", "c"]).seed(seed).run(|world| {
             world.start_all();
             world.settle();
@@ -76,7 +75,7 @@ fn a_message_published_after_subscribing_is_received_once_and_in_order() {
 
 #[test]
 fn an_ended_subscription_is_forgotten_everywhere() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(["a", "b"]).seed(seed).run(|world| {
             world.start_all();
             world.settle();
@@ -106,7 +105,7 @@ fn an_ended_subscription_is_forgotten_everywhere() {
 
 #[test]
 fn subscriptions_of_a_node_that_comes_back_from_a_partition_are_known_again() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(["a", "b"]).seed(seed).run(|world| {
             world.start_all();
             world.settle();
@@ -148,7 +147,7 @@ fn messages_survive_an_outage_of_30_seconds() {
         |world| world.cut("a", "b"),
         |world| world.cut("b", "a"),
     ];
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         for (index, begin) in outages.into_iter().enumerate() {
             Simulation::of(["a", "b"]).seed(seed).run(|world| {
                 world.start_all();

@@ -2,16 +2,15 @@
 
 use futures::FutureExt;
 use headcount::{Presence, ReadyBy};
-use headcount_simulations::Simulation;
+use headcount_simulations::{Simulation, seeds};
 
 use crate::inspect::{TIMEOUT, members, set, value};
-use crate::seeds::seeds;
 
 const ENTRIES: usize = 6_000;
 
 #[test]
 fn a_late_joiner_gets_a_snapshot_after_the_logs_are_pruned() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(["a", "b", "late"]).seed(seed).run(|world| {
             world.boot("a");
             world.boot("b");
@@ -67,7 +66,7 @@ fn a_late_joiner_gets_a_snapshot_after_the_logs_are_pruned() {
 
 #[test]
 fn nodes_that_start_together_become_ready_in_any_case_and_agree() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(["a", "b", "c", "d", "e"])
             .seed(seed)
             .run(|world| {
@@ -87,7 +86,7 @@ fn nodes_that_start_together_become_ready_in_any_case_and_agree() {
 /// node of every key, until the others found it.
 #[test]
 fn a_restarted_sole_seed_is_found_by_survivors_before_it_is_ready() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(["a", "b", "c"])
             .seed(seed)
             .configure(|config| config.seeds.truncate(1))
@@ -111,7 +110,7 @@ fn a_restarted_sole_seed_is_found_by_survivors_before_it_is_ready() {
 
 #[test]
 fn a_node_that_reaches_no_seed_starts_alone_and_merges_later() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(["a", "b"]).seed(seed).run(|world| {
             world.partition(&["a"], &["b"]);
             world.start_all();
@@ -141,7 +140,7 @@ fn a_node_that_reaches_no_seed_starts_alone_and_merges_later() {
 
 #[test]
 fn clocks_that_differ_by_seconds_do_not_keep_nodes_apart() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(["a", "b", "c"]).seed(seed).run(|world| {
             world.set_clock("a", 20_000);
             world.set_clock("b", -20_000);

@@ -9,14 +9,15 @@ use headcount::{Bytes, Event, Origin, Presence, Subscription, console};
 use headcount_simulations::World;
 
 /// A timeout in virtual time that only a failing test reaches.
-pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
+pub const TIMEOUT: Duration = Duration::from_mins(1);
 
-pub(crate) fn secs(seconds: u64) -> Duration {
+/// A number of seconds.
+pub fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
 /// The members of a set on a node.
-pub(crate) fn members(world: &World, node: &str, key: &str) -> BTreeSet<String> {
+pub fn members(world: &World, node: &str, key: &str) -> BTreeSet<String> {
     let members = world.read(node, async |presence| presence.smembers(key).await.unwrap());
     members
         .iter()
@@ -25,18 +26,18 @@ pub(crate) fn members(world: &World, node: &str, key: &str) -> BTreeSet<String> 
 }
 
 /// A set of names, to compare with.
-pub(crate) fn set(names: &[&str]) -> BTreeSet<String> {
+pub fn set(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
 /// A string or a counter on a node.
-pub(crate) fn value(world: &World, node: &str, key: &str) -> Option<String> {
+pub fn value(world: &World, node: &str, key: &str) -> Option<String> {
     let value = world.read(node, async |presence| presence.get(key).await.unwrap());
     value.map(|value| String::from_utf8_lossy(&value).into_owned())
 }
 
 /// A field of a hash on a node.
-pub(crate) fn field(world: &World, node: &str, key: &str, field: &str) -> Option<String> {
+pub fn field(world: &World, node: &str, key: &str, field: &str) -> Option<String> {
     let value = world.read(node, async |presence| {
         presence.hget(key, field).await.unwrap()
     });
@@ -44,7 +45,7 @@ pub(crate) fn field(world: &World, node: &str, key: &str, field: &str) -> Option
 }
 
 /// How many ephemeral entries of `owner` a node stores, including hidden ones.
-pub(crate) fn owned_entries(world: &World, node: &str, owner: Origin) -> usize {
+pub fn owned_entries(world: &World, node: &str, owner: Origin) -> usize {
     let by_origin = world.node(node).stats().presence.owned_rows;
     by_origin
         .into_iter()
@@ -53,7 +54,7 @@ pub(crate) fn owned_entries(world: &World, node: &str, owner: Origin) -> usize {
 }
 
 /// Takes the queued messages of a subscription. A gap is returned as a message.
-pub(crate) fn drain_messages(subscription: &mut Subscription) -> Vec<String> {
+pub fn drain_messages(subscription: &mut Subscription) -> Vec<String> {
     let mut messages = Vec::new();
     while let Some(Some(event)) = subscription.recv().now_or_never() {
         messages.push(match event {
@@ -65,7 +66,7 @@ pub(crate) fn drain_messages(subscription: &mut Subscription) -> Vec<String> {
 }
 
 /// Runs a console command, and returns its lines with single spaces between the columns.
-pub(crate) fn run_command(world: &mut World, node: &str, line: &str) -> Vec<String> {
+pub fn run_command(world: &mut World, node: &str, line: &str) -> Vec<String> {
     let handle = world.node(node);
     let args: Vec<Bytes> = line.split(' ').map(|it| it.to_owned().into()).collect();
     let reply = world.on(node, async move |presence| {

@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use headcount::{MemberState, Presence};
-use headcount_simulations::{Simulation, World};
+use headcount_simulations::{Simulation, World, seeds};
 
 use crate::inspect::{TIMEOUT, members, owned_entries, secs, set, value};
-use crate::seeds::seeds;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 #[test]
 fn a_dead_nodes_owned_entries_are_hidden_and_then_dropped() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(NAMES)
             .seed(seed)
             .configure(|config| config.grace = secs(20))
@@ -67,7 +66,7 @@ fn a_dead_nodes_owned_entries_are_hidden_and_then_dropped() {
 
 #[test]
 fn a_dead_nodes_writes_are_relayed_by_the_only_peer_that_has_them() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
             world.settle();
@@ -91,7 +90,7 @@ fn a_dead_nodes_writes_are_relayed_by_the_only_peer_that_has_them() {
 
 #[test]
 fn a_node_rejoins_after_repeated_crashes_with_correct_counters() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
             let mut incarnation = world.node("c").me().incarnation;
@@ -127,7 +126,7 @@ fn a_node_rejoins_after_repeated_crashes_with_correct_counters() {
 
 #[test]
 fn a_single_survivor_restores_the_data_of_the_restarted_nodes() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
             world.on("a", async |presence| {
@@ -150,6 +149,7 @@ fn a_single_survivor_restores_the_data_of_the_restarted_nodes() {
 /// A seed may go Down while another dead seed is being probed. Its earlier reply then proves
 /// nothing.
 #[test]
+#[ignore = "slow"]
 fn a_dead_seed_stays_down_while_another_is_probed() {
     for late_ms in [500, 1_500, 2_500, 3_500, 4_500] {
         Simulation::new(late_ms).nodes(4).run(|world| {

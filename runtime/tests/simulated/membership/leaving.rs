@@ -5,11 +5,11 @@ use headcount::{GoneReason, MemberState, Presence};
 use headcount_simulations::Simulation;
 
 use crate::inspect::{members, owned_entries, secs, set};
-use crate::seeds::seeds;
+use crate::seeds::seeds_with;
 
 #[test]
 fn a_node_that_leaves_is_gone_at_once_and_its_last_write_is_kept() {
-    for seed in seeds(&[120]) {
+    for seed in seeds_with(0..2, &[(120, "it once found a bug in the leave")]) {
         Simulation::of(["a", "b", "c"]).seed(seed).run(|world| {
             world.start_all();
             world.on("c", async |presence| {

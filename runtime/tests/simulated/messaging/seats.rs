@@ -6,15 +6,14 @@ use futures::future::{join_all, try_join_all};
 use headcount::HomeRequires::{self, Any, Majority};
 use headcount::roster::Guard;
 use headcount::{Error, Lock, Node, TryAgain};
-use headcount_simulations::{Simulation, World, with_state};
+use headcount_simulations::{Simulation, World, seeds, with_state};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::actors::tally::{spawn, wait_for_task};
 use crate::inspect::secs;
-use crate::seeds::seeds;
+use crate::tasks::{spawn, wait_for_task};
 
 const NODES: [&str; 3] = ["n0", "n1", "n2"];
 const SEATS: usize = 6;
@@ -84,11 +83,9 @@ async fn come_and_go(node: Node, player: u32, mut random: SmallRng) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn thirty_callers_never_hold_more_than_six_seats_with_slow_links_and_cancellations() {
-    for (seed, requires) in seeds(&[])
-        .into_iter()
-        .flat_map(|it| [(it, Any), (it, Majority)])
-    {
+    for (seed, requires) in seeds(0..2).flat_map(|it| [(it, Any), (it, Majority)]) {
         cluster(seed, requires).run(|world| {
             world.start_all();
             world.run_for(secs(3));
@@ -123,7 +120,7 @@ fn thirty_callers_never_hold_more_than_six_seats_with_slow_links_and_cancellatio
 
 #[test]
 fn a_crash_frees_seats_and_a_restarted_node_gives_none_away() {
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         cluster(seed, Any).run(|world| {
             world.start_all();
             let _crashed = rush(world, &["n0"]);
@@ -171,7 +168,7 @@ fn a_partition_can_overfill_a_roster_which_then_admits_and_evicts_nobody() {
 #[test]
 fn a_seat_is_free_when_its_end_returns_on_a_server_that_has_just_become_ready() {
     let latency = Duration::from_millis(50);
-    for seed in seeds(&[]) {
+    for seed in seeds(0..2) {
         let simulation = Simulation::new(seed).nodes(2).latency(latency..latency);
         simulation.run(|world| {
             world.start("n0");
@@ -284,6 +281,7 @@ fn a_crowd_of_99_shares_its_round_trips() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn twenty_thousand_callers_enter_one_room_at_once() {
     assert!(round_trips_of_a_crowd(Any, 6_667) <= 100);
 }

@@ -1,0 +1,5 @@
+//! Helpers for the tests in simulated clusters.
+
+pub mod inspect;
+pub mod seeds;
+pub mod tasks;

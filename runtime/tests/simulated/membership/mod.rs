@@ -1,0 +1,5 @@
+//! Nodes that join, leave or crash.
+
+mod crashes;
+mod joining;
+mod leaving;

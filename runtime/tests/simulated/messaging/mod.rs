@@ -1,0 +1,4 @@
+//! The seats of rosters, and the delivery of messages.
+
+mod seats;
+mod topics;
