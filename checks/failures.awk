@@ -47,6 +47,7 @@ NF { last_line = $0 }
 /^test .* has been running for over/ { add_rust_test(between("^test ", " has been running.*"), "it did not finish") }
 /^test .* \.\.\. ok$/ { delete status[suite " " between("^test ", "( - should panic)? \\.\\.\\. ok$")] }
 /^test .* \.\.\. FAILED$/ { add_rust_test(between("^test ", "( - [a-z ]+)? \\.\\.\\. FAILED$"), "the log has no message") }
+/process didn't exit successfully: .*\(signal/ { add_test(suite, $0, repeat_rust " " selector) }
 /^---- .* stdout ----$/ { add_rust_test(between("^---- ", " stdout ----$"), "see the log") }
 
 # Node.js' reporter `spec`: `✖ test (1ms)`. Unless it is ended early, it lists them again, after `test at file:1:2`.

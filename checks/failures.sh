@@ -2,6 +2,7 @@
 # The report of each failed test: its name, its message and the command that repeats it.
 
 failure_parser=$PWD/checks/failures.awk
+open_failures=$PWD/simulations/open-failures.toml
 
 # Prints five lines: the step's name, its log, and the commands that repeat it, a Rust test and a file of Node.js tests.
 describe_step() {
@@ -26,13 +27,34 @@ list_failures() {
     LC_ALL=C awk -f "$failure_parser" "$1" "$2"
 }
 
-# Formats the lines of `list_failures`. A test that has failed repeatedly is shown once, with its count.
+# Filters the lines of `list_failures`. Those with the test and the message of an open failure go to this file instead.
+without_open_failures() {
+    awk -F '\t' -v known="$1" 'NR == FNR {
+            split($0, quoted, "\"")
+            if (/^test = /) tests[++count] = quoted[2]
+            if (/^message = /) messages[count] = quoted[2]
+            next
+        }
+        {
+            test = $1
+            sub(/^[^ ]* /, "", test)
+            for (i = 1; i <= count; i++) {
+                if (test == tests[i] && index($2, messages[i])) {
+                    print >>known
+                    next
+                }
+            }
+            print
+        }' "$open_failures" -
+}
+
+# Formats the lines of `list_failures` under a heading. A test that has failed repeatedly is shown once, with its count.
 print_failures() {
-    awk -F '\t' '!count[$1]++ { first[++tests] = $0 }
+    awk -F '\t' -v heading="$1" '!count[$1]++ { first[++tests] = $0 }
         END {
             for (i = 1; i <= tests; i++) {
                 $0 = first[i]
-                printf "\nFAILED%s: %s\n", (count[$1] > 1 ? " " count[$1] " times" : ""), $1
+                printf "\n%s%s: %s\n", heading, (count[$1] > 1 ? " " count[$1] " times" : ""), $1
                 printf "  %s\n  log:    %s\n  repeat: %s\n", $2, $3, $4
             }
         }'

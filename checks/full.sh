@@ -2,9 +2,11 @@
 # `./test --full`, `./test --slow` and `./test --rest`.
 
 convergence_cases=96
+# Each commit runs one share of simulations/regressions.toml.
+regression_shares=6
 convergence="$core & test(/converge|::oracle::/)"
-# These take as long as all other slow tests together, and `.ci/run` must end within 50 minutes.
-slowest='test(every_noted_seed) + test(ten_thousand_restarts) + test(command_pairs::concurrent_pairs)'
+# These take as long as all other slow tests together, and `.ci/run` must end within 45 minutes.
+slowest='test(regression_seeds_pass::) + test(ten_thousand_restarts) + test(command_pairs::concurrent_pairs)'
 
 # Tests in real time mostly wait, so two groups of them run at once. Builds and simulations have the lowest priority,
 # and use the processor time that remains. The argument is a profile of nextest.
@@ -13,7 +15,7 @@ full_checks() {
     build_programs
     start client_checks
     start example_checks
-    step "build the tests" build_tests 19
+    step "build the tests" build_tests 19 "${all_suites[@]}"
     start static_checks
     start simulated_checks
     finish example_checks
@@ -38,15 +40,20 @@ remaining_checks() {
 }
 
 slow_checks() {
-    step "build the tests" build_tests 0
+    step "build the tests" build_tests 0 "${all_suites[@]}"
     slow_simulated_tests 0
+    search
 }
 
 slow_simulated_tests() {
+    local slow share=$((commit_number % regression_shares))
+    read -d '' -ra slow <<<"$(test_programs | list_slow_tests)"
     PROPTEST_CASES=$convergence_cases step "convergence properties, $convergence_cases cases each" \
-        run_tests "$1" --filterset "$convergence"
+        run_tests "$1" --run-ignored all --filterset "$convergence"
     PROPTEST_CASES=$core_cases step "the slow tests in virtual time" \
-        run_tests "$1" --filterset "($simulated) - ($slowest) - ($convergence)" -- "${slow_tests[@]}"
+        run_tests "$1" --run-ignored only --filterset "($simulated) - ($slowest) - ($convergence)" -- --exact "${slow[@]:-none}"
+    step "regression seeds, share $share of $regression_shares" \
+        run_tests "$1" --run-ignored only --filterset "test(regression_seeds_pass::share_$share)"
 }
 
 build_programs() {
@@ -135,4 +142,5 @@ simulated_checks() {
     [ "$profile" != rest ] || slow_simulated_tests 19
     step "simulations: 2 seeds in the full world" "${simulator[@]}" swarm --world full --seeds 2 --nodes 5 --minutes 1
     step "simulations: 20 seeds in the core world" "${simulator[@]}" swarm --seeds 20 --nodes 5 --minutes 2
+    [ "$profile" != rest ] || search
 }

@@ -29,15 +29,13 @@ run_optimised_unit_tests() {
     RUSTC_WORKSPACE_WRAPPER='' cargo test "${workspace_flags[@]}" --no-fail-fast --lib -- "$@"
 }
 
-run_integration_tests() {
-    cargo test "${workspace_flags[@]}" --no-fail-fast --test '*' -- "$@"
-}
-
 long_slow() {
-    local simulations=$built/headcount-simulations
-    step "all unit tests, with the slow ones and more random cases" run_optimised_unit_tests
-    step "the slow integration tests" run_integration_tests "${slow_tests[@]}" "${skip_solo[@]}"
-    step "tests with short timers, including the slow ones" run_integration_tests --test-threads 1 "${solo_names[@]}"
+    local simulations=$built/headcount-simulations slow
+    step "all unit tests, with the slow ones and more random cases" run_optimised_unit_tests --include-ignored
+    step "build the integration tests" build_tests 0 --test '*'
+    read -d '' -ra slow <<<"$(test_programs | list_slow_tests)"
+    step "the slow integration tests" run_tests 0 --run-ignored only --filterset "not $solo" -- --exact "${slow[@]:-none}"
+    step "tests with short timers, including the slow ones" run_tests 0 --run-ignored all --filterset "$solo" --test-threads 1
     step "simulations: 100 seeds in the core world" "$simulations" swarm --seeds 100 --nodes 5 --minutes 2
     step "simulations: 10 seeds in the full world" "$simulations" swarm --world full --seeds 10 --nodes 5 --minutes 1
     if needs "frameworks at the Redis port" node npm redis-cli python3-pip; then
@@ -123,9 +121,9 @@ long_processes() {
 
 long_resp() {
     step "primary mode: linearizability on 200 seeds" env HEADCOUNT_SIMULATION_SEEDS=0..200 \
-        cargo test "${optimised_flags[@]}" --test worlds redis_clients:: -- --skip with_a_majority_crashes --skip full_volumes
+        cargo test "${optimised_flags[@]}" --test worlds redis_clients:: -- --include-ignored --skip with_a_majority_crashes --skip full_volumes
     step "majority: linearizability on 2,000 seeds" env HEADCOUNT_SIMULATION_SEEDS=0..2000 \
-        cargo test "${optimised_flags[@]}" --test worlds redis_clients::with_a_majority_crashes
+        cargo test "${optimised_flags[@]}" --test worlds redis_clients::with_a_majority_crashes -- --include-ignored
     step "the Redis protocol: a reply beyond its limit" cargo test "${workspace_flags[@]}" --test resp streams:: -- --ignored
     needs "the soak tests of Redis clients" node npm redis-cli python3-pip || return
     step "dedicated servers: 1,000 matches through kills of servers and nodes" examples/dedicated-servers/play 1000
@@ -256,21 +254,21 @@ long_npm() {
 
 long_worlds() {
     step "simulated clusters: twenty seeds of each scenario, and ten thousand tickets" env HEADCOUNT_SIMULATION_SEEDS=0..20 \
-        cargo test "${optimised_flags[@]}" --test worlds -- --include-ignored --skip a_history_is_printed --skip exploration:: \
-        --skip whole_game::
+        cargo test "${optimised_flags[@]}" --no-fail-fast --test simulated --test worlds -- --include-ignored \
+        --skip a_history_is_printed --skip exploration:: --skip whole_game::
     step "a correct server passes 300 seeds" env HEADCOUNT_SIMULATION_SEEDS=0..300 \
-        cargo test "${optimised_flags[@]}" --test worlds the_correct_shop_passes
+        cargo test "${optimised_flags[@]}" --test worlds the_correct_shop_passes -- --include-ignored
     step "correct netcode passes 200 seeds" env HEADCOUNT_SIMULATION_SEEDS=0..200 \
-        cargo test "${optimised_flags[@]}" --test worlds -- the_correct_netcode the_correct_checkout
+        cargo test "${optimised_flags[@]}" --test worlds -- --include-ignored the_correct_netcode the_correct_checkout
 }
 
 long_game() {
     step "the whole game, 500 seeds" env HEADCOUNT_SIMULATION_SEEDS="${HEADCOUNT_SIMULATION_SEEDS:-0..500}" \
-        cargo test "${optimised_flags[@]}" --test worlds whole_game:: -- --nocapture --skip sick_node::
+        cargo test "${optimised_flags[@]}" --test worlds whole_game:: -- --include-ignored --nocapture --skip sick_node::
     step "a sick node, three seeds of each case" env HEADCOUNT_SIMULATION_SEEDS="${HEADCOUNT_SIMULATION_SEEDS:-0..192}" \
-        cargo test "${optimised_flags[@]}" --test worlds whole_game::sick_node:: -- --nocapture
+        cargo test "${optimised_flags[@]}" --test worlds whole_game::sick_node:: -- --include-ignored --nocapture
     step "outages, ten seeds of each case" env HEADCOUNT_SIMULATION_SEEDS="${HEADCOUNT_SIMULATION_SEEDS:-0..160}" \
-        cargo test "${optimised_flags[@]}" --test worlds healing::
+        cargo test "${optimised_flags[@]}" --test worlds healing:: -- --include-ignored
 }
 
 long_mutants() {
@@ -280,15 +278,15 @@ long_mutants() {
 
 long_properties() {
     local -x PROPTEST_CASES=10000
-    step "the properties in all unit tests, 10,000 cases each" run_optimised_unit_tests "${skip_slow[@]}"
+    step "the properties in all unit tests, 10,000 cases each" run_optimised_unit_tests
 }
 
 long_redis() {
     needs "the comparisons with Redis" redis-server || return
     step "100,000 command sequences, compared with Redis" \
-        env PROPTEST_CASES=100000 cargo test "${workspace_flags[@]}" --test differential -- --skip redis_port::
+        env PROPTEST_CASES=100000 cargo test "${workspace_flags[@]}" --test differential -- --include-ignored --skip redis_port::
     step "2,000 cases of each comparison at the Redis port" \
-        env PROPTEST_CASES=2000 cargo test "${workspace_flags[@]}" --test differential redis_port::
+        env PROPTEST_CASES=2000 cargo test "${workspace_flags[@]}" --test differential redis_port:: -- --include-ignored
     if needs "the lobby on a distant Redis" node npm; then
         step "build the lobby, optimised" cargo build "${optimised_flags[@]}" --example lobby
         step "example: lobby, 5,000 players through a rolling restart and a Sentinel failover" examples/lobby/soak
@@ -310,7 +308,7 @@ long_redis() {
     done
 }
 
-releases=(913a2d2 8e51a8f 813fd2a 28a0c01b c76576fe d810fc1e fbc877f1 66d5626e)
+releases=(913a2d2 8e51a8f 813fd2a 28a0c01b c76576fe d810fc1e fbc877f1 66d5626e acbdcd80)
 
 has_release() {
     git cat-file -e "$1^{commit}" 2>/dev/null && return

@@ -2,7 +2,8 @@
 # `./test --quick` and `./test AREA`, which share one incremental build.
 
 quick_checks() {
-    step "lints" cargo clippy --profile test "${workspace_flags[@]}" --all-targets -- -D warnings
+    local is_partial=1
+    step "lints" cargo clippy "${workspace_flags[@]}" --all-targets -- -D warnings
     step "build" build_tests 0 --lib --test conformance --test structure --test manual --test names
     has_failed build && return
     real_time_tests default
@@ -11,7 +12,7 @@ quick_checks() {
 }
 
 area_checks() {
-    local targets
+    local is_partial=1 targets
     read -d '' -ra targets <<<"$(area_setting targets)"
     step "build" build_tests 0 "${targets[@]}"
     has_failed build && return

@@ -4,7 +4,7 @@
 logs=$target/test-logs/$(date +%Y%m%d-%H%M%S)-$$
 scratch=$(mktemp -d)
 mkdir -p "$logs"
-touch "$logs/summary" "$logs/failures"
+touch "$logs/summary" "$logs/failures" "$logs/findings" "$logs/known"
 trap 'rm -rf "$scratch"' EXIT
 trap interrupt HUP INT TERM
 
@@ -31,13 +31,40 @@ step() {
     state=$(mktemp -d "$scratch/step.XXXXXX")
     describe_step "$name" "$log" "$@" >"$state/description"
     printf '\n== %s: %s\n' "$name" "$(echo "$*" | sed -E 's/(.{200}).+/\1.../')"
-    if ! run_in_process_group "$state" "$log" "$@"; then
-        outcome=FAILED
-        # Standard error is never held back, so even a run that is killed has shown this.
-        list_failures "$state/description" "$log" | tee -a "$logs/failures" | print_failures >&2
+    if ! run_in_process_group "$state" "$log" "$@" || has_run_no_test "$log"; then
+        list_failures "$state/description" "$log" | without_open_failures "$logs/known" >"$state/failures"
+        if [ ! -s "$state/failures" ]; then
+            outcome=KNOWN
+        elif [ -n "${is_search:-}" ]; then
+            outcome=FOUND
+            cat "$state/failures" >>"$logs/findings"
+        else
+            outcome=FAILED
+            # Standard error is never held back, so even a run that is killed has shown this.
+            tee -a "$logs/failures" <"$state/failures" | print_failures FAILED >&2
+        fi
     fi
     add_to_summary "$(printf '%-8s %4ss  %4ss CPU  %s' "$outcome" "$((SECONDS - start))" "$(($(grep -F ' + ' "$state/cpu")))" "$name")"
     rm -r "$state"
+}
+
+# A test runner succeeds if its filter matches nothing, as after a test was renamed or marked as slow.
+has_run_no_test() {
+    [ "$(count_tests "$1")" = "0 passed, 0 failed" ] && echo "error: this step ran no test" | tee -a "$1"
+}
+
+# Prints the totals of cargo, nextest and Node.js in these logs, if any of them has run.
+count_tests() {
+    awk '/^test result:/ || /^ +Summary \[/ {
+            has_run = 1
+            for (i = 2; i <= NF; i++) {
+                if ($i ~ /^passed/) passed += $(i - 1)
+                if ($i ~ /^(failed|timed)/) failed += $(i - 1)
+            }
+        }
+        /^(# |ℹ )pass / { has_run = 1; passed += $3 }
+        /^(# |ℹ )(fail|cancelled) / { failed += $3 }
+        END { if (has_run) printf "%d passed, %d failed\n", passed, failed }' "$@"
 }
 
 new_log() {
@@ -118,21 +145,15 @@ finish() {
     rm "$scratch/$1.pid" "$scratch/$1.output"
 }
 
-# Prints the steps' results, a remark if one is given, the totals of cargo, nextest and Node.js, and the failures.
+# Prints the steps' results, a remark if one is given, the totals and the failures.
 summary() {
     printf '\n== summary (%ss); the logs are in %s\n' "$SECONDS" "${logs#"$PWD/"}"
     cat "$logs/summary"
     [ $# -eq 0 ] || printf '\n%s\n\n' "$1"
-    awk '/^test result:/ || /^ +Summary \[/ {
-            for (i = 2; i <= NF; i++) {
-                if ($i ~ /^passed/) passed += $(i - 1)
-                if ($i ~ /^(failed|timed)/) failed += $(i - 1)
-            }
-        }
-        /^(# |ℹ )pass / { passed += $3 }
-        /^(# |ℹ )(fail|cancelled) / { failed += $3 }
-        END { printf "%d passed, %d failed\n", passed, failed }' "$logs"/*.log
-    print_failures <"$logs/failures"
+    count_tests "$logs"/*.log
+    print_failures KNOWN <"$logs/known"
+    print_failures FOUND <"$logs/findings"
+    print_failures FAILED <"$logs/failures"
     if [ "${CI:-}" = true ] && grep -q '^SKIPPED' "$logs/summary"; then
         echo "error: CI must skip no step; install what the summary names"
         return 1

@@ -3,7 +3,7 @@
 
 long_stress() {
     local rounds=${STRESS_ROUNDS:-5} busy=${STRESS_PROCESSES:-$((4 * $(getconf _NPROCESSORS_ONLN)))}
-    local suite filter='' has_npm='' round
+    local is_partial=1 suite filter='' has_npm='' round
     if [[ ! $rounds =~ ^[1-9][0-9]{0,2}$ || ! $busy =~ ^(0|[1-9][0-9]{0,3})$ ]]; then
         add_to_summary "FAILED         stress: set STRESS_ROUNDS to 1 to 999, and STRESS_PROCESSES to 0 to 9999"
         return
@@ -15,7 +15,7 @@ long_stress() {
             *) filter+=" + binary($suite)" ;;
         esac
     done
-    [ -z "$filter" ] || step "build the tests" build_tests 0
+    [ -z "$filter" ] || step "build the tests" build_tests 0 "${all_suites[@]}"
     has_failed "build the tests" && return
 
     start_busy_processes "$busy"

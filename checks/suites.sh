@@ -3,15 +3,17 @@
 
 # Every build selects the whole workspace. With fewer packages, dependencies would get other features and be compiled
 # again. Only the long part `bevy` compiles Bevy.
-workspace_flags=(--workspace --exclude headcount-bevy --all-features --locked)
-optimised_flags=(--profile long "${workspace_flags[@]}")
+package_flags=(--workspace --exclude headcount-bevy --all-features --locked)
+workspace_flags=(--profile full "${package_flags[@]}")
+optimised_flags=(--profile long "${package_flags[@]}")
+# `--tests` omits the targets with `test = false`, which are not part of plain `cargo test`.
+all_suites=(--tests --test '*' --bin headcount)
 
-read -d '' -ra slow_tests <<<"$(grep -v '^#' checks/slow-tests)"
-read -d '' -ra skip_slow <<<"$(printf -- '--skip %s\n' "${slow_tests[@]}")"
 read -d '' -ra solo_names <<<"$(grep -v '^#' checks/solo-tests)"
-read -d '' -ra skip_solo <<<"$(printf -- '--skip %s\n' "${solo_names[@]}")"
 solo="(none()$(printf ' + test(%s)' "${solo_names[@]}"))"
 nextest_config=.config/nextest.toml
+# Whether only some suites or areas are selected.
+is_partial=
 
 # `cargo install` resolves a manifest without its dev-dependencies, which no other command does. It looks for the
 # program afterwards, so asking for an unknown one stops it before it compiles anything.
@@ -36,7 +38,7 @@ with_huge_pages() {
 build() {
     local niceness=$1 command=$2
     shift 2
-    { with_huge_pages nice -n "$niceness" cargo "$command" --profile test --color never "${workspace_flags[@]}" "$@" 2>&1 >&3 |
+    { with_huge_pages nice -n "$niceness" cargo "$command" --color never "${workspace_flags[@]}" "$@" 2>&1 >&3 |
         tee -a "$scratch/builds" >&2; } 3>&1
 }
 
@@ -58,8 +60,28 @@ check_default_features() {
 # Builds tests with this niceness, and lists their executables for `run_tests`.
 build_tests() {
     build "$1" test "${@:2}" --no-run &&
-        cargo nextest list "${workspace_flags[@]}" "${@:2}" --cargo-quiet \
+        cargo nextest list --cargo-profile full "${package_flags[@]}" "${@:2}" --cargo-quiet \
             --list-type binaries-only --message-format json >"$scratch/binaries.json"
+}
+
+# Prints the executables that `build_tests` has listed.
+test_programs() {
+    grep -o '"binary-path":"[^"]*"' "$scratch/binaries.json" | cut -d '"' -f 4
+}
+
+# Prints the names of an executable's tests. Further arguments select them.
+list_tests() {
+    "$@" --list | sed -n 's/: test$//p'
+}
+
+# Reads executables, and prints their tests with `#[ignore = "slow"]`. No runner can select by that reason, and an
+# executable prints it only when it skips the test.
+list_slow_tests() {
+    local program ignored
+    while read -r program; do
+        read -d '' -ra ignored <<<"$(list_tests "$program" --ignored)"
+        [ ${#ignored[@]} -eq 0 ] || "$program" --exact "${ignored[@]}"
+    done | sed -n 's/^test \([^ ]*\) .*ignored, slow$/\1/p'
 }
 
 # Runs nextest with this niceness. With a list of executables it does not wait for cargo's lock, which a build may hold.
@@ -67,27 +89,33 @@ run_tests() {
     nice -n "$1" cargo nextest run --config-file "$nextest_config" --binaries-metadata "$scratch/binaries.json" "${@:2}"
 }
 
-# Runs the tests of a profile in .config/nextest.toml that match a filterset, except the slow ones.
-run_profile() {
-    run_tests "$1" --profile "$2" --filterset "$3" --no-tests pass "${@:4}" -- "${skip_slow[@]}"
+# A step with the tests of a profile in .config/nextest.toml that match a filterset. A partial run omits it if there
+# are none.
+profile_step() {
+    local name=$1 niceness=$2 selection=(--profile "$3" --filterset "$4") listed
+    if [ -n "$is_partial" ]; then
+        listed=$(cargo nextest list --binaries-metadata "$scratch/binaries.json" "${selection[@]}") && [ -z "$listed" ] && return
+    fi
+    step "$name" run_tests "$niceness" "${selection[@]}" "${@:5}"
 }
 
 # These suites need no real time. They use the processor while the others wait for timers and processes.
 core='binary_id(headcount-presence)'
-simulated="$core + binary_id(headcount-simulations) + binary(worlds) + binary(tutorial_simulation)"
+simulated="$core + binary_id(headcount-simulations) + binary(/^(simulated|worlds|tutorial_simulation)$/)"
 
 simulated_tests() {
-    PROPTEST_CASES=$core_cases step "tests of the presence core" run_profile 19 "$1" "$core"
-    step "tests in virtual time" run_profile 19 "$1" "($simulated) - $core"
+    # `./test` has run the same cases.
+    [ "$1" = rest ] || PROPTEST_CASES=$core_cases profile_step "tests of the presence core" 19 "$1" "$core"
+    profile_step "tests in virtual time" 19 "$1" "($simulated) - $core"
 }
 
 # These two take a profile, and optionally a filterset.
 real_time_tests() {
-    step "tests in real time" run_profile 0 "$1" "(${2:-not ($simulated)}) - $solo"
+    profile_step "tests in real time" 0 "$1" "(${2:-not ($simulated)}) - $solo"
 }
 
 solo_tests() {
-    step "tests with short timers, one at a time" run_profile 0 "$1" "(${2:-not ($simulated)}) & $solo" --test-threads 1
+    profile_step "tests with short timers, one at a time" 0 "$1" "(${2:-not ($simulated)}) & $solo" --test-threads 1
 }
 
 # Compares the crates with runtime/tests/released/api. Further crates, and --freeze, are passed to the check.

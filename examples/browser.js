@@ -13,6 +13,8 @@ const polling = import("../runtime/node/test/harness/until.mjs");
 
 /** Cargo's target directory. */
 const target = path.resolve(__dirname, "..", process.env.CARGO_TARGET_DIR ?? "target");
+/** The programs of `cargo build`, or of the profile that `./test` has built. */
+const built = path.join(target, process.env.TEST_PROFILE ?? "debug");
 
 function fail(error) {
   console.error(error);
@@ -79,7 +81,7 @@ async function startServers(example) {
   const nodes = ports.slice(3).map((port) => `127.0.0.1:${port}`);
   const servers = nodes.map((node, index) => {
     const options = ["--port", ports[index], "--listen", node, "--seeds", nodes.join()];
-    const server = spawn(path.join(target, "debug/examples", example), options, { stdio: ["ignore", "pipe", "inherit"] });
+    const server = spawn(path.join(built, "examples", example), options, { stdio: ["ignore", "pipe", "inherit"] });
     server.on("error", fail);
     process.on("exit", () => server.kill("SIGKILL"));
     return Object.assign(server, { title: `${example}-${ports[index]}`, url: `http://127.0.0.1:${ports[index]}` });
@@ -91,4 +93,4 @@ async function startServers(example) {
   return servers;
 }
 
-module.exports = { fail, freePorts, launch, startServers, startWatchdog, target, until };
+module.exports = { built, fail, freePorts, launch, startServers, startWatchdog, target, until };

@@ -42,7 +42,7 @@ jobs:
           sudo systemctl stop redis-server
       - name: Allow user namespaces, for the firewall tests
         run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
-      - run: ./test --full
+      - run: .ci/run
       - run: CHROMIUM=$(command -v google-chrome) ./test --long browser
       - if: failure() || cancelled()
         uses: actions/upload-artifact@v7
@@ -58,10 +58,6 @@ jobs:
         os: [macos-15, windows-2025]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 120
-    env:
-      CARGO_INCREMENTAL: 0
-      # A random case runs a whole cluster.
-      PROPTEST_CASES: 6
     steps:
       - uses: actions/checkout@v6
       - uses: actions/setup-node@v6
@@ -72,12 +68,12 @@ jobs:
         run: |
           # By default, macOS allows a process 256 open files, which a few nodes exceed.
           [ "$(ulimit -n)" != 256 ] || ulimit -Sn 10240
-          cargo test --locked -p headcount-cluster -p headcount-presence
-          cargo test --locked -p headcount --test nodes --test requests --test conformance -- --skip redis::
+          cargo test --locked -p headcount-cluster -p headcount-presence --lib --test '*' -- --include-ignored
+          cargo test --locked -p headcount --test nodes --test requests --test conformance --test simulated -- --skip redis::
       - name: Test the simulator
         run: |
           cargo test --locked -p headcount-simulations --lib entropy::
-          cargo test --locked -p headcount-examples --features tutorial --test tutorial_simulation
+          cargo test --locked -p headcount-examples --features tutorial --test tutorial_simulation -- --include-ignored
       - run: cargo run --locked -- demo --seconds 12
       - name: Test the npm package
         run: |

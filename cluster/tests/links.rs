@@ -159,9 +159,12 @@ fn garbage_on_the_port_is_counted_and_leaves_the_node_alive() {
             &[0xff; 3],
         ];
         for bytes in garbage {
-            let mut stream = TcpStream::connect(a.addr()).await.unwrap();
-            stream.write_all(bytes).await.unwrap();
-            stream.shutdown().await.unwrap();
+            // The node shares this thread, so its timeout cannot begin during these blocking calls.
+            let mut stream = std::net::TcpStream::connect(a.addr()).unwrap();
+            std::io::Write::write_all(&mut stream, bytes).unwrap();
+            stream.shutdown(std::net::Shutdown::Write).unwrap();
+            stream.set_nonblocking(true).unwrap();
+            let mut stream = TcpStream::from_std(stream).unwrap();
             let mut reply = Vec::new();
             let _ = stream.read_to_end(&mut reply).await;
             assert!(reply.is_empty());

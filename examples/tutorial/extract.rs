@@ -30,7 +30,10 @@ fn main() -> io::Result<()> {
         for (name, text) in &files {
             let path = Path::new(&out).join(format!("step{number}/{name}"));
             fs::create_dir_all(path.parent().expect("it is below OUT_DIR"))?;
-            fs::write(path, text)?;
+            fs::write(
+                path,
+                text.replace("#[test]", "#[test]\n#[ignore = \"slow\"]"),
+            )?;
         }
     }
     Ok(())

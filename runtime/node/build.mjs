@@ -26,7 +26,7 @@ const BUILDS = new Map([
   ["--full-lto", FULL_LTO],
   ["--debug", { directory: "debug", flags: PACKAGES }],
   // ./test --full compiles the Rust tests meanwhile, so cargo would wait for its lock.
-  ["--test", { directory: "debug" }],
+  ["--test", { directory: "full" }],
 ]);
 
 /** The file names that cargo gives the native module. */
@@ -69,7 +69,7 @@ function stageSources() {
   remove(parent, fs.readdirSync(parent).filter((name) => name.endsWith(".tgz")));
   copy(source, sources, staging);
   // The frozen programs of earlier releases run with the package's own tests.
-  for (const release of ["fourth", "fifth", "sixth", "seventh", "eighth"]) {
+  for (const release of ["fourth", "fifth", "sixth", "seventh", "eighth", "ninth"]) {
     fs.cpSync(path.join(root, "runtime/tests/released", release, "npm"), path.join(staging, `test/released-${release}`), { recursive: true });
   }
   copy(root, ["LICENSE-APACHE", "LICENSE-MIT"], staging);

@@ -846,6 +846,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn about_two_nodes_contact_a_missing_seed_per_round_at_any_cluster_size() {
         let mut rng = SmallRng::seed_from_u64(1);
         for nodes in [3_u64, 30, 300] {

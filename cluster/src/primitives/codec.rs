@@ -307,6 +307,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_message_is_accepted_at_the_limit_and_refused_one_byte_past_it() {
         let fits = encode(&vec![7_u8; MAX_MESSAGE_BYTES - 6]);
         assert_eq!(fits.len(), MAX_MESSAGE_BYTES);

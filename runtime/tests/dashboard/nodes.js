@@ -4,7 +4,7 @@ const assert = require("node:assert/strict");
 const { spawn } = require("node:child_process");
 const { once } = require("node:events");
 const path = require("node:path");
-const { fail, freePorts, target } = require("../../../examples/browser.js");
+const { built, fail, freePorts } = require("../../../examples/browser.js");
 
 const started = [];
 process.on("exit", () => started.forEach((node) => node.kill("SIGKILL")));
@@ -13,7 +13,7 @@ process.on("exit", () => started.forEach((node) => node.kill("SIGKILL")));
 async function start(name, port, httpPort, seeds, settings = {}) {
   const options = ["node", "--leave-at-eof", "--log", "error", "--name", name, "--listen", `127.0.0.1:${port}`, "--http", `127.0.0.1:${httpPort}`, "--seeds", seeds];
   const env = Object.fromEntries(Object.entries(process.env).filter(([variable]) => !variable.startsWith("HEADCOUNT_")));
-  const node = spawn(path.join(target, "debug/headcount"), options, { stdio: ["pipe", "pipe", "inherit"], env: { ...env, HEADCOUNT_DETECTION_TIME: "6s", ...settings } });
+  const node = spawn(path.join(built, "headcount"), options, { stdio: ["pipe", "pipe", "inherit"], env: { ...env, HEADCOUNT_DETECTION_TIME: "6s", ...settings } });
   node.on("error", fail);
   started.push(node);
   const ended = once(node, "exit").then(() => assert.fail("a node did not start; see its output above"));

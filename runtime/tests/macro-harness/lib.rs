@@ -9,8 +9,12 @@ pub fn needs_redis(_: TokenStream, test: TokenStream) -> TokenStream {
     if cfg!(has_redis) {
         return test;
     }
-    let ignore = r#"#[ignore = "needs redis-server, which is not on the PATH"]"#;
-    let mut tokens: TokenStream = ignore.parse().expect("it is an attribute");
+    // A slow test has a second `ignore`. The first gives the reason.
+    let ignore = r#"
+        #[allow(unused_attributes)]
+        #[ignore = "needs redis-server, which is not on the PATH"]
+    "#;
+    let mut tokens: TokenStream = ignore.parse().expect("they are attributes");
     tokens.extend(test);
     tokens
 }

@@ -64,12 +64,28 @@ mod tests {
     use super::*;
     use crate::verification::trial::Trial;
 
-    #[test]
-    fn every_noted_seed_keeps_all_promises_now() {
-        for regression in all() {
+    /// `checks/full.sh` runs one of them for each commit.
+    const SHARES: usize = 6;
+
+    fn check_share(share: usize) {
+        for regression in all().into_iter().skip(share).step_by(SHARES) {
             let trial = Trial::of(&regression.plan(), regression.world);
             let broken: Vec<_> = trial.broken().collect();
             assert!(broken.is_empty(), "{regression:?}: {broken:#?}");
         }
+    }
+
+    mod regression_seeds_pass {
+        macro_rules! shares {
+            ($($name:ident = $share:literal),+) => {$(
+                #[test]
+                #[ignore = "slow"]
+                fn $name() {
+                    super::check_share($share);
+                }
+            )+};
+        }
+
+        shares! { share_0 = 0, share_1 = 1, share_2 = 2, share_3 = 3, share_4 = 4, share_5 = 5 }
     }
 }

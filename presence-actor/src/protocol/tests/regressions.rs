@@ -427,6 +427,7 @@ fn no_operation_outgrows_a_frame() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn expired_keys_of_an_absent_node_are_not_rescanned_at_every_tick() {
     let mut world = World::new(2);
     let now = world.now;
@@ -748,6 +749,7 @@ fn a_snapshot_chunk_fits_a_frame() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn entries_of_many_sessions_are_dropped_in_slices() {
     let mut world = World::new(2);
     for n in 0..50_000 {

@@ -13,7 +13,8 @@ let host, node, duels;
 before(async () => {
   node = await startNode({ cluster: "arena" });
   const [port] = await freePorts(1);
-  const arena = fileURLToPath(new URL("../../../../debug/examples/arena", import.meta.url));
+  const profile = process.env.TEST_PROFILE ?? "debug";
+  const arena = fileURLToPath(new URL(`../../../../${profile}/examples/arena`, import.meta.url));
   host = spawn(arena, ["--port", port, "--listen", "127.0.0.1:0", "--seeds", node.me().address], {
     stdio: ["ignore", "pipe", "ignore"],
   });

@@ -165,6 +165,7 @@ fn published_rules_grant_the_same_commands_as_in_redis() {
 
 #[macro_harness::needs_redis]
 #[test]
+#[ignore = "slow"]
 fn a_user_is_denied_the_same_commands_as_in_redis() {
     let redis = Redis::start();
     let (_node, pair) = with_users(&redis, &RULES);

@@ -48,6 +48,7 @@ fn commands_in_several_databases_get_the_replies_and_cause_the_events_of_redis()
 
 #[macro_harness::needs_redis]
 #[test]
+#[ignore = "slow"]
 fn commands_of_primary_mode_cause_the_events_of_redis() {
     assert_same_replies_and_events(&primary(), templates::primary_sequences);
 }

@@ -152,6 +152,7 @@ fn a_node_replies_like_redis_in_resp2_and_resp3() {
 /// Time is not advanced here, so short TTLs are lengthened and blocking pops are omitted.
 #[macro_harness::needs_redis]
 #[test]
+#[ignore = "slow"]
 fn the_local_presence_sequences_get_the_same_replies_at_the_redis_port() {
     let (redis, nodes) = (Redis::start(), two_nodes());
     let pair = clients(&nodes[0], &redis, "2");

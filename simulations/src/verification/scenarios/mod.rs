@@ -234,6 +234,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_plan_survives_being_written_to_a_file() {
         for scenario in all() {
             let plan = scenario.plan(5, scenario.nodes, DURATION);

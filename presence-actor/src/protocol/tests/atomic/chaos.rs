@@ -528,11 +528,13 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn with_a_majority_required_clock_jumps_break_no_guarantee(events in prop::collection::vec(event(), 1..300)) {
         run_chaos(MAJORITY_AND_CLOCKS, &events);
     }
 
     #[test]
+    #[ignore = "slow"]
     fn with_voters_elements_are_delivered_once_under_any_faults(events in prop::collection::vec(event(), 1..300)) {
         run_chaos(VOTERS, &events);
     }
@@ -543,6 +545,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn without_node_failures_elements_are_delivered_once(events in prop::collection::vec(event(), 1..300)) {
         run_chaos(ANY_AND_STABLE, &events);
     }

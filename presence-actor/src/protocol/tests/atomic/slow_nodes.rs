@@ -101,6 +101,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flapping_leader_loses_the_lead_once() {
     for count in [3, 5] {
         let mut world = cluster(count, majority);
@@ -210,6 +211,7 @@ fn a_flapping_home_node_hands_over_its_keys_and_no_ticket_repeats() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_nodes_are_found_among_many() {
     let mut world = cluster(12, any);
     world.flap(&[3, 7], 2 * FLAPS);

@@ -48,6 +48,7 @@ fn received(mailbox: &Mailbox<WatchEvent>) -> (Vec<usize>, usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watchers_get_one_gap_for_a_key_that_is_too_large_to_describe() {
     let many = MAX_WATCHED_ENTRIES + 1;
     let names = names(many);
@@ -80,6 +81,7 @@ fn watchers_get_one_gap_for_a_key_that_is_too_large_to_describe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_trim_is_applied_at_once_and_reaches_peers() {
     let mut world = World::new(2);
     let now = world.now;

@@ -17,6 +17,7 @@ fn set(world: &mut World, node: usize, bytes: usize) -> Result<(), Error> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_largest_value_travels_in_small_frames_as_an_operation_and_in_a_snapshot() {
     let mut world = World::new(2);
     let largest = Limits::default().max_value_bytes;

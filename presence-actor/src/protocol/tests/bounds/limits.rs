@@ -292,6 +292,7 @@ fn operation_logs_stay_within_their_total_size_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_oversized_snapshot_is_dropped_and_reported() {
     let run = |snapshot_bytes: usize| {
         let mut world = World::with_limits(
@@ -404,6 +405,7 @@ fn a_peer_that_reads_nothing_is_overwhelmed_past_the_cap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_home_queues_commands_up_to_the_limit_and_then_replies_overloaded() {
     let mut world = World::new(2);
     let (caller, now) = (world.origin(1), world.now);

@@ -244,6 +244,7 @@ pub(super) fn run_concurrently(
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_pairs_match_a_serial_order_and_no_write_loses_to_a_removal() {
     let now = WallMs(1_000_000);
     let mut violations = Vec::new();

@@ -558,6 +558,7 @@ fn a_stale_pull_reply_does_not_trigger_another_snapshot() {
 /// Covers entries that are read after the vector was recorded, and removed before the receiver
 /// merges it.
 #[test]
+#[ignore = "slow"]
 fn a_snapshot_taken_during_concurrent_writes_is_exact() {
     let mut world = World::new(3);
     world.fill(0, "lobby", 3_000);

@@ -133,6 +133,7 @@ fn assert_ticket(cluster: &mut PersistentCluster, expected: i64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_remaining_nodes_serve_however_the_leaves_overlap() {
     let sizes = [
         (3, 2),
@@ -160,6 +161,7 @@ fn a_cluster_serves_again_after_any_graceful_shutdown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_of_three_serve_when_one_restarts_while_another_crashes() {
     for [restarted, crashed, _] in ORDERS {
         for crashes_first in [false, true] {
@@ -216,6 +218,7 @@ fn the_logs_of_a_leader_that_stopped_during_its_own_removal_elect_a_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_named_remedies_end_every_outage_after_an_interrupted_shutdown() {
     let mut followed = 0;
     for (seed, nodes) in seeds().zip([3, 4, 7].into_iter().cycle()) {

@@ -69,6 +69,7 @@ pub(super) fn start(cluster: &mut PersistentCluster, node: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_stop_and_start_in_any_order_repeat_no_ticket() {
     for (stops, starts) in ORDERS
         .into_iter()
@@ -139,6 +140,7 @@ fn the_log_is_truncated_only_when_the_data_file_has_its_entries() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn beyond_256_mib_the_log_grows_only_while_the_data_file_is_written() {
     let mut cluster = cluster(1, 1);
     let (now, value) = (cluster.now, vec![b'x'; 1_000_000]);
@@ -181,11 +183,13 @@ fn assert_applies_a_transaction_beyond(bytes: usize, nodes: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_round_may_exceed_the_largest_message() {
     assert_applies_a_transaction_beyond(MAX_MESSAGE_BYTES, 2);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_round_may_exceed_the_buffer_for_transactions() {
     assert_applies_a_transaction_beyond(MAX_TRANSACTION_BUFFER_BYTES, 1);
 }
@@ -361,6 +365,7 @@ impl RandomRun {
 }
 
 #[test]
+#[ignore = "slow"]
 fn power_losses_at_any_write_repeat_no_ticket() {
     let seeds = std::env::var("PROPTEST_CASES").map_or(256, |it| it.parse().unwrap());
     let mut total = 0;

@@ -19,6 +19,7 @@ fn with_foldable_counter(limits: &Limits) -> PersistentCluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_restarts_keep_vectors_counters_and_files_small() {
     let mut cluster = PersistentCluster::with_limits(3, &Limits::default(), BatchSizes::default());
     // This origin is never restarted, and its entry is the oldest.

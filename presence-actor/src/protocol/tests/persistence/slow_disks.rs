@@ -64,6 +64,7 @@ fn a_command_returns_when_any_two_of_three_disks_have_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn beyond_32_mib_of_unwritten_entries_the_leader_waits_for_its_disk() {
     let mut cluster = cluster(3, 3);
     let (leader, now, value) = (leader(&cluster), cluster.now, vec![b'x'; 4 << 20]);

@@ -107,6 +107,7 @@ impl Model {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_restarts_keep_the_vector_bounded_and_resurrect_nothing() {
     let mut world = World::new(3);
     let mut model = Model::default();
@@ -540,6 +541,7 @@ fn a_clock_jump_of_more_than_a_day_does_not_end_the_hold() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_returns_after_the_hold_drops_entries_of_forgotten_origins() {
     let (mut world, dead) = with_stale_timed_out_node();
     world.run_for(TOMBSTONE_RETENTION);
@@ -704,6 +706,7 @@ fn with_many_dead(origin_count: usize) -> World {
 /// There are far more origins than the long-term list holds. A node that has forgotten them keeps
 /// reporting them until its last peer has forgotten them too.
 #[test]
+#[ignore = "slow"]
 fn nodes_forget_many_dead_origins_at_different_times_without_repair_traffic() {
     let origin_count = 2 * MAX_FORGOTTEN_ORIGINS;
     let mut world = with_many_dead(origin_count);

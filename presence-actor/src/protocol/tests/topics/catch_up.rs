@@ -166,6 +166,7 @@ fn a_peer_that_has_confirmed_a_join_routes_packets_without_its_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn joins_do_not_overflow_the_queue_of_a_paused_peer() {
     let (mut world, _) = subscribed();
     let mut version = 0;

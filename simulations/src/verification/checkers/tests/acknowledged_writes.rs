@@ -5,6 +5,7 @@ use super::*;
 use crate::verification::history::Process;
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_writes_must_survive() {
     let lose = |history: &mut History, command: &str| {
         let (author, (first, _)) = (
@@ -45,6 +46,7 @@ fn forget(history: &mut History, node: usize, author: Origin, from: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_writes_must_survive_a_new_incarnation_of_their_author() {
     // The first node takes a new origin. All nodes then forget the old one, either from the start
     // or after receiving its writes.
@@ -107,6 +109,7 @@ fn acknowledged_writes_must_survive_a_new_incarnation_of_their_author() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_in_a_healthy_cluster_must_complete_in_time() {
     let check = liveness::check;
     let lock = "SET calm:lock:1 n1 NX EX 5";
@@ -169,6 +172,7 @@ fn requests_in_a_healthy_cluster_must_complete_in_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn enough_replicas_must_have_a_write_when_it_is_acknowledged() {
     for (command, had_by) in [
         ("SADD set of-most", 1),
@@ -203,6 +207,7 @@ fn enough_replicas_must_have_a_write_when_it_is_acknowledged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_write_with_two_replicas_must_survive_unless_both_died_or_left() {
     const LEAVE_TIMEOUT_MS: u64 = headcount::node::LEAVE_DEADLINE.as_millis() as u64;
     let left_before = |history: &mut History, by_ms: u64| {
@@ -238,6 +243,7 @@ fn a_write_with_two_replicas_must_survive_unless_both_died_or_left() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leaving_node_must_be_gone_promptly_and_its_writes_must_survive() {
     let history = play(&leave_plan(), &mut CoreWorld::of(&leave_plan()));
     let verdict = leave::check(&history);
@@ -324,6 +330,7 @@ fn a_leaving_node_must_be_gone_promptly_and_its_writes_must_survive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leave_may_take_longer_only_while_it_holds_a_message_for_a_vanished_node() {
     let mut steps = StepList(Vec::new());
     let topic = "news".to_owned();
@@ -370,6 +377,7 @@ fn a_leave_may_take_longer_only_while_it_holds_a_message_for_a_vanished_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_crash_of_the_leaving_node_during_its_leave_excuses_it() {
     let mut history = play(&leave_plan(), &mut CoreWorld::of(&leave_plan()));
     let leaver = find_request(&mut history, "SADD set a").process.unwrap();
@@ -386,6 +394,7 @@ fn only_a_crash_of_the_leaving_node_during_its_leave_excuses_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_majority_only_an_unresolved_pop_excuses_a_slow_leave() {
     let mut history = play(&leave_plan(), &mut CoreWorld::of(&leave_plan()));
     history.plan.settings.home_requires = HomeRequires::Majority;

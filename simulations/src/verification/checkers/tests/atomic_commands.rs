@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn repeated_or_impossible_atomic_results_are_rejected() {
     let check = atomic::check;
     for requires in [HomeRequires::Any, HomeRequires::Majority] {
@@ -77,6 +78,7 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_call_that_overtakes_an_earlier_one_of_its_process_is_rejected() {
     assert_rejects(atomic::check, "has overtaken", |history| {
         let first = find_request(history, "INCRBY tickets 1");
@@ -85,6 +87,7 @@ fn a_call_that_overtakes_an_earlier_one_of_its_process_is_rejected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn results_stay_unique_across_failover_while_the_first_caller_lives() {
     let twice = |history: &mut History| set_reply(history, "INCRBY spanning 3", Reply::Integer(2));
     assert_rejects(atomic::check, "the same sum", twice);
@@ -128,6 +131,7 @@ fn results_stay_unique_across_failover_while_the_first_caller_lives() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cancelled_pop_has_an_unknown_outcome_if_its_process_dies_soon_after() {
     let lost = |(died, is_disturbed): (Option<u64>, bool)| {
         let mut history = real_history();
@@ -162,6 +166,7 @@ fn a_cancelled_pop_has_an_unknown_outcome_if_its_process_dies_soon_after() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_result_may_repeat_only_if_all_its_replicas_may_have_ended() {
     // More than half of the nodes had the result, and once they had converged, all did.
     for (has_converged, passes) in [(false, [false, true, true]), (true, [false, false, true])] {
@@ -187,6 +192,7 @@ fn a_result_may_repeat_only_if_all_its_replicas_may_have_ended() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_result_may_repeat_only_if_a_new_node_reached_no_other() {
     for (started, is_linked, had_data, passes) in [
         // It had heard of the others by gossip.
@@ -251,6 +257,7 @@ fn is_handed_over(history: &mut History) -> bool {
 /// All seed nodes died. Two of them restarted and found each other, but none of the surviving
 /// nodes.
 #[test]
+#[ignore = "slow"]
 fn handover_is_not_required_in_a_separately_formed_cluster() {
     for (finds_others, holds) in [(true, true), (false, false)] {
         let mut history = real_history();
@@ -299,6 +306,7 @@ fn add_partition(history: &mut History, at_ms: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fully_replicated_result_must_not_repeat_after_a_later_partition() {
     let again = |history: &mut History| {
         add_partition(history, 12_150);
@@ -347,6 +355,7 @@ fn a_fully_replicated_result_must_not_repeat_after_a_later_partition() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_has_one_holder_until_it_is_released() {
     let check = atomic::check;
     // The deletion completed before any client requested the lock.
@@ -380,6 +389,7 @@ fn a_lock_has_one_holder_until_it_is_released() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_compare_and_sets_must_not_replace_the_same_value() {
     let succeed = |n: usize| {
         move |history: &mut History| {
@@ -398,6 +408,7 @@ fn two_compare_and_sets_must_not_replace_the_same_value() {
 
 /// Elements pushed by a session do not count as lost after it ends.
 #[test]
+#[ignore = "slow"]
 fn elements_pushed_by_a_session_may_disappear_when_it_ends() {
     for (via, ends, is_lost) in [
         (HandleKind::Session, Some(1), false),
@@ -434,6 +445,7 @@ fn elements_pushed_by_a_session_may_disappear_when_it_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_elements_must_not_outnumber_pops_with_unknown_outcomes() {
     let lost = |errors: [headcount::Error; 2]| {
         let mut history = real_history();
@@ -498,6 +510,7 @@ fn lost_elements_must_not_outnumber_pops_with_unknown_outcomes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_result_may_repeat_on_a_node_that_started_alone_but_not_on_a_joiner() {
     // Try a long-running node, and one that started between the two replies.
     for (from, knows_others, passes) in [
@@ -533,6 +546,7 @@ fn a_result_may_repeat_on_a_node_that_started_alone_but_not_on_a_joiner() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pop_must_not_block_while_an_element_is_available_in_a_stable_cluster() {
     assert_rejects(atomic::check, "is still waiting", |history| {
         find_request(history, "BLPOP beside 9").answer = Some((22_000, Ok(Reply::Nil)));
@@ -541,6 +555,7 @@ fn a_pop_must_not_block_while_an_element_is_available_in_a_stable_cluster() {
 
 /// A caller that began waiting before the majority died is not reported as skipped.
 #[test]
+#[ignore = "slow"]
 fn a_pop_may_block_despite_an_available_element_without_a_majority() {
     for (requires, dead, passes) in [
         (HomeRequires::Majority, vec![1, 2], true),
@@ -577,6 +592,7 @@ fn overcount(history: &mut History) {
 /// A home node may be partitioned and Down between two samples, and its unreplicated increments
 /// surface later.
 #[test]
+#[ignore = "slow"]
 fn double_counting_is_allowed_if_a_node_went_down_between_samples() {
     for (down_at, passes) in [(11_500, false), (12_500, true), (13_500, false)] {
         let mut history = real_history();
@@ -598,6 +614,7 @@ fn double_counting_is_allowed_if_a_node_went_down_between_samples() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn increments_apply_once_and_waiters_are_served_in_order() {
     assert_rejects(atomic::check, "grew by more than", overcount);
     assert_rejects(atomic::check, "must be at least", |history| {
@@ -621,6 +638,7 @@ fn increments_apply_once_and_waiters_are_served_in_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_element_is_requeued_only_if_a_caller_did_not_receive_it() {
     let again = |history: &mut History| {
         add_partition(history, 11_500);
@@ -650,6 +668,7 @@ fn an_element_is_requeued_only_if_a_caller_did_not_receive_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_value_that_two_home_nodes_may_have_written_may_be_replaced_twice() {
     let twice =
         |history: &mut History| set_reply(history, "GETSET swap s3", Reply::Bulk("s0".into()));

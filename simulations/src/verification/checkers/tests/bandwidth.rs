@@ -79,6 +79,7 @@ fn add_received(history: &History, deliveries: &mut Deliveries, add: impl Fn(&mu
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_quick_join_passes_every_check() {
     let (history, deliveries) = joined();
     let lag = catching_up::check(&history, &deliveries);
@@ -88,6 +89,7 @@ fn a_quick_join_passes_every_check() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_behind_after_its_time_is_reported() {
     assert_reports("ms after its return", |history, _| {
         make_stale(history, 22_000);
@@ -95,6 +97,7 @@ fn a_node_that_is_behind_after_its_time_is_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn duplicates_are_reported_even_if_they_arrive_late() {
     assert_reports("bytes to catch up", |history, deliveries| {
         add_received(history, deliveries, |it| it.streams += 10_000);
@@ -102,6 +105,7 @@ fn duplicates_are_reported_even_if_they_arrive_late() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_snapshot_is_reported() {
     assert_reports("bytes of snapshots", |history, deliveries| {
         add_received(history, deliveries, |it| it.snapshots *= 2);
@@ -109,11 +113,13 @@ fn a_second_snapshot_is_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stale_data_on_a_node_that_has_become_ready_is_reported() {
     assert_reports("reports ready", |history, _| make_stale(history, 0));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_that_the_joiner_grants_again_is_reported() {
     assert_reports("got the same lock", |history, _| {
         set_reply(history, "SET lock new NX", Reply::Ok);
@@ -121,6 +127,7 @@ fn a_lock_that_the_joiner_grants_again_is_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_call_on_another_node_is_reported() {
     assert_reports("while n2 joined", |history, _| {
         find_request(history, "SET lock old NX").answer = Some((7_000, Err(OutcomeUnknown)));
@@ -128,6 +135,7 @@ fn a_failed_call_on_another_node_is_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bandwidth_is_not_a_disturbance() {
     let (history, _) = joined();
     assert!(Stability::new(&history).is_undisturbed(0, WRITES_END_MS));

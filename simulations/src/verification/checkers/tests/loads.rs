@@ -42,6 +42,7 @@ fn last_write(history: &History) -> u64 {
 /// With a 1 KiB log, an operation can be trimmed before it is sent. The other nodes then load a
 /// snapshot, which must not mark the preceding 40 s as disconnected.
 #[test]
+#[ignore = "slow"]
 fn loading_a_snapshot_after_a_log_trim_counts_as_connected() {
     let verdict = verdict_with_load(400, 1_024);
     assert!(verdict.is_kept(), "{verdict:#?}");
@@ -53,6 +54,7 @@ fn loading_a_snapshot_after_a_log_trim_counts_as_connected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn loading_a_snapshot_without_a_log_trim_counts_as_disconnected() {
     for (after_write_ms, oplog_bytes) in [(400, Settings::default().oplog_bytes), (5_000, 1_024)] {
         let verdict = verdict_with_load(after_write_ms, oplog_bytes);

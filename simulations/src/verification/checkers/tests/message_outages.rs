@@ -60,6 +60,7 @@ fn reports(history: &History, expected: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rejection_that_looks_like_a_crash_may_lose_a_message_but_not_its_gap() {
     let pause = vec![[Fault::Pause { node: 1 }, Fault::Resume { node: 1 }]];
     for (nodes, outage) in [
@@ -78,6 +79,7 @@ fn a_rejection_that_looks_like_a_crash_may_lose_a_message_but_not_its_gap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_short_outages_must_not_lose_a_message() {
     for (scenario, nodes, outage) in [
         ("dropping-firewall", 2, cuts(&[(0, 1), (1, 0)])),

@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn messages_must_arrive_once_and_in_order_or_be_counted_as_lost() {
     assert_rejects(topics::check, "published later", |history| {
         history.heard.swap(1, 3);
@@ -31,6 +32,7 @@ fn messages_must_arrive_once_and_in_order_or_be_counted_as_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_subscriber_must_see_the_writes_that_preceded_a_message() {
     assert_rejects(causality::check, "but sees only 0 of them", |history| {
         history.heard[3].saw.clear();
@@ -50,6 +52,7 @@ fn a_subscriber_must_see_the_writes_that_preceded_a_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_subscribers_last_load_must_have_the_writes_of_missed_messages() {
     assert_rejects(reloads::check, "last loaded 0 operations", |history| {
         history.heard.clear();
@@ -61,6 +64,7 @@ fn a_subscribers_last_load_must_have_the_writes_of_missed_messages() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_counted_message_loss_is_allowed() {
     // The node that counted the drop, the peer that it was for, and the time.
     for (by, of, between, passes) in [
@@ -156,6 +160,7 @@ fn disconnect_third_node(history: &mut History) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn faults_of_a_third_node_do_not_excuse_a_lost_message() {
     let faults: [NamedFault; 6] = [
         ("is cut off", |history| {
@@ -246,6 +251,7 @@ fn faults_of_a_third_node_do_not_excuse_a_lost_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn faults_between_publisher_and_subscriber_excuse_a_lost_message() {
     for fault in [
         Fault::Cut { from: 0, to: 1 },
@@ -332,6 +338,7 @@ fn faults_between_publisher_and_subscriber_excuse_a_lost_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cut_link_does_not_excuse_losing_a_local_message() {
     for (fault, passes) in [
         (Fault::Cut { from: 0, to: 1 }, false),
@@ -355,6 +362,7 @@ fn a_cut_link_does_not_excuse_losing_a_local_message() {
 /// A message waits on the subscriber's node for the publisher's earlier writes, which may wait for
 /// a third node's.
 #[test]
+#[ignore = "slow"]
 fn a_message_may_wait_for_the_writes_of_an_unreachable_third_node() {
     let lags = |history: &mut History| {
         for sample in samples_around_message(history) {
@@ -393,6 +401,7 @@ fn history_with_unread_message() -> History {
 }
 
 #[test]
+#[ignore = "slow"]
 fn messages_unread_when_a_process_dies_are_not_counted_as_missed() {
     let mut history = history_with_unread_message();
     history
@@ -417,6 +426,7 @@ fn messages_unread_when_a_process_dies_are_not_counted_as_missed() {
 
 /// A node may die while it is paused, after its client has asked to resume reading.
 #[test]
+#[ignore = "slow"]
 fn messages_unread_by_a_process_paused_until_its_death_are_not_missed() {
     // When the client resumes reading, and when the pause that starts at 21 s ends.
     for (resumes_at, paused_until, passes) in [
@@ -450,6 +460,7 @@ fn messages_unread_by_a_process_paused_until_its_death_are_not_missed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watchers_and_presence_trackers_must_match_the_stored_state() {
     let check = watchers::check;
     assert_rejects(check, "but the node shows", |history| {
@@ -475,6 +486,7 @@ fn watchers_and_presence_trackers_must_match_the_stored_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pattern_subscription_must_deliver_matching_messages_with_its_pattern() {
     fn by_pattern(history: &mut History) -> &mut ReceivedEvent {
         history
@@ -529,6 +541,7 @@ fn a_pattern_subscription_must_deliver_matching_messages_with_its_pattern() {
 
 /// A client may cancel a change of its metadata while its node is paused.
 #[test]
+#[ignore = "slow"]
 fn a_track_request_that_never_started_does_not_end_a_presence() {
     for (begun, passes) in [(None, true), (Some(50_000), false)] {
         let mut history = real_history();

@@ -153,6 +153,7 @@ fn set_final_value(history: &mut History, key: &str, change: impl Fn(&mut KeyCon
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_real_history_satisfies_and_exercises_every_guarantee() {
     for verdict in check(&real_history()) {
         let has_own_scenario = ["leaves", "reach", "join"].contains(&verdict.promise);

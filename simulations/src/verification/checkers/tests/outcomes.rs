@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn the_final_state_must_follow_from_the_merge_rules() {
     let check = serial_witness::check;
     let with_set = |change: fn(&mut Vec<Bytes>)| {
@@ -70,6 +71,7 @@ fn the_final_state_must_follow_from_the_merge_rules() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_final_state_must_match_a_serial_order_on_one_redis() {
     assert_rejects(
         serial_witness::check,
@@ -101,6 +103,7 @@ fn the_final_state_must_match_a_serial_order_on_one_redis() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removal_affects_only_the_writes_that_it_observed() {
     assert_rejects(serial_witness::check, "no removal had seen it", |history| {
         // If the removal had not seen the addition, the member would have remained.
@@ -110,6 +113,7 @@ fn a_removal_affects_only_the_writes_that_it_observed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replies_must_follow_from_what_the_node_had_observed() {
     for (command, reply) in [
         ("SADD set a b", Reply::Integer(1)),
@@ -139,6 +143,7 @@ fn replies_must_follow_from_what_the_node_had_observed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_made_during_a_snapshot_load_are_also_checked() {
     let without = |member: &'static str| {
         move |visible: &mut KeyContents| {
@@ -172,6 +177,7 @@ fn writes_made_during_a_snapshot_load_are_also_checked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removal_may_cover_entries_from_a_snapshot_but_not_later_writes() {
     for (is_loading, has_loaded, was_later) in [
         (false, false, false),
@@ -247,6 +253,7 @@ fn history_with_forgotten_origin() -> (History, Origin) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_of_a_forgotten_origin_still_count_as_observed() {
     let (history, dead) = history_with_forgotten_origin();
     for verdict in check(&history) {
@@ -297,6 +304,7 @@ fn writes_of_a_forgotten_origin_still_count_as_observed() {
 /// A node's deletion also covers its own increments that it had seen deleted, on nodes that the
 /// first deletion has not reached.
 #[test]
+#[ignore = "slow"]
 fn a_reply_reflects_a_deletion_that_overtook_another() {
     let mut builder = StepList(Vec::new());
     builder.command(8_000, 0, 0, HandleKind::Shared, "INCRBY sum 3");
@@ -333,6 +341,7 @@ fn a_reply_reflects_a_deletion_that_overtook_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_causally_last_write_decides_the_type_of_a_key() {
     for wrong in [
         KeyContents::Missing,
@@ -363,6 +372,7 @@ fn the_causally_last_write_decides_the_type_of_a_key() {
 /// The deleting node knew the second addition of a member, whose author knew the first, but not the
 /// first itself.
 #[test]
+#[ignore = "slow"]
 fn a_type_change_is_checked_only_if_it_observed_all_earlier_writes() {
     let mut builder = StepList(Vec::new());
     builder.command(8_000, 0, 0, HandleKind::Shared, "SADD set a");

@@ -4,6 +4,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn entries_of_dead_owners_must_be_hidden() {
     assert_rejects(
         orphans::check,
@@ -41,6 +42,7 @@ fn entries_of_dead_owners_must_be_hidden() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn entries_of_live_owners_must_be_visible() {
     let forget =
         |observed: &mut NodeSample| members_mut(observed, "own").retain(|member| member != "alive");
@@ -79,6 +81,7 @@ fn entries_of_live_owners_must_be_visible() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_earlier_removal_does_not_excuse_a_missing_entry() {
     let removed_at = |history: &mut History, begun: u64| {
         let mut removal = find_request(history, "DEL gone").clone();
@@ -100,6 +103,7 @@ fn an_earlier_removal_does_not_excuse_a_missing_entry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_with_two_owners_must_be_visible_while_either_lives() {
     let forget = |history: &mut History| {
         members_mut(final_node_mut(history, 0), "own").retain(|member| member != "both");
@@ -114,6 +118,7 @@ fn a_member_with_two_owners_must_be_visible_while_either_lives() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_entries_of_a_redis_client_must_outlast_its_node_by_the_grace_period_only() {
     let mut steps = StepList(Vec::new());
     let client = plan::FIRST_REDIS_CLIENT;

@@ -4,6 +4,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn diverged_or_disconnected_nodes_violate_convergence() {
     assert_rejects(convergence::check, "have differed for", |history| {
         recovery_samples(history, 1, 20_000).for_each(|observed| observed.digest ^= 1);
@@ -33,6 +34,7 @@ fn diverged_or_disconnected_nodes_violate_convergence() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_repair_that_never_succeeds_is_reported_on_a_large_cluster() {
     let scenario = crate::verification::scenarios::by_name("deleted-counters+knobs").unwrap();
     let mut plans = (0..50).map(|seed| scenario.plan(seed, 7, std::time::Duration::from_secs(5)));
@@ -53,6 +55,7 @@ fn a_repair_that_never_succeeds_is_reported_on_a_large_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sequence_numbers_must_not_decrease_or_exceed_what_was_written() {
     let author = real_history().samples.last().unwrap().nodes[0]
         .as_ref()
@@ -92,6 +95,7 @@ fn sequence_numbers_must_not_decrease_or_exceed_what_was_written() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_with_the_same_entries_must_return_the_same_reads() {
     assert_rejects(convergence::check, "with identical entries", |history| {
         *final_node_mut(history, 1).keys.get_mut("text").unwrap() = KeyContents::Value("x".into());
@@ -99,6 +103,7 @@ fn nodes_with_the_same_entries_must_return_the_same_reads() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ready_node_must_have_the_data_of_a_peer() {
     assert_rejects(joining::check, "less than any other node had", |history| {
         let origin = history.processes.last().unwrap().origin;
@@ -111,6 +116,7 @@ fn a_ready_node_must_have_the_data_of_a_peer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restarted_seed_must_load_the_data_of_survivors_that_know_it() {
     let fault = |at_ms, fault| Step {
         at_ms,
@@ -164,6 +170,7 @@ fn a_restarted_seed_must_load_the_data_of_survivors_that_know_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_live_node_must_not_be_declared_gone_before_the_grace_period_ends() {
     assert_rejects(false_death::check, "declared it Gone", |history| {
         let alive = history.processes[1].origin;
@@ -206,6 +213,7 @@ fn a_live_node_must_not_be_declared_gone_before_the_grace_period_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_data_file_may_say_that_a_node_is_gone_which_its_writer_never_met() {
     for (disk_bytes, until, passes) in [(1, 19_000, true), (0, 19_000, false), (1, 6_000, false)] {
         let mut history = real_history();
@@ -241,6 +249,7 @@ fn a_data_file_may_say_that_a_node_is_gone_which_its_writer_never_met() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ready_node_must_have_the_data_of_a_peer_when_it_serves_a_read() {
     let read = |history: &mut History, ready: bool| {
         let joiner = history.processes.last().unwrap().clone();

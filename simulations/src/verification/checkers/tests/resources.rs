@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_cluster_must_not_leak_resources() {
     assert_rejects(leaks::check, "open_calls is 1", |history| {
         final_node_mut(history, 0).stats.open_calls = 1;
@@ -28,6 +29,7 @@ fn an_idle_cluster_must_not_leak_resources() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unsubscribe_cancelled_before_it_starts_keeps_the_subscription() {
     let begun_at = |begun: Option<u64>| {
         move |history: &mut History| {
@@ -58,6 +60,7 @@ fn an_unsubscribe_cancelled_before_it_starts_keeps_the_subscription() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn exceeding_a_gauge_or_backlog_limit_is_a_violation() {
     assert_rejects(limits::check, "memory_bytes", |history| {
         final_node_mut(history, 0).stats.memory_bytes = usize::MAX;
@@ -99,6 +102,7 @@ fn exceeding_a_gauge_or_backlog_limit_is_a_violation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn exceeding_a_limit_on_pending_work_or_memory_is_a_violation() {
     assert_rejects(limits::check, "queued_bytes", |history| {
         final_node_mut(history, 0).stats.queued_bytes = usize::MAX;
@@ -130,6 +134,7 @@ fn exceeding_a_limit_on_pending_work_or_memory_is_a_violation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_cluster_must_forget_dead_origins_without_entries() {
     let check = leaks::check;
     let dead = real_history()
@@ -202,6 +207,7 @@ fn an_idle_cluster_must_forget_dead_origins_without_entries() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_cluster_must_not_store_invisible_keys() {
     assert_rejects(leaks::check, "of which readers saw", |history| {
         final_node_mut(history, 0).stats.keys += 1;
@@ -258,6 +264,7 @@ fn with_two_failed_nodes(failed_at: u64) -> History {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restarted_node_does_not_count_while_too_few_voters_remain() {
     let has_majority = |history: &History| history.has_majority(history.samples.last().unwrap());
     // n2 crashes at 26 s and restarts at 34 s.
@@ -266,6 +273,7 @@ fn a_restarted_node_does_not_count_while_too_few_voters_remain() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_majority_only_pops_may_stay_open() {
     let mut history = with_two_failed_nodes(20_000);
     let has_open_calls = |history: &History| {

@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_with_a_ttl_has_one_holder_until_it_expires() {
     let wins = |history: &mut History, at: u64| {
         let other = find_request(history, "SET lease theirs NX EX 5");
@@ -23,6 +24,7 @@ fn a_lock_with_a_ttl_has_one_holder_until_it_expires() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_with_a_ttl_must_be_visible_exactly_until_its_deadline() {
     let reads = |history: &mut History, reply: Reply| {
         let reads = history
@@ -47,6 +49,7 @@ fn set_clock(history: &mut History, at_ms: u64, node: usize, ahead_ms: i64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_later_of_two_concurrent_expiries_wins() {
     let check = concurrent_expiry::check;
     for wrong in [5, -1, 8] {
@@ -84,6 +87,7 @@ fn the_later_of_two_concurrent_expiries_wins() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clock_skew_excuses_only_anomalies_near_the_time_of_the_skew() {
     let mut history = real_history();
     set_clock(&mut history, 9_500, 1, -10_000);
@@ -132,6 +136,7 @@ fn clock_skew_excuses_only_anomalies_near_the_time_of_the_skew() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_wrong_clock_expires_no_key_early_but_two_may() {
     let mut history = real_history();
     set_reply(&mut history, "GET brief", Reply::Nil);

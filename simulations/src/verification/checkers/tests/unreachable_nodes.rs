@@ -6,6 +6,7 @@ use super::*;
 use crate::verification::scenarios;
 
 #[test]
+#[ignore = "slow"]
 fn waiting_for_an_unreachable_node_is_a_violation() {
     let scenario = scenarios::by_name("half-broken-host").unwrap();
     let plan = scenario.plan(1, 4, Duration::from_mins(2));

@@ -81,6 +81,7 @@ fn with_stale_read(history: &History, key: &str, node: usize) -> History {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_receiver_must_read_what_the_sender_wrote() {
     let history = handoffs();
     assert!(atomic::check_visibility(&history).is_kept());
@@ -101,6 +102,7 @@ fn only_the_receiver_must_read_what_the_sender_wrote() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_receiver_has_applied_the_senders_operations() {
     let mut history = handoffs();
     let sender = find_request(&mut history, "DEL lock").process.unwrap();
@@ -118,6 +120,7 @@ fn the_receiver_has_applied_the_senders_operations() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_guards_nothing_if_it_was_refused_or_may_have_been_granted_on_both_sides_of_a_partition() {
     let stale = with_stale_read(&handoffs(), "locked", 1);
     let mut refused = stale.clone();

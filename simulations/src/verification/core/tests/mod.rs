@@ -566,6 +566,7 @@ fn run_scenario(scenario: &Scenario, seed: u64) -> (CoreWorld, u64) {
 
 /// Whatever faults a scenario injects, the running nodes converge afterwards.
 #[test]
+#[ignore = "slow"]
 fn every_scenario_converges() {
     for scenario in scenarios::all() {
         let (world, _) = run_scenario(scenario, 1);
