@@ -138,15 +138,13 @@ export class Cell {
 
   /** Returns the promises that have been broken, or have not been kept yet. */
   violations() {
-    const { receiver, third } = this.#fault;
-    return [
-      ...this.#judgeClient("receiver", typeof receiver === "function" ? receiver(this.#row) : receiver),
-      ...this.#judgeClient("third", third),
-      ...this.#judgeSender(),
-    ];
+    return [...CLIENTS.flatMap((client) => this.#judgeClient(client)), ...this.#judgeSender()];
   }
 
-  #judgeClient(client, { needsFailed, permitsGap, permitsLoss }) {
+  #judgeClient(client) {
+    const expected = this.#fault[client];
+    const { needsFailed, needsGap, permitsGap, permitsLoss } =
+      typeof expected === "function" ? expected(this.#row) : expected;
     const found = [];
     const seen = this.#seen[client];
     const report = (problem, numbers) =>
@@ -164,6 +162,7 @@ export class Cell {
     }
     const hasGap = seen.includes("gap");
     if (hasGap && !permitsGap) found.push(`the ${client}'s client got a gap`);
+    if (!hasGap && needsGap) found.push(`the ${client}'s client got no gap`);
     if (!(hasGap && permitsLoss)) {
       const lost = missing("message", (outcome) => needsFailed || !outcome?.error);
       report(hasGap ? "missed messages" : "missed messages, without a gap", lost);

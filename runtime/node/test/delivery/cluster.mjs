@@ -20,7 +20,7 @@ const resolve = (relative) => fileURLToPath(new URL(relative, import.meta.url));
 /** The package is staged below cargo's target directory. */
 const CURRENT = {
   package: resolve("../.."),
-  worker: env.HEADCOUNT_WORKER ?? resolve("../../../../debug/examples/delivery_worker"),
+  worker: env.HEADCOUNT_WORKER ?? resolve("../../../../full/examples/delivery_worker"),
 };
 const RELEASED = { package: env.HEADCOUNT_PACKAGE_0_1_6, worker: env.HEADCOUNT_WORKER_0_1_6 };
 
@@ -31,7 +31,7 @@ const DISCARDING_MS = 300;
 export function missingFor({ released, skewed }) {
   if (process.platform === "win32") return "needs Unix signals";
   if (!fs.existsSync(CURRENT.worker) && !env.HEADCOUNT_ALL_FAULTS)
-    return "needs `cargo build --example delivery_worker`";
+    return "needs `cargo build --profile full --example delivery_worker`";
   if (released && !(RELEASED.package && RELEASED.worker))
     return "needs HEADCOUNT_PACKAGE_0_1_6 and HEADCOUNT_WORKER_0_1_6";
   if (skewed && !env.HEADCOUNT_LIBFAKETIME) return "needs HEADCOUNT_LIBFAKETIME";
@@ -136,6 +136,12 @@ export class Cluster {
   async breakLinks() {
     await this.discard("receiver");
     for (const server of ["sender", "receiver"]) await this.#each(server, ({ relay }) => relay.reset());
+  }
+
+  /** Heals only the links of the sender's Node.js worker. */
+  async healNodeLinks() {
+    this.workers.sender.node.relay.heal();
+    await this.#each("receiver", ({ relay }) => relay.discard(["sender-rust"]));
   }
 
   async healLinks() {

@@ -14,8 +14,11 @@ import { FAULTS, INTERFACES } from "./table.mjs";
 const NOTE_INTERVAL_MS = 100;
 /** Twice the tolerance within which room operations apply in their order of arrival. */
 const LEAVE_DELAY_MS = 1_000;
-/** How long to watch for what must not come, such as a duplicate. A gap can be held back for a second. */
-const QUIET_MS = 1_500;
+/**
+ * How long to watch for what must not come, such as a duplicate. A node can hold a gap back for a second, and the
+ * Socket.IO adapter for three more.
+ */
+const QUIET_MS = 4_500;
 /** A gap for an unreachable node takes 40 s. */
 const VERDICT_MS = Number(process.env.HEADCOUNT_VERDICT_MS ?? HUNG_MS);
 
@@ -43,6 +46,11 @@ function startTraffic(cells) {
       await setTimeout(LEAVE_DELAY_MS);
       await Promise.all(cells.map((cell) => cell.leave()));
       await setTimeout(2 * NOTE_INTERVAL_MS);
+    },
+    /** Waits until the receiver's client of one interface has received a note that was sent after the join. */
+    async catchUp(name) {
+      const cell = cells.find((it) => it.name === name);
+      assert.deepEqual(await waitFor([cell], () => !cell.hasCaughtUp(), VERDICT_MS), [], "its link has healed");
     },
   };
 }
