@@ -10,10 +10,13 @@ use crate::wait::until;
 
 const DEADLINE: Duration = Duration::from_mins(1);
 
+/// Heartbeats come from a real thread, so this is as long as possible: a busy node sends them for
+/// 15 s, which must cover two detections.
+const DETECTION_TIME: Duration = Duration::from_secs(6);
+
 async fn start(name: &str, key: &ClusterKey, seed: Option<&Node>) -> Node {
     let mut config = config(name);
-    config.gossip_interval = Duration::from_millis(100);
-    config.detection_time = Duration::from_secs(1);
+    config.detection_time = DETECTION_TIME;
     config.keys = vec![key.clone()];
     join(config, seed).await
 }

@@ -219,7 +219,8 @@ fn rooms_outlive_the_runtime_that_opened_them() {
         ("alice".into(), "yes".into())
     );
 
-    let emitter = finish(Call::new(Emitter::connect(b.me().addr.to_string()))).unwrap();
+    // A stall can exceed the fixed timeout of a handshake.
+    let emitter = ticks(|| finish(Call::new(Emitter::connect(b.me().addr.to_string()))).ok());
     let emitter = emitter.timeout(TIMEOUT);
     finish(call!(emitter.to("lobby").broadcast("go"))).unwrap();
     assert_eq!(next_packet().payload, "go");

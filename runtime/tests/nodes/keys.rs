@@ -1,12 +1,18 @@
 //! Rotation of the cluster key under load.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use headcount::{ClusterKey, Emitter, Event, Node, Presence};
+use headcount::{ClusterKey, Emitter, Event, Node, Presence, Subscription};
+use tokio::sync::Semaphore;
 
 use crate::nodes::{TIMEOUT, config, join};
 use crate::wait::until;
+
+/// The most messages in flight. Without a limit, a slow machine would get a growing backlog, behind
+/// which no handshake ends in time.
+const WINDOW: usize = 16;
 
 fn write_keys(file: &Path, keys: &[&ClusterKey]) {
     let lines: Vec<String> = keys.iter().map(|key| key.to_base64()).collect();
@@ -22,10 +28,32 @@ async fn until_accepted(nodes: &[Node], key: &ClusterKey, is_accepted: bool) {
         until("the node reloads its keys", async || {
             let address = node.me().addr.to_string();
             let connected = Emitter::connect_with_key("headcount", key.clone(), address).await;
-            connected.is_ok() == is_accepted
+            match connected {
+                Ok(_) => is_accepted,
+                // A handshake that has timed out is not a refusal.
+                Err(error) => !is_accepted && error.to_string().contains("compare `keys`"),
+            }
         })
         .await;
     }
+}
+
+/// Subscribes on the last node, and waits until the messages of all nodes arrive. `subscribe` itself
+/// skips a peer that stalls, and reports a gap when that peer has caught up.
+async fn subscribe(nodes: &[Node]) -> Subscription {
+    let presence = nodes.last().unwrap().presence();
+    let mut subscription = presence.subscribe("ticks").await.unwrap();
+    for node in nodes {
+        until("the node knows the subscription", async || {
+            node.presence().publish("ticks", "begin").await == Ok(1)
+        })
+        .await;
+        until("its message arrives", async || {
+            matches!(subscription.recv().await, Some(Event::Message { .. }))
+        })
+        .await;
+    }
+    subscription
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -45,7 +73,9 @@ async fn key_rotation_under_load_loses_no_message() {
         nodes.iter().all(|node| node.linked().len() == 4)
     })
     .await;
-    let mut received = nodes[4].presence().subscribe("ticks").await.unwrap();
+    let mut received = subscribe(&nodes).await;
+    let window = Arc::new(Semaphore::new(WINDOW));
+    let freed = Arc::clone(&window);
     let subscriber = tokio::spawn(async move {
         for expected in 0_u32.. {
             match received.recv().await {
@@ -53,6 +83,7 @@ async fn key_rotation_under_load_loses_no_message() {
                 Some(Event::Message { payload, .. }) if payload == expected.to_string() => {}
                 other => panic!("{other:?} instead of {expected}"),
             }
+            freed.add_permits(1);
         }
         unreachable!()
     });
@@ -62,6 +93,8 @@ async fn key_rotation_under_load_loses_no_message() {
         async move {
             let mut published = 0_u32;
             while !*stopped.borrow() {
+                let slot = tokio::time::timeout(TIMEOUT, window.acquire()).await;
+                slot.expect("the messages arrive").unwrap().forget();
                 assert_eq!(
                     presence.publish("ticks", published.to_string()).await,
                     Ok(1)

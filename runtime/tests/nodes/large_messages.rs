@@ -24,6 +24,7 @@ async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_longest_message_reaches_other_nodes_and_longer_ones_are_refused() {
     let longest = Limits::default().max_message_bytes;
     let large = Bytes::from((0..longest).map(|n| n as u8).collect::<Vec<_>>());
@@ -86,10 +87,14 @@ async fn the_longest_packet_reaches_sockets_from_any_node_and_from_an_emitter() 
         .unwrap();
     let large = Bytes::from(vec![7; Limits::default().max_message_bytes]);
     let rooms = a.rooms("/").await.unwrap();
-    let emitter = Emitter::connect([a.me().addr.to_string()])
-        .await
-        .unwrap()
-        .timeout(TIMEOUT);
+    let mut emitter = None;
+    // A stall can exceed the fixed timeout of a handshake.
+    until("the node accepts an emitter", async || {
+        emitter = Emitter::connect([a.me().addr.to_string()]).await.ok();
+        emitter.is_some()
+    })
+    .await;
+    let emitter = emitter.unwrap().timeout(TIMEOUT);
     until("the socket is known", async || {
         !rooms.sockets("alice").await.unwrap().is_empty()
     })

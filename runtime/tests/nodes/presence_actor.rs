@@ -161,35 +161,21 @@ impl Handler<Work> for PresenceActor {
     }
 }
 
-/// Queues a write behind other messages, leaves before any has run, and returns the write's result.
-async fn leave_with_backlog(
-    count: usize,
-    each: Duration,
-) -> Result<Result<Reply, Error>, MailboxError> {
+#[tokio::test]
+async fn a_leave_overtakes_a_long_backlog() {
     let node = start(builder("a")).await;
     let actor = node.presence_actor();
+    // The leave begins before any of these messages has run.
     let (resume, resumed) = std::sync::mpsc::channel();
     actor.do_send(Pause(resumed));
-    (0..count).for_each(|_| actor.do_send(Work(each)));
+    (0..200_000).for_each(|_| actor.do_send(Work(Duration::from_micros(100))));
     let last = actor.clone().send(command("INCR count"));
     let mut leave = pin!(node.leave());
     assert!(futures::poll!(&mut leave).is_pending());
     drop(resume);
     in_time(leave).await;
-    in_time(last).await
-}
-
-#[tokio::test]
-async fn a_leave_executes_the_messages_that_were_sent_before_it() {
-    let reply = leave_with_backlog(30_000, Duration::ZERO).await;
-    assert_eq!(reply, Ok(Ok(Reply::Integer(1))));
-}
-
-#[tokio::test]
-async fn a_leave_overtakes_a_long_backlog() {
-    let reply = leave_with_backlog(200_000, Duration::from_micros(100)).await;
     assert!(matches!(
-        reply,
+        in_time(last).await,
         Ok(Err(Error::Closed)) | Err(MailboxError::Closed)
     ));
 }

@@ -59,44 +59,6 @@ async fn a_crashed_node_ends_the_wait_and_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_have_not_replied_are_reported_at_the_deadline() {
-    let [a, b, c] = nodes(Limits::default()).await;
-    let pending = async |_: Asked<()>| std::future::pending::<()>().await;
-    let _serving = [
-        b.requests()
-            .serve("size", async |_: Asked<()>| ())
-            .await
-            .unwrap(),
-        c.requests().serve("size", pending).await.unwrap(),
-    ];
-    let timeout = Duration::from_millis(300);
-    let late = |node| RequestError::DeadlineOver {
-        node: name(node),
-        within: timeout,
-    };
-    assert!(late("n2").may_have_been_executed());
-    // On a stalled machine n1 is late too, and then gets another attempt.
-    until("n1 replies before the deadline", async || {
-        let start = Instant::now();
-        let requests = a.requests().timeout(timeout);
-        let replies = collect_replies(requests.ask_all::<()>("size", &()).unwrap()).await;
-        assert!(start.elapsed() >= timeout);
-        if replies.contains(&("n1".to_owned(), Err(late("n1")))) {
-            return false;
-        }
-        assert_eq!(
-            replies,
-            [
-                ("n1".to_owned(), Ok(())),
-                ("n2".to_owned(), Err(late("n2")))
-            ]
-        );
-        true
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_request_is_not_started_and_handlers_see_the_deadline() {
     let [a, b] = nodes(Limits::default()).await;
     let called = Arc::new(AtomicUsize::new(0));

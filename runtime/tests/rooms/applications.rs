@@ -1,15 +1,14 @@
 //! Applications, which have separate sockets and rooms in one cluster.
 
-use headcount::{Emitter, Limits};
+use headcount::Limits;
 
-use crate::clients::{client, next};
-use crate::nodes::{TIMEOUT, nodes};
+use crate::clients::{client, emitter, next};
+use crate::nodes::nodes;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_and_emitters_reach_only_the_sockets_of_their_application() {
     let [here, there] = &nodes(Limits::default()).await;
-    let emitter = Emitter::connect([here.me().addr.to_string()]).await;
-    let emitter = emitter.unwrap().timeout(TIMEOUT).namespace("chat");
+    let emitter = emitter([here]).await.namespace("chat");
     let mut applications = Vec::new();
     for name in ["socket.io", "shop", "shop/eu"] {
         let rooms = [
@@ -51,8 +50,7 @@ async fn socketioxide_servers_reach_only_the_clients_of_their_application() {
         receiver.recv().await.expect("the server greets");
         servers.push((io, sender, receiver));
     }
-    let emitter = Emitter::connect([nodes[0].me().addr.to_string()]).await;
-    let emitter = emitter.unwrap().timeout(TIMEOUT);
+    let emitter = emitter([&nodes[0]]).await;
     for (server, application, clients) in [(1, "shop", 2), (0, "socket.io", 1)] {
         let (io, emitter) = (&servers[server].0, emitter.application(application));
         crate::wait::until("it reaches its own clients", async || {

@@ -42,6 +42,8 @@ pub(crate) use self::over_redis::OverRedis;
 
 #[cfg(feature = "redis")]
 mod over_redis {
+    use std::time::Duration;
+
     use headcount::{Limits, Node, RedisNode, Rooms, RoomsError};
 
     use super::Backend;
@@ -52,12 +54,13 @@ mod over_redis {
         pub(crate) server: Server,
     }
 
-    impl Backend for OverRedis {
-        async fn start(limits: Limits) -> Self {
+    impl OverRedis {
+        /// Starts the nodes, with this lease for `n0` and long ones for the others.
+        pub(crate) async fn with_lease(limits: Limits, lease: Duration) -> Self {
             let (server, options) = Server::with_minimal_acl().await;
             let mut nodes = Vec::new();
             // Only `n0` sweeps and polls the members. It starts last, so that it knows the others.
-            for (index, lease) in [(2, LEASE), (1, LEASE), (0, SHORT_LEASE)] {
+            for (index, lease) in [(2, LEASE), (1, LEASE), (0, lease)] {
                 let options = options.clone().limits(limits.clone()).lease(lease);
                 nodes.insert(
                     0,
@@ -69,6 +72,12 @@ mod over_redis {
                 );
             }
             Self { nodes, server }
+        }
+    }
+
+    impl Backend for OverRedis {
+        async fn start(limits: Limits) -> Self {
+            Self::with_lease(limits, SHORT_LEASE).await
         }
 
         async fn rooms(&self, node: usize, namespace: &str) -> Result<Rooms, RoomsError> {

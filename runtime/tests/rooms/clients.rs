@@ -1,7 +1,7 @@
 //! Helpers for connecting clients to several nodes and reading their packets.
 
 use futures::FutureExt as _;
-use headcount::{Limits, Rooms, Socket, SocketEvent};
+use headcount::{Emitter, Limits, Node, Rooms, Socket, SocketEvent};
 
 use crate::backend::Backend;
 use crate::nodes::TIMEOUT;
@@ -10,6 +10,12 @@ use crate::wait::until;
 /// Three nodes and their rooms.
 pub(crate) async fn servers<B: Backend>() -> (B, [Rooms; 3]) {
     let nodes = B::start(Limits::default()).await;
+    let rooms = open_rooms(&nodes).await;
+    (nodes, rooms)
+}
+
+/// Opens the rooms of three nodes, and waits until they know each other.
+pub(crate) async fn open_rooms(nodes: &impl Backend) -> [Rooms; 3] {
     let mut rooms = Vec::new();
     for node in 0..3 {
         rooms.push(nodes.rooms(node, "/").await.unwrap());
@@ -19,7 +25,21 @@ pub(crate) async fn servers<B: Backend>() -> (B, [Rooms; 3]) {
         rooms.iter().all(|rooms| rooms.server_count() == 3)
     })
     .await;
-    (nodes, rooms)
+    rooms
+}
+
+/// Connects an emitter with a long timeout to the first of these nodes. A stall can exceed the fixed
+/// timeout of a handshake, so it may take several attempts.
+pub(crate) async fn emitter<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Emitter {
+    let address = |node: &Node| node.me().addr.to_string();
+    let addresses: Vec<String> = nodes.into_iter().map(address).collect();
+    let mut emitter = None;
+    until("the first node accepts an emitter", async || {
+        emitter = Emitter::connect(&addresses).await.ok();
+        emitter.as_ref().is_some_and(|it| it.failed().is_empty())
+    })
+    .await;
+    emitter.unwrap().timeout(TIMEOUT)
 }
 
 /// Connects a client and puts it into rooms, and waits until every node knows.

@@ -1,5 +1,7 @@
 //! The emitter, which sends packets from a process that is not a node: delivery, and failover when
 //! nodes stop.
+//!
+//! Tests that depend on the fixed timers of a handshake, a leave or an idle client run in virtual time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,6 +10,7 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use headcount::{ClientError, Emitter, Limits, Node};
 use headcount_cluster::link::handshake::{HelloReply, Refusal, Versions, encode_as};
+use headcount_cluster::platform::open_files;
 use headcount_cluster::primitives::limits::MAX_CLIENTS;
 use headcount_cluster::{ClientDialer, World};
 use headcount_rpc::client::connection::ClientConnection;
@@ -15,17 +18,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::backend::Cluster;
-use crate::clients::{client, next, next_packet, servers};
-use crate::nodes::{TIMEOUT, builder, nodes};
+use crate::clients::{client, emitter, next, next_packet, open_rooms, servers};
+use crate::nodes::{TIMEOUT, nodes};
+use crate::virtual_time::{self, Host};
 use crate::wait::until;
 
 fn address(node: &Node) -> String {
     node.me().addr.to_string()
-}
-
-async fn emitter<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Emitter {
-    let addresses: Vec<String> = nodes.into_iter().map(address).collect();
-    Emitter::connect(addresses).await.unwrap().timeout(TIMEOUT)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -136,113 +135,124 @@ async fn mock_server(reply: Vec<u8>) -> String {
     address
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_failed_connection_reports_the_reason_for_each_address() {
-    let [node] = nodes(Limits::default()).await;
-    let http = mock_server(b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec()).await;
-    // The reply of a 0.1.0 node to protocol versions that it does not support.
-    let versions = Versions { min: 1, max: 1 };
-    let refused = HelloReply::Refused(Refusal::IncompatibleVersion { min: 1, max: 1 });
-    let released = mock_server(encode_as(versions, &refused)).await;
-    let closed = mock_server(Vec::new()).await;
-    let cases = [
-        (
-            address(&node),
-            "it belongs to the cluster \"headcount\", and not to \"other\"",
-        ),
-        (http, "does not speak headcount's link protocol"),
-        (
-            released,
-            "supports protocol versions 1 to 1, and clients need version 101; upgrade",
-        ),
-        (closed, "the handshake failed"),
-        ("127.0.0.1".to_owned(), "must be host:port"),
-    ];
-    let addresses: Vec<&String> = cases.iter().map(|(address, _)| address).collect();
-    let error = Emitter::connect_to("other", &addresses).await.unwrap_err();
-    let ClientError::NoNode { tried } = &error else {
-        panic!("{error}")
-    };
-    for ((tried, reason), (address, expected)) in tried.iter().zip(&cases) {
+    virtual_time::run(async {
+        let node = Host::new().join("n0", &[]).await;
+        let http = mock_server(b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec()).await;
+        // The reply of a 0.1.0 node to protocol versions that it does not support.
+        let versions = Versions { min: 1, max: 1 };
+        let refused = HelloReply::Refused(Refusal::IncompatibleVersion { min: 1, max: 1 });
+        let released = mock_server(encode_as(versions, &refused)).await;
+        let closed = mock_server(Vec::new()).await;
+        let cases = [
+            (
+                address(&node),
+                "it belongs to the cluster \"headcount\", and not to \"other\"",
+            ),
+            (http, "does not speak headcount's link protocol"),
+            (
+                released,
+                "supports protocol versions 1 to 1, and clients need version 101; upgrade",
+            ),
+            (closed, "the handshake failed"),
+            ("127.0.0.1".to_owned(), "must be host:port"),
+        ];
+        let addresses: Vec<&String> = cases.iter().map(|(address, _)| address).collect();
+        let error = Emitter::connect_to("other", &addresses).await.unwrap_err();
+        let ClientError::NoNode { tried } = &error else {
+            panic!("{error}")
+        };
+        for ((tried, reason), (address, expected)) in tried.iter().zip(&cases) {
+            assert!(
+                tried == address && reason.contains(expected),
+                "{tried}: {reason}"
+            );
+        }
+        assert_eq!(tried.len(), cases.len());
         assert!(
-            tried == address && reason.contains(expected),
-            "{tried}: {reason}"
+            error
+                .to_string()
+                .starts_with("no node accepted the connection; tried: 5\n  127.0.0.1:"),
+            "{error}"
         );
-    }
-    assert_eq!(tried.len(), cases.len());
-    assert!(
-        error
-            .to_string()
-            .starts_with("no node accepted the connection; tried: 5\n  127.0.0.1:"),
-        "{error}"
-    );
+    })
+    .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn when_its_node_is_killed_it_fails_over_and_reports_possible_losses() {
-    let (Cluster(nodes), rooms) = servers().await;
-    let [killed, second, third] = nodes.try_into().unwrap();
-    let mut sockets = [
-        client(&rooms, 1, "a", &[]).await,
-        client(&rooms, 2, "b", &[]).await,
-    ];
-    let emitter = emitter([&killed, &second, &third]).await;
-    let mut killed = Some(killed);
-    let mut uncertain = BTreeSet::new();
-    let calls = (0..1000).map(|n| emitter.all().broadcast(n.to_string()));
-    let mut results = futures::stream::iter(calls).buffered(50).enumerate();
-    while let Some((n, result)) = results.next().await {
-        if let Err(error) = result {
-            assert!(error.may_have_been_executed(), "{error}");
-            uncertain.insert(n);
-        }
-        if n == 300 {
-            killed.take().unwrap().kill();
-        }
-    }
-    assert_eq!(emitter.node().as_deref(), Some("n1"));
-    assert!(uncertain.len() <= 50, "only calls in flight: {uncertain:?}");
-    emitter.all().broadcast("end").await.unwrap();
-    for socket in &mut sockets {
-        let mut got = Vec::new();
-        loop {
-            match next_packet(socket)
-                .await
-                .strip_suffix(" from a server")
-                .unwrap()
-            {
-                "end" => break,
-                n => got.push(n.parse::<usize>().unwrap()),
+    virtual_time::run(async {
+        let cluster = Cluster(Host::new().nodes(3).await);
+        let rooms = open_rooms(&cluster).await;
+        let [killed, second, third] = cluster.0.try_into().unwrap();
+        let mut sockets = [
+            client(&rooms, 1, "a", &[]).await,
+            client(&rooms, 2, "b", &[]).await,
+        ];
+        let emitter = emitter([&killed, &second, &third]).await;
+        let mut killed = Some(killed);
+        let mut uncertain = BTreeSet::new();
+        let calls = (0..1000).map(|n| emitter.all().broadcast(n.to_string()));
+        let mut results = futures::stream::iter(calls).buffered(50).enumerate();
+        while let Some((n, result)) = results.next().await {
+            if let Err(error) = result {
+                assert!(error.may_have_been_executed(), "{error}");
+                uncertain.insert(n);
+            }
+            if n == 300 {
+                killed.take().unwrap().kill();
             }
         }
-        assert!(got.is_sorted_by(|a, b| a < b), "once and in order");
-        let lost: BTreeSet<usize> = (0..1000).filter(|n| !got.contains(n)).collect();
-        assert!(
-            lost.is_subset(&uncertain),
-            "lost {lost:?}, reported {uncertain:?}"
-        );
-    }
+        assert_eq!(emitter.node().as_deref(), Some("n1"));
+        assert!(uncertain.len() <= 50, "only calls in flight: {uncertain:?}");
+        emitter.all().broadcast("end").await.unwrap();
+        for socket in &mut sockets {
+            let mut got = Vec::new();
+            loop {
+                match next_packet(socket)
+                    .await
+                    .strip_suffix(" from a server")
+                    .unwrap()
+                {
+                    "end" => break,
+                    n => got.push(n.parse::<usize>().unwrap()),
+                }
+            }
+            assert!(got.is_sorted_by(|a, b| a < b), "once and in order");
+            let lost: BTreeSet<usize> = (0..1000).filter(|n| !got.contains(n)).collect();
+            assert!(
+                lost.is_subset(&uncertain),
+                "lost {lost:?}, reported {uncertain:?}"
+            );
+        }
+    })
+    .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn when_its_node_leaves_nothing_is_lost_and_no_call_fails() {
-    let (Cluster(nodes), rooms) = servers().await;
-    let [leaver, second, third] = nodes.try_into().unwrap();
-    let mut bob = client(&rooms, 2, "bob", &[]).await;
-    let emitter = emitter([&leaver, &second, &third]).await;
-    let mut leaver = Some(leaver);
-    let calls = (0..1000).map(|n| emitter.all().broadcast(n.to_string()));
-    let mut results = futures::stream::iter(calls).buffered(50).enumerate();
-    while let Some((n, result)) = results.next().await {
-        result.unwrap();
-        if n == 300 {
-            tokio::spawn(leaver.take().unwrap().leave());
+    virtual_time::run(async {
+        let cluster = Cluster(Host::new().nodes(3).await);
+        let rooms = open_rooms(&cluster).await;
+        let [leaver, second, third] = cluster.0.try_into().unwrap();
+        let mut bob = client(&rooms, 2, "bob", &[]).await;
+        let emitter = emitter([&leaver, &second, &third]).await;
+        let mut leaver = Some(leaver);
+        let calls = (0..1000).map(|n| emitter.all().broadcast(n.to_string()));
+        let mut results = futures::stream::iter(calls).buffered(50).enumerate();
+        while let Some((n, result)) = results.next().await {
+            result.unwrap();
+            if n == 300 {
+                tokio::spawn(leaver.take().unwrap().leave());
+            }
         }
-    }
-    assert_eq!(emitter.node().as_deref(), Some("n1"));
-    for n in 0..1000 {
-        assert_eq!(next(&mut bob).await, format!("{n} from a server"));
-    }
+        assert_eq!(emitter.node().as_deref(), Some("n1"));
+        for n in 0..1000 {
+            assert_eq!(next(&mut bob).await, format!("{n} from a server"));
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -267,62 +277,69 @@ async fn without_a_node_a_call_waits_until_its_deadline_and_was_not_sent() {
     assert!(!error.may_have_been_executed());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_thousand_idle_clients_are_limited_and_do_not_block_joining_nodes() {
-    let [node] = nodes(Limits::default()).await;
-    let mut dialer = ClientDialer::new(World::real(), "headcount".into(), vec![address(&node)]);
-    let mut idle = Vec::new();
-    for _ in 0..MAX_CLIENTS {
-        let accepted = dialer.connect_any().await.0.expect("a slot is free");
-        let mut client =
-            ClientConnection::new(accepted.stream, accepted.max_frame_bytes, usize::MAX);
-        // Receiving sends the heartbeats without which the node would free the slot.
-        idle.push(tokio::spawn(async move { client.recv().await }));
-    }
-    let mut without_handshake = Vec::new();
-    for _ in MAX_CLIENTS..1000 {
-        without_handshake.push(TcpStream::connect(node.me().addr).await.unwrap());
-    }
-    let other = builder("other").seeds([address(&node)]).require_join(true);
-    let other = other.start().await.unwrap();
-    other.ready().await.unwrap();
-    assert_eq!(other.linked().len(), 1);
+    // Both ends of each connection are in this process.
+    open_files::raise_limit(4096);
+    virtual_time::run(async {
+        let host = Host::new();
+        let node = host.join("n0", &[]).await;
+        let mut dialer = ClientDialer::new(World::real(), "headcount".into(), vec![address(&node)]);
+        let mut idle = Vec::new();
+        for _ in 0..MAX_CLIENTS {
+            let accepted = dialer.connect_any().await.0.expect("a slot is free");
+            let mut client =
+                ClientConnection::new(accepted.stream, accepted.max_frame_bytes, usize::MAX);
+            // Receiving sends the heartbeats without which the node would free the slot.
+            idle.push(tokio::spawn(async move { client.recv().await }));
+        }
+        let mut without_handshake = Vec::new();
+        for _ in MAX_CLIENTS..1000 {
+            without_handshake.push(TcpStream::connect(node.me().addr).await.unwrap());
+        }
+        let other = host.join("other", std::slice::from_ref(&node)).await;
+        assert_eq!(other.linked().len(), 1);
 
-    let (connected, refused) = dialer.connect_any().await;
-    assert!(
-        connected.is_none()
-            && refused[0]
-                .1
-                .contains("it has reached its limit of 512 clients"),
-        "{refused:?}"
-    );
-    until("they are counted", async || {
-        let stats = node.stats().cluster;
-        (stats.clients, stats.refused_clients) == (MAX_CLIENTS, 1)
-    })
-    .await;
-    idle.pop().unwrap().abort();
-    until("its slot is free", async || {
-        dialer.connect_any().await.0.is_some()
+        let (connected, refused) = dialer.connect_any().await;
+        assert!(
+            connected.is_none()
+                && refused[0]
+                    .1
+                    .contains("it has reached its limit of 512 clients"),
+            "{refused:?}"
+        );
+        until("they are counted", async || {
+            let stats = node.stats().cluster;
+            (stats.clients, stats.refused_clients) == (MAX_CLIENTS, 1)
+        })
+        .await;
+        idle.pop().unwrap().abort();
+        until("its slot is free", async || {
+            dialer.connect_any().await.0.is_some()
+        })
+        .await;
     })
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn garbage_after_the_handshake_is_counted_and_affects_no_other_client() {
-    let [node] = nodes(Limits::default()).await;
-    let emitter = emitter([&node]).await;
-    let mut dialer = ClientDialer::new(World::real(), "headcount".into(), vec![address(&node)]);
-    // An invalid frame, and a valid frame with an invalid request.
-    for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[3, 0, 0, 0, 2, 255, 255]] {
-        let mut stream = dialer.connect_any().await.0.unwrap().stream;
-        stream.write_all(garbage).await.unwrap();
-        let closed = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut Vec::new())).await;
-        assert!(closed.is_ok(), "the node closes the connection");
-    }
-    until("they are counted", async || {
-        node.stats().cluster.garbage_clients == 2
+    virtual_time::run(async {
+        let node = Host::new().join("n0", &[]).await;
+        let emitter = emitter([&node]).await;
+        let mut dialer = ClientDialer::new(World::real(), "headcount".into(), vec![address(&node)]);
+        // An invalid frame, and a valid frame with an invalid request.
+        for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[3, 0, 0, 0, 2, 255, 255]] {
+            let mut stream = dialer.connect_any().await.0.unwrap().stream;
+            stream.write_all(garbage).await.unwrap();
+            let closed = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut Vec::new())).await;
+            assert!(closed.is_ok(), "the node closes the connection");
+        }
+        until("they are counted", async || {
+            node.stats().cluster.garbage_clients == 2
+        })
+        .await;
+        emitter.all().broadcast("fine").await.unwrap();
     })
     .await;
-    emitter.all().broadcast("fine").await.unwrap();
 }

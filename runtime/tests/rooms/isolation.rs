@@ -46,11 +46,14 @@ async fn rooms_open_while_another_thread_drops_their_last_handle() {
 mod beside_a_crashed_server_on_redis {
     use std::time::Duration;
 
-    use headcount::{RoomsError, SocketEvent};
+    use headcount::{Limits, RoomsError, SocketEvent};
+    use runtime_harness::wire::Client;
 
     use crate::backend::OverRedis;
-    use crate::clients::{client, servers};
+    use crate::clients::{client, open_rooms, servers};
     use crate::nodes::TIMEOUT;
+    use crate::redis_server::LEASE;
+    use crate::virtual_time;
 
     #[macro_harness::needs_redis]
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,23 +78,30 @@ mod beside_a_crashed_server_on_redis {
     }
 
     #[macro_harness::needs_redis]
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[tokio::test]
     async fn an_ask_waits_only_for_a_slow_client_even_if_it_has_left_the_room() {
-        let (mut nodes, rooms) = servers::<OverRedis>().await;
+        let mut nodes = OverRedis::with_lease(Limits::default(), LEASE).await;
+        let rooms = open_rooms(&nodes).await;
         let mut bob = client(&rooms, 1, "bob", &["lobby"]).await;
         nodes.nodes.pop().unwrap().kill();
-        let mut acks = rooms[0].to("lobby").ask("ready?", TIMEOUT).await.unwrap();
-        let reply = async {
-            let Some(SocketEvent::Packet(packet)) = bob.recv().await else {
-                panic!("no packet");
+        // A node without a listed socket has 450 ms to answer a probe, so time stops while Redis stalls.
+        let mut redis = Client::connect(([127, 0, 0, 1], nodes.server.port).into());
+        let catch_up = move || drop(redis.call("PING"));
+        virtual_time::run_in_step_with(catch_up, async {
+            let mut acks = rooms[0].to("lobby").ask("ready?", TIMEOUT).await.unwrap();
+            let reply = async {
+                let Some(SocketEvent::Packet(packet)) = bob.recv().await else {
+                    panic!("no packet");
+                };
+                bob.leave("lobby").await.unwrap();
+                tokio::time::sleep(Duration::from_millis(700)).await;
+                packet.reply("yes");
             };
-            bob.leave("lobby").await.unwrap();
-            tokio::time::sleep(Duration::from_millis(700)).await;
-            packet.reply("yes");
-        };
-        let (first, ()) = tokio::join!(acks.recv(), reply);
-        assert_eq!(first, Some(("bob".into(), "yes".into())));
-        assert_eq!(acks.recv().await, None);
-        assert_eq!(acks.missing().count(), 0);
+            let (first, ()) = tokio::join!(acks.recv(), reply);
+            assert_eq!(first, Some(("bob".into(), "yes".into())));
+            assert_eq!(acks.recv().await, None);
+            assert_eq!(acks.missing().count(), 0);
+        })
+        .await;
     }
 }

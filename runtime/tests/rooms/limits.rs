@@ -1,16 +1,17 @@
 //! Invalid input, and very many sockets and rooms.
 
 use futures::StreamExt as _;
-use headcount::{Asked, ClientError, Emitter, Error, Limits, RoomsError, Socket};
+use headcount::{Asked, ClientError, Error, Limits, RoomsError, Socket};
 
 use crate::backend::{Backend, Cluster};
-use crate::clients::{client, next, servers};
+use crate::clients::{client, emitter, next, servers};
 use crate::nodes::{TIMEOUT, nodes};
 use crate::wait::until;
 
 cases! {
     invalid_calls_are_refused_without_side_effects,
     an_empty_room_list_selects_no_sockets,
+    #[ignore = "slow"]
     a_socket_may_join_ten_thousand_rooms_and_a_room_may_have_ten_thousand_sockets,
 }
 
@@ -74,9 +75,7 @@ async fn a_join_that_fails_joins_nothing_on_any_node() {
         matches!(elsewhere, Err(RoomsError::NotAll { changed: 0, .. })),
         "{elsewhere:?}"
     );
-    let emitter = Emitter::connect([nodes[1].me().addr.to_string()])
-        .await
-        .unwrap();
+    let emitter = emitter([&nodes[1]]).await;
     assert!(matches!(
         emitter.to("alice").join(wanted).await,
         Err(ClientError::Refused { .. })

@@ -11,26 +11,27 @@
 //! - `limits`: invalid input, and very many sockets and rooms
 //! - `socketio`: the adapter for `socketioxide`
 //! - `redis_storage`: the data stored in Redis
-//! - `clients`, `backend`: shared helpers
+//! - `clients`, `backend`, `virtual_time`: shared helpers
 
 // The helpers are test code too.
 #![allow(clippy::unwrap_used)]
 
 /// Generates a test for each case on the cluster and on the Redis backend.
 macro_rules! cases {
-    ($($case:ident),+ $(,)?) => {
-        cases! { #[cfg(test)] in_cluster, crate::backend::Cluster; $($case),+ }
-        #[cfg(feature = "redis")]
-        cases! { #[macro_harness::needs_redis] over_redis, crate::backend::OverRedis; $($case),+ }
-    };
-    (#[$condition:meta] $module:ident, $backend:ty; $($case:ident),+) => {
+    (@ #[$condition:meta] $module:ident, $backend:ty; $($(#[$attribute:meta])? $case:ident),+) => {
         mod $module {$(
             #[$condition]
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            $(#[$attribute])?
             async fn $case() {
                 super::$case::<$backend>().await;
             }
         )+}
+    };
+    ($($(#[$attribute:meta])? $case:ident),+ $(,)?) => {
+        cases! { @ #[cfg(test)] in_cluster, crate::backend::Cluster; $($(#[$attribute])? $case),+ }
+        #[cfg(feature = "redis")]
+        cases! { @ #[macro_harness::needs_redis] over_redis, crate::backend::OverRedis; $($(#[$attribute])? $case),+ }
     };
 }
 
@@ -47,6 +48,7 @@ mod queries;
 mod redis_storage;
 #[cfg(feature = "socketioxide")]
 mod socketio;
+mod virtual_time;
 
 use cluster_harness::wait;
 use runtime_harness::nodes;

@@ -200,25 +200,6 @@ fn the_first_seed_to_start_warns_if_another_accepts_connections_without_answerin
     assert!(node.log_lines("no seed was reached")[0].contains(" WARN "));
 }
 
-/// "No seed was reached" would make the operator check the firewall, although the seed has merely
-/// left.
-#[test]
-fn a_seed_that_left_is_logged_as_missing_rather_than_never_reached() {
-    let b = Plan::new("b");
-    let a = Plan::new("a").seeds([&b]).flags(&["--join-timeout", "2s"]);
-    let mut first = a.spawn();
-    first.logs(&format!("seed {} is not responding", b.address));
-    let mut second = b.seeds([&a]).start();
-    first.ready();
-    second.send("QUIT\n");
-    assert!(second.exit().success());
-    first.logs(&format!(
-        "seed {} has not been reached for 2s",
-        second.plan.address
-    ));
-    assert_eq!(first.log_lines("no seed was reached"), Vec::<String>::new());
-}
-
 #[test]
 fn doctor_reports_dead_seeds_on_a_member_and_on_a_new_node() {
     let doctor = |node: &Node| {

@@ -259,23 +259,11 @@ fn a_connection_over_the_limit_is_rejected_until_another_closes() {
 }
 
 #[test]
-fn an_idle_client_is_disconnected_unless_it_is_subscribed_or_blocked() {
+fn an_idle_client_is_disconnected_in_the_middle_of_a_command() {
     let node = start_with("a", |config| {
-        config.resp.idle_timeout = Duration::from_secs(2);
+        config.resp.idle_timeout = Duration::from_secs(1);
     });
-    let [mut subscriber, mut popper] = [connect(&node), connect(&node)];
-    subscriber.call("SUBSCRIBE news");
-    popper.send_command("BLPOP jobs 0");
-    until_blocked(&node, 1);
     assert_eq!(connect(&node).send("GET half").read_reply(), "closed");
-    assert_replies(
-        &mut connect(&node),
-        "PUBLISH news x -> :1\nRPUSH jobs y -> :1",
-    );
-    assert_eq!(
-        [subscriber.read_reply(), popper.read_reply()],
-        [r#"*["message" "news" "x"]"#, r#"*["jobs" "y"]"#]
-    );
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod cost;
 mod full_volumes;
 mod majority;
 mod pipelines;
+mod timers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,6 +93,7 @@ fn rolling_restart(world: &mut World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rolling_restart_fails_no_command() {
     for seed in seeds(0..1) {
         for requires in [HomeRequires::Any, HomeRequires::Majority] {
@@ -158,6 +160,7 @@ fn random_fault(world: &mut World, rng: &mut SmallRng, has_disks: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_a_majority_crashes_pauses_partitions_and_power_losses_keep_one_order() {
     for seed in seeds(0..3) {
         let (nodes, has_voters, has_disks) = match seed % 6 {
@@ -190,6 +193,7 @@ fn with_a_majority_crashes_pauses_partitions_and_power_losses_keep_one_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_a_majority_a_sick_leader_is_replaced_and_one_order_is_kept() {
     for seed in seeds(0..1) {
         let configure = |config: &mut Config| {

@@ -1,0 +1,36 @@
+//! The expiry of a key, as a watcher on another node sees it.
+
+use headcount::{ChangeKind, Presence as _, WatchEvent, Watching as _};
+use headcount_simulations::Simulation;
+use runtime_harness::nodes::name;
+
+#[test]
+fn a_change_has_its_node_as_author_and_an_expiry_has_none() {
+    Simulation::new(0).nodes(2).run(|world| {
+        world.start_all();
+        world.settle();
+        let mut watch = world.on("n0", async |presence| presence.watch("k").await.unwrap());
+        world.on("n1", async |presence| {
+            presence.setex("k", "v", 1).await.unwrap();
+        });
+        let received = world.on("n0", async move |_| {
+            let mut received = Vec::new();
+            while received.len() < 3 {
+                let event = watch.recv().await;
+                let Some(WatchEvent::Change(change)) = event else {
+                    panic!("{event:?}")
+                };
+                received.push((change.kind, change.author.and_then(|author| author.node)));
+            }
+            received
+        });
+        assert_eq!(
+            received,
+            [
+                (ChangeKind::Set, Some(name("n1"))),
+                (ChangeKind::Deadline, Some(name("n1"))),
+                (ChangeKind::Expired, None)
+            ]
+        );
+    });
+}
