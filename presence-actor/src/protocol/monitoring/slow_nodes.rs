@@ -141,7 +141,7 @@ impl State {
         let times = |origin: &Origin| &self.peers[origin].response_times;
         let turn = (self.uptime.round() as usize).checked_rem(compared.len());
         let slowest = (compared.iter())
-            .filter(|origin| !times(origin).is_prompt())
+            .filter(|origin| times(origin).is_suspect())
             .max_by_key(|origin| times(origin).average_ms());
         for to in turn.map(|it| &compared[it]).into_iter().chain(slowest) {
             if let Some(peer) = self.peers.get_mut(*to)

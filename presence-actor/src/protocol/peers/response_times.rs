@@ -37,6 +37,8 @@ pub(crate) struct ResponseTimes {
     weighted_ms: u64,
     last_wait_ms: u64,
     last_reply: ProbeReply,
+    /// Whether the last probe was delayed, and the peer's process had stalled since the one before.
+    has_met_stall: bool,
     distance_ms: u64,
     /// The long waits since the peer was last prompt, in the order of [`SlowCause::ALL`].
     blamed_ms: [u64; SlowCause::ALL.len()],
@@ -49,6 +51,7 @@ impl Default for ResponseTimes {
             weighted_ms: 0,
             last_wait_ms: 0,
             last_reply: ProbeReply::default(),
+            has_met_stall: false,
             distance_ms: MAX_DISTANCE.as_millis() as u64,
             blamed_ms: [0; SlowCause::ALL.len()],
             is_slow: false,
@@ -72,6 +75,7 @@ impl ResponseTimes {
             let blamed_ms = &mut self.blamed_ms[cause as usize];
             *blamed_ms = blamed_ms.saturating_add(wait_ms);
         }
+        self.has_met_stall = stalled_ms > 0 && wait_ms > self.distance_ms;
         (self.last_wait_ms, self.last_reply) = (wait_ms, reply);
     }
 
@@ -116,7 +120,13 @@ impl ResponseTimes {
         self.weighted_ms / AVERAGE_ROUNDS
     }
 
-    pub(crate) fn is_prompt(&self) -> bool {
+    /// Whether the peer should be probed in each round. If its process stalls periodically, rarer probes
+    /// can all arrive near the end of a stall, and would take long to raise the average.
+    pub(crate) fn is_suspect(&self) -> bool {
+        !self.is_prompt() || self.has_met_stall
+    }
+
+    fn is_prompt(&self) -> bool {
         self.average_ms() <= STILL_SLOW.ms
     }
 
@@ -221,6 +231,20 @@ mod tests {
             (0..1000).for_each(|_| times.record_round(0, true));
             times.compare(Some(1));
             assert_eq!(times.verdict().is_some(), is_slow);
+        }
+    }
+
+    #[test]
+    fn a_probe_that_meets_the_end_of_a_stall_is_repeated_in_the_next_round() {
+        let mut times = prompt_peer();
+        for (wait_ms, stalled_ms, is_suspect) in [(60, 0, false), (60, 250, true), (1, 250, false)]
+        {
+            let reply = ProbeReply {
+                disk_ms: 0,
+                stalled_ms,
+            };
+            probe(&mut times, wait_ms, reply);
+            assert_eq!(times.is_suspect(), is_suspect, "{wait_ms} ms");
         }
     }
 
