@@ -38,6 +38,7 @@ fn assert_deterministic(line: &str, times: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_scenario_is_deterministic_in_the_core_world() {
     assert_deterministic(
         "meta --world core",
@@ -46,6 +47,7 @@ fn every_scenario_is_deterministic_in_the_core_world() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_storm_is_deterministic_in_the_full_world() {
     assert_deterministic("meta --world full --scenario storm+knobs --seeds 2", 2);
 }

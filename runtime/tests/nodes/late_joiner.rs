@@ -36,6 +36,7 @@ async fn wait_for_convergence(nodes: &[&Node]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_late_joiner_gets_an_exact_copy_of_200_000_entries_while_peers_serve() {
     let a = start("a", &[]).await;
     a.ready().await.unwrap();

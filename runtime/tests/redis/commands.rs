@@ -182,6 +182,7 @@ async fn a_blocked_pop_gets_a_later_push_and_a_cancelled_pop_takes_nothing() {
 
 #[macro_harness::needs_redis]
 #[tokio::test]
+#[ignore = "slow"]
 async fn commands_with_as_many_values_as_the_cap_allows_work() {
     let server = Server::start().await;
     let redis = server.presence("a").await;

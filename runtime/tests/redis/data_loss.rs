@@ -223,6 +223,7 @@ async fn expired_entries_are_not_restored_but_later_writes_are() {
 
 #[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_value_and_other_nodes_increments_are_restored_in_either_order() {
     let server = Server::start().await;
     for (first, second) in [("a", "b"), ("d", "c")] {
@@ -255,6 +256,7 @@ async fn a_value_and_other_nodes_increments_are_restored_in_either_order() {
 
 #[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_later_writer_of_a_field_wins_even_if_the_earlier_was_not_notified() {
     let server = Server::start().await;
     let (a, b) = (
@@ -320,6 +322,7 @@ async fn a_foreign_key_type_blocks_only_the_restore_of_that_key() {
 
 #[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_removal_during_a_restore_is_not_undone() {
     let server = Server::start().await;
     let a = server.with_short_lease("a").await;

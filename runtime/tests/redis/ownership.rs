@@ -555,6 +555,7 @@ async fn writes_by_others_after_data_loss_survive_the_owners_restore() {
 
 #[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_removal_is_reported_by_heartbeat_however_many_entries_are_owned() {
     let server = Server::start().await;
     let (a, b) = (

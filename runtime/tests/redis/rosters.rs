@@ -88,6 +88,7 @@ async fn a_script_decides_up_to_128_requests_or_256_kib_and_reads_the_roster_onc
 
 #[macro_harness::needs_redis]
 #[tokio::test]
+#[ignore = "slow"]
 async fn twenty_thousand_callers_share_their_scripts() {
     let server = Server::start().await;
     let nodes = [

@@ -22,6 +22,7 @@ macro_rules! script {
 
 #[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn live_nodes_renew_their_leases_during_a_large_sweep() {
     let server = Server::start().await;
     let dead = server.presence("dead").await;

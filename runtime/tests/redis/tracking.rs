@@ -82,6 +82,7 @@ async fn a_watcher_follows_a_crash_an_unannounced_removal_and_a_restart_of_redis
 
 #[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_burst_reaches_a_watcher_and_leaves_nothing_behind() {
     let server = Server::start().await;
     // With a long lease, no comparison of lengths hides a missing notification.

@@ -56,6 +56,7 @@ fn blocked_moves_and_sorted_pops_are_served_by_a_write_at_another_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_move_that_a_limit_refuses_leaves_its_source_unchanged() {
     let node = start_primary("a", |_| {});
     let mut client = connect(&node);

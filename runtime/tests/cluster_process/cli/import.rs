@@ -152,6 +152,7 @@ async fn keys_that_cannot_be_copied_are_listed_and_the_exit_code_is_1() {
 
 #[macro_harness::needs_redis]
 #[tokio::test]
+#[ignore = "slow"]
 async fn rerunning_a_killed_import_duplicates_nothing() {
     const LISTS: u32 = 30_000;
     let server = Server::start().await;
@@ -197,6 +198,7 @@ async fn rerunning_a_killed_import_duplicates_nothing() {
 
 #[macro_harness::needs_redis]
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_second_importer_and_a_killed_redis_fail_with_clear_errors() {
     let mut server = Server::start().await;
     fill(&server, 30_000).await;

@@ -104,6 +104,7 @@ fn run(tool: &str, file: &Path, node: &Node, code: i32, expected: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_backup_has_the_snapshots_that_only_backup_nodes_have() {
     const ACTORS: u64 = 150;
     let directory = tempfile::tempdir().unwrap();

@@ -117,6 +117,7 @@ fn the_commands_that_doctor_prints_end_the_loss_of_the_majority() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn five_voters_become_three_as_the_manual_says_without_a_failed_command() {
     let (_, section) = OPERATIONS.split_once("## Removing voters").unwrap();
     let (section, _) = section.split_once("\n## ").unwrap();

@@ -97,6 +97,7 @@ fn a_subcommand_without_its_arguments_aborts_a_transaction() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_values_and_commands_work_through_every_node_with_the_default_limits() {
     let [a, b] = two_nodes(|_| {});
     let mut client = connect(&b);

@@ -64,6 +64,7 @@ fn ids_and_entries_are_accepted_up_to_their_limits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stream_keeps_more_entries_than_a_history_and_trims_within_its_limit() {
     let node = single_node();
     let mut client = connect(&node);

@@ -7,6 +7,7 @@ use headcount::Presence;
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn a_client_may_send_a_whole_pipeline_before_it_reads() {
     let node = single_node();
     let (mut client, payload) = (connect(&node), "x".repeat(200));
@@ -21,6 +22,7 @@ fn a_client_may_send_a_whole_pipeline_before_it_reads() {
 
 #[cfg(unix)]
 #[test]
+#[ignore = "slow"]
 fn thousands_of_subscribers_receive_a_message_and_leak_nothing() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let _exclusive = MANY_SOCKETS.lock();

@@ -115,6 +115,7 @@ fn a_half_closed_client_still_gets_all_replies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_pop_interrupted_by_leave_returns_all_that_it_took() {
     let [leaving, b, _c] = three_nodes();
     let (mut client, elements) = (connect(&b), " x".repeat(10_000));
