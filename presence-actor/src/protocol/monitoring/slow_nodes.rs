@@ -9,6 +9,7 @@
 //! Invariant: a node remains slow only on the verdict of one that is not, so some node always serves.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use headcount_cluster::link::Capability;
 use headcount_cluster::{NodeId, Origin, WallMs};
@@ -257,6 +258,9 @@ impl State {
             && let Some(at) = peer.link.probed_at.take()
         {
             peer.response_times.record_reply(now.since_ms(at), reply);
+            self.slow_nodes.record_work(now);
+            let own_stalls = Duration::from_millis(self.slow_nodes.stalled_ms);
+            self.peers.record_reported_stall(from, own_stalls);
         }
     }
 

@@ -85,6 +85,10 @@ pub(super) struct Promptness {
     lags_until: Duration,
     is_stalled: bool,
     last_stall_at: Option<Duration>,
+    /// The same for the stalls that it reports. They are counted apart, so that none counts twice.
+    last_reported_stall_at: Option<Duration>,
+    /// The total of this node's own stalls at the peer's last reply to a probe.
+    own_stalls: Duration,
 }
 
 impl Peers {
@@ -153,6 +157,22 @@ impl Peers {
         self.requests.silence_of(peer).min(peer.promptness.owed_for) >= PATIENCE
     }
 
+    /// Counts the stall that a peer's last probe has met, less this node's own stalls, of which
+    /// `own_stalls` is the total. Calls alone can miss periodic stalls, by always meeting their ends.
+    pub(crate) fn record_reported_stall(&mut self, from: Origin, own_stalls: Duration) {
+        let Some(peer) = self.by_origin.get_mut(&from) else {
+            return;
+        };
+        let (promptness, now) = (&mut peer.promptness, self.requests.running);
+        let earlier = std::mem::replace(&mut promptness.own_stalls, own_stalls);
+        if peer.response_times.met_stall() >= STALL + own_stalls.saturating_sub(earlier)
+            && (promptness.last_reported_stall_at.replace(now))
+                .is_some_and(|at| now < at + LAGGING_TIME)
+        {
+            promptness.lags_until = now + LAGGING_TIME;
+        }
+    }
+
     /// Records new requests, and measures for how long each peer has owed an answer.
     pub(crate) fn update_overdue(&mut self, replica: &Replica, interest_version: u64, now: WallMs) {
         let requested = self.requested_acks.filter(|it| it.0 == replica.origin());
@@ -188,6 +208,7 @@ impl Peers {
             for peer in self.by_origin.values_mut() {
                 peer.promptness.lags_until = Duration::ZERO;
                 peer.promptness.last_stall_at = None;
+                peer.promptness.last_reported_stall_at = None;
             }
         }
     }

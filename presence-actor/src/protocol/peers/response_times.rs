@@ -37,8 +37,8 @@ pub(crate) struct ResponseTimes {
     weighted_ms: u64,
     last_wait_ms: u64,
     last_reply: ProbeReply,
-    /// Whether the last probe was delayed, and the peer's process had stalled since the one before.
-    has_met_stall: bool,
+    /// If the last probe was delayed, for how long the peer's process had stalled since the one before.
+    met_stall_ms: u64,
     distance_ms: u64,
     /// The long waits since the peer was last prompt, in the order of [`SlowCause::ALL`].
     blamed_ms: [u64; SlowCause::ALL.len()],
@@ -51,7 +51,7 @@ impl Default for ResponseTimes {
             weighted_ms: 0,
             last_wait_ms: 0,
             last_reply: ProbeReply::default(),
-            has_met_stall: false,
+            met_stall_ms: 0,
             distance_ms: MAX_DISTANCE.as_millis() as u64,
             blamed_ms: [0; SlowCause::ALL.len()],
             is_slow: false,
@@ -75,7 +75,8 @@ impl ResponseTimes {
             let blamed_ms = &mut self.blamed_ms[cause as usize];
             *blamed_ms = blamed_ms.saturating_add(wait_ms);
         }
-        self.has_met_stall = stalled_ms > 0 && wait_ms > self.distance_ms;
+        let is_delayed = wait_ms > self.distance_ms;
+        self.met_stall_ms = if is_delayed { stalled_ms } else { 0 };
         (self.last_wait_ms, self.last_reply) = (wait_ms, reply);
     }
 
@@ -116,6 +117,10 @@ impl ResponseTimes {
         Duration::from_millis(self.last_wait_ms)
     }
 
+    pub(super) fn met_stall(&self) -> Duration {
+        Duration::from_millis(self.met_stall_ms)
+    }
+
     pub(crate) fn average_ms(&self) -> u64 {
         self.weighted_ms / AVERAGE_ROUNDS
     }
@@ -123,7 +128,7 @@ impl ResponseTimes {
     /// Whether the peer should be probed in each round. If its process stalls periodically, rarer probes
     /// can all arrive near the end of a stall, and would take long to raise the average.
     pub(crate) fn is_suspect(&self) -> bool {
-        !self.is_prompt() || self.has_met_stall
+        !self.is_prompt() || self.met_stall_ms > 0
     }
 
     fn is_prompt(&self) -> bool {
