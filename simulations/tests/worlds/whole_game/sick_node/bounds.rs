@@ -1,26 +1,28 @@
-//! How long a call on a healthy node may take, and whether it may fail.
+//! How long a call on a healthy node may take, and whether it may fail. The manual states these
+//! bounds, which `manual` checks.
 
 use std::time::Duration;
 
-use super::case::{DISTANCE, Fault};
+use super::case::{Case, DISTANCE, Fault};
+use super::round_trips;
 use super::run::{FAULT, HEAL};
 
 /// The bounds of a call that does not need the sick node.
-const AT_ONSET: Duration = ms(600);
-const AFTERWARDS: Duration = ms(150);
+pub(super) const AT_ONSET: Duration = ms(600);
+pub(super) const AFTERWARDS: Duration = ms(150);
+
+/// A healthy peer's confirmation can wait for the commits of a sick leader, until that peer is overdue.
+pub(super) const BESIDE_SICK_LEADER: Duration = ms(500);
 
 /// For this long, such a call counts as one at the onset.
-const ONSET: Duration = ms(2_000);
+pub(super) const ONSET: Duration = ms(2_000);
 
 /// The bounds of a call on a key with a healthy home, while the homes change and afterwards.
-const CHANGING_HOMES: Duration = ms(2_500);
-const STABLE_HOMES: Duration = ms(600);
+pub(super) const CHANGING_HOMES: Duration = ms(2_500);
+pub(super) const STABLE_HOMES: Duration = ms(600);
 
 /// The longest default timeout, that of a call to an actor, and one `subscribe_wait`.
-const TIMEOUT: Duration = ms(17_000);
-
-/// The most round trips that any call needs.
-const MAX_ROUND_TRIPS: u32 = 6;
+pub(super) const TIMEOUT: Duration = ms(17_000);
 
 pub(super) const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -87,9 +89,10 @@ impl Call {
     }
 
     /// The rule that it breaks, if any.
-    pub(super) fn violation(&self, fault: Fault) -> Option<String> {
+    pub(super) fn violation(&self, case: Case, has_sick_leader: bool) -> Option<String> {
+        let fault = case.fault;
         let phase = self.phase(fault);
-        let (bound, may_fail) = self.allowance(fault, phase);
+        let (bound, may_fail) = self.allowance(case, has_sick_leader, phase);
         let awaits_distant_peer = fault == Fault::Distant
             && self.needs == Needs::PromptPeers
             && (FAULT + ms(100)..HEAL.saturating_sub(ms(100))).contains(&self.began);
@@ -106,16 +109,19 @@ impl Call {
     }
 
     /// Its longest delay, and whether it may fail.
-    fn allowance(&self, fault: Fault, phase: Phase) -> (Duration, bool) {
+    fn allowance(&self, case: Case, has_sick_leader: bool, phase: Phase) -> (Duration, bool) {
+        let fault = case.fault;
         if phase == Phase::Before || fault == Fault::None {
             return (AFTERWARDS, false);
         }
         if fault == Fault::Distant {
-            return (AFTERWARDS + 2 * DISTANCE * MAX_ROUND_TRIPS, false);
+            let round_trips = round_trips::of(self.name, case.home_requires);
+            return (AFTERWARDS + 2 * DISTANCE * round_trips, false);
         }
         let until_failover = (FAULT + failover(fault)).saturating_sub(self.began);
         let is_stable = phase == Phase::Afterwards;
         match self.needs {
+            Needs::PromptPeers if is_stable && has_sick_leader => (BESIDE_SICK_LEADER, false),
             Needs::PromptPeers | Needs::HealthyNodes if is_stable => (AFTERWARDS, false),
             Needs::PromptPeers | Needs::HealthyNodes => (AT_ONSET, false),
             Needs::SickHome if !until_failover.is_zero() => {
@@ -123,14 +129,17 @@ impl Call {
             }
             Needs::HealthyHome | Needs::SickHome if is_stable => (STABLE_HOMES, false),
             Needs::HealthyHome | Needs::SickHome => (CHANGING_HOMES, false),
-            Needs::SickWaiter => (failover(fault).max(until_failover), false),
+            Needs::SickWaiter => {
+                let until_onset = FAULT.saturating_sub(self.began);
+                (until_onset + lock_failover(fault), false)
+            }
             Needs::SickNode => (TIMEOUT, true),
         }
     }
 }
 
 /// How long after the onset the keys of the sick node are served again.
-fn failover(fault: Fault) -> Duration {
+pub(super) fn failover(fault: Fault) -> Duration {
     match fault {
         Fault::Paused => ms(5_000),
         Fault::Deaf | Fault::BrokenLink | Fault::LargePackets => ms(11_000),
@@ -138,5 +147,15 @@ fn failover(fault: Fault) -> Duration {
         // The handover queues behind the backlog, so it is only certain once that has drained.
         Fault::Saturated => ms(30_000),
         Fault::Distant | Fault::None => ONSET,
+    }
+}
+
+/// How long a lock can be unavailable because the sick node was waiting for it.
+pub(super) fn lock_failover(fault: Fault) -> Duration {
+    if fault == Fault::LargePackets {
+        // Small packets can still acquire the lock and renew the lease, which then has to expire.
+        ms(12_000)
+    } else {
+        failover(fault)
     }
 }

@@ -1,4 +1,7 @@
-//! The cluster and the fault of a seed. Any 64 consecutive seeds have every combination.
+//! The cluster and the fault of a seed.
+//!
+//! Any 64 consecutive seeds have each of the 64 cases: every combination of fault, size, mode and
+//! whether the first node is sick. Any 192 also combine them with each length of a stall.
 
 use std::fmt;
 use std::time::Duration;
@@ -21,8 +24,8 @@ pub(super) struct Case {
     pub(super) nodes: usize,
     pub(super) home_requires: HomeRequires,
     pub(super) sick: usize,
-    /// Whether it saves processor time by skipping two rounds of three, except when the fault begins
-    /// and ends.
+    /// Whether only every third round has calls, except when the fault begins and ends. That saves
+    /// processor time in the seeds below 64.
     pub(super) is_light: bool,
     /// How long a starved process stalls between its slices of 50 ms.
     stall: Duration,
@@ -48,7 +51,7 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::Paused,
         Self::Starved,
         Self::Saturated,

@@ -72,7 +72,7 @@ async fn pass_lock(host: &Host, round: Round) -> Option<()> {
     let lock = lock?;
     host.node.presence().set(&name, "done").await.unwrap();
     drop(lock);
-    succeed_holder(round, name, needs).await
+    succeed_holder(round, name, "lock after a release", needs).await
 }
 
 async fn queue_behind_sick_node(host: &Host, round: Round) -> Option<()> {
@@ -86,14 +86,17 @@ async fn queue_behind_sick_node(host: &Host, round: Round) -> Option<()> {
     sleep(ms(300)).await;
     host.node.presence().set(&name, "done").await.unwrap();
     drop(lock);
-    succeed_holder(round, name, Needs::SickWaiter).await
+    succeed_holder(round, name, "lock behind a waiter", Needs::SickWaiter).await
 }
 
-async fn succeed_holder(round: Round, name: String, needs: Needs) -> Option<()> {
+async fn succeed_holder(
+    round: Round,
+    name: String,
+    call: &'static str,
+    needs: Needs,
+) -> Option<()> {
     on(round.neighbour(), async move |host| {
-        let _lock = host
-            .call("lock after a release", needs, host.node.lock(&name))
-            .await?;
+        let _lock = host.call(call, needs, host.node.lock(&name)).await?;
         let written = host.node.presence().get(&name).await.unwrap();
         host.check(
             written.is_some(),

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::bounds::{Call, Needs, Phase};
-use super::case::Fault;
+use super::case::{Case, Fault};
 use super::run::FAULT;
 
 #[derive(Clone, Default)]
@@ -24,11 +24,11 @@ impl Report {
             .push((at, detail));
     }
 
-    pub(super) fn judge_calls(&mut self, fault: Fault) {
+    pub(super) fn judge_calls(&mut self, case: Case) {
         let mut calls = std::mem::take(&mut self.calls);
         calls.sort_by_key(|it| std::cmp::Reverse(it.delay()));
         for call in &calls {
-            if let Some(violation) = call.violation(fault) {
+            if let Some(violation) = call.violation(case, self.has_sick_leader) {
                 let rule = format!("{} [{:?}] {violation}", call.name, call.needs);
                 let error = call.error.as_deref().unwrap_or_default();
                 let detail = format!("{:?} on n{} {error}", call.delay(), call.node);

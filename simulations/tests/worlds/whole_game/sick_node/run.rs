@@ -111,7 +111,7 @@ pub(super) fn play(world: &mut World, case: Case) -> Report {
     players::check_logins();
     residents.check_all_listed(world);
     let mut report = ledger(|it| it.report.clone());
-    report.judge_calls(case.fault);
+    report.judge_calls(case);
     // This crashes a node, after which the other properties do not hold.
     if let Err(detail) = saves::check(world, case) {
         report.add_violation("a confirmed save is lost", END, detail);
