@@ -24,24 +24,21 @@ mod round_trips;
 mod run;
 mod saves;
 
-use headcount_simulations::full::seeds::from_env;
-
 use self::case::Case;
 pub(super) use self::in_game::{FROM, PROMPT_CALLS, Sickness, UNTIL};
 use self::report::DelayTable;
+use crate::seeds::seeds_with;
 
-/// Each fault with three nodes and `any`, and a pause with five and `majority`.
-const DEFAULT_SEEDS: [u64; 9] = [0, 1, 2, 3, 4, 5, 6, 7, 24];
-
-/// The cases that come closest to a bound, or have exceeded one.
-const REGRESSION_SEEDS: [u64; 7] = [
-    13,  // A waiter that loses large packets gets the lock, and keeps it until its lease expires.
-    52,  // Logins and joins wait for the commits of a leader with a broken link.
-    54,  // Concurrent awards and a contended lock make four calls to a distant leader.
-    57,  // Logins and joins wait for the commits of a starved leader.
-    60,  // As 52, with five nodes.
-    62,  // As 54, with five nodes.
-    153, // Each server's calls have the period of the starved node's stalls, and meet only their ends.
+/// Most of them come closest to a bound, or have exceeded one.
+const EXTRA_SEEDS: [(u64, &str); 8] = [
+    (13, "a waiter that loses large packets gets the lock"),
+    (24, "a pause, with five nodes and `majority`"),
+    (52, "logins and joins wait for a leader with a broken link"),
+    (54, "awards and a contended lock call a distant leader"),
+    (57, "logins and joins wait for a starved leader"),
+    (60, "as 52, with five nodes"),
+    (62, "as 54, with five nodes"),
+    (153, "calls meet only the ends of a starved node's stalls"),
 ];
 
 /// `HEADCOUNT_SIMULATION_SEEDS=0..64` runs every case once with a third of the calls, and `64..192`
@@ -49,10 +46,8 @@ const REGRESSION_SEEDS: [u64; 7] = [
 #[test]
 #[ignore = "slow"]
 fn a_sick_node_harms_only_its_own_players() {
-    let seeds: Vec<u64> = from_env().map_or_else(
-        || [&DEFAULT_SEEDS[..], &REGRESSION_SEEDS].concat(),
-        Iterator::collect,
-    );
+    // The range has each fault with three nodes and `any`.
+    let seeds = seeds_with(0..8, &EXTRA_SEEDS);
     let mut delays = DelayTable::default();
     let mut failures = Vec::new();
     for &seed in &seeds {
