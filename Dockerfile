@@ -1,6 +1,6 @@
 # The image of a standalone node. docs/guides/deploy/standalone-nodes.md explains how to run it.
 #
-#   docker build --tag headcount:0.1.8 .
+#   docker build --tag headcount:0.1.9 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
