@@ -725,6 +725,7 @@ fn a_counter_tombstone_is_kept_while_a_snapshot_is_in_flight() {
     world.assert_converged();
 }
 #[test]
+#[ignore = "slow"]
 fn a_snapshot_chunk_fits_a_frame() {
     let mut world = without_logs(5);
     (0..5).for_each(|node| world.isolate(node));

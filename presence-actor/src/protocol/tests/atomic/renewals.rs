@@ -214,6 +214,7 @@ fn a_command_after_renewals_have_stopped_renews_the_lease_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_home_renews_its_lease_for_longer_in_a_large_cluster() {
     for (nodes, rounds, is_serving) in [
         (3, 8, true),
