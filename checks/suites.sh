@@ -6,8 +6,8 @@
 package_flags=(--workspace --exclude headcount-bevy --all-features --locked)
 workspace_flags=(--profile full "${package_flags[@]}")
 optimised_flags=(--profile long "${package_flags[@]}")
-# `--tests` omits the targets with `test = false`, which are not part of plain `cargo test`.
-all_suites=(--tests --test '*' --bin headcount)
+# `--tests` would omit the targets with `test = false`, even if they are named. `structure.rs` checks the examples.
+all_suites=(--lib --bin 'headcount*' --test '*' --example game --example lobby)
 
 read -d '' -ra solo_names <<<"$(grep -v '^#' checks/solo-tests)"
 solo="(none()$(printf ' + test(%s)' "${solo_names[@]}"))"
@@ -78,7 +78,8 @@ list_tests() {
 # executable prints it only when it skips the test.
 list_slow_tests() {
     local program ignored
-    while read -r program; do
+    # The executable of a procedural macro needs cargo's library path.
+    grep -v /macro_harness- | while read -r program; do
         read -d '' -ra ignored <<<"$(list_tests "$program" --ignored)"
         [ ${#ignored[@]} -eq 0 ] || "$program" --exact "${ignored[@]}"
     done | sed -n 's/^test \([^ ]*\) .*ignored, slow$/\1/p'

@@ -636,3 +636,14 @@ fn each_open_failure_names_a_test_and_a_known_limit() {
         );
     }
 }
+
+#[test]
+fn the_checks_name_each_example_that_has_tests() {
+    let read = |path| fs::read_to_string(src(path).parent().unwrap()).unwrap();
+    let manifest: toml::Table = toml::from_str(&read("examples/Cargo.toml")).unwrap();
+    let examples = manifest["example"].as_array().unwrap();
+    for example in examples.iter().filter(|it| it.get("test").is_some()) {
+        let flag = format!("--example {}", example["name"].as_str().unwrap());
+        assert!(read("checks/suites.sh").contains(&flag), "add `{flag}`");
+    }
+}
