@@ -5,7 +5,7 @@ convergence_cases=96
 # Each commit runs one share of simulations/regressions.toml.
 regression_shares=6
 convergence="$core & test(/converge|::oracle::/)"
-# These take as long as all other slow tests together, and `.ci/run` must end within 45 minutes.
+# These take as long as all other slow tests together. The long part `slow` runs them all.
 slowest='test(regression_seeds_pass::) + test(ten_thousand_restarts) + test(command_pairs::concurrent_pairs)'
 
 # Tests in real time mostly wait, so two groups of them run at once. Builds and simulations have the lowest priority,

@@ -83,6 +83,8 @@ long_lints() {
         step "lints with only the features [$features]" lint_with_features "$features"
     done
     step "lints of the tests, with the fewest features" lint_with_features cli --tests
+    step "the same for the suites with test = false" \
+        lint_with_features cli --test cluster_process --test metrics --test released --test structure
 }
 
 # mdBook only warns of faults such as an unclosed HTML tag, which hides text on the site.

@@ -4,6 +4,7 @@
 quick_checks() {
     local is_partial=1
     step "lints" cargo clippy "${workspace_flags[@]}" --all-targets -- -D warnings
+    step "lints of the suites with test = false" cargo clippy "${workspace_flags[@]}" --test '*' -- -D warnings
     step "build" build_tests 0 --lib --test conformance --test structure --test manual --test names
     has_failed build && return
     real_time_tests default
