@@ -251,11 +251,18 @@ fn with_a_raised_limit_a_subscription_waits_for_a_slow_node_that_keeps_sending()
 }
 
 #[test]
-#[allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
 fn messages_keep_their_order_behind_their_writes_whichever_thread_sends_them() {
+    // Who sends how many depends on the draws, so further runs follow until both have had a share.
+    let sent_by_callers = |seed| (100..600).contains(&check_order_of_sends(seed));
+    assert!((1..10).any(sent_by_callers), "one thread sends nearly all");
+}
+
+/// Returns how many frames the publisher's own thread has sent.
+#[allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
+fn check_order_of_sends(seed: u64) -> u64 {
     use rand::RngExt as _;
 
-    Simulation::new(1).nodes(2).run_twice(|world| {
+    Simulation::new(seed).nodes(2).run_twice(|world| {
         world.start_all();
         let reader = world.on("n1", async |presence| {
             let mut numbers = presence.subscribe("numbers").await.unwrap();
@@ -291,6 +298,6 @@ fn messages_keep_their_order_behind_their_writes_whichever_thread_sends_them() {
         });
         world.until("all have come", secs(10), |_| reader[0].is_finished());
         world.run_for(secs(3));
-        assert!((100..600).contains(&world.node("n0").stats().cluster.frames_out_by_callers));
-    });
+        world.node("n0").stats().cluster.frames_out_by_callers
+    })
 }
