@@ -617,6 +617,7 @@ fn each_open_failure_names_a_test_and_a_known_limit() {
     );
     let tables: BTreeMap<String, Vec<Failure>> = toml::from_str(&list).unwrap();
     let tests = simulated_tests();
+    let regressions = read("simulations/src/verification/regressions.rs");
     for it in tables.values().flatten() {
         // The checks read the file without a TOML parser.
         let entry = format!(
@@ -625,9 +626,11 @@ fn each_open_failure_names_a_test_and_a_known_limit() {
         );
         assert!(list.contains(&entry), "write it as\n{entry}");
         assert!(!it.message.is_empty() && !it.rate.is_empty(), "{entry}");
-        let function = format!("fn {}(", it.test.rsplit("::").next().unwrap());
+        let name = it.test.rsplit("::").next().unwrap();
+        let function = format!("fn {name}(");
         assert!(
-            tests.iter().any(|(_, code)| code.contains(&function)),
+            tests.iter().any(|(_, code)| code.contains(&function))
+                || regressions.contains(&format!(" {name} = ")),
             "no such test:\n{entry}"
         );
         assert!(
