@@ -29,7 +29,7 @@ list_failures() {
 
 # Filters the lines of `list_failures`. Those with the test and the message of an open failure go to this file instead.
 without_open_failures() {
-    awk -F '\t' -v known="$1" 'NR == FNR {
+    awk -F '\t' -v known="$1" 'FILENAME == ARGV[1] {
             split($0, quoted, "\"")
             if (/^test = /) tests[++count] = quoted[2]
             if (/^message = /) messages[count] = quoted[2]

@@ -32,8 +32,8 @@ step() {
     describe_step "$name" "$log" "$@" >"$state/description"
     printf '\n== %s: %s\n' "$name" "$(echo "$*" | sed -E 's/(.{200}).+/\1.../')"
     if ! run_in_process_group "$state" "$log" "$@" || has_run_no_test "$log"; then
-        list_failures "$state/description" "$log" | without_open_failures "$logs/known" >"$state/failures"
-        if [ ! -s "$state/failures" ]; then
+        if list_failures "$state/description" "$log" | without_open_failures "$logs/known" >"$state/failures" &&
+            [ ! -s "$state/failures" ]; then
             outcome=KNOWN
         elif [ -n "${is_search:-}" ]; then
             outcome=FOUND
