@@ -1,12 +1,14 @@
 //! Watchers of a roster. A player who has quit during a partition is not announced afterwards, and one
 //! who has stayed is listed again within 10 s.
+//!
+//! A player who quits after the heal may still be announced, because no node can know of a removal that
+//! is in flight. Each quit is therefore a step of the script, and not a timer that could fire late.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
-
-use tokio::time::sleep;
 
 use super::case::{NODES, ms};
 use super::script::{BEGIN, Script, check};
@@ -32,20 +34,51 @@ pub(super) fn plan(script: &mut Script) {
             _ => script.time_in(BEGIN..heal.saturating_sub(secs(1))),
         };
         let quits_at = script.time_in(arrives_at.max(BEGIN) + ms(500)..heal);
-        residents.extend((!quits).then(|| player.clone()));
-        let quitters = Rc::clone(&quitters);
-        script.spawn_at(arrives_at, node, async move |node| {
-            let _guard = node.roster("online").track(&player, &()).await.unwrap();
-            if !quits {
+        if quits {
+            plan_visit(script, node, player, arrives_at..quits_at, &quitters);
+        } else {
+            residents.insert(player.clone());
+            script.spawn_at(arrives_at, node, async move |node| {
+                let _guard = node.roster("online").track(&player, &()).await.unwrap();
                 std::future::pending::<()>().await;
-            }
-            sleep(quits_at.saturating_sub(arrives_at)).await;
-            quitters.borrow_mut().insert(player);
-        });
+            });
+        }
     }
+    let heal = script.heal();
     for node in NODES {
+        for (when, quits_at) in [
+            ("before", heal.saturating_sub(ms(1))),
+            ("after", heal + ms(100)),
+        ] {
+            let player = format!("player of {node} who quits just {when} the heal");
+            plan_visit(script, node, player, Duration::ZERO..quits_at, &quitters);
+        }
         plan_watcher(script, node, residents.clone(), Rc::clone(&quitters));
     }
+}
+
+/// Adds the player to `quitters` when it quits, unless the outage has ended by then.
+fn plan_visit(
+    script: &mut Script,
+    name: &'static str,
+    player: String,
+    visit: Range<Duration>,
+    quitters: &Names,
+) {
+    let guard = Rc::new(Cell::new(None));
+    let (slot, key) = (Rc::clone(&guard), player.clone());
+    script.spawn_at(visit.start, name, async move |node| {
+        slot.set(Some(node.roster("online").track(&key, &()).await.unwrap()));
+    });
+    let quitters = (visit.end < script.heal()).then(|| Rc::clone(quitters));
+    script.at(visit.end, move |world| {
+        world.on(name, async move |_| {
+            drop(guard.take().expect("the player has arrived"));
+            if let Some(quitters) = quitters {
+                quitters.borrow_mut().insert(player);
+            }
+        });
+    });
 }
 
 fn plan_watcher(

@@ -46,6 +46,27 @@ fn a_returning_node_is_hidden_until_its_writes_are_applied() {
     }
 }
 
+/// A longer wait would hide entries whose writes this node has acknowledged, or whose messages it has
+/// delivered.
+#[test]
+fn a_returning_node_is_shown_although_a_later_removal_is_in_flight() {
+    let mut world = World::new(2);
+    after_outage(&mut world, Owner(7));
+    world.cut(0, 1);
+    world.introduce(0, 1);
+    let mut writes = Vec::new();
+    for (from, to) in [(1, 0), (0, 1), (1, 0), (0, 1)] {
+        writes.extend(world.deliver_all_but_ops(from, to));
+    }
+    world.srem(0, "online", "ann");
+    for frame in &writes {
+        world.deliver_frame(frame);
+    }
+    assert_eq!(world.smembers(1, "online"), ["ann"]);
+    world.flush();
+    assert_eq!(world.smembers(1, "online"), [""; 0]);
+}
+
 #[test]
 fn a_node_that_does_not_catch_up_is_shown_after_ten_seconds_even_if_it_flaps() {
     let mut world = World::new(2);
