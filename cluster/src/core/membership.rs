@@ -79,6 +79,7 @@ struct MemberEntry {
     alive_at: Duration,
     /// The members to which it reports having no link. Version 0.1.0 reports nothing.
     broken_links: Option<BTreeSet<Origin>>,
+    working_links: BTreeSet<Origin>,
     version: Option<String>,
     zone: Option<String>,
 }
@@ -124,6 +125,8 @@ pub struct LiveNode {
     /// The live nodes to which it reports having no link. `None` for version 0.1.0, which does not
     /// report them.
     pub broken_links: Option<BTreeSet<Origin>>,
+    /// Those of its working links that may bypass a broken one. Empty before 0.1.9.
+    pub working_links: BTreeSet<Origin>,
     /// Its version of headcount. `None` before 0.1.3.
     pub version: Option<String>,
     /// Its zone, if it has configured one.
@@ -403,6 +406,14 @@ impl Membership {
         live.map(|entry| (&entry.member, entry.broken_links.as_ref()))
     }
 
+    /// Whether both of these members report that their link works.
+    pub(super) fn is_reported_working(&self, one: &Member, other: &Member) -> bool {
+        let reports = |from: &Member, to: &Member| {
+            (self.members.get(&from.node)).is_some_and(|it| it.working_links.contains(&to.origin()))
+        };
+        reports(one, other) && reports(other, one)
+    }
+
     /// The incarnation of a node that is not Gone, and its state.
     pub fn member(&self, node: &NodeId) -> Option<(&Member, MemberState)> {
         self.members
@@ -502,6 +513,7 @@ impl Membership {
             Some(entry) => {
                 entry.in_gossip = true;
                 entry.broken_links.clone_from(&live_node.broken_links);
+                entry.working_links.clone_from(&live_node.working_links);
                 entry.version.clone_from(&live_node.version);
                 entry.zone.clone_from(&live_node.zone);
                 entry.contact_until = entry.contact_until.min(now);
@@ -580,6 +592,7 @@ impl Membership {
                 is_isolated: false,
                 alive_at: Duration::ZERO,
                 broken_links: None,
+                working_links: BTreeSet::new(),
                 version: None,
                 zone: None,
             }
@@ -650,6 +663,7 @@ mod tests {
                 member: member.clone(),
                 left: false,
                 broken_links: None,
+                working_links: BTreeSet::new(),
                 version: None,
                 zone: None,
             })
@@ -950,6 +964,7 @@ mod tests {
             member: c.clone(),
             left: true,
             broken_links: None,
+            working_links: BTreeSet::new(),
             version: None,
             zone: None,
         }];
@@ -959,6 +974,7 @@ mod tests {
             member: member("d", 1),
             left: true,
             broken_links: None,
+            working_links: BTreeSet::new(),
             version: None,
             zone: None,
         }];
@@ -1108,7 +1124,7 @@ mod tests {
                     Step::See(seen) => {
                         let seen: Vec<LiveNode> = seen
                             .into_iter()
-                            .map(|(node, incarnation, left)| LiveNode { member: named(node, incarnation), left, broken_links: None, version: None, zone: None })
+                            .map(|(node, incarnation, left)| LiveNode { member: named(node, incarnation), left, broken_links: None, working_links: BTreeSet::new(), version: None, zone: None })
                             .collect();
                         harness.core.handle_live(harness.now, &seen);
                     }

@@ -115,6 +115,8 @@ pub enum Output {
     PublishLeft,
     /// Publish by gossip the live nodes to which this node has no link, replacing the previous set.
     PublishBrokenLinks(BTreeSet<Origin>),
+    /// Publish by gossip the working links that may bypass a broken one, replacing the previous set.
+    PublishWorkingLinks(BTreeSet<Origin>),
     /// Set the offset of cluster time from this machine's wall clock, in milliseconds, replacing
     /// the previous one.
     CorrectClock(i64),

@@ -223,9 +223,10 @@ impl Core {
         }
     }
 
-    /// Forces the broken links to be published again, for a new gossip instance.
-    pub(super) fn republish_broken_links(&mut self) {
+    /// Forces the reports of links to be published again, for a new gossip instance.
+    pub(super) fn republish_links(&mut self) {
         self.reachability.published.clear();
+        self.isolation.working_links.clear();
     }
 
     fn update_excluded(&mut self) {
@@ -344,6 +345,7 @@ mod tests {
             member: peer(number),
             left: false,
             broken_links: Some(BTreeSet::new()),
+            working_links: BTreeSet::new(),
             version: None,
             zone: None,
         }

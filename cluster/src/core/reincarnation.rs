@@ -20,7 +20,7 @@ use crate::primitives::timing::MIN_REINCARNATION_INTERVAL;
 impl Core {
     /// Handles the start of gossip under the current identity. At startup, this completes the join.
     pub fn handle_gossip_started(&mut self) {
-        self.republish_broken_links();
+        self.republish_links();
         match self.phase {
             Phase::Starting => self.finish_join(),
             Phase::Running => {

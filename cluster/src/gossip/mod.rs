@@ -2,7 +2,7 @@
 //!
 //! chitchat disseminates membership and detects failures. This module gives it a socket on our
 //! network abstraction and converts its state into [`LiveNode`]s. A node publishes only its id, its
-//! version, its broken links, and, when it leaves, a marker that says so.
+//! version, its broken links and those that bypass one, and, when it leaves, a marker that says so.
 //!
 //! - `socket`: the socket, which also carries probes and falls back to links
 //! - `digest`: the incarnations that a message lists, and the limit on their number
@@ -47,6 +47,10 @@ const LEFT_KEY: &str = "left";
 /// The key that lists the live nodes to which a node has no link, as comma-separated hexadecimal
 /// origins. Nodes of version 0.1.0 do not publish it.
 const BROKEN_KEY: &str = "broken";
+
+/// The key that lists the working links that may bypass a broken one, in the same format. Nodes
+/// before 0.1.9 neither publish nor read it.
+const WORKING_KEY: &str = "working";
 
 /// The key under which a node publishes its version, from 0.1.3 on.
 const VERSION_KEY: &str = "version";
@@ -215,7 +219,16 @@ impl Gossip {
 
     /// Publishes the live nodes to which this node has no link.
     pub(crate) async fn publish_broken_links(&self, broken: &BTreeSet<Origin>) {
-        let origins: Vec<String> = broken
+        self.publish_origins(BROKEN_KEY, broken).await;
+    }
+
+    /// Publishes the working links that may bypass a broken one.
+    pub(crate) async fn publish_working_links(&self, working: &BTreeSet<Origin>) {
+        self.publish_origins(WORKING_KEY, working).await;
+    }
+
+    async fn publish_origins(&self, key: &str, origins: &BTreeSet<Origin>) {
+        let origins: Vec<String> = origins
             .iter()
             .map(|origin| format!("{:x}", origin.0))
             .collect();
@@ -224,7 +237,7 @@ impl Gossip {
             .lock()
             .await
             .self_node_state()
-            .set(BROKEN_KEY, origins.join(","));
+            .set(key, origins.join(","));
     }
 
     /// How many incarnations are known, this node's included.
@@ -325,6 +338,7 @@ fn parse_live_node((id, state): (&ChitchatId, &NodeState)) -> Option<LiveNode> {
         member: parse_member(id)?,
         left: state.get(LEFT_KEY).is_some(),
         broken_links: state.get(BROKEN_KEY).map(parse_origins),
+        working_links: (state.get(WORKING_KEY).map(parse_origins)).unwrap_or_default(),
         version: state
             .get(VERSION_KEY)
             .filter(|text| is_version(text))

@@ -150,6 +150,11 @@ impl Hub {
                     self.spawn(async move { gossip.publish_broken_links(&broken).await });
                 }
             }
+            Output::PublishWorkingLinks(working) => {
+                if let Some(gossip) = self.gossip() {
+                    self.spawn(async move { gossip.publish_working_links(&working).await });
+                }
+            }
             Output::CorrectClock(by_ms) => self.clock.set_correction(by_ms),
             Output::Send(link) => link.wake_sender(),
             // The link's session already waits for the stop signal.

@@ -11,15 +11,20 @@
 //! The member is Up again when the reports show a path, or at a handshake unless its links
 //! [stall](super::stalls). It does not time out while it is alive, because it would return at once
 //! with a new incarnation and the same fault.
+//!
+//! A broken link takes seconds to be reported, so the absence of a report proves nothing about a node
+//! that has just joined or returned. The links of such a node count only if both ends report them as
+//! *working*. One end is not enough, because a link that stalls may still deliver in one direction.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Core;
 use super::reachability::STABLE_ROUNDS;
+use super::{Core, Output};
 use crate::primitives::id::Origin;
+use crate::primitives::limits::MAX_BROKEN_LINKS;
 use crate::primitives::member::Member;
 
 /// Older versions withdraw their report during each link that stalls, so the member would flap.
@@ -28,15 +33,19 @@ const MIN_VERSION: [u64; 3] = [0, 1, 8];
 /// Within so many detection times, a member that has come Up reports its broken links.
 const FIRST_REPORT_DETECTION_TIMES: u32 = 4;
 
-/// For how many rounds in a row the reports have shown a path to each isolated member.
+/// The evidence that isolated members can be reached again.
 #[derive(Debug, Default)]
 pub(super) struct Isolation {
+    /// For how many rounds in a row the reports have shown a path to each isolated member.
     rounds_with_path: BTreeMap<Origin, u32>,
+    /// This node's working links, as last published by gossip.
+    pub(super) working_links: BTreeSet<Origin>,
 }
 
 impl Core {
     /// Isolates and restores members according to the current reports.
     pub(super) fn update_isolation(&mut self) {
+        self.publish_working_links();
         for member in self.advance_recoveries() {
             self.membership.end_isolation(&member);
         }
@@ -44,6 +53,33 @@ impl Core {
             self.membership.isolate(&member);
         }
         self.process_membership_events();
+    }
+
+    /// Publishes the proven links over which a peer may reach a node that it reports as broken: those
+    /// to such a node, or all if this is one. A healthy cluster publishes none.
+    fn publish_working_links(&mut self) {
+        let (me, mut is_reported) = (self.me.origin(), false);
+        let mut to_relay = BTreeSet::new();
+        for (reporter, broken) in self.membership.broken_links() {
+            let Some(broken) = broken.filter(|it| !it.is_empty()) else {
+                continue;
+            };
+            is_reported |= broken.contains(&me);
+            if self.has_link_with(reporter) {
+                to_relay.extend(broken.iter().copied());
+            }
+        }
+        let working: BTreeSet<Origin> = (self.links.values())
+            .filter(|active| active.is_proven(&self.config))
+            .map(|active| active.link.peer().origin())
+            .filter(|peer| is_reported || to_relay.contains(peer))
+            .take(MAX_BROKEN_LINKS)
+            .collect();
+        if working != self.isolation.working_links {
+            self.outputs
+                .push_back(Output::PublishWorkingLinks(working.clone()));
+            self.isolation.working_links = working;
+        }
     }
 
     /// Counts a round, and returns the isolated members that can be reached again.
@@ -57,9 +93,10 @@ impl Core {
         }
         // Otherwise every node that joins would seem to have a link with them.
         let first_report = self.config.detection_time() * FIRST_REPORT_DETECTION_TIMES;
-        let connected = self.connected_members(|member| {
-            let since = self.membership.since(&member.node);
+        let connected = self.connected_members(|relay, member| {
+            let since = self.membership.since(&relay.node);
             since.is_some_and(|since| self.now >= since + first_report)
+                || self.membership.is_reported_working(relay, member)
         });
         let with_path = members.iter().map(Member::origin);
         self.isolation.rounds_with_path = with_path
@@ -88,28 +125,30 @@ impl Core {
         if suspects.is_empty() || !live().all(is_current) {
             return Vec::new();
         }
-        let connected = self.connected_members(|_| true);
+        let connected = self.connected_members(|_, _| true);
         let may_decide = connected.len() >= 2 && 2 * connected.len() > live().count();
         suspects.retain(|member| may_decide && !connected.contains(&member.origin()));
         suspects
     }
 
     /// This node, and the live members to which it has a path of links that neither end reports as
-    /// broken.
-    fn connected_members(&self, may_relay: impl Fn(&Member) -> bool) -> BTreeSet<Origin> {
+    /// broken. `may_relay` says whether the path may continue from one member to another.
+    fn connected_members(&self, may_relay: impl Fn(&Member, &Member) -> bool) -> BTreeSet<Origin> {
         let no_report = BTreeSet::new();
         let mut unreached: Vec<_> = (self.membership.broken_links())
             .map(|(member, broken)| (member, member.origin(), broken.unwrap_or(&no_report)))
             .collect();
         let mut connected = BTreeSet::from([self.me.origin()]);
-        let mut relays = vec![(self.me.origin(), self.reachability.published())];
-        while let Some((relay, broken_at_relay)) = relays.pop() {
-            let neighbours = unreached.extract_if(.., |(_, origin, broken)| {
-                !broken_at_relay.contains(origin) && !broken.contains(&relay)
+        let mut relays = vec![(&self.me, self.me.origin(), self.reachability.published())];
+        while let Some((relay, relay_origin, broken_at_relay)) = relays.pop() {
+            let neighbours = unreached.extract_if(.., |(member, origin, broken)| {
+                !broken_at_relay.contains(origin)
+                    && !broken.contains(&relay_origin)
+                    && (*relay == self.me || may_relay(relay, member))
             });
-            for (member, origin, broken) in neighbours {
+            for neighbour @ (_, origin, _) in neighbours {
                 connected.insert(origin);
-                relays.extend(may_relay(member).then_some((origin, broken)));
+                relays.push(neighbour);
             }
         }
         connected

@@ -32,6 +32,7 @@ struct Node {
     core: Core,
     version: &'static str,
     report: BTreeSet<Origin>,
+    working_links: BTreeSet<Origin>,
     /// The changes that it has emitted, with the member's origin.
     changes: Vec<(Origin, &'static str)>,
     excluded: BTreeSet<Origin>,
@@ -71,6 +72,7 @@ impl Network {
             core,
             version: crate::VERSION,
             report: BTreeSet::new(),
+            working_links: BTreeSet::new(),
             changes: Vec::new(),
             excluded: BTreeSet::new(),
         });
@@ -130,6 +132,7 @@ impl Network {
                 member: node.core.me.clone(),
                 left: false,
                 broken_links: Some(node.report.clone()),
+                working_links: node.working_links.clone(),
                 version: Some(node.version.to_owned()),
                 zone: None,
             })
@@ -152,6 +155,8 @@ impl Network {
             self.dial(index, to.unwrap(), *number);
         } else if let Output::PublishBrokenLinks(report) = output {
             node.report.clone_from(report);
+        } else if let Output::PublishWorkingLinks(working) = output {
+            node.working_links.clone_from(working);
         } else if let Output::Emit(ClusterEvent::MemberUp(member)) = output {
             node.changes.push((member.origin(), "up"));
         } else if let Output::Emit(ClusterEvent::MemberDown(member)) = output {
@@ -275,6 +280,41 @@ fn one_repaired_link_restores_a_node_everywhere() {
     network.losses.remove(&(1, 2));
     network.run(10);
     network.expect(&[0, 1], 2, &["up"]);
+}
+
+#[test]
+fn a_node_that_joins_or_returns_restores_an_isolated_node_that_it_can_reach() {
+    for is_new in [false, true] {
+        let mut network = with_isolated_node(Loss::Tcp);
+        if is_new {
+            network.join();
+        } else {
+            network.impair(1, Some(Loss::Everything), Some(Loss::Everything));
+            network.run(5);
+            network.expect(&[0], 1, &["down"]);
+            network.losses.retain(|path, _| *path == (0, 2));
+        }
+        network.run(5);
+        assert!(network.nodes[0].core.is_up(&peer(2).node), "{is_new}");
+        network.losses.clear();
+        network.run(15);
+        assert!(network.nodes.iter().all(|it| it.working_links.is_empty()));
+    }
+}
+
+#[test]
+fn a_node_that_joins_does_not_restore_one_whose_links_stall() {
+    let large = Some(Loss::LargePackets);
+    for (inbound, outbound) in [(large, large), (large, None), (None, large)] {
+        let mut network = Network::of(3);
+        network.impair(2, inbound, outbound);
+        network.run(10);
+        network.expect(&[0, 1], 2, &["excluded", "down"]);
+        network.join();
+        network.impair(2, inbound, outbound);
+        network.run(20);
+        network.expect(&[0, 1], 2, &[]);
+    }
 }
 
 #[test]

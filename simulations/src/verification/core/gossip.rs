@@ -76,8 +76,15 @@ impl Table {
 pub(crate) struct Incarnation {
     pub(crate) member: Member,
     origin: Origin,
-    /// Each set of broken links that it published, with its heartbeat at the time.
-    published: Vec<(u32, BTreeSet<Origin>)>,
+    /// Each report that it published, with its heartbeat at the time.
+    published: Vec<(u32, LinkReport)>,
+}
+
+/// What a node publishes about its links.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LinkReport {
+    pub(crate) broken: BTreeSet<Origin>,
+    pub(crate) working: BTreeSet<Origin>,
 }
 
 impl Incarnation {
@@ -100,11 +107,12 @@ impl Incarnation {
             .publications
             .checked_sub(1)
             .and_then(|last| self.published.get(last));
-        let broken_links = Some(last.map(|(_, broken)| broken.clone()).unwrap_or_default());
+        let report = last.map(|(_, it)| it.clone()).unwrap_or_default();
         LiveNode {
             member: self.member.clone(),
             left: live.left,
-            broken_links,
+            broken_links: Some(report.broken),
+            working_links: report.working,
             version: Some(headcount_cluster::VERSION.to_owned()),
             zone: None,
         }
@@ -209,16 +217,17 @@ impl Gossip {
         self.heartbeats[self.me as usize] |= 1;
     }
 
-    /// Publishes which of this node's links are broken.
-    pub(crate) fn announce_broken_links(
+    /// Publishes a change of this node's report.
+    pub(crate) fn announce_links(
         &mut self,
-        broken: BTreeSet<Origin>,
+        change: impl FnOnce(&mut LinkReport),
         incarnations: &mut [Incarnation],
     ) {
         self.bump_heartbeat();
-        incarnations[self.me as usize]
-            .published
-            .push((self.heartbeats[self.me as usize], broken));
+        let published = &mut incarnations[self.me as usize].published;
+        let mut report = published.last().map(|it| it.1.clone()).unwrap_or_default();
+        change(&mut report);
+        published.push((self.heartbeats[self.me as usize], report));
     }
 
     /// The message that opens an exchange, with this node's table.

@@ -293,7 +293,12 @@ impl Process {
             }
             Output::PublishBrokenLinks(broken) => {
                 if let Some(gossip) = &mut self.gossip {
-                    gossip.announce_broken_links(broken, &mut net.incarnations);
+                    gossip.announce_links(|it| it.broken = broken, &mut net.incarnations);
+                }
+            }
+            Output::PublishWorkingLinks(working) => {
+                if let Some(gossip) = &mut self.gossip {
+                    gossip.announce_links(|it| it.working = working, &mut net.incarnations);
                 }
             }
             Output::CorrectClock(by_ms) => self.clock.set_correction(by_ms),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headcount::HomeRequires::{Any, Majority};
 use headcount::{MemberState, Presence as _};
-use headcount_simulations::{Simulation, World};
+use headcount_simulations::{Simulation, World, seeds};
 
 use crate::inspect::{members, run_command, secs, set};
 use crate::seeds::seeds_with;
@@ -29,6 +29,38 @@ fn a_node_that_exchanges_no_large_packets_does_not_flap() {
         world.drop_large_packets(healthy, "c");
         world.drop_large_packets("c", healthy);
     });
+}
+
+#[test]
+fn a_new_node_that_reaches_an_isolated_one_restores_its_players() {
+    for seed in seeds(0..2) {
+        let simulation = Simulation::of(["a", "b", "c", "d"]).seed(seed);
+        simulation.tick(Duration::from_millis(5)).run(|world| {
+            for node in ["a", "b", "c"] {
+                world.start(node);
+            }
+            world.on("c", async |it| {
+                it.owned().sadd("table", "ann").await.unwrap()
+            });
+            world.settle();
+            for node in HEALTHY {
+                world.reject_tcp(node, "c");
+                world.reject_tcp("c", node);
+            }
+            let all_list = |world: &World, players: &[&str]| {
+                (HEALTHY.iter()).all(|node| members(world, node, "table") == set(players))
+            };
+            world.until("`c` is isolated", secs(11), |world| all_list(world, &[]));
+            world.boot("d");
+            world.until("`c` is Up", secs(7), |world| {
+                (HEALTHY.iter()).all(|node| world.state_of("c", node) == Some(MemberState::Up))
+            });
+            // Without a link, it is shown only after the limit for catching up.
+            world.until("its player is back", secs(11), |world| {
+                all_list(world, &["ann"])
+            });
+        });
+    }
 }
 
 /// `impair` breaks the path between a healthy node and `c`, for longer than the grace period.
