@@ -350,7 +350,13 @@ impl State {
                 };
                 third_node().or(ask_author)
             }
-            Push::InSequence | Push::Rewinding => hedge(),
+            Push::InSequence | Push::Rewinding => {
+                // A silent link has no backlog with which a larger fetch would compete.
+                let is_due = |it: &Remedy| {
+                    is_awaited && stream.is_push_silent(round) && matches!(it, Remedy::Fetch(..))
+                };
+                hedge().or_else(|| third_node().filter(is_due))
+            }
         }
     }
 
@@ -410,6 +416,12 @@ impl State {
         let author = self.node_behind(origin);
         let peer = self.peers.get(&author)?;
         (peer.up && peer.is_established()).then_some(author)
+    }
+
+    /// Whether an origin's operations have recently arrived on the link of their author.
+    pub(super) fn is_pushing(&self, origin: Origin) -> bool {
+        let is_active = |stream: &Stream| !stream.is_push_silent(self.uptime.round());
+        self.linked_author(origin).is_some() && self.pulls.get(origin).is_some_and(is_active)
     }
 
     /// Whether a peer says so when it cannot send operations.

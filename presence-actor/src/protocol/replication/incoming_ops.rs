@@ -14,10 +14,9 @@ use super::pulls::Arrival;
 use crate::format::atomic::Dot;
 use crate::format::dot::OriginIx;
 use crate::format::encoding::op::{OpKind, TransactionMarker};
-use crate::format::op::{Action, Op};
+use crate::format::op::{Action, ObservedEntries, Op};
 use crate::format::wire;
 use crate::protocol::State;
-use crate::protocol::peers::Peer;
 use crate::replica::origin::op_buffer::OpBuffer;
 
 /// Operations that were received but not applied yet.
@@ -292,9 +291,9 @@ impl State {
         self.stats.remote_ops += 1;
     }
 
-    /// An operation's dependencies normally arrive on their authors' links. If there is no such
-    /// link, they are fetched in the next round from the peer that sent the operation, which has
-    /// them.
+    /// An operation's dependencies normally arrive on their authors' links. If such a link is silent
+    /// or does not exist, they are fetched at once from the peer that sent the operation, which has
+    /// them. All later operations, acknowledgements and messages of that stream wait for them.
     fn track_dependencies(&mut self, op: &Op<'_>, from: Origin) {
         if let Some(seen) = op
             .action
@@ -303,11 +302,10 @@ impl State {
         {
             return self.record_needed(&seen.dots, from); // a caller may be waiting
         }
-        for (author, seq) in op.action.observed().into_iter().flat_map(|seen| &seen.dots) {
-            let sender = self.peers.get(&self.node_behind(*author));
-            let is_linked = sender.is_some_and(Peer::is_established);
-            if !is_linked {
-                self.record_lag(*author, *seq, from);
+        let observed = op.action.observed().into_iter();
+        for (author, seq) in observed.flat_map(ObservedEntries::dependencies) {
+            if !self.is_pushing(author) {
+                self.record_needed(&[(author, seq)], from);
             }
         }
     }

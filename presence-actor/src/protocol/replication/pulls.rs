@@ -18,6 +18,9 @@ use crate::types::limits::STALL_TIMEOUT_ROUNDS;
 /// For how many whole rounds a link without a backlog may deliver none of the missing operations.
 const MIN_PATIENCE_ROUNDS: u64 = 1;
 
+/// After so many rounds without a push, a link may be broken although it has not timed out yet.
+const SILENT_PUSH_ROUNDS: u64 = 5;
+
 /// The timeout of a request without any reply, which doubles after each timeout, this many times. A
 /// fetch also gets twice the time that the last one took, because its reply may be one large frame.
 const REQUEST_TIMEOUT_ROUNDS: u64 = 2;
@@ -396,6 +399,11 @@ impl Stream {
     pub(super) fn is_push_stalled(&self, round: u64) -> bool {
         self.silent_rounds(round) > self.extra_patience
             && round > self.pushed_in + MIN_PATIENCE_ROUNDS
+    }
+
+    /// Whether the author has pushed nothing for a while. It may only have been idle.
+    pub(super) fn is_push_silent(&self, round: u64) -> bool {
+        round >= self.pushed_in + SILENT_PUSH_ROUNDS.max(self.extra_patience)
     }
 
     /// Whether it has been silent for so long that repeating all that is in flight is worth a try.

@@ -107,3 +107,50 @@ fn only_subscriptions_skip_with_a_raised_limit_or_most_nodes_overdue() {
         assert_eq!(wait(&mut world, PROMPT), None);
     }
 }
+
+/// Node 0 overwrites a value of node 1, of whose writes node 2 has received none. Returns whether node 2
+/// acknowledges that before the next gossip round.
+fn is_dependent_write_acked(world: &mut World, earlier_writes: usize) -> bool {
+    world.fill(1, "backlog", earlier_writes);
+    world.set(1, "key", "old");
+    world.transmit(1, usize::MAX);
+    while world.deliver(1, 0, false) {}
+    world.set(0, "key", "new");
+    world.nodes[0].request_acks();
+    for (from, to) in [(0, 2), (2, 0)].repeat(10) {
+        world.transmit(from, usize::MAX);
+        while world.deliver(from, to, false) {}
+    }
+    let node = &world.nodes[0];
+    let awaited = Awaited::Writes(Audience::Peer(world.origin(2)));
+    node.peers.acked_through(&node.replica, awaited) >= node.last_seq()
+}
+
+#[test]
+fn a_write_does_not_wait_for_a_dependency_behind_a_broken_link() {
+    for has_timed_out in [false, true] {
+        // The larger backlog exceeds a hedge.
+        for earlier_writes in [0, 2_000] {
+            let mut world = World::new(3);
+            world.sadd(1, "backlog", "first");
+            world.flush();
+            world.run_rounds(5);
+            if has_timed_out {
+                world.cut(1, 2);
+            }
+            let is_acked = is_dependent_write_acked(&mut world, earlier_writes);
+            assert!(is_acked, "{has_timed_out}, {earlier_writes}");
+        }
+    }
+}
+
+#[test]
+fn a_dependency_is_left_to_a_link_that_has_just_delivered() {
+    let mut world = World::new(3);
+    world.sadd(1, "backlog", "first");
+    world.flush();
+    assert!(!is_dependent_write_acked(&mut world, 0));
+    world.flush();
+    assert_eq!(world.get_on_all("key").as_deref(), Some("new"));
+    assert_eq!(world.nodes[2].stats().duplicate_ops, 0);
+}
