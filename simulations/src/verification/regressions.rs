@@ -61,6 +61,8 @@ impl Regression {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::verification::trial::Trial;
 
@@ -68,11 +70,21 @@ mod tests {
     const SHARES: usize = 6;
 
     fn check_share(share: usize) {
+        let (mut rules, mut details) = (BTreeSet::new(), Vec::new());
         for regression in all().into_iter().skip(share).step_by(SHARES) {
             let trial = Trial::of(&regression.plan(), regression.world);
-            let broken: Vec<_> = trial.broken().collect();
-            assert!(broken.is_empty(), "{regression:?}: {broken:#?}");
+            for verdict in trial.broken() {
+                rules.insert(format!("{}: {}", verdict.promise, verdict.words));
+                details.push(format!("{regression:?}: {:#?}", verdict.broken));
+            }
         }
+        // `open-failures.toml` matches the start of the message.
+        assert!(
+            rules.is_empty(),
+            "violated: {}; the seeds that fail:\n{}",
+            Vec::from_iter(rules).join("; "),
+            details.join("\n")
+        );
     }
 
     mod regression_seeds_pass {

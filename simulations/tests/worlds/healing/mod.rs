@@ -17,12 +17,13 @@ use headcount_simulations::seeds;
 
 use self::case::{Case, OUTAGES};
 use self::script::Script;
+use crate::seeds::Failures;
 
 /// `HEADCOUNT_SIMULATION_SEEDS=0..16` runs each outage with `any` and with `majority`.
 #[test]
 #[ignore = "slow"]
 fn nothing_stale_comes_back_after_an_outage() {
-    let mut failures = Vec::new();
+    let mut failures = Failures::default();
     for seed in seeds(0..OUTAGES.len() as u64) {
         let case = Case::new(seed);
         let violations = case.simulation().run(|world| {
@@ -33,7 +34,7 @@ fn nothing_stale_comes_back_after_an_outage() {
             script.play(world)
         });
         println!("seed {seed} ({case:?}): {violations:#?}");
-        failures.extend((!violations.is_empty()).then_some(seed));
+        failures.add(seed, violations.keys());
     }
-    assert!(failures.is_empty(), "the seeds that fail: {failures:?}");
+    failures.assert_none();
 }

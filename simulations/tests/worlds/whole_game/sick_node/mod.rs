@@ -27,7 +27,7 @@ mod saves;
 use self::case::Case;
 pub(super) use self::in_game::{FROM, PROMPT_CALLS, Sickness, UNTIL};
 use self::report::DelayTable;
-use crate::seeds::seeds_with;
+use crate::seeds::{Failures, seeds_with};
 
 /// Most of them come closest to a bound, or have exceeded one.
 const EXTRA_SEEDS: [(u64, &str); 8] = [
@@ -49,21 +49,23 @@ fn a_sick_node_harms_only_its_own_players() {
     // The range has each fault with three nodes and `any`.
     let seeds = seeds_with(0..8, &EXTRA_SEEDS);
     let mut delays = DelayTable::default();
-    let mut failures = Vec::new();
+    let mut failures = Failures::default();
     for &seed in &seeds {
         let case = Case::new(seed);
         let report = case.simulation().node(host::serve).run(|world| {
             let report = run::play(world, case);
             println!("seed {seed} ({case}) {report}");
             // A panic in the world prints its timeline.
-            assert!(report.passes() || seeds.len() > 1, "there are violations");
+            if seeds.len() == 1 {
+                let mut failures = Failures::default();
+                failures.add(seed, report.broken_rules());
+                failures.assert_none();
+            }
             report
         });
         delays.add(case.fault, &report);
-        if !report.passes() {
-            failures.push(seed);
-        }
+        failures.add(seed, report.broken_rules());
     }
     println!("{delays}");
-    assert!(failures.is_empty(), "the seeds that fail: {failures:?}");
+    failures.assert_none();
 }

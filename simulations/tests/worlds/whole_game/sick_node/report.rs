@@ -38,7 +38,11 @@ impl Report {
         self.calls = calls;
     }
 
-    pub(super) fn passes(&self) -> bool {
+    pub(super) fn broken_rules(&self) -> impl Iterator<Item = &String> {
+        self.violations.keys()
+    }
+
+    fn passes(&self) -> bool {
         self.violations.is_empty()
     }
 }
