@@ -46,8 +46,10 @@ pub mod internal {
     pub use crate::replica::commands::streams::StreamView;
     pub use crate::replica::presences::keys::{
         COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX, LOGIN_PREFIX, client_presence_location,
-        mark_field, marks_key, session_field, topic_key,
+        join_names, mark_field, marks_key, parse_field, session_field, split_names, topic_key,
     };
+    pub use crate::replica::presences::login::{Login, LoginTime, SessionOptions};
+    pub use crate::replica::presences::mark::{Cause, Departure, Mark};
     pub use crate::replica::presences::presences_from_fields;
     pub use crate::replica::reads::presence_inspect::{
         PresenceInspector, SessionInfo, SessionList,

@@ -24,7 +24,7 @@ use crate::config::Config;
 use crate::data::{Counter, Hash, Key, Set};
 use crate::json::Codec;
 use crate::node::{NodeBuilder, NodeError, warn_of_lost_settings};
-use crate::roster::{Admission, OfflineTasks, RedisAdmission, Roster};
+use crate::roster::{Admission, RedisAdmission, Roster, RosterServices};
 
 impl NodeBuilder {
     /// Uses Redis instead of a cluster. Accepts a URL such as `redis://127.0.0.1:6379/0`, or a
@@ -75,10 +75,19 @@ impl RedisNodeBuilder {
     pub async fn start(self) -> Result<RedisNode, NodeError> {
         let me = self.config.redis_node_name(headcount_redis::random())?;
         let membership = Membership::start(me, self.options, self.config.presence_limits()).await?;
-        let runtime = membership.presence.runtime().clone();
+        let presence = &membership.presence;
+        let (process, runtime) = (
+            (presence.name(), presence.process_id()),
+            presence.runtime().clone(),
+        );
         let spawn = move |task| drop(runtime.spawn(task));
         Ok(RedisNode {
-            offline_tasks: Arc::new(OfflineTasks::new(membership.presence.name(), spawn)),
+            rosters: RosterServices::new(
+                process,
+                &presence.clone().into(),
+                presence.stop_signal(),
+                spawn,
+            ),
             admission: Arc::new(RedisAdmission::new(membership.presence.clone())),
             inner: Arc::new(membership),
             namespaces: Arc::default(),
@@ -95,7 +104,7 @@ pub struct RedisNode {
     namespaces: Arc<Namespaces>,
     codec: Arc<Codec>,
     admission: Arc<RedisAdmission>,
-    offline_tasks: Arc<OfflineTasks>,
+    rosters: Arc<RosterServices>,
 }
 
 impl fmt::Debug for RedisNode {
@@ -113,7 +122,7 @@ impl RedisNode {
         Roster::new(
             self.presence().into(),
             admission,
-            &self.offline_tasks,
+            &self.rosters,
             &self.codec,
             name.as_ref(),
         )
@@ -210,9 +219,10 @@ impl RedisNode {
     ///
     /// # Errors
     /// [`Error::Backend`] if this did not finish within five command timeouts. The message says
-    /// what remains and when it will be removed.
+    /// what remains and when it will be removed. It also fails if a roster's sessions could not be made
+    /// to linger.
     pub async fn leave(self) -> Result<(), Error> {
-        self.offline_tasks.leave().await;
+        self.rosters.leave().await;
         self.inner.leave().await
     }
 

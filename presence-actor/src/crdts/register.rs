@@ -311,7 +311,7 @@ pub(crate) fn drop_entries<N: Default>(
 
 #[inline]
 fn push<N: Default>(entries: &mut InlineVec<Entry, N>, entry: Entry, context: &mut impl Context) {
-    context.entry_added(&entry);
+    context.entry_added(&entry, entries.is_empty());
     entries.push(entry);
 }
 
@@ -330,7 +330,7 @@ fn contribution_of_mut<'a>(
 pub(crate) trait Context {
     /// The register's field, unless it is a string.
     fn field(&self) -> Option<&[u8]>;
-    fn entry_added(&mut self, entry: &Entry);
+    fn entry_added(&mut self, entry: &Entry, is_first: bool);
     fn entry_removed(&mut self, entry: &Entry);
     fn value_resized(&mut self, before_bytes: usize, after_bytes: usize);
     /// Calls `change`, which may alter the entry's size in memory.

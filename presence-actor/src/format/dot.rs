@@ -6,9 +6,13 @@
 
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use headcount_cluster::Hlc;
 use serde::{Deserialize, Serialize};
+
+/// The longest reconnect window.
+pub(crate) const MAX_WINDOW_SECONDS: u32 = 600;
 
 /// An origin's index in this node's origin table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,13 +43,38 @@ impl Owner {
     pub const NODE: Self = Self(1);
 
     /// The numbers of sessions in the node's own process.
-    pub(crate) const SESSIONS: RangeInclusive<u32> = 2..=(1 << 31) - 1;
+    pub(crate) const SESSIONS: RangeInclusive<u32> = 2..=*Self::WINDOWS.start() - 1;
+    /// The owners of roster sessions with a reconnect window: one for each second of its length.
+    /// Releases before 0.1.9 take them for sessions of the process.
+    pub(crate) const WINDOWS: RangeInclusive<u32> = (1 << 31) - MAX_WINDOW_SECONDS..=(1 << 31) - 1;
     /// The numbers of the sessions of clients, whose entries have a grace period.
     pub(crate) const CLIENTS: RangeInclusive<u32> = 1 << 31..=u32::MAX;
 
     /// The `n`-th session of an origin, from 0.
     pub(crate) fn session(n: u32) -> Self {
         Self(n.saturating_add(2))
+    }
+
+    /// The owner whose entries outlast their node by this time, in whole seconds from one on.
+    pub(crate) fn of_window(window: Duration) -> Self {
+        let seconds = window.as_secs().clamp(1, MAX_WINDOW_SECONDS.into()) as u32;
+        Self(Self::WINDOWS.start() + seconds - 1)
+    }
+
+    pub(crate) fn window(self) -> Option<Duration> {
+        let seconds = || u64::from(self.0 - Self::WINDOWS.start() + 1);
+        (Self::WINDOWS.contains(&self.0)).then(|| Duration::from_secs(seconds()))
+    }
+
+    /// One owner for all those whose entries are shown and hidden together.
+    pub(crate) fn visibility_class(self) -> Self {
+        if self.is_client() {
+            Self(*Self::CLIENTS.start())
+        } else if Self::SESSIONS.contains(&self.0) {
+            Self::NODE
+        } else {
+            self
+        }
     }
 
     pub(crate) fn is_shared(self) -> bool {

@@ -8,6 +8,7 @@ use headcount_cluster::{ClusterEvent, GoneReason, Member, NodeId, Origin, WallMs
 use super::State;
 use super::event::StateEvent;
 use super::peers::Peer;
+use crate::format::dot::OriginIx;
 use crate::format::term_origin;
 use crate::format::wire::Frame;
 use crate::replica::store::authors::OriginStatus;
@@ -124,6 +125,7 @@ impl State {
             && self.origins.status(ix) == OriginStatus::Up
         {
             self.peers.record_suspicion();
+            self.witness_loss(ix, now);
             self.replica.change_status(
                 ix,
                 OriginStatus::Hidden {
@@ -174,10 +176,17 @@ impl State {
         } else if self.peers.contains_key(&origin) {
             self.peers.record_removal(origin, self.uptime.uptime());
         }
+        self.witness_loss(ix, now);
         self.replica.schedule_purge(ix, now);
         self.report_if_never_linked(origin);
         self.remove_member(origin, now);
         true
+    }
+
+    fn witness_loss(&mut self, ix: OriginIx, now: WallMs) {
+        if self.readiness.is_ready() {
+            self.replica.witness_loss(ix, now);
+        }
     }
 
     /// What a node learns while it joins or restores its data precedes its subscriptions. The origin of

@@ -65,6 +65,11 @@ impl State {
         self.returning.contains_key(&origin) && self.peers.get(&origin).is_some_and(|it| it.up)
     }
 
+    /// Whether any member is.
+    pub(crate) fn has_returning_nodes(&self) -> bool {
+        self.returning.keys().any(|it| self.is_returning(*it))
+    }
+
     /// Takes the target from the `Hello` that has just arrived.
     pub(super) fn handle_return_link(&mut self, from: Origin, now: WallMs) {
         if let (Some(it), Some(peer)) = (self.returning.get_mut(&from), self.peers.get(&from)) {

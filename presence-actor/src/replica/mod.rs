@@ -26,6 +26,7 @@ use headcount_cluster::{Hlc, HlcClock, Member, NodeId, Origin, WallMs};
 
 use self::reads::presence_queries::Indexer;
 use self::sessions::client_sessions::ClientSessions;
+use self::sessions::reconnect_windows::Losses;
 use self::writes::transaction::TransactionStage;
 use self::writes::write::EarlyErasure;
 pub(crate) use self::writes::write::{AtomicWrite, CallContext};
@@ -121,6 +122,7 @@ pub struct Replica {
     /// The numbers of the sessions in this process.
     pub(crate) sessions: SessionNumbers,
     pub(crate) clients: ClientSessions,
+    losses: Losses,
     /// `None` until the first presence query.
     presence_indexer: Option<Box<Indexer>>,
 }
@@ -173,6 +175,7 @@ impl Replica {
             freshness: Freshness::Current,
             sessions: SessionNumbers::new(Owner::SESSIONS),
             clients: ClientSessions::default(),
+            losses: Losses::new(),
             presence_indexer: None,
         }
     }

@@ -5,26 +5,27 @@
 //! and `docs/internals/actors.md` describes the keys of game features. The npm package defines its own
 //! names, which have no rules, below `colyseus`, `followed`, `gap` and `socket.io`.
 
+use super::database::Database;
+
 /// The prefix of the keys that are hidden from database 0: those of the other databases, and those
 /// of rooms, actors, leases and the like.
 pub const RESERVED_PREFIX: &[u8] = b"headcount:";
 
-/// Defines a constant for each row, and the rules of its optional columns `acl` and `memory`. The rules
-/// expand to comparisons with constants, so that a write never searches the table.
+/// Defines a constant for each row, and the rules of its columns. No column has a default, so that a new
+/// key cannot get a rule by omission. The rules of `acl` and `memory` expand to comparisons with
+/// constants, so that a write never searches the table.
 macro_rules! keys {
     ($(
         $(#[$doc:meta])*
-        $name:ident: $type:ty = $text:literal $(, acl: $acl:ident)? $(, memory: $memory:ident)?;
+        $name:ident: $type:ty = $text:literal,
+            restore: $restore:ident, acl: $acl:ident, memory: $memory:ident;
     )*) => {
         $($(#[$doc])* pub const $name: $type = $text;)*
 
         impl Acl {
             /// Whether a key belongs to the [family](is_in_family) of a row with this rule.
             fn covers(self, key: &[u8]) -> bool {
-                $($(if matches!(self, Self::$acl) && is_in_family(key, $name.as_ref()) {
-                    return true;
-                })?)*
-                false
+                $(self == Self::$acl && is_in_family(key, $name.as_ref()))||*
             }
         }
 
@@ -32,16 +33,13 @@ macro_rules! keys {
             /// Whether a key begins with a row that has this exemption.
             #[inline]
             pub(crate) fn covers(self, key: &[u8]) -> bool {
-                $($(if matches!(self, Self::$memory) && key.starts_with($name.as_ref()) {
-                    return true;
-                })?)*
-                false
+                $(self == Self::$memory && key.starts_with($name.as_ref()))||*
             }
         }
 
-        #[cfg(test)]
-        pub(crate) fn all_rows() -> Vec<&'static [u8]> {
-            vec![$($name.as_ref()),*]
+        /// Each row's name, and what a restore does with its keys.
+        pub(crate) fn all_rows() -> impl Iterator<Item = (&'static [u8], RestoreClass)> {
+            [$(($name.as_ref(), RestoreClass::$restore)),*].into_iter()
         }
     };
 }
@@ -49,118 +47,193 @@ macro_rules! keys {
 keys! {
     // Tracking and rosters
     /// Followed by a topic, the hash of its tracked sessions.
-    PRESENCE_PREFIX: &[u8] = b"headcount:presence:";
+    PRESENCE_PREFIX: &[u8] = b"headcount:presence:",
+        restore: Skipped, acl: Open, memory: Limited;
     /// The prefix of the hash with a topic's offline marks.
-    MARKS_PREFIX: &[u8] = b"headcount:offline:1:";
+    MARKS_PREFIX: &[u8] = b"headcount:offline:1:",
+        restore: Marks, acl: Protected, memory: OwnWrites;
     /// A hash with the deadline of each lingering session, in milliseconds of cluster time. Its fields are
     /// the length of the topic's key, a colon, that key, and the session's field.
-    DEADLINES_KEY: &[u8] = b"headcount:linger:1";
-    OFFLINE_HANDLER_PREFIX: &str = "headcount:offline-handler:1:";
+    DEADLINES_KEY: &[u8] = b"headcount:linger:1",
+        restore: Skipped, acl: Protected, memory: OwnWrites;
+    /// Followed by a roster, the lease of the stream that gets its offline events.
+    OFFLINE_HANDLER_PREFIX: &str = "headcount:offline-handler:1:",
+        restore: Skipped, acl: Protected, memory: Always;
+    /// A hash from each lost origin that has sessions with a reconnect window, as 16 hexadecimal digits,
+    /// to the time of its loss in milliseconds.
+    LOSSES_KEY: &[u8] = b"headcount:absent:1",
+        restore: Skipped, acl: Protected, memory: Always;
+    /// A hash of kick orders. Its fields are the length of a roster's name, a colon, that name, and a
+    /// player. A value is the login time up to which that player's sessions end.
+    KICKS_KEY: &[u8] = b"headcount:kicks:1",
+        restore: Skipped, acl: Protected, memory: Always;
 
     // Topic history
-    HISTORY_PREFIX: &[u8] = b"headcount:history:1:";
+    HISTORY_PREFIX: &[u8] = b"headcount:history:1:",
+        restore: Auxiliary, acl: Open, memory: Limited;
 
     // Persistence and backups
     /// The key of the hash that lists the nodes with a `data_dir`.
-    PERSISTENT_NODES_KEY: &[u8] = b"headcount:disks", acl: Protected;
+    PERSISTENT_NODES_KEY: &[u8] = b"headcount:disks",
+        restore: Skipped, acl: Protected, memory: Limited;
     /// A string with the time of the last restore, in milliseconds.
-    RESTORED_KEY: &[u8] = b"headcount:restored:1", acl: Protected;
+    RESTORED_KEY: &[u8] = b"headcount:restored:1",
+        restore: Skipped, acl: Protected, memory: Limited;
     /// A set with some origins of each backup whose actors were restored.
-    RESTORED_ORIGINS_KEY: &str = "headcount:restored:1:origins", acl: Protected;
+    RESTORED_ORIGINS_KEY: &str = "headcount:restored:1:origins",
+        restore: Skipped, acl: Protected, memory: Limited;
 
     // The Redis port
-    CONFIG_PREFIX: &[u8] = b"headcount:config:1:", acl: Protected;
+    CONFIG_PREFIX: &[u8] = b"headcount:config:1:",
+        restore: Auxiliary, acl: Protected, memory: Limited;
     /// The letters of the flags. It exists only while one is set, so that nodes need not look it up
     /// otherwise.
-    FLAGS_KEY: &[u8] = b"headcount:config:1:notify-keyspace-events", acl: Protected;
+    FLAGS_KEY: &[u8] = b"headcount:config:1:notify-keyspace-events",
+        restore: Auxiliary, acl: Protected, memory: Limited;
     /// The set of the keys that are sorted sets.
-    SORTED_SETS_KEY: &[u8] = b"headcount:sorted-sets:1", acl: Protected;
+    SORTED_SETS_KEY: &[u8] = b"headcount:sorted-sets:1",
+        restore: Skipped, acl: Protected, memory: Limited;
     /// A string whose timestamp says since when a cluster in primary mode has marked all sorted sets.
-    MARKED_SINCE_KEY: &[u8] = b"headcount:sorted-sets:1:since", acl: Protected;
+    MARKED_SINCE_KEY: &[u8] = b"headcount:sorted-sets:1:since",
+        restore: Skipped, acl: Protected, memory: Limited;
     /// A hash from each script's digest to its body.
-    SCRIPTS_KEY: &[u8] = b"headcount:scripts:1", acl: Protected;
+    SCRIPTS_KEY: &[u8] = b"headcount:scripts:1",
+        restore: Auxiliary, acl: Protected, memory: Limited;
     /// A hash whose fields are the digests that only `EVAL` has stored. They are evicted first, so a
     /// program that builds a new script for each call cannot displace those of `SCRIPT LOAD`.
-    EVICTABLE_KEY: &[u8] = b"headcount:scripts:1:evictable", acl: Protected;
+    EVICTABLE_KEY: &[u8] = b"headcount:scripts:1:evictable",
+        restore: Auxiliary, acl: Protected, memory: Limited;
 
     // Rooms
     /// The prefix of all namespaces' keys in a cluster.
-    ROOMS_PREFIX: &str = "headcount:rooms:";
+    ROOMS_PREFIX: &str = "headcount:rooms:",
+        restore: Skipped, acl: Open, memory: Limited;
     /// The prefix of the sockets hash, the only key that socket.io-redis does not have.
-    SOCKETS_PREFIX: &str = "headcount:sockets:1:";
+    SOCKETS_PREFIX: &str = "headcount:sockets:1:",
+        restore: Skipped, acl: Open, memory: Limited;
 
     // Leases and locks
     /// It covers the next three rows. Without leases all hosted actors would pause, and none could
     /// stop and free its snapshot.
-    LEASES_COMMON_PREFIX: &str = "headcount:lease", memory: Always;
+    LEASES_COMMON_PREFIX: &str = "headcount:lease",
+        restore: Skipped, acl: Open, memory: Always;
     /// The leases of every format version.
-    ANY_LEASE_PREFIX: &[u8] = b"headcount:lease:", acl: Protected;
+    ANY_LEASE_PREFIX: &[u8] = b"headcount:lease:",
+        restore: Skipped, acl: Protected, memory: Limited;
     /// Followed by a term, the key of its lease.
-    LEASE_PREFIX: &str = "headcount:lease:1:", acl: Protected;
+    LEASE_PREFIX: &str = "headcount:lease:1:",
+        restore: Skipped, acl: Protected, memory: Limited;
     /// The set of all terms, so that stale ones are cleaned up even if no claim refers to them.
-    TERMS_KEY: &str = "headcount:leases:1", acl: Protected;
-    LOCK_PREFIX: &str = "headcount:lock:1:", acl: Protected, memory: CompareAndSet;
-    LOCK_QUEUE_PREFIX: &str = "headcount:wait:1:", acl: Protected;
+    TERMS_KEY: &str = "headcount:leases:1",
+        restore: Skipped, acl: Protected, memory: Limited;
+    LOCK_PREFIX: &str = "headcount:lock:1:",
+        restore: Skipped, acl: Protected, memory: CompareAndSet;
+    LOCK_QUEUE_PREFIX: &str = "headcount:wait:1:",
+        restore: Skipped, acl: Protected, memory: Limited;
 
     // Players and leaderboards
     /// The prefix of each account's key, whose fields are its logins.
-    LOGIN_PREFIX: &str = "headcount:player:1:";
+    LOGIN_PREFIX: &str = "headcount:player:1:",
+        restore: Skipped, acl: Open, memory: Limited;
     /// The replica runs `update_award_records` when a leaderboard is written, also by a Redis client.
-    AWARD_PREFIX: &str = "headcount:awarded:1:", memory: NoGrowth;
-    RECEIPTS_PREFIX: &str = "headcount:receipts:1:";
-    SEASON_END_PREFIX: &[u8] = b"headcount:season_end:1:";
-    TURNS_PREFIX: &str = "headcount:turns:1:";
+    AWARD_PREFIX: &str = "headcount:awarded:1:",
+        restore: Award, acl: Open, memory: NoGrowth;
+    RECEIPTS_PREFIX: &str = "headcount:receipts:1:",
+        restore: Award, acl: Open, memory: Limited;
+    SEASON_END_PREFIX: &[u8] = b"headcount:season_end:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    TURNS_PREFIX: &str = "headcount:turns:1:",
+        restore: Skipped, acl: Open, memory: Limited;
 
     // Hosted actors
     /// The replica reports concurrent values of a claim: see `conflicting_claims.rs`.
-    CLAIM_PREFIX: &str = "headcount:actor:1:", acl: Protected, memory: Replace;
-    SAVED_PREFIX: &str = "headcount:saved:1:", acl: Protected;
-    EPOCHS_PREFIX: &str = "headcount:epochs:1:", acl: Protected;
-    EPOCH_FLOOR_PREFIX: &str = "headcount:epoch_floor:1:", acl: Protected;
-    FAILED_KEY: &str = "headcount:failed:1", acl: Protected;
-    HOSTS_KEY: &str = "headcount:hosts:1", acl: Protected;
-    OUTLIVED_KEY: &str = "headcount:outlived:1", acl: Protected;
-    DISCARDED_PREFIX: &str = "headcount:discarded:1:";
-    WAITS_PREFIX: &str = "headcount:waits:1:";
-    EARLY_PREFIX: &str = "headcount:early:1:";
-    SEATS_PREFIX: &str = "headcount:seats:1:";
-    SEATED_PREFIX: &str = "headcount:seated:1:";
+    CLAIM_PREFIX: &str = "headcount:actor:1:",
+        restore: Actor, acl: Protected, memory: Replace;
+    SAVED_PREFIX: &str = "headcount:saved:1:",
+        restore: ActorState, acl: Protected, memory: Limited;
+    EPOCHS_PREFIX: &str = "headcount:epochs:1:",
+        restore: ActorIndex, acl: Protected, memory: Limited;
+    EPOCH_FLOOR_PREFIX: &str = "headcount:epoch_floor:1:",
+        restore: ActorIndex, acl: Protected, memory: Limited;
+    FAILED_KEY: &str = "headcount:failed:1",
+        restore: ActorIndex, acl: Protected, memory: Limited;
+    HOSTS_KEY: &str = "headcount:hosts:1",
+        restore: Skipped, acl: Protected, memory: Limited;
+    OUTLIVED_KEY: &str = "headcount:outlived:1",
+        restore: Skipped, acl: Protected, memory: Limited;
+    DISCARDED_PREFIX: &str = "headcount:discarded:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    WAITS_PREFIX: &str = "headcount:waits:1:",
+        restore: Skipped, acl: Open, memory: Limited;
+    EARLY_PREFIX: &str = "headcount:early:1:",
+        restore: Skipped, acl: Open, memory: Limited;
+    SEATS_PREFIX: &str = "headcount:seats:1:",
+        restore: ActorIndex, acl: Open, memory: Limited;
+    SEATED_PREFIX: &str = "headcount:seated:1:",
+        restore: Skipped, acl: Open, memory: Limited;
 
     // Durable rooms of release 0.1.3
-    OLD_CLAIM_PREFIX: &str = "headcount:colyseus:durable:1:claim:";
+    OLD_CLAIM_PREFIX: &str = "headcount:colyseus:durable:1:claim:",
+        restore: ActorState, acl: Open, memory: Limited;
     /// Followed by `BIRTH:ID`, a hash of snapshots by epoch.
-    OLD_SNAPSHOTS_PREFIX: &str = "headcount:colyseus:durable:1:saved:";
+    OLD_SNAPSHOTS_PREFIX: &str = "headcount:colyseus:durable:1:saved:",
+        restore: ActorState, acl: Open, memory: Limited;
     /// The set of `BIRTH:ID` for all rooms with snapshots.
-    OLD_INDEX_KEY: &str = "headcount:colyseus:durable:1:rooms";
+    OLD_INDEX_KEY: &str = "headcount:colyseus:durable:1:rooms",
+        restore: ActorState, acl: Open, memory: Limited;
     /// The hash of the running hosts of release 0.1.3.
-    OLD_HOSTS_KEY: &str = "headcount:colyseus:durable:1:hosts";
+    OLD_HOSTS_KEY: &str = "headcount:colyseus:durable:1:hosts",
+        restore: ActorState, acl: Open, memory: Limited;
 
     // Matchmaking
-    POOL_PREFIX: &str = "headcount:pool:1:";
-    OPEN_PREFIX: &str = "headcount:open:1:";
-    BACKFILL_PREFIX: &str = "headcount:backfill:1:";
-    TICKET_PREFIX: &str = "headcount:ticket:1:";
-    TIMESTAMP_PREFIX: &str = "headcount:timestamp:1:";
-    OFFER_PREFIX: &str = "headcount:offer:1:";
-    OPEN_TICKETS_PREFIX: &str = "headcount:open_tickets:1:";
-    CANCELLED_PREFIX: &str = "headcount:cancelled:1:";
-    DETACHED_PREFIX: &str = "headcount:detached:1:";
-    RESULT_PREFIX: &str = "headcount:result:1:";
-    STATUS_PREFIX: &str = "headcount:status:1:";
-    QUEUES_KEY: &str = "headcount:queues:1";
-    DEMANDS_PREFIX: &str = "headcount:demands:1:";
-    SHORTAGES_PREFIX: &str = "headcount:shortages:1:";
+    POOL_PREFIX: &str = "headcount:pool:1:",
+        restore: ActorIndex, acl: Open, memory: Limited;
+    OPEN_PREFIX: &str = "headcount:open:1:",
+        restore: ActorIndex, acl: Open, memory: Limited;
+    BACKFILL_PREFIX: &str = "headcount:backfill:1:",
+        restore: ActorIndex, acl: Open, memory: Limited;
+    TICKET_PREFIX: &str = "headcount:ticket:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    TIMESTAMP_PREFIX: &str = "headcount:timestamp:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    OFFER_PREFIX: &str = "headcount:offer:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    OPEN_TICKETS_PREFIX: &str = "headcount:open_tickets:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    CANCELLED_PREFIX: &str = "headcount:cancelled:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    DETACHED_PREFIX: &str = "headcount:detached:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    RESULT_PREFIX: &str = "headcount:result:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    STATUS_PREFIX: &str = "headcount:status:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    QUEUES_KEY: &str = "headcount:queues:1",
+        restore: Skipped, acl: Open, memory: Limited;
+    DEMANDS_PREFIX: &str = "headcount:demands:1:",
+        restore: Skipped, acl: Open, memory: Limited;
+    SHORTAGES_PREFIX: &str = "headcount:shortages:1:",
+        restore: Skipped, acl: Open, memory: Limited;
 
     // Matchmaking for game servers
-    SERVERS_PREFIX: &str = "headcount:servers:1:";
-    INBOX_PREFIX: &str = "headcount:inbox:1:";
-    PROPOSAL_PREFIX: &str = "headcount:proposal:1:";
-    PROPOSED_PREFIX: &str = "headcount:proposed:1:";
-    COUNTED_PREFIX: &str = "headcount:counted:1:";
-    EXTENDED_PREFIX: &str = "headcount:extended:1:";
-    MATCH_PREFIX: &str = "headcount:match:1:";
-    RUNNING_PREFIX: &str = "headcount:running:1:";
-    WANTS_BACKFILL_PREFIX: &str = "headcount:wants_backfill:1:";
+    SERVERS_PREFIX: &str = "headcount:servers:1:",
+        restore: Skipped, acl: Open, memory: Limited;
+    INBOX_PREFIX: &str = "headcount:inbox:1:",
+        restore: Skipped, acl: Open, memory: Limited;
+    PROPOSAL_PREFIX: &str = "headcount:proposal:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    PROPOSED_PREFIX: &str = "headcount:proposed:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    COUNTED_PREFIX: &str = "headcount:counted:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    EXTENDED_PREFIX: &str = "headcount:extended:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    MATCH_PREFIX: &str = "headcount:match:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    RUNNING_PREFIX: &str = "headcount:running:1:",
+        restore: ActorState, acl: Open, memory: Limited;
+    WANTS_BACKFILL_PREFIX: &str = "headcount:wants_backfill:1:",
+        restore: ActorState, acl: Open, memory: Limited;
 }
 
 /// The prefix of each numbered database of the Redis port.
@@ -202,6 +275,8 @@ pub const FAILOVER_TOPIC: &[u8] = b"\0headcount:failover:1";
 pub const PRESENCE_TOPIC_PREFIX: &[u8] = b"\0headcount:presence:";
 /// The same for their offline marks.
 pub const MARKS_TOPIC_PREFIX: &[u8] = b"\0headcount:offline:1:";
+/// The same for kick orders.
+pub const KICKS_TOPIC: &[u8] = b"\0headcount:kicks:1";
 /// How a `presence_pattern` begins. Only such a pattern receives those notifications.
 pub const PRESENCE_PATTERN_PREFIX: &[u8] = b"?headcount:presence:";
 /// The broadcast topic. Its message format is version 1; a new format needs a new topic.
@@ -232,9 +307,51 @@ pub const ADMISSION_LOCK_PREFIX: &str = "headcount:seats:1:";
 /// Begins the name in a claim of release 0.1.3 while its room is migrated.
 pub const MIGRATING_PREFIX: &str = "headcount:migrating:";
 
+/// What a restore does with a key. It restores the classes in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RestoreClass {
+    /// A key in one of the databases.
+    User,
+    /// It is restored with its leaderboard, and after it, because a new field removes its record.
+    Award,
+    /// It is restored if it is missing.
+    Auxiliary,
+    /// A hash that gets the entries that it lacks, so that their players are reported as offline. The
+    /// cluster from which the backup was taken has reported them itself.
+    Marks,
+    /// A set or hash that lists many actors. It gets the entries that it lacks.
+    ActorIndex,
+    /// Results, failed actors' snapshots and the like. It is restored with the actors, if it is missing.
+    ActorState,
+    /// A claim, which is restored with its snapshots unless the cluster has had the actor.
+    Actor,
+    /// It describes the nodes or the connections of the old cluster, or is rebuilt.
+    Skipped,
+}
+
+impl RestoreClass {
+    /// A reserved key has the class of the row with the same second part, whatever its format version.
+    /// The npm package's keys, which have no rows, belong to its rooms and tickets.
+    pub fn of(key: &[u8]) -> Self {
+        if Database::of(key).is_some() {
+            return Self::User;
+        }
+        let row = all_rows().find(|(name, _)| category(name) == category(key));
+        row.map_or(Self::ActorState, |(_, class)| class)
+    }
+}
+
+fn category(key: &[u8]) -> Option<&[u8]> {
+    key.split(|byte| *byte == b':').nth(1)
+}
+
 /// The writes to a key that succeed although memory or the voters' volumes are full.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MemoryExemption {
+    /// None.
+    Limited,
+    /// Those that a session makes when it ends, and those of the handler of offline events.
+    OwnWrites,
     Always,
     /// Every `compare_and_set`.
     CompareAndSet,
@@ -244,8 +361,10 @@ pub(crate) enum MemoryExemption {
     NoGrowth,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Acl {
+    /// A Redis user's key patterns decide.
+    Open,
     /// The cluster depends on the key. `docs/guides/deploy/access-control.md` lists these.
     Protected,
 }

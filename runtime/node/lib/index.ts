@@ -46,7 +46,6 @@ export {
   Roster,
   type RosterFollower,
   type RosterList,
-  type RosterOfflineOptions,
   type RosterOptions,
   type RosterPage,
   type RosterSeat,

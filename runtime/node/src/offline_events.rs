@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::UNIX_EPOCH;
 
 use futures::{FutureExt as _, StreamExt as _};
-use headcount::roster::{OfflineEvent, OfflineEvents};
+use headcount::roster::{Cause, OfflineEvent, OfflineEvents};
 use napi_derive::napi;
-use serde_json::json;
+use serde::Serialize;
 
 use crate::bridge::event_queue::{CallId, QueuedEvent};
-use crate::bridge::js_values::{CodedError, ReturnValue, timeout_from_millis};
+use crate::bridge::js_values::{CodedError, ReturnValue, timeout_from_millis, to_json};
 use crate::presence_handles::with_handle;
-use crate::rosters::RosterName;
+use crate::rosters::{Meta, RosterName};
 use crate::steered_stream::Steered;
 use crate::streams::{spawn_steered, steered};
 
@@ -25,6 +26,33 @@ struct Handling {
     last_number: u32,
 }
 
+#[derive(Serialize)]
+struct EventJson<'a> {
+    number: u32,
+    key: &'a str,
+    since: u128,
+    cause: &'static str,
+    meta: Option<Meta>,
+}
+
+impl<'a> EventJson<'a> {
+    fn new(event: &'a OfflineEvent, number: u32) -> Self {
+        let since = event.since().duration_since(UNIX_EPOCH);
+        Self {
+            number,
+            key: event.key(),
+            since: since.unwrap_or_default().as_millis(),
+            cause: match event.cause() {
+                Cause::Dropped => "dropped",
+                Cause::Ended => "ended",
+                Cause::ServerGone => "serverGone",
+                _ => "unknown",
+            },
+            meta: event.meta(),
+        }
+    }
+}
+
 impl Handling {
     fn poll_item(&mut self, context: &mut Context<'_>) -> Poll<Option<String>> {
         let Some(events) = &mut self.events else {
@@ -32,7 +60,7 @@ impl Handling {
         };
         Poll::Ready(ready!(events.poll_next_unpin(context)).map(|event| {
             self.last_number = self.last_number.wrapping_add(1);
-            let item = json!({ "key": event.key(), "number": self.last_number }).to_string();
+            let item = to_json(&EventJson::new(&event, self.last_number));
             (self.unanswered).insert(event.key().to_owned(), (self.last_number, event));
             item
         }))

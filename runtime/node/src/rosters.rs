@@ -36,18 +36,28 @@ pub struct RosterName {
     pub handle: u32,
     pub name: String,
     pub linger_ms: u32,
+    /// Whether `linger_ms` is a reconnect window.
+    pub survives_crash: bool,
     pub reports_offline: bool,
+    pub is_exclusive: bool,
 }
 
 impl RosterName {
     pub(crate) fn open(&self) -> Result<Roster<Meta>, CodedError> {
-        let roster = with_node(self.node, |node| node.roster(&self.name))?;
-        let roster = roster.linger(Duration::from_millis(self.linger_ms.into()));
-        Ok(if self.reports_offline {
-            roster.report_offline()
+        let mut roster = with_node(self.node, |node| node.roster(&self.name))?;
+        let linger = Duration::from_millis(self.linger_ms.into());
+        if self.survives_crash {
+            roster = roster.reconnect_window(linger);
         } else {
-            roster
-        })
+            roster = roster.linger(linger);
+        }
+        if self.reports_offline {
+            roster = roster.report_offline();
+        }
+        if self.is_exclusive {
+            roster = roster.exclusive();
+        }
+        Ok(roster)
     }
 
     fn query<F: Future<Output = Result<impl Serialize, Error>> + Send + 'static>(
@@ -64,7 +74,7 @@ impl RosterName {
     }
 }
 
-pub(crate) fn parse_meta(json: &[u8]) -> Result<Meta, Error> {
+fn parse_meta(json: &[u8]) -> Result<Meta, Error> {
     serde_json::from_slice(json).map_err(|error| Error::NotSerializable {
         reason: error.to_string(),
     })
@@ -81,13 +91,55 @@ pub fn try_track(
 ) -> Result<ReturnValue, CodedError> {
     let opened = roster.open()?;
     tracking::start(roster.handle, call, async move {
-        let meta = parse_meta(meta.as_bytes())?;
         let guard = match limit {
-            Some(limit) => opened.try_track(key, &meta, limit as usize).await?,
-            None => Some(opened.track(key, &meta).await?),
+            Some(limit) => {
+                let meta = parse_meta(meta.as_bytes())?;
+                opened.try_track(key, &meta, limit as usize).await?
+            }
+            None => Some(opened.track_encoded(&key, meta.as_bytes()).await?),
         };
         Ok(guard.map(Guard::Json))
     })
+}
+
+/// The same for a roster without options, which saves the conversion of a [`RosterName`].
+#[napi]
+pub fn track_in_roster(
+    node: u32,
+    handle_id: u32,
+    name: String,
+    key: String,
+    meta: String,
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
+    let roster = with_node(node, |node| node.roster(name))?;
+    tracking::start(handle_id, call, async move {
+        let guard = roster.track_encoded(&key, meta.as_bytes()).await?;
+        Ok(Some(Guard::Json(guard)))
+    })
+}
+
+/// Ends a session that `untrack` has let linger, if it is still away.
+#[napi]
+pub fn end_dropped(roster: RosterName, key: String, reference: String) -> Result<(), CodedError> {
+    with_handle(roster.handle, |handle| {
+        if let Ok(reference) = serde_json::from_value(reference.into()) {
+            let (topic, player) = (roster.name.as_bytes(), key.as_bytes());
+            // It fails only if the node has stopped, and then the wait of `end` reports that.
+            drop((handle.presence).end_dropped_session(topic, player, reference));
+        }
+        Ok(())
+    })
+}
+
+/// Ends a player's sessions, and returns their number.
+#[napi]
+pub fn roster_kick(
+    roster: RosterName,
+    key: String,
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
+    roster.query(call, |roster| async move { roster.kick(key).await })
 }
 
 /// Waits until the prompt peers have this node's writes, and fails after `subscribe_wait`.

@@ -9,7 +9,9 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures::future::{BoxFuture, poll_fn};
 use futures::{FutureExt as _, StreamExt as _};
-use headcount::{ClusterPresence, Error, PresenceDiffs, Tracked, Tracking as _, roster};
+use headcount::{
+    ClusterPresence, DisconnectReason, Error, PresenceDiffs, Tracked, Tracking as _, roster,
+};
 use napi_derive::napi;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -20,7 +22,7 @@ use crate::bridge::thread_tables::Table;
 use crate::commands::{error_event, return_or_queue};
 use crate::presence_handles::{Handle, with_handle};
 use crate::presence_json::{DiffJson, NamesJson, PresencesJson, SessionsJson};
-use crate::rosters::{Meta, parse_meta};
+use crate::rosters::Meta;
 use crate::shared_watches::{self, Changes};
 use crate::streams::{end_stream, lossy_string, spawn_stream};
 
@@ -110,23 +112,50 @@ pub fn update_tracked(
         return_or_spawn(handle, call, async move {
             match slot.guard.get().ok_or(Error::Closed)? {
                 Guard::Bytes(guard) => guard.update(meta).await?,
-                Guard::Json(guard) => guard.update(&parse_meta(&meta)?).await?,
+                Guard::Json(guard) => guard.update_encoded(&meta).await?,
             }
             Ok(ReturnValue::Null)
         })
     })
 }
 
-/// Ends a tracked session, also one that still waits, or lets it linger if its roster says so.
+/// Completes `call` with the reason when something else has ended a roster's session.
 #[napi]
-pub fn untrack(call: CallId, may_linger: bool) {
+pub fn await_ended(
+    handle_id: u32,
+    session: CallId,
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
+    let slot = TRACKED.with_borrow(|all| all.get(&session).map(|(slot, _)| Arc::clone(slot)));
+    let slot = slot.unwrap_or_default();
+    with_handle(handle_id, |handle| {
+        return_or_spawn(handle, call, async move {
+            let Some(Guard::Json(guard)) = slot.guard.get() else {
+                return Err(Error::Closed);
+            };
+            let reason = match guard.ended().await {
+                DisconnectReason::Requested => "requested",
+                DisconnectReason::Replaced => "replaced",
+                _ => "nodeStopped",
+            };
+            Ok(ReturnValue::Text(reason.to_owned()))
+        })
+    })
+}
+
+/// Ends a tracked session, also one that still waits, or lets it linger if its roster says so. Returns
+/// its reference if it may linger.
+#[napi]
+pub fn untrack(call: CallId, may_linger: bool) -> Option<String> {
     end_stream(call);
-    if let Some((slot, _)) = TRACKED.with_borrow_mut(|all| all.remove(&call)) {
-        *slot.pending.lock() = None;
-        if let Some(Guard::Json(guard)) = slot.guard.get().filter(|_| !may_linger) {
-            guard.cancel_linger();
-        }
-    }
+    let (slot, _) = TRACKED.with_borrow_mut(|all| all.remove(&call))?;
+    *slot.pending.lock() = None;
+    let Guard::Json(guard) = slot.guard.get()? else {
+        return None;
+    };
+    guard.release(may_linger);
+    let reference = guard.reference();
+    (may_linger && reference.login()?.options.lingers).then(|| reference.to_string())
 }
 
 /// Returns the result if it is immediately available. Otherwise delivers it to `call`, unless that

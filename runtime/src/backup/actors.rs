@@ -82,7 +82,7 @@ impl Backup {
     }
 
     /// Whether the backup was taken from this cluster, or restored into it.
-    fn is_ancestor_of(&self, cluster: &Shared) -> bool {
+    pub(super) fn is_ancestor_of(&self, cluster: &Shared) -> bool {
         let origins = self.origins();
         cluster.read(|state, now| {
             origins.into_iter().any(|origin| {

@@ -7,12 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use headcount_presence::internal::{Blob, Database, Loaded};
-use headcount_presence::types::reserved_keys::{
-    AWARD_PREFIX, BACKFILL_PREFIX, CLAIM_PREFIX, CONFIG_PREFIX, EPOCH_FLOOR_PREFIX, EPOCHS_PREFIX,
-    FAILED_KEY, HISTORY_PREFIX, LEASE_PREFIX, LOCK_PREFIX, OPEN_PREFIX, PERSISTENT_NODES_KEY,
-    POOL_PREFIX, RECEIPTS_PREFIX, RESTORED_KEY, SAVE_REQUEST, SCRIPTS_KEY, SEATS_PREFIX,
-    SORTED_SETS_KEY, TERMS_KEY,
-};
+use headcount_presence::types::reserved_keys::{RestoreClass as Class, SAVE_REQUEST};
 
 use super::actors::ActorPlan;
 use super::{BATCH_KEYS, Backup, stored_keys};
@@ -66,60 +61,6 @@ impl RestoreReport {
     }
 }
 
-/// The kinds of stored keys, in the order in which they are restored.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Class {
-    User,
-    /// It is restored with its leaderboard, and after it, because a new field removes its record.
-    Award,
-    /// It is restored if it is missing.
-    Auxiliary,
-    /// A set or hash that lists many actors. It gets the entries that it lacks.
-    ActorIndex,
-    /// Results, failed actors' snapshots and the like. It is restored if it is missing.
-    ActorState,
-    /// A claim, which is restored with its snapshots as the [`ActorPlan`] says.
-    Actor,
-    /// It describes the nodes of the old cluster, or is rebuilt.
-    Skipped,
-}
-
-impl Class {
-    fn of(key: &[u8]) -> Self {
-        if Database::of(key).is_some() {
-            return Self::User;
-        }
-        if has_category(key, &[AWARD_PREFIX, RECEIPTS_PREFIX]) {
-            Self::Award
-        } else if has_category(key, &[HISTORY_PREFIX, SCRIPTS_KEY, CONFIG_PREFIX]) {
-            Self::Auxiliary
-        } else if has_category(key, &[EPOCHS_PREFIX, EPOCH_FLOOR_PREFIX, FAILED_KEY])
-            || has_category(
-                key,
-                &[SEATS_PREFIX, POOL_PREFIX, OPEN_PREFIX, BACKFILL_PREFIX],
-            )
-        {
-            Self::ActorIndex
-        } else if has_category(key, &[CLAIM_PREFIX]) {
-            Self::Actor
-        } else if has_category(key, &[PERSISTENT_NODES_KEY, RESTORED_KEY, SORTED_SETS_KEY])
-            || has_category(key, &[LOCK_PREFIX, LEASE_PREFIX, TERMS_KEY])
-        {
-            Self::Skipped
-        } else {
-            Self::ActorState
-        }
-    }
-}
-
-/// Whether a reserved key has the same second part as one of these, whatever its format version.
-fn has_category(key: &[u8], rows: &[impl AsRef<[u8]>]) -> bool {
-    let is_colon = |byte: &u8| *byte == b':';
-    let category = key.split(is_colon).nth(1);
-    rows.iter()
-        .any(|row| row.as_ref().split(is_colon).nth(1) == category)
-}
-
 impl RestoreOptions {
     /// Whether a stored key is a user's, and has the prefix.
     pub fn selects(&self, key: &[u8]) -> bool {
@@ -144,6 +85,7 @@ impl Backup {
         }
         let present = stored_keys(&node.shared, b"");
         let is_whole = options.prefix.is_empty();
+        let is_new_cluster = !self.is_ancestor_of(&node.shared);
         let plan = if is_whole {
             self.plan_actors(&node.shared)
         } else {
@@ -164,6 +106,7 @@ impl Backup {
                 Class::Award => leaderboard_of(key)
                     .is_some_and(|it| options.selects(it) && !report.occupied.contains(it)),
                 Class::Auxiliary => is_whole,
+                Class::Marks => is_whole && is_new_cluster,
                 Class::ActorIndex | Class::Actor => has_actors,
                 Class::ActorState => has_actors && !plan.snapshots.contains(key),
                 Class::Skipped => false,
@@ -175,7 +118,7 @@ impl Backup {
                     batch
                         .iter()
                         .map(|(key, dump)| {
-                            let outcome = if class == Class::ActorIndex {
+                            let outcome = if matches!(class, Class::Marks | Class::ActorIndex) {
                                 writer.load_missing(key, dump)?
                             } else {
                                 writer.load(key, dump, replace)?

@@ -29,7 +29,7 @@ pub(super) const OPTIONAL_GAUGES: &[(&str, &str, ReadOptional)] = &[
     (
         "headcount_unhandled_offline_marks",
         "Marked players in the rosters that this node reports to, and that no server handles.",
-        |node| node.offline_tasks.unhandled_marks(),
+        |node| node.rosters.unhandled_marks.count(),
     ),
     #[cfg(feature = "resp")]
     (
@@ -46,7 +46,7 @@ type ReadTotal = fn(&PresenceTotals) -> usize;
 const PRESENCE_GAUGES: &[(&str, &str, ReadTotal)] = &[
     (
         "headcount_presence_sessions",
-        "Tracked sessions in the whole cluster.",
+        "Tracked sessions in the whole cluster, including those that are away.",
         |totals| totals.sessions,
     ),
     (

@@ -55,7 +55,7 @@ use crate::config::Config;
 use crate::data::{Counter, Hash, Key, Set};
 use crate::json::Codec;
 use crate::persistence::{DiskHandle, SyncTimes};
-use crate::roster::{Admission, ClusterAdmission, OfflineTasks, Roster};
+use crate::roster::{Admission, ClusterAdmission, Roster, RosterServices};
 
 #[doc(inline)]
 pub use headcount_cluster::{
@@ -128,7 +128,7 @@ pub struct Node {
     pub(crate) services: Arc<NodeServices>,
     pub(crate) codec: Arc<Codec>,
     pub(crate) admission: Arc<ClusterAdmission>,
-    pub(crate) offline_tasks: Arc<OfflineTasks>,
+    pub(crate) rosters: Arc<RosterServices>,
     pub(crate) client_budget: Arc<ClientBudget>,
     pub(crate) member_cache: Arc<MembershipCache>,
     #[cfg(feature = "resp")]
@@ -180,7 +180,7 @@ impl Node {
 
     pub(crate) fn roster_on<M>(&self, presence: AnyPresence, name: &str) -> Roster<M> {
         let admission = Admission::Cluster(Arc::clone(&self.admission));
-        Roster::new(presence, admission, &self.offline_tasks, &self.codec, name)
+        Roster::new(presence, admission, &self.rosters, &self.codec, name)
     }
 
     /// Returns a handle to a pub/sub topic with messages of type `T`.

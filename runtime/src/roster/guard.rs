@@ -4,53 +4,101 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use headcount_presence::{PresenceRef, Result, Tracked};
+use headcount_presence::api::track::Ending;
+use headcount_presence::{DisconnectReason, PresenceRef, Result};
 use serde::Serialize;
 
-use super::results::Decoding;
+use super::logins::Connection;
+use super::services::RosterServices;
 use crate::json::Codec;
 
-/// Keeps a session in a [`Roster`](super::Roster) until it is dropped or its node stops, and
-/// then for the roster's [`linger`](super::Roster::linger) time.
+/// Keeps a session in a [`Roster`](super::Roster) connected until it is dropped or its node stops. The
+/// session is then away for the roster's [`reconnect_window`](super::Roster::reconnect_window).
 #[must_use = "the session ends when this guard is dropped: keep it with `let _me = ..`, as \
               `let _ = ..` drops it at once"]
 pub struct Guard<M> {
-    tracked: Tracked,
+    connection: Arc<Connection>,
+    services: Arc<RosterServices>,
     codec: Arc<Codec>,
-    roster: Arc<str>,
     meta: PhantomData<fn(M)>,
 }
 
 impl<M> Guard<M> {
-    pub(super) fn new(tracked: Tracked, decoding: &Decoding<M>) -> Self {
+    pub(super) fn new(
+        connection: Connection,
+        services: &Arc<RosterServices>,
+        codec: &Arc<Codec>,
+    ) -> Self {
+        let connection = Arc::new(connection);
+        services.logins.insert(Arc::clone(&connection));
+        services.follow_kicks();
+        // An order that has arrived during the login has not found this guard.
+        let order = services.kick_order(&connection.roster, &connection.player);
+        if order >= Some(connection.time) {
+            (services.logins).evict(&connection, DisconnectReason::Requested);
+        }
         Self {
-            tracked,
-            codec: Arc::clone(&decoding.codec),
-            roster: Arc::clone(&decoding.name),
+            connection,
+            services: Arc::clone(services),
+            codec: Arc::clone(codec),
             meta: PhantomData,
         }
     }
 
     /// The identifier of this session in lists and updates.
     pub fn reference(&self) -> PresenceRef {
-        self.tracked.reference()
+        self.connection.tracked.reference()
     }
 
-    /// Ends the session at once, with its player's lingering sessions, and waits until
-    /// Redis or the other nodes have removed it. Its
-    /// seat is then free there. Like [`Tracked::end`], it skips a node that is overdue, where the seat
-    /// counts as taken until that node catches up.
+    /// Waits until something other than this guard ends the session. Close the player's connection then.
+    /// Cancel safe.
+    ///
+    /// | reason | cause | the client should |
+    /// |---|---|---|
+    /// | `Requested` | [`kick`](super::Roster::kick) | not reconnect |
+    /// | `Replaced` | a later login, if the roster is [`exclusive`](super::Roster::exclusive) | not reconnect |
+    /// | `NodeStopped` | this node is leaving or has stopped | reconnect to another server |
+    pub async fn ended(&self) -> DisconnectReason {
+        tokio::select! {
+            biased;
+            reason = self.connection.ended.wait() => *reason,
+            () = self.services.leaving.cancelled() => DisconnectReason::NodeStopped,
+        }
+    }
+
+    /// Ends the session at once, with its player's sessions that are away, and waits until Redis or the
+    /// other nodes have removed it. Its seat is then free there. Like [`Tracked::end`], it skips a node
+    /// that is overdue, where the seat counts as taken until that node catches up.
+    ///
+    /// In a cluster, it spares the sessions of a server that is Down and not yet Gone, because their
+    /// guards may live. After a kick or a later login, it ends nothing.
     ///
     /// # Errors
     /// Those of [`Tracked::end`]. The session still ends, but its seat may count as taken for a while.
+    ///
+    /// [`Tracked::end`]: crate::Tracked::end
     pub async fn end(self) -> Result<()> {
-        self.tracked.end().await
+        self.connection.tracked.end_in_place().await
     }
 
-    /// The part of [`end`](Self::end) that a drop lacks, without the wait.
+    /// Does what a drop does, or unless `may_linger` what [`end`](Self::end) does, without waiting.
     #[doc(hidden)] // for the npm package
-    pub fn cancel_linger(&self) {
-        self.tracked.cancel_linger();
+    pub fn release(&self, may_linger: bool) {
+        self.connection.tracked.finish(if !may_linger {
+            Ending::Ended
+        } else if self.services.leaving.is_cancelled() {
+            Ending::NodeLeft
+        } else {
+            Ending::Dropped
+        });
+        self.services.logins.remove(&self.connection);
+    }
+
+    /// Like [`update`](Self::update), with the JSON of an `M`.
+    #[doc(hidden)] // for the npm package
+    #[allow(clippy::missing_errors_doc)]
+    pub async fn update_encoded(&self, meta: &[u8]) -> Result<()> {
+        self.connection.tracked.update(meta).await
     }
 }
 
@@ -59,10 +107,11 @@ impl<M: Serialize> Guard<M> {
     /// changes as messages instead.
     ///
     /// # Errors
-    /// Those of [`Roster::track`](super::Roster::track). A failed update is not retried.
+    /// Those of [`Roster::track`](super::Roster::track), and [`Error::Closed`](crate::Error::Closed) after
+    /// a kick or a later login has ended the session. A failed update is not retried.
     pub async fn update(&self, meta: &M) -> Result<()> {
-        let meta = self.codec.encode(&self.roster, meta)?;
-        self.tracked.update(meta).await
+        let meta = self.codec.encode(&self.connection.roster, meta)?;
+        self.connection.tracked.update(meta).await
     }
 
     /// Like [`update`](Self::update), but never waits, for a game loop. On Redis, it queues the write
@@ -71,8 +120,17 @@ impl<M: Serialize> Guard<M> {
     /// # Errors
     /// Those of `update`.
     pub fn set_meta(&self, meta: &M) -> Result<()> {
-        self.tracked
-            .set_meta(self.codec.encode(&self.roster, meta)?)
+        let meta = self.codec.encode(&self.connection.roster, meta)?;
+        self.connection.tracked.set_meta(meta)
+    }
+}
+
+impl<M> Drop for Guard<M> {
+    fn drop(&mut self) {
+        self.release(true);
+        if self.connection.is_exclusive {
+            self.services.remove_exclusive(&self.connection.roster);
+        }
     }
 }
 

@@ -33,10 +33,15 @@
 //! ```
 
 mod admission;
+mod exclusive;
 mod guard;
+mod kicks;
+mod login;
+mod logins;
 mod offline;
 mod recording;
 mod results;
+mod services;
 mod streams;
 
 use std::fmt;
@@ -47,8 +52,9 @@ use std::time::Duration;
 use headcount_presence::api::track::{AllPlayers, FollowedPlayers};
 #[doc(hidden)] // for the npm package
 pub use headcount_presence::api::track::{FollowerGroup, GroupUpdate};
+pub use headcount_presence::internal::Cause;
 use headcount_presence::internal::{Blob, marks_key};
-use headcount_presence::{Error, Presence as _, Present, Result, Tracked, Tracking as _};
+use headcount_presence::{Error, Presence as _, Present, Result, Tracking as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -56,16 +62,15 @@ use serde::de::DeserializeOwned;
 pub(crate) use self::admission::RedisAdmission;
 pub(crate) use self::admission::{Admission, ClusterAdmission};
 pub use self::guard::Guard;
-pub(crate) use self::offline::OfflineTasks;
+use self::login::Options;
 pub use self::offline::{OfflineEvent, OfflineEvents};
 use self::results::Decoding;
 pub use self::results::{List, Page, Session, Update};
+pub(crate) use self::services::RosterServices;
 pub use self::streams::{Follower, Updates};
 use crate::any_presence::AnyPresence;
 use crate::json::Codec;
 use crate::simulation::SimulatedCall;
-
-const MAX_LINGER: Duration = Duration::from_mins(10);
 
 /// A shorter delay could report a player whose mark has arrived just before their session.
 const MIN_OFFLINE_DELAY: Duration = Duration::from_secs(1);
@@ -80,7 +85,7 @@ const MAX_OFFLINE_DELAY: Duration = Duration::from_hours(24);
 /// copy up to date while it has a stream, and for 30 s after a read.
 ///
 /// While Redis is unreachable, calls fail and streams are silent. A server that is paused until its
-/// lease in Redis expires loses its players, even in its own streams, and restores them when it
+/// lease in Redis expires counts as lost, even in its own streams, and restores its sessions when it
 /// resumes.
 ///
 /// Every method can fail with [`Error::Closed`], with [`Error::TooLarge`] for a long name, key or
@@ -88,10 +93,9 @@ const MAX_OFFLINE_DELAY: Duration = Duration::from_hours(24);
 pub struct Roster<M> {
     presence: AnyPresence,
     admission: Admission,
-    offline_tasks: Arc<OfflineTasks>,
+    services: Arc<RosterServices>,
     decoding: Decoding<M>,
-    linger: Duration,
-    reports_offline: bool,
+    options: Options,
 }
 
 #[allow(clippy::missing_errors_doc)] // the type lists the common ones
@@ -99,7 +103,7 @@ impl<M> Roster<M> {
     pub(crate) fn new(
         presence: AnyPresence,
         admission: Admission,
-        offline_tasks: &Arc<OfflineTasks>,
+        services: &Arc<RosterServices>,
         codec: &Arc<Codec>,
         name: &str,
     ) -> Self {
@@ -112,29 +116,31 @@ impl<M> Roster<M> {
         Self {
             presence,
             admission,
-            offline_tasks: Arc::clone(offline_tasks),
+            services: Arc::clone(services),
             decoding,
-            linger: Duration::ZERO,
-            reports_offline: false,
+            options: Options::default(),
         }
     }
 
-    /// Keeps each session of this handle for so long after its guard is dropped or its node leaves
-    /// gracefully, as in a page reload or a deploy. The default is zero. Beyond ten minutes, tracking
-    /// fails with [`Error::InvalidDuration`].
+    /// Keeps each session of this handle for so long after its connection or its server is lost: when
+    /// its guard is dropped, or its node leaves, crashes or becomes unreachable. The default is zero.
+    /// Beyond ten minutes, tracking fails with [`Error::InvalidDuration`].
     ///
-    /// A lingering session keeps its seat, and every read and stream on every server lists it. It ends
-    /// early when its player is tracked again through a handle that lingers, or at [`Guard::end`].
+    /// The session is then [`away`](Session::away). It keeps its seat, and every read and stream on every
+    /// server lists it. It ends early at [`Guard::end`], at a [`kick`](Self::kick), or when its player
+    /// logs in through a handle with a window. If its server returns, it is connected again.
     ///
-    /// The sessions of a server that crashes do not linger. Neither do those that are dropped while their
-    /// node or Redis is out of memory, or while most nodes are unreachable.
+    /// After the loss of a server, the window counts from its detection, and is rounded up to whole
+    /// seconds. A server that returns after the window still restores its sessions, which can overfill a
+    /// room. Nodes before 0.1.9 keep no session through a crash.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let node = headcount::Node::builder("game-1").listen("127.0.0.1:0").start().await?;
-    /// let table = node.roster::<()>("table").linger(std::time::Duration::from_secs(60));
+    /// let table = node.roster::<()>("table").reconnect_window(std::time::Duration::from_secs(60));
     /// drop(table.try_track("alice", &(), 1).await?); // she reloads the page
+    /// assert!(table.get("alice").await?[0].away);
     /// assert!(table.try_track("bob", &(), 1).await?.is_none());
     /// assert!(table.try_track("alice", &(), 1).await?.is_some());
     /// # node.leave().await;
@@ -142,8 +148,44 @@ impl<M> Roster<M> {
     /// # }
     /// ```
     #[must_use]
+    pub fn reconnect_window(mut self, window: Duration) -> Self {
+        (self.options.linger, self.options.survives_crash) = (window, true);
+        self
+    }
+
+    /// Like [`reconnect_window`](Self::reconnect_window), but only after a drop or a graceful leave. The
+    /// sessions of a server that crashes or is unreachable end at once, and so do those that are dropped
+    /// while most nodes are unreachable. A handle has one of the two, and the later call wins.
+    #[must_use]
     pub fn linger(mut self, duration: Duration) -> Self {
-        self.linger = duration;
+        (self.options.linger, self.options.survives_crash) = (duration, false);
+        self
+    }
+
+    /// Allows each player one login: a session of this handle ends when its player has a later one on any
+    /// server, which takes over its seat. Its guard's [`ended`](Guard::ended) then returns `Replaced`.
+    ///
+    /// Exactly one of several simultaneous logins remains, and the others return a guard that has ended or
+    /// soon will. Both sides of a partition can have a login, until it heals.
+    ///
+    /// A login waits until the other nodes have it, and skips one that is overdue. On Redis, it waits for
+    /// about 3 ms, and this process keeps a copy of the roster.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = headcount::Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+    /// let online = node.roster::<()>("online").exclusive();
+    /// let phone = online.track("alice", &()).await?;
+    /// let _desktop = online.track("alice", &()).await?; // on any server
+    /// assert_eq!(phone.ended().await, headcount::DisconnectReason::Replaced);
+    /// # node.leave().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn exclusive(mut self) -> Self {
+        self.options.is_exclusive = true;
         self
     }
 
@@ -152,13 +194,16 @@ impl<M> Roster<M> {
     /// logs a warning while no server handles them.
     #[must_use]
     pub fn report_offline(mut self) -> Self {
-        self.reports_offline = true;
+        self.options.reports_offline = true;
         self
     }
 
-    /// Streams the players who have had no session for `after`, which begins when any lingering has ended.
-    /// Open it on several servers, with the same delay: one stream at a time gets the events, and another
-    /// takes over within about ten seconds of a crash, and then counts `after` anew.
+    /// Streams the players who have had no session for `after`, which begins when any reconnect window has
+    /// ended. Open it on several servers, with the same delay: one stream at a time gets the events, and
+    /// another takes over within about ten seconds of a crash. A takeover does not restart `after`.
+    ///
+    /// A stream with another delay logs a warning, and competes for the same events. For two jobs with
+    /// different delays, use two rosters.
     ///
     /// A player who was tracked with [`report_offline`](Self::report_offline) and stays away is reported at
     /// least once, even if their server or the handler crashes. Other players are reported if a handler
@@ -167,7 +212,8 @@ impl<M> Roster<M> {
     /// handled. So make the handler idempotent.
     ///
     /// Up to 256 events can be unacknowledged, one for each player. A stream that acknowledges none for
-    /// 30 s lets another take over. A node that most others cannot reach gets no events.
+    /// 30 s lets another take over. A node that most others cannot reach gets no events. A leave waits up
+    /// to 2 s for the events that have been received.
     ///
     /// ```
     /// use std::time::Duration;
@@ -180,7 +226,7 @@ impl<M> Roster<M> {
     /// drop(online.track("alice", &()).await?);
     ///
     /// let event = events.recv().await.expect("the node runs");
-    /// assert_eq!(event.key(), "alice");
+    /// assert_eq!((event.key(), event.cause()), ("alice", headcount::roster::Cause::Dropped));
     /// event.ack().await?;
     /// # node.leave().await;
     /// # Ok(())
@@ -197,13 +243,7 @@ impl<M> Roster<M> {
         // The task could not tell the caller that the node has stopped, or that the name is too long.
         let marks = marks_key(self.name().as_bytes());
         self.presence.without_simulation().hlen(marks).await?;
-        let roster = &self.decoding.name;
-        Ok(OfflineEvents::open(
-            &self.offline_tasks,
-            &self.presence,
-            roster,
-            after,
-        ))
+        Ok(OfflineEvents::open(&self.services, &self.decoding, after))
     }
 
     /// The topic's name.
@@ -220,40 +260,17 @@ impl<M> Roster<M> {
     where
         M: Serialize,
     {
-        let (key, meta) = (key.as_ref(), self.decoding.codec.encode(self.name(), meta)?);
-        if !self.linger.is_zero() {
-            Box::pin(self.prepare_to_linger()).await?;
-        }
-        let tracked = if self.reports_offline {
-            Box::pin(self.presence.track_and_mark(self.name(), key, meta)).await?
-        } else {
-            self.presence.track(self.name(), key, meta).await?
-        };
-        Ok(self.guard(tracked))
+        let meta = self.decoding.codec.encode(self.name(), meta)?;
+        self.track_encoded(key.as_ref(), &meta).await
     }
 
-    async fn prepare_to_linger(&self) -> Result<()> {
-        if self.linger > MAX_LINGER {
-            let (name, allowed) = ("linger", "at most ten minutes");
-            return Err(Error::InvalidDuration { name, allowed });
-        }
-        // A node's first query builds the index, in which the guard finds its player's sessions.
-        if let Some(replica) = self.presence.cluster() {
-            replica.presence_count(self.name()).await?;
-        }
-        Ok(())
-    }
-
-    /// Only a session that reaches its caller lingers, and replaces its player's lingering ones.
-    fn guard(&self, mut tracked: Tracked) -> Guard<M> {
-        if !self.linger.is_zero() {
-            tracked.linger_on_drop(self.linger);
-        }
-        if self.reports_offline {
-            self.offline_tasks
-                .note_mark(&self.presence, &self.decoding.name);
-        }
-        Guard::new(tracked, &self.decoding)
+    /// Like [`track`](Self::track), with the JSON of an `M`.
+    #[doc(hidden)] // for the npm package
+    pub async fn track_encoded(&self, key: &str, meta: &[u8]) -> Result<Guard<M>> {
+        let pending = self.begin_login(key).await?;
+        let tracking = (self.presence).track_login(self.name(), key, meta, pending.login);
+        let tracked = tracking.await?;
+        Ok(self.finish_login(key, pending, tracked).await)
     }
 
     /// Like [`track`](Self::track), but returns `None` if the roster already has `limit` other
@@ -275,8 +292,8 @@ impl<M> Roster<M> {
     ///
     /// Dropping the guard frees the seat, but a caller on another server may be refused until that
     /// has replicated or has reached Redis, so await [`Guard::end`] before you offer the seat to
-    /// someone else. To keep it through a page reload, use [`linger`](Self::linger). A crashed server's
-    /// seats are free once its players are gone.
+    /// someone else. To keep it through a page reload or a crash, use
+    /// [`reconnect_window`](Self::reconnect_window).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -306,12 +323,10 @@ impl<M> Roster<M> {
         M: Serialize,
     {
         let (key, meta) = (key.as_ref(), self.decoding.codec.encode(self.name(), meta)?);
-        if !self.linger.is_zero() {
-            Box::pin(self.prepare_to_linger()).await?;
-        }
-        let admit = |meta: Vec<u8>| {
-            (self.admission).admit(self.name(), key, meta.into(), limit, self.reports_offline)
-        };
+        let pending = self.begin_login(key).await?;
+        let login = pending.login;
+        let admit =
+            |meta: Vec<u8>| (self.admission).admit(self.name(), key, meta.into(), limit, login);
         let seat = if self.decoding.is_simulated {
             let mut call = SimulatedCall::new("try_track", false);
             call.args(&[self.name().as_bytes(), key.as_bytes(), &meta]);
@@ -320,7 +335,53 @@ impl<M> Roster<M> {
         } else {
             Box::pin(admit(meta)).await
         };
-        Ok(seat?.map(|tracked| self.guard(tracked)))
+        Ok(match seat? {
+            Some(tracked) => Some(self.finish_login(key, pending, tracked).await),
+            None => None,
+        })
+    }
+
+    /// Ends all sessions of a player on all servers, also those that are away, and frees their seat.
+    /// Returns how many this node listed. Their guards' [`ended`](Guard::ended) returns `Requested`.
+    ///
+    /// It waits as [`Guard::end`] does. A server that is paused or cut off ends its guards when it
+    /// returns, if that is within an hour. A later login is spared, so to ban a player, refuse that
+    /// yourself. Nodes before 0.1.9 do not notify their guards.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = headcount::Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+    /// let online = node.roster::<()>("online");
+    /// let alice = online.track("alice", &()).await?;
+    /// assert_eq!(online.kick("alice").await?, 1); // on any server
+    /// assert_eq!(alice.ended().await, headcount::DisconnectReason::Requested);
+    /// # node.leave().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`Guard::end`]. After [`Error::NotConfirmed`], the kick still takes effect.
+    pub async fn kick(&self, key: impl AsRef<str>) -> Result<usize> {
+        let (key, roster) = (key.as_ref(), self.name());
+        let kick = async {
+            let local = self.presence.local_topic(roster).await?;
+            let sessions = local.presence.presences_of(&local.topic, key).await?;
+            let order = self.time_after(key, &sessions);
+            // Some node must remove the order when it has expired.
+            self.services.follow_kicks();
+            self.presence.kick(roster, key, order, &sessions).await?;
+            (self.services).execute_order(roster.as_bytes(), key.as_bytes(), order);
+            Ok(sessions.len())
+        };
+        if self.decoding.is_simulated {
+            let mut call = SimulatedCall::new("kick", false);
+            call.args(&[roster.as_bytes(), key.as_bytes()]);
+            Box::pin(call.run(kick)).await
+        } else {
+            Box::pin(kick).await
+        }
     }
 
     /// The number of players.
@@ -331,7 +392,7 @@ impl<M> Roster<M> {
         Ok(players)
     }
 
-    /// A player's sessions. Empty if the player is not there.
+    /// A player's sessions, the connected ones first. Empty if the player is not there.
     pub async fn get(&self, key: impl AsRef<str>) -> Result<Vec<Session<M>>>
     where
         M: DeserializeOwned,
@@ -433,10 +494,9 @@ impl<M> Clone for Roster<M> {
         Self {
             presence: self.presence.clone(),
             admission: self.admission.clone(),
-            offline_tasks: Arc::clone(&self.offline_tasks),
+            services: Arc::clone(&self.services),
             decoding: self.decoding.clone(),
-            linger: self.linger,
-            reports_offline: self.reports_offline,
+            options: self.options,
         }
     }
 }

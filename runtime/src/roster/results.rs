@@ -23,9 +23,14 @@ pub struct Session<M> {
     /// An empty stored value reads as `null`. The node logs at most one warning a minute about
     /// values that it cannot decode.
     pub meta: Option<M>,
+    /// Whether it has lost its connection or its server, and is kept for the roster's
+    /// [`reconnect_window`](super::Roster::reconnect_window) or `linger` time. Messages to its player do
+    /// not reach it. JSON has this field only if it is `true`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub away: bool,
 }
 
-/// Players by key, each with at least one session. If another interface has tracked a key that is
+/// Players by key, each with at least one session, the connected ones first. If another interface has tracked a key that is
 /// not valid UTF-8, its invalid bytes become U+FFFD.
 pub type List<M> = BTreeMap<String, Vec<Session<M>>>;
 
@@ -92,6 +97,7 @@ impl<M: DeserializeOwned> Decoding<M> {
         let decode = |session: &Present| Session {
             reference: session.reference,
             meta: self.codec.decode(&self.name, &session.meta),
+            away: session.is_away,
         };
         sessions.iter().map(decode).collect()
     }

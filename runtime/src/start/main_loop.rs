@@ -149,7 +149,7 @@ impl Runner {
             services,
             ..
         } = &self.node;
-        futures::join!(services.leave(), self.node.offline_tasks.leave());
+        futures::join!(services.leave(), self.node.rosters.leave());
         let (finished_by, flushed_by) = (
             Instant::now() + FINISH_DEADLINE,
             Instant::now() + LEAVE_DEADLINE / 2,
@@ -180,9 +180,14 @@ impl Runner {
         services
             .finish_forwarding(flushed_by - FINISH_DEADLINE)
             .await;
-        (self.node.presence())
+        let unlingered = (self.node.presence())
             .linger_all_sessions(flushed_by - LINGER_FLUSH_TIME)
             .await;
+        if unlingered > 0 {
+            tracing::warn!(target: LOG_TARGET, node = %self.node.me().node, "this node is leaving with {unlingered} sessions that it \
+                could not make linger, because it ran out of time or cannot reach most nodes. Their seats are free. \
+                `reconnect_window` keeps them in both cases");
+        }
         // The message is sent first, so that the callers whose requests fail find the state closed.
         futures::join!(actor.close(), async { dispatcher.close() });
         wait_until(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
@@ -211,7 +216,7 @@ impl Runner {
                 disk.is_finalized.store(true, Ordering::Release);
             }
         }
-        let unheard_writes = shared.read(|state, _| state.unreplicated_ops());
+        let unheard_writes = shared.read(|state, _| state.unreplicated_ops()) + unlingered as u64;
         LeaveReport {
             confirmed: outcome.confirmed,
             unconfirmed: outcome.unconfirmed,

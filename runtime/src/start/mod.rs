@@ -47,7 +47,7 @@ use crate::node::{
 use crate::persistence::{
     ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
 };
-use crate::roster::{ClusterAdmission, OfflineTasks};
+use crate::roster::{ClusterAdmission, RosterServices};
 use headcount_game::services::{NodeServices, Threads};
 use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{ClusterTransport, Dispatcher};
@@ -204,18 +204,20 @@ fn start_services(
     writing
 }
 
-/// Starts the removal of lingering sessions, and returns what runs the tasks of offline events.
+/// Starts the removal of lingering sessions, and returns what runs the rosters' other tasks.
 fn start_roster_tasks(
     me: &Member,
     presence: &ClusterPresence,
     node_thread: Spawner,
-) -> Arc<OfflineTasks> {
+    stopped: CancellationToken,
+) -> Arc<RosterServices> {
     if !me.node.is_tool() {
         let presence = presence.clone();
         node_thread.spawn(async move || presence.expire_lingering_sessions().await);
     }
     let spawn = move |task| node_thread.spawn(move || task);
-    Arc::new(OfflineTasks::new(me.node.whole(), spawn))
+    let process = (me.node.whole(), me.origin().0);
+    RosterServices::new(process, &presence.clone().into(), stopped, spawn)
 }
 
 /// Runs the node from startup until it stops.
@@ -296,7 +298,7 @@ async fn run(
     let _writing_copies = start_services(&services, &me, copies);
     let stopping = CancellationToken::new();
     let node_thread = Spawner::on_this_thread(stopping.clone());
-    let offline_tasks = start_roster_tasks(&me, &presence, node_thread.clone());
+    let rosters = start_roster_tasks(&me, &presence, node_thread.clone(), stopping.clone());
     let admission = Arc::new(ClusterAdmission::new(
         presence,
         &services.leases,
@@ -318,7 +320,7 @@ async fn run(
         namespaces: Arc::default(),
         codec: Arc::default(),
         admission,
-        offline_tasks,
+        rosters,
         #[cfg(feature = "resp")]
         resp: Arc::default(),
         member_cache: Arc::new(MembershipCache::new(&cluster)),

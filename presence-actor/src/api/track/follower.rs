@@ -249,6 +249,7 @@ fn memory_of(key: &Blob) -> usize {
 /// `None` for no sessions.
 fn digest(sessions: &[Present]) -> Option<NonZeroU64> {
     let hash = sessions.iter().fold(0, |seed, session| {
+        let seed = seed ^ u64::from(session.is_away);
         let seed = xxh3_64_with_seed(&session.reference.digits(), seed);
         xxh3_64_with_seed(&session.meta, seed)
     });

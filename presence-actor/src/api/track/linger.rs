@@ -6,23 +6,22 @@
 //! reused, so any node can remove one at any time without harming a connected session.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use headcount_cluster::WallMs;
 use headcount_cluster::platform::executor;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
+use super::departures::{Ending, Location, Outcome};
 use crate::api::handle::ClusterPresence;
 use crate::api::sorted_index::LiveIndex;
-use crate::format::dot::Owner;
 use crate::protocol::State;
 use crate::replica::presences::PresenceRef;
-use crate::replica::presences::keys::{KEY_PREFIX, parse_field, session_field};
+use crate::replica::presences::login::SessionOptions;
 use crate::replica::store::watching::watches::Isolation;
-use crate::types::error::Result;
 use crate::types::reserved_keys::DEADLINES_KEY;
 use crate::types::score::Score;
 
@@ -37,16 +36,12 @@ const SESSIONS_PER_SLICE: usize = 256;
 /// A node's own sessions that linger, or will.
 #[derive(Debug, Default)]
 pub(crate) struct Lingering {
+    /// The sessions for which a leave must write something, with their linger times. This and
+    /// `is_leaving` change only under the state lock, so a guard and a leave cannot both miss a session.
     connected: Mutex<BTreeMap<PresenceRef, (Location, Duration)>>,
+    is_leaving: AtomicBool,
     dropped: Mutex<BTreeSet<(Instant, Location)>>,
     is_first_deadline_earlier: Notify,
-}
-
-/// Where a session is stored.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Location {
-    pub(super) hash_key: Box<[u8]>,
-    pub(super) field: Box<[u8]>,
 }
 
 impl Lingering {
@@ -54,14 +49,19 @@ impl Lingering {
         self.connected.lock().insert(reference, (location, linger));
     }
 
-    /// Returns its linger time, unless the session has ended or already lingers.
+    /// Returns its linger time, unless a leave has taken the session.
     pub(super) fn unregister(&self, reference: PresenceRef) -> Option<Duration> {
         let removed = self.connected.lock().remove(&reference);
         removed.map(|(_, linger)| linger)
     }
 
-    pub(super) fn is_connected(&self, reference: PresenceRef) -> bool {
-        self.connected.lock().contains_key(&reference)
+    pub(super) fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::Relaxed)
+    }
+
+    /// Whether a leave has taken a session that was registered.
+    pub(super) fn has_taken(&self, reference: PresenceRef) -> bool {
+        self.is_leaving() && !self.connected.lock().contains_key(&reference)
     }
 
     pub(super) fn remove_at(&self, deadline: Instant, location: Location) {
@@ -83,104 +83,37 @@ impl Lingering {
     }
 }
 
-impl Location {
-    /// The key under which the session is tracked.
-    pub(super) fn player(&self) -> &[u8] {
-        parse_field(&self.field).map_or(&[], |(_, player)| player)
-    }
-
-    pub(super) fn topic(&self) -> &[u8] {
-        self.hash_key.strip_prefix(KEY_PREFIX).unwrap_or_default()
-    }
-
-    /// Makes the session a shared entry with a deadline. Returns whether it lingers.
-    ///
-    /// An outnumbered node ends it instead. The others have hidden it, and would show it again at the
-    /// heal.
-    pub(super) fn linger(&self, state: &mut State, linger: Duration, now: WallMs) -> bool {
-        let is_lingering =
-            !state.peers.is_outnumbered() && self.share(state, linger, now) == Ok(true);
-        if !is_lingering {
-            self.remove(state, now);
-        }
-        is_lingering
-    }
-
-    fn share(&self, state: &mut State, linger: Duration, now: WallMs) -> Result<bool> {
-        let replica = &mut state.replica;
-        let Some(meta) = replica.hget(&self.hash_key, &self.field, now)? else {
-            return Ok(false);
-        };
-        let deadline = (now.0 + linger.as_millis() as u64).to_string();
-        replica.hset(
-            Owner::SHARED,
-            DEADLINES_KEY,
-            &[&self.record(), deadline.as_bytes()],
-            now,
-        )?;
-        replica.hset(Owner::SHARED, &self.hash_key, &[&self.field, &meta], now)?;
-        Ok(true)
-    }
-
-    /// Removes the lingering sessions of this session's player. The presence index must be built.
-    pub(super) fn end_lingering_of_player(&self, state: &mut State, now: WallMs) {
-        let queries = state.presence_queries(now).ok().flatten();
-        let sessions = queries.map(|it| it.sessions_of(self.topic(), self.player()));
-        for session in sessions.into_iter().flatten() {
-            let other = Self {
-                hash_key: self.hash_key.clone(),
-                field: session_field(session.reference, self.player())[..].into(),
-            };
-            if state.replica.hexists(DEADLINES_KEY, &other.record(), now) == Ok(true) {
-                other.remove(state, now);
-            }
-        }
-    }
-
-    /// It fails only if the node has stopped, or if the key no longer is a topic.
-    fn remove(&self, state: &mut State, now: WallMs) {
-        drop(state.replica.hdel(&self.hash_key, &[&self.field], now));
-        drop(state.replica.hdel(DEADLINES_KEY, &[&self.record()], now));
-    }
-
-    fn record(&self) -> Vec<u8> {
-        let length = format!("{}:", self.hash_key.len());
-        [length.as_bytes(), &self.hash_key, &self.field].concat()
-    }
-
-    /// A client may have written the record, so it can name only a session.
-    fn from_record(record: &[u8]) -> Option<Self> {
-        let (length, rest) = record.split_at(record.iter().position(|it| *it == b':')?);
-        let length = str::from_utf8(length).ok()?.parse().ok()?;
-        let (hash_key, field) = rest[1..].split_at_checked(length)?;
-        hash_key.starts_with(KEY_PREFIX).then(|| Self {
-            hash_key: hash_key.into(),
-            field: field.into(),
-        })
-    }
-}
-
 #[doc(hidden)] // for the node's thread
 impl ClusterPresence {
-    /// Makes the connected sessions linger, before the node leaves. Those that are left at `deadline`
-    /// end with the node.
-    pub async fn linger_all_sessions(&self, deadline: Instant) {
-        let connected = &self.shared().lingering.connected;
-        while Instant::now() < deadline {
-            // Under the state lock, so that a guard cannot update its session in between.
+    /// Makes the connected sessions linger and write their end marks, before the node leaves. Returns how
+    /// many should linger and end with the node, because `deadline` has passed or it is outnumbered.
+    pub async fn linger_all_sessions(&self, deadline: Instant) -> usize {
+        let lingering = &self.shared().lingering;
+        let mut missed = 0;
+        loop {
             let is_done = self.shared().write_fair(|state, now| {
-                let mut connected = connected.lock();
+                lingering.is_leaving.store(true, Ordering::Relaxed);
+                let mut connected = lingering.connected.lock();
                 let slice = std::iter::from_fn(|| connected.pop_first()).take(SESSIONS_PER_SLICE);
                 for (_, (location, linger)) in slice {
-                    location.linger(state, linger, now);
+                    let outcome = location.depart(state, Ending::NodeLeft, linger, now);
+                    missed += usize::from(!linger.is_zero() && outcome == Ok(Outcome::Removed));
                 }
                 connected.is_empty()
             });
-            if is_done {
-                return;
+            if is_done || Instant::now() >= deadline {
+                break;
             }
             yield_now().await;
         }
+        // The other nodes keep those with a reconnect window, as after a crash.
+        let options = |reference: &PresenceRef| SessionOptions::of(*reference);
+        let connected = lingering.connected.lock();
+        let left = connected.keys().map(options);
+        missed
+            + left
+                .filter(|it| it.lingers && it.window().is_none())
+                .count()
     }
 
     /// Removes lingering sessions when their time has ended, for as long as it is polled.

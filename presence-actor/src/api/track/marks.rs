@@ -1,103 +1,127 @@
-//! Offline marks: a shared entry for each player whose absence has not been handled yet.
-//!
-//! A mark is written just before its session, so a node with the session has the mark, and a crash
-//! need write nothing. A player has one mark, and each write gives it a new value. A removal takes only
-//! the value that it has observed, so it spares the mark of a concurrent login.
+//! What the handler of offline events reads and writes.
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 
-use super::{AllPlayers, Tracked};
+use super::field_watch::{FieldWatch, LocalHash};
+use super::player_stream::LocalTopic;
+use super::queries::query;
 use crate::api::handle::ClusterPresence;
-use crate::format::dot::Owner;
-use crate::replica::Replica;
 use crate::replica::presences::PresenceRef;
 use crate::replica::presences::keys::{mark_field, marks_key, topic_key};
-use crate::types::args::Arg;
-use crate::types::error::Result;
+use crate::replica::presences::mark::{Departure, Mark};
+use crate::types::error::{Error, Result};
 
-/// Returns whether the player had no mark.
-pub(super) fn write(
-    replica: &mut Replica,
-    topic: &[u8],
-    player: &[u8],
-    now: WallMs,
-) -> Result<bool> {
-    let value = PresenceRef::new(replica.origin(), replica.last_seq() + 1).digits();
-    let added = replica.hset(
-        Owner::SHARED,
-        &marks_key(topic),
-        &[&mark_field(player), &value],
-        now,
-    )?;
-    Ok(added > 0)
+/// A roster's sessions and its offline marks, in one replica.
+#[derive(Debug, Clone)]
+pub struct MarkedRoster {
+    sessions: LocalTopic,
+    topic_key: Bytes,
+    marks: LocalHash,
 }
 
-pub(super) fn remove(
-    replica: &mut Replica,
-    topic: &[u8],
-    player: &[u8],
-    now: WallMs,
-) -> Result<()> {
-    replica
-        .hdel(&marks_key(topic), &[&mark_field(player)], now)
-        .map(drop)
+/// What is stored of a player.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MarkedPlayer {
+    /// Whether the player has a session.
+    pub is_listed: bool,
+    /// The value of their mark.
+    pub mark: Option<Bytes>,
+    /// Whether that is the login mark of a connected session.
+    pub is_mark_current: bool,
+}
+
+#[allow(clippy::missing_errors_doc)] // only `Error::Closed`
+impl MarkedRoster {
+    /// It may wait for the presence index.
+    pub async fn open(sessions: LocalTopic, marks: LocalHash) -> Result<Self> {
+        query(sessions.presence.shared(), |_| ()).await?;
+        Ok(Self {
+            topic_key: topic_key(&sessions.topic),
+            sessions,
+            marks,
+        })
+    }
+
+    /// Watches both hashes. Their fields have the same form.
+    pub fn watch(&self) -> Result<FieldWatch> {
+        FieldWatch::open(vec![self.marks.clone(), self.sessions.clone().into()])
+    }
+
+    /// Reads a player, in a time that does not depend on their number of sessions.
+    pub fn read(&self, player: &[u8]) -> Result<MarkedPlayer> {
+        self.sessions.presence.read(|state, now| {
+            let queries = state.presence_queries(now)?.ok_or(Error::Closed)?;
+            let mark = state.read_mark(&self.marks.key, player, now);
+            let is_current = |mark| state.marked_session(&self.topic_key, player, mark, now);
+            let is_mark_current = mark.as_ref().and_then(is_current).is_some();
+            let first_session = || queries.each_session_of(&self.sessions.topic, player).next();
+            Ok(MarkedPlayer {
+                is_listed: is_mark_current || first_session().is_some(),
+                mark,
+                is_mark_current,
+            })
+        })
+    }
+
+    /// One of a player's connected sessions, or if `may_be_away` of any.
+    pub fn find_session(&self, player: &[u8], may_be_away: bool) -> Option<PresenceRef> {
+        self.sessions.presence.read(|state, now| {
+            let queries = state.presence_queries(now).ok()??;
+            let sessions = || queries.each_session_of(&self.sessions.topic, player);
+            let session = sessions().find(|it| !it.is_away);
+            let session = session.or_else(|| sessions().next().filter(|_| may_be_away))?;
+            Some(session.reference)
+        })
+    }
+
+    /// What is known of the session of a login mark, which was first missed at `seen_at`.
+    pub fn departure(
+        &self,
+        player: &[u8],
+        session: Option<PresenceRef>,
+        seen_at: WallMs,
+    ) -> Departure {
+        (self.sessions.presence)
+            .read(|state, _| state.departure_of_vanished(&self.topic_key, player, session, seen_at))
+    }
 }
 
 #[doc(hidden)] // for rosters
 #[allow(clippy::missing_errors_doc)]
 impl ClusterPresence {
-    /// Like [`track`](crate::Tracking::track), and also marks the player.
-    pub async fn track_and_mark(
+    /// Writes or removes a player's mark, unless it no longer has the value `old`.
+    pub fn replace_mark(
         &self,
-        topic: impl Arg,
-        key: impl Arg,
-        meta: impl Arg,
-    ) -> Result<Tracked> {
-        let hash_key = topic_key(&topic.arg_bytes());
-        Tracked::start(
-            self.clone(),
-            hash_key,
-            &key.arg_bytes(),
-            &meta.arg_bytes(),
-            true,
-        )
-        .await
-    }
-
-    /// Streams a topic's marks, each as the metadata of its player's only session.
-    pub fn watch_marks(&self, topic: &[u8]) -> Result<AllPlayers> {
-        AllPlayers::of_hash(self, &marks_key(topic), None)
-    }
-
-    /// Marks a player who has no mark.
-    pub fn restore_mark(&self, topic: &[u8], player: &[u8]) -> Result<()> {
+        topic: &[u8],
+        player: &[u8],
+        old: Option<&Bytes>,
+        new: Option<Mark>,
+    ) -> Result<()> {
+        let (topic_key, marks_key) = (topic_key(topic), marks_key(topic));
         self.write(|state, _, now| {
-            if !state
-                .replica
-                .hexists(&marks_key(topic), &mark_field(player), now)?
-            {
-                write(&mut state.replica, topic, player, now)?;
+            let replica = &mut state.replica;
+            replica.check_open()?;
+            match new {
+                _ if replica.read_mark(&marks_key, player, now).as_ref() != old => Ok(()),
+                Some(Mark::End(it)) => replica.write_departure(&topic_key, player, it, now),
+                Some(mark @ Mark::Login(_)) => replica.write_mark(&topic_key, player, &mark, now),
+                None => (replica.hdel(&marks_key, &[&mark_field(player)], now)).map(drop),
             }
-            Ok(())
-        })
-    }
-
-    /// Removes a player's mark, unless it has another value by now.
-    pub fn remove_mark(&self, topic: &[u8], player: &[u8], value: &Bytes) -> Result<()> {
-        self.write(|state, _, now| {
-            let current = state
-                .replica
-                .hget(&marks_key(topic), &mark_field(player), now)?;
-            if current.as_ref() == Some(value) {
-                remove(&mut state.replica, topic, player, now)?;
-            }
-            Ok(())
         })
     }
 
     /// Whether a player that this node does not list is probably offline.
     pub fn can_judge_absence(&self) -> bool {
         self.read(|state, _| state.ready().is_some() && !state.peers.is_outnumbered())
+    }
+
+    /// Whether this node is about to list sessions that it does not list yet.
+    pub fn is_catching_up(&self) -> bool {
+        self.read(|state, _| {
+            state.is_incomplete()
+                || state.has_returning_nodes()
+                || !state.keyspace.watches.presences.sweeps.is_empty()
+        })
     }
 }

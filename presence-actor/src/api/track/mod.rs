@@ -9,17 +9,23 @@
 //! what the core invalidates. An item compares that copy with its state at the previous item, so a
 //! slow reader gets fewer, larger items and never a gap. The streams of one topic or prefix share
 //! that work and its memory (`feed`). `queries` reads the core's index, and so does a
-//! `follower` of some players. Rosters can make a session `linger`, and leave `marks` for offline events.
+//! `follower` of some players.
+//!
+//! Rosters decide how a session ends (`departures`): it may `linger`, leave one of the `marks` for
+//! offline events, or be ended by `kicks`. Their tasks find the changed players with a `field_watch`.
 
 mod backlog;
 mod changes;
 mod count_delay;
 mod counts;
+mod departures;
 mod diffs;
 mod feed;
+mod field_watch;
 mod follower;
 mod follower_group;
 mod held;
+mod kicks;
 mod leave_delay;
 pub(crate) mod linger;
 pub(crate) mod login_changes;
@@ -32,9 +38,15 @@ mod tracked;
 mod tracking;
 
 pub use self::counts::CountUpdates;
+#[doc(hidden)] // for rosters
+pub use self::departures::Ending;
 pub use self::diffs::PresenceDiffs;
+#[doc(hidden)] // for rosters
+pub use self::field_watch::{FieldWatch, LocalHash};
 #[doc(hidden)] // for the npm package
 pub use self::follower_group::{FollowerGroup, GroupChange, GroupUpdate};
+#[doc(hidden)] // for rosters
+pub use self::marks::{MarkedPlayer, MarkedRoster};
 #[doc(hidden)] // for rosters
 pub use self::player_changes::PlayerChanges;
 #[doc(hidden)] // for rosters

@@ -15,6 +15,7 @@ use super::player_changes::PlayerChanges;
 use super::sessions::TopicSessions;
 use crate::api::handle::ClusterPresence;
 use crate::collections::blob::Blob;
+use crate::replica::presences::Present;
 use crate::replica::presences::keys::topic_key;
 use crate::types::error::Result;
 
@@ -22,12 +23,22 @@ use crate::types::error::Result;
 pub type Source = Option<Arc<dyn Any + Send + Sync>>;
 
 /// Where this process can read a topic: in its replica, or in a copy of another backend's data.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 #[allow(missing_docs)]
 pub struct LocalTopic {
     pub presence: ClusterPresence,
     pub topic: Bytes,
     pub source: Source,
+}
+
+impl LocalTopic {
+    /// A player's sessions, once a query has built the presence index.
+    pub fn sessions_of(&self, player: &[u8]) -> Vec<Present> {
+        self.presence.read(|state, now| {
+            let queries = state.presence_queries(now).ok().flatten();
+            queries.map_or_else(Vec::new, |it| it.sessions_of(&self.topic, player))
+        })
+    }
 }
 
 /// All players of a topic. It shares its work with the topic's streams of diffs.
@@ -50,14 +61,11 @@ pub struct FollowedPlayers {
 #[allow(missing_docs, clippy::missing_errors_doc)]
 impl AllPlayers {
     pub fn open(local: LocalTopic) -> Result<Self> {
-        Self::of_hash(&local.presence, &topic_key(&local.topic), local.source)
-    }
-
-    pub(super) fn of_hash(presence: &ClusterPresence, key: &[u8], source: Source) -> Result<Self> {
+        let hash_key = topic_key(&local.topic);
         Ok(Self {
-            reader: Reader::open(presence.shared(), key.into())?,
+            reader: Reader::open(local.presence.shared(), hash_key[..].into())?,
             delay: LeaveDelay::default(),
-            _source: source,
+            _source: local.source,
         })
     }
 

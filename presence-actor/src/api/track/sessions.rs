@@ -77,11 +77,8 @@ impl View for TopicSessions {
     }
 
     fn snapshot_before(&self, latest: &Changes<Session>) -> Diff {
-        let mut joins = by_key(latest.undo(&self.sessions).map(|(_, session)| session));
-        for sessions in joins.values_mut() {
-            sessions.sort_by_key(|it| it.reference);
-        }
-        Diff::from(joins)
+        let sessions = latest.undo(&self.sessions).map(|(_, session)| session);
+        Diff::from(by_key(sessions))
     }
 }
 
@@ -152,6 +149,9 @@ fn by_key<'a>(sessions: impl Iterator<Item = &'a Session>) -> Presences {
             .entry(key.clone())
             .or_insert_with(|| Vec::with_capacity(1));
         of_key.push(present.clone());
+    }
+    for sessions in presences.values_mut() {
+        sessions.sort_by_key(Present::rank);
     }
     presences
 }

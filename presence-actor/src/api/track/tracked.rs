@@ -1,6 +1,7 @@
 //! The guard that keeps a session present.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,13 +9,13 @@ use futures::future::BoxFuture;
 use headcount_cluster::WallMs;
 use tokio::time::Instant;
 
-use super::linger::Location;
-use super::marks;
+use super::departures::{Ending, Location, Outcome};
 use crate::api::handle::{ClusterPresence, PendingWrite};
 use crate::format::dot::Owner;
 use crate::protocol::State;
 use crate::replica::presences::PresenceRef;
-use crate::replica::presences::keys::KEY_PREFIX;
+use crate::replica::presences::keys::topic_key;
+use crate::replica::presences::login::{Login, SessionOptions};
 use crate::simulation::{RecordKind, record};
 use crate::types::args::Arg;
 use crate::types::error::{Error, Result};
@@ -42,55 +43,74 @@ pub trait TrackedEntry: Send + Sync {
     /// Replaces the metadata in the background.
     fn set_meta(&self, meta: Bytes) -> Result<()>;
 
-    /// Removes the entry ahead of the drop.
-    fn remove(&self) -> BoxFuture<'_, Result<()>>;
+    /// Like [`Tracked::hand_over`].
+    fn hand_over(&mut self, linger: Duration);
 
-    /// Like [`Tracked::linger_on_drop`].
-    fn linger_on_drop(&mut self, linger: Duration);
+    /// Like [`Tracked::finish`].
+    fn finish(&self, ending: Ending);
 
-    /// Like [`Tracked::cancel_linger`], but a drop or `remove` must follow.
-    fn cancel_linger(&self);
+    /// Ends the session, and waits until its entry is removed.
+    fn end(&self) -> BoxFuture<'_, Result<()>>;
 }
 
 struct ReplicaEntry {
     presence: ClusterPresence,
     location: Location,
-    /// Whether its player has an offline mark.
-    is_marked: bool,
-    /// Whether it was registered to linger. If it no longer is, it has ended or already lingers.
-    may_linger: bool,
+    /// Whether a leave would make it linger, or write its end mark.
+    is_registered: bool,
+    /// It changes only under the state lock.
+    is_finished: AtomicBool,
     /// Whether a simulator records its changes.
     is_recorded: bool,
 }
 
+impl ClusterPresence {
+    /// Like [`track`](crate::Tracking::track), for a roster's session.
+    #[doc(hidden)] // for rosters
+    #[allow(clippy::missing_errors_doc)]
+    pub async fn track_login(
+        &self,
+        topic: &[u8],
+        key: &[u8],
+        meta: &[u8],
+        login: Login,
+    ) -> Result<Tracked> {
+        let hash_key = topic_key(topic);
+        let written = self
+            .begin_write(|replica, _, now| replica.track_login(login, &hash_key, key, meta, now))?;
+        Tracked::confirm(self, hash_key, written).await
+    }
+}
+
 impl Tracked {
     pub(super) async fn start(
-        presence: ClusterPresence,
+        presence: &ClusterPresence,
         hash_key: Bytes,
         key: &[u8],
         meta: &[u8],
-        is_marked: bool,
     ) -> Result<Self> {
         let written = presence.begin_write(|replica, owner, now| {
-            let topic = &hash_key[KEY_PREFIX.len()..];
-            let is_mark_new = is_marked && marks::write(replica, topic, key, now)?;
-            let tracked = replica.track(ephemeral_owner(owner), &hash_key, key, meta, now);
-            if is_mark_new && tracked.is_err() {
-                marks::remove(replica, topic, key, now)?;
-            }
-            tracked
+            replica.track(ephemeral_owner(owner), &hash_key, key, meta, now)
         })?;
-        let (reference, ref field) = written.value;
+        Self::confirm(presence, hash_key, written).await
+    }
+
+    async fn confirm(
+        presence: &ClusterPresence,
+        hash_key: Bytes,
+        mut written: PendingWrite<(PresenceRef, Bytes)>,
+    ) -> Result<Self> {
+        let (reference, field) = (written.value.0, std::mem::take(&mut written.value.1));
         // From here on the guard removes the entry, also when the confirmation fails or the caller
         // drops this future.
         let entry = Entry::Replica(ReplicaEntry {
             presence: presence.clone(),
             location: Location {
                 hash_key: Vec::from(hash_key).into(),
-                field: field[..].into(),
+                field: Vec::from(field).into(),
             },
-            is_marked,
-            may_linger: false,
+            is_registered: false,
+            is_finished: AtomicBool::new(false),
             is_recorded: false,
         });
         let tracked = Self { reference, entry };
@@ -112,32 +132,28 @@ impl Tracked {
         }
     }
 
-    /// Makes a drop or a graceful leave keep the session for this long, and ends the lingering sessions
-    /// of its player. In a cluster, the presence index must have been built.
+    /// Declares that a roster's session has reached its caller. From now on, a drop or a graceful leave
+    /// keeps it for `linger`. If that is not zero, its player's sessions that are away end, and in a
+    /// cluster the presence index must have been built.
     #[doc(hidden)] // for rosters
-    pub fn linger_on_drop(&mut self, linger: Duration) {
+    pub fn hand_over(&mut self, linger: Duration) {
+        if linger.is_zero() && !SessionOptions::of(self.reference).is_marked {
+            return;
+        }
         match &mut self.entry {
-            Entry::Replica(entry) => {
-                entry.may_linger = true;
-                let location = entry.location.clone();
-                (entry.presence.shared().lingering).register(self.reference, location, linger);
-                entry.write(|state, now| entry.location.end_lingering_of_player(state, now));
-            }
-            Entry::Backend(entry) => entry.linger_on_drop(linger),
+            Entry::Replica(entry) => entry.register(self.reference, linger),
+            Entry::Backend(entry) => entry.hand_over(linger),
         }
     }
 
-    /// Ends a session that would linger, with the lingering sessions of its player.
+    /// Gives up the session without waiting, unless that has happened. Later updates fail.
     #[doc(hidden)] // for rosters
-    pub fn cancel_linger(&self) {
+    pub fn finish(&self, ending: Ending) {
         match &self.entry {
-            Entry::Replica(entry) if entry.may_linger => {
-                entry.presence.shared().lingering.unregister(self.reference);
-                entry.write(|state, now| entry.location.end_lingering_of_player(state, now));
-                drop(entry.remove());
-            }
-            Entry::Replica(_) => {}
-            Entry::Backend(entry) => entry.cancel_linger(),
+            // This fails only after the node has left, and its peers then drop its ephemeral entries
+            // anyway.
+            Entry::Replica(entry) => drop(entry.finish(self.reference, ending)),
+            Entry::Backend(entry) => entry.finish(ending),
         }
     }
 
@@ -194,13 +210,19 @@ impl Tracked {
     /// within `subscribe_wait`, [`Error::Closed`](crate::Error::Closed) if this node has stopped, and
     /// those of Redis. The session still ends, but may be listed elsewhere for a while.
     pub async fn end(self) -> Result<()> {
-        self.cancel_linger();
+        self.end_in_place().await
+    }
+
+    /// Like [`end`](Self::end), for a guard that is shared.
+    #[doc(hidden)] // for rosters
+    #[allow(clippy::missing_errors_doc)]
+    pub async fn end_in_place(&self) -> Result<()> {
         match &self.entry {
             Entry::Replica(entry) => {
-                entry.remove()?;
+                entry.finish(self.reference, Ending::Ended)?;
                 entry.presence.shared().replicate().await
             }
-            Entry::Backend(entry) => entry.remove().await,
+            Entry::Backend(entry) => entry.end().await,
         }
     }
 }
@@ -211,59 +233,76 @@ impl ReplicaEntry {
         shared.loop_priority.call(|| shared.write(write))
     }
 
-    fn remove(&self) -> Result<usize> {
-        let Location { hash_key, field } = &self.location;
-        let removed = self.write(|state, now| {
-            self.renew_mark(state, now);
-            state.replica.hdel(hash_key, &[field], now)
+    fn register(&mut self, reference: PresenceRef, linger: Duration) {
+        self.is_registered = true;
+        let (location, lingering) = (&self.location, &self.presence.shared().lingering);
+        self.write(|state, now| {
+            if !linger.is_zero() {
+                self.remove_abandoned(state, now);
+            }
+            if lingering.is_leaving() {
+                drop(location.depart(state, Ending::NodeLeft, linger, now));
+            } else {
+                lingering.register(reference, location.clone(), linger);
+            }
         });
-        if self.is_recorded && removed == Ok(1) {
-            self.record("untrack", None);
-        }
-        removed
     }
 
-    fn linger(&self, linger: Duration) {
-        let is_lingering = self.write(|state, now| {
-            self.renew_mark(state, now);
-            self.location.linger(state, linger, now)
-        });
-        if is_lingering {
-            let lingering = &self.presence.shared().lingering;
-            lingering.remove_at(Instant::now() + linger, self.location.clone());
+    fn remove_abandoned(&self, state: &mut State, now: WallMs) {
+        for other in self.location.abandoned_of_player(state, now) {
+            other.remove(state, now);
         }
+    }
+
+    fn finish(&self, reference: PresenceRef, ending: Ending) -> Result<()> {
+        let lingering = &self.presence.shared().lingering;
+        if self.is_finished.load(Ordering::Relaxed) && ending != Ending::Ended {
+            return Ok(());
+        }
+        let (outcome, linger) = self.write(|state, now| {
+            state.check_open()?;
+            if self.is_finished.swap(true, Ordering::Relaxed) {
+                return Ok((Outcome::Missing, Duration::ZERO));
+            }
+            let linger = self.is_registered.then(|| lingering.unregister(reference));
+            let outcome = match linger {
+                // A leave has already made it linger.
+                Some(None) => Outcome::Missing,
+                Some(Some(linger)) => self.location.depart(state, ending, linger, now)?,
+                None => self.location.depart(state, ending, Duration::ZERO, now)?,
+            };
+            if ending == Ending::Ended && SessionOptions::of(reference).lingers {
+                self.remove_abandoned(state, now);
+            }
+            Ok::<_, Error>((outcome, linger.flatten().unwrap_or_default()))
+        })?;
+        let action = match outcome {
+            Outcome::Away => {
+                lingering.remove_at(Instant::now() + linger, self.location.clone());
+                "linger"
+            }
+            Outcome::Removed => "untrack",
+            Outcome::Missing => return Ok(()),
+        };
         if self.is_recorded {
-            self.record(if is_lingering { "linger" } else { "untrack" }, None);
+            self.record(action, None);
         }
-    }
-
-    /// Across a partition, a handler may have reported this player and removed the mark. A new value
-    /// survives that. If the memory is full, the earlier mark must do.
-    fn renew_mark(&self, state: &mut State, now: WallMs) {
-        let location = &self.location;
-        if self.is_marked
-            && state
-                .replica
-                .hexists(&location.hash_key, &location.field, now)
-                == Ok(true)
-        {
-            drop(marks::write(
-                &mut state.replica,
-                location.topic(),
-                location.player(),
-                now,
-            ));
-        }
+        Ok(())
     }
 
     fn write_meta(&self, reference: PresenceRef, meta: &impl Arg) -> Result<PendingWrite<usize>> {
         let written = self.presence.begin_write(|replica, owner, now| {
-            // The node is leaving, and this write would make the session end with it.
-            if self.may_linger && !self.presence.shared().lingering.is_connected(reference) {
+            // This write would connect the session again.
+            if self.is_finished.load(Ordering::Relaxed)
+                || self.is_registered && self.presence.shared().lingering.has_taken(reference)
+            {
                 return Err(Error::Closed);
             }
+            let owner = reference
+                .login()
+                .map_or(ephemeral_owner(owner), Login::owner);
             let pair: [&[u8]; 2] = [&self.location.field, &meta.arg_bytes()];
-            replica.hset(ephemeral_owner(owner), &self.location.hash_key, &pair, now)
+            replica.hset(owner, &self.location.hash_key, &pair, now)
         });
         if self.is_recorded && written.is_ok() {
             self.record("update", Some(&meta.arg_bytes()));
@@ -290,16 +329,7 @@ fn ephemeral_owner(handle: Owner) -> Owner {
 
 impl Drop for Tracked {
     fn drop(&mut self) {
-        let Entry::Replica(entry) = &self.entry else {
-            return;
-        };
-        if !entry.may_linger {
-            // This fails only after the node has left, and its peers then drop its ephemeral entries
-            // anyway.
-            drop(entry.remove());
-        } else if let Some(linger) = entry.presence.shared().lingering.unregister(self.reference) {
-            entry.linger(linger);
-        }
+        self.finish(Ending::Dropped);
     }
 }
 

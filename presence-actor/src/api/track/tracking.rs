@@ -93,7 +93,7 @@ pub trait Tracking: HasHandle {
             Bytes::copy_from_slice(&key.arg_bytes()),
             Bytes::copy_from_slice(&meta.arg_bytes()),
         );
-        async move { Tracked::start(self.handle().clone(), hash_key, &key, &meta, false).await }
+        async move { Tracked::start(self.handle(), hash_key, &key, &meta).await }
     }
 
     /// All sessions that are present under a topic, in the whole cluster.

@@ -156,7 +156,7 @@ impl Context for Tombstones {
         None
     }
 
-    fn entry_added(&mut self, _: &Entry) {}
+    fn entry_added(&mut self, _: &Entry, _: bool) {}
 
     fn entry_removed(&mut self, _: &Entry) {}
 

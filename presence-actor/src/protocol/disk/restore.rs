@@ -85,9 +85,7 @@ impl Restore {
                 JournalRecord::OwnOrigin(origin) => self.switch_writer(origin),
                 JournalRecord::Peer(origin) => self.peers.push(origin),
                 JournalRecord::Gone(origin) => self.mark_gone(origin),
-                JournalRecord::Forgotten(origin) => self
-                    .state
-                    .apply_forgotten(&[(origin, self.state.origins.applied(origin))]),
+                JournalRecord::Forgotten(origin) => self.forget(origin),
             }
         }
         self.state.replica.repeat_erasures();
@@ -197,6 +195,13 @@ impl Restore {
         {
             self.mark_gone(previous);
         }
+    }
+
+    fn forget(&mut self, origin: Origin) {
+        self.state.replica.end_windows(origin, self.now);
+        self.state.replica.purge_gone_entries(usize::MAX);
+        let applied = self.state.origins.applied(origin);
+        self.state.apply_forgotten(&[(origin, applied)]);
     }
 
     fn mark_gone(&mut self, origin: Origin) {

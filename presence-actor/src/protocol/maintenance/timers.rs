@@ -86,6 +86,9 @@ impl State {
         self.lag_round(now);
         self.returning_round(now);
         self.replica.expire_client_graces(now);
+        if self.readiness.is_ready() {
+            self.replica.advance_windows(now);
+        }
         self.expire_gc_holds();
         self.update_persistent_nodes(now);
         self.cap_journal();

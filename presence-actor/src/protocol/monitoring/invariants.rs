@@ -266,8 +266,7 @@ fn add_register_to_ledger(
         ledger: expected,
         tombstones: None,
     };
-    register
-        .entries
-        .iter()
-        .for_each(|entry| context.entry_added(entry));
+    for (index, entry) in register.entries.iter().enumerate() {
+        context.entry_added(entry, index == 0);
+    }
 }

@@ -218,6 +218,8 @@ impl State {
             && !self.waits_to_vote()
         {
             self.readiness.ready = Some(by.clone());
+            // Sessions whose window has ended before this node joined must not be listed.
+            self.replica.advance_windows(self.uptime.last_round_at());
             self.events.push_back(StateEvent::Ready(by));
             self.pubsub.handle_ready(&self.peers);
             self.warn_if_still_lagging();

@@ -10,6 +10,7 @@ use crate::crdts::register::VisibleValue;
 use crate::format::dot::Owner;
 use crate::format::op::Action;
 use crate::replica::Replica;
+use crate::replica::store::containers::register::Register;
 use crate::replica::store::key_state::{Fields, KeyState};
 use crate::replica::writes::observe::Observed;
 use crate::replica::writes::write::split_into_ops;
@@ -114,10 +115,14 @@ impl Replica {
 
     /// A field's concurrent values, including those that are hidden because their owner is Down.
     pub fn stored_values(&self, key: &[u8], field: &[u8]) -> Vec<Bytes> {
-        let fields = self.keyspace.keys.get(key).and_then(KeyState::hash);
-        let register = fields.and_then(|it| it.registers.get(field));
+        let register = self.stored_field(key, field);
         let entries = register.into_iter().flat_map(|it| it.entries.iter());
         entries.map(|it| it.read_alone().to_bytes()).collect()
+    }
+
+    /// A field's entries, whether they are visible or not.
+    pub(in crate::replica) fn stored_field(&self, key: &[u8], field: &[u8]) -> Option<&Register> {
+        self.keyspace.keys.get(key)?.register(Some(field))
     }
 
     /// `HGETALL key`.

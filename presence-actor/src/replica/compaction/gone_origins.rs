@@ -19,7 +19,7 @@ use crate::replica::writes::observe::Observed;
 
 impl Replica {
     /// Marks an origin Gone. Its ephemeral entries are hidden immediately and dropped
-    /// incrementally, those of its clients after their grace period.
+    /// incrementally, except while they have a grace period or a reconnect window.
     pub(crate) fn schedule_purge(&mut self, ix: OriginIx, now: WallMs) {
         self.change_status(ix, OriginStatus::Gone, now);
         self.pending_purge.push_back(ix);
@@ -29,18 +29,16 @@ impl Replica {
     /// Drops about `budget` ephemeral entries of Gone origins.
     pub(crate) fn purge_gone_entries(&mut self, mut budget: usize) {
         while let Some(origin) = self.pending_purge.front().copied() {
-            let Some(owner) = self.keyspace.ledger.any_owner(origin) else {
+            let ledger = &self.keyspace.ledger;
+            let is_due = |owner: &Owner| !self.origins.retains(origin, *owner);
+            let Some(owner) = ledger.owned().owners(origin).find(is_due) else {
+                // An origin with retained entries is scheduled again when they are due.
                 self.pending_purge.pop_front();
-                if !self.origins.is_in_client_grace(origin) {
+                if ledger.any_owner(origin).is_none() && !self.origins.is_in_client_grace(origin) {
                     self.origins.mark_purged(origin);
                 }
                 continue;
             };
-            if self.origins.has_grace(origin, owner) {
-                // The origin is scheduled again when the grace period ends.
-                self.pending_purge.pop_front();
-                continue;
-            }
             while let Some((slot, entries)) = self.keyspace.ledger.any_location(origin, owner) {
                 if budget == 0 {
                     return;

@@ -162,7 +162,9 @@ impl Sweep<'_> {
     /// entries of a Gone origin's clients when its own grace period ends.
     fn covers(&self, tag: &Tag) -> bool {
         let origin = self.origins.name(tag.origin);
-        let is_kept = self.origins.has_grace(tag.origin, tag.owner) && self.origins.is_gone(origin);
+        let is_kept = tag.owner.is_client()
+            && self.origins.is_in_client_grace(tag.origin)
+            && self.origins.is_gone(origin);
         !is_kept && self.merge.covers(origin, tag.seq)
     }
 

@@ -17,6 +17,7 @@ pub(crate) mod oplog;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
+use std::time::Duration;
 
 use crdts::VClock;
 use headcount_cluster::Origin;
@@ -125,6 +126,7 @@ impl Origins {
     /// [released](Self::release).
     pub(crate) fn forget(&mut self, ix: OriginIx) {
         self.mark_purged(ix);
+        self.set_lost_for(ix, Duration::MAX, false);
         let OriginState {
             origin, applied, ..
         } = *self.get(ix);
@@ -278,6 +280,10 @@ impl Origins {
 
     pub(crate) fn set_client_grace(&mut self, ix: OriginIx, is_running: bool) {
         self.authors.set_client_grace(ix, is_running);
+    }
+
+    pub(crate) fn set_lost_for(&mut self, ix: OriginIx, lost_for: Duration, hides_entries: bool) {
+        self.authors.set_lost_for(ix, lost_for, hides_entries);
     }
 
     pub(crate) fn set_status(&mut self, ix: OriginIx, status: OriginStatus) {

@@ -15,12 +15,15 @@ use crate::collections::work;
 const TOPIC_BYTES: usize = 144;
 const PLAYER_BYTES: usize = 56;
 const SESSION_BYTES: usize = 48;
+const ABANDONED_BYTES: usize = 72;
 
 #[derive(Debug, Default)]
 pub(crate) struct PresenceIndex {
     topics: BTreeMap<Blob, Topic>,
     /// Pairs of a key and a topic.
     by_key: BTreeSet<(Blob, Blob)>,
+    /// The sessions that a login ends, by topic. It visits only these, however many its player has.
+    abandoned: BTreeSet<(Blob, Session)>,
     bytes: usize,
 }
 
@@ -85,9 +88,31 @@ impl PresenceIndex {
         true
     }
 
+    /// Records whether a session is listed although its guard is gone.
+    pub(crate) fn set_abandoned(
+        &mut self,
+        topic: &[u8],
+        (key, reference): (&[u8], PresenceRef),
+        is_abandoned: bool,
+    ) {
+        let session = || (topic.into(), (key.into(), reference));
+        if is_abandoned {
+            self.abandoned.insert(session());
+        } else if !self.abandoned.is_empty() {
+            self.abandoned.remove(&session());
+        }
+    }
+
+    pub(crate) fn abandoned_sessions(&self, topic: &[u8], key: &[u8]) -> Vec<PresenceRef> {
+        let bound = |reference| (Blob::from(topic), (Blob::from(key), reference));
+        let range = bound(PresenceRef::MIN)..=bound(PresenceRef::MAX);
+        let sessions = work::counted(self.abandoned.range(range));
+        sessions.map(|(_, (_, reference))| *reference).collect()
+    }
+
     /// The accounted memory.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.abandoned.len() * ABANDONED_BYTES
     }
 
     /// The memory of an index in which each session is a different player, and no name is long.

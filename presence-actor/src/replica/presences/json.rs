@@ -49,6 +49,7 @@ impl<'de> Deserialize<'de> for Present {
             reference,
             node: None,
             meta: meta.into_owned().into(),
+            is_away: false,
         })
     }
 }

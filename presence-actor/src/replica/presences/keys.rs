@@ -35,6 +35,17 @@ pub fn mark_field(key: &[u8]) -> Bytes {
     session_field(PresenceRef::MIN, key)
 }
 
+/// A name for something in a key: the key's length, a colon, the key, and the rest.
+pub fn join_names(key: &[u8], rest: &[u8]) -> Vec<u8> {
+    [key.len().to_string().as_bytes(), b":", key, rest].concat()
+}
+
+/// The inverse of [`join_names`].
+pub fn split_names(joined: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = joined.split_at(joined.iter().position(|it| *it == b':')?);
+    rest[1..].split_at_checked(str::from_utf8(length).ok()?.parse().ok()?)
+}
+
 /// The key and the field of the presence that a client tracks under `key` and `id`.
 pub fn client_presence_location(topic: &[u8], key: &[u8], id: &[u8]) -> (Bytes, Bytes) {
     let reference = PresenceRef::of_client(topic, key, id);
@@ -43,7 +54,7 @@ pub fn client_presence_location(topic: &[u8], key: &[u8], id: &[u8]) -> (Bytes, 
 
 /// Splits a field into its session identifier and key. `None` if the field was not written by
 /// tracking.
-pub(crate) fn parse_field(field: &[u8]) -> Option<(PresenceRef, &[u8])> {
+pub fn parse_field(field: &[u8]) -> Option<(PresenceRef, &[u8])> {
     let (digits, key) = field.split_at_checked(PresenceRef::DIGITS)?;
     Some((PresenceRef::parse(digits)?, key))
 }

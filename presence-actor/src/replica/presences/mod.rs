@@ -1,4 +1,4 @@
-//! Storage format of tracked sessions, their public types, and their index.
+//! Storage format of tracked sessions and offline marks, their public types, and their index.
 //!
 //! A topic is a hash whose key is `headcount:presence:` followed by the topic's name, which may
 //! contain any bytes. Each tracked session is one field: the 32 digits of its [`PresenceRef`],
@@ -8,11 +8,13 @@
 pub(crate) mod index;
 mod json;
 pub(crate) mod keys;
+pub(crate) mod login;
+pub(crate) mod mark;
 mod query_results;
 mod topic_copy;
 mod types;
 
 pub use self::query_results::{CountUpdate, PresenceCount, PresencePage};
-pub(crate) use self::topic_copy::TopicCopy;
 pub use self::topic_copy::presences_from_fields;
+pub(crate) use self::topic_copy::{SessionSource, TopicCopy};
 pub use self::types::{Diff, PresenceRef, Presences, Present};

@@ -92,6 +92,9 @@ impl PresencePage {
             }
             page.presences.entry(key).or_default().push(session);
         }
+        for sessions in page.presences.values_mut() {
+            sessions.sort_by_key(super::Present::rank);
+        }
         page
     }
 }

@@ -27,7 +27,15 @@ pub(crate) struct TopicCopy {
 struct CopiedEntry {
     field_bytes: usize,
     meta_bytes: usize,
-    author: Option<OriginIx>,
+    source: SessionSource,
+}
+
+/// Where a session comes from.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SessionSource {
+    /// The node on which it is connected, unless it belongs to a client.
+    pub(crate) author: Option<OriginIx>,
+    pub(crate) is_away: bool,
 }
 
 /// A session, read from the copy.
@@ -37,6 +45,7 @@ struct CopiedSession<'a> {
     reference: PresenceRef,
     node: Option<&'a NodeId>,
     meta: &'a [u8],
+    is_away: bool,
 }
 
 impl TopicCopy {
@@ -53,7 +62,7 @@ impl TopicCopy {
         &mut self,
         field: &[u8],
         meta: &[u8],
-        author: Option<OriginIx>,
+        source: SessionSource,
         name: impl FnOnce() -> Option<NodeId>,
     ) {
         self.bytes.extend_from_slice(field);
@@ -61,15 +70,15 @@ impl TopicCopy {
         self.entries.push(CopiedEntry {
             field_bytes: field.len(),
             meta_bytes: meta.len(),
-            author,
+            source,
         });
-        self.nodes.entry(author).or_insert_with(name);
+        self.nodes.entry(source.author).or_insert_with(name);
     }
 
     /// All sessions, by key.
     pub(crate) fn presences(&self) -> Presences {
         let mut sessions = self.sessions();
-        sessions.sort_unstable_by_key(|session| (session.key, session.reference));
+        sessions.sort_unstable_by_key(|session| (session.key, session.is_away, session.reference));
         let by_key = sessions.chunk_by(|one, next| one.key == next.key);
         by_key
             .map(|all| {
@@ -104,8 +113,9 @@ impl TopicCopy {
                     field,
                     key,
                     reference,
-                    node: self.nodes[&entry.author].as_ref(),
+                    node: self.nodes[&entry.source.author].as_ref(),
                     meta,
+                    is_away: entry.source.is_away,
                 });
             }
         }
@@ -117,7 +127,7 @@ impl TopicCopy {
 pub fn presences_from_fields(fields: &[(Bytes, Bytes)]) -> Presences {
     let mut copy = TopicCopy::with_capacity(fields.len());
     for (field, meta) in fields {
-        copy.add(field, meta, None, || None);
+        copy.add(field, meta, SessionSource::default(), || None);
     }
     copy.presences()
 }
@@ -128,6 +138,7 @@ impl CopiedSession<'_> {
             reference: self.reference,
             node: self.node.cloned(),
             meta: Bytes::copy_from_slice(self.meta),
+            is_away: self.is_away,
         }
     }
 }

@@ -9,9 +9,11 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::json;
+use super::login::Login;
 
 /// The identifier of a tracked session: unique in the cluster, and stable while the session is
-/// tracked. Identifiers sort by node, then by age, except those of Redis clients.
+/// tracked. Identifiers sort by node, then by age, except those of Redis clients. A node's sessions in
+/// rosters sort after its others, and their identifiers contain the time of the login.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PresenceRef(u128);
 
@@ -26,6 +28,18 @@ impl PresenceRef {
     #[doc(hidden)]
     pub fn new(origin: Origin, seq: u64) -> Self {
         Self(u128::from(origin.0) << 64 | u128::from(seq))
+    }
+
+    /// The origin under which a session of a node was first written.
+    pub(crate) fn origin(self) -> Origin {
+        Origin((self.0 >> 64) as u64)
+    }
+
+    /// The login of a roster's session. `None` for other sessions, and for those of releases before
+    /// 0.1.9.
+    #[doc(hidden)]
+    pub fn login(self) -> Option<Login> {
+        Login::from_bits(self.0 as u64)
     }
 
     /// The identifier of a client's session. It depends only on what the client sends, so that any
@@ -74,14 +88,23 @@ pub struct Present {
     /// The session's identifier.
     pub reference: PresenceRef,
     /// The node on which it is tracked; `None` without a cluster, on the Redis backend, while it
-    /// lingers, and for a client of the Redis port, which may reconnect to any node.
+    /// is away, and for a client of the Redis port, which may reconnect to any node.
     pub node: Option<NodeId>,
     /// Application-defined metadata, for example a name or a status.
     pub meta: Bytes,
+    #[doc(hidden)] // for rosters
+    pub is_away: bool,
+}
+
+impl Present {
+    /// Its position among its player's sessions.
+    pub(crate) fn rank(&self) -> (bool, PresenceRef) {
+        (self.is_away, self.reference)
+    }
 }
 
 /// Sessions by the key they are tracked under: at least one for each key, in the order of their
-/// references.
+/// references. In a cluster, a roster's sessions that are away come last.
 pub type Presences = BTreeMap<Bytes, Vec<Present>>;
 
 /// The changes to a topic since the previous diff.

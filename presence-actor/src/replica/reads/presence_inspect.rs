@@ -35,6 +35,8 @@ pub struct SessionInfo {
     pub meta_bytes: usize,
     /// The node on which it was tracked, also if a Redis client owns it.
     pub node: Option<NodeId>,
+    /// Whether it has lost its connection or its node.
+    pub is_away: bool,
 }
 
 /// Sessions in the order of their keys.
@@ -67,7 +69,8 @@ impl Replica {
     /// Whether the index has been started, or is expected to fit into `max_memory_bytes`.
     pub fn has_room_for_presence_index(&self) -> bool {
         let counts = self.keyspace.ledger.sessions();
-        let needed = PresenceIndex::estimate_bytes(counts.topics(), counts.stored());
+        let needed =
+            PresenceIndex::estimate_bytes(counts.topics(), counts.entries().values().sum());
         self.presence_indexer.is_some()
             || self.memory_bytes() + needed <= self.limits.max_memory_bytes
     }
@@ -141,6 +144,7 @@ impl PresenceInspector<'_> {
             meta: truncate(meta),
             meta_bytes: meta.len(),
             node: replica.author(authors.name(tag.origin)).node,
+            is_away: authors.is_away(tag.origin, tag.owner),
         })
     }
 }

@@ -16,6 +16,7 @@ use crate::replica::presences::index::{Occupancy, PresenceIndex};
 use crate::replica::presences::keys::{KEY_PREFIX, parse_field, session_field};
 use crate::replica::presences::{PresencePage, PresenceRef, Present};
 use crate::replica::store::accounting::index_memory::IndexMemory;
+use crate::replica::store::authors::OriginStatus;
 use crate::replica::store::key_state::Fields;
 use crate::types::error::Result;
 
@@ -133,7 +134,15 @@ impl Replica {
             return false;
         };
         let topic = &hash_key[KEY_PREFIX.len()..];
-        if self.is_present(hash_key, field, now) {
+        let entry = self.visible_entry(hash_key, field, now);
+        // The guard of a session whose node is only Down may still live.
+        let is_abandoned = entry.is_some_and(|tag| {
+            tag.owner.is_shared()
+                || tag.owner.window().is_some()
+                    && self.origins.status(tag.origin) == OriginStatus::Gone
+        });
+        index.set_abandoned(topic, (key, reference), is_abandoned);
+        if entry.is_some() {
             index.insert(topic, key, reference)
         } else {
             index.remove(topic, key, reference)
@@ -168,24 +177,43 @@ impl<'a> PresenceQueries<'a> {
         let fields = self.fields_of(topic);
         let is_large = fields.is_some_and(|it| it.registers.len() > MAX_SCANNED_SESSIONS);
         let listed = is_large.then(|| self.index.topic(topic)).flatten();
-        move |key| match (fields, listed) {
-            (Some(fields), Some(listed)) => (listed.sessions_from(key))
-                .take_while(|(known, _)| known.equals(key))
-                .filter_map(|(_, reference)| self.read(fields, key, *reference))
-                .collect(),
-            (Some(fields), None) if !is_large => self.scan_for(fields, key),
-            _ => Vec::new(),
+        move |key| {
+            let mut sessions = match (fields, listed) {
+                (Some(fields), Some(listed)) => (listed.sessions_from(key))
+                    .take_while(|(known, _)| known.equals(key))
+                    .filter_map(|(_, reference)| self.read(fields, key, *reference))
+                    .collect(),
+                (Some(fields), None) if !is_large => self.scan_for(fields, key),
+                _ => Vec::new(),
+            };
+            sessions.sort_by_key(Present::rank);
+            sessions
         }
+    }
+
+    /// Reads a player's sessions one at a time, in the order of their references.
+    pub(crate) fn each_session_of(
+        self,
+        topic: &[u8],
+        key: &'a [u8],
+    ) -> impl Iterator<Item = Present> + use<'a> {
+        let fields = self.fields_of(topic);
+        (self.index.sessions_from(topic, key))
+            .take_while(move |(known, _)| known.equals(key))
+            .filter_map(move |(_, reference)| self.read(fields?, key, *reference))
+    }
+
+    /// A player's sessions that are away, and whose guards are gone.
+    pub(crate) fn abandoned_sessions(self, topic: &[u8], key: &[u8]) -> Vec<PresenceRef> {
+        self.index.abandoned_sessions(topic, key)
     }
 
     fn scan_for(self, fields: &Fields, key: &[u8]) -> Vec<Present> {
         let stored = fields.registers.iter();
-        let mut sessions: Vec<Present> = stored
+        stored
             .filter(|(field, _)| field.get(PresenceRef::DIGITS..) == Some(key))
             .filter_map(|(field, it)| self.replica.read_session(parse_field(field)?.0, it))
-            .collect();
-        sessions.sort_by_key(|it| it.reference);
-        sessions
+            .collect()
     }
 
     pub(crate) fn page(self, topic: &[u8], after: Option<&[u8]>, size: usize) -> PresencePage {

@@ -9,8 +9,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use headcount_cluster::{NodeId, WallMs};
 
+use crate::format::dot::Tag;
 use crate::replica::Replica;
 use crate::replica::presences::keys::KEY_PREFIX;
+use crate::replica::store::containers::register::Register;
 
 /// The tracked sessions of the whole cluster, as one node sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -18,7 +20,9 @@ pub struct PresenceTotals {
     /// The visible sessions. If a program has given a topic's reserved key an expiry, its sessions
     /// count until the key is removed.
     pub sessions: usize,
-    /// Those that were tracked on this node, by its application or its Redis clients.
+    /// Those of them that are away.
+    pub away_sessions: usize,
+    /// The connected ones that were tracked on this node, by its application or its Redis clients.
     pub local_sessions: usize,
     /// The same for each node that has any. `None` stands for the nodes whose names are not known.
     pub by_node: BTreeMap<Option<NodeId>, usize>,
@@ -68,20 +72,42 @@ impl TopicScan {
 }
 
 impl Replica {
-    /// Takes time in proportion to the number of nodes.
+    /// Takes time in proportion to the number of nodes, and of sessions that two nodes hold.
     pub fn presence_totals(&self) -> PresenceTotals {
         let counts = self.keyspace.ledger.sessions();
         let mut totals = PresenceTotals {
             topics: counts.topics(),
             ..PresenceTotals::default()
         };
-        for (origin, sessions) in counts.visible(&self.origins) {
-            let node = self.author(self.origins.name(origin)).node;
-            *totals.by_node.entry(node).or_default() += sessions;
+        let mut visible = counts.entries().clone();
+        visible.retain(|(origin, owner), _| self.origins.shows(*origin, *owner));
+        for (key, field) in counts.with_several_entries() {
+            for tag in self.losing_entries(key, field) {
+                let owner = (tag.origin, tag.owner.visibility_class());
+                visible.entry(owner).and_modify(|count| *count -= 1);
+            }
+        }
+        for ((origin, owner), sessions) in visible.into_iter().filter(|(_, count)| *count > 0) {
             totals.sessions += sessions;
-            totals.local_sessions += if origin == self.me { sessions } else { 0 };
+            if self.origins.is_away(origin, owner) {
+                totals.away_sessions += sessions;
+            } else {
+                let node = self.author(self.origins.name(origin)).node;
+                *totals.by_node.entry(node).or_default() += sessions;
+                totals.local_sessions += if origin == self.me { sessions } else { 0 };
+            }
         }
         totals
+    }
+
+    /// The visible entries of a field, except the latest.
+    fn losing_entries(&self, key: &[u8], field: &[u8]) -> Vec<Tag> {
+        let tags = self.stored_field(key, field).into_iter();
+        let mut tags: Vec<Tag> = tags.flat_map(Register::tags).collect();
+        tags.retain(|tag| self.origins.is_visible(tag));
+        tags.sort_unstable_by_key(|tag| self.origins.write_order(tag));
+        tags.pop();
+        tags
     }
 
     /// Continues a scan, and visits about `budget` keys and fields.

@@ -6,11 +6,13 @@ use bytes::Bytes;
 use headcount_cluster::{NodeId, WallMs};
 
 use crate::crdts::register::VisibleValue;
-use crate::format::dot::{OriginIx, Owner};
+use crate::format::dot::{Owner, Tag};
 use crate::replica::Replica;
 use crate::replica::presences::Presences;
 use crate::replica::presences::keys::{parse_field, session_field};
-use crate::replica::presences::{PresenceRef, Present, TopicCopy};
+use crate::replica::presences::login::Login;
+use crate::replica::presences::mark::Mark;
+use crate::replica::presences::{PresenceRef, Present, SessionSource, TopicCopy};
 use crate::replica::store::containers::register::Register;
 use crate::types::error::Result;
 use crate::types::reply::Type;
@@ -25,11 +27,37 @@ impl Replica {
         meta: &[u8],
         now: WallMs,
     ) -> Result<(PresenceRef, Bytes)> {
-        self.limits.check_topic_key(topic_key)?;
         // The write consumes this sequence number, so the reference is unique.
         let reference = PresenceRef::new(self.origin(), self.last_seq() + 1);
+        self.limits.check_topic_key(topic_key)?;
         let field = session_field(reference, key);
         self.hset(owner, topic_key, &[&field, meta], now)?;
+        Ok((reference, field))
+    }
+
+    /// The same for a roster's session, with its mark if it has one.
+    pub(crate) fn track_login(
+        &mut self,
+        login: Login,
+        topic_key: &[u8],
+        key: &[u8],
+        meta: &[u8],
+        now: WallMs,
+    ) -> Result<(PresenceRef, Bytes)> {
+        self.limits.check_topic_key(topic_key)?;
+        let reference = login.reference(self.origin());
+        let field = session_field(reference, key);
+        let pair = [&field[..], meta];
+        if login.options.is_marked {
+            // A refused login leaves the mark as it is.
+            self.check_key_and_memory(topic_key)?;
+            self.check_values("hset", &pair)?;
+            self.fields(topic_key, now)?;
+            self.write_mark(topic_key, key, &Mark::Login(reference), now)?;
+            self.write_fields(login.owner(), topic_key, &pair, now)?;
+        } else {
+            self.hset(login.owner(), topic_key, &pair, now)?;
+        }
         Ok((reference, field))
     }
 
@@ -52,8 +80,8 @@ impl Replica {
         };
         let mut copied = TopicCopy::with_capacity(hash.registers.len());
         for (field, register) in hash.registers.iter() {
-            if let Some((author, meta)) = self.visible_meta(register) {
-                copied.add(field, &meta.as_bytes(), author, || self.node_of(author));
+            if let Some((source, meta)) = self.visible_meta(register) {
+                copied.add(field, &meta.as_bytes(), source, || self.node_of(source));
             }
         }
         Ok(copied)
@@ -70,16 +98,11 @@ impl Replica {
         self.read_presence(field, key_state.hash()?.registers.get(field)?)
     }
 
-    /// Whether the session of a field is present.
-    pub(in crate::replica) fn is_present(
-        &self,
-        topic_key: &[u8],
-        field: &[u8],
-        now: WallMs,
-    ) -> bool {
-        let hash = self.fields(topic_key, now).ok().flatten();
-        let register = hash.and_then(|hash| hash.registers.get(field));
-        register.is_some_and(|register| self.visible_meta(register).is_some())
+    /// The entry that readers see of the session of a field, if it is present.
+    pub(crate) fn visible_entry(&self, topic_key: &[u8], field: &[u8], now: WallMs) -> Option<Tag> {
+        let register = self.fields(topic_key, now).ok()??.registers.get(field)?;
+        let (tag, ..) = register.winner(&self.origins, |tag| self.origins.is_visible(tag))?;
+        Some(*tag)
     }
 
     fn read_presence(&self, field: &[u8], register: &Register) -> Option<(Bytes, Present)> {
@@ -93,27 +116,29 @@ impl Replica {
         reference: PresenceRef,
         register: &Register,
     ) -> Option<Present> {
-        let (author, meta) = self.visible_meta(register)?;
+        let (source, meta) = self.visible_meta(register)?;
         Some(Present {
             reference,
-            node: self.node_of(author),
+            node: self.node_of(source),
             meta: meta.to_bytes(),
+            is_away: source.is_away,
         })
     }
 
-    /// The author and visible metadata of a session's entry. A client's presence has no author, so
-    /// that it does not change when the client reconnects to another node. A lingering session, which
-    /// is a shared entry, has none either.
+    /// The source and visible metadata of a session's entry. A client's presence has no author, so
+    /// that it does not change when the client reconnects to another node.
     fn visible_meta<'a>(
         &'a self,
         register: &'a Register,
-    ) -> Option<(Option<OriginIx>, VisibleValue<'a>)> {
+    ) -> Option<(SessionSource, VisibleValue<'a>)> {
         let (tag, ..) = register.winner(&self.origins, |tag| self.origins.is_visible(tag))?;
-        let author = (!tag.owner.is_client() && !tag.owner.is_shared()).then_some(tag.origin);
-        Some((author, register.view(&self.origins)?))
+        let is_away = self.origins.is_away(tag.origin, tag.owner);
+        let author = (!tag.owner.is_client() && !is_away).then_some(tag.origin);
+        let source = SessionSource { author, is_away };
+        Some((source, register.view(&self.origins)?))
     }
 
-    fn node_of(&self, author: Option<OriginIx>) -> Option<NodeId> {
-        self.author(self.origins.name(author?)).node
+    fn node_of(&self, source: SessionSource) -> Option<NodeId> {
+        self.author(self.origins.name(source.author?)).node
     }
 }

@@ -314,7 +314,7 @@ impl SavedSlot {
                 };
                 register.drop_entries(all, &mut context);
                 for entry in entries {
-                    context.entry_added(entry);
+                    context.entry_added(entry, register.entries.is_empty());
                     register.entries.push(entry.clone());
                 }
             });

@@ -36,7 +36,7 @@ impl Replica {
     }
 
     /// Orders this node's next write after all that it has applied from origins that are not Gone.
-    pub(in crate::replica) fn fence_on_applied(&mut self) {
+    pub(crate) fn fence_on_applied(&mut self) {
         for (ix, state) in self.origins.written() {
             if ix != self.me && self.origins.status(ix) != OriginStatus::Gone {
                 let (origin, seq) = (state.origin, state.applied);

@@ -20,6 +20,7 @@ use super::background_writes::{BackgroundWrites, PendingWrite, Position};
 use super::blocking_pops::PopPool;
 use super::error::{RedisFault, backend_error, wrong_type};
 use super::scripts::{PreparedScript, ScriptCall, Scripts, Sender};
+use crate::clock::RedisClock;
 use crate::connections::command_connection::{LinkConnection, RedisLink, Timeouts};
 use crate::linger::Lingering;
 use crate::ownership::lease::RedisLeaseState;
@@ -104,6 +105,7 @@ pub(super) struct Backend {
     pub(super) topics: RedisPubSub,
     pub(super) mirrors: Mirrors,
     pub(super) lingering: Lingering,
+    pub(super) clock: RedisClock,
     pub(super) pops: PopPool,
     pub(super) owned_cache: Mutex<OwnedCache>,
     pub(super) lease_state: watch::Sender<RedisLeaseState>,

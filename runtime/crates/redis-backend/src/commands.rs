@@ -185,7 +185,7 @@ impl RedisPresence {
         Ok(Ok(()))
     }
 
-    fn session_number(&self) -> u32 {
+    pub(super) fn session_number(&self) -> u32 {
         match self.scope.owner {
             EntryOwner::Session(session) => session,
             EntryOwner::Shared => unreachable!("a tracked player has a session of its own"),

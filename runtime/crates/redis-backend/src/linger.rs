@@ -1,23 +1,30 @@
-//! Lingering on Redis: a dropped session gives up its owner, and gets a deadline by Redis' clock.
+//! The end of a roster's session on Redis: it writes its end mark, and may stay as a field without an
+//! owner, with a deadline by Redis' clock.
 //!
-//! `lua/linger.lua` has the layout. Any node removes the sessions whose time has ended, from the moment
+//! `lua/sessions.lua` has the layout. Any node removes the sessions whose time has ended, from the moment
 //! that it learns of one, through its own write or a heartbeat, until none is left.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use futures::StreamExt as _;
+use bytes::Bytes;
 use headcount_cluster::platform::executor;
+use headcount_presence::api::presence::Result;
+use headcount_presence::api::track::Ending;
+use headcount_presence::internal::{Cause, SessionOptions};
 use parking_lot::Mutex;
 use redis::Value;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::backend::Backend;
-use crate::background_writes::{Turn, Turns};
+use crate::background_writes::{PendingWrite, Turn, Turns};
 use crate::connections::reply;
+use crate::error::{RedisFault, backend_error};
 use crate::scripts::ScriptCall;
 use crate::topics::invalidate_copies;
 use crate::tracking::MetaWriter;
@@ -31,17 +38,36 @@ const SESSIONS_PER_SCRIPT: usize = 500;
 /// The shortest pause between removals, which bounds their rate on each node.
 const MIN_EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many sessions of a leaving node are in the write queue at once.
-const CONCURRENT_SESSIONS: usize = 1_000;
-
 #[derive(Debug, Default)]
 pub(crate) struct Lingering {
-    /// The sessions that will linger, or are about to, by their handle.
-    sessions: Mutex<BTreeMap<u64, (Weak<MetaWriter>, Duration)>>,
+    /// The sessions that will linger, by their handle. A departure starts under this lock, so a leave
+    /// finds each session either here or in `departures`.
+    sessions: Mutex<BTreeMap<u64, Weak<MetaWriter>>>,
+    departures: TaskTracker,
+    /// How many sessions have started to depart, and depend on that to linger.
+    unconfirmed: AtomicUsize,
+    is_leaving: AtomicBool,
+    /// Whether a refusal was logged since a departure last succeeded.
+    is_refusal_logged: AtomicBool,
     /// A login or an `end` removes the player's sessions that were dropped before it, and no others.
     turns: Turns,
     has_changed: Arc<Notify>,
     expiry: OnceLock<AbortOnDropHandle<()>>,
+}
+
+/// The write with which a session stops being connected.
+struct Departure {
+    backend: Arc<Backend>,
+    hash_key: Bytes,
+    field: Bytes,
+    /// The script, with the arguments that do not depend on the time.
+    call: ScriptCall,
+    scope: &'static str,
+    since: Instant,
+    deadline: Instant,
+    /// Its drop removes the field, so it is kept until the field has no owner, or its time has ended.
+    writer: Option<Arc<MetaWriter>>,
+    _pending: PendingWrite,
 }
 
 impl Backend {
@@ -53,88 +79,106 @@ impl Backend {
         has_changed.notify_one();
     }
 
-    /// Makes this node's sessions linger before it leaves. Those that are left after five command
-    /// timeouts end with the node.
-    pub(crate) async fn linger_all_sessions(&self) {
-        let sessions = self.lingering.sessions.lock().clone().into_values();
-        let lingers = sessions.filter_map(|(writer, linger)| Some((writer.upgrade()?, linger)));
-        let all = futures::stream::iter(lingers).for_each_concurrent(
-            CONCURRENT_SESSIONS,
-            |(writer, linger)| async move {
-                writer
-                    .linger_until(writer.take_turn(), Instant::now() + linger)
-                    .await;
-            },
-        );
-        drop(executor::timeout(5 * self.timeouts.command, all).await);
+    /// Lets sessions depart after the node has stopped, which those of a killed node do not.
+    pub(crate) fn begin_leaving(&self) {
+        let is_open = self.check_open().is_ok();
+        (self.lingering.is_leaving).fetch_or(is_open, Ordering::AcqRel);
+    }
+
+    /// Makes this node's sessions linger before it leaves, within five command timeouts.
+    pub(crate) async fn linger_all_sessions(&self) -> Result<()> {
+        let lingering = &self.lingering;
+        let writers: Vec<_> = (lingering.sessions.lock().values())
+            .filter_map(Weak::upgrade)
+            .collect();
+        for writer in writers {
+            writer.finish(Ending::NodeLeft);
+        }
+        lingering.departures.close();
+        drop(executor::timeout(5 * self.timeouts.command, lingering.departures.wait()).await);
+        match lingering.unconfirmed.load(Ordering::Acquire) {
+            0 => Ok(()),
+            sessions => Err(backend_error(format!(
+                "{} has not confirmed that {sessions} sessions linger, so their players may lose their \
+                 seats; check that it is reachable and accepts writes, or use `reconnect_window`",
+                self.description
+            ))),
+        }
     }
 }
 
 impl MetaWriter {
-    pub(crate) fn linger_on_drop(self: &Arc<Self>, linger: Duration) {
-        let session = (Arc::downgrade(self), linger);
-        self.registry()
-            .lock()
-            .insert(self.session.scope.handle_id, session);
-        self.end_lingering_of_player();
-    }
-
-    pub(crate) fn cancel_linger(&self) {
-        if self.unregister() {
-            self.end_lingering_of_player();
+    pub(crate) fn hand_over(self: &Arc<Self>, linger: Duration) {
+        self.linger.get_or_init(|| linger);
+        if linger.is_zero() {
+            return;
         }
-    }
-
-    /// The task keeps the session, whose end would remove the field, until that has no owner.
-    pub(crate) fn linger_after_drop(self: &Arc<Self>) {
-        let handle_id = self.session.scope.handle_id;
-        let Some(linger) = self.registry().lock().get(&handle_id).map(|it| it.1) else {
-            return;
-        };
-        let (writer, deadline) = (Arc::clone(self), Instant::now() + linger);
-        let turn = self.take_turn();
-        self.session.runtime().spawn(async move {
-            writer.linger_until(turn, deadline).await;
-            writer.unregister();
-        });
-    }
-
-    async fn linger_until(&self, turn: impl Future<Output = Turn>, deadline: Instant) {
-        let Ok(_player_s_turn) = executor::timeout_at(deadline, turn).await else {
-            return;
-        };
-        // A later write of the metadata would give the field an owner again.
-        let _turn = self.turn.lock().await;
         let backend = self.session.backend();
-        while let Some(left) = deadline.checked_duration_since(Instant::now()) {
-            let call = self
-                .script("begin")
-                .arg(self.meta.lock().clone())
-                .arg(left.as_millis().to_string());
-            match backend.write_in(&backend.meta_writes, &call).await {
-                Err(fault) if fault.is_unanswered() && backend.check_open().is_ok() => {}
-                Err(_) => return,
-                Ok(_) => {
-                    invalidate_copies(backend, &self.hash_key, &self.field);
-                    return backend.expire_lingering();
-                }
-            }
+        let handle_id = self.session.scope.handle_id;
+        (backend.lingering.sessions.lock()).insert(handle_id, Arc::downgrade(self));
+        self.end_away_sessions_of_player();
+        if backend.check_open().is_err() {
+            self.finish(Ending::NodeLeft);
         }
+    }
+
+    /// Starts the session's departure, unless that has happened, or its removal is all that it needs.
+    pub(crate) fn finish(self: &Arc<Self>, ending: Ending) {
+        let (backend, options) = (self.session.backend(), SessionOptions::of(self.reference));
+        let lingering = &backend.lingering;
+        let mut sessions = lingering.sessions.lock();
+        if self.is_finished.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        sessions.remove(&self.session.scope.handle_id);
+        let is_evicted = matches!(ending, Ending::Kicked | Ending::Replaced);
+        let is_killed =
+            backend.check_open().is_err() && !lingering.is_leaving.load(Ordering::Acquire);
+        if is_killed
+            || !self.session.scope.has_written.load(Ordering::Relaxed)
+            || !(is_evicted || options.is_marked || self.linger.get().is_some())
+        {
+            return;
+        }
+        let linger = self.linger.get().copied().filter(|_| ending.lingers());
+        let (since, linger) = (Instant::now(), linger.unwrap_or_default());
+        // The sweep keeps a session with a reconnect window in any case.
+        let is_at_risk = !linger.is_zero() && options.window().is_none();
+        if !is_at_risk {
+            // After a lost lease, a restore would connect it again.
+            (backend.owned_cache.lock()).forget_session(self.session.session_number());
+        }
+        let cause = ending.cause().map_or("", Cause::stored_name);
+        let meta = self.meta.lock().clone();
+        let departure = Departure {
+            backend: Arc::clone(backend),
+            hash_key: self.hash_key.clone(),
+            field: self.field.clone(),
+            call: self.script("depart").arg(meta).arg(cause),
+            scope: match self.linger.get() {
+                None if !is_evicted => "unconfirmed",
+                Some(_) if ending == Ending::Ended && options.lingers => "player",
+                None | Some(_) => "session",
+            },
+            since,
+            deadline: since + linger,
+            writer: (!linger.is_zero() || !ending.lingers()).then(|| Arc::clone(self)),
+            _pending: backend.background_writes.begin(),
+        };
+        (lingering.unconfirmed).fetch_add(usize::from(is_at_risk), Ordering::AcqRel);
+        let task = departure.run(self.take_turn(), is_at_risk);
+        lingering.departures.spawn_on(task, &backend.runtime);
     }
 
     /// Later calls wait until the sessions are gone, also from this node's copies of the topic.
-    fn end_lingering_of_player(&self) {
+    fn end_away_sessions_of_player(&self) {
         let (backend, hash_key) = (Arc::clone(self.session.backend()), self.hash_key.clone());
-        let (turn, call) = (self.take_turn(), self.script("end"));
+        let (turn, call) = (self.take_turn(), self.script("login"));
         let pending = backend.background_writes.begin();
         self.session.runtime().spawn(async move {
             let _turn = turn.await;
-            if let Ok(Value::Array(removed)) = backend.write_until_answered(&call).await {
-                for field in removed {
-                    if let Value::BulkString(field) = field {
-                        invalidate_copies(&backend, &hash_key, &field.into());
-                    }
-                }
+            if let Ok(removed) = backend.write_until_answered(&call).await {
+                invalidate_removed(&backend, &hash_key, removed);
             }
             drop(pending);
         });
@@ -151,16 +195,67 @@ impl MetaWriter {
         let call = backend.key_script(&backend.scripts.linger, "", &self.hash_key);
         call.arg(action).arg(&self.field)
     }
+}
 
-    fn unregister(&self) -> bool {
-        self.registry()
-            .lock()
-            .remove(&self.session.scope.handle_id)
-            .is_some()
+impl Departure {
+    async fn run(mut self, turn: impl Future<Output = Turn>, is_at_risk: bool) {
+        if let Some(writer) = &self.writer {
+            // A write of the metadata that is in flight would give the field an owner again.
+            drop(writer.turn.lock().await);
+        }
+        let mut turn = pin!(turn);
+        let _turn = if let Ok(turn) = executor::timeout_at(self.deadline, &mut turn).await {
+            turn
+        } else {
+            self.writer = None;
+            turn.await
+        };
+        let result = self.write().await;
+        let (backend, lingering) = (&self.backend, &self.backend.lingering);
+        // A leave reports the sessions that it has missed.
+        let is_settled = result.is_ok() || !lingering.is_leaving.load(Ordering::Acquire);
+        (lingering.unconfirmed).fetch_sub(usize::from(is_at_risk && is_settled), Ordering::AcqRel);
+        match result {
+            Ok(removed) => {
+                lingering.is_refusal_logged.store(false, Ordering::Relaxed);
+                invalidate_removed(backend, &self.hash_key, removed);
+                invalidate_copies(backend, &self.hash_key, &self.field);
+                if self.writer.is_some() {
+                    backend.expire_lingering();
+                }
+            }
+            Err(fault) if fault.is_unanswered() => {}
+            Err(_) if lingering.is_refusal_logged.swap(true, Ordering::Relaxed) => {}
+            Err(fault) => tracing::warn!(
+                "Redis refuses to record the end of players' sessions, so they do not linger, and their \
+                 offline events lack a cause: {}",
+                backend.error(fault)
+            ),
+        }
     }
 
-    fn registry(&self) -> &Mutex<BTreeMap<u64, (Weak<Self>, Duration)>> {
-        &self.session.backend().lingering.sessions
+    /// Repeats the script until Redis answers, so that a logout during an outage is reported too.
+    async fn write(&mut self) -> Result<Value, RedisFault> {
+        loop {
+            let left = self.deadline.saturating_duration_since(Instant::now());
+            self.writer.take_if(|_| left.is_zero());
+            let [elapsed, left] = [self.since.elapsed(), left].map(|it| it.as_millis().to_string());
+            let call = self.call.clone().arg(elapsed).arg(left).arg(self.scope);
+            let backend = &self.backend;
+            match backend.write_in(&backend.meta_writes, &call).await {
+                Err(fault) if fault.is_unanswered() && backend.check_open().is_ok() => {
+                    tokio::task::yield_now().await;
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+/// Makes this node's copies read the fields that the script `linger` has removed.
+pub(crate) fn invalidate_removed(backend: &Backend, hash_key: &[u8], removed: Value) {
+    for field in reply::bulks(removed).unwrap_or_default() {
+        invalidate_copies(backend, hash_key, &field);
     }
 }
 

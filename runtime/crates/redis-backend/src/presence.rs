@@ -28,6 +28,7 @@ use super::blocking_pops::PopPool;
 use super::error::backend_error;
 use super::options::{Dialers, RedisBuilder, connect_error};
 use super::scripts::Scripts;
+use crate::clock::RedisClock;
 use crate::connections::command_connection::RedisLink;
 use crate::connections::server_checks::check_server;
 use crate::linger::Lingering;
@@ -133,6 +134,7 @@ impl RedisPresence {
             lease: options.lease,
             mirrors: Mirrors::default(),
             lingering: Lingering::default(),
+            clock: RedisClock::default(),
             meta_prefix: [&options.key_prefix[..], RESERVED_PREFIX].concat(),
             name: options
                 .name
@@ -190,15 +192,17 @@ impl RedisPresence {
     ///
     /// # Errors
     /// [`Error::Backend`] if this did not finish within five command timeouts. The message says
-    /// what remains and when it will be removed.
+    /// what remains and when it will be removed. It also fails if a roster's sessions could not be made
+    /// to linger.
     pub async fn leave(self) -> Result<()> {
+        self.backend().begin_leaving();
         if !self.backend().stop() {
             return Ok(());
         }
         // A task, because a successor waits for the name even if the caller stops polling.
         let leaving = executor::spawn(async move {
-            self.backend().linger_all_sessions().await;
-            lease::leave(self.backend()).await
+            let lingered = self.backend().linger_all_sessions().await;
+            lease::leave(self.backend()).await.and(lingered)
         });
         leaving.await.unwrap_or(Err(Error::Closed))
     }

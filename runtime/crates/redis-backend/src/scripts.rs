@@ -17,7 +17,7 @@
 //!   restart.
 //! - `connection:1:<id>`: the number of a process's latest connection, if it has reconnected.
 //!   Scripts from its earlier connections are refused.
-//! - `lingering:1`: lingering sessions, scored by their deadline; `lingering:1:<topic and player>`:
+//! - `lingering:1`: the sessions that are away, scored by their deadline; `lingering:1:<topic and player>`:
 //!   one player's
 //!
 //! A key with only shared entries has no records.
@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use redis::{Cmd, Script};
 
 macro_rules! scripts {
-    ($($name:ident),* $(,)?) => {
+    ($($name:ident $(with $library:ident)?),* $(,)?) => {
         /// All scripts, ready to be sent.
         #[derive(Debug)]
         pub(super) struct Scripts {
@@ -39,7 +39,9 @@ macro_rules! scripts {
             pub(super) fn new() -> Self {
                 Self {
                     $($name: PreparedScript::new(concat!(
-                        include_str!("lua/ownership.lua"), "\n", include_str!(concat!("lua/", stringify!($name), ".lua"))
+                        include_str!("lua/ownership.lua"), "\n",
+                        $(include_str!(concat!("lua/", stringify!($library), ".lua")), "\n",)?
+                        include_str!(concat!("lua/", stringify!($name), ".lua"))
                     )),)*
                 }
             }
@@ -48,8 +50,9 @@ macro_rules! scripts {
 }
 
 scripts!(
-    sadd, remove, hset, set, exchange, count, del, acquire, renew, sweep, release, leave, reassert,
-    audit, expire, members, admit, page, linger, mark
+    sadd, remove, hset, set, exchange, count, del, acquire, renew, release, audit, expire, members,
+    admit, page, mark,
+    sweep with sessions, leave with sessions, reassert with sessions, linger with sessions
 );
 
 /// A script and its SHA-1 hash.

@@ -5,7 +5,7 @@
 //! of it, and the counts of a prefix come from a local copy.
 
 use std::ops::Bound::{Excluded, Unbounded};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use futures::future::BoxFuture;
 use headcount_cluster::Origin;
 use headcount_cluster::platform::executor::timeout;
 use headcount_presence::api::presence::Result;
-use headcount_presence::api::track::{LocalTopic, TrackedEntry};
-use headcount_presence::internal::{session_field, topic_key};
+use headcount_presence::api::track::{Ending, LocalTopic, TrackedEntry};
+use headcount_presence::internal::{Login, SessionOptions, session_field, topic_key};
 use headcount_presence::{
     Arg, CountUpdates, Error, Presence as _, PresenceCount, PresenceDiffs, PresencePage,
     PresenceRef, Presences, Present, Tracked, Type,
@@ -48,27 +48,24 @@ impl RedisPresence {
     /// later calls wait for that. After a crash, it is removed when the node's lease has
     /// expired.
     pub async fn track(&self, topic: impl Arg, key: impl Arg, meta: impl Arg) -> Result<Tracked> {
-        let entry = RedisEntry::new(self, &topic, &key, &meta)?;
-        entry.writer.write().await?;
-        Ok(Tracked::from_entry(entry.reference, entry))
+        RedisEntry::new(self, &topic, &key, &meta, None)?
+            .start()
+            .await
     }
 
-    /// Like [`track`](Self::track), and also writes the player's offline mark.
+    /// Like [`track`](Self::track), for a roster's session.
     #[doc(hidden)] // for rosters
-    pub async fn track_and_mark(
+    pub async fn track_login(
         &self,
-        topic: impl Arg,
-        key: impl Arg,
-        meta: impl Arg,
+        topic: &[u8],
+        key: &[u8],
+        meta: &[u8],
+        login: Login,
     ) -> Result<Tracked> {
-        let request = SeatRequest::new(
-            self,
-            &topic.arg_bytes(),
-            &key.arg_bytes(),
-            &meta.arg_bytes(),
-            usize::MAX,
-            true,
-        )?;
+        let request = SeatRequest::new(self, topic, key, meta, usize::MAX, login)?;
+        if !login.options.is_marked {
+            return request.entry.start().await;
+        }
         self.admit(&request.entry.writer.hash_key, &[request.write()])
             .await?;
         Ok(request.into_seat())
@@ -179,7 +176,6 @@ impl RedisPresence {
 pub struct SeatRequest {
     entry: RedisEntry,
     limit: usize,
-    is_marked: bool,
 }
 
 impl SeatRequest {
@@ -190,16 +186,12 @@ impl SeatRequest {
         key: &[u8],
         meta: &[u8],
         limit: usize,
-        is_marked: bool,
+        login: Login,
     ) -> Result<Self> {
-        let entry = RedisEntry::new(handle, &topic, &key, &meta)?;
+        let entry = RedisEntry::new(handle, &topic, &key, &meta, Some(login))?;
         let limits = &handle.backend().limits;
         limits.check_values("hset", &[&entry.writer.field, meta])?;
-        Ok(Self {
-            entry,
-            limit,
-            is_marked,
-        })
+        Ok(Self { entry, limit })
     }
 
     fn write(&self) -> SeatWrite<'_> {
@@ -209,22 +201,20 @@ impl SeatRequest {
             field: &writer.field,
             meta: writer.meta.lock().clone(),
             limit: self.limit,
-            is_marked: self.is_marked,
+            is_marked: SessionOptions::of(writer.reference).is_marked,
         }
     }
 
     fn into_seat(self) -> Tracked {
         self.entry.writer.invalidate_copies();
-        Tracked::from_entry(self.entry.reference, self.entry)
+        Tracked::from_entry(self.entry.writer.reference, self.entry)
     }
 }
 
 struct RedisEntry {
-    reference: PresenceRef,
     writer: Arc<MetaWriter>,
     /// The task that executes `set_meta`, from its first call.
     background: OnceLock<AbortOnDropHandle<()>>,
-    may_linger: bool,
     /// As in a cluster, a guard keeps its handle's session open.
     _handle: RedisPresence,
 }
@@ -233,6 +223,7 @@ struct RedisEntry {
 #[derive(Debug)]
 pub(crate) struct MetaWriter {
     pub(crate) session: RedisPresence,
+    pub(crate) reference: PresenceRef,
     pub(crate) hash_key: Bytes,
     pub(crate) field: Bytes,
     pub(crate) meta: Mutex<Bytes>,
@@ -241,6 +232,9 @@ pub(crate) struct MetaWriter {
     is_changed: Notify,
     /// The earliest call of `set_meta` that no attempt to write has taken over yet.
     unwritten: Mutex<Option<PendingWrite>>,
+    /// Set when a session that lingers or is marked reaches its caller.
+    pub(crate) linger: OnceLock<Duration>,
+    pub(crate) is_finished: AtomicBool,
 }
 
 impl RedisEntry {
@@ -250,27 +244,37 @@ impl RedisEntry {
         topic: &impl Arg,
         key: &impl Arg,
         meta: &impl Arg,
+        login: Option<Login>,
     ) -> Result<Self> {
         let (backend, session) = (handle.backend(), handle.session());
         let hash_key = topic_key(&topic.arg_bytes());
         backend.limits.check_topic_key(&hash_key)?;
-        let reference = PresenceRef::new(Origin(backend.id), session.scope.handle_id);
+        let reference = match login {
+            Some(login) => login.reference(Origin(backend.id)),
+            None => PresenceRef::new(Origin(backend.id), session.scope.handle_id),
+        };
         let writer = Arc::new(MetaWriter {
             session,
+            reference,
             hash_key,
             field: session_field(reference, &key.arg_bytes()),
             meta: Mutex::new(Bytes::copy_from_slice(&meta.arg_bytes())),
             turn: tokio::sync::Mutex::default(),
             is_changed: Notify::new(),
             unwritten: Mutex::default(),
+            linger: OnceLock::new(),
+            is_finished: AtomicBool::new(false),
         });
         Ok(Self {
-            reference,
             writer,
             background: OnceLock::new(),
-            may_linger: false,
             _handle: handle.clone(),
         })
+    }
+
+    async fn start(self) -> Result<Tracked> {
+        self.writer.write().await?;
+        Ok(Tracked::from_entry(self.writer.reference, self))
     }
 }
 
@@ -278,11 +282,7 @@ impl Drop for RedisEntry {
     fn drop(&mut self) {
         // An aborted task keeps the session until its runtime has dropped it.
         self.writer.session.begin_ending();
-        if self.may_linger {
-            // The task that writes the metadata may have the turn.
-            drop(self.background.take());
-            self.writer.linger_after_drop();
-        }
+        self.finish(Ending::Dropped);
     }
 }
 
@@ -308,39 +308,45 @@ impl TrackedEntry for RedisEntry {
         Ok(())
     }
 
-    fn remove(&self) -> BoxFuture<'_, Result<()>> {
+    fn hand_over(&mut self, linger: Duration) {
+        self.writer.hand_over(linger);
+    }
+
+    fn finish(&self, ending: Ending) {
+        // The task that writes the metadata may have the turn.
+        self.background.get().inspect(|task| task.abort());
+        self.writer.finish(ending);
+        drop(self.writer.unwritten.lock().take());
+    }
+
+    fn end(&self) -> BoxFuture<'_, Result<()>> {
         async move {
             let writer = &self.writer;
-            self.background.get().inspect(|task| task.abort());
-            drop(writer.unwritten.lock().take());
+            self.finish(Ending::Ended);
             // The aborted task may be running on another thread. It must not write after this.
-            let _turn = writer.turn.lock().await;
+            drop(writer.turn.lock().await);
             writer.session.hdel(&writer.hash_key, &writer.field).await?;
             writer.invalidate_copies();
             Ok(())
         }
         .boxed()
     }
-
-    fn linger_on_drop(&mut self, linger: Duration) {
-        self.may_linger = true;
-        self.writer.linger_on_drop(linger);
-    }
-
-    fn cancel_linger(&self) {
-        if self.may_linger {
-            self.writer.cancel_linger();
-        }
-    }
 }
 
 impl MetaWriter {
     fn set(&self, meta: Bytes) -> Result<()> {
         let backend = self.session.backend();
-        backend.check_open()?;
+        self.check_connected()?;
         backend.limits.check_values("hset", &[&self.field, &meta])?;
         *self.meta.lock() = meta;
         Ok(())
+    }
+
+    fn check_connected(&self) -> Result<()> {
+        if self.is_finished.load(Ordering::Acquire) {
+            return Err(Error::Closed);
+        }
+        self.session.check_open()
     }
 
     fn spawn<T: Send + 'static>(
@@ -362,6 +368,7 @@ impl MetaWriter {
 
     async fn write_in(&self, queue: &WriteQueue) -> Result<std::result::Result<(), RedisFault>> {
         let _turn = self.turn.lock().await;
+        self.check_connected()?;
         let meta = self.meta.lock().clone();
         let writing = (self.session).write_meta(queue, &self.hash_key, &self.field, meta);
         Ok(writing.await?.inspect(|()| self.invalidate_copies()))

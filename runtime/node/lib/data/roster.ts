@@ -15,8 +15,8 @@ import type { Ending } from "./presence.js";
 import { type Scope, withSignal } from "../native/scope.js";
 import { startWatch } from "../native/shared-watches.js";
 import { startStream, whenActive } from "../native/streams.js";
-import { warnRarely } from "../warnings.js";
-import { type Tracked, track } from "./tracked.js";
+import { type RosterOfflineEvent, type RosterOfflineOptions, handleOfflineEvents } from "./offline-events.js";
+import { type RosterGuard, track } from "./tracked.js";
 
 /** One session of a player, such as a browser tab. */
 export interface RosterSession<Meta> {
@@ -24,9 +24,11 @@ export interface RosterSession<Meta> {
   reference: string;
   /** `null` if the stored value is not valid JSON or `parse` rejects it. The player is listed and counted all the same. */
   meta: Meta | null;
+  /** Set if it has lost its connection or its server, and is kept for `reconnectWindow` or `linger`. It gets no messages. */
+  away?: true;
 }
 
-/** Players by key, each with at least one session. It has no prototype, so any key is safe to look up. */
+/** Players by key, each with at least one session, the connected ones first. It has no prototype, so any key is safe to look up. */
 export type RosterList<Meta> = Record<string, RosterSession<Meta>[]>;
 
 /** Some of a roster's players. */
@@ -51,9 +53,9 @@ export interface RosterUpdate<Meta> {
 }
 
 /** A session that takes a seat in a roster. */
-export interface RosterSeat<Meta> extends Omit<Tracked<Meta>, "end"> {
+export interface RosterSeat<Meta> extends Omit<RosterGuard<Meta>, "end"> {
   /**
-   * Ends the session at once, and resolves with true when the other nodes have freed its seat. It skips those that are
+   * Ends the session at once, also after an abort, and resolves with true when the other nodes have freed its seat. It skips those that are
    * unreachable, and overdue ones unless `subscribeWait` is above its default. Resolves with false after
    * `subscribeWait`, or if this node has stopped; the seat may then count as taken for a while. Never rejects.
    */
@@ -62,26 +64,24 @@ export interface RosterSeat<Meta> extends Omit<Tracked<Meta>, "end"> {
 
 export interface RosterOptions<Meta> extends ValueOptions<Meta> {
   /**
-   * Keeps each session of this object for so many milliseconds after its `signal` aborts or its node leaves, as in a page
-   * reload or a deploy. It keeps its seat, and all servers list it. It ends early at `end()`, or when its player is
-   * tracked again through a roster that lingers. The sessions of a server that crashes do not linger. At most 600,000.
+   * Keeps each session of this object for so many milliseconds after its connection or its server is lost: when its
+   * `signal` aborts, or its node leaves, crashes or becomes unreachable. At most 600,000. The session is then `away`, keeps
+   * its seat, and all servers list it. It ends early at `end()`, at a `kick`, or when its player logs in again.
    */
+  reconnectWindow?: number | undefined;
+  /** Like `reconnectWindow`, but the sessions of a server that crashes or is unreachable end at once. */
   linger?: number | undefined;
   /** Makes each session of this object cause an event for `onOffline` once its player has gone. */
   reportOffline?: boolean | undefined;
-}
-
-export interface RosterOfflineOptions {
-  /** For how many milliseconds a player must have had no session, after any lingering: from 1,000 to a day. */
-  after: number;
-  /** Ends the events when it aborts, so that another server takes over. */
-  signal?: AbortSignal | undefined;
-  /** Called when the node stops. */
-  end?: (error?: HeadcountError) => void;
+  /**
+   * Allows each player one login: a session of this object ends when its player has a later one on any server, which
+   * takes over its seat. Of simultaneous logins, exactly one remains. A login waits until the other nodes have it.
+   */
+  exclusive?: boolean | undefined;
 }
 
 export interface RosterTrackOptions {
-  /** Ends the session when it aborts, or lets it linger. */
+  /** Ends the session when it aborts, or makes it away for the roster's `reconnectWindow`. */
   signal?: AbortSignal | undefined;
 }
 
@@ -103,7 +103,14 @@ export interface RosterFollower extends Ending {
 }
 
 const MAX_LINGER_MS = 600_000;
-const DAY_MS = 86_400_000;
+
+const OPTION_TYPES = {
+  parse: "function",
+  reconnectWindow: "number",
+  linger: "number",
+  reportOffline: "boolean",
+  exclusive: "boolean",
+} as const;
 
 const checkKey = (key: unknown): string => checkString("a player's key", key);
 
@@ -132,29 +139,35 @@ export class Roster<Meta = unknown> {
     dispatcher: Dispatcher,
     options: RosterOptions<Meta>,
   ) {
-    checkOptions("roster", options, { parse: "function", linger: "number", reportOffline: "boolean" });
+    checkOptions("roster", options, OPTION_TYPES);
     this.name = checkString("a roster's name", roster.name);
-    const lingerMs = checkInteger("linger, in milliseconds,", options.linger ?? 0, 0, MAX_LINGER_MS);
+    const survivesCrash = options.reconnectWindow !== undefined;
+    if (survivesCrash && options.linger !== undefined)
+      throw createError("BADOPTION", "a roster has either `reconnectWindow` or `linger`; remove `linger`");
+    const what = survivesCrash ? "reconnectWindow, in milliseconds," : "linger, in milliseconds,";
+    const lingerMs = checkInteger(what, options.reconnectWindow ?? options.linger ?? 0, 0, MAX_LINGER_MS);
     // A spread with further properties takes a slow path in V8.
     this.#roster = {
       node: roster.node,
       handle: roster.handle,
       name: roster.name,
       lingerMs,
+      survivesCrash,
       reportsOffline: options.reportOffline ?? false,
+      isExclusive: options.exclusive ?? false,
     };
     this.#dispatcher = dispatcher;
     this.#parse = options.parse;
   }
 
   /** Adds a session for the player `key`, until it is ended or this node stops. */
-  async track(key: string, meta: Meta, options: RosterTrackOptions = {}): Promise<Tracked<Meta>> {
-    const { handle, lingerMs, reportsOffline } = this.#roster;
+  async track(key: string, meta: Meta, options: RosterTrackOptions = {}): Promise<RosterGuard<Meta>> {
+    const { node, handle, lingerMs, reportsOffline, isExclusive } = this.#roster;
     const start = (call: number) =>
-      lingerMs > 0 || reportsOffline
+      lingerMs > 0 || reportsOffline || isExclusive
         ? native.tryTrack(this.#roster, checkKey(key), encode(meta), undefined, call)
-        : native.track(handle, this.name, checkKey(key), encode(meta), call);
-    return (await this.#track(options, start)) as Tracked<Meta>;
+        : native.trackInRoster(node, handle, this.name, checkKey(key), encode(meta), call);
+    return (await this.#track(key, options, start)) as RosterGuard<Meta>;
   }
 
   /**
@@ -170,10 +183,11 @@ export class Roster<Meta = unknown> {
   ): Promise<RosterSeat<Meta> | null> {
     checkInteger("the limit", limit, 0);
     const start = (call: number) => native.tryTrack(this.#roster, checkKey(key), encode(meta), limit, call);
-    const session = await this.#track(options, start);
+    const session = await this.#track(key, options, start);
     if (!session) return null;
+    const endSession = session.end.bind(session);
     const end = async (): Promise<boolean> => {
-      session.end();
+      endSession();
       try {
         await this.#dispatcher.call((call) => native.waitForReplication(this.#roster.handle, call));
         return true;
@@ -181,53 +195,54 @@ export class Roster<Meta = unknown> {
         return false;
       }
     };
-    return { ...session, end };
+    return Object.assign(session, { end });
   }
 
-  async #track(options: RosterTrackOptions, start: (call: number) => NativeValue): Promise<Tracked<Meta> | null> {
+  async #track(
+    key: string,
+    options: RosterTrackOptions,
+    start: (call: number) => NativeValue,
+  ): Promise<RosterGuard<Meta> | null> {
     checkOptions("track", options, { signal: "object" });
     let hasResolved = false;
+    const lingering = {
+      mayLinger: () => hasResolved,
+      endDropped: (reference: string) => native.endDropped(this.#roster, key, reference),
+    };
     const session = await withSignal(options.signal, (scope) =>
-      track(this.#dispatcher, this.#roster.handle, scope, start, encode, () => hasResolved),
+      track(this.#dispatcher, this.#roster.handle, scope, start, encode, lingering),
     );
     hasResolved = true;
-    return session;
+    return session as RosterGuard<Meta> | null;
   }
 
   /**
-   * Calls `handler` for each player who has been offline for `after`. Call it on several servers: one at a time gets the
-   * events, and another takes over within about ten seconds of a crash.
+   * Ends all sessions of a player on all servers, also those that are away, and resolves with how many this node listed.
+   * Their `ended` resolves with `"requested"`, on a paused server when it resumes. A later login is spared.
+   */
+  async kick(key: string): Promise<number> {
+    return this.#query((call) => native.rosterKick(this.#roster, checkKey(key), call));
+  }
+
+  /**
+   * Calls `handler` for each player who has been offline for `after`. Call it on several servers, with the same delay: one
+   * at a time gets the events, and another takes over within about ten seconds of a crash.
    *
    * A player who was tracked with `reportOffline` and stays away is reported at least once, and without faults exactly
    * once. With faults, events can repeat, or be about a player whose server is paused or cut off, so make the handler
    * idempotent. If it throws or rejects, the event returns after a second, and if it does not settle, after 30 s. Up to
-   * 256 calls run at once.
+   * 256 calls run at once. An abort or a leave waits up to 2 s for them.
    */
-  async onOffline(handler: (event: { key: string }) => unknown, options: RosterOfflineOptions): Promise<Ending> {
+  async onOffline(
+    handler: (event: RosterOfflineEvent<Meta>) => unknown,
+    options: RosterOfflineOptions,
+  ): Promise<Ending> {
     checkFunction("the handler of onOffline", handler);
-    checkOptions("onOffline", options, { after: "number", signal: "object", end: "function" });
-    const after = checkInteger("after, in milliseconds,", options.after, 1000, DAY_MS);
-    let id = 0;
-    const start = (stream: number): void => native.watchOffline(this.#roster, after, (id = stream));
-    const handle = async (json: NativeValue): Promise<void> => {
-      const { key, number } = JSON.parse(json as string) as { key: string; number: number };
-      try {
-        await handler({ key });
-      } catch (error) {
-        const reason = error instanceof Error ? error.message : "it threw a value that is not an Error";
-        warnRarely("failed offline handler", `the handler of onOffline failed, so its event will return: ${reason}`);
-        native.answerOffline(id, key, number, false);
-        return;
-      }
-      native.answerOffline(id, key, number, true);
-    };
-    const receive = (json: NativeValue): void => void handle(json);
-    return withSignal(options.signal, (scope) =>
-      whenActive(startStream(this.#dispatcher, start, options, receive), scope),
-    );
+    const handle = (event: RosterOfflineEvent<unknown>) => handler({ ...event, meta: this.#decodeMeta(event.meta) });
+    return handleOfflineEvents(this.#dispatcher, this.#roster, handle, options);
   }
 
-  /** Resolves with a player's sessions, or with none if the player is not there. */
+  /** Resolves with a player's sessions, the connected ones first, or with none if the player is not there. */
   async get(key: string): Promise<RosterSession<Meta>[]> {
     return this.#decodeSessions(await this.#query((call) => native.rosterGet(this.#roster, checkKey(key), call)));
   }
@@ -327,17 +342,23 @@ export class Roster<Meta = unknown> {
   }
 
   #decodeSessions(sessions: RosterSession<unknown>[]): RosterSession<Meta>[] {
-    const parse = this.#parse;
-    if (!parse) return sessions as RosterSession<Meta>[];
-    for (const session of sessions) {
-      try {
-        session.meta = parse(session.meta) ?? null;
-      } catch {
-        session.meta = null;
-        warnOfUndecodable("roster", this.name);
-      }
-    }
+    if (this.#parse) for (const session of sessions) session.meta = this.#parseMeta(session.meta);
     return sessions as RosterSession<Meta>[];
+  }
+
+  /** An event without metadata is no failure of `parse`. */
+  #decodeMeta(meta: unknown): Meta | null {
+    return this.#parse && meta !== null ? this.#parseMeta(meta) : (meta as Meta | null);
+  }
+
+  #parseMeta(meta: unknown): Meta | null {
+    const parse = this.#parse;
+    try {
+      return parse?.(meta) ?? null;
+    } catch {
+      warnOfUndecodable("roster", this.name);
+      return null;
+    }
   }
 }
 

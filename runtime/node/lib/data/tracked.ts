@@ -11,9 +11,47 @@ export interface Tracked<Meta = Data> extends Ending {
   update(meta: Meta): Promise<void>;
 }
 
+/** A session in a roster, which is connected until `end` is called, its `signal` aborts, or something else ends it. */
+export interface RosterGuard<Meta> extends Tracked<Meta> {
+  /**
+   * Resolves when a `kick` or a later exclusive login has ended the session, or when this node leaves or stops. Close the
+   * player's connection then. It does not resolve after `end` or an abort.
+   */
+  readonly ended: Promise<"requested" | "replaced" | "nodeStopped">;
+}
+
+type EndReason = Awaited<RosterGuard<unknown>["ended"]>;
+
+/** @internal What a roster adds to a tracked session. */
+export interface Lingering {
+  /** Whether an abort lets the session linger. */
+  mayLinger(): boolean;
+  /** Ends a session that lingers since an abort. */
+  endDropped(reference: string): void;
+}
+
+/** Its methods are its own properties, so they work without `this`. */
+class Session<Meta> implements RosterGuard<Meta> {
+  end: () => void;
+  update: (meta: Meta) => Promise<void>;
+  readonly #awaitEnded: () => Promise<EndReason>;
+  #ended: Promise<EndReason> | undefined;
+
+  constructor(end: () => void, update: (meta: Meta) => Promise<void>, awaitEnded: () => Promise<EndReason>) {
+    this.end = end;
+    this.update = update;
+    this.#awaitEnded = awaitEnded;
+  }
+
+  /** Only a session whose end is awaited needs a task for that. */
+  get ended(): Promise<EndReason> {
+    return (this.#ended ??= this.#awaitEnded());
+  }
+}
+
 /**
  * @internal Starts a session with `start`, and resolves with its handle, or with `null` if it was not admitted. `scope`
- * can end it, also before that. The session then lingers if `mayLinger` and its roster say so.
+ * can end it, also before that. Only a roster's session has `ended`.
  */
 export async function track<Meta>(
   dispatcher: Dispatcher,
@@ -21,43 +59,62 @@ export async function track<Meta>(
   scope: Scope | undefined,
   start: (call: number) => NativeValue,
   encode: (meta: Meta) => Data,
-  mayLinger: () => boolean = () => false,
+  lingering?: Lingering,
 ): Promise<Tracked<Meta> | null> {
   const session = nextCallId();
-  /** The updates that wait for acknowledgements. Each would keep the session present. */
-  let updates: Set<number> | undefined;
+  /** The calls that wait for acknowledgements or for the session's end. Each would keep the session present. */
+  let calls: Set<number> | undefined;
   let isEnded = false;
+  let dropped: string | null = null;
 
   const release = (lingers: boolean): void => {
     isEnded = true;
     scope?.delete(abort);
-    for (const call of updates ?? []) {
+    for (const call of calls ?? []) {
       dispatcher.resolve(call);
       native.endStream(call);
     }
     dispatcher.resolve(session);
-    native.untrack(session, lingers);
+    dropped = native.untrack(session, lingers);
   };
-  const end = (): void => release(false);
-  const abort = (): void => release(mayLinger());
+  const end = (): void => {
+    if (dropped !== null && !dispatcher.isClosed) lingering?.endDropped(dropped);
+    release(false);
+  };
+  const abort = (): void => release(lingering?.mayLinger() ?? false);
+
+  const waitFor = async (call: number): Promise<NativeValue> => {
+    (calls ??= new Set()).add(call);
+    try {
+      return await dispatcher.waitFor(call);
+    } finally {
+      calls.delete(call);
+      native.endStream(call);
+    }
+  };
 
   const update = async (meta: Meta): Promise<void> => {
     dispatcher.throwIfClosed();
     if (isEnded) throw createError("CLOSED", "this session has ended; track the player again");
     const call = nextCallId();
-    if (native.updateTracked(handle, session, encode(meta), call) !== undefined) return;
-    (updates ??= new Set()).add(call);
+    if (native.updateTracked(handle, session, encode(meta), call) === undefined) await waitFor(call);
+  };
+
+  const awaitEnded = async (): Promise<EndReason> => {
+    let reason: NativeValue;
     try {
-      await dispatcher.waitFor(call);
-    } finally {
-      updates.delete(call);
-      native.endStream(call);
+      const call = nextCallId();
+      if (!isEnded) reason = native.awaitEnded(handle, session, call) ?? (await waitFor(call));
+    } catch {
+      reason = "nodeStopped";
     }
+    return typeof reason === "string" ? (reason as EndReason) : new Promise(() => undefined);
   };
 
   scope?.add(abort);
   try {
-    if ((start(session) ?? (await dispatcher.waitFor(session))) !== false) return { end, update };
+    if ((start(session) ?? (await dispatcher.waitFor(session))) !== false)
+      return lingering ? new Session(end, update, awaitEnded) : { end, update };
   } catch (error) {
     end();
     // Unlike other unconfirmed writes, the session has been removed again.

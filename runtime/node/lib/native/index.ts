@@ -20,7 +20,9 @@ export interface RosterName {
   handle: number;
   name: string;
   lingerMs: number;
+  survivesCrash: boolean;
   reportsOffline: boolean;
+  isExclusive: boolean;
 }
 
 /** A player on a leaderboard. */
@@ -89,7 +91,8 @@ export interface Native {
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
   track(handle: number, topic: Data, key: Data, meta: Data, call: number): boolean | undefined;
   updateTracked(handle: number, session: number, meta: Data, call: number): null | undefined;
-  untrack(call: number, mayLinger: boolean): void;
+  untrack(call: number, mayLinger: boolean): string | null;
+  awaitEnded(handle: number, session: number, call: number): string | undefined;
   presences(handle: number, topic: Data, call: number): string | undefined;
   presenceCount(handle: number, topic: Data, call: number): string | undefined;
   presencesOf(handle: number, topic: Data, key: Data, call: number): string | undefined;
@@ -102,6 +105,9 @@ export interface Native {
   endStream(stream: number): void;
 
   tryTrack(roster: RosterName, key: string, meta: string, limit: number | undefined, call: number): boolean | undefined;
+  trackInRoster(node: number, handle: number, name: string, key: string, meta: string, call: number): boolean | undefined;
+  endDropped(roster: RosterName, key: string, reference: string): void;
+  rosterKick(roster: RosterName, key: string, call: number): string | undefined;
   watchOffline(roster: RosterName, afterMs: number, stream: number): void;
   answerOffline(stream: number, key: string, number: number, isHandled: boolean): void;
   rosterGet(roster: RosterName, key: string, call: number): string | undefined;

@@ -129,12 +129,9 @@ impl ClusterAdmission {
         if self.is_full(roster, request).await? {
             return Ok(None);
         }
-        let (key, meta) = (&*request.key, &request.meta);
-        let tracked = if request.is_marked {
-            self.presence.track_and_mark(roster, key, meta).await?
-        } else {
-            self.presence.track(roster, key, meta).await?
-        };
+        let (topic, key) = (roster.as_bytes(), request.key.as_bytes());
+        let tracking = (self.presence).track_login(topic, key, &request.meta, request.login);
+        let tracked = tracking.await?;
         // After a pause, another node may have given the seat away.
         if !lock.is_held() {
             return Err(NOT_DECIDED);
@@ -150,7 +147,7 @@ impl ClusterAdmission {
             return Ok(false);
         }
         let sessions = self.presence.presences_of(roster, &*request.key).await?;
-        // A lingering session, or one on another node, may have ended,
+        // A session that is away, or one on another node, may have ended,
         // and its seat may have been taken since.
         let me = &self.leases.me;
         let has_seat = sessions.iter().any(|it| it.node.as_ref() == Some(me));

@@ -15,6 +15,7 @@ mod redis;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headcount_presence::internal::Login;
 use headcount_presence::{Result, Tracked};
 
 pub(crate) use self::cluster::ClusterAdmission;
@@ -36,14 +37,14 @@ impl Admission {
         key: &str,
         meta: Bytes,
         limit: usize,
-        is_marked: bool,
+        login: Login,
     ) -> Result<Option<Tracked>> {
         let key = key.into();
         let request = Request {
             key,
             meta,
             limit,
-            is_marked,
+            login,
         };
         match self {
             Self::Cluster(admission) => admission.admit(roster, request).await,

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headcount_presence::internal::Login;
 use headcount_presence::{Error, Result, Tracked};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -29,7 +30,7 @@ pub(super) struct Request {
     pub(super) key: Arc<str>,
     pub(super) meta: Bytes,
     pub(super) limit: usize,
-    pub(super) is_marked: bool,
+    pub(super) login: Login,
 }
 
 pub(super) struct Waiter {

@@ -74,11 +74,11 @@ impl RedisAdmission {
                 key,
                 meta,
                 limit,
-                is_marked,
+                login,
             } = &waiter.request;
             bytes += key.len() + meta.len();
             let (roster, key) = (queue.roster.as_bytes(), key.as_bytes());
-            match SeatRequest::new(&self.presence, roster, key, meta, *limit, *is_marked) {
+            match SeatRequest::new(&self.presence, roster, key, meta, *limit, *login) {
                 Ok(request) => batch.push((waiter, request)),
                 Err(error) => waiter.answer(Err(error)),
             }

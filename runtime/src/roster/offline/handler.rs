@@ -2,34 +2,55 @@
 //!
 //! The handler holds a lease in an expiring key, because Redis has no `Lock`. A task of the node renews
 //! it, so a handler may take its time with an event, but it resigns if none is acknowledged for long.
+//!
+//! The handler keeps no copy of the roster. It reads the players that a watch names, and reads each again
+//! before it acts.
 
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
+use headcount_cluster::WallMs;
 use headcount_cluster::platform::executor::{sleep, timeout_at};
-use headcount_presence::api::track::AllPlayers;
+use headcount_presence::api::track::MarkedRoster;
+use headcount_presence::internal::{Mark, marks_key, parse_field};
 use headcount_presence::types::reserved_keys::OFFLINE_HANDLER_PREFIX;
 use headcount_presence::{Error, Presence as _, Result};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::task::yield_now;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::ledger::{Delivery, Ledger};
-use super::tasks::OfflineTasks;
+use super::ledger::{Delivery, Ledger, Repair};
 use crate::any_presence::AnyPresence;
+use crate::json::Codec;
+use crate::roster::results::Decoding;
+use crate::roster::services::RosterServices;
 
 const LEASE_SECONDS: i64 = 10;
 const LEASE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs());
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often the other streams look for a handler, and the handler for players without a mark.
+/// How often the other streams look for a handler, and the handler checks that its view is current.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How soon it checks again if that view is not current.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a handler that has resigned leaves the lease to the others.
 const PAUSE_AFTER_RESIGNING: Duration = Duration::from_secs(3);
+
+/// How long a handler that stops waits for answers to the events that it has delivered.
+pub(in crate::roster) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How many marks are written before the node's other tasks run.
+const REPAIRS_PER_SLICE: usize = 128;
+
+/// It precedes the delay in milliseconds at the end of a lease's value.
+const DELAY_LABEL: &str = " after=";
 
 /// The key of a roster's lease. The number is the version of this protocol.
 pub(super) fn lease_key(roster: &str) -> String {
@@ -38,21 +59,26 @@ pub(super) fn lease_key(roster: &str) -> String {
 
 pub(super) struct Handler {
     pub(super) roster: Arc<str>,
+    pub(super) codec: Arc<Codec>,
     pub(super) is_simulated: bool,
     presence: AnyPresence,
     after: Duration,
-    /// The value of the lease while this stream has it.
+    /// The value of the lease while this stream has it. No other stream of any process has the same.
     name: String,
     term: Mutex<Option<Term>>,
     last_ticket: AtomicU64,
     has_changed: Notify,
-    stopped: CancellationToken,
+    /// No event is delivered once this is cancelled.
+    stopping: CancellationToken,
+    ended: CancellationToken,
 }
 
 /// The time for which a stream is the handler.
 struct Term {
     ledger: Ledger,
     lease_ends_at: Instant,
+    /// `None` while it is being loaded.
+    roster: Option<MarkedRoster>,
 }
 
 /// Why a term has ended.
@@ -62,70 +88,92 @@ enum TermEnd {
     Failed(Error),
 }
 
+/// What a stream has logged while it waits for the lease.
+#[derive(Default)]
+struct Waiting {
+    has_warned_of_delay: bool,
+    /// When the failures so far are worth a warning.
+    warn_of_failure_at: Option<Instant>,
+}
+
 impl Handler {
     /// The task runs until the guard is dropped, or the node leaves.
-    pub(super) fn start(
-        tasks: &OfflineTasks,
-        presence: &AnyPresence,
-        roster: &Arc<str>,
+    pub(super) fn start<M>(
+        services: &RosterServices,
+        decoding: &Decoding<M>,
         after: Duration,
     ) -> (Arc<Self>, DropGuard) {
+        let (process, number) = (&services.process, services.next_stream_number());
         let handler = Arc::new(Self {
-            roster: Arc::clone(roster),
-            is_simulated: presence.is_simulated(),
-            presence: presence.without_simulation(),
+            roster: Arc::clone(&decoding.name),
+            codec: Arc::clone(&decoding.codec),
+            is_simulated: decoding.is_simulated,
+            presence: services.presence.clone(),
             after,
-            name: tasks.new_handler_name(),
+            name: format!("{process} {number}{DELAY_LABEL}{}", after.as_millis()),
             term: Mutex::default(),
             last_ticket: AtomicU64::default(),
             has_changed: Notify::new(),
-            stopped: tasks.leaving().child_token(),
+            stopping: services.leaving.child_token(),
+            ended: services.stopped.child_token(),
         });
+        services.note_stream(&handler);
         // The task's own guard ends the stream if the node drops that task.
-        let (running, ends_stream) = (Arc::clone(&handler), handler.stopped.clone().drop_guard());
-        tasks.spawn(async move {
-            running.stopped.run_until_cancelled(running.run()).await;
+        let (running, ends_stream) = (Arc::clone(&handler), handler.ended.clone().drop_guard());
+        services.spawn_handler(async move {
+            running.stopping.run_until_cancelled(running.run()).await;
+            running.drain().await;
             drop(ends_stream);
             running.resign().await;
         });
-        let stop_on_drop = handler.stopped.clone().drop_guard();
+        let stop_on_drop = handler.stopping.clone().drop_guard();
         (handler, stop_on_drop)
+    }
+
+    pub(super) fn is_open_on(&self, roster: &str) -> bool {
+        *self.roster == *roster && !self.stopping.is_cancelled()
     }
 
     pub(super) async fn next_delivery(&self) -> Option<Delivery> {
         let next = async {
             loop {
                 match self.take() {
-                    Ok(delivery) => return delivery,
-                    Err(Some(due_at)) => {
-                        drop(timeout_at(due_at, self.has_changed.notified()).await);
-                    }
-                    Err(None) => self.has_changed.notified().await,
+                    Some(delivery) => return delivery,
+                    None => self.has_changed.notified().await,
                 }
             }
         };
-        self.stopped.run_until_cancelled(next).await
+        self.ended.run_until_cancelled(next).await
     }
 
-    /// The error is when the next event may be due.
-    fn take(&self) -> Result<Delivery, Option<Instant>> {
-        let (can_judge, now) = (self.presence.can_judge_absence(), Instant::now());
-        let mut term = self.term.lock();
-        let term = term
-            .as_mut()
-            .filter(|it| can_judge && now < it.lease_ends_at)
-            .ok_or(None)?;
-        let ticket = self.last_ticket.fetch_add(1, Ordering::Relaxed);
-        term.ledger
-            .take(ticket, now)
-            .ok_or_else(|| term.ledger.next_due())
+    fn take(&self) -> Option<Delivery> {
+        let (mut term, now) = (self.term.lock(), Instant::now());
+        let term = term.as_mut().filter(|it| now < it.lease_ends_at)?;
+        let is_current = term.ledger.current_at() + 2 * CHECK_INTERVAL > now;
+        if !is_current || self.stopping.is_cancelled() || !self.presence.can_judge_absence() {
+            return None;
+        }
+        let (roster, ledger) = (term.roster.as_ref()?, &mut term.ledger);
+        while let Some(key) = ledger.first_due(now) {
+            self.observe(roster, ledger, key.clone()).ok()?;
+            let ticket = self.last_ticket.fetch_add(1, Ordering::Relaxed);
+            if let Some(delivery) = ledger.take(&key, ticket, now) {
+                return Some(delivery);
+            }
+        }
+        None
     }
 
     pub(super) fn acknowledge(&self, delivery: &Delivery) -> Result<()> {
-        if self.with_ledger(|ledger, now| ledger.acknowledge(delivery, now)) == Some(false) {
+        let mut term = self.term.lock();
+        self.has_changed.notify_one();
+        let ledger = term.as_mut().map(|it| &mut it.ledger);
+        if ledger.is_some_and(|it| !it.acknowledge(delivery, Instant::now())) {
             return Ok(());
         }
-        (self.presence).remove_mark(&self.roster, &delivery.player, &delivery.mark)
+        // Still under the lock, so that the lease is not released before this write.
+        let (player, mark) = (&delivery.player, Some(&delivery.mark));
+        self.presence.replace_mark(&self.roster, player, mark, None)
     }
 
     pub(super) fn retry(&self, delivery: &Delivery) {
@@ -140,9 +188,12 @@ impl Handler {
 
     /// Returns when the node has stopped.
     async fn run(&self) {
+        let mut waiting = Waiting::default();
         loop {
             let lease_ends_at = Instant::now() + LEASE;
-            match self.try_acquire().await {
+            let acquired = self.try_acquire(&mut waiting).await;
+            self.warn_of_lasting_failure(acquired.as_ref().err(), &mut waiting);
+            match acquired {
                 Ok(true) => {}
                 Err(Error::Closed) => return,
                 Ok(false) | Err(_) => {
@@ -150,10 +201,10 @@ impl Handler {
                     continue;
                 }
             }
-            let ledger = Ledger::new(self.after);
             *self.term.lock() = Some(Term {
-                ledger,
+                ledger: Ledger::new(self.after, Instant::now()),
                 lease_ends_at,
+                roster: None,
             });
             let end = tokio::select! {
                 biased;
@@ -165,12 +216,7 @@ impl Handler {
             match end {
                 TermEnd::Lost => continue,
                 TermEnd::Failed(Error::Closed) => return,
-                TermEnd::Failed(error) => {
-                    tracing::warn!(
-                        ?roster,
-                        "this server cannot handle offline events, and will try again: {error}"
-                    );
-                }
+                TermEnd::Failed(error) => self.warn_of_failure(&error),
                 TermEnd::Stalled => tracing::warn!(
                     ?roster,
                     "no offline event was acknowledged for 30 s, so this server lets another handle them; \
@@ -181,7 +227,7 @@ impl Handler {
         }
     }
 
-    async fn try_acquire(&self) -> Result<bool> {
+    async fn try_acquire(&self, waiting: &mut Waiting) -> Result<bool> {
         let key = lease_key(&self.roster);
         match self.presence.get(&key).await? {
             _ if !self.presence.can_judge_absence() => Ok(false),
@@ -192,8 +238,49 @@ impl Handler {
             }
             // The outcome of an earlier attempt was unknown.
             Some(holder) if holder == self.name => self.renew().await,
-            Some(_) => Ok(false),
+            Some(holder) => {
+                self.warn_of_other_delay(&holder, waiting);
+                Ok(false)
+            }
         }
+    }
+
+    fn warn_of_other_delay(&self, holder: &[u8], waiting: &mut Waiting) {
+        let holder = str::from_utf8(holder).unwrap_or_default();
+        let other_ms = holder
+            .rsplit_once(DELAY_LABEL)
+            .and_then(|it| it.1.parse().ok());
+        let own_ms = self.after.as_millis();
+        if let Some(other_ms) = other_ms.filter(|it: &u128| *it != own_ms)
+            && !std::mem::replace(&mut waiting.has_warned_of_delay, true)
+        {
+            tracing::warn!(
+                roster = ?self.roster,
+                "another stream handles this roster's offline events with a delay of {other_ms} ms, so this \
+                 one, with {own_ms} ms, gets none meanwhile; for two jobs, use two rosters"
+            );
+        }
+    }
+
+    /// A failover of the lease's home node makes single attempts fail.
+    fn warn_of_lasting_failure(&self, error: Option<&Error>, waiting: &mut Waiting) {
+        const REPEAT_AFTER: Duration = Duration::from_mins(10);
+        let Some(error) = error else {
+            waiting.warn_of_failure_at = None;
+            return;
+        };
+        let now = Instant::now();
+        if *waiting.warn_of_failure_at.get_or_insert(now + LEASE) <= now {
+            waiting.warn_of_failure_at = Some(now + REPEAT_AFTER);
+            self.warn_of_failure(error);
+        }
+    }
+
+    fn warn_of_failure(&self, error: &Error) {
+        tracing::warn!(
+            roster = ?self.roster,
+            "this server cannot handle offline events, and will try again: {error}"
+        );
     }
 
     async fn renew(&self) -> Result<bool> {
@@ -221,7 +308,15 @@ impl Handler {
                 (Err(_), Some(_)) => {}
                 (Ok(false), _) | (_, None) => return TermEnd::Lost,
             }
-            self.has_changed.notify_one();
+        }
+    }
+
+    /// Waits for the events in progress, which the next handler would otherwise repeat.
+    async fn drain(&self) {
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        let is_busy = || self.with_ledger(|ledger, _| ledger.has_outstanding()) == Some(true);
+        while is_busy() && Instant::now() < deadline {
+            sleep(DRAIN_CHECK_INTERVAL).await;
         }
     }
 
@@ -233,45 +328,87 @@ impl Handler {
         }
     }
 
-    /// Keeps the ledger up to date. The roster comes first, so that no listed player seems absent.
+    /// Keeps the ledger up to date, in slices.
     async fn follow_roster(&self) -> Result<()> {
-        let mut players = AllPlayers::open(self.presence.local_topic(&self.roster).await?)?;
-        let mut marks = self.presence.watch_marks(&self.roster).await?;
-        let mut check = std::pin::pin!(sleep(CHECK_INTERVAL));
+        let roster = self.current_roster().await?;
+        let mut watch = roster.watch()?;
+        if let Some(term) = &mut *self.term.lock() {
+            term.roster = Some(roster.clone());
+        }
+        let mut retry_at = None;
         loop {
-            tokio::select! {
-                biased;
-                () = &mut check => {
-                    check.set(sleep(CHECK_INTERVAL));
-                    self.restore_marks();
-                }
-                changes = poll_fn(|context| players.poll_next(context)) => {
-                    let changes = changes.ok_or(Error::Closed)?;
-                    self.with_ledger(|ledger, now| {
-                        changes.arrived.into_iter().for_each(|key| ledger.set_listed(key, true, now));
-                        changes.gone.into_iter().for_each(|key| ledger.set_listed(key, false, now));
-                    });
-                }
-                changes = poll_fn(|context| marks.poll_next(context)) => {
-                    let changes = changes.ok_or(Error::Closed)?;
-                    self.with_ledger(|ledger, now| {
-                        for (key, mut mark) in changes.players {
-                            ledger.set_mark(key, mark.pop().map(|it| it.meta), now);
-                        }
-                        changes.gone.into_iter().for_each(|key| ledger.set_mark(key, None, now));
-                    });
-                }
+            let next_check = |ledger: &mut Ledger, _| ledger.next_check(CHECK_INTERVAL);
+            let check_at = retry_at.or_else(|| self.with_ledger(next_check));
+            let check_at = check_at.ok_or(Error::Closed)?;
+            if let Ok(fields) = timeout_at(check_at, watch.next_fields()).await {
+                let fields = fields?;
+                let mut players = fields.iter().filter_map(|it| Some(parse_field(it)?.1));
+                let observe = |ledger: &mut Ledger, _| {
+                    players.try_for_each(|it| {
+                        self.observe(&roster, ledger, Bytes::copy_from_slice(it))
+                    })
+                };
+                self.with_ledger(observe).transpose()?;
             }
-            tokio::task::consume_budget().await;
+            if Instant::now() >= check_at {
+                let has_caught_up = self.catch_up(&roster).await?;
+                retry_at = (!has_caught_up).then(|| Instant::now() + CATCH_UP_INTERVAL);
+            }
+            yield_now().await;
         }
     }
 
-    /// Marks the sessions that have none: those of other handles and clients, and those that were
-    /// reported while their server was paused or cut off.
-    fn restore_marks(&self) {
-        for player in self.with_ledger(Ledger::take_unmarked).unwrap_or_default() {
-            // If the memory is full, the ledger returns the player again later.
-            drop(self.presence.restore_mark(&self.roster, &player));
+    /// On Redis, it waits until both copies have all changes that have been notified so far.
+    async fn current_roster(&self) -> Result<MarkedRoster> {
+        let sessions = self.presence.local_topic(&self.roster).await?;
+        let marks = self.presence.local_hash(marks_key(self.roster.as_bytes()));
+        MarkedRoster::open(sessions, marks.await?).await
+    }
+
+    /// Lets the ledger act on what is due now, unless this node's view is behind. Returns whether it may.
+    async fn catch_up(&self, roster: &MarkedRoster) -> Result<bool> {
+        let asked_at = Instant::now();
+        match self.current_roster().await {
+            Err(Error::Closed) => return Err(Error::Closed),
+            Ok(_) if self.presence.can_judge_absence() && !self.presence.is_catching_up() => {}
+            // If Redis stays unreachable, the lease ends this term.
+            Ok(_) | Err(_) => return Ok(false),
         }
+        let repair = |ledger: &mut Ledger, _| {
+            ledger.set_current_at(asked_at);
+            for _ in 0..REPAIRS_PER_SLICE {
+                let Some(key) = ledger.first_repair() else {
+                    break;
+                };
+                self.repair(roster, ledger, &key)?;
+            }
+            Ok(())
+        };
+        self.with_ledger(repair).transpose().map(|_| true)
+    }
+
+    fn observe(&self, roster: &MarkedRoster, ledger: &mut Ledger, key: Bytes) -> Result<()> {
+        let player = roster.read(&key)?;
+        ledger.observe(key, player, (Instant::now(), self.presence.now()));
+        Ok(())
+    }
+
+    /// Makes a player's mark agree with their sessions.
+    fn repair(&self, roster: &MarkedRoster, ledger: &mut Ledger, key: &Bytes) -> Result<()> {
+        let (player, now, wall) = (roster.read(key)?, Instant::now(), self.presence.now());
+        let old = player.mark.clone();
+        ledger.observe(key.clone(), player, (now, wall));
+        let new = match ledger.take_repair(key, now) {
+            None => None,
+            Some(Repair::Login) => roster.find_session(key, old.is_none()).map(Mark::Login),
+            Some(Repair::End { session, seen_at }) => {
+                let seen_at = WallMs(wall.0.saturating_sub((now - seen_at).as_millis() as u64));
+                Some(Mark::End(roster.departure(key, session, seen_at)))
+            }
+        };
+        if new.is_some() {
+            (self.presence).replace_mark(&self.roster, key, old.as_ref(), new)?;
+        }
+        Ok(())
     }
 }

@@ -1,29 +1,33 @@
 //! Offline events: a marked player without a session is reported until a handler acknowledges that.
 //!
 //! The marks are shared entries, so they outlive the player's server and the handler. All open streams
-//! elect one `handler`, whose `ledger` decides when an event is due. `tasks` runs them for a node.
+//! elect one `handler`, whose `ledger` decides when an event is due. A mark stores when the absence began,
+//! so a takeover postpones nothing. `unhandled` warns of a roster without a handler.
 
 mod handler;
 mod ledger;
-mod tasks;
+mod unhandled;
 
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::platform::executor;
 use headcount_presence::Result;
+use headcount_presence::internal::Cause;
+use serde::de::DeserializeOwned;
 
+pub(super) use self::handler::DRAIN_TIMEOUT;
 use self::handler::Handler;
 use self::ledger::Delivery;
-pub(crate) use self::tasks::OfflineTasks;
-use super::results::text;
-use crate::any_presence::AnyPresence;
+pub(super) use self::unhandled::UnhandledMarks;
+use super::results::{Decoding, text};
+use super::services::RosterServices;
 use crate::simulation::{RecordKind, record};
 
 /// A stream of [`OfflineEvent`]s, from [`Roster::offline`](super::Roster::offline). It ends with the
@@ -43,13 +47,13 @@ pub struct OfflineEvent {
 }
 
 impl OfflineEvents {
-    pub(super) fn open(
-        tasks: &OfflineTasks,
-        presence: &AnyPresence,
-        roster: &Arc<str>,
+    pub(super) fn open<M>(
+        services: &Arc<RosterServices>,
+        decoding: &Decoding<M>,
         after: Duration,
     ) -> Self {
-        let (handler, stop_on_drop) = Handler::start(tasks, presence, roster, after);
+        let (handler, stop_on_drop) = Handler::start(services, decoding, after);
+        let roster = Arc::clone(&handler.roster);
         let events =
             futures::stream::unfold((handler, stop_on_drop), async |(handler, stop_on_drop)| {
                 let delivery = handler.next_delivery().await?;
@@ -62,7 +66,7 @@ impl OfflineEvents {
                 Some((event, (handler, stop_on_drop)))
             });
         Self {
-            roster: Arc::clone(roster),
+            roster,
             events: events.fuse().boxed(),
         }
     }
@@ -86,6 +90,31 @@ impl OfflineEvent {
     /// The player.
     pub fn key(&self) -> &str {
         &self.key
+    }
+
+    /// When the player's last session stopped being connected, which is before any reconnect window. It is
+    /// the time of the cluster or of Redis.
+    ///
+    /// For a lost server, it is when the others noticed that. If nobody did, as after a crash of all nodes
+    /// or a restore, or if the cause is unknown, it is when a handler first missed the player.
+    pub fn since(&self) -> SystemTime {
+        let since = Duration::from_millis(self.delivery.departure.since.0);
+        (SystemTime::UNIX_EPOCH.checked_add(since)).unwrap_or(SystemTime::UNIX_EPOCH)
+    }
+
+    /// Why that session stopped being connected.
+    pub fn cause(&self) -> Cause {
+        self.delivery.departure.cause
+    }
+
+    /// That session's last metadata. It is `None`:
+    /// - if it is not the JSON of an `M`, or the cause is unknown;
+    /// - if the session ended while the memory was full;
+    /// - after the loss of its server, if it had no [`reconnect_window`](super::Roster::reconnect_window),
+    ///   or in a cluster if no handler ran within a minute of that window's end.
+    pub fn meta<M: DeserializeOwned>(&self) -> Option<M> {
+        let meta = self.delivery.departure.meta.as_ref()?;
+        self.handler.codec.decode(&self.handler.roster, meta)
     }
 
     /// Confirms that the event is handled. It waits neither for other nodes nor for Redis, so the event

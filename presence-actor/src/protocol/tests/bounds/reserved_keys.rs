@@ -8,11 +8,12 @@ use crate::format::dot::Owner;
 use crate::protocol::State;
 use crate::types::error::{Error, Result};
 use crate::types::limits::Limits;
-use crate::types::reserved_keys::{all_rows, is_protected};
+use crate::types::reserved_keys::{RestoreClass, all_rows, is_protected};
 
 const NOW: WallMs = WallMs(1_000_000);
 
-const PROTECTED: [&str; 16] = [
+const PROTECTED: [&str; 21] = [
+    "headcount:absent:1",
     "headcount:actor:1",
     "headcount:config:1",
     "headcount:disks",
@@ -20,9 +21,13 @@ const PROTECTED: [&str; 16] = [
     "headcount:epochs:1",
     "headcount:failed:1",
     "headcount:hosts:1",
+    "headcount:kicks:1",
     "headcount:lease",
     "headcount:leases:1",
+    "headcount:linger:1",
     "headcount:lock:1",
+    "headcount:offline-handler:1",
+    "headcount:offline:1",
     "headcount:outlived:1",
     "headcount:restored:1",
     "headcount:saved:1",
@@ -33,7 +38,7 @@ const PROTECTED: [&str; 16] = [
 
 /// Each row, the keys below it, and those that almost match it.
 fn keys() -> BTreeSet<String> {
-    let rows = all_rows().into_iter().map(|it| str::from_utf8(it).unwrap());
+    let rows = all_rows().map(|(it, _)| str::from_utf8(it).unwrap());
     let mut keys = BTreeSet::new();
     for row in rows.chain(PROTECTED) {
         keys.insert(format!("headcount:db:1:1:{row}"));
@@ -56,6 +61,14 @@ fn acl_protection_ends_at_a_colon() {
     }
 }
 
+/// A restore goes by the second part of a key, so rows that share it must agree.
+#[test]
+fn each_row_is_restored_as_it_says() {
+    for (name, class) in all_rows() {
+        assert_eq!(RestoreClass::of(name), class, "{}", name.escape_ascii());
+    }
+}
+
 fn is_accepted<T>(outcome: Result<T>) -> bool {
     match outcome {
         Ok(_) => true,
@@ -65,13 +78,15 @@ fn is_accepted<T>(outcome: Result<T>) -> bool {
 }
 
 #[test]
-fn only_leases_locks_claims_and_awards_are_written_when_memory_is_full() {
+fn only_the_exempt_keys_are_written_when_memory_is_full() {
     let mut node = State::local(Limits::default(), 0);
     let replica = &mut node.replica;
     replica.set(Owner::SHARED, b"k", b"v", None, NOW).unwrap();
     replica.limits.max_memory_bytes = 0;
     for key in keys() {
-        let may_set = key.starts_with("headcount:lease");
+        let may_set = ["lease", "offline-handler:1:", "absent:1", "kicks:1"]
+            .iter()
+            .any(|name| key.starts_with(&format!("headcount:{name}")));
         let may_create = may_set || key.starts_with("headcount:lock:1:");
         let may_grow = may_create || key.starts_with("headcount:actor:1:");
         let may_replace = may_grow || key.starts_with("headcount:awarded:1:");

@@ -27,7 +27,8 @@ pub(super) fn compare(state: &State, lists: &BTreeMap<&str, Presences>, world: &
         size(&copy.unwrap().presences())
     });
     assert_eq!(totals.sessions, ignoring_expiry.sum::<usize>());
-    assert_eq!(totals.sessions, totals.by_node.values().sum::<usize>());
+    let connected: usize = totals.by_node.values().sum();
+    assert_eq!(totals.sessions, connected + totals.away_sessions);
     let mut occupied: Vec<_> = (lists.iter().filter(|(_, list)| !list.is_empty()))
         .map(|(topic, list)| (Bytes::copy_from_slice(topic.as_bytes()), size(list)))
         .collect();
@@ -93,6 +94,7 @@ fn totals_follow_a_node_that_goes_down_and_returns() {
     world.flush();
     let [a, b] = [0, 1].map(|node| world.nodes[0].author(world.origin(node)).node);
     let both = PresenceTotals {
+        away_sessions: 0,
         sessions: 3,
         local_sessions: 1,
         by_node: [(a.clone(), 1), (b, 2)].into(),

@@ -7,6 +7,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures::task::AtomicWaker;
+
 use super::index_memory::IndexMemory;
 use super::memory_cost;
 use super::owner_index::{OwnedSlot, OwnerIndex};
@@ -15,7 +17,7 @@ use crate::collections::blob::Blob;
 use crate::format::dot::{OriginIx, Owner, Tag};
 use crate::format::element::ElementKey;
 use crate::types::database::{Database, KeyCounts};
-use crate::types::reserved_keys::{AWARD_PREFIX, FLAGS_KEY, RECEIPTS_PREFIX};
+use crate::types::reserved_keys::{AWARD_PREFIX, FLAGS_KEY, KICKS_KEY, RECEIPTS_PREFIX};
 
 /// The location of an entry within its key. Names are those in the key's table, so that the owner
 /// index can share them.
@@ -37,6 +39,9 @@ pub(crate) struct Ledger {
     index_bytes: Arc<AtomicUsize>,
     keys: KeyCounts,
     has_notification_flags: bool,
+    has_kick_orders: bool,
+    /// Woken when [`KICKS_KEY`] appears. A watch on it would cost every write of every node.
+    pub(crate) first_kick_order: AtomicWaker,
     /// How many keys hold the records or the receipts of awards.
     award_keys: usize,
     /// By the origin's index.
@@ -75,6 +80,10 @@ impl Ledger {
         self.award_keys += usize::from(is_award_key(key));
         self.sessions.key_added(key);
         self.has_notification_flags |= key == FLAGS_KEY;
+        if key == KICKS_KEY {
+            self.has_kick_orders = true;
+            self.first_kick_order.wake();
+        }
     }
 
     pub(crate) fn key_removed(&mut self, key: &[u8]) {
@@ -83,6 +92,7 @@ impl Ledger {
         self.award_keys -= usize::from(is_award_key(key));
         self.sessions.key_removed(key);
         self.has_notification_flags &= key != FLAGS_KEY;
+        self.has_kick_orders &= key != KICKS_KEY;
     }
 
     /// The number of stored keys in a database, including hidden ones.
@@ -100,6 +110,11 @@ impl Ledger {
         self.has_notification_flags
     }
 
+    /// Whether [`KICKS_KEY`] is stored.
+    pub(crate) fn has_kick_orders(&self) -> bool {
+        self.has_kick_orders
+    }
+
     /// How many entries an origin has written.
     pub(crate) fn entries_of(&self, origin: OriginIx) -> usize {
         self.entries_of.get(origin.index()).copied().unwrap_or(0)
@@ -114,12 +129,17 @@ impl Ledger {
             self.entries_of.resize(origin + 1, 0);
         }
         self.entries_of[origin] += 1;
+        if matches!(slot, Slot::Field(_)) {
+            self.sessions.field_added(key, tag);
+        }
         if let Some(slot) = owned_slot(slot, tag) {
-            if matches!(slot, OwnedSlot::Field(_)) {
-                self.sessions.field_added(key, tag);
-            }
             self.owned.add(tag.origin, tag.owner, key, slot);
         }
+    }
+
+    /// Records that a new entry is not its field's only one.
+    pub(crate) fn surplus_entry_added(&mut self, key: &[u8], field: &Blob) {
+        self.sessions.surplus_added(key, field);
     }
 
     /// Records the removal of an entry whose value had `value` bytes.
@@ -127,10 +147,10 @@ impl Ledger {
         self.entries -= 1;
         self.bytes -= memory_cost::of_entry(key, slot, value);
         self.entries_of[tag.origin.index()] -= 1;
+        if let Slot::Field(field) = slot {
+            self.sessions.field_removed(key, field, tag);
+        }
         if let Some(slot) = owned_slot(slot, tag) {
-            if matches!(slot, OwnedSlot::Field(_)) {
-                self.sessions.field_removed(key, tag);
-            }
             self.owned.remove(tag.origin, tag.owner, key, slot);
         }
     }

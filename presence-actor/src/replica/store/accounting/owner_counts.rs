@@ -4,23 +4,23 @@
 //! A member, field or element is hidden when none of its entries is shared and none of their
 //! origins is Up. Items are grouped by the set of origins that own their entries, with one count
 //! for each set, so the counts stay valid when a node goes Down or returns. An origin's clients
-//! count as a separate owner, because their entries are hidden later.
+//! count as a separate owner, and so does each reconnect window, because their entries are hidden later.
 
 use std::collections::BTreeMap;
 
 use headcount_cluster::primitives::knobs::Knob;
 use smallvec::SmallVec;
 
-use crate::format::dot::{OriginIx, Tag};
-use crate::replica::store::authors::{Authors, OriginStatus};
+use crate::format::dot::{OriginIx, Owner, Tag};
+use crate::replica::store::authors::Authors;
 
 /// Keys with at most this many items have no counts, because a scan is as cheap. Small in tests, so
 /// that all simulations exercise the counts.
 const MAX_UNCOUNTED_ITEMS: usize = if cfg!(test) { 1 } else { 64 };
 
-/// The sorted origins of an item's entries, each with whether a client owns the entry. Empty when
+/// The sorted origins of an item's entries, each with its owner's visibility class. Empty when
 /// one of the entries is shared, or there is none.
-pub(crate) type Owners = SmallVec<[(OriginIx, bool); 2]>;
+pub(crate) type Owners = SmallVec<[(OriginIx, Owner); 2]>;
 
 /// How many items of a key have each set of [`Owners`]; `None` until the key is large.
 #[derive(Debug, Default)]
@@ -93,12 +93,7 @@ impl OwnerCounts {
             );
             return scan();
         };
-        let is_hidden = |owners: &Owners| {
-            owners.iter().all(|&(origin, is_client)| {
-                authors.status(origin) != OriginStatus::Up
-                    && !(is_client && authors.is_in_client_grace(origin))
-            })
-        };
+        let is_hidden = |owners: &Owners| !owners.iter().any(|it| authors.shows(it.0, it.1));
         stored
             - counts
                 .iter()
@@ -114,7 +109,7 @@ fn owners(tags: impl IntoIterator<Item = Tag>) -> Owners {
         if tag.owner.is_shared() {
             return Owners::new();
         }
-        let owner = (tag.origin, tag.owner.is_client());
+        let owner = (tag.origin, tag.owner.visibility_class());
         if let Err(index) = owners.binary_search(&owner) {
             owners.insert(index, owner);
         }
@@ -127,7 +122,7 @@ mod tests {
     use headcount_cluster::{Hlc, Origin};
 
     use super::*;
-    use crate::format::dot::Owner;
+    use crate::replica::store::authors::OriginStatus;
     use crate::telemetry::uptime::Uptime;
 
     #[test]

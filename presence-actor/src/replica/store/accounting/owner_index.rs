@@ -153,6 +153,14 @@ impl OwnerIndex {
             .map(|((_, owner), _)| *owner)
     }
 
+    /// Those of them that have a reconnect window.
+    pub(crate) fn window_owners(&self, origin: OriginIx) -> impl Iterator<Item = Owner> {
+        let (first, last) = Owner::WINDOWS.into_inner();
+        self.location_counts
+            .range((origin, Owner(first))..=(origin, Owner(last)))
+            .map(|((_, owner), _)| *owner)
+    }
+
     /// The keys in which an owner has entries. A key is repeated if it has both members and other
     /// entries of the owner.
     pub(crate) fn keys(&self, origin: OriginIx, owner: Owner) -> impl Iterator<Item = &Blob> {

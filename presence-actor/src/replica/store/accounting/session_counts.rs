@@ -1,19 +1,21 @@
 //! Counts of tracked sessions and of their topics, so that metrics need neither a scan nor an index.
 //!
-//! A session is an ephemeral field of a topic's hash. Sessions are counted by their origin, so the
-//! counts stay valid when a node goes Down or returns. An origin's clients are counted separately,
-//! because their entries are hidden later.
+//! A session is a field of a topic's hash. Its entries are counted by their origin and their owner's
+//! visibility class, so the counts stay valid when a node goes Down or returns. The few sessions that
+//! have several entries are listed, so that a reader can count each once.
 
 use std::collections::BTreeMap;
 
-use crate::format::dot::{OriginIx, Tag};
+use crate::collections::blob::Blob;
+use crate::format::dot::{OriginIx, Owner, Tag};
 use crate::replica::presences::keys::KEY_PREFIX;
-use crate::replica::store::authors::{Authors, OriginStatus};
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct SessionCounts {
-    /// By origin, and by whether clients own them. No count is zero.
-    sessions: BTreeMap<(OriginIx, bool), usize>,
+    /// No count is zero.
+    entries: BTreeMap<(OriginIx, Owner), usize>,
+    /// By key and field, how many entries a session has beyond its first. No count is zero.
+    surplus: BTreeMap<(Blob, Blob), usize>,
     topics: usize,
 }
 
@@ -26,22 +28,30 @@ impl SessionCounts {
         self.topics -= usize::from(key.starts_with(KEY_PREFIX));
     }
 
-    /// Records a new ephemeral field of any key.
+    /// Records a new entry in a field of any key.
     pub(super) fn field_added(&mut self, key: &[u8], tag: &Tag) {
         if key.starts_with(KEY_PREFIX) {
-            let owner = (tag.origin, tag.owner.is_client());
-            *self.sessions.entry(owner).or_default() += 1;
+            let owner = (tag.origin, tag.owner.visibility_class());
+            *self.entries.entry(owner).or_default() += 1;
         }
     }
 
-    /// Records the removal of an ephemeral field of any key.
-    pub(super) fn field_removed(&mut self, key: &[u8], tag: &Tag) {
+    /// Records that the new entry is not the field's only one.
+    pub(super) fn surplus_added(&mut self, key: &[u8], field: &Blob) {
         if key.starts_with(KEY_PREFIX) {
-            let owner = (tag.origin, tag.owner.is_client());
-            let count = self.sessions.entry(owner).or_default();
-            *count -= 1;
-            if *count == 0 {
-                self.sessions.remove(&owner);
+            *self.surplus.entry((key.into(), field.clone())).or_default() += 1;
+        }
+    }
+
+    /// Records the removal of an entry from a field of any key.
+    pub(super) fn field_removed(&mut self, key: &[u8], field: &Blob, tag: &Tag) {
+        if key.starts_with(KEY_PREFIX) {
+            decrement(
+                &mut self.entries,
+                &(tag.origin, tag.owner.visibility_class()),
+            );
+            if !self.surplus.is_empty() {
+                decrement(&mut self.surplus, &(key.into(), field.clone()));
             }
         }
     }
@@ -51,17 +61,21 @@ impl SessionCounts {
         self.topics
     }
 
-    /// The stored sessions, including hidden ones.
-    pub(crate) fn stored(&self) -> usize {
-        self.sessions.values().sum()
+    /// The number of entries of each origin and visibility class, including hidden ones.
+    pub(crate) fn entries(&self) -> &BTreeMap<(OriginIx, Owner), usize> {
+        &self.entries
     }
 
-    /// The numbers of sessions that readers see. An origin may be listed twice.
-    pub(crate) fn visible(&self, authors: &Authors) -> impl Iterator<Item = (OriginIx, usize)> {
-        (self.sessions.iter()).filter_map(|(&(origin, is_client), &count)| {
-            let is_visible = authors.status(origin) == OriginStatus::Up
-                || (is_client && authors.is_in_client_grace(origin));
-            is_visible.then_some((origin, count))
-        })
+    /// The keys and fields of the sessions with several entries.
+    pub(crate) fn with_several_entries(&self) -> impl Iterator<Item = &(Blob, Blob)> {
+        self.surplus.keys()
+    }
+}
+
+fn decrement<K: Ord>(counts: &mut BTreeMap<K, usize>, key: &K) {
+    match counts.get_mut(key) {
+        Some(count @ 2..) => *count -= 1,
+        Some(_) => _ = counts.remove(key),
+        None => {}
     }
 }

@@ -147,7 +147,10 @@ impl Context for RegisterContext<'_> {
         self.field_bytes()
     }
 
-    fn entry_added(&mut self, entry: &Entry) {
+    fn entry_added(&mut self, entry: &Entry, is_first: bool) {
+        if let Some(field) = self.field.filter(|_| !is_first) {
+            self.ledger.surplus_entry_added(self.key, field);
+        }
         let slot = self.field.map_or(Slot::String, Slot::Field);
         self.ledger
             .entry_added(self.key, slot, &entry.tag, entry.content().bytes());

@@ -14,8 +14,9 @@ use crate::collections::blob::Blob;
 use crate::collections::segmented_map::SegmentedMap;
 use crate::format::dot::OriginIx;
 use crate::pubsub::{Mailbox, MailboxEvent};
-use crate::replica::presences::keys::{KEY_PREFIX, LOGIN_PREFIX, MARKS_PREFIX};
+use crate::replica::presences::keys::{KEY_PREFIX, LOGIN_PREFIX};
 use crate::replica::store::accounting::owner_index::PresenceLocation;
+use crate::types::reserved_keys::RESERVED_PREFIX;
 
 /// What a stream follows.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,6 +65,8 @@ pub(crate) struct PresenceWatches {
     /// By hash key. They need the index.
     followers: SegmentedMap<Followers>,
     len: usize,
+    /// The queues of rosters' own tasks, by hash key. They do not count as watches.
+    observers: BTreeMap<Blob, Vec<Invalidations>>,
     /// What the index must read again. `None` while there is no index.
     stale: Option<Vec<StaleEntry>>,
     /// The origins whose entries have been hidden or shown, and the last that has been reported.
@@ -82,6 +85,7 @@ impl PresenceWatches {
             followers: SegmentedMap::new(seed),
             logins: None,
             len: 0,
+            observers: BTreeMap::new(),
             stale: None,
             sweeps: BTreeMap::new(),
             missed: 0,
@@ -97,7 +101,7 @@ impl PresenceWatches {
     /// Whether there is neither a stream nor an index.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.len == 0 && self.stale.is_none()
+        self.len == 0 && self.stale.is_none() && self.observers.is_empty()
     }
 
     /// A selector has one queue, which its streams share. This replaces one that is being dropped.
@@ -154,6 +158,20 @@ impl PresenceWatches {
         self.len -= usize::from(was_listed);
     }
 
+    pub(crate) fn add_observer(&mut self, hash_key: &[u8], queue: Invalidations) {
+        let queues = self.observers.entry(hash_key.into()).or_default();
+        queues.push(queue);
+    }
+
+    pub(crate) fn remove_observer(&mut self, hash_key: &[u8], queue: &Invalidations) {
+        if let Some(queues) = self.observers.get_mut(hash_key) {
+            queues.retain(|it| !Arc::ptr_eq(it, queue));
+            if queues.is_empty() {
+                self.observers.remove(hash_key);
+            }
+        }
+    }
+
     fn count_queue(&self, prefix: &[u8]) -> Option<&Invalidations> {
         self.counts.get(&prefix.len())?.get(prefix)
     }
@@ -167,6 +185,7 @@ impl PresenceWatches {
             .values()
             .chain(counts)
             .chain(followers)
+            .chain(self.observers.values().flatten())
             .chain(&self.logins))
         .for_each(|queue| queue.close());
     }
@@ -178,7 +197,7 @@ impl PresenceWatches {
     /// Whether changes to a key must be reported.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         key.starts_with(KEY_PREFIX) && (self.stale.is_some() || self.sessions.get(key).is_some())
-            || key.starts_with(MARKS_PREFIX) && self.sessions.get(key).is_some()
+            || key.starts_with(RESERVED_PREFIX) && self.observers.contains_key(key)
             || self.logins.is_some() && key.starts_with(LOGIN_PREFIX.as_bytes())
     }
 
@@ -190,15 +209,18 @@ impl PresenceWatches {
         {
             self.missed += queue.push(Invalidation::One(account.into())) as u64;
         }
-        let is_topic = key.starts_with(KEY_PREFIX);
-        if (is_topic || key.starts_with(MARKS_PREFIX))
-            && let Some(queue) = self.sessions.get(key)
-        {
-            let event = field.cloned().map_or(Invalidation::All, Invalidation::One);
-            self.missed += queue.push(event) as u64;
-        }
-        if !is_topic {
+        if !key.starts_with(RESERVED_PREFIX) {
             return;
+        }
+        let event = || field.cloned().map_or(Invalidation::All, Invalidation::One);
+        for queue in self.observers.get(key).into_iter().flatten() {
+            queue.push(event());
+        }
+        if !key.starts_with(KEY_PREFIX) {
+            return;
+        }
+        if let Some(queue) = self.sessions.get(key) {
+            self.missed += queue.push(event()) as u64;
         }
         if let Some(followers) = self.followers.get(key) {
             let (notified, dropped) = followers.invalidate(field);

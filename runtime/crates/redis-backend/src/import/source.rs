@@ -50,7 +50,7 @@ const RECORD_NAMES: [&str; 7] = [
 ];
 
 /// Tracked sessions belong to them, because nothing would end an imported one.
-const RECORD_PREFIXES: [&str; 7] = [
+const RECORD_PREFIXES: [&str; 9] = [
     "owners:",
     "owned:",
     "rows:",
@@ -58,6 +58,8 @@ const RECORD_PREFIXES: [&str; 7] = [
     "connection:1:",
     "lingering:1",
     "presence:",
+    "kicks:1",
+    "offline-handler:1:",
 ];
 
 /// The result of reading a key.

@@ -3,6 +3,7 @@
 local key, new = KEYS[2], ARGV[4]
 local old = call('GET', key)
 if ARGV[2] == 'cas' and (old and '=' .. old or '') ~= ARGV[3] then return { 0, 0, -1, 0, '' } end
+exempt_handler_lease(key)
 if new == '' then
   call('DEL', key)
 elseif ARGV[5] == '' then

@@ -27,6 +27,12 @@ local function tick() return call('INCR', meta .. 'seq') end
 -- first write, and never for a removal, even if it removes nothing.
 local function ignore_maxmemory() call('ZREM', LEASES, '') end
 
+-- Does that for the lease of a handler of offline events, each of which frees memory.
+local function exempt_handler_lease(key)
+  local prefix = meta .. 'offline-handler:1:'
+  if string.sub(key, 1, #prefix) == prefix then ignore_maxmemory() end
+end
+
 -- Makes Redis refuse the scripts that are still in transit on the sender's earlier connections.
 local function fence_earlier_connections()
   if connection == '1' then return end
@@ -34,12 +40,12 @@ local function fence_earlier_connections()
   call('SET', CONNECTION, connection, 'EX', DAY_SECONDS)
 end
 
--- The prefixes of a presence topic's sessions, and of its offline marks.
-local TOPICS, MARKS = meta .. 'presence:', meta .. 'offline:1:'
+-- The prefixes of a presence topic's sessions and of its offline marks, and the hash of kick orders.
+local TOPICS, MARKS, KICKS = meta .. 'presence:', meta .. 'offline:1:', meta .. 'kicks:1'
 
--- Tells the watchers of a presence topic or of its marks that a field has changed, or with '' that all may have.
+-- Tells the watchers of one of those hashes that a field has changed, or with '' that all may have.
 local function announce(key, field)
-  if string.sub(key, 1, #TOPICS) ~= TOPICS and string.sub(key, 1, #MARKS) ~= MARKS then return end
+  if string.sub(key, 1, #TOPICS) ~= TOPICS and string.sub(key, 1, #MARKS) ~= MARKS and key ~= KICKS then return end
   local prefix_length = #meta - #'headcount:'
   redis.pcall('PUBLISH', string.sub(key, 1, prefix_length) .. '\0' .. string.sub(key, prefix_length + 1), field)
 end
@@ -198,8 +204,9 @@ local function is_overwritten(content, value)
 end
 
 -- Removes an owner's contribution to an entry, and the entry itself if nothing else remains. Adds its key to `keys` if
--- it deletes the record. Returns the size of the value that it has read.
-local function drop_entry(who, slot, content, keys)
+-- it deletes the record. Returns the size of the value that it has read. `keeps`, if given, gets the key, the name and the
+-- value of a field, and can spare it.
+local function drop_entry(who, slot, content, keys, keeps)
   call('HDEL', owned_by(who), slot)
   local key, entry = parse_slot(slot)
   local record = read_record(key, entry)
@@ -213,7 +220,8 @@ local function drop_entry(who, slot, content, keys)
     if last then remove_entry(key, entry) end
   elseif string.sub(content, 1, 1) == '=' then
     -- Do not remove a value that another program has written since.
-    if not is_overwritten(content, value) then remove_entry(key, entry) end
+    local stays = is_overwritten(content, value) or keeps and keeps(key, string.sub(entry, 2), value)
+    if not stays then remove_entry(key, entry) end
   else
     add_to(key, entry, negated(content))
     if last and not record.base then remove_entry(key, entry) end
@@ -229,7 +237,7 @@ end
 
 -- Removes owners and their entries, in order, until the budget is spent. Each owner costs one unit, and so do each
 -- entry and each KiB of its value, which is read and hashed. Returns how many owners have nothing left.
-local function drop_owners(owners, budget)
+local function drop_owners(owners, budget, keeps)
   local left, keys, by_origin, finished = tonumber(budget), {}, {}, 0
   local function drop_owner(who)
     local cursor = '0'
@@ -239,7 +247,7 @@ local function drop_owners(owners, budget)
       cursor = found[1]
       for i = 1, #found[2], 2 do
         if left <= 0 then return false end
-        left = left - 1 - drop_entry(who, found[2][i], found[2][i + 1], keys) / 1024
+        left = left - 1 - drop_entry(who, found[2][i], found[2][i + 1], keys, keeps) / 1024
       end
     until cursor == '0'
     left = left - 1
@@ -264,10 +272,10 @@ local function end_origin(origin)
 end
 
 -- Removes owners of an ended origin within a budget, and finally its records. Returns whether work remains.
-local function bury(origin, budget)
+local function bury(origin, budget, keeps)
   local owners = call('SRANDMEMBER', meta .. 'owners:' .. origin, budget)
   if #owners > 0 then
-    drop_owners(owners, budget)
+    drop_owners(owners, budget, keeps)
     return 1
   end
   local name = call('HGET', NODES, origin)

@@ -117,6 +117,9 @@ end
 local function meet(key, entry, record, is, what, rest, moment)
   if not record then
     if what == 'n' then return join(key, entry, new_record(true), is, rest, moment) end
+    -- A sweep has kept this session for its reconnect window.
+    local field = string.sub(entry, 2)
+    if what == '=' and login_of(key, field) and clear_deadline(key, field) then return replace(key, entry, is, rest, moment) end
     -- It is unknown whether the entry predates the restart or was written since, and a newer write must survive.
     return what == 's' and '' or 'CONFLICT the entry has a value without an owner'
   end
@@ -150,6 +153,8 @@ local function reassert(suffix, slot, payload, moment, deadline, learned)
   local record, value, existed = read_record(key, entry), value_of(key, entry), call('EXISTS', key) == 1
   local was, why = owner_in(record, suffix), nil
   if not was and was_taken(suffix, slot, moment) then return '' end
+  local field = string.sub(entry, 2)
+  if not was and is_kicked(key, field, login_of(key, field)) then return '' end
   if record and (not value or (was and is_overwritten(call('HGET', owned_by(was), slot), value))) then
     -- It has expired, or another program has removed or overwritten it.
     local is_older = was and record.since[was] >= moment

@@ -6,6 +6,7 @@ if ARGV[3] ~= '' then
   table.insert(args, ARGV[3])
 end
 if ARGV[4] == '1' then table.insert(args, 'NX') end
+exempt_handler_lease(key)
 if not call(unpack(args)) then return { 0, 0 } end
 if call('EXISTS', records_of(key)) == 1 then erase_key(key) end
 if owner == '' then return { 1, latest() } end

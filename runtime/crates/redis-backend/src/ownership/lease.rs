@@ -22,6 +22,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_cluster::WallMs;
 use headcount_cluster::platform::executor;
 use headcount_presence::Error;
 use headcount_presence::types::reserved_keys::FAILOVER_TOPIC;
@@ -233,6 +234,10 @@ impl LeaseManager {
             let removed = async {
                 (self.ended_sessions.release_batch(&backend, &self.origin)).await?;
                 is_sweeping = is_sweeping && self.sweep_batch(&backend).await?;
+                if is_sweeping {
+                    // A reconnect window may end before the next heartbeat.
+                    backend.expire_lingering();
+                }
                 Ok::<_, RedisFault>(())
             };
             match removed.await {
@@ -354,6 +359,7 @@ impl LeaseManager {
             }
         };
         self.update_health(started_at, &renewal);
+        (backend.clock).record(WallMs(renewal.now_ms.unsigned_abs()), started_at);
         if renewal.has_lingering {
             backend.expire_lingering();
         }

@@ -232,7 +232,7 @@ impl OwnedCache {
     }
 
     /// Forgets a session's entries, and returns them.
-    pub(super) fn forget_session(&mut self, session: u32) -> Vec<EntryKey> {
+    pub(crate) fn forget_session(&mut self, session: u32) -> Vec<EntryKey> {
         let first = (
             session,
             EntryKey {

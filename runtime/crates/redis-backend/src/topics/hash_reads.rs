@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use headcount_presence::types::reserved_keys::RESERVED_PREFIX;
 use redis::{Pipeline, Value};
 
 use super::pubsub::escape_glob;
@@ -185,6 +186,27 @@ pub(super) async fn values(
         values.extend(read);
     }
     Ok(values)
+}
+
+/// Those of a hash's fields that have no ownership record.
+pub(super) async fn ownerless<'a>(
+    backend: &Backend,
+    key: &[u8],
+    mut fields: impl Iterator<Item = &'a Bytes>,
+) -> Result<BTreeSet<Bytes>> {
+    let records = Bytes::from([RESERVED_PREFIX, b"rows:", &backend.prefixed(key)].concat());
+    let mut ownerless = BTreeSet::new();
+    loop {
+        let chunk: Vec<&Bytes> = fields.by_ref().take(16 * CHUNK_LEN).collect();
+        if chunk.is_empty() {
+            return Ok(ownerless);
+        }
+        let name = |field: &&Bytes| Bytes::from([b"h", &field[..]].concat());
+        let names: Vec<Bytes> = chunk.iter().map(name).collect();
+        let entries: Vec<_> = names.iter().map(|name| (&records, name)).collect();
+        let found = chunk.into_iter().zip(values(backend, &entries).await?);
+        ownerless.extend(found.filter(|it| it.1.is_none()).map(|it| it.0.clone()));
+    }
 }
 
 async fn hmget(backend: &Backend, entries: &[(&Bytes, &Bytes)]) -> Result<Vec<Option<Bytes>>> {

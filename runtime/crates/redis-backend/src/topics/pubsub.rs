@@ -23,7 +23,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::platform::executor::{self, timeout};
 use headcount_presence::pubsub::SubscriptionKind;
 use headcount_presence::types::reserved_keys::{
-    DIRECT_PREFIX, FAILOVER_TOPIC, MARKS_TOPIC_PREFIX, PRESENCE_PATTERN_PREFIX,
+    DIRECT_PREFIX, FAILOVER_TOPIC, KICKS_TOPIC, MARKS_TOPIC_PREFIX, PRESENCE_PATTERN_PREFIX,
     PRESENCE_TOPIC_PREFIX, PROBE_TOPIC_PREFIX,
 };
 use headcount_presence::{Error, Event, Limits, Subscribers};
@@ -457,6 +457,7 @@ impl PubSubTask {
             && topic.starts_with(DIRECT_PREFIX)
             && !topic.starts_with(PRESENCE_TOPIC_PREFIX)
             && !topic.starts_with(MARKS_TOPIC_PREFIX)
+            && topic != KICKS_TOPIC
         {
             return (direct.on_message)(Some(payload));
         }

@@ -4,6 +4,8 @@
 //! topic reads those fields into a `LocalPresence`, whose ordinary diff streams serve the callers. It
 //! reloads the topic after a gap, in pages. It also compares the lengths once a lease period, because
 //! nodes before 0.1.6 sweep without publishing, and so does `FLUSHALL`.
+//!
+//! As in a cluster, a copy's connected sessions are ephemeral entries, and those that are away are shared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -17,7 +19,7 @@ use headcount_cluster::platform::executor;
 use headcount_presence::api::handle::HasHandle as _;
 use headcount_presence::api::presence::Result;
 use headcount_presence::api::track::LocalTopic;
-use headcount_presence::internal::topic_key;
+use headcount_presence::internal::{SessionOptions, parse_field, topic_key};
 use headcount_presence::pubsub::SubscriptionKind;
 use headcount_presence::types::limits::MAX_CONFIGURABLE_VALUE_BYTES;
 use headcount_presence::{
@@ -26,6 +28,7 @@ use headcount_presence::{
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::yield_now;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -45,6 +48,15 @@ const MAX_EXCESS_CHANGES: usize = 1_000;
 
 /// The same during a read, when the copy may still be empty.
 const MAX_EXCESS_CHANGES_WHILE_READING: usize = 100_000;
+
+/// How long the notifications that explain another length may take.
+const NOTIFICATION_DELAY: Duration = Duration::from_secs(1);
+
+/// How many fields are copied before other tasks run.
+const FIELDS_PER_SLICE: usize = 256;
+
+/// A mark has up to so many bytes before its session's metadata.
+const MARK_HEADER_BYTES: usize = 128;
 
 /// A backend's copies of presence topics, and the state of its reads.
 #[derive(Debug, Default)]
@@ -90,7 +102,7 @@ impl TopicMirror {
         Ok(diffs.with_source(topic, Some(mirror)))
     }
 
-    /// The copy of a topic or of its marks, which is then kept for [`IDLE_LIFETIME`]. While notifications cannot
+    /// The copy of a topic, of its marks or of the kick orders, which is then kept for [`IDLE_LIFETIME`]. While notifications cannot
     /// arrive, this fails rather than return stale data.
     pub(crate) async fn current_copy(
         backend: &Arc<Backend>,
@@ -162,6 +174,7 @@ impl TopicMirror {
             copies: copies.clone(),
             copy_key: topic_key(id.to_string().as_bytes()),
             copied_fields: 0,
+            unexplained: 0,
             stale: Stale::All,
             next_check: Instant::now() + backend.lease,
         };
@@ -209,7 +222,7 @@ pub(super) fn new_copies(backend_limits: &Limits) -> LocalPresence {
     let mut limits = Limits::default();
     limits.max_watches = backend_limits.max_watches;
     limits.max_key_bytes = usize::MAX;
-    limits.max_value_bytes = MAX_CONFIGURABLE_VALUE_BYTES;
+    limits.max_value_bytes = MAX_CONFIGURABLE_VALUE_BYTES + MARK_HEADER_BYTES;
     limits.max_memory_bytes = backend_limits.max_memory_bytes;
     let copies = LocalPresence::with_limits(limits, Arc::new(SystemClock));
     (copies.handle().shared()).batch(|writer| writer.ignore_memory_limit(true));
@@ -223,8 +236,17 @@ struct MirrorTask {
     copies: LocalPresence,
     copy_key: Bytes,
     copied_fields: usize,
+    /// By how much the lengths differed at the last check, less the fields that were read since.
+    unexplained: usize,
     stale: Stale,
     next_check: Instant,
+}
+
+/// A field as it was read.
+enum Stored {
+    Missing,
+    Value(Bytes),
+    AwaySession(Bytes),
 }
 
 /// What must be read from Redis.
@@ -283,18 +305,32 @@ impl MirrorTask {
         match self.stale.take_fields() {
             None => self.load(backend).await?,
             Some(fields) => {
+                self.unexplained = self.unexplained.saturating_sub(fields.len());
                 let fields = self.read_fields(backend, fields).await?;
-                self.apply(&fields).await?;
+                self.apply(fields).await?;
             }
         }
         if Instant::now() >= self.next_check {
-            self.next_check = Instant::now() + backend.lease;
-            let mut hlen = redis::cmd("HLEN");
-            hlen.arg(backend.prefixed(&self.hash_key));
-            let length = backend.link.query(&hlen).await.and_then(reply::count);
-            if length.ok() != Some(self.copied_fields) {
-                self.load(backend).await?;
+            self.check_length(backend).await?;
+        }
+        Ok(())
+    }
+
+    /// The lengths of a busy topic always differ, by the changes that are on their way. A reload for
+    /// those would stall the copy again and again.
+    async fn check_length(&mut self, backend: &Backend) -> Result<()> {
+        let mut hlen = redis::cmd("HLEN");
+        hlen.arg(backend.prefixed(&self.hash_key));
+        let length = backend.link.query(&hlen).await.and_then(reply::count);
+        let difference = length.map(|it| it.abs_diff(self.copied_fields));
+        let was_unexplained = std::mem::take(&mut self.unexplained) > 0;
+        match difference {
+            Ok(0) => self.next_check = Instant::now() + backend.lease,
+            Ok(difference) if !was_unexplained => {
+                self.unexplained = difference;
+                self.next_check = Instant::now() + NOTIFICATION_DELAY.min(backend.lease);
             }
+            Ok(_) | Err(_) => self.load(backend).await?,
         }
         Ok(())
     }
@@ -303,32 +339,48 @@ impl MirrorTask {
         // Changes after the start of the load must be notified, and it includes all earlier ones.
         await_subscribed(backend, &self.hash_key).await?;
         self.take_notifications();
-        self.stale = Stale::Fields(BTreeSet::new());
+        (self.stale, self.unexplained) = (Stale::Fields(BTreeSet::new()), 0);
         let key = self.hash_key.clone();
         let stored = self.read(backend, hash_reads::fields(backend, &key, true));
         let stored = stored.await?;
+        let ownerless = self.read(
+            backend,
+            hash_reads::ownerless(backend, &key, lingering(stored.keys())),
+        );
+        let mut unsure = ownerless.await?;
         let copied = self.copies.hgetall(&self.copy_key).await?.into_iter();
-        let mut fields: BTreeMap<_, _> = copied.map(|(field, _)| (field, None)).collect();
-        fields.extend(stored.into_iter().map(|(field, meta)| (field, Some(meta))));
-        // The pages may lack both sessions of a player who has reconnected meanwhile.
-        if let Some(changed) = self.stale.take_fields() {
-            fields.extend(self.read_fields(backend, changed).await?);
+        let mut fields: BTreeMap<_, _> = copied.map(|(it, _)| (it, Stored::Missing)).collect();
+        for (count, (field, value)) in (1..).zip(stored) {
+            fields.insert(field, Stored::Value(value));
+            self.end_slice(count).await;
         }
-        self.apply(&fields).await?;
+        // The pages may lack both sessions of a player who has reconnected meanwhile.
+        unsure.extend(self.stale.take_fields().into_iter().flatten());
+        fields.extend(self.read_fields(backend, unsure).await?);
+        self.apply(fields).await?;
         self.next_check = Instant::now() + backend.lease;
         Ok(())
     }
 
+    /// Reads the owners first, so that a session that ends in between does not seem away.
     async fn read_fields(
         &mut self,
         backend: &Backend,
         fields: BTreeSet<Bytes>,
-    ) -> Result<BTreeMap<Bytes, Option<Bytes>>> {
+    ) -> Result<BTreeMap<Bytes, Stored>> {
         let key = self.hash_key.clone();
         let entries: Vec<_> = fields.iter().map(|field| (&key, field)).collect();
-        let metas = self.read(backend, hash_reads::values(backend, &entries));
-        let metas = metas.await?;
-        Ok(fields.into_iter().zip(metas).collect())
+        let reads = async {
+            let ownerless = hash_reads::ownerless(backend, &key, lingering(&fields)).await?;
+            Ok((ownerless, hash_reads::values(backend, &entries).await?))
+        };
+        let (ownerless, values) = self.read(backend, reads).await?;
+        let stored = |(field, value)| match value {
+            None => (field, Stored::Missing),
+            Some(value) if ownerless.contains(&field) => (field, Stored::AwaySession(value)),
+            Some(value) => (field, Stored::Value(value)),
+        };
+        Ok(fields.into_iter().zip(values).map(stored).collect())
     }
 
     /// Awaits a read, and meanwhile takes notifications. Their queue would otherwise overflow during
@@ -353,18 +405,41 @@ impl MirrorTask {
     }
 
     /// Joins come first, so that a reader never sees a player between two sessions.
-    async fn apply(&mut self, fields: &BTreeMap<Bytes, Option<Bytes>>) -> Result<()> {
-        for (field, meta) in fields {
-            if let Some(meta) = meta {
-                self.copies.hset(&self.copy_key, field, meta).await?;
+    async fn apply(&mut self, fields: BTreeMap<Bytes, Stored>) -> Result<()> {
+        let (ephemeral, mut missing) = (self.copies.owned(), Vec::new());
+        for (count, (field, stored)) in (1..).zip(fields) {
+            match stored {
+                Stored::Missing => missing.push(field),
+                Stored::Value(it) => _ = ephemeral.hset(&self.copy_key, field, it).await?,
+                Stored::AwaySession(it) => _ = self.copies.hset(&self.copy_key, field, it).await?,
             }
+            self.end_slice(count).await;
         }
-        for (field, _) in fields.iter().filter(|(_, meta)| meta.is_none()) {
+        for (count, field) in (1..).zip(missing) {
             self.copies.hdel(&self.copy_key, field).await?;
+            self.end_slice(count).await;
         }
         self.copied_fields = self.copies.hlen(&self.copy_key).await?;
         Ok(())
     }
+
+    /// Lets other tasks run after each slice of a loop, and keeps the queue of notifications short.
+    async fn end_slice(&mut self, count: usize) {
+        if count.is_multiple_of(FIELDS_PER_SLICE) {
+            yield_now().await;
+            let max_fields = self.copied_fields + MAX_EXCESS_CHANGES_WHILE_READING;
+            while let Ok(event) = self.notifications.try_recv() {
+                self.stale.add(event, max_fields);
+            }
+        }
+    }
+}
+
+/// The fields of the sessions that can be away.
+fn lingering<'a>(fields: impl IntoIterator<Item = &'a Bytes>) -> impl Iterator<Item = &'a Bytes> {
+    let lingers =
+        |it: &&Bytes| parse_field(it).is_some_and(|(it, _)| SessionOptions::of(it).lingers);
+    fields.into_iter().filter(lingers)
 }
 
 impl Drop for MirrorTask {

@@ -1,10 +1,11 @@
 //! A presence handle of any backend, without generics.
 
+mod rosters;
+
 use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_presence::api::handle::HasHandle as _;
-use headcount_presence::api::track::{AllPlayers, LocalTopic};
 use headcount_presence::{
     Ack, Arg, Args, ClusterPresence, CountUpdates, LocalPresence, Presence, PresenceCount,
     PresenceDiffs, PresencePage, Presences, Present, Result, Subscription, Tracked, Tracking, Ttl,
@@ -148,7 +149,6 @@ impl AnyPresence {
         may_be_delayed: true;
         /// Like [`Tracking::track`].
         pub fn track(topic: impl Arg, key: impl Arg, meta: impl Arg) -> Tracked;
-        pub(crate) fn track_and_mark(topic: impl Arg, key: impl Arg, meta: impl Arg) -> Tracked;
         /// Like [`Tracking::presences`].
         pub fn presences(topic: impl Arg) -> Presences;
         /// Like [`Tracking::watch_presences`].
@@ -170,20 +170,6 @@ impl AnyPresence {
         self.indexed()?.topics_of(key).await
     }
 
-    /// Where this process can read a topic's sessions.
-    #[cfg_attr(not(feature = "redis"), allow(clippy::unused_async))]
-    pub(crate) async fn local_topic(&self, topic: &str) -> Result<LocalTopic> {
-        match &self.0 {
-            Backend::Replica(presence) | Backend::Simulated { presence, .. } => Ok(LocalTopic {
-                presence: presence.clone(),
-                topic: Bytes::copy_from_slice(topic.as_bytes()),
-                source: None,
-            }),
-            #[cfg(feature = "redis")]
-            Backend::Redis(presence) => Box::pin(presence.local_topic(topic.as_bytes())).await,
-        }
-    }
-
     /// Publishes messages to their topics in order, on Redis in one round trip. Returns the result of
     /// each.
     pub(crate) async fn publish_all(&self, messages: &[(Bytes, Bytes)]) -> Vec<Result<usize>> {
@@ -201,41 +187,6 @@ impl AnyPresence {
     }
 
     #[cfg_attr(not(feature = "redis"), allow(clippy::unused_async))]
-    pub(crate) async fn watch_marks(&self, topic: &str) -> Result<AllPlayers> {
-        match &self.0 {
-            Backend::Replica(presence) | Backend::Simulated { presence, .. } => {
-                presence.watch_marks(topic.as_bytes())
-            }
-            #[cfg(feature = "redis")]
-            Backend::Redis(presence) => Box::pin(presence.watch_marks(topic.as_bytes())).await,
-        }
-    }
-
-    pub(crate) fn restore_mark(&self, topic: &str, player: &[u8]) -> Result<()> {
-        match &self.0 {
-            Backend::Replica(presence) | Backend::Simulated { presence, .. } => {
-                presence.restore_mark(topic.as_bytes(), player)
-            }
-            #[cfg(feature = "redis")]
-            Backend::Redis(presence) => presence.restore_mark(topic.as_bytes(), player),
-        }
-    }
-
-    pub(crate) fn remove_mark(&self, topic: &str, player: &[u8], value: &Bytes) -> Result<()> {
-        match &self.0 {
-            Backend::Replica(presence) | Backend::Simulated { presence, .. } => {
-                presence.remove_mark(topic.as_bytes(), player, value)
-            }
-            #[cfg(feature = "redis")]
-            Backend::Redis(presence) => presence.remove_mark(topic.as_bytes(), player, value),
-        }
-    }
-
-    pub(crate) fn can_judge_absence(&self) -> bool {
-        self.cluster()
-            .is_none_or(ClusterPresence::can_judge_absence)
-    }
-
     /// A handle for headcount's own tasks, whose calls a simulation neither delays nor records.
     pub(crate) fn without_simulation(&self) -> Self {
         (self.cluster()).map_or_else(|| self.clone(), |it| Self(Backend::Replica(it.clone())))

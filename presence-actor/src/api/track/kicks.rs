@@ -1,0 +1,95 @@
+//! Kick orders in a cluster. An order ends a player's sessions up to a login time.
+//!
+//! The kicking node removes the sessions that it lists. Each node then ends its own guards, so neither a
+//! concurrent update nor a pause undoes a kick.
+
+use std::future::poll_fn;
+use std::task::Poll;
+
+use bytes::Bytes;
+
+use super::departures::{Location, end_sessions};
+use crate::api::handle::ClusterPresence;
+use crate::format::dot::Owner;
+use crate::replica::presences::keys::join_names;
+use crate::replica::presences::login::LoginTime;
+use crate::replica::presences::{PresenceRef, Present};
+use crate::types::error::Result;
+use crate::types::reserved_keys::KICKS_KEY;
+
+#[doc(hidden)] // for rosters
+#[allow(clippy::missing_errors_doc)]
+impl ClusterPresence {
+    /// Stores an order, removes these sessions, and waits as [`Tracked::end`](crate::Tracked::end) does.
+    pub async fn kick(
+        &self,
+        topic: &[u8],
+        player: &[u8],
+        order: LoginTime,
+        sessions: &[Present],
+    ) -> Result<()> {
+        let (field, time) = (join_names(topic, player), order.0.to_string());
+        self.write(|state, _, now| {
+            (state.replica).hset(Owner::SHARED, KICKS_KEY, &[&field, time.as_bytes()], now)?;
+            let locate = |it: &Present| Location::new(topic, player, it.reference);
+            end_sessions(state, sessions.iter().map(locate), now)
+        })?;
+        self.shared().replicate().await
+    }
+
+    /// The time up to which a player's logins are kicked.
+    pub fn kick_order(&self, topic: &[u8], player: &[u8]) -> Option<LoginTime> {
+        self.read(|state, now| {
+            state.keyspace.ledger.has_kick_orders().then_some(())?;
+            let order = state.hget(KICKS_KEY, &join_names(topic, player), now);
+            LoginTime::parse(&order.ok()??)
+        })
+    }
+
+    /// Whether any order is stored.
+    pub fn has_kick_orders(&self) -> bool {
+        self.read(|state, _| state.keyspace.ledger.has_kick_orders())
+    }
+
+    /// Waits until there is one. Only one task may call this.
+    pub async fn first_kick_order(&self) {
+        poll_fn(|context| {
+            self.read(|state, _| {
+                let ledger = &state.keyspace.ledger;
+                ledger.first_kick_order.register(context.waker());
+                if ledger.has_kick_orders() {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            })
+        })
+        .await;
+    }
+
+    /// Ends the sessions that an order covers, and that were dropped before it arrived. Their own node
+    /// has the presence index.
+    pub fn end_kicked_sessions(&self, topic: &[u8], player: &[u8], order: LoginTime) -> Result<()> {
+        let is_covered = |it: &PresenceRef| it.login().is_some_and(|it| it.time <= order);
+        self.write(|state, _, now| {
+            let queries = state.presence_queries(now)?;
+            let sessions = queries.map(|it| it.abandoned_sessions(topic, player));
+            let covered = sessions.into_iter().flatten().filter(is_covered);
+            end_sessions(
+                state,
+                covered.map(|it| Location::new(topic, player, it)),
+                now,
+            )
+        })
+    }
+
+    /// Removes an order, unless it has another value by now.
+    pub fn remove_kick_order(&self, field: &[u8], value: &Bytes) -> Result<()> {
+        self.write(|state, _, now| {
+            if state.hget(KICKS_KEY, field, now)?.as_ref() == Some(value) {
+                state.replica.hdel(KICKS_KEY, &[field], now)?;
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,107 @@
+// A roster's offline events: the calls of its handler, and their acknowledgements.
+import type { Dispatcher } from "../native/dispatcher.js";
+import type { HeadcountError } from "../errors.js";
+import { type NativeValue, type RosterName, native } from "../native/index.js";
+import { checkInteger, checkOptions } from "../native/json-arguments.js";
+import type { Ending } from "./presence.js";
+import { withSignal } from "../native/scope.js";
+import { startStream, whenActive } from "../native/streams.js";
+import { warnRarely } from "../warnings.js";
+
+/** A player has gone offline. */
+export interface RosterOfflineEvent<Meta> {
+  key: string;
+  /** When their last session stopped being connected, in milliseconds since 1970. For a lost server, it is when the others noticed that. */
+  since: number;
+  /**
+   * Why: its `signal` aborted, `end` or `kick` was called, or its server left or was lost. It is `"unknown"` for a session
+   * without `reportOffline`, and for one of a release before 0.1.9.
+   */
+  cause: "dropped" | "ended" | "serverGone" | "unknown";
+  /** That session's last metadata. `null` if the cause is unknown, at the memory limit, and after a crash without `reconnectWindow`. */
+  meta: Meta | null;
+}
+
+export interface RosterOfflineOptions {
+  /** For how many milliseconds a player must have had no session, after any reconnect window: from 1,000 to a day. */
+  after: number;
+  /** Ends the events when it aborts, so that another server takes over. */
+  signal?: AbortSignal | undefined;
+  /** Called when the node stops. */
+  end?: (error?: HeadcountError) => void;
+}
+
+const DAY_MS = 86_400_000;
+
+/** How long a stream that is ended waits for the calls of its handler. */
+const DRAIN_TIMEOUT_MS = 2000;
+
+/** The roster and the delay of each node's open streams. */
+const openStreams = new WeakMap<Dispatcher, Set<{ name: string; after: number }>>();
+
+/** @internal */
+export async function handleOfflineEvents(
+  dispatcher: Dispatcher,
+  roster: RosterName,
+  handler: (event: RosterOfflineEvent<unknown>) => unknown,
+  options: RosterOfflineOptions,
+): Promise<Ending> {
+  checkOptions("onOffline", options, { after: "number", signal: "object", end: "function" });
+  const after = checkInteger("after, in milliseconds,", options.after, 1000, DAY_MS);
+  const running = new Set<Promise<void>>();
+  let id = 0;
+  let isEnded = false;
+
+  const handle = async (json: NativeValue): Promise<void> => {
+    const { number, ...event } = JSON.parse(json as string) as RosterOfflineEvent<unknown> & { number: number };
+    let isHandled = !isEnded;
+    try {
+      if (!isEnded) await handler(event);
+    } catch (error) {
+      const reason = error instanceof Error ? error.message : "it threw a value that is not an Error";
+      warnRarely("failed offline handler", `the handler of onOffline failed, so its event will return: ${reason}`);
+      isHandled = false;
+    }
+    native.answerOffline(id, event.key, number, isHandled);
+  };
+  const receive = (json: NativeValue): void => {
+    const call = handle(json).finally(() => running.delete(call));
+    running.add(call);
+  };
+
+  return withSignal(options.signal, (scope) => {
+    const start = (stream: number): void => native.watchOffline(roster, after, (id = stream));
+    const callbacks = { end: (error?: HeadcountError) => isEnded || options.end?.(error) };
+    const stream = startStream(dispatcher, start, callbacks, receive);
+    const unregister = register(dispatcher, roster.name, after);
+    stream.active.catch(unregister);
+    // The next handler would repeat the events whose calls are still running.
+    const end = (): void => {
+      isEnded = true;
+      unregister();
+      if (running.size === 0) return stream.end();
+      const timer = setTimeout(() => stream.end(), DRAIN_TIMEOUT_MS).unref();
+      void Promise.all(running).then(() => {
+        clearTimeout(timer);
+        stream.end();
+      });
+    };
+    return whenActive({ active: stream.active, end }, scope);
+  });
+}
+
+/** Warns if another stream of the node has another delay. Returns what undoes this. */
+function register(dispatcher: Dispatcher, name: string, after: number): () => void {
+  const streams = openStreams.get(dispatcher) ?? new Set();
+  openStreams.set(dispatcher, streams);
+  for (const other of streams) {
+    if (other.name !== name || other.after === after) continue;
+    warnRarely(
+      "offline handlers with different delays",
+      `the roster ${JSON.stringify(name.slice(0, 100))} has handlers of onOffline with different delays, and only one of them gets the events; for two jobs, use two rosters`,
+    );
+  }
+  const stream = { name, after };
+  streams.add(stream);
+  return () => void streams.delete(stream);
+}

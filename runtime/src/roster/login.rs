@@ -1,0 +1,115 @@
+//! The steps of a login that `track` and `try_track` share, before and after its session is written.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headcount_presence::api::track::LocalTopic;
+use headcount_presence::internal::{Login, LoginTime, SessionOptions};
+use headcount_presence::{Error, Present, Result, Tracked, Tracking as _};
+use tokio::sync::SetOnce;
+
+use super::logins::Connection;
+use super::{Guard, Roster};
+
+/// What a roster's handle does with its sessions.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Options {
+    /// For how long a session is away.
+    pub(super) linger: Duration,
+    /// Whether that also follows the loss of its server.
+    pub(super) survives_crash: bool,
+    pub(super) reports_offline: bool,
+    pub(super) is_exclusive: bool,
+}
+
+/// A login whose session has not reached its caller.
+pub(super) struct PendingLogin {
+    pub(super) login: Login,
+    /// Where an exclusive login finds its player's other sessions.
+    exclusive_in: Option<Box<LocalTopic>>,
+}
+
+impl Options {
+    fn for_reference(self) -> Result<SessionOptions> {
+        if self.linger > SessionOptions::MAX_WINDOW {
+            let name = if self.survives_crash {
+                "reconnect_window"
+            } else {
+                "linger"
+            };
+            let allowed = "at most ten minutes";
+            return Err(Error::InvalidDuration { name, allowed });
+        }
+        let seconds = self.linger.as_secs() + u64::from(self.linger.subsec_nanos() > 0);
+        Ok(SessionOptions {
+            window_seconds: if self.survives_crash {
+                seconds as u16
+            } else {
+                0
+            },
+            lingers: seconds > 0,
+            is_marked: self.reports_offline,
+        })
+    }
+}
+
+impl<M> Roster<M> {
+    pub(super) async fn begin_login(&self, key: &str) -> Result<PendingLogin> {
+        let options = self.options.for_reference()?;
+        let (mut exclusive_in, mut listed) = (None, Vec::new());
+        if self.options.is_exclusive {
+            let local = Box::pin(self.presence.local_topic(self.name())).await?;
+            listed = Box::pin(local.presence.presences_of(&local.topic, key)).await?;
+            exclusive_in = Some(Box::new(local));
+        } else if let Some(replica) = self.presence.cluster().filter(|_| options.lingers) {
+            // A node's first query builds the index, in which the guard finds its player's sessions.
+            Box::pin(replica.presence_count(self.name())).await?;
+        }
+        let time = self.time_after(key, &listed);
+        Ok(PendingLogin {
+            login: Login { time, options },
+            exclusive_in,
+        })
+    }
+
+    /// A new login time, which is later than the player's kick order and than these sessions.
+    pub(super) fn time_after(&self, key: &str, sessions: &[Present]) -> LoginTime {
+        let logins = sessions.iter().filter_map(|it| it.reference.login());
+        let order = self.services.kick_order(self.name(), key.as_bytes());
+        let floor = logins.map(|it| it.time).max().max(order);
+        self.services.logins.next_time(self.presence.now(), floor)
+    }
+
+    /// Only a session that reaches its caller lingers, and replaces those of its player that are away.
+    pub(super) async fn finish_login(
+        &self,
+        key: &str,
+        PendingLogin {
+            login,
+            exclusive_in,
+        }: PendingLogin,
+        mut tracked: Tracked,
+    ) -> Guard<M> {
+        let (services, roster) = (&self.services, &self.decoding.name);
+        if exclusive_in.is_some() {
+            Box::pin(self.presence.precede_later_logins(login.time)).await;
+        }
+        tracked.hand_over(self.options.linger);
+        if self.options.reports_offline {
+            services.note_mark(roster);
+        }
+        let connection = Connection {
+            tracked,
+            roster: Arc::clone(roster),
+            player: key.as_bytes().into(),
+            time: login.time,
+            is_exclusive: exclusive_in.is_some(),
+            ended: SetOnce::new(),
+        };
+        let guard = Guard::new(connection, services, &self.decoding.codec);
+        if let Some(local) = exclusive_in {
+            services.add_exclusive(roster, &local, key.as_bytes());
+        }
+        guard
+    }
+}
