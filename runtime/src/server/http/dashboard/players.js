@@ -18,21 +18,22 @@ function barRows(entries) {
   });
 }
 
-/** Nodes that are up are listed even without sessions. */
-function nodeRows(nodes, members) {
+/** Nodes that are up are listed even without sessions. A session that is away is on no node. */
+function nodeRows(nodes, away, members) {
   const counts = new Map(members.filter(({ state }) => state === "up").map(({ name }) => [name, 0]));
   for (const { name, sessions } of nodes) counts.set(name ?? "nodes that have left", sessions);
   const sorted = [...counts].sort(([a], [b]) => a.localeCompare(b, "en", { numeric: true }));
-  return barRows(sorted.map(([name, sessions]) => [element("td", name, "text"), sessions]));
+  const rows = sorted.map(([name, sessions]) => [element("td", name, "text"), sessions]);
+  return barRows(away ? [...rows, [element("td", "away", "muted"), away]] : rows);
 }
 
-export function showPlayers({ sessions, nodes, history, topics }, members) {
+export function showPlayers({ sessions, away, nodes, history, topics }, members) {
   byId("online").textContent = number(sessions);
   byId("online-unit").textContent = `${sessions === 1 ? "session" : "sessions"} online${sessions && topics?.occupied ? `, in ${plural(topics.occupied, "topic")}` : ""}`;
   byId("nobody").hidden = sessions > 0;
   byId("sessions-hint").hidden = !sessions;
   drawChart([...history, [0, sessions]]);
-  updateTable("by-node", nodeRows(nodes, members));
+  updateTable("by-node", nodeRows(nodes, away, members));
   byId("fullest-title").textContent = `Topics with the most sessions${topics?.seconds_ago >= OLD_SECONDS ? `, ${time(topics.seconds_ago)} ago` : ""}`;
   updateTable("fullest", topics ? barRows(topics.fullest.map(({ topic, sessions }) => [topicCell(topic), sessions])) : [row(element("td", "counting", "muted"))]);
 }

@@ -56,9 +56,9 @@ function textCell(content) {
   return cell;
 }
 
-function sessionRow({ player, topic, node, meta }) {
+function sessionRow({ player, topic, node, meta, away }) {
   const name = link(player, "player", encodeURIComponent(player), "player");
-  return row(textCell(name), ...(topic ? [topicCell(topic)] : []), element("td", node ?? ""), textCell(meta));
+  return row(textCell(name), ...(topic ? [topicCell(topic)] : []), away ? element("td", "away", "muted") : element("td", node ?? ""), textCell(meta));
 }
 
 const showStatus = (textContent, className = "muted") => Object.assign(byId("sessions-status"), { textContent, className });

@@ -36,6 +36,8 @@ pub(super) struct Players {
 #[derive(Debug, Serialize)]
 struct Summary {
     sessions: usize,
+    /// How many of them are away. `nodes` has the others.
+    away: usize,
     nodes: Vec<NodeSessions>,
     /// Pairs of an age in seconds and the number of sessions then, oldest first.
     history: Vec<(u64, usize)>,
@@ -114,6 +116,7 @@ impl Players {
         });
         Summary {
             sessions: totals.sessions,
+            away: totals.away_sessions,
             nodes: nodes.collect(),
             history: self.history.samples(),
             topics,

@@ -71,6 +71,8 @@ struct Session {
     player: String,
     node: Option<String>,
     meta: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    away: bool,
 }
 
 pub(super) async fn page(node: &Node, query: &str) -> Result<Bytes, Refusal> {
@@ -126,6 +128,7 @@ impl Session {
             player: preview_text(&info.key, info.key.len() < info.key_bytes),
             node: info.node.as_ref().map(|node| node.whole().to_owned()),
             meta: preview_text(&info.meta, info.meta.len() < info.meta_bytes),
+            away: info.is_away,
         }
     }
 }
