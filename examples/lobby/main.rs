@@ -15,14 +15,14 @@ use headcount::AnyNode;
 use headcount::config::Layers;
 use headcount_examples::launcher;
 
-/// The players of a crashed server have this long to reconnect before they count as offline.
-const OFFLINE_AFTER: Duration = Duration::from_secs(3);
+/// How long after their reconnect window players count as offline.
+const OFFLINE_AFTER: Duration = Duration::from_secs(1);
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let hint = "Open two of the pages, and then reload one, or kill its process.";
     launcher::run("lobby", hint, async |listener, listen, seeds| {
-        let linger = linger()?;
+        let window = reconnect_window()?;
         let mut config = Layers::new().environment(std::env::vars_os())?.finish()?;
         // Nodes on Redis have no use for the launcher's addresses.
         if config.redis.url.is_none() {
@@ -36,7 +36,7 @@ async fn main() -> ExitCode {
             let page = async || web::Html::new(include_str!("page.html"));
             App::new()
                 .app_data(shared.clone())
-                .app_data(web::Data::new(linger))
+                .app_data(web::Data::new(window))
                 .route("/", web::get().to(page))
                 .route("/socket", web::get().to(connect))
         });
@@ -51,11 +51,11 @@ async fn main() -> ExitCode {
     .await
 }
 
-/// A player who returns within this time, as after a reload, keeps their seat. To hide a deploy too,
-/// it must exceed the time that all players of a server need to reconnect.
-fn linger() -> Result<Duration, &'static str> {
-    let seconds = std::env::var("LINGER_SECONDS").map_or(Ok(5), |it| it.parse());
-    let seconds = seconds.map_err(|_| "set LINGER_SECONDS to a whole number")?;
+/// A player who returns within this time, as after a reload or a crash, keeps their seat. It must exceed
+/// the time that all players of a server need to reconnect.
+fn reconnect_window() -> Result<Duration, &'static str> {
+    let seconds = std::env::var("WINDOW_SECONDS").map_or(Ok(10), |it| it.parse());
+    let seconds = seconds.map_err(|_| "set WINDOW_SECONDS to a whole number")?;
     Ok(Duration::from_secs(seconds))
 }
 
@@ -64,7 +64,7 @@ async fn connect(
     body: web::Payload,
     join: web::Query<player::Join>,
     node: web::Data<AnyNode>,
-    linger: web::Data<Duration>,
+    window: web::Data<Duration>,
 ) -> actix_web::Result<HttpResponse> {
     if !player::is_name(&join.room) || !player::is_name(&join.name) {
         let reason = "choose a room and a name of 1 to 24 characters each";
@@ -72,7 +72,7 @@ async fn connect(
     }
     let (response, mut socket, frames) = actix_ws::handle(&request, body)?;
     actix::spawn(async move {
-        if let Err(error) = player::serve(&node, **linger, &join, &mut socket, frames).await {
+        if let Err(error) = player::serve(&node, **window, &join, &mut socket, frames).await {
             eprintln!("a player was disconnected: {error}");
         }
         socket.close(None).await

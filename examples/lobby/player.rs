@@ -8,7 +8,7 @@ use futures::StreamExt as _;
 use headcount::channel::Received;
 use headcount::data::Hash;
 use headcount::roster::Update;
-use headcount::{AnyNode, Channel, CountUpdate, PresenceRef};
+use headcount::{AnyNode, Channel, CountUpdate, DisconnectReason};
 use headcount_examples::launcher::BoxError;
 use serde::{Deserialize, Serialize};
 use tokio::time::{interval, timeout};
@@ -37,14 +37,6 @@ struct Chat {
     text: String,
 }
 
-/// A message for all connections of one player.
-#[derive(Serialize, Deserialize)]
-enum ToPlayer {
-    Whisper(Chat),
-    /// Ends these sessions, and spares a later login.
-    Kick(Vec<PresenceRef>),
-}
-
 #[derive(Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Output {
@@ -65,7 +57,7 @@ fn notice(text: impl Into<String>) -> Output {
     Output::Notice(text.into())
 }
 
-fn inbox_of(node: &AnyNode, name: &str) -> Channel<ToPlayer> {
+fn inbox_of(node: &AnyNode, name: &str) -> Channel<Chat> {
     node.channel(format!("player:{name}"))
 }
 
@@ -78,10 +70,12 @@ fn last_seen(node: &AnyNode) -> Hash<String, SystemTime> {
 pub(crate) async fn record_logouts(node: &AnyNode, after: Duration) -> Result<(), BoxError> {
     let mut events = node.roster::<Status>("online").offline(after).await?;
     while let Some(event) = events.recv().await {
-        #[allow(clippy::disallowed_methods)] // players are shown real times
-        let now = SystemTime::now();
         // After an error, the dropped event returns.
-        if last_seen(node).insert(event.key(), &now).await.is_ok() {
+        if last_seen(node)
+            .insert(event.key(), &event.since())
+            .await
+            .is_ok()
+        {
             event.ack().await?;
         }
     }
@@ -90,7 +84,7 @@ pub(crate) async fn record_logouts(node: &AnyNode, after: Duration) -> Result<()
 
 pub(crate) async fn serve(
     node: &AnyNode,
-    linger: Duration,
+    window: Duration,
     Join { room, name }: &Join,
     socket: &mut Session,
     mut frames: MessageStream,
@@ -100,37 +94,31 @@ pub(crate) async fn serve(
     } else {
         "private"
     };
-    let players = node.roster::<()>(format!("{prefix}:{room}")).linger(linger);
+    let players = node
+        .roster::<()>(format!("{prefix}:{room}"))
+        .reconnect_window(window);
     let chat = node.channel::<Chat>(players.name());
     let mut messages = chat.subscribe().await?;
     let seat = match &**room {
         "duel" => players.try_track(name, &(), DUEL_SEATS).await?,
         _ => Some(players.track(name, &()).await?),
     };
-    let Some(_seat) = seat else {
+    let Some(seat) = seat else {
         return send(socket, &Output::Full(true)).await;
     };
-    // Subscribe first, so that a player who is listed is listening.
+    // Subscribe first, so that a player who is connected is listening.
     let mut inbox = inbox_of(node, name).subscribe().await?;
     let online = node
         .roster::<Status>("online")
-        .linger(linger)
+        .reconnect_window(window)
         .report_offline();
     let text = format!("in {room}");
     let me = online.track(name, &Status { text }).await?;
 
-    // A crash or a failover of Redis ends sessions without lingering. Hiding that in a duel would show
-    // a third player beside the one whose seat they have taken.
-    let leave_delay = if room == "duel" {
-        Duration::ZERO
-    } else {
-        linger / 2
-    };
     let mut followed = BTreeSet::<String>::new();
-    let mut friends = online.follow(&followed).await?.delay_leaves(leave_delay);
-    let mut here = players.watch().await?.delay_leaves(leave_delay);
-    let rooms = node.presence().watch_presence_counts("room:").await?;
-    let mut rooms = rooms.delay_leaves(leave_delay);
+    let mut friends = online.follow(&followed).await?;
+    let mut here = players.watch().await?;
+    let mut rooms = node.presence().watch_presence_counts("room:").await?;
     let (mut pings, mut is_silent) = (interval(PING_INTERVAL), false);
     loop {
         let output = tokio::select! {
@@ -142,12 +130,16 @@ pub(crate) async fn serve(
                 _ => notice("Some messages may be missing."),
             },
             Some(received) = inbox.recv() => match received {
-                Received::Message(ToPlayer::Whisper(message)) => Output::Chat(message),
-                Received::Message(ToPlayer::Kick(sessions)) if sessions.contains(&me.reference()) => {
-                    return send(socket, &Output::Kicked(true)).await;
-                }
+                Received::Message(message) => Output::Chat(message),
                 _ => continue, // the chat reports a gap too
             },
+            reason = me.ended() => {
+                if reason == DisconnectReason::NodeStopped {
+                    return Ok(());
+                }
+                seat.end().await?;
+                return send(socket, &Output::Kicked(true)).await;
+            }
             frame = frames.next() => {
                 is_silent = false;
                 match frame.transpose()? {
@@ -199,8 +191,8 @@ async fn about_player(
     rest: &str,
 ) -> Result<String, BoxError> {
     let (name, text) = rest.split_once(' ').unwrap_or((rest, ""));
-    let sessions = node.roster::<Status>("online").get(name).await?;
-    if sessions.is_empty() {
+    let online = node.roster::<Status>("online");
+    let Some(session) = online.get(name).await?.into_iter().next() else {
         return Ok(match last_seen(node).get(name).await? {
             Some(at) => format!(
                 "{name} left {} s ago.",
@@ -208,16 +200,18 @@ async fn about_player(
             ),
             None => format!("{name} is not online."),
         });
-    }
-    let message = match command {
-        "/tell" => ToPlayer::Whisper(Chat {
-            name: format!("{from} (whispers)"),
-            text: text.into(),
-        }),
-        "/kick" => ToPlayer::Kick(sessions.iter().map(|it| it.reference).collect()),
-        _ => return Ok(format!("{name} is online.")),
     };
-    inbox_of(node, name).publish(&message).await?;
+    match command {
+        "/kick" => _ = online.kick(name).await?,
+        _ if session.away => return Ok(format!("{name} is reconnecting.")),
+        "/tell" => {
+            let (from, text) = (format!("{from} (whispers)"), text.into());
+            inbox_of(node, name)
+                .publish(&Chat { name: from, text })
+                .await?;
+        }
+        _ => return Ok(format!("{name} is online.")),
+    }
     Ok(format!("Sent to {name}."))
 }
 
