@@ -101,6 +101,9 @@ impl Origins {
         }
         if applied > 0 {
             self.written.insert(origin);
+            // It was forgotten after its reconnect windows. Those of an origin that was only reported
+            // Gone may still be open.
+            self.set_lost_for(ix, Duration::MAX, false);
         }
         if status != OriginStatus::Gone && term_origin::is_term(origin) {
             // It owns nothing, so reads need not check whether its entries are hidden.

@@ -56,7 +56,7 @@ pub(crate) struct Authors {
 
 impl Authors {
     /// Assigns a new or reused index to an author. An author that is already Gone owns nothing
-    /// here.
+    /// here yet.
     pub(crate) fn register(&mut self, ix: OriginIx, origin: Origin, status: OriginStatus) {
         let is_purged = status == OriginStatus::Gone;
         let author = AuthorState {
@@ -64,11 +64,7 @@ impl Authors {
             status,
             is_purged,
             is_in_client_grace: false,
-            lost_for: if is_purged {
-                Duration::MAX
-            } else {
-                Duration::ZERO
-            },
+            lost_for: Duration::ZERO,
         };
         match self.list.get_mut(ix.index()) {
             Some(slot) => *slot = author,
