@@ -89,12 +89,12 @@ impl<M> Roster<M> {
             exclusive_in,
         }: PendingLogin,
         mut tracked: Tracked,
-    ) -> Guard<M> {
+    ) -> Result<Guard<M>> {
         let (services, roster) = (&self.services, &self.decoding.name);
         if exclusive_in.is_some() {
             Box::pin(self.presence.precede_later_logins(login.time)).await;
         }
-        tracked.hand_over(self.options.linger);
+        tracked.hand_over(self.options.linger)?;
         if self.options.reports_offline {
             services.note_mark(roster);
         }
@@ -110,6 +110,6 @@ impl<M> Roster<M> {
         if let Some(local) = exclusive_in {
             services.add_exclusive(roster, &local, key.as_bytes());
         }
-        guard
+        Ok(guard)
     }
 }

@@ -270,7 +270,7 @@ impl<M> Roster<M> {
         let pending = self.begin_login(key).await?;
         let tracking = (self.presence).track_login(self.name(), key, meta, pending.login);
         let tracked = tracking.await?;
-        Ok(self.finish_login(key, pending, tracked).await)
+        self.finish_login(key, pending, tracked).await
     }
 
     /// Like [`track`](Self::track), but returns `None` if the roster already has `limit` other
@@ -336,7 +336,7 @@ impl<M> Roster<M> {
             Box::pin(admit(meta)).await
         };
         Ok(match seat? {
-            Some(tracked) => Some(self.finish_login(key, pending, tracked).await),
+            Some(tracked) => Some(self.finish_login(key, pending, tracked).await?),
             None => None,
         })
     }

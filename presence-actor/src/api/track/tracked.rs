@@ -135,15 +135,19 @@ impl Tracked {
     /// Declares that a roster's session has reached its caller. From now on, a drop or a graceful leave
     /// keeps it for `linger`. If that is not zero, its player's sessions that are away end, and in a
     /// cluster the presence index must have been built.
+    ///
+    /// # Errors
+    /// [`Error::Closed`] if the node has left since the session was written, too early to keep it.
     #[doc(hidden)] // for rosters
-    pub fn hand_over(&mut self, linger: Duration) {
+    pub fn hand_over(&mut self, linger: Duration) -> Result<()> {
         if linger.is_zero() && !SessionOptions::of(self.reference).is_marked {
-            return;
+            return Ok(());
         }
         match &mut self.entry {
-            Entry::Replica(entry) => entry.register(self.reference, linger),
+            Entry::Replica(entry) => entry.register(self.reference, linger)?,
             Entry::Backend(entry) => entry.hand_over(linger),
         }
+        Ok(())
     }
 
     /// Gives up the session without waiting, unless that has happened. Later updates fail.
@@ -233,10 +237,11 @@ impl ReplicaEntry {
         shared.loop_priority.call(|| shared.write(write))
     }
 
-    fn register(&mut self, reference: PresenceRef, linger: Duration) {
+    fn register(&mut self, reference: PresenceRef, linger: Duration) -> Result<()> {
         self.is_registered = true;
         let (location, lingering) = (&self.location, &self.presence.shared().lingering);
         self.write(|state, now| {
+            state.check_open()?;
             if !linger.is_zero() {
                 self.remove_abandoned(state, now);
             }
@@ -245,7 +250,8 @@ impl ReplicaEntry {
             } else {
                 lingering.register(reference, location.clone(), linger);
             }
-        });
+            Ok(())
+        })
     }
 
     fn remove_abandoned(&self, state: &mut State, now: WallMs) {
