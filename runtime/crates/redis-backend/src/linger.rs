@@ -149,12 +149,12 @@ impl MetaWriter {
             (backend.owned_cache.lock()).forget_session(self.session.session_number());
         }
         let cause = ending.cause().map_or("", Cause::stored_name);
-        let meta = self.meta.lock().clone();
+        let (meta, at) = (self.meta.lock().clone(), backend.clock.now().0.to_string());
         let departure = Departure {
             backend: Arc::clone(backend),
             hash_key: self.hash_key.clone(),
             field: self.field.clone(),
-            call: self.script("depart").arg(meta).arg(cause),
+            call: self.script("depart").arg(meta).arg(cause).arg(at),
             scope: match self.linger.get() {
                 None if !is_evicted => "unconfirmed",
                 Some(_) if ending == Ending::Ended && options.lingers => "player",

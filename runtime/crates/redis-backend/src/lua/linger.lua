@@ -1,7 +1,7 @@
 -- Ends sessions, or makes them away. ARGV[2] is the action, and all but 'expire' return the fields that they remove:
--- - 'depart' with a field, its value, the cause for its mark or '', the milliseconds since its guard gave it up, those for
---   which it may still be away, and a scope. The scope 'player' also ends its player's sessions that are away, and
---   'unconfirmed' is for a login that may not have been written.
+-- - 'depart' with a field, its value, the cause for its mark or '', the time at which its guard gave it up, the
+--   milliseconds since then, those for which it may still be away, and a scope. The scope 'player' also ends its player's
+--   sessions that are away, and 'unconfirmed' is for a login that may not have been written.
 -- - 'login' with a field: the sessions of that field's player that are away end.
 -- - 'kick' with a player, a login time, and the fields of that player's sessions.
 -- - 'expire' with a budget: those whose time has ended are removed. Returns the milliseconds until the next one's does,
@@ -21,13 +21,16 @@ local function remove_away(key, field)
   end
 end
 
-local function depart(key, field, value, cause, elapsed, left, scope)
+local function depart(key, field, value, cause, at, elapsed, left, scope)
   local now, login, stored = clock(), login_of(key, field), value_of(key, 'h' .. field)
+  -- Both are upper bounds: `at` is the node's estimate of this clock, and the call may have waited for a connection.
+  local since = math.min(at, now - elapsed)
+  left = left - (now - elapsed - since)
   if is_kicked(key, field, login) then left, cause = 0, stored and 'ended' or '' end
   if scope == 'unconfirmed' and select(3, mark_of(key, field)) ~= string.sub(field, 1, REFERENCE_DIGITS) then cause = '' end
   local stays = stored and left > 0
   if cause ~= '' and login and login.is_marked then
-    write_end_mark(key, field, now - elapsed, stays and now + left or now - elapsed, cause, value)
+    write_end_mark(key, field, since, stays and now + left or since, cause, value)
   end
   -- A session that is away takes little more memory, and only for a while.
   ignore_maxmemory()
@@ -71,7 +74,7 @@ if action == 'expire' then
   local first = call('ZRANGEBYSCORE', LINGERING, '-inf', '+inf', 'WITHSCORES', 'LIMIT', 0, 1)[2]
   return first and math.max(tonumber(first) - now, 0) or -1
 elseif action == 'depart' then
-  depart(key, ARGV[3], ARGV[4], ARGV[5], tonumber(ARGV[6]), tonumber(ARGV[7]), ARGV[8])
+  depart(key, ARGV[3], ARGV[4], ARGV[5], tonumber(ARGV[6]), tonumber(ARGV[7]), tonumber(ARGV[8]), ARGV[9])
 elseif action == 'login' then
   remove_away(key, ARGV[3])
 else
