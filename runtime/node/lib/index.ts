@@ -54,7 +54,8 @@ export {
   type RosterUpdate,
   type RosterWatchOptions,
 } from "./data/roster.js";
-export type { Tracked } from "./data/tracked.js";
+export type { RosterOfflineEvent, RosterOfflineOptions } from "./data/offline-events.js";
+export type { RosterGuard, Tracked } from "./data/tracked.js";
 export {
   Chosen,
   type Hears,

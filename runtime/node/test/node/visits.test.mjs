@@ -1,4 +1,4 @@
-// Lingering sessions and offline events.
+// Sessions that are away, kicks, exclusive logins and offline events.
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
@@ -67,14 +67,116 @@ test("an event returns after its handler has thrown, until the handler resolves"
   const handling = await b.roster("retry").onOffline(handler, { after: 1000 });
   (await online.track("ann", null)).end();
   await until(() => calls.length === 2);
-  assert.deepEqual(calls, [{ key: "ann" }, { key: "ann" }]);
+  assert.deepEqual(calls, Array(2).fill({ key: "ann", since: calls[0].since, cause: "ended", meta: null }));
   await warning;
   await until(async () => !(await a.presence.exists("headcount:offline:1:retry")));
   handling.end();
 });
 
+test("end after an abort frees the seat, but not that of a later visit", async () => {
+  const [here, there] = [a, b].map((node) => node.roster("quit", { reconnectWindow: LONG_MS }));
+  const visit = async () => {
+    const connection = new AbortController();
+    const seat = await here.tryTrack("ann", 1, 1, { signal: connection.signal });
+    connection.abort();
+    return seat;
+  };
+  const [earlier, later] = [await visit(), await visit()];
+  assert.equal(await earlier.end(), true);
+  assert.deepEqual((await there.get("ann")).map(({ away }) => away), [true]);
+  assert.equal(await later.end(), true);
+  assert.ok(await there.tryTrack("bob", 0, 1));
+});
+
+test("a crashed node's sessions are away, and follow the connected ones", async () => {
+  const c = await startNode({ name: "crashes" }, [a]);
+  const options = { reconnectWindow: LONG_MS };
+  await c.roster("crash", options).track("ann", "old");
+  await a.roster("crash", options).track("ann", "new");
+  let sessions = [];
+  const follower = await b.roster("crash").follow(["ann"], ({ players }) => (sessions = players.ann ?? sessions));
+  await waitForReplication(c);
+  c.kill();
+  await until(() => sessions[1]?.away);
+  assert.deepEqual(
+    sessions.map(({ reference: _, ...rest }) => rest),
+    [{ meta: "new" }, { meta: "old", away: true }],
+  );
+  follower.end();
+});
+
+test("a kick and a later exclusive login end a session, also in a roster without options", async () => {
+  const [awaited, unawaited] = [await a.roster("kick").track("ann", 1), await a.roster("kick").tryTrack("ann", 2, 1)];
+  const { ended, update } = awaited;
+  await waitForReplication(a);
+  assert.equal(await b.roster("kick").kick("ann"), 2);
+  assert.deepEqual([await ended, await unawaited.ended], ["requested", "requested"]);
+  await assert.rejects(update(3), { code: "CLOSED" });
+
+  const [first, second] = [a, b].map((node) => node.roster("once", { exclusive: true }));
+  const phone = await first.track("ann", "phone");
+  const desktop = await second.track("ann", "desktop");
+  assert.equal(await phone.ended, "replaced");
+  assert.deepEqual(await metasOf(first, "ann"), ["desktop"]);
+  const stillWaiting = desktop.ended;
+  desktop.end();
+  await waitForReplication(b);
+  assert.deepEqual(await metasOf(first, "ann"), []);
+  assert.equal(await Promise.race([stillWaiting, new Promise(setImmediate)]), undefined);
+});
+
+test("ended resolves when the node leaves or is killed", async () => {
+  for (const stop of ["leave", "kill"]) {
+    const c = await startNode({ name: stop }, [a]);
+    const [before, after] = [await c.roster("stop").track("ann", 1), await c.roster("stop").track("bob", 1)];
+    const { ended } = before;
+    await c[stop]();
+    assert.deepEqual([await ended, await after.ended], ["nodeStopped", "nodeStopped"]);
+  }
+});
+
+test("an event has the time, the cause and the parsed metadata", async () => {
+  const events = [];
+  const parse = ({ level }) => level;
+  const handling = await b.roster("saves", { parse }).onOffline((event) => events.push(event), { after: 1000 });
+  const connection = new AbortController();
+  const me = await a.roster("saves", { reportOffline: true }).track("ann", { level: 1 }, { signal: connection.signal });
+  await me.update({ level: 2 });
+  const before = Date.now();
+  connection.abort();
+  const after = Date.now();
+  await until(() => events.length > 0);
+  const [{ since, ...rest }] = events;
+  assert.deepEqual(rest, { key: "ann", cause: "dropped", meta: 2 });
+  assert.ok(before - 50 <= since && since <= after + 50, `${since} is not within ${before} and ${after}`);
+  handling.end();
+});
+
+for (const stop of ["abort", "leave"]) {
+  test(`a handler that finishes during its ${stop} has handled its event`, async () => {
+    const c = await startNode({ name: `handler-${stop}` }, [a]);
+    const connection = new AbortController();
+    let finish;
+    await c.roster(stop).onOffline(() => new Promise((resolve) => (finish = resolve)), { after: 1000, signal: connection.signal });
+    (await a.roster(stop, { reportOffline: true }).track("ann", null)).end();
+    await until(() => finish !== undefined);
+    if (stop === "abort") connection.abort();
+    const leaving = c.leave();
+    setTimeout(finish, 50);
+    await leaving;
+    assert.ok(!(await a.presence.exists(`headcount:offline:1:${stop}`)));
+  });
+}
+
+test("a second handler with another delay causes a warning", async () => {
+  const warning = nextWarning(/"jobs" has handlers of onOffline with different delays/);
+  const handlers = await Promise.all([1000, 2000].map((after) => a.roster("jobs").onOffline(() => {}, { after })));
+  await warning;
+  handlers.forEach((handler) => handler.end());
+});
+
 test("bad options are refused", async () => {
-  for (const options of [{ linger: LONG_MS + 1 }, { linger: -1 }, { linger: "5s" }, { reportOffline: 1 }])
+  for (const options of [{ linger: LONG_MS + 1 }, { linger: -1 }, { linger: "5s" }, { reportOffline: 1 }, { reconnectWindow: LONG_MS + 1 }, { reconnectWindow: 1, linger: 1 }, { exclusive: "yes" }])
     assert.throws(() => a.roster("bad", options), { code: "BADOPTION" });
   for (const options of [undefined, {}, { after: 999 }, { after: 1000, delay: 1 }])
     await assert.rejects(
