@@ -15,5 +15,6 @@ pub mod process;
 #[cfg(feature = "redis")]
 pub mod redis_server;
 pub mod simulated;
+pub mod visits;
 pub mod watchdog;
 pub mod wire;

@@ -1,11 +1,11 @@
-//! Lingering sessions and offline events: the same cases on a node that is alone, in a cluster and on
+//! Sessions that are away, and offline events: the same cases on a node that is alone, in a cluster and on
 //! Redis. The simulations check their times and their faults.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::future::try_join_all;
-use headcount::roster::{OfflineEvent, OfflineEvents};
+use headcount::roster::{Cause, OfflineEvent, OfflineEvents};
 use headcount::{AnyNode, Error, Presence as _, Roster};
 use runtime_harness::nodes::TIMEOUT;
 
@@ -23,6 +23,8 @@ on_each_backend!(
     end_also_ends_the_player_s_lingering_sessions,
     a_player_s_logins_drops_and_ends_take_effect_in_their_order,
     durations_beyond_their_limits_are_refused,
+    a_session_that_is_away_says_so_and_follows_the_connected_ones,
+    an_event_has_the_time_the_cause_and_the_metadata_of_the_last_session,
     an_event_returns_until_it_is_acknowledged,
     an_acknowledgement_spares_a_later_visit,
     a_player_has_one_mark_and_a_refused_one_has_none,
@@ -97,7 +99,7 @@ async fn end_also_ends_the_player_s_lingering_sessions(a: AnyNode, b: AnyNode) {
     });
     let (closed, quitting, other) = (closed.await, quitting.await, other.await);
     drop(closed);
-    assert_eq!(metas(&table, "ann").await, [1, 2, 3]);
+    assert_eq!(metas(&table, "ann").await, [2, 3, 1]);
     quitting.end().await.unwrap();
     assert_eq!(metas(&table, "ann").await, [3]);
     other.end().await.unwrap();
@@ -112,7 +114,7 @@ async fn a_player_s_logins_drops_and_ends_take_effect_in_their_order(a: AnyNode,
             let first = table.track(&player, &1).await.unwrap();
             let second = table.track(&player, &2).await.unwrap();
             drop(first);
-            assert_eq!(metas(&table, &player).await, [1, 2]);
+            assert_eq!(metas(&table, &player).await, [2, 1]);
             let third = table.track(&player, &3).await.unwrap();
             assert_eq!(metas(&table, &player).await, [2, 3]);
             drop(second);
@@ -129,6 +131,12 @@ async fn durations_beyond_their_limits_are_refused(a: AnyNode, _: AnyNode) {
     let results = [
         table.track("ann", &()).await.map(drop),
         table.try_track("ann", &(), 1).await.map(drop),
+        (table
+            .clone()
+            .reconnect_window(LONG + step)
+            .track("ann", &())
+            .await)
+            .map(drop),
         table.offline(SECOND.saturating_sub(step)).await.map(drop),
         table
             .offline(Duration::from_hours(24) + step)
@@ -142,6 +150,77 @@ async fn durations_beyond_their_limits_are_refused(a: AnyNode, _: AnyNode) {
         "{results:?}"
     );
     assert_eq!(table.count().await, Ok(0));
+}
+
+async fn a_session_that_is_away_says_so_and_follows_the_connected_ones(a: AnyNode, b: AnyNode) {
+    let [here, there] = [&a, &b].map(|it| it.roster::<u32>("table").reconnect_window(LONG));
+    let (mut friend, mut watcher) = (
+        there.follow(["ann"]).await.unwrap(),
+        there.watch().await.unwrap(),
+    );
+    let old = here.track("ann", &1).await.unwrap();
+    let _new = here.track("ann", &2).await.unwrap();
+    drop(old);
+    let is_right = |sessions: &[headcount::roster::Session<u32>]| {
+        (sessions.iter().map(|it| (it.meta, it.away))).eq([(Some(2), false), (Some(1), true)])
+    };
+    assert!(is_right(&here.get("ann").await.unwrap()));
+    let lists_it = |update: Option<headcount::roster::Update<u32>>| {
+        update
+            .unwrap()
+            .players
+            .get("ann")
+            .is_some_and(|it| is_right(it))
+    };
+    while !lists_it(friend.recv().await) {}
+    while !lists_it(watcher.recv().await) {}
+    assert!(is_right(&there.list().await.unwrap()["ann"]));
+    let page = there.page(None, 1).await.unwrap();
+    assert!(is_right(&page.players["ann"]));
+    let json = serde_json::to_string(&page).unwrap();
+    assert_eq!(json.matches("away").count(), 1, "{json}");
+    assert_eq!(serde_json::from_str(&json).ok(), Some(page));
+}
+
+#[allow(clippy::disallowed_methods)] // these nodes and their Redis run on this machine's clock
+async fn an_event_has_the_time_the_cause_and_the_metadata_of_the_last_session(
+    a: AnyNode,
+    b: AnyNode,
+) {
+    let online = a
+        .roster::<String>("online")
+        .reconnect_window(SECOND)
+        .report_offline();
+    let mut events = b.roster::<()>("online").offline(SECOND).await.unwrap();
+    let track = async |player| online.track(player, &"first".to_owned()).await.unwrap();
+    let (dropped, ended, _kicked) = (
+        track("dropped").await,
+        track("ended").await,
+        track("kicked").await,
+    );
+    let other_tab = track("dropped").await;
+    // The largest value that a session can have, so that its mark is larger.
+    let longest = "x".repeat(headcount::Limits::default().max_value_bytes - 2);
+    dropped.update(&longest).await.unwrap();
+    let from = SystemTime::now() - SECOND;
+    drop((other_tab, dropped));
+    ended.end().await.unwrap();
+    online.kick("kicked").await.unwrap();
+    let to = SystemTime::now() + SECOND / 2;
+    for _ in 0..3 {
+        let event = next(&mut events).await;
+        let expected = match event.key() {
+            "dropped" => (Cause::Dropped, &*longest),
+            _ => (Cause::Ended, "first"),
+        };
+        assert_eq!(event.cause(), expected.0);
+        assert!(
+            event.meta::<String>().as_deref() == Some(expected.1),
+            "{event:?}"
+        );
+        assert!(event.meta::<u32>().is_none() && (from..to).contains(&event.since()));
+        event.ack().await.unwrap();
+    }
 }
 
 async fn an_event_returns_until_it_is_acknowledged(a: AnyNode, b: AnyNode) {
@@ -226,7 +305,11 @@ async fn another_stream_takes_over_and_reports_the_sessions_of_other_handles(
     })
     .await;
     drop((first, session));
-    assert_eq!(next(&mut second).await.key(), "ann");
+    let event = next(&mut second).await;
+    assert_eq!(
+        (event.key(), event.cause(), event.meta::<()>()),
+        ("ann", Cause::Unknown, None)
+    );
 }
 
 async fn sessions_linger_through_a_graceful_leave(a: AnyNode, b: AnyNode) {

@@ -39,6 +39,7 @@ mod topic_bursts;
 mod topics;
 mod tracking;
 mod unpolled_calls;
+mod visits;
 mod write_bursts;
 
 use cluster_harness::ports;

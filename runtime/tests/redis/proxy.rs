@@ -38,6 +38,7 @@ pub(crate) struct Proxy {
     idle: watch::Sender<Duration>,
     accepted: Arc<AtomicUsize>,
     refuses_next: Arc<AtomicBool>,
+    is_down: watch::Sender<bool>,
 }
 
 impl Proxy {
@@ -58,7 +59,9 @@ impl Proxy {
             Arc::new(AtomicUsize::new(0)),
         );
         let refuses_next = Arc::new(AtomicBool::new(false));
+        let is_down = watch::Sender::new(false);
         let proxy = Self {
+            is_down: is_down.clone(),
             port,
             upstream_port,
             rule: Arc::clone(&rule),
@@ -97,9 +100,12 @@ impl Proxy {
                     released.subscribe(),
                     Arc::clone(&cut),
                 );
-                tokio::spawn(async {
+                let mut is_down = is_down.subscribe();
+                tokio::spawn(async move {
                     tokio::pin!(replies);
                     tokio::select! {
+                        biased;
+                        true = async { is_down.wait_for(|it| *it).await.is_ok() } => {}
                         () = &mut replies => {}
                         is_idle = requests => if !is_idle { replies.await },
                     }
@@ -123,6 +129,11 @@ impl Proxy {
     /// setting do.
     pub(crate) fn close_idle_after(&self, idle_timeout: Duration) {
         self.idle.send_replace(idle_timeout);
+    }
+
+    /// While it is down, it closes every connection.
+    pub(crate) fn set_down(&self, is_down: bool) {
+        self.is_down.send_replace(is_down);
     }
 
     /// The number of connections accepted so far.

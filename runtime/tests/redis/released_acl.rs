@@ -12,7 +12,7 @@ use crate::redis_server::{LEASE, SHORT_LEASE, Server, next, until};
 use crate::tracking::Room;
 
 /// Never edit this. It lacks `HKEYS`, `HMGET`, `SCAN` and `SCRIPT`, among others.
-const ACL: &str = r"redis-cli ACL SETUSER headcount on '>PASSWORD' '~*' '&*' \
+pub(crate) const ACL: &str = r"redis-cli ACL SETUSER headcount on '>PASSWORD' '~*' '&*' \
   +ping +select +info +role +time +eval +evalsha '+client|id' '+client|unblock' \
   +exists +type +del +expire +pexpireat +persist +pttl +get +set +incr +incrby \
   +sadd +srem +smembers +sismember +scard +sinter +sunion +srandmember \

@@ -1,7 +1,10 @@
-//! Lingering sessions and offline events, compared with a model of what the players have done.
+//! Sessions that are away, and offline events: single scenarios, and random plans in `checker`.
+
+mod checker;
+mod crowds;
+mod losses;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::time::Duration;
 
 use headcount::roster::{Guard, OfflineEvent};
@@ -13,13 +16,11 @@ use rand::{RngExt as _, SeedableRng as _};
 use crate::inspect::secs;
 use crate::tasks::{spawn, wait_for_task};
 
+const MAX_MEMORY_BYTES: usize = 1 << 20;
 const NODES: [&str; 3] = ["n0", "n1", "n2"];
 const SEATS: usize = 3;
 const LINGER: Duration = Duration::from_secs(6);
 const AFTER: Duration = Duration::from_secs(1);
-
-/// The time that a change may take to reach every server.
-const DELAY: Duration = Duration::from_millis(300);
 
 /// The time after which a session is gone whose server has stopped: its removal by another node, or the
 /// detection of a crash.
@@ -37,6 +38,23 @@ struct Seen {
     events: Vec<(Duration, String)>,
     /// The scenario acknowledges these, each on its server.
     unanswered: Vec<(String, OfflineEvent)>,
+}
+
+/// Writes `ballast` until the nodes are above [`MAX_MEMORY_BYTES`].
+fn fill_memory(world: &mut World) {
+    let fill = async |it: headcount::ClusterPresence| {
+        while it.rpush("ballast", [vec![0_u8; 64 * 1024]]).await.is_ok() {}
+    };
+    world.on("n0", fill);
+}
+
+/// A server continues while its node leaves, as a real one does. It ends when the node has stopped.
+async fn serve_until_leave<T>(server: &Server, serve: impl Future<Output = T>) -> T {
+    let leave = async {
+        server.shutdown_signal().await;
+        server.node().clone().leave().await
+    };
+    futures::join!(serve, leave).0
 }
 
 fn seen<T>(access: impl FnOnce(&mut Seen) -> T) -> T {
@@ -109,243 +127,6 @@ fn assert_nothing_is_left(world: &mut World) {
                 "{key} on {node}"
             );
         }
-    }
-}
-
-/// One player's history.
-#[derive(Default)]
-struct Player {
-    session: Option<(&'static str, Guard<()>)>,
-    visits: Vec<Visit>,
-}
-
-/// A time for which a player had a seat, through any reloads and deploys.
-#[derive(Debug)]
-struct Visit {
-    began_at: Duration,
-    /// The times between which it ends. `None` while the player is connected.
-    ends: Option<Range<Duration>>,
-}
-
-impl Visit {
-    fn surely_covers(&self, at: Duration) -> bool {
-        self.began_at <= at && self.ends.as_ref().is_none_or(|ends| at < ends.start)
-    }
-}
-
-impl Player {
-    fn is_surely_seated(&self, at: Duration) -> bool {
-        self.visits.iter().any(|it| it.surely_covers(at))
-    }
-
-    fn may_be_seated(&self, at: Duration) -> bool {
-        (self.visits.last()).is_some_and(|it| it.ends.as_ref().is_none_or(|ends| at < ends.end))
-    }
-
-    fn end_between(&mut self, ends: Range<Duration>) {
-        self.visits.last_mut().unwrap().ends = Some(ends);
-    }
-}
-
-struct Game<'a> {
-    world: &'a mut World,
-    players: BTreeMap<String, Player>,
-    refusals: usize,
-    returns: usize,
-}
-
-impl Game<'_> {
-    fn connect(&mut self, name: &str, node: &'static str) {
-        let asked_at = self.world.now();
-        let Ok(seat) = sit(self.world, node, name, SEATS) else {
-            return;
-        };
-        let now = self.world.now();
-        let others = || {
-            self.players
-                .iter()
-                .filter(|(other, _)| *other != name)
-                .map(|it| it.1)
-        };
-        let has_seat = self.players[name].is_surely_seated(now);
-        let Some(guard) = seat else {
-            assert!(!has_seat, "{name} has lost a lingering seat");
-            assert!(
-                others().filter(|it| it.may_be_seated(asked_at)).count() >= SEATS,
-                "{name} is refused a free seat"
-            );
-            self.refusals += 1;
-            return;
-        };
-        assert!(
-            others().filter(|it| it.is_surely_seated(now)).count() < SEATS,
-            "{name} overfills the table"
-        );
-        let player = self.players.get_mut(name).unwrap();
-        player.session = Some((node, guard));
-        if has_seat {
-            self.returns += 1;
-            player.visits.last_mut().unwrap().ends = None;
-        } else {
-            player.visits.push(Visit {
-                began_at: now,
-                ends: None,
-            });
-        }
-    }
-
-    fn disconnect(&mut self, name: &str, quits: bool) {
-        let player = self.players.get_mut(name).unwrap();
-        let Some((node, guard)) = player.session.take() else {
-            return;
-        };
-        let ends_at = self.world.now() + if quits { Duration::ZERO } else { LINGER };
-        // Its server may stop before the time has ended.
-        player.end_between(ends_at..ends_at + if quits { DELAY } else { CLEANUP });
-        self.world.on(node, async move |_| {
-            if quits {
-                guard.end().await.unwrap();
-            } else {
-                drop(guard);
-            }
-        });
-    }
-
-    fn replace(&mut self, node: &'static str, is_crash: bool) {
-        let began_at = self.world.now();
-        if is_crash {
-            self.world.crash(node);
-        } else {
-            self.world.leave(node);
-        }
-        let linger = if is_crash { Duration::ZERO } else { LINGER };
-        for player in self.players.values_mut() {
-            if player.session.take_if(|(at, _)| *at == node).is_some() {
-                player.end_between(began_at + linger..self.world.now() + linger + CLEANUP);
-            }
-        }
-        self.world.start(node);
-    }
-
-    fn check_lists(&self) {
-        let now = self.world.now();
-        for (node, list) in seen(|it| it.lists.clone()) {
-            for (name, player) in &self.players {
-                let is_listed = list.contains(name);
-                assert!(
-                    is_listed || !player.is_surely_seated(now),
-                    "{node} misses {name}"
-                );
-                assert!(
-                    !is_listed || player.may_be_seated(now),
-                    "{node} still lists {name}"
-                );
-            }
-        }
-    }
-
-    /// Without faults, each absence that is long enough has one event, and no other has any.
-    fn check_events(&self, has_faults: bool) {
-        for (name, player) in &self.players {
-            let times = |all: &[(Duration, String)]| -> Vec<Duration> {
-                all.iter()
-                    .filter(|it| it.1 == *name)
-                    .map(|it| it.0)
-                    .collect()
-            };
-            let (gone, events) = seen(|it| (times(&it.gone), times(&it.events)));
-            let is_within_a_visit = |at: &&Duration| {
-                let sent_at = at.saturating_sub(DELAY);
-                (player.visits.iter()).any(|it| it.surely_covers(sent_at) && it.surely_covers(**at))
-            };
-            assert_eq!(
-                gone.iter().chain(&events).find(is_within_a_visit),
-                None,
-                "{name} was there: {:?}",
-                player.visits
-            );
-            let returns = player
-                .visits
-                .iter()
-                .skip(1)
-                .map(|it| it.began_at)
-                .chain([Duration::from_hours(1)]);
-            for (visit, returned_at) in player.visits.iter().zip(returns) {
-                let ends = visit.ends.as_ref().unwrap();
-                let count = events
-                    .iter()
-                    .filter(|at| (ends.start + AFTER..returned_at + DELAY).contains(at))
-                    .count();
-                let patience = if has_faults { secs(60) } else { AFTER + DELAY };
-                assert!(
-                    count > 0 || returned_at < ends.end + patience,
-                    "{name} has no event after {ends:?}"
-                );
-                assert!(
-                    has_faults || count <= 1,
-                    "{name} has {count} events after {ends:?}"
-                );
-            }
-        }
-    }
-}
-
-fn play(seed: u64, has_faults: bool) {
-    cluster(seed, true).run(|world| {
-        let mut dice = SmallRng::seed_from_u64(seed);
-        world.start_all();
-        world.settle();
-        let players = (0..5)
-            .map(|it| (format!("p{it}"), Player::default()))
-            .collect();
-        let mut game = Game {
-            world,
-            players,
-            refusals: 0,
-            returns: 0,
-        };
-        for _ in 0..80 {
-            let (name, node) = (
-                format!("p{}", dice.random_range(0..5)),
-                NODES[dice.random_range(0..3)],
-            );
-            match dice.random_range(0..12) {
-                0 if has_faults => game.replace(node, true),
-                1 if has_faults => game.replace(node, false),
-                _ if game.players[&name].session.is_none() => game.connect(&name, node),
-                choice => game.disconnect(&name, choice < 5),
-            }
-            game.world
-                .run_for(DELAY + Duration::from_millis(dice.random_range(0..600)));
-            game.check_lists();
-        }
-        // The last players stay connected until their servers leave.
-        for node in NODES.into_iter().filter(|_| has_faults) {
-            game.replace(node, false);
-        }
-        for name in game.players.keys().cloned().collect::<Vec<_>>() {
-            game.disconnect(&name, false);
-        }
-        game.world.run_for(LINGER + CLEANUP);
-        game.check_lists();
-        game.world.run_for(FAILOVER);
-        game.check_events(has_faults);
-        assert!(game.refusals > 0 && game.returns > 0);
-        assert_nothing_is_left(game.world);
-    });
-}
-
-#[test]
-fn without_faults_seats_lists_and_events_are_those_of_the_model() {
-    for seed in seeds(0..3) {
-        play(seed, false);
-    }
-}
-
-#[test]
-fn through_deploys_and_crashes_no_seat_and_no_event_is_lost() {
-    for seed in seeds(0..3) {
-        play(seed, true);
     }
 }
 

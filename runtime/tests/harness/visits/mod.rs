@@ -1,0 +1,17 @@
+//! A checker of visits: sessions, seats, kicks, exclusive logins and offline events, on either backend.
+//!
+//! A seeded [`Plan`] says what the players do and which faults occur. Each server runs [`serve`], which
+//! writes what it saw into a [`History`]. A driver injects the faults, and records when it did. The
+//! [`judge`] reads only that history, never the product's own view.
+
+mod history;
+mod judge;
+mod plan;
+mod server;
+mod timeline;
+
+pub use self::history::{History, Incident, IncidentKind, Log};
+pub use self::judge::judge;
+pub use self::plan::{Backend, Fault, Plan};
+pub use self::server::{Clock, ROSTER, admits_its_full_limit, serve};
+pub use self::timeline::Bounds;

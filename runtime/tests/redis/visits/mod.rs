@@ -1,0 +1,215 @@
+//! Sessions that are away, kicks and offline events, where Redis or a node fails.
+
+mod checker;
+
+use std::time::Duration;
+
+use headcount::roster::{Cause, OfflineEvents};
+use headcount::{DisconnectReason, Node, RedisBuilder, RedisNode, Roster};
+
+use crate::proxy::Proxy;
+use crate::redis_server::{DEADLINE, SHORT_LEASE, Server, until};
+
+const LONG: Duration = Duration::from_mins(10);
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn start(name: &str, options: RedisBuilder) -> RedisNode {
+    Box::pin(Node::builder(name).redis(options).start())
+        .await
+        .unwrap()
+}
+
+async fn start_sweeper(server: &Server) -> RedisNode {
+    start("sweeper", server.options().lease(SHORT_LEASE)).await
+}
+
+fn table(node: &RedisNode) -> Roster<u32> {
+    node.roster("table").reconnect_window(LONG).report_offline()
+}
+
+/// Waits until a player's sessions are these, each given by whether it is away.
+async fn until_away(roster: &Roster<u32>, player: &str, away: &[bool]) {
+    until("the sessions are as expected", async || {
+        let sessions = roster.get(player).await;
+        sessions.is_ok_and(|all| all.iter().map(|it| &it.away).eq(away))
+    })
+    .await;
+}
+
+async fn handle(events: &mut OfflineEvents) -> (String, Cause, Option<u32>) {
+    let event = tokio::time::timeout(DEADLINE, events.recv())
+        .await
+        .unwrap()
+        .unwrap();
+    let seen = (event.key().to_owned(), event.cause(), event.meta());
+    event.ack().await.unwrap();
+    seen
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_crashed_server_s_seats_last_for_their_window_and_only_those_events_have_metadata() {
+    let server = Server::start().await;
+    let (crashed, sweeper) = (
+        start("crashed", server.options()).await,
+        start_sweeper(&server).await,
+    );
+    let _guards = [
+        table(&crashed).track("kept", &1).await.unwrap(),
+        table(&crashed)
+            .reconnect_window(SECOND)
+            .track("window", &2)
+            .await
+            .unwrap(),
+        table(&crashed)
+            .linger(LONG)
+            .track("linger", &3)
+            .await
+            .unwrap(),
+    ];
+    crashed.kill();
+    server.expire_lease("crashed").await;
+    let table = table(&sweeper);
+    let mut events = table.offline(SECOND).await.unwrap();
+    let mut reported = [handle(&mut events).await, handle(&mut events).await];
+    reported.sort_by_key(|it| it.2);
+    let gone = |player: &str, meta| (player.to_owned(), Cause::ServerGone, meta);
+    assert_eq!(reported, [gone("linger", None), gone("window", Some(2))]);
+    until_away(&table, "kept", &[true]).await;
+    assert!(table.try_track("other", &0, 1).await.unwrap().is_none());
+    let _seat = table.try_track("kept", &4, 1).await.unwrap().unwrap();
+    until_away(&table, "kept", &[false]).await;
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_server_that_returns_takes_its_sessions_back_unless_they_were_dropped_or_kicked() {
+    let server = Server::start().await;
+    let proxy = Proxy::start(&server).await;
+    let (cut_off, sweeper) = (
+        start("cut-off", proxy.options()).await,
+        start_sweeper(&server).await,
+    );
+    let (here, there) = (table(&cut_off), table(&sweeper));
+    let track = async |player| here.track(player, &1).await.unwrap();
+    let (stays, dropped, kicked) = (
+        track("stays").await,
+        track("dropped").await,
+        track("kicked").await,
+    );
+    proxy.set_down(true);
+    server.expire_lease("cut-off").await;
+    for player in ["stays", "dropped", "kicked"] {
+        until_away(&there, player, &[true]).await;
+    }
+    drop(dropped);
+    assert_eq!(there.kick("kicked").await, Ok(1));
+    proxy.set_down(false);
+
+    assert_eq!(kicked.ended().await, DisconnectReason::Requested);
+    until_away(&there, "stays", &[false]).await;
+    stays.update(&2).await.unwrap();
+    until_away(&here, "dropped", &[true]).await;
+    until_away(&here, "kicked", &[]).await;
+    let deadlines = server.other(&["ZCARD", "headcount:lingering:1"]).await;
+    assert_eq!(deadlines, redis::Value::Int(1));
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_logout_during_an_outage_is_reported_after_it() {
+    let server = Server::start().await;
+    let proxy = Proxy::start(&server).await;
+    let (cut_off, sweeper) = (
+        start("cut-off", proxy.options()).await,
+        start_sweeper(&server).await,
+    );
+    let ann = cut_off
+        .roster::<u32>("online")
+        .report_offline()
+        .track("ann", &1)
+        .await;
+    let mut events = sweeper
+        .roster::<u32>("online")
+        .offline(SECOND)
+        .await
+        .unwrap();
+    proxy.set_down(true);
+    server.expire_lease("cut-off").await;
+    assert_eq!(
+        handle(&mut events).await,
+        ("ann".into(), Cause::ServerGone, None)
+    );
+    drop(ann);
+    proxy.set_down(false);
+    assert_eq!(
+        handle(&mut events).await,
+        ("ann".into(), Cause::Dropped, Some(1))
+    );
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_full_redis_keeps_seats_executes_kicks_and_reports_players_without_their_metadata() {
+    let server = Server::start().await;
+    let node = start("a", server.options()).await;
+    let table = table(&node);
+    let (ann, bob) = (
+        table.track("ann", &1).await.unwrap(),
+        table.track("bob", &2).await.unwrap(),
+    );
+    server.other(&["CONFIG", "SET", "maxmemory", "1"]).await;
+    drop(ann);
+    until_away(&table, "ann", &[true]).await;
+    assert_eq!(table.kick("bob").await, Ok(1));
+    assert_eq!(bob.ended().await, DisconnectReason::Requested);
+    let mut events = table.offline(SECOND).await.unwrap();
+    assert_eq!(
+        handle(&mut events).await,
+        ("bob".into(), Cause::Ended, None)
+    );
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_leave_fails_if_redis_refuses_to_let_a_session_linger() {
+    let (server, options) = Server::with_minimal_acl().await;
+    let node = start("a", options).await;
+    let _ann = node
+        .roster::<u32>("table")
+        .linger(LONG)
+        .track("ann", &1)
+        .await
+        .unwrap();
+    server
+        .other(&["SET", "headcount:lingering:1", "another type"])
+        .await;
+    let error = node.leave().await.unwrap_err().to_string();
+    assert!(
+        error.contains("has not confirmed that 1 sessions linger"),
+        "{error}"
+    );
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logins_on_their_way_do_not_make_a_copy_load_its_roster_again() {
+    let server = Server::start().await;
+    let (busy, reader) = (
+        start("busy", server.options()).await,
+        start_sweeper(&server).await,
+    );
+    let _updates = reader.roster::<u32>("online").watch().await.unwrap();
+    let (online, mut guards) = (busy.roster::<u32>("online"), Vec::new());
+    guards.push(online.track("first", &0).await.unwrap());
+    until_away(&reader.roster("online"), "first", &[false]).await;
+    let (loads, checks) = (
+        server.call_count("hscan").await,
+        server.call_count("hlen").await,
+    );
+    while server.call_count("hlen").await < checks + 4 {
+        let logins = (0..20).map(|it| online.track((guards.len() + it).to_string(), &0));
+        guards.extend(futures::future::try_join_all(logins).await.unwrap());
+    }
+    assert_eq!(server.call_count("hscan").await, loads);
+}
