@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::{Message, protocol::Role};
 use crate::player::Join;
 
 const PLAYERS: usize = 4;
-const LINGER: Duration = Duration::from_secs(5);
+const WINDOW: Duration = Duration::from_secs(5);
 
 /// Long enough for the servers to time out the connections of players who have vanished.
 const SETTLE_TIME: Duration = Duration::from_secs(45);
@@ -74,7 +74,7 @@ async fn upgrade(node: AnyNode, mut stream: TcpStream) -> ServerResult {
     let body =
         web::Payload::from_request(&request, &mut dev::Payload::from(chunks.boxed_local())).await?;
     let (join, node) = (web::Query(Join { room, name }), web::Data::new(node));
-    let response = crate::connect(request, body, join, node, web::Data::new(LINGER)).await?;
+    let response = crate::connect(request, body, join, node, web::Data::new(WINDOW)).await?;
     let mut frames = pin!(response.into_body());
     while let Some(frame) = std::future::poll_fn(|cx| frames.as_mut().poll_next(cx)).await {
         writer.write_all(&frame?).await?;
@@ -97,7 +97,7 @@ async fn browser(client: Client) -> ServerResult {
             with_state(|pages: &mut Pages| pages.insert(client.name().into(), page.clone()));
         }
     };
-    let last_visit = timeout(SETTLE_TIME + 2 * LINGER, visit(&client, false, show)).await;
+    let last_visit = timeout(SETTLE_TIME + 2 * WINDOW, visit(&client, false, show)).await;
     assert!(
         last_visit.is_err(),
         "disconnected without a fault: {last_visit:?}"
