@@ -21,6 +21,7 @@ mod players;
 mod queries;
 mod resp;
 mod rooms;
+mod rosters;
 mod tick;
 
 use std::process::ExitCode;
@@ -34,7 +35,7 @@ use harness::measure::{BENCH_FLAG, subprocess};
 /// A benchmark's entry point. It takes the arguments that follow its name.
 type Run = fn(&[String]);
 
-const BENCHMARKS: [(&str, Run); 19] = [
+const BENCHMARKS: [(&str, Run); 20] = [
     ("actors", actors::run),
     ("atomic", cluster::atomic::run),
     ("backends", backends::run),
@@ -53,6 +54,7 @@ const BENCHMARKS: [(&str, Run); 19] = [
     ("requests", |_| cluster::requests::run()),
     ("resp", resp::run),
     ("rooms", |_| rooms::run()),
+    ("rosters", rosters::run),
     ("tick", |_| tick::run().expect("a complete run")),
 ];
 
