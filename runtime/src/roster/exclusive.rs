@@ -1,4 +1,4 @@
-//! Exclusive logins: a guard ends when its player has a later connected session on any server.
+//! Exclusive logins: a guard ends when its player has a later session on any server.
 //!
 //! All servers order sessions by login time and then by reference, so they agree on the one that remains
 //! without an atomic command, also after a partition. Each ends only its own guards.
@@ -78,8 +78,9 @@ impl RosterServices {
         if !own.iter().any(|it| it.is_exclusive) {
             return;
         }
-        let connected = (local.sessions_of(player).into_iter()).filter(|it| !it.is_away);
-        let listed = connected.filter_map(|it| Some((it.reference.login()?.time, it.reference)));
+        // One that is away counts too, because this server may have been paused while it was connected.
+        let sessions = local.sessions_of(player).into_iter();
+        let listed = sessions.filter_map(|it| Some((it.reference.login()?.time, it.reference)));
         // On Redis, the copy may not list this node's latest session yet.
         let latest = listed.chain(own.iter().map(|it| it.order())).max();
         for connection in own

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
+use headcount::roster::Guard;
+use headcount::{DisconnectReason, Node};
 use headcount_simulations::{Simulation, World, with_state};
 
 use crate::inspect::secs;
@@ -84,5 +86,56 @@ fn the_loss_of_a_server_takes_two_writes_for_each_session_however_many_nodes_rem
         assert_eq!(with_state(|reported: &mut usize| *reported), PLAYERS);
         let writes = writes(world) - before;
         assert!(writes < 2 * PLAYERS as u64 + 200, "{writes}");
+    });
+}
+
+/// Prints how long the calls take in virtual time, with 2 ms of latency and 100 Mbit/s.
+#[test]
+#[ignore = "it tracks 20,000 players"]
+fn twenty_thousand_players_log_in_again_and_are_kicked_beside_a_paused_server() {
+    const PLAYERS: usize = 20_000;
+    let (latency, names) = (Duration::from_millis(2), ["n0", "n1", "n2", "n3"]);
+    let simulation = Simulation::of(names)
+        .tick(latency)
+        .latency(latency..latency);
+    let simulation =
+        (names.into_iter()).fold(simulation, |it, node| it.bandwidth(node, 12_500_000));
+    let online = |node: &Node| {
+        node.roster::<()>("online")
+            .reconnect_window(WINDOW)
+            .exclusive()
+    };
+    simulation.run(|world| {
+        world.start_all();
+        world.pause("n3");
+        let log_in = |world: &mut World, node| {
+            let began_at = world.now();
+            let crowd = spawn(world, node, async move |node| {
+                let online = online(&node);
+                try_join_all((0..PLAYERS).map(|it| online.track(it.to_string(), &()))).await
+            });
+            let guards = wait_for_task(world, crowd).unwrap();
+            println!(
+                "the logins on {node} took {:?}",
+                world.now().saturating_sub(began_at)
+            );
+            guards
+        };
+        let all_end = |world: &mut World, node, guards: Vec<Guard<()>>, reason| {
+            let ending = spawn(world, node, async move |_| {
+                join_all(guards.iter().map(Guard::ended)).await
+            });
+            assert!(wait_for_task(world, ending).iter().all(|it| *it == reason));
+        };
+        let (first, second) = (log_in(world, "n0"), log_in(world, "n1"));
+        all_end(world, "n0", first, DisconnectReason::Replaced);
+        let began_at = world.now();
+        let kicking = spawn(world, "n2", async move |node| {
+            let online = online(&node);
+            try_join_all((0..PLAYERS).map(|it| online.kick(it.to_string()))).await
+        });
+        wait_for_task(world, kicking).unwrap();
+        all_end(world, "n1", second, DisconnectReason::Requested);
+        println!("the kicks took {:?}", world.now().saturating_sub(began_at));
     });
 }

@@ -192,6 +192,26 @@ fn a_kick_reaches_a_paused_server_and_its_order_expires() {
 }
 
 #[test]
+fn a_login_on_a_paused_server_is_replaced_by_a_later_one_that_is_away() {
+    cluster(0).run(|world| {
+        world.start_all();
+        let log_in = async |it: Node| table(&it).exclusive().track("ann", &7).await.unwrap();
+        let first = on(world, "n0", log_in);
+        world.pause("n0");
+        world.run_for(secs(5));
+        let later = on(world, "n1", log_in);
+        world.on("n1", async |_| drop(later));
+        world.resume("n0");
+        world.run_for(secs(3));
+        assert_eq!(NODES.map(|it| away(world, it, "ann")), [[true]; 3]);
+        assert_eq!(
+            on(world, "n0", async move |_| first.ended().await),
+            DisconnectReason::Replaced
+        );
+    });
+}
+
+#[test]
 fn deploys_do_not_postpone_an_event() {
     let after = secs(60);
     cluster(0)
@@ -235,6 +255,35 @@ fn a_handler_in_a_crash_loop_stops_no_event() {
 }
 
 #[test]
+fn a_login_and_a_kick_before_the_node_is_ready_take_effect() {
+    let simulation = cluster(0).node(async |server| {
+        if server.start() > 1 {
+            let online = table(server.node()).exclusive();
+            let _ann = online.track("ann", &8).await?;
+            online.kick("bob").await?;
+            std::future::pending::<()>().await;
+        }
+        Ok(())
+    });
+    simulation.run(|world| {
+        world.start_all();
+        let ann = on(world, "n0", async |it| {
+            table(&it).exclusive().track("ann", &7).await
+        })
+        .unwrap();
+        let bob = log_in(world, "n0", "bob");
+        world.restart("n1");
+        let reasons = on(world, "n0", async move |_| {
+            (ann.ended().await, bob.ended().await)
+        });
+        assert_eq!(
+            reasons,
+            (DisconnectReason::Replaced, DisconnectReason::Requested)
+        );
+    });
+}
+
+#[test]
 fn a_login_during_a_leave_fails_or_lingers() {
     let lingering = |node: &Node| node.roster::<()>("online").linger(WINDOW).exclusive();
     let logging_in = move |server: Server| async move {
@@ -242,9 +291,9 @@ fn a_login_during_a_leave_fails_or_lingers() {
         let online = lingering(server.node());
         let log_in = async |player: u64| {
             tokio::time::sleep(Duration::from_millis(5 * player)).await;
-            let guard = online.try_track(player.to_string(), &(), 100).await;
+            let guard = online.track(player.to_string(), &()).await;
             with_state(|confirmed: &mut Vec<u64>| {
-                confirmed.extend(guard.is_ok().then_some(player))
+                confirmed.extend(guard.is_ok().then_some(player));
             });
         };
         futures::join!(
