@@ -207,7 +207,8 @@ pub enum Error {
     /// The node of this handle has left or stopped. A node stops when its last clone is dropped.
     #[error(
         "ERR this node has left the cluster, or has stopped because its last clone was dropped; \
-         keep the node while you use its handles, or start a new node to continue"
+         keep the node while you use its handles, or start a new node to continue. \
+         From a roster's guard, this can also mean that a kick or a later login has ended its session"
     )]
     Closed,
     /// `home_requires` is `majority`, and too few voters have room on their volumes. Commands that

@@ -145,7 +145,9 @@ export class Roster<Meta = unknown> {
     if (survivesCrash && options.linger !== undefined)
       throw createError("BADOPTION", "a roster has either `reconnectWindow` or `linger`; remove `linger`");
     const what = survivesCrash ? "reconnectWindow, in milliseconds," : "linger, in milliseconds,";
-    const lingerMs = checkInteger(what, options.reconnectWindow ?? options.linger ?? 0, 0, MAX_LINGER_MS);
+    // A shorter window was probably meant as seconds.
+    const minMs = options.reconnectWindow ? 1000 : 0;
+    const lingerMs = checkInteger(what, options.reconnectWindow ?? options.linger ?? 0, minMs, MAX_LINGER_MS);
     // A spread with further properties takes a slow path in V8.
     this.#roster = {
       node: roster.node,

@@ -53,10 +53,12 @@ export function checkOptions(method: string, options: unknown, types: Record<str
   const isValid = ([name, value]: [string, unknown]): boolean =>
     Object.hasOwn(types, name) && (value === undefined || value === null || typeof value === types[name]);
   // A signal that is passed in place of the options has no entries.
-  if (Object.prototype.toString.call(options) === "[object Object]" && Object.entries(options as object).every(isValid))
-    return;
+  const isObject = Object.prototype.toString.call(options) === "[object Object]";
+  const invalid = isObject ? Object.entries(options as object).find((it) => !isValid(it)) : undefined;
+  if (isObject && !invalid) return;
+  const found = invalid ? `, but it got ${invalid[0]}: ${typeof invalid[1]}` : "";
   const expected = Object.entries(types).map(([name, type]) => `${name}: ${type}`);
-  throw createError("BADOPTION", `the options of ${method} are { ${expected.join(", ")} }`);
+  throw createError("BADOPTION", `the options of ${method} are { ${expected.join(", ")} }${found}`);
 }
 
 export function checkDelay(delayLeaves = 0): number {

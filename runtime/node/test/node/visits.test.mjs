@@ -176,8 +176,9 @@ test("a second handler with another delay causes a warning", async () => {
 });
 
 test("bad options are refused", async () => {
-  for (const options of [{ linger: LONG_MS + 1 }, { linger: -1 }, { linger: "5s" }, { reportOffline: 1 }, { reconnectWindow: LONG_MS + 1 }, { reconnectWindow: 1, linger: 1 }, { exclusive: "yes" }])
+  for (const options of [{ linger: LONG_MS + 1 }, { linger: -1 }, { linger: "5s" }, { reportOffline: 1 }, { reconnectWindow: LONG_MS + 1 }, { reconnectWindow: 999 }, { reconnectWindow: 1000, linger: 1 }, { exclusive: "yes" }])
     assert.throws(() => a.roster("bad", options), { code: "BADOPTION" });
+  assert.throws(() => a.roster("bad", { reconnectWindow: "15s" }), /but it got reconnectWindow: string/);
   for (const options of [undefined, {}, { after: 999 }, { after: 1000, delay: 1 }])
     await assert.rejects(
       a.roster("bad").onOffline(() => {}, options),
