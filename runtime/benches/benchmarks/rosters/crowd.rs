@@ -15,7 +15,7 @@ type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 pub(super) async fn run(players: usize) -> Outcome {
     let survivor = start("survivor", Vec::new()).await?;
-    let lost = start("lost", vec![survivor.me().address.to_string()]).await?;
+    let lost = start("lost", vec![survivor.me().addr.to_string()]).await?;
     let mut guards = Vec::with_capacity(players);
     let crowded = online(&lost);
     for player in 0..players {
@@ -69,7 +69,7 @@ fn online(node: &Node) -> Roster<u32> {
 /// Prints the duration of the longest call during some work.
 async fn measure<T>(
     title: &str,
-    call: impl AsyncFn() -> headcount::Result<()>,
+    call: impl AsyncFn() -> Result<(), headcount::Error>,
     work: impl Future<Output = T>,
 ) -> Outcome<T> {
     let (started_at, mut longest) = (Instant::now(), Duration::ZERO);
