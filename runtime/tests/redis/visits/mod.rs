@@ -5,7 +5,7 @@ mod checker;
 use std::time::Duration;
 
 use headcount::roster::{Cause, OfflineEvents};
-use headcount::{DisconnectReason, Node, RedisBuilder, RedisNode, Roster};
+use headcount::{DisconnectReason, Node, Presence as _, RedisBuilder, RedisNode, Roster};
 
 use crate::proxy::Proxy;
 use crate::redis_server::{DEADLINE, SHORT_LEASE, Server, until};
@@ -212,4 +212,54 @@ async fn logins_on_their_way_do_not_make_a_copy_load_its_roster_again() {
         guards.extend(futures::future::try_join_all(logins).await.unwrap());
     }
     assert_eq!(server.call_count("hscan").await, loads);
+}
+
+/// The node learns of its own `end` at once, and of the other login only through the delayed notification.
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_copy_that_finds_a_session_gone_waits_for_the_notification_of_its_successor() {
+    for reads_counts in [false, true] {
+        let server = Server::start().await;
+        let proxy = Proxy::start(&server).await;
+        let patient = proxy.options().command_timeout(DEADLINE);
+        let (slow, other) = (
+            start("slow", patient).await,
+            start("other", server.options()).await,
+        );
+        let count = async || {
+            if reads_counts {
+                slow.presence().presence_counts("tab").await.unwrap().len()
+            } else {
+                table(&slow).count().await.unwrap()
+            }
+        };
+        let first = table(&slow).track("ann", &1).await.unwrap();
+        assert_eq!(count().await, 1);
+
+        let after_a_call = async |command, before| {
+            until("Redis has the command", async || {
+                server.call_count(command).await > before
+            })
+            .await;
+        };
+        let subscriptions = server.call_count("subscribe").await;
+        proxy.hold_at("SUBSCRIBE");
+        let presence = slow.presence();
+        tokio::select! {
+            _ = presence.subscribe("held") => panic!("its reply is held"),
+            () = after_a_call("subscribe", subscriptions) => {}
+        }
+        let _second = table(&other).track("ann", &2).await.unwrap();
+        let pings = server.call_count("ping").await;
+        first.end().await.unwrap();
+        let release = async {
+            after_a_call("ping", pings).await;
+            proxy.release();
+            std::future::pending().await
+        };
+        tokio::select! {
+            players = count() => assert_eq!(players, 1, "reads counts: {reads_counts}"),
+            () = release => {}
+        }
+    }
 }

@@ -7,6 +7,7 @@ pub(crate) mod pubsub;
 mod pubsub_queue;
 pub(crate) mod shared_reads;
 mod subscription_table;
+mod successors;
 pub(crate) mod topic_mirror;
 pub(crate) mod transport;
 

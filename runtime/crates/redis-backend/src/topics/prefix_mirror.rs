@@ -26,6 +26,7 @@ use tokio::time::Instant;
 
 use super::hash_reads;
 use super::pubsub::{escape_glob, presence_pattern};
+use super::successors::Successors;
 use super::topic_mirror::{Barrier, IDLE_LIFETIME, channel, new_copies};
 use crate::backend::Backend;
 use crate::connections::command_connection::ReconnectBackoff;
@@ -196,6 +197,9 @@ impl PrefixTask {
         loop {
             waiting.extend(std::iter::from_fn(|| barriers.try_recv().ok()));
             let result = self.refresh().await;
+            if result.is_err() {
+                self.changes = None;
+            }
             for barrier in waiting.drain(..) {
                 idle_at = Instant::now() + IDLE_LIFETIME;
                 // The caller may have stopped waiting.
@@ -204,7 +208,12 @@ impl PrefixTask {
             let wake_at = match &result {
                 Ok(()) => {
                     backoff = ReconnectBackoff::new();
-                    self.next_check.min(idle_at)
+                    match &self.changes {
+                        Some(it) if it.keys.is_empty() && it.fields.is_empty() => {
+                            self.next_check.min(idle_at)
+                        }
+                        Some(_) | None => Instant::now(),
+                    }
                 }
                 Err(Error::Closed) => return,
                 Err(error) => {
@@ -249,6 +258,12 @@ impl PrefixTask {
         !is_in_use
     }
 
+    fn take_notifications(&mut self) {
+        while let Ok(event) = self.notifications.try_recv() {
+            self.record(event);
+        }
+    }
+
     /// A notification names a field, or is empty if the whole topic has changed.
     fn record(&mut self, event: Event) {
         match (&mut self.changes, event) {
@@ -275,13 +290,11 @@ impl PrefixTask {
         let backend = &self.backend.upgrade().ok_or(Error::Closed)?;
         backend.check_open()?;
         let subscribed = self.await_subscribed(backend).await;
-        while let Ok(event) = self.notifications.try_recv() {
-            self.record(event);
-        }
-        let changes = self.changes.take();
+        self.take_notifications();
+        let changes = self.changes.replace(Changes::default());
         subscribed?;
         let mut keys = if let Some(Changes { keys, fields }) = changes {
-            self.read_fields(backend, &fields).await?;
+            self.apply(backend, fields).await?;
             keys
         } else {
             &self.scan(backend).await? | &self.copied_keys
@@ -290,9 +303,7 @@ impl PrefixTask {
             self.next_check = Instant::now() + backend.lease;
             keys.extend(self.keys_with_other_lengths(backend).await?);
         }
-        self.load(backend, &keys).await?;
-        self.changes = Some(Changes::default());
-        Ok(())
+        self.load(backend, &keys).await
     }
 
     /// Returns at once while the subscription is in place. Otherwise it waits for a new one, whose
@@ -349,24 +360,43 @@ impl PrefixTask {
         Ok(())
     }
 
-    async fn read_fields(
-        &mut self,
-        backend: &Backend,
-        fields: &BTreeSet<(Bytes, Bytes)>,
-    ) -> Result<()> {
-        let entries: Vec<_> = fields.iter().map(|(key, field)| (key, field)).collect();
-        let metas = hash_reads::values(backend, &entries).await;
-        let metas = metas.map_err(|fault| backend.error(fault))?;
-        let (added, removed): (Vec<_>, Vec<_>) =
-            (fields.iter().zip(metas)).partition(|(_, meta)| meta.is_some());
-        // Joins come first, so that a player who moves between two sessions stays counted.
-        for ((key, field), _) in added {
-            self.add(key, field).await?;
+    /// Joins come first, so that a player who moves between two sessions stays counted.
+    async fn apply(&mut self, backend: &Backend, fields: BTreeSet<(Bytes, Bytes)>) -> Result<()> {
+        let mut missing = self.add_existing(backend, fields).await?;
+        let (mut successors, mut checked) = (Successors::default(), 0);
+        while successors.expect_for(missing[checked..].iter().map(|(key, field)| (key, field))) {
+            Successors::await_notifications(backend).await;
+            self.take_notifications();
+            let changed = self.changes.iter_mut().map(|it| &mut it.fields);
+            let fields = changed
+                .flat_map(|it| it.extract_if(.., |(key, field)| successors.may_include(key, field)))
+                .collect();
+            checked = missing.len();
+            missing.extend(self.add_existing(backend, fields).await?);
         }
-        for ((key, field), _) in removed {
+        for (key, field) in &missing {
             self.remove(key, field).await?;
         }
         Ok(())
+    }
+
+    /// Copies the fields that exist, and returns the others.
+    async fn add_existing(
+        &mut self,
+        backend: &Backend,
+        fields: BTreeSet<(Bytes, Bytes)>,
+    ) -> Result<Vec<(Bytes, Bytes)>> {
+        let entries: Vec<_> = fields.iter().map(|(key, field)| (key, field)).collect();
+        let metas = hash_reads::values(backend, &entries).await;
+        let metas = metas.map_err(|fault| backend.error(fault))?;
+        let mut missing = Vec::new();
+        for ((key, field), meta) in fields.into_iter().zip(metas) {
+            match meta {
+                Some(_) => self.add(&key, &field).await?,
+                None => missing.push((key, field)),
+            }
+        }
+        Ok(missing)
     }
 
     async fn add(&mut self, key: &Bytes, field: &Bytes) -> Result<()> {

@@ -67,6 +67,7 @@ enum PubSubCommand {
     Listen(DirectListener),
     Subscribe(TopicKey, ConfirmSender),
     Unsubscribe(TopicKey),
+    Flush(oneshot::Sender<()>),
 }
 
 /// This process's subscriptions in Redis.
@@ -137,6 +138,14 @@ impl RedisPubSub {
             confirm,
         ));
         confirmed
+    }
+
+    /// Waits until the subscribers have the messages that Redis has published so far. This takes a
+    /// `PING`, which concurrent callers share. It returns early if the connection fails.
+    pub(super) async fn flush(&self) {
+        let (caller, flushed) = oneshot::channel();
+        let _ = self.commands.send(PubSubCommand::Flush(caller));
+        let _ = flushed.await;
     }
 
     /// Subscribes to internal topics. Returns when Redis has confirmed them.
@@ -251,9 +260,10 @@ impl PubSubTask {
     /// Processes commands and messages until the connection fails or the command channel closes.
     async fn run_connection(
         &mut self,
-        PubSubConnection { sink, incoming, .. }: &PubSubConnection,
+        connection: &PubSubConnection,
         commands: &mut mpsc::UnboundedReceiver<PubSubCommand>,
     ) -> Result<ConnectionEnd, RedisError> {
+        let PubSubConnection { sink, incoming, .. } = connection;
         let mut in_flight = FuturesUnordered::new();
         let mut pinging = std::pin::pin!(ping_until_failure(sink.clone(), self.timeouts.command));
         let mut failover = std::pin::pin!(self.publishing.wait_for_failover());
@@ -302,11 +312,15 @@ impl PubSubTask {
             };
             match input {
                 Input::Command(None) => return Ok(ConnectionEnd::Closed),
+                Input::Command(Some(PubSubCommand::Flush(caller))) => {
+                    drop(connection.flushes.unbounded_send(caller));
+                }
                 Input::Command(Some(command)) => self.handle_command(command),
                 Input::Reply(reply) => self.handle_replies([reply?]),
                 Input::Incoming(IncomingItem::Message(message)) => {
                     self.deliver(&message, !in_flight.is_empty());
                 }
+                Input::Incoming(IncomingItem::Flush(callers)) => drop(callers),
                 Input::Incoming(IncomingItem::Gap) => self.notify_gap(self.table.receiving()),
                 Input::Incoming(IncomingItem::End) => {
                     return Err(std::io::Error::from(std::io::ErrorKind::ConnectionReset).into());
@@ -361,6 +375,8 @@ impl PubSubTask {
             PubSubCommand::Listen(direct) => self.direct = Some(direct),
             PubSubCommand::Subscribe(name, confirm) => self.table.subscribe(name, confirm),
             PubSubCommand::Unsubscribe(name) => self.table.unsubscribe(name),
+            // Without a connection, no message is on its way.
+            PubSubCommand::Flush(caller) => drop(caller),
         }
     }
 
@@ -474,6 +490,7 @@ impl PubSubTask {
 struct PubSubConnection {
     sink: PubSubSink,
     incoming: Arc<IncomingQueue>,
+    flushes: futures::channel::mpsc::UnboundedSender<oneshot::Sender<()>>,
     _filling: AbortOnDropHandle<()>,
 }
 
@@ -481,10 +498,20 @@ impl PubSubConnection {
     fn new(sink: PubSubSink, stream: PubSubStream, queue_bytes: usize) -> Self {
         let incoming = Arc::new(IncomingQueue::new(queue_bytes));
         let queue = Arc::clone(&incoming);
-        let filling = executor::spawn(async move { queue.fill(stream).await });
+        let ((flushes, callers), ping_sink) = (futures::channel::mpsc::unbounded(), sink.clone());
+        // Redis answers a `PING` after the messages that it has published before.
+        let answered = (callers.ready_chunks(MAX_COMMANDS_IN_FLIGHT)).then(move |callers| {
+            let mut sink = ping_sink.clone();
+            async move {
+                drop(sink.ping::<redis::Value>().await);
+                callers
+            }
+        });
+        let filling = executor::spawn(async move { queue.fill(stream, answered).await });
         Self {
             sink,
             incoming,
+            flushes,
             _filling: AbortOnDropHandle::new(filling),
         }
     }

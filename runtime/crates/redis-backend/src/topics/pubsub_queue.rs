@@ -6,11 +6,11 @@
 
 use std::collections::VecDeque;
 
-use futures::StreamExt;
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use parking_lot::Mutex;
 use redis::Msg;
 use redis::aio::PubSubStream;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 /// The approximate memory overhead of a message, in addition to its payload.
 const OVERHEAD_BYTES: usize = 256;
@@ -25,7 +25,7 @@ pub(crate) struct IncomingQueue {
 
 #[derive(Debug, Default)]
 struct QueueState {
-    messages: VecDeque<Msg>,
+    items: VecDeque<IncomingItem>,
     bytes: usize,
     has_gap: bool,
     has_ended: bool,
@@ -35,14 +35,19 @@ struct QueueState {
 #[derive(Debug)]
 pub(crate) enum IncomingItem {
     Message(Msg),
+    /// These callers wait for the messages before this point.
+    Flush(Vec<oneshot::Sender<()>>),
     /// Some messages were dropped here.
     Gap,
     /// The connection has ended.
     End,
 }
 
-fn size(message: &Msg) -> usize {
-    message.get_payload_bytes().len() + OVERHEAD_BYTES
+fn size(item: &IncomingItem) -> usize {
+    match item {
+        IncomingItem::Message(message) => message.get_payload_bytes().len() + OVERHEAD_BYTES,
+        IncomingItem::Flush(_) | IncomingItem::Gap | IncomingItem::End => OVERHEAD_BYTES,
+    }
 }
 
 impl IncomingQueue {
@@ -55,11 +60,29 @@ impl IncomingQueue {
     }
 
     /// Drains `stream` until the connection ends. It opts out of cooperative yielding, which would
-    /// leave messages in the unbounded buffer.
-    pub(super) async fn fill(&self, mut stream: PubSubStream) {
+    /// leave messages in the unbounded buffer. Each flush is queued behind the messages that have arrived.
+    pub(super) async fn fill(
+        &self,
+        mut stream: PubSubStream,
+        flushes: impl Stream<Item = Vec<oneshot::Sender<()>>>,
+    ) {
+        let mut flushes = std::pin::pin!(flushes.fuse());
         let fill = async {
-            while let Some(message) = stream.next().await {
-                self.push(message);
+            loop {
+                tokio::select! {
+                    biased;
+                    message = stream.next() => match message {
+                        Some(message) => self.push(IncomingItem::Message(message)),
+                        None => return,
+                    },
+                    Some(callers) = flushes.next() => {
+                        // Another thread may have added some since the stream was polled.
+                        while let Some(Some(message)) = stream.next().now_or_never() {
+                            self.push(IncomingItem::Message(message));
+                        }
+                        self.push(IncomingItem::Flush(callers));
+                    }
+                }
             }
         };
         tokio::task::unconstrained(fill).await;
@@ -67,11 +90,13 @@ impl IncomingQueue {
         self.notify.notify_one();
     }
 
-    fn push(&self, message: Msg) {
+    fn push(&self, item: IncomingItem) {
         let mut state = self.state.lock();
-        state.bytes += size(&message);
-        state.messages.push_back(message);
-        while state.bytes > self.max_bytes && state.messages.len() > 1 {
+        // A flush must not displace a message.
+        let is_message = matches!(item, IncomingItem::Message(_));
+        state.bytes += size(&item);
+        state.items.push_back(item);
+        while is_message && state.bytes > self.max_bytes && state.items.len() > 1 {
             state.pop();
             state.has_gap = true;
         }
@@ -90,10 +115,10 @@ impl IncomingQueue {
 }
 
 impl QueueState {
-    fn pop(&mut self) -> Option<Msg> {
-        let message = self.messages.pop_front()?;
-        self.bytes -= size(&message);
-        Some(message)
+    fn pop(&mut self) -> Option<IncomingItem> {
+        let item = self.items.pop_front()?;
+        self.bytes -= size(&item);
+        Some(item)
     }
 
     fn next_item(&mut self) -> Option<IncomingItem> {
@@ -101,7 +126,6 @@ impl QueueState {
             return Some(IncomingItem::Gap);
         }
         self.pop()
-            .map(IncomingItem::Message)
             .or_else(|| self.has_ended.then_some(IncomingItem::End))
     }
 }

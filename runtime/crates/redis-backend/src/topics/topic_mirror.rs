@@ -35,6 +35,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::hash_reads::{self, DeniedCommands};
 use super::prefix_mirror::PrefixMirrors;
 use super::shared_reads::SharedReads;
+use super::successors::Successors;
 use crate::backend::Backend;
 use crate::connections::command_connection::ReconnectBackoff;
 use crate::connections::reply;
@@ -307,7 +308,7 @@ impl MirrorTask {
             Some(fields) => {
                 self.unexplained = self.unexplained.saturating_sub(fields.len());
                 let fields = self.read_fields(backend, fields).await?;
-                self.apply(fields).await?;
+                self.apply(backend, fields).await?;
             }
         }
         if Instant::now() >= self.next_check {
@@ -357,7 +358,7 @@ impl MirrorTask {
         // The pages may lack both sessions of a player who has reconnected meanwhile.
         unsure.extend(self.stale.take_fields().into_iter().flatten());
         fields.extend(self.read_fields(backend, unsure).await?);
-        self.apply(fields).await?;
+        self.apply(backend, fields).await?;
         self.next_check = Instant::now() + backend.lease;
         Ok(())
     }
@@ -405,7 +406,29 @@ impl MirrorTask {
     }
 
     /// Joins come first, so that a reader never sees a player between two sessions.
-    async fn apply(&mut self, fields: BTreeMap<Bytes, Stored>) -> Result<()> {
+    async fn apply(&mut self, backend: &Backend, fields: BTreeMap<Bytes, Stored>) -> Result<()> {
+        let (key, mut successors) = (self.hash_key.clone(), Successors::default());
+        let mut missing = self.write(fields).await?;
+        let mut checked = 0;
+        while successors.expect_for(missing[checked..].iter().map(|field| (&key, field))) {
+            let notified = Successors::await_notifications(backend).map(Ok);
+            self.read(backend, notified).await?;
+            self.take_notifications();
+            let fields = self.stale.take_if(|it| successors.may_include(&key, it));
+            let fields = self.read_fields(backend, fields).await?;
+            checked = missing.len();
+            missing.extend(self.write(fields).await?);
+        }
+        for (count, field) in (1..).zip(missing) {
+            self.copies.hdel(&self.copy_key, field).await?;
+            self.end_slice(count).await;
+        }
+        self.copied_fields = self.copies.hlen(&self.copy_key).await?;
+        Ok(())
+    }
+
+    /// Copies the fields that exist, and returns the others.
+    async fn write(&mut self, fields: BTreeMap<Bytes, Stored>) -> Result<Vec<Bytes>> {
         let (ephemeral, mut missing) = (self.copies.owned(), Vec::new());
         for (count, (field, stored)) in (1..).zip(fields) {
             match stored {
@@ -415,12 +438,7 @@ impl MirrorTask {
             }
             self.end_slice(count).await;
         }
-        for (count, field) in (1..).zip(missing) {
-            self.copies.hdel(&self.copy_key, field).await?;
-            self.end_slice(count).await;
-        }
-        self.copied_fields = self.copies.hlen(&self.copy_key).await?;
-        Ok(())
+        Ok(missing)
     }
 
     /// Lets other tasks run after each slice of a loop, and keeps the queue of notifications short.
@@ -459,6 +477,13 @@ impl Stale {
         match self {
             Self::All => None,
             Self::Fields(fields) => Some(std::mem::take(fields)),
+        }
+    }
+
+    fn take_if(&mut self, is_taken: impl FnMut(&Bytes) -> bool) -> BTreeSet<Bytes> {
+        match self {
+            Self::All => BTreeSet::new(),
+            Self::Fields(fields) => fields.extract_if(.., is_taken).collect(),
         }
     }
 
