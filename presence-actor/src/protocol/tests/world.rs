@@ -266,6 +266,13 @@ impl World {
         self.nodes[node].handle_gossip(self.now);
     }
 
+    /// Delivers one node's frames to another. The replies stay in flight, so nothing is fetched.
+    pub(super) fn flush_one_way(&mut self, from: usize, to: usize) {
+        self.transmit(from, usize::MAX);
+        while self.deliver(from, to, false) || self.deliver(from, to, true) {}
+        self.work();
+    }
+
     /// Delivers frames until none is in flight. No time passes.
     pub(super) fn flush(&mut self) {
         for node in self.nodes.iter_mut().filter(|it| it.requires_majority()) {

@@ -612,7 +612,7 @@ fn a_message_waits_for_the_preceding_operation() {
     for message in [&b"bob is there"[..], b"still"] {
         world.nodes[1].publish(b"changed", message).unwrap();
     }
-    world.flush();
+    world.flush_one_way(1, 2);
     assert_eq!(
         (next_payload(&mailbox), world.smembers(2, "lobby").len()),
         (None, 0)
@@ -698,7 +698,7 @@ fn buffered_messages_are_dropped_and_counted_on_overflow_or_publisher_death() {
     world.srem(1, "lobby", "alice");
     for _ in 0..3 {
         world.nodes[1].publish(b"changed", &[b'x'; 40]).unwrap();
-        world.flush();
+        world.flush_one_way(1, 2);
     }
     assert_eq!(
         world.nodes[2].stats().messages_dropped,

@@ -110,7 +110,7 @@ fn a_large_message_comes_after_what_was_written_before_it() {
     world.flush();
     world.srem(1, "lobby", "alice"); // node 2 buffers this until it has node 0's write
     world.nodes[1].publish(b"maps", &[7; 1000]).unwrap();
-    world.flush();
+    world.flush_one_way(1, 2);
     assert_eq!(drain(&maps), []);
     world.link(0, 2);
     world.settle();

@@ -95,7 +95,7 @@ fn a_direct_message_waits_for_the_preceding_operation() {
     world.srem(1, "lobby", "alice");
     world.sadd(1, "lobby", "bob");
     send(&mut world, 1, 2, "bob is there");
-    world.flush();
+    world.flush_one_way(1, 2);
     assert_eq!(
         (arrivals(&mut world, 2), world.smembers(2, "lobby").len()),
         (vec![], 0)

@@ -525,7 +525,7 @@ fn messages_that_overflow_the_causal_buffer_leave_a_gap_in_their_place() {
     world.srem(0, "set", "m");
     for payload in ["first", "second", "third"] {
         publish(&mut world, "t", payload);
-        world.flush();
+        world.flush_one_way(0, 1);
     }
     assert_eq!(drain(&mailbox), []);
     world.link(2, 1);
