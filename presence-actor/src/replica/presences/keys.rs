@@ -17,12 +17,21 @@ pub const DIFFS_CHANNEL_PREFIX: &[u8] = KEY_PREFIX;
 
 /// The key of a topic's entries.
 pub fn topic_key(topic: &[u8]) -> Bytes {
-    [KEY_PREFIX, topic].concat().into()
+    join(KEY_PREFIX, topic)
 }
 
 /// The field of a session that is tracked under a key.
 pub fn session_field(reference: PresenceRef, key: &[u8]) -> Bytes {
-    [&reference.digits(), key].concat().into()
+    join(&reference.digits(), key)
+}
+
+/// Unlike `concat`, it is inlined, so that a constant length is copied without a call.
+#[inline]
+fn join(first: &[u8], second: &[u8]) -> Bytes {
+    let mut joined = Vec::with_capacity(first.len() + second.len());
+    joined.extend_from_slice(first);
+    joined.extend_from_slice(second);
+    joined.into()
 }
 
 /// The key of a topic's offline marks.

@@ -60,11 +60,17 @@ impl PresenceRef {
 
     /// Its text form, without the cost of a formatter.
     pub(crate) fn digits(self) -> [u8; Self::DIGITS] {
-        let bytes = self.0.to_be_bytes();
-        std::array::from_fn(|index| {
-            let shift = if index % 2 == 0 { 4 } else { 0 };
-            b"0123456789abcdef"[usize::from(bytes[index / 2] >> shift & 0xf)]
-        })
+        const HEX: &[u8; 16] = b"0123456789abcdef";
+        let mut digits = [0; Self::DIGITS];
+        for (pair, byte) in digits
+            .as_chunks_mut()
+            .0
+            .iter_mut()
+            .zip(self.0.to_be_bytes())
+        {
+            *pair = [HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 0xf)]];
+        }
+        digits
     }
 }
 

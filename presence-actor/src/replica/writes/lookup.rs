@@ -25,7 +25,8 @@ impl Replica {
     }
 
     /// Checks the key of a command that may add data.
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // a call costs 3 % of an `HSET`
     pub(in crate::replica) fn check_key_and_memory(&self, key: &[u8]) -> Result<()> {
         self.check_key(key)?;
         if MemoryExemption::Always.covers(key) {
