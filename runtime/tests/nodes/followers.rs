@@ -125,7 +125,7 @@ async fn followers_are_refused_beyond_the_limits_and_give_their_share_back() {
     ));
     drop(second);
     assert!(matches!(
-        first.add("x".repeat(1 << 20)),
+        first.add("x".repeat(Limits::default().max_value_bytes)),
         Err(Error::TooLarge { .. })
     ));
 

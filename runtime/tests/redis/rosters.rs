@@ -26,7 +26,12 @@ async fn a_hundred_reads_and_followers_load_a_roster_once() {
         let mut follower = online.follow([name]).await.unwrap();
         assert_eq!(follower.recv().await.unwrap().count, 1);
     }
-    assert_eq!(server.call_count("hscan").await, loads);
+    // The first login also makes the node load the kick orders.
+    until("both are loaded", async || {
+        server.call_count("hscan").await > loads
+    })
+    .await;
+    assert_eq!(server.call_count("hscan").await, loads + 1);
 }
 
 #[macro_harness::needs_redis]

@@ -1,6 +1,7 @@
 // Sessions that are away, kicks, exclusive logins and offline events.
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 
 import { startNode, waitForReplication } from "../harness/nodes.mjs";
 import { until } from "../harness/until.mjs";
@@ -83,7 +84,10 @@ test("end after an abort frees the seat, but not that of a later visit", async (
   };
   const [earlier, later] = [await visit(), await visit()];
   assert.equal(await earlier.end(), true);
-  assert.deepEqual((await there.get("ann")).map(({ away }) => away), [true]);
+  assert.deepEqual(
+    (await there.get("ann")).map(({ away }) => away),
+    [true],
+  );
   assert.equal(await later.end(), true);
   assert.ok(await there.tryTrack("bob", 0, 1));
 });
@@ -99,7 +103,7 @@ test("a crashed node's sessions are away, and follow the connected ones", async 
   c.kill();
   await until(() => sessions[1]?.away);
   assert.deepEqual(
-    sessions.map(({ reference: _, ...rest }) => rest),
+    sessions.map((session) => Object.fromEntries(Object.entries(session).filter(([name]) => name !== "reference"))),
     [{ meta: "new" }, { meta: "old", away: true }],
   );
   follower.end();
@@ -122,7 +126,7 @@ test("a kick and a later exclusive login end a session, also in a roster without
   desktop.end();
   await waitForReplication(b);
   assert.deepEqual(await metasOf(first, "ann"), []);
-  assert.equal(await Promise.race([stillWaiting, new Promise(setImmediate)]), undefined);
+  assert.equal(await Promise.race([stillWaiting, setImmediate("pending")]), "pending");
 });
 
 test("ended resolves when the node leaves or is killed", async () => {
@@ -157,7 +161,9 @@ for (const stop of ["abort", "leave"]) {
     const c = await startNode({ name: `handler-${stop}` }, [a]);
     const connection = new AbortController();
     let finish;
-    await c.roster(stop).onOffline(() => new Promise((resolve) => (finish = resolve)), { after: 1000, signal: connection.signal });
+    await c
+      .roster(stop)
+      .onOffline(() => new Promise((resolve) => (finish = resolve)), { after: 1000, signal: connection.signal });
     (await a.roster(stop, { reportOffline: true }).track("ann", null)).end();
     await until(() => finish !== undefined);
     if (stop === "abort") connection.abort();
@@ -176,7 +182,16 @@ test("a second handler with another delay causes a warning", async () => {
 });
 
 test("bad options are refused", async () => {
-  for (const options of [{ linger: LONG_MS + 1 }, { linger: -1 }, { linger: "5s" }, { reportOffline: 1 }, { reconnectWindow: LONG_MS + 1 }, { reconnectWindow: 999 }, { reconnectWindow: 1000, linger: 1 }, { exclusive: "yes" }])
+  for (const options of [
+    { linger: LONG_MS + 1 },
+    { linger: -1 },
+    { linger: "5s" },
+    { reportOffline: 1 },
+    { reconnectWindow: LONG_MS + 1 },
+    { reconnectWindow: 999 },
+    { reconnectWindow: 1000, linger: 1 },
+    { exclusive: "yes" },
+  ])
     assert.throws(() => a.roster("bad", options), { code: "BADOPTION" });
   assert.throws(() => a.roster("bad", { reconnectWindow: "15s" }), /but it got reconnectWindow: string/);
   for (const options of [undefined, {}, { after: 999 }, { after: 1000, delay: 1 }])

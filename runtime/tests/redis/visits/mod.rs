@@ -255,7 +255,7 @@ async fn a_copy_that_finds_a_session_gone_waits_for_the_notification_of_its_succ
         let release = async {
             after_a_call("ping", pings).await;
             proxy.release();
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         tokio::select! {
             players = count() => assert_eq!(players, 1, "reads counts: {reads_counts}"),
