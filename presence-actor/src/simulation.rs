@@ -1,4 +1,4 @@
-//! Simulation hooks: how a simulator on this thread delays, times out and records a program's calls.
+//! Simulation hooks: how a simulator on this thread delays, fails and records a program's calls.
 //!
 //! Production has no simulator. It looks for one only when it connects, creates a handle or waits
 //! for the network, so local calls do not pay for the hooks.
@@ -14,6 +14,9 @@ pub trait Simulator {
 
     /// Draws a timeout that replaces that of a wait for another node.
     fn draw_timeout(&self) -> Option<Duration>;
+
+    /// Draws how a call fails, if its server has an outage.
+    fn draw_failure(&self) -> Option<FailedCall>;
 
     /// Whether records are wanted. That must not change the run.
     fn is_recording(&self) -> bool;
@@ -34,6 +37,15 @@ pub enum Delay {
     Yields(u8),
     /// Virtual time passes.
     Sleep(Duration),
+}
+
+/// How a call fails while the backend is unreachable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FailedCall {
+    /// How long the error takes.
+    pub wait: Duration,
+    /// Whether only the reply is lost.
+    pub is_executed: bool,
 }
 
 /// Something that the program has done or received.

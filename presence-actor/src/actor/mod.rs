@@ -390,20 +390,25 @@ impl PresenceActor {
     /// than the frame.
     fn apply_frames(&self, from: Origin, frames: &[Bytes]) {
         let (mut frames, mut handled) = (frames.iter(), Ok::<_, CodecError>(true));
+        let hook = self.shared().after_messages.get();
         while let Ok(true) = handled {
             handled = self.driver.drive_fair(|core| {
+                let had_backlog = core.has_backlog();
                 core.handle_backlog()?;
-                while !core.has_backlog()
+                while !(core.has_backlog() || had_backlog && hook.is_some())
                     && let Some(frame) = frames.next()
                 {
                     core.handle_frame(from, frame)?;
                     core.drive_atomic();
-                    if core.has_atomic_work() {
+                    if core.has_atomic_work() || hook.is_some() && wire::is_messages(frame) {
                         break;
                     }
                 }
                 Ok(core.has_backlog() || frames.len() > 0)
             });
+            if let Some(hook) = hook {
+                hook.0();
+            }
         }
         if let Err(garbage) = handled
             && let Some(link) = self.links.get(&from)

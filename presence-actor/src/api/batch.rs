@@ -257,6 +257,7 @@ impl Writer<'_> {
         end_receiver_wait(topic: &[u8], now: WallMs);
         unregister_receiver(topic: &[u8]);
         route_message(topic: &[u8], now: WallMs) -> Vec<Route>;
+        broadcast_early(message: &DirectMessage) -> bool;
         publish_to(peer: Origin, message: &DirectMessage, delivery: Delivery) -> SendOutcome;
     }
 }

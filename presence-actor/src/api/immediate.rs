@@ -91,7 +91,8 @@ impl ImmediatePresence {
     }
 
     /// Subscribes to a topic. Unlike [`Presence::subscribe`], it returns before the other nodes
-    /// know of the subscription, so their messages begin one network delay later.
+    /// know of the subscription, so their messages begin one network delay later. It gets a gap if one
+    /// of them has published on the topic at about that time.
     ///
     /// To be sure of every later message, use `call!(node.presence().subscribe(..))`.
     pub fn subscribe(&self, topic: impl Arg) -> Result<Subscription> {
@@ -104,8 +105,8 @@ impl ImmediatePresence {
     }
 
     fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
-        let (subscription, _) =
-            self.with_priority(|| self.0.begin_subscription(kind, name, Reader::Application))?;
+        let subscribe = || (self.0).begin_subscription(kind, name, Reader::Application, None);
+        let (subscription, _) = self.with_priority(subscribe)?;
         Ok(subscription)
     }
 
@@ -152,6 +153,7 @@ impl ImmediatePresence {
         incr(key: impl Arg) -> i64;
         decr(key: impl Arg) -> i64;
         incrby(key: impl Arg, by: i64) -> i64;
+        incrby_expire_nx(key: impl Arg, by: i64, seconds: i64) -> i64;
         sadd(key: impl Arg, members: impl Args) -> usize;
         srem(key: impl Arg, members: impl Args) -> usize;
         smembers(key: impl Arg) -> Values;

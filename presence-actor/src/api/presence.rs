@@ -363,6 +363,46 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// [`Error::Closed`].
     fn incrby(&self, key: impl Arg, by: i64) -> impl Future<Output = Result<i64>> + Send;
 
+    /// [`incrby`](Self::incrby), and an expiry of `seconds` unless the key has one, in one step. That is
+    /// a rate limiter with a fixed window. Unlike `incr` and then `expire`, it leaves no counter that never
+    /// expires after a crash, or beside a `del` on another node.
+    ///
+    /// Through an [`atomic`](Self::atomic) handle, a call that fails or is dropped beside a `del` can leave
+    /// the counter without an expiry until the next call.
+    ///
+    /// ```
+    /// # use headcount_presence::{LocalPresence, Presence};
+    /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+    /// let presence = LocalPresence::new();
+    /// let attempts = presence.incrby_expire_nx("logins:alice", 1, 60).await?;
+    /// assert!(attempts <= 5, "too many attempts in this minute");
+    /// # Ok::<(), headcount_presence::Error>(())
+    /// # }).unwrap();
+    /// ```
+    ///
+    /// # Errors
+    /// Those of `incrby`, and [`Error::InvalidExpiry`] unless `seconds` is positive.
+    fn incrby_expire_nx(
+        &self,
+        key: impl Arg,
+        by: i64,
+        seconds: i64,
+    ) -> impl Future<Output = Result<i64>> + Send {
+        // Only an implementation outside headcount uses these separate steps.
+        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        async move {
+            if seconds <= 0 {
+                let command = "incrby_expire_nx";
+                return Err(Error::InvalidExpiry { command });
+            }
+            let sum = self.incrby(&key, by).await?;
+            if self.ttl(&key).await? == Ttl::Never {
+                self.expire(&key, seconds).await?;
+            }
+            Ok(sum)
+        }
+    }
+
     /// Appends elements to a list, and returns its length as seen by this node. Concurrent pushes
     /// are all kept, in the same order on every node.
     ///
@@ -498,7 +538,7 @@ pub trait Presence: Clone + Send + Sync + 'static {
         seconds: i64,
     ) -> impl Future<Output = Result<bool>> + Send;
 
-    /// Returns a handle whose `incr`, `incrby`, `decr`, `hincrby` and `hincrbyex` are
+    /// Returns a handle whose increments and decrements are
     /// [atomic commands](Self#commands-at-a-keys-home): each call sees the result of the previous
     /// one. They can fail with the errors of [`set_nx`](Self::set_nx). Other commands are not
     /// affected.

@@ -243,6 +243,22 @@ impl State {
         )
     }
 
+    /// Whether this node still holds its messages for the peers that it does not know yet.
+    pub fn is_early(&self) -> bool {
+        self.pubsub.is_early()
+    }
+
+    /// While this node [is early](Self::is_early), publishes a resumable message to all receivers of its
+    /// topic. Otherwise it returns false.
+    pub fn broadcast_early(&mut self, message: &DirectMessage) -> bool {
+        (self.pubsub).broadcast_early(&mut self.replica, &mut self.peers, &mut self.stats, message)
+    }
+
+    /// Whether this node has messages or writes that may reach the cluster only when it is ready.
+    pub fn has_early_output(&self) -> bool {
+        self.pubsub.has_early_messages() || self.ready().is_none() && self.last_seq() > 0
+    }
+
     /// Takes what has arrived on direct topics since the last call.
     pub fn take_arrivals(&mut self) -> Vec<DirectEvent> {
         self.pubsub.take_arrivals()

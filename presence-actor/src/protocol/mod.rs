@@ -133,6 +133,7 @@ impl State {
     pub fn clustered(me: &Member, limits: Limits, now: WallMs, seed: u64) -> Self {
         let mut state = Self::with_origin(me.origin(), Some(me.node.clone()), limits, now, seed);
         state.atomic.primary.incarnation = Some(me.incarnation);
+        state.pubsub.expect_peers();
         state
     }
 

@@ -49,6 +49,8 @@ pub(crate) struct Topics {
     interest_version: u64,
     /// The names whose wait ended before all peers had confirmed them, by their version.
     unconfirmed: BTreeMap<u64, (SubscriptionKind, Blob)>,
+    /// The names with a subscriber that did not wait for all peers to be asked, by their version.
+    unawaited: BTreeMap<u64, Promise>,
     by_session: BTreeMap<(Owner, SubscriptionId), (SubscriptionKind, Blob)>,
     count: usize,
     /// The number of subscriptions that belong to listeners.
@@ -67,6 +69,7 @@ impl Topics {
             budget: QueueBudget::new(limits.max_subscriber_memory_bytes),
             interest_version: 0,
             unconfirmed: BTreeMap::new(),
+            unawaited: BTreeMap::new(),
             by_session: BTreeMap::new(),
             count: 0,
             listener_count: 0,
@@ -117,6 +120,26 @@ impl Topics {
             if group.waited_at.is_some() && group.version > confirmed {
                 self.unconfirmed.insert(group.version, (kind, name.clone()));
             }
+        }
+    }
+
+    /// Records that a subscriber counts on every message from now on, unless one has waited for the name.
+    pub(crate) fn skip_wait(&mut self, kind: SubscriptionKind, name: &[u8], now: WallMs) {
+        if let Some(version) = self.pending_version(kind, name) {
+            (self.unawaited.entry(version)).or_insert(((kind, name.into()), now));
+        }
+    }
+
+    /// Those promises whose versions are after `known` and at most `last`.
+    pub(crate) fn unawaited(&self, known: u64, last: u64) -> impl Iterator<Item = &Promise> {
+        let later = (self.unawaited).range((Bound::Excluded(known), Bound::Unbounded));
+        later.map_while(move |(version, promise)| (*version <= last).then_some(promise))
+    }
+
+    /// Forgets those that all peers have acknowledged.
+    pub(crate) fn forget_unawaited(&mut self, acked: impl FnOnce() -> u64) {
+        if !self.unawaited.is_empty() {
+            self.unawaited = self.unawaited.split_off(&acked().saturating_add(1));
         }
     }
 
@@ -256,6 +279,13 @@ impl Topics {
         self.gaps.cursor().is_some()
     }
 
+    /// Makes the applications that subscribe to a name reload.
+    pub(crate) fn notify_applications(&self, kind: SubscriptionKind, name: &[u8]) {
+        if let Some(group) = self.groups.get(kind, name) {
+            group.repeat_gap();
+        }
+    }
+
     pub(crate) fn notify_listeners_of_loss(&self, kind: SubscriptionKind, name: &[u8]) {
         if let Some(group) = self.groups.get(kind, name) {
             group.notify_listeners_of_loss();
@@ -368,6 +398,7 @@ impl Topics {
         self.count -= 1;
         if group.len() == 0 {
             self.unconfirmed.remove(&group.version);
+            self.unawaited.remove(&group.version);
             self.groups.remove(kind, name);
         }
         true
@@ -408,6 +439,7 @@ impl Topics {
         self.count = 0;
         self.listener_count = 0;
         self.unconfirmed.clear();
+        self.unawaited.clear();
         ClosedTopics {
             groups: std::mem::replace(&mut self.groups, TopicMap::new(self.seed)),
             gaps: std::mem::take(&mut self.gaps),

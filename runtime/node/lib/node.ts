@@ -7,6 +7,7 @@ import { Dispatcher, nextCallId } from "./native/dispatcher.js";
 import { type HeadcountError, createError } from "./errors.js";
 import type { ValueOptions } from "./data/json-values.js";
 import { Leaderboard, type LeaderboardOptions } from "./game/leaderboard.js";
+import { toJsonOrWarn } from "./native/json-arguments.js";
 import { native, modulePath } from "./native/index.js";
 import { type NodeOptions, environment, toOptionError, toToml } from "./options.js";
 import { Lock } from "./data/lock.js";
@@ -37,7 +38,7 @@ export type Told = { reply: unknown; error?: never } | { error: string; reply?: 
 async function sendReply(handle: () => unknown, requestId: number): Promise<void> {
   try {
     const reply: unknown = await handle();
-    native.reply(requestId, JSON.stringify(reply ?? null));
+    native.reply(requestId, toJsonOrWarn(reply));
   } catch (error) {
     native.reply(requestId, null);
     process.emitWarning(error instanceof Error ? error : String(error));
@@ -106,6 +107,8 @@ export class Node extends EventEmitter<NodeEvents> {
   readonly modulePath = modulePath;
   /** @internal Callbacks that send buffered messages before the node leaves. */
   readonly beforeLeave = new Set<() => void>();
+  /** @internal Callbacks that return a promise if they have messages that must wait until the node is ready. */
+  readonly flushes = new Set<() => Promise<unknown> | undefined>();
   readonly #id: number;
   readonly #dispatcher: Dispatcher;
   /** The work that `leave` waits for. */
@@ -319,7 +322,7 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Sends a request to a node and resolves with its reply. `timeout` is in milliseconds (default 5,000). */
   async ask(node: string, name: string, value: unknown = null, timeout = DEFAULT_TIMEOUT_MS): Promise<unknown> {
     const call = nextCallId();
-    native.ask(this.#id, node, name, JSON.stringify(value), timeout, call);
+    native.ask(this.#id, node, name, toJsonOrWarn(value), timeout, call);
     const { reply, error } = parseReply(node, (await this.#dispatcher.waitFor(call)) as string);
     if (error !== undefined) throw createError("UNKNOWN", error);
     return reply;
@@ -328,7 +331,7 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Sends a request to all nodes that serve `name`. Resolves with a `reply` or an `error` for each, by node name. */
   async askAll(name: string, value: unknown = null, timeout = DEFAULT_TIMEOUT_MS): Promise<Record<string, Told>> {
     const call = nextCallId();
-    native.askAll(this.#id, name, JSON.stringify(value), timeout, call);
+    native.askAll(this.#id, name, toJsonOrWarn(value), timeout, call);
     const results = (await this.#dispatcher.waitFor(call)) as (string | null)[];
     const byNode = Object.create(null) as Record<string, Told>;
     for (let index = 0; index < results.length; index += 3) {
@@ -358,7 +361,8 @@ export class Node extends EventEmitter<NodeEvents> {
    * Leaves the cluster gracefully, so that this node's ephemeral entries are removed everywhere immediately. Resolves
    * with a text report, even if the node has already stopped.
    *
-   * It first waits up to 10 s for the calls that are queued behind atomic commands. The rest reject with `CLOSED`.
+   * It first waits up to 10 s for the calls that are queued behind atomic commands. The rest reject with `CLOSED`. A
+   * node that has messages or writes from before it was ready waits up to 4 s for that, and otherwise warns.
    */
   leave(): Promise<string> {
     return (this.#leaving ??= this.#leave());
@@ -371,6 +375,7 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   async #leave(): Promise<string> {
+    for (const sent of Array.from(this.flushes, (flush) => flush())) if (sent) await sent;
     for (const work of this.#delays) await work;
     const flushed = this.#dispatcher.order.flush(FLUSH_TIMEOUT_MS);
     if (flushed) await flushed;

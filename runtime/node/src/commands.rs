@@ -85,6 +85,25 @@ pub fn compare_and_set(
     })
 }
 
+/// Increments a counter, and sets its expiry unless it has one.
+#[napi]
+pub fn incrby_expire_nx(
+    handle_id: u32,
+    key: Data,
+    by: i64,
+    seconds: i64,
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
+    let key = Bytes::from(key);
+    with_handle(handle_id, |handle| {
+        let presence = handle.presence.clone();
+        return_or_queue(handle, call, async move {
+            let sum = presence.incrby_expire_nx(key, by, seconds).await?;
+            Ok(ReturnValue::Number(sum as f64))
+        })
+    })
+}
+
 /// Returns the result if it is immediately available. Otherwise delivers it to `call`.
 pub(crate) fn return_or_queue(
     handle: &Handle,
@@ -209,8 +228,13 @@ static FAST_PATHS: [(&str, FastPath); 13] = [
             .map(ReturnValue::Bool)
     }),
     ("publish", |handle, args| {
-        args.with_bytes(|[topic, message]| expect_ready(handle.presence.publish(topic, message)))
-            .map(count_value)
+        let publish =
+            |[topic, message]: [&[u8]; 2]| expect_ready(handle.presence.publish(topic, message));
+        let subscribers = args.with_bytes(publish)?;
+        if subscribers > 0 {
+            handle.queue.release_held();
+        }
+        Ok(count_value(subscribers))
     }),
     ("publishTransient", |handle, args| {
         args.with_bytes(|[topic, message]| {

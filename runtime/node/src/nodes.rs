@@ -101,6 +101,9 @@ fn option_error(error: ConfigError) -> CodedError {
 async fn run_node(config: Config, queue: Arc<EventQueue>, node: Arc<OnceLock<Node>>, call: CallId) {
     match NodeBuilder::from(config).start().await {
         Ok(started) => {
+            let held = Arc::downgrade(&queue);
+            let release = move || held.upgrade().iter().for_each(|it| it.release_held());
+            started.presence().shared().call_after_messages(release);
             let forwarding = forward_members(started.clone(), Arc::clone(&queue));
             drop(node.set(started));
             queue.complete(call, Ok(ReturnValue::Null));

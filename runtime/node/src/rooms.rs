@@ -270,6 +270,16 @@ pub fn room_size(rooms: u32, room: String) -> Result<f64, CodedError> {
     })
 }
 
+/// The number of sockets in any of these rooms, on all nodes.
+#[napi]
+pub fn union_size(rooms: u32, names: Vec<String>) -> Result<f64, CodedError> {
+    with_rooms(rooms, |rooms, _| {
+        let sockets = (names.iter().try_for_each(|it| rooms.check_room(it)))
+            .and_then(|()| (rooms.sockets(names).now_or_never()).unwrap_or_else(|| Ok(Vec::new())));
+        Ok(sockets.map_err(|error| command_error(&error))?.len() as f64)
+    })
+}
+
 /// The short form of a node's name, which peers use.
 #[napi]
 pub fn short_name(node: String) -> String {

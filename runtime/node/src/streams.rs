@@ -4,11 +4,9 @@ use std::any::Any;
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
-use std::task::Poll;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use headcount::{Change, ChangeKind, Error, NodeId, WatchEvent, Watching as _};
 use napi_derive::napi;
 use parking_lot::Mutex;
@@ -18,13 +16,10 @@ use tokio::task::AbortHandle;
 
 use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
 use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error};
-use crate::bridge::stream_waker::StreamWaker;
+use crate::bridge::stream_waker::{SharedWork, StreamWaker};
 use crate::bridge::thread_tables::{Table, clear};
 use crate::presence_handles::{Handle, with_handle};
 use crate::steered_stream::Steered;
-
-/// A stream's work, which either thread may poll or drop. It is `None` once the stream has ended.
-type SharedWork = Mutex<Option<BoxFuture<'static, Result<(), Error>>>>;
 
 struct Stream {
     task: AbortHandle,
@@ -54,13 +49,8 @@ pub(crate) fn spawn_stream(
     }
     let work = Arc::new(Mutex::new(Some(work)));
     let shared = Some(Arc::downgrade(&work));
-    let waker = StreamWaker::new(Arc::clone(&handle.queue));
-    let polled = poll_fn(move |context| {
-        waker.poll(context, |context| match &mut *work.lock() {
-            Some(work) => work.poll_unpin(context),
-            None => Poll::Pending,
-        })
-    });
+    let waker = StreamWaker::new(Arc::clone(&handle.queue), handle.runtime.clone(), work);
+    let polled = poll_fn(move |context| waker.poll(context));
     let polled = polled.map(|result| result.map_err(|error| command_error(&error)));
     spawn_task(stream, &handle.queue, &handle.runtime, polled, shared);
 }

@@ -80,6 +80,9 @@ macro_rules! delegate {
                 Backend::Redis(presence) => Box::pin(presence.$name($($arg),*)).await,
                 Backend::Simulated { presence, has_delays } => Box::pin(async move {
                     let mut call = SimulatedCall::new(stringify!($name), $may_be_delayed && *has_delays);
+                    if *has_delays {
+                        call.draw_failure($may_be_delayed);
+                    }
                     $(record_argument!(call, $arg, $arg);)*
                     call.run(presence.$name($($arg),*)).await
                 }).await,
@@ -200,6 +203,17 @@ impl AnyPresence {
         self
     }
 
+    /// Whether a simulation may make this handle's calls fail, as they do without Redis.
+    pub(crate) fn has_simulated_outages(&self) -> bool {
+        matches!(
+            self.0,
+            Backend::Simulated {
+                has_delays: true,
+                ..
+            }
+        )
+    }
+
     pub(crate) fn is_simulated(&self) -> bool {
         matches!(self.0, Backend::Simulated { .. })
     }
@@ -255,6 +269,7 @@ impl Presence for AnyPresence {
         fn hdel(key: impl Arg, fields: impl Args) -> usize;
         fn hlen(key: impl Arg) -> usize;
         fn incrby(key: impl Arg, by: i64) -> i64;
+        fn incrby_expire_nx(key: impl Arg, by: i64, seconds: i64) -> i64;
         fn rpush(key: impl Arg, values: impl Args) -> usize;
         fn lpush(key: impl Arg, values: impl Args) -> usize;
         fn llen(key: impl Arg) -> usize;

@@ -9,7 +9,7 @@ use headcount_presence::internal::{Login, LoginTime, Mark};
 use headcount_presence::{ClusterPresence, Present, Result, Tracked};
 
 use super::{AnyPresence, Backend};
-use crate::simulation::SimulatedCall;
+use crate::simulation::{SimulatedCall, fail_in_outage};
 
 /// Evaluates one expression for a replica, and another for Redis.
 macro_rules! by_backend {
@@ -50,6 +50,9 @@ impl AnyPresence {
                 has_delays,
             } => {
                 let mut call = SimulatedCall::new("track", *has_delays);
+                if *has_delays {
+                    call.draw_failure(true);
+                }
                 call.args(&[topic, key, meta]);
                 Box::pin(call.run(presence.track_login(topic, key, meta, login))).await
             }
@@ -66,6 +69,9 @@ impl AnyPresence {
 
     /// Where this process can read a topic's sessions.
     pub(crate) async fn local_topic(&self, topic: &str) -> Result<LocalTopic> {
+        if self.has_simulated_outages() {
+            fail_in_outage("read", topic).await?;
+        }
         by_backend!(
             self,
             |it| Ok(LocalTopic {

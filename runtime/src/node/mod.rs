@@ -390,6 +390,9 @@ impl Node {
     /// nodes. Next it notifies its peers, which immediately remove its ephemeral entries. With a
     /// `data_dir`, it finally brings its data file up to date.
     ///
+    /// A node that has published or written before it was ready first waits for that, for up to four of
+    /// those seconds.
+    ///
     /// A node that hosts actors hands them over first, which takes up to four more seconds with the
     /// default [handover timeout](Actors::handover_timeout).
     ///

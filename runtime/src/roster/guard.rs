@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::logins::Connection;
 use super::services::RosterServices;
 use crate::json::Codec;
+use crate::simulation::fail_in_outage;
 
 /// Keeps a session in a [`Roster`](super::Roster) connected until it is dropped or its node stops. The
 /// session is then away for the roster's [`reconnect_window`](super::Roster::reconnect_window).
@@ -78,7 +79,11 @@ impl<M> Guard<M> {
     ///
     /// [`Tracked::end`]: crate::Tracked::end
     pub async fn end(self) -> Result<()> {
-        self.connection.tracked.end_in_place().await
+        self.connection.tracked.end_in_place().await?;
+        if self.connection.has_simulated_outages {
+            fail_in_outage("end", &self.connection.roster).await?;
+        }
+        Ok(())
     }
 
     /// Does what a drop does, or unless `may_linger` what [`end`](Self::end) does, without waiting.
@@ -111,6 +116,9 @@ impl<M: Serialize> Guard<M> {
     /// a kick or a later login has ended the session. A failed update is not retried.
     pub async fn update(&self, meta: &M) -> Result<()> {
         let meta = self.codec.encode(&self.connection.roster, meta)?;
+        if self.connection.has_simulated_outages {
+            fail_in_outage("update", &self.connection.roster).await?;
+        }
         self.connection.tracked.update(meta).await
     }
 

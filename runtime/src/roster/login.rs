@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headcount_presence::api::track::LocalTopic;
 use headcount_presence::internal::{Login, LoginTime, SessionOptions};
-use headcount_presence::{Error, Present, Result, Tracked, Tracking as _};
+use headcount_presence::{Error, Present, Result, Tracked};
 use tokio::sync::SetOnce;
 
 use super::logins::Connection;
@@ -59,11 +59,12 @@ impl<M> Roster<M> {
         let (mut exclusive_in, mut listed) = (None, Vec::new());
         if self.options.is_exclusive {
             let local = Box::pin(self.presence.local_topic(self.name())).await?;
-            listed = Box::pin(local.presence.presences_of(&local.topic, key)).await?;
+            Box::pin(local.presence.count_players(&local.topic)).await?;
+            listed = local.sessions_of(key.as_bytes());
             exclusive_in = Some(Box::new(local));
         } else if let Some(replica) = self.presence.cluster().filter(|_| options.lingers) {
             // A node's first query builds the index, in which the guard finds its player's sessions.
-            Box::pin(replica.presence_count(self.name())).await?;
+            Box::pin(replica.count_players(self.name().as_bytes())).await?;
         }
         let time = self.time_after(key, &listed);
         Ok(PendingLogin {
@@ -104,6 +105,7 @@ impl<M> Roster<M> {
             player: key.as_bytes().into(),
             time: login.time,
             is_exclusive: exclusive_in.is_some(),
+            has_simulated_outages: self.presence.has_simulated_outages(),
             ended: SetOnce::new(),
         };
         let guard = Guard::new(connection, services, &self.decoding.codec);

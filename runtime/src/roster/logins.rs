@@ -35,6 +35,7 @@ pub(super) struct Connection {
     pub(super) player: Blob,
     pub(super) time: LoginTime,
     pub(super) is_exclusive: bool,
+    pub(super) has_simulated_outages: bool,
     /// Set if something other than its guard has ended it.
     pub(super) ended: SetOnce<DisconnectReason>,
 }

@@ -70,7 +70,7 @@ pub(crate) use self::services::RosterServices;
 pub use self::streams::{Follower, Updates};
 use crate::any_presence::AnyPresence;
 use crate::json::Codec;
-use crate::simulation::SimulatedCall;
+use crate::simulation::{SimulatedCall, fail_in_outage};
 
 /// A shorter delay could report a player whose mark has arrived just before their session.
 const MIN_OFFLINE_DELAY: Duration = Duration::from_secs(1);
@@ -240,6 +240,9 @@ impl<M> Roster<M> {
             let (name, allowed) = ("after", "between a second and a day");
             return Err(Error::InvalidDuration { name, allowed });
         }
+        if self.presence.has_simulated_outages() {
+            fail_in_outage("offline", self.name()).await?;
+        }
         // The task could not tell the caller that the node has stopped, or that the name is too long.
         let marks = marks_key(self.name().as_bytes());
         self.presence.without_simulation().hlen(marks).await?;
@@ -329,6 +332,9 @@ impl<M> Roster<M> {
             |meta: Vec<u8>| (self.admission).admit(self.name(), key, meta.into(), limit, login);
         let seat = if self.decoding.is_simulated {
             let mut call = SimulatedCall::new("try_track", false);
+            if self.presence.has_simulated_outages() {
+                call.draw_failure(false);
+            }
             call.args(&[self.name().as_bytes(), key.as_bytes(), &meta]);
             call.arg(&limit);
             Box::pin(call.run(admit(meta))).await

@@ -30,6 +30,10 @@ const FINAL_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 /// The part of a leave that is reserved for sending the sessions that linger.
 const LINGER_FLUSH_TIME: Duration = Duration::from_secs(1);
 
+/// The part of a leave for which a node waits to become ready, so that its early calls take effect. Nodes
+/// that start together need three seconds.
+const READY_TIMEOUT: Duration = Duration::from_secs(4);
+
 pub(super) struct Runner {
     pub(super) cluster: Cluster,
     pub(super) node: Node,
@@ -149,11 +153,9 @@ impl Runner {
             services,
             ..
         } = &self.node;
+        let half = LEAVE_DEADLINE.saturating_sub(send_early_output(&self.node).await) / 2;
         futures::join!(services.leave(), self.node.rosters.leave());
-        let (finished_by, flushed_by) = (
-            Instant::now() + FINISH_DEADLINE,
-            Instant::now() + LEAVE_DEADLINE / 2,
-        );
+        let (finished_by, flushed_by) = (Instant::now() + FINISH_DEADLINE, Instant::now() + half);
         // Drain in this order, because clients make requests and request handlers make calls.
         futures::join!(
             OptionFuture::from(self.clients.map(AdminService::shutdown)),
@@ -197,14 +199,14 @@ impl Runner {
                     could not deliver to {peer}, whose subscribers will get a gap");
             }
         });
-        let left_by = flushed_by + LEAVE_DEADLINE / 2;
+        let left_by = flushed_by + half;
         let is_needed = || shared.read(|state, _| state.is_needed_as_voter());
         wait_until(left_by - FINISH_DEADLINE, || !is_needed()).await;
         if is_needed() {
             tracing::warn!(target: LOG_TARGET, node = %self.node.me().node, "this node is leaving before it could hand over its vote. If the \
                 others report that they have no majority, start it again or run `headcount doctor`");
         }
-        let time_left = (left_by - Instant::now()).clamp(FINISH_DEADLINE, LEAVE_DEADLINE / 2);
+        let time_left = (left_by - Instant::now()).clamp(FINISH_DEADLINE, half);
         let outcome = self.cluster.leave(time_left).await;
         staying.warn_if_last(&self.node, &outcome);
         if let Some(disk) = &self.node.disk {
@@ -223,6 +225,23 @@ impl Runner {
             unheard_writes,
         }
     }
+}
+
+/// Waits until the messages and writes from before `ready` are on their way. Returns how long that took.
+async fn send_early_output(node: &Node) -> Duration {
+    let (start, has_output) = (Instant::now(), || {
+        node.shared.read(|it, _| it.has_early_output())
+    });
+    if !has_output() {
+        return Duration::ZERO;
+    }
+    wait_until(start + READY_TIMEOUT, || !has_output()).await;
+    let is_alone = (node.shared).read(|it, _| matches!(it.ready(), Some(ReadyBy::Alone { .. })));
+    if has_output() || is_alone {
+        tracing::warn!(target: LOG_TARGET, node = %node.me().node, "this node is leaving before it has joined its cluster, so \
+            its messages and writes may reach no other node. Check `seeds`, and await `ready` first");
+    }
+    start.elapsed().min(READY_TIMEOUT)
 }
 
 /// Completes when a node that has the cluster's data may tell the application so.

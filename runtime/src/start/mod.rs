@@ -247,6 +247,7 @@ async fn run(
         Err(error) => return drop(started.send(Err(error))),
     };
     let shared = Arc::clone(driver.shared());
+    shared.warn_of_early_reads();
     let me = cluster.me();
     let limits = shared.read(|state, _| state.limits().clone());
     let gossip_interval = limits.gossip_interval;

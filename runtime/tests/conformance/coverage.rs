@@ -96,9 +96,10 @@ const TABLE: [Row; 14] = [
     row("rpush lpush llen lrange", |behaviour| {
         behaviour.writes.doc()
     }),
-    row("incr decr incrby hincrby hincrbyex", |behaviour| {
-        behaviour.increments.doc()
-    }),
+    row(
+        "incr decr incrby incrby_expire_nx hincrby hincrbyex",
+        |behaviour| behaviour.increments.doc(),
+    ),
     row("atomic", |behaviour| behaviour.atomic_mode.doc()),
     row(
         "rpop lpop set_nx set_nx_ex getset compare_and_set compare_and_set_ex",

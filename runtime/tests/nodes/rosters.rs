@@ -1,11 +1,11 @@
 //! Rosters and channels: the same cases on a node that is alone, in a cluster and on Redis.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::time::Duration;
 
 use futures::future::join_all;
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use headcount::channel::Received;
 use headcount::roster::Update;
 use headcount::{AnyNode, Diff, Error, Limits, Presence as _, Present};
@@ -64,6 +64,8 @@ on_each_backend!(
     concurrent_requests_are_decided_in_order_and_each_by_its_own_limit,
     a_call_that_is_not_polled_delays_nobody_and_its_drop_frees_the_seat,
     a_seat_is_free_on_every_server_when_its_end_returns,
+    a_player_s_last_message_has_arrived_when_they_are_gone,
+    every_key_that_can_be_tracked_can_be_followed,
     streams_end_and_calls_fail_when_the_node_stops,
 );
 
@@ -420,4 +422,45 @@ async fn twenty_overlapping_reloads_show_in_no_delayed_stream() {
     );
     let count = &next(&mut counts).await.counts[0];
     assert_eq!((count.players, count.sessions), (18, 18));
+}
+
+async fn a_player_s_last_message_has_arrived_when_they_are_gone(a: AnyNode, b: AnyNode) {
+    const PLAYERS: usize = 60;
+    let (table, mut guards) = (a.roster::<u32>("table"), Vec::new());
+    for player in 0..PLAYERS {
+        guards.push(table.track(player.to_string(), &0).await.unwrap());
+    }
+    let mut messages = b.channel::<usize>("table").subscribe().await.unwrap();
+    let mut updates = b.roster::<u32>("table").watch().await.unwrap();
+    while next(&mut updates).await.count < PLAYERS {}
+    let leaving = tokio::spawn(join_all((0_usize..).zip(guards).map(|(player, guard)| {
+        let chat = a.channel("table");
+        async move {
+            guard.update(&1).await.unwrap();
+            chat.publish(&player).await.unwrap();
+        }
+    })));
+    let (mut heard, mut count) = (BTreeSet::new(), PLAYERS);
+    while count > 0 {
+        let update = next(&mut updates).await;
+        while let Some(Received::Message(player)) = messages.recv().now_or_never().flatten() {
+            heard.insert(player.to_string());
+        }
+        assert!(update.gone.iter().all(|it| heard.contains(it)));
+        count = update.count;
+    }
+    leaving.await.unwrap();
+}
+
+async fn every_key_that_can_be_tracked_can_be_followed(a: AnyNode, b: AnyNode) {
+    let longest = "x".repeat(Limits::default().max_value_bytes - 32);
+    let too_long = a.roster("long").track(format!("{longest}x"), &()).await;
+    assert!(matches!(too_long, Err(Error::TooLarge { .. })));
+    let _guard = a.roster("long").track(&longest, &()).await.unwrap();
+    let mut follower = b
+        .roster::<()>("long")
+        .follow([&longest, "bob"])
+        .await
+        .unwrap();
+    while next(&mut follower).await.count == 0 {}
 }

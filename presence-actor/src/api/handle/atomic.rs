@@ -18,6 +18,7 @@ use crate::format::atomic::{AtomicCommand, AtomicReply};
 use crate::format::element::End;
 use crate::protocol::State;
 use crate::protocol::atomic::{BlockingPopReply, CallStart, Executed};
+use crate::replica::checks::positive_deadline;
 use crate::simulation;
 use crate::types::error::{Error, Result, TryAgain};
 
@@ -192,6 +193,25 @@ impl ClusterPresence {
             }
         });
         guard
+    }
+
+    /// `incrby_expire_nx` on the key's home node. That can only replace an expiry, so it gets one only if
+    /// this node knows of none. The counter may have been deleted meanwhile, so this node then checks again.
+    pub(super) async fn increment_atomic_in_window(
+        &self,
+        key: &[u8],
+        by: i64,
+        seconds: i64,
+    ) -> Result<i64> {
+        let now = self.shared().now();
+        let deadline = |now| positive_deadline("incrby_expire_nx", seconds, now);
+        deadline(now)?;
+        let has_expiry = self.read(|state, _| state.expires_at(key, now).flatten().is_some());
+        let sum = (self.increment_atomic(key, None, by, (!has_expiry).then_some(seconds))).await?;
+        self.write(|state, _, now| {
+            (state.replica).expire_unless_expiring(key, deadline(now)?, now)
+        })?;
+        Ok(sum)
     }
 
     /// Increments a counter on the key's home node.

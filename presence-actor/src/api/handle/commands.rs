@@ -77,7 +77,10 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn exists(&self, keys: impl Args) -> Result<usize> {
-        keys.with(|keys| self.handle().read(|state, now| state.exists(keys, now)))
+        keys.with(|keys| {
+            let first = keys.first().copied().unwrap_or_default();
+            (self.handle()).read_key(first, |state, _, now| state.exists(keys, now))
+        })
     }
 
     async fn set(&self, key: impl Arg, value: impl Arg) -> Result<()> {
@@ -116,12 +119,12 @@ impl<T: HasHandle> Presence for T {
 
     async fn ttl(&self, key: impl Arg) -> Result<Ttl> {
         self.handle()
-            .read(|state, now| state.ttl(&key.arg_bytes(), now))
+            .read_key(&key.arg_bytes(), |state, key, now| state.ttl(key, now))
     }
 
     async fn get(&self, key: impl Arg) -> Result<Option<Bytes>> {
         self.handle()
-            .read(|state, now| state.get(&key.arg_bytes(), now))
+            .read_key(&key.arg_bytes(), |state, key, now| state.get(key, now))
     }
 
     async fn del(&self, keys: impl Args) -> Result<usize> {
@@ -143,12 +146,13 @@ impl<T: HasHandle> Presence for T {
 
     async fn smembers(&self, key: impl Arg) -> Result<Values> {
         self.handle()
-            .read(|state, now| state.smembers(&key.arg_bytes(), now))
+            .read_key(&key.arg_bytes(), |state, key, now| state.smembers(key, now))
     }
 
     async fn sismember(&self, key: impl Arg, member: impl Arg) -> Result<bool> {
-        self.handle()
-            .read(|state, now| state.sismember(&key.arg_bytes(), &member.arg_bytes(), now))
+        self.handle().read_key(&key.arg_bytes(), |state, key, now| {
+            state.sismember(key, &member.arg_bytes(), now)
+        })
     }
 
     async fn srem(&self, key: impl Arg, members: impl Args) -> Result<usize> {
@@ -161,11 +165,14 @@ impl<T: HasHandle> Presence for T {
 
     async fn scard(&self, key: impl Arg) -> Result<usize> {
         self.handle()
-            .read(|state, now| state.scard(&key.arg_bytes(), now))
+            .read_key(&key.arg_bytes(), |state, key, now| state.scard(key, now))
     }
 
     async fn sinter(&self, keys: impl Args) -> Result<Vec<Bytes>> {
-        keys.with(|keys| self.handle().read(|state, now| state.sinter(keys, now)))
+        keys.with(|keys| {
+            let first = keys.first().copied().unwrap_or_default();
+            (self.handle()).read_key(first, |state, _, now| state.sinter(keys, now))
+        })
     }
 
     async fn hset(&self, key: impl Arg, field: impl Arg, value: impl Arg) -> Result<bool> {
@@ -241,18 +248,20 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn hget(&self, key: impl Arg, field: impl Arg) -> Result<Option<Bytes>> {
-        self.handle()
-            .read(|state, now| state.hget(&key.arg_bytes(), &field.arg_bytes(), now))
+        self.handle().read_key(&key.arg_bytes(), |state, key, now| {
+            state.hget(key, &field.arg_bytes(), now)
+        })
     }
 
     async fn hgetall(&self, key: impl Arg) -> Result<Vec<(Bytes, Bytes)>> {
         self.handle()
-            .read(|state, now| state.hgetall(&key.arg_bytes(), now))
+            .read_key(&key.arg_bytes(), |state, key, now| state.hgetall(key, now))
     }
 
     async fn hexists(&self, key: impl Arg, field: impl Arg) -> Result<bool> {
-        self.handle()
-            .read(|state, now| state.hexists(&key.arg_bytes(), &field.arg_bytes(), now))
+        self.handle().read_key(&key.arg_bytes(), |state, key, now| {
+            state.hexists(key, &field.arg_bytes(), now)
+        })
     }
 
     async fn hdel(&self, key: impl Arg, fields: impl Args) -> Result<usize> {
@@ -265,7 +274,7 @@ impl<T: HasHandle> Presence for T {
 
     async fn hlen(&self, key: impl Arg) -> Result<usize> {
         self.handle()
-            .read(|state, now| state.hlen(&key.arg_bytes(), now))
+            .read_key(&key.arg_bytes(), |state, key, now| state.hlen(key, now))
     }
 
     async fn incrby(&self, key: impl Arg, by: i64) -> Result<i64> {
@@ -278,6 +287,17 @@ impl<T: HasHandle> Presence for T {
         let written = self
             .handle()
             .begin_write(|replica, owner, now| replica.incrby(owner, &key.arg_bytes(), by, now));
+        confirmed!(self, written)
+    }
+
+    async fn incrby_expire_nx(&self, key: impl Arg, by: i64, seconds: i64) -> Result<i64> {
+        if self.handle().is_atomic {
+            let key = Blob::from(key.arg_bytes());
+            return Box::pin(self.handle().increment_atomic_in_window(&key, by, seconds)).await;
+        }
+        let written = self.handle().begin_write(|replica, owner, now| {
+            replica.incrby_expire_nx(owner, &key.arg_bytes(), by, seconds, now)
+        });
         confirmed!(self, written)
     }
 
@@ -329,12 +349,13 @@ impl<T: HasHandle> Presence for T {
 
     async fn llen(&self, key: impl Arg) -> Result<usize> {
         self.handle()
-            .read(|state, now| state.llen(&key.arg_bytes(), now))
+            .read_key(&key.arg_bytes(), |state, key, now| state.llen(key, now))
     }
 
     async fn lrange(&self, key: impl Arg, start: i64, stop: i64) -> Result<Vec<Bytes>> {
-        self.handle()
-            .read(|state, now| state.lrange(&key.arg_bytes(), start, stop, now))
+        self.handle().read_key(&key.arg_bytes(), |state, key, now| {
+            state.lrange(key, start, stop, now)
+        })
     }
 
     async fn set_nx(&self, key: impl Arg, value: impl Arg) -> Result<bool> {

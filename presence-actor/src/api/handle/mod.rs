@@ -3,12 +3,13 @@
 //!
 //! `shared` has the state lock, `loop_priority` its priority for game loops, `bursts` the choice of
 //! the thread that sends, `commands` the public methods, `atomic` the waits for atomic commands, and
-//! `peer_wait` those for subscriptions.
+//! `peer_wait` those for subscriptions. `early_reads` warns of reads before readiness.
 
 mod ack_waiters;
 mod atomic;
 mod bursts;
 mod commands;
+mod early_reads;
 mod loop_priority;
 mod peer_wait;
 mod shared;
@@ -156,6 +157,13 @@ impl ClusterPresence {
         self.scope.shared.read(read)
     }
 
+    /// Reads a key for the application.
+    #[inline]
+    fn read_key<R>(&self, key: &[u8], read: impl FnOnce(&State, &[u8], WallMs) -> R) -> R {
+        self.shared().check_early_read(key);
+        self.read(|state, now| read(state, key, now))
+    }
+
     /// Writes under the state lock. The closure gets this handle's owner.
     #[inline]
     pub(crate) fn write<R>(&self, write: impl FnOnce(&mut State, Owner, WallMs) -> R) -> R {
@@ -244,10 +252,16 @@ impl ClusterPresence {
         kind: SubscriptionKind,
         name: &[u8],
         reader: Reader,
+        wait: Option<PeerWait>,
     ) -> Result<(Subscription, u64)> {
         let handle_id = self.scope.handle_id;
-        let (id, mailbox, version) =
-            self.write(|state, owner, _| state.subscribe(kind, name, handle_id, owner, reader))?;
+        let (id, mailbox, version) = self.write(|state, owner, now| {
+            let subscribed = state.subscribe(kind, name, handle_id, owner, reader)?;
+            if reader == Reader::Application && (wait.is_none() || state.is_early()) {
+                state.pubsub.skip_wait(kind, name, now);
+            }
+            Ok::<_, Error>(subscribed)
+        })?;
         let (shared, topic): (Weak<Shared>, Box<[u8]>) =
             (Arc::downgrade(&self.scope.shared), name.into());
         let subscription = Subscription::new(mailbox, move || {
@@ -299,7 +313,7 @@ impl ClusterPresence {
         reader: Reader,
         wait: PeerWait,
     ) -> Result<(Subscription, u64)> {
-        let subscribed = self.begin_subscription(kind, name, reader)?;
+        let subscribed = self.begin_subscription(kind, name, reader, Some(wait))?;
         self.shared()
             .confirm_subscriptions(kind, &[name], wait)
             .await;

@@ -10,8 +10,9 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use headcount_cluster::link::direct_write::DirectWriter;
@@ -64,8 +65,20 @@ pub struct Shared {
     /// What the streams of each presence topic or prefix share. `track` defines the types.
     pub(crate) presence_feeds: Mutex<BTreeMap<PresenceSelector, Weak<dyn Any + Send + Sync>>>,
     pub(crate) lingering: Lingering,
+    /// Whether the application's next read may be its first before the node is ready.
+    pub(super) checks_reads: AtomicBool,
+    pub(crate) after_messages: OnceLock<MessageHook>,
     /// How long atomic commands waited, unless this node could execute them at once.
     pub atomic_waits: Histogram,
+}
+
+/// See [`Shared::call_after_messages`].
+pub(crate) struct MessageHook(pub(crate) Box<dyn Fn() + Send + Sync>);
+
+impl fmt::Debug for MessageHook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("MessageHook")
+    }
 }
 
 impl Shared {
@@ -99,6 +112,8 @@ impl Shared {
             history_branches: Mutex::default(),
             presence_feeds: Mutex::default(),
             lingering: Lingering::default(),
+            checks_reads: AtomicBool::new(false),
+            after_messages: OnceLock::new(),
             atomic_waits: Histogram::default(),
         })
     }
@@ -106,6 +121,12 @@ impl Shared {
     /// Whether an actor processes expiry.
     pub(crate) fn has_actor(&self) -> bool {
         self.with_actor
+    }
+
+    /// Makes the actor call `hook`, without the lock, between a peer's messages and its later writes. The
+    /// npm package reads its watches then, because it merges them and the messages into one sequence.
+    pub fn call_after_messages(&self, hook: impl Fn() + Send + Sync + 'static) {
+        (self.after_messages).get_or_init(|| MessageHook(Box::new(hook)));
     }
 
     /// The direct writers of all links. Does not take the state lock.

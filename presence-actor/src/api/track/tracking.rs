@@ -10,7 +10,7 @@ use super::counts::CountUpdates;
 use super::diffs::PresenceDiffs;
 use super::queries::{occupied_topics, query};
 use super::tracked::Tracked;
-use crate::api::handle::HasHandle;
+use crate::api::handle::{ClusterPresence, HasHandle, Shared};
 use crate::collections::blob::Blob;
 use crate::replica::presences::keys::topic_key;
 use crate::replica::presences::{PresenceCount, PresencePage, Presences, Present};
@@ -105,9 +105,8 @@ pub trait Tracking: HasHandle {
     fn presences(&self, topic: impl Arg) -> impl Future<Output = Result<Presences>> + Send {
         let hash_key = topic_key(&topic.arg_bytes());
         async move {
-            let copy = self
-                .handle()
-                .read(|state, now| state.copy_presences(&hash_key, now))?;
+            let copy =
+                checked(self.handle()).read(|state, now| state.copy_presences(&hash_key, now))?;
             Ok(copy.presences())
         }
     }
@@ -139,7 +138,7 @@ pub trait Tracking: HasHandle {
     ) -> impl Future<Output = Result<Arc<Presences>>> + Send {
         let hash_key = topic_key(&topic.arg_bytes());
         async move {
-            let (cache, copy) = self.handle().read(|state, now| {
+            let (cache, copy) = checked(self.handle()).read(|state, now| {
                 let cache = state.presence_cache(&hash_key, now)?;
                 let copy = cache
                     .get()
@@ -175,7 +174,7 @@ pub trait Tracking: HasHandle {
     ) -> impl Future<Output = Result<PresenceCount>> + Send {
         let topic = Bytes::copy_from_slice(&topic.arg_bytes());
         async move {
-            let occupancy = query(self.handle().shared(), |it| it.occupancy(&topic)).await?;
+            let occupancy = query(checked(self.handle()), |it| it.occupancy(&topic)).await?;
             Ok(PresenceCount::new(topic, occupancy))
         }
     }
@@ -190,7 +189,7 @@ pub trait Tracking: HasHandle {
         key: impl Arg,
     ) -> impl Future<Output = Result<Vec<Present>>> + Send {
         let (topic, key) = (Blob::from(topic.arg_bytes()), Blob::from(key.arg_bytes()));
-        query(self.handle().shared(), move |it| {
+        query(checked(self.handle()), move |it| {
             it.sessions_of(&topic, &key)
         })
     }
@@ -211,7 +210,7 @@ pub trait Tracking: HasHandle {
         let (topic, after) = (Blob::from(topic.arg_bytes()), after.map(Blob::from));
         async move {
             PresencePage::check_size(size)?;
-            let shared = self.handle().shared();
+            let shared = checked(self.handle());
             query(shared, |it| it.page(&topic, after.as_deref(), size)).await
         }
     }
@@ -222,7 +221,7 @@ pub trait Tracking: HasHandle {
     /// [`Error::Closed`](crate::Error::Closed).
     fn topics_of(&self, key: impl Arg) -> impl Future<Output = Result<Vec<Bytes>>> + Send {
         let key = Blob::from(key.arg_bytes());
-        query(self.handle().shared(), move |it| it.topics_of(&key))
+        query(checked(self.handle()), move |it| it.topics_of(&key))
     }
 
     /// The counts of the occupied topics that begin with `prefix`, in byte order. The prefix is not
@@ -236,7 +235,7 @@ pub trait Tracking: HasHandle {
     ) -> impl Future<Output = Result<Vec<PresenceCount>>> + Send {
         let prefix = Blob::from(prefix.arg_bytes());
         async move {
-            let shared = self.handle().shared();
+            let shared = checked(self.handle());
             query(shared, |_| ()).await?;
             let topics = occupied_topics(shared, &prefix)?.into_iter();
             Ok((topics.map(|(topic, it)| PresenceCount::new(topic, it))).collect())
@@ -278,3 +277,19 @@ pub trait Tracking: HasHandle {
 }
 
 impl<T: HasHandle> Tracking for T {}
+
+impl ClusterPresence {
+    /// The players of a topic, for a caller that expects an incomplete replica. Like every query, it
+    /// builds the presence index.
+    #[doc(hidden)] // for rosters
+    #[allow(clippy::missing_errors_doc)]
+    pub async fn count_players(&self, topic: &[u8]) -> Result<usize> {
+        query(self.shared(), |it| it.occupancy(topic).players).await
+    }
+}
+
+/// The state, for a read of the application.
+fn checked(handle: &ClusterPresence) -> &Shared {
+    handle.shared().check_early_read(b"");
+    handle.shared()
+}

@@ -361,6 +361,10 @@ impl State {
                     self.pulls.record_drain(self.origins.name(ix));
                     self.record_progress_of(self.origins.name(ix));
                     progressed = true;
+                    // A message is delivered between the writes before and after it.
+                    if (self.pubsub).has_due_message(&self.replica, self.origins.name(ix)) {
+                        *budget = 0;
+                    }
                 }
                 let state = self.replica.origins.get_mut(ix);
                 if state.buffer.is_empty() {

@@ -73,9 +73,12 @@ impl State {
                 version,
                 reset,
                 count,
-            } => self
-                .pubsub
-                .handle_interest(&mut self.peers, from, version, reset, count, tail)?,
+            } => {
+                let (pubsub, peers) = (&mut self.pubsub, &mut self.peers);
+                pubsub.handle_interest(peers, from, version, reset, count, tail)?;
+                let (stats, events) = (&mut self.stats, &mut self.events);
+                pubsub.send_early_messages(&mut self.replica, peers, stats, events, from);
+            }
             Frame::Messages { after, count } => {
                 self.peers.count_received(from, count);
                 self.pubsub.handle_messages(

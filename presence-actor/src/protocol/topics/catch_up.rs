@@ -153,6 +153,8 @@ impl PubSub {
 
     /// Makes the subscriptions from before this node was ready get a gap when the last peers confirm them.
     pub(crate) fn handle_ready(&mut self, peers: &Peers) {
+        self.is_ready = true;
+        self.end_early_messages(peers);
         let waiting = self.targets.0.keys().filter_map(|it| peers.get(it));
         if let Some(confirmed) = waiting.map(Peer::confirmed_interest).min() {
             self.topics.mark_unconfirmed(confirmed);

@@ -146,6 +146,12 @@ impl PubSub {
         }
     }
 
+    /// Whether a publisher's next buffered message no longer waits for an operation.
+    pub(crate) fn has_due_message(&self, replica: &Replica, from: Origin) -> bool {
+        let next = (self.causal_buffer.queues.get(&from)).and_then(|it| it.frames.front());
+        next.is_some_and(|it| it.after <= replica.origins.applied(from))
+    }
+
     /// Delivers the buffered messages whose preceding operations have now been applied.
     pub(crate) fn deliver_buffered(&mut self, replica: &Replica, peers: &Peers, stats: &mut Stats) {
         // Fast path: this runs after every batch of operations, and the buffer is usually empty.

@@ -80,6 +80,7 @@ impl PubSub {
         }
         peer.interest_acked = Some(version);
         self.confirm_after_writes(replica, peer, version);
+        self.check_unawaited(peer, known.unwrap_or(0), version);
         let has_relinked = std::mem::take(&mut peer.broken_links) > 0;
         if has_relinked {
             self.record_transient_gap(replica, peer);

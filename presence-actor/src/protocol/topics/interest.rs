@@ -45,6 +45,19 @@ impl PubSub {
         }
     }
 
+    /// Records that a subscriber has not waited for the peers, or could not know them all. It gets a gap
+    /// if one of them publishes on the name before it learns of it.
+    pub(crate) fn skip_wait(&mut self, kind: SubscriptionKind, name: &[u8], now: WallMs) {
+        self.topics.skip_wait(kind, name, now);
+    }
+
+    pub(super) fn forget_unawaited(&mut self, peers: &Peers) {
+        if self.is_ready {
+            let acked = peers.values().filter_map(|peer| peer.interest_acked);
+            (self.topics).forget_unawaited(|| acked.min().unwrap_or(u64::MAX));
+        }
+    }
+
     /// Queues all local subscriptions for a new link.
     pub(crate) fn send_all_interest(&self, outbox: &mut PeerOutbox) {
         outbox.enqueue_all_interest(self.direct.local_topics(), self.interest_version());

@@ -3,8 +3,9 @@
 //! A subscription stops waiting for a peer that is paused or has no link. A plain subscriber then
 //! gets a gap on suspicion. For a Redis client, a gap closes the connection with all its channels,
 //! and on a direct topic it reaches every socket of a namespace. So this node first asks the peer when
-//! it last published on those names. Invariant: a name stays listed until the peer has replied, or
-//! has ended.
+//! it last published on those names. It does the same for a subscriber that has not waited at all, which
+//! would otherwise always get a gap. Invariant: a name stays listed until the peer has replied, or has
+//! ended.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::collections::blob::Blob;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::format::wire::Frame;
 use crate::protocol::Replica;
-use crate::protocol::peers::Peers;
+use crate::protocol::peers::{Peer, Peers};
 use crate::pubsub::direct;
 use crate::pubsub::subscription_registry::{Promise, Topics};
 use crate::pubsub::topic_map::ScanCursor;
@@ -23,14 +24,25 @@ use crate::pubsub::topic_map::ScanCursor;
 /// A query takes names until it has this size.
 const QUERY_BYTES: usize = 16 * 1024;
 
+/// Who gets a gap if the peer has published on a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Promised {
+    /// Its listeners, or the receiver of a direct topic.
+    Listeners,
+    /// Its subscribers, of which one has not waited.
+    Applications,
+}
+
+type LateName = (Promised, (SubscriptionKind, Blob));
+
 /// The names that one peer has confirmed late.
 #[derive(Debug, Default)]
 pub(super) struct LateNames {
-    waiting: BTreeMap<(SubscriptionKind, Blob), WallMs>,
+    waiting: BTreeMap<LateName, WallMs>,
     /// The position of a scan of all names, and the interest version at its start.
     scan: Option<(ScanCursor, u64)>,
     /// Those of the one unanswered query, in its order.
-    asked: Vec<Promise>,
+    asked: Vec<(LateName, WallMs)>,
 }
 
 impl LateNames {
@@ -39,11 +51,16 @@ impl LateNames {
         self.waiting.extend(self.asked.drain(..));
     }
 
+    fn add(&mut self, to: Promised, (name, since): Promise) {
+        self.waiting.insert((to, name), since);
+    }
+
     /// Takes the next name to ask about.
-    fn pop(&mut self, topics: &Topics) -> Option<Promise> {
+    fn pop(&mut self, topics: &Topics) -> Option<(LateName, WallMs)> {
         while self.waiting.is_empty() {
             let (cursor, version) = self.scan?;
-            let next = topics.scan_promises(cursor, version, |it| self.waiting.extend([it]));
+            let next =
+                topics.scan_promises(cursor, version, |it| self.add(Promised::Listeners, it));
             self.scan = next.map(|next| (next, version));
         }
         self.waiting.pop_first()
@@ -60,11 +77,26 @@ impl PubSub {
             }
             return;
         }
-        if !late.is_empty() {
+        for promise in late {
             let names = self.late_names.entry(peer).or_default();
-            names.waiting.extend(late);
+            names.add(Promised::Listeners, promise);
         }
         self.send_query(peers, peer);
+    }
+
+    /// Lists the names for which a subscriber has not waited, now that a peer has acknowledged them. A peer
+    /// that is not ready holds its messages, or has promised nothing.
+    pub(super) fn check_unawaited(&mut self, peer: &Peer, known: u64, acked: u64) {
+        for promise @ ((kind, name), _) in self.topics.unawaited(known, acked) {
+            if peer.is_tool() || known == 0 && !peer.ready {
+                return;
+            } else if peer.holds_packets() {
+                let names = self.late_names.entry(peer.member.origin()).or_default();
+                names.add(Promised::Applications, promise.clone());
+            } else {
+                self.topics.notify_applications(*kind, name);
+            }
+        }
     }
 
     /// Like [`check_late_names`](Self::check_late_names), for the names of all listeners.
@@ -91,14 +123,18 @@ impl PubSub {
         while bytes < QUERY_BYTES
             && let Some(promise) = late.pop(&self.topics)
         {
-            let ((_, name), _) = &promise;
+            let ((_, (_, name)), _) = &promise;
             bytes += name.len() + 2;
             late.asked.push(promise);
         }
         if late.asked.is_empty() {
             self.late_names.remove(&to);
         } else {
-            let names = late.asked.iter().map(|(name, _)| name.clone()).collect();
+            let names = late
+                .asked
+                .iter()
+                .map(|((_, name), _)| name.clone())
+                .collect();
             peers.send(to, &Frame::PublishQuery { names });
         }
     }
@@ -129,13 +165,27 @@ impl PubSub {
             return;
         };
         let asked = std::mem::take(&mut late.asked);
-        for (((kind, name), since), age_ms) in asked.into_iter().zip(ages_ms) {
-            if age_ms.is_some_and(|age_ms| age_ms <= now.since_ms(since)) {
-                self.notify_loss(kind, &name);
-                // For other names, the confirmation repeats the gap.
-                if let Some(peer) = peers.get(&from).filter(|_| direct::is_direct(&name)) {
-                    self.repeat_after_writes(replica, peer, Some(&name));
+        for (((to, (kind, name)), since), age_ms) in asked.into_iter().zip(ages_ms) {
+            let is_missed = age_ms.is_some_and(|age_ms| age_ms <= now.since_ms(since));
+            let repeats = match to {
+                Promised::Listeners => {
+                    if is_missed {
+                        self.notify_loss(kind, &name);
+                    }
+                    // For other names, the confirmation repeats the gap.
+                    is_missed && direct::is_direct(&name)
                 }
+                Promised::Applications => {
+                    if is_missed {
+                        self.topics.notify_applications(kind, &name);
+                    }
+                    // The writes that an earlier message has announced may be missing too.
+                    age_ms.is_some()
+                }
+            };
+            if let Some(peer) = peers.get(&from).filter(|_| repeats) {
+                let topic = (kind == SubscriptionKind::Topic).then_some(&name[..]);
+                self.repeat_after_writes(replica, peer, topic);
             }
         }
         self.send_query(peers, from);

@@ -4,11 +4,13 @@
 //! their publisher's writes, and `gaps` notifies subscribers of lost messages. `interest`
 //! exchanges subscriptions with the peers, `late_interest` finds out whether a delay in that has
 //! cost a message, and `resumption` handles broken links. `catch_up` makes confirmations and gaps
-//! follow their publisher's writes. `stalls` notices pauses of this process.
+//! follow their publisher's writes. `early_messages` holds those that precede readiness, and `stalls`
+//! notices pauses of this process.
 
 mod catch_up;
 mod causal_buffer;
 mod direct;
+mod early_messages;
 mod gaps;
 mod interest;
 mod late_interest;
@@ -23,6 +25,7 @@ use headcount_cluster::Origin;
 
 use self::catch_up::Targets;
 use self::causal_buffer::CausalBuffer;
+use self::early_messages::EarlyMessages;
 use self::gaps::Gaps;
 use self::late_interest::LateNames;
 use self::stalls::{LONG_STALL, SHORT_STALL, Stalls};
@@ -60,6 +63,8 @@ pub(crate) struct PubSub {
     long_stalls: Stalls,
     publish_times: PublishTimes,
     late_names: BTreeMap<Origin, LateNames>,
+    early: Option<EarlyMessages>,
+    is_ready: bool,
     /// The topics and payloads that wait for the commit of a transaction or round.
     held: Vec<(Bytes, Bytes)>,
     /// Counts only messages published on this node, so that the numbers of several nodes can be
@@ -82,6 +87,8 @@ impl PubSub {
             long_stalls: Stalls::new(LONG_STALL),
             publish_times: PublishTimes::new(seed),
             late_names: BTreeMap::new(),
+            early: None,
+            is_ready: false,
             held: Vec::new(),
             hot_topics: HotNames::default(),
         }
@@ -106,6 +113,8 @@ impl PubSub {
         self.long_stalls.handle_round(replica);
         self.publish_times.handle_round(&replica.uptime);
         self.resumption_round(replica, peers, stats);
+        self.end_early_messages(peers);
+        self.forget_unawaited(peers);
         self.notify_gaps(replica);
     }
 
@@ -232,38 +241,20 @@ impl PubSub {
             Some(message) => message::share_or_copy(message, payload),
             None => Bytes::copy_from_slice(payload),
         });
-        if self.interest.is_empty() {
+        let mut early = (self.early.as_mut()).filter(|_| delivery == Delivery::Resumable);
+        if self.interest.is_empty() && early.is_none() {
             return recipients;
         }
-        let mut encoded = encoded.cloned();
+        let (mut encoded, encode) = (encoded.cloned(), || message::encode(topic, &[payload]));
+        if let Some(early) = &mut early {
+            early.hold(replica, stats, encoded.get_or_insert_with(encode));
+        }
         for (origin, subscribers) in self.interest.subscribed_peers(topic) {
-            replica.fence();
-            let after = replica.last_seq();
-            let message = encoded.get_or_insert_with(|| message::encode(topic, &[payload]));
-            let queue_bytes = replica.limits.peer_queue_bytes;
-            let outcome = peers.send_message(origin, after, message, delivery, queue_bytes);
-            match outcome {
-                EnqueueOutcome::Queued => {
-                    recipients += subscribers as usize;
-                    continue;
-                }
-                EnqueueOutcome::Unreachable => continue,
-                EnqueueOutcome::Full | EnqueueOutcome::TooLong => {}
-            }
-            let Some(peer) = peers.get_mut(origin) else {
-                continue;
-            };
-            peer.report_missed(topic);
-            stats.messages_dropped += 1;
-            if outcome == EnqueueOutcome::TooLong
-                && !std::mem::replace(&mut peer.link.reported_too_long, true)
+            let message = encoded.get_or_insert_with(encode);
+            if early.as_ref().is_some_and(|it| !it.has_served(origin))
+                || send_message(replica, peers, stats, events, origin, message, delivery)
             {
-                let (peer, limit) = (peer.member.node.clone(), peer.outbox().max_message_bytes());
-                events.push_back(StateEvent::MessageTooLong {
-                    peer,
-                    bytes: message.len(),
-                    limit,
-                });
+                recipients += subscribers as usize;
             }
         }
         if peers.take_grown_backlog() {
@@ -349,6 +340,42 @@ impl PubSub {
     pub(crate) fn truncate_held(&mut self, count: usize) {
         self.held.truncate(count);
     }
+}
+
+/// Queues a message for a peer, or else a gap. Returns whether the message is queued.
+#[inline]
+fn send_message(
+    replica: &mut Replica,
+    peers: &mut Peers,
+    stats: &mut Stats,
+    events: &mut Events,
+    to: Origin,
+    message: &Bytes,
+    delivery: Delivery,
+) -> bool {
+    replica.fence();
+    let (after, queue_bytes) = (replica.last_seq(), replica.limits.peer_queue_bytes);
+    let outcome = peers.send_message(to, after, message, delivery, queue_bytes);
+    match outcome {
+        EnqueueOutcome::Queued => return true,
+        EnqueueOutcome::Unreachable => return false,
+        EnqueueOutcome::Full | EnqueueOutcome::TooLong => {}
+    }
+    let Some(peer) = peers.get_mut(to) else {
+        return false;
+    };
+    peer.report_missed(message::topic_of(message));
+    stats.messages_dropped += 1;
+    if outcome == EnqueueOutcome::TooLong
+        && !std::mem::replace(&mut peer.link.reported_too_long, true)
+    {
+        events.push_back(StateEvent::MessageTooLong {
+            peer: peer.member.node.clone(),
+            bytes: message.len(),
+            limit: peer.outbox().max_message_bytes(),
+        });
+    }
+    false
 }
 
 #[inline]

@@ -8,7 +8,7 @@ use crate::crdts::register::VisibleValue;
 use crate::format::atomic::AtomicReply;
 use crate::format::dot::Owner;
 use crate::format::op::{Action, CounterStep};
-use crate::replica::checks::expiry;
+use crate::replica::checks::{expiry, positive_deadline};
 use crate::replica::store::containers::register::Register;
 use crate::replica::store::key_state::KeyState;
 use crate::replica::{CallContext, Replica};
@@ -23,6 +23,33 @@ impl Replica {
             Some(sum) => Ok(sum),
             None => self.increment(owner, key, None, by, None, now),
         }
+    }
+
+    /// `INCRBY` and `EXPIRE .. NX`.
+    pub(crate) fn incrby_expire_nx(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        by: i64,
+        seconds: i64,
+        now: WallMs,
+    ) -> Result<i64> {
+        let deadline = positive_deadline("incrby_expire_nx", seconds, now)?;
+        let sum = self.incrby(owner, key, by, now)?;
+        self.expire_unless_expiring(key, deadline, now)?;
+        Ok(sum)
+    }
+
+    /// An existing deadline is written again, because a concurrent `DEL` removes it, but not the latest
+    /// increment.
+    pub(crate) fn expire_unless_expiring(
+        &mut self,
+        key: &[u8],
+        deadline: WallMs,
+        now: WallMs,
+    ) -> Result<()> {
+        let deadline = self.expires_at(key, now).flatten().unwrap_or(deadline);
+        self.expire_at(key, deadline, now).map(drop)
     }
 
     /// `HINCRBY key field by`.

@@ -10,6 +10,7 @@ use crate::format::dot::{OriginIx, Owner};
 use crate::pubsub::Mailbox;
 use crate::replica::Replica;
 use crate::replica::checks::check_count;
+use crate::replica::presences::PresenceRef;
 use crate::replica::store::authors::OriginStatus;
 use crate::replica::store::keyspace::Keyspace;
 use crate::replica::store::watching::before_image::BeforeImage;
@@ -116,10 +117,15 @@ impl Replica {
         Ok((id, queue))
     }
 
-    /// Whether these keys may be followed.
+    /// Whether these keys may be followed. Every key that can be tracked may.
     pub(crate) fn check_follows(&self, keys: &[Blob]) -> Result<()> {
         self.check_open()?;
-        keys.iter().try_for_each(|key| self.limits.check_key(key))?;
+        for key in keys
+            .iter()
+            .filter(|key| self.limits.check_key(key).is_err())
+        {
+            (self.limits).check_value_bytes(PresenceRef::DIGITS + key.len())?;
+        }
         self.check_memory_limit()
     }
 

@@ -946,6 +946,12 @@ impl Presence for RedisPresence {
         self.increment(&key, None, by, None).await
     }
 
+    async fn incrby_expire_nx(&self, key: impl Arg, by: i64, seconds: i64) -> Result<i64> {
+        positive_deadline("incrby_expire_nx", seconds, now())?;
+        let key = copy_arg(&key);
+        self.increment(&key, None, by, Some(seconds)).await
+    }
+
     async fn rpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
         let (key, values) = (copy_arg(&key), values.with(copy_args));
         self.push("rpush", &key, &slices(&values)).await

@@ -92,6 +92,9 @@ impl Transport for ClusterTransport {
                     let receivers = writer.state().receivers(topic);
                     receivers.map(|(node, _)| node.clone()).collect()
                 }
+                (Recipients::All, Delivery::Resumable) if writer.broadcast_early(&message) => {
+                    Vec::new()
+                }
                 (Recipients::All, Delivery::Resumable) => {
                     let routes = writer.route_message(topic, self.0.now());
                     routes.into_iter().map(|route| route.node).collect()

@@ -6,7 +6,9 @@ import { warnRarely } from "../warnings.js";
 
 /**
  * How a roster or a channel reads its JSON values. An empty value reads as `null`. Writing `NaN`, a `Map` or a `Set`
- * fails with `BADOPTION`, because JSON would lose them.
+ * fails with `BADOPTION`, because JSON would lose them. An `Error` becomes `{ name, message }` with its own
+ * properties, and an `ArrayBuffer` what a `Buffer` does. Other objects without a JSON form, such as a promise, cause a
+ * warning.
  */
 export interface ValueOptions<Value> {
   /**

@@ -6,6 +6,7 @@ import { checkInteger, checkOptions } from "../native/json-arguments.js";
 import type { Ending } from "./presence.js";
 import { withSignal } from "../native/scope.js";
 import { startStream, whenActive } from "../native/streams.js";
+import { clearTimeout, setTimeout } from "../timers.js";
 import { warnRarely } from "../warnings.js";
 
 /** A player has gone offline. */
@@ -79,7 +80,10 @@ export async function handleOfflineEvents(
     const end = (): void => {
       isEnded = true;
       unregister();
-      if (running.size === 0) return stream.end();
+      if (running.size === 0) {
+        stream.end();
+        return;
+      }
       const timer = setTimeout(() => stream.end(), DRAIN_TIMEOUT_MS).unref();
       void Promise.all(running).then(() => {
         clearTimeout(timer);

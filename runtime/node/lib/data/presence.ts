@@ -5,7 +5,7 @@ import { type HeadcountError, createError } from "../errors.js";
 import { History, type HistoryOptions } from "./history.js";
 import { type Data, type NativeValue, fastPaths, native } from "../native/index.js";
 import { type StartedStream, openStream, reportGap, startStream, whenActive } from "../native/streams.js";
-import { checkDelay } from "../native/json-arguments.js";
+import { checkDelay, checkInteger } from "../native/json-arguments.js";
 import { type Scope, endAll, withSignal } from "../native/scope.js";
 import { startWatch } from "../native/shared-watches.js";
 import { type Tracked, track } from "./tracked.js";
@@ -389,6 +389,22 @@ export class Presence<Value extends string | Buffer = string> {
     return this.increment(key, by);
   }
 
+  /**
+   * Like `incrby`, and in the same step makes the key expire after `seconds`, unless it has an expiry. That is a rate
+   * limiter with a fixed window. `incr` and then `expire` can leave a counter that never expires.
+   *
+   * ```js
+   * if ((await presence.incrbyExpireNx(`logins:${name}`, 1, 60)) > 5) return refuse("too many attempts");
+   * ```
+   */
+  async incrbyExpireNx(key: Data, by: number, seconds: number): Promise<number> {
+    checkInteger("the increment", by, Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
+    const args: [Data, number, number] = [key, by, checkInteger("the expiry, in seconds,", seconds, 1)];
+    return (await this.inOrder([key], this.#incrementKind, args, (handle, args) =>
+      this.#dispatcher.call((call) => native.incrbyExpireNx(handle, ...args, call)),
+    )) as number;
+  }
+
   /** Like `incrby`, for values beyond 2^53, up to 64 bits. `by` is a BigInt such as `5n`. */
   async incrbyBigInt(key: Data, by: bigint): Promise<bigint> {
     return this.#incrementBigInt(by, "INCRBY", key);
@@ -489,8 +505,8 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   /**
-   * Like `hincrby`, and also sets the key to expire after `seconds`. Prefer it to `incr` and `expire`: it is one
-   * command, so a crash cannot leave the counter without its expiry.
+   * Like `hincrby`, and also sets the key to expire after `seconds`. Each call renews that, so for a rate
+   * limiter use `incrbyExpireNx`.
    */
   async hincrbyex(key: Data, field: Data, by: number, seconds: number): Promise<number> {
     const args = ["HINCRBYEX", key, field, by, seconds];

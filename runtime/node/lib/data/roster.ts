@@ -296,7 +296,7 @@ export class Roster<Meta = unknown> {
   /**
    * Like `watch`, but only for some players, such as a friends list. A change costs only its followers. A process's
    * followers of one roster share that work and count as one of `maxWatches`, except those with `delayLeaves`. It
-   * rejects if a key is longer than `maxKeyBytes`.
+   * rejects if a key is too long for `track`.
    */
   async follow(
     keys: Iterable<string>,

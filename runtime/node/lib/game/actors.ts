@@ -3,6 +3,7 @@ import { type Dispatcher, invokeCallback, nextCallId } from "../native/dispatche
 import { type HeadcountError, createError } from "../errors.js";
 import { MatchPool, Matchmaking } from "./matchmaking.js";
 import { type ActorKind, type NativeValue, native } from "../native/index.js";
+import { toJsonOrWarn } from "../native/json-arguments.js";
 import type { Ending, Presence } from "../data/presence.js";
 import { callAsStream } from "../native/streams.js";
 import { setImmediate } from "../timers.js";
@@ -145,7 +146,7 @@ export class ActorRef {
 
   /** Sends the named message and waits for the reply. If it rejects with `UNKNOWN`, the handler may have run. */
   async ask(name: string, message: unknown = null): Promise<unknown> {
-    const json = JSON.stringify(message);
+    const json = toJsonOrWarn(message);
     return JSON.parse(
       await this.#actors.call((stream) => native.askActor(this.#actors.kind, this.id, name, json, stream)),
     );
@@ -157,7 +158,7 @@ export class ActorRef {
    */
   tell(name: string, message: unknown = null): boolean {
     try {
-      native.tellActor(this.#actors.kind, this.id, name, JSON.stringify(message));
+      native.tellActor(this.#actors.kind, this.id, name, toJsonOrWarn(message));
       return true;
     } catch (error) {
       // A player's last input often arrives after the match has ended, and must not crash the process.

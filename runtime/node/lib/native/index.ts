@@ -77,6 +77,7 @@ export interface Native {
 
   run(handle: number, args: Data[], call: number): NativeValue;
   count(handle: number, args: Data[], call: number): string | undefined;
+  incrbyExpireNx(handle: number, key: Data, by: number, seconds: number, call: number): NativeValue;
   compareAndSet(handle: number, key: Data, expected: Data | null, next: Data | null, call: number): NativeValue;
   commonest(): FastPaths;
 
@@ -105,7 +106,14 @@ export interface Native {
   endStream(stream: number): void;
 
   tryTrack(roster: RosterName, key: string, meta: string, limit: number | undefined, call: number): boolean | undefined;
-  trackInRoster(node: number, handle: number, name: string, key: string, meta: string, call: number): boolean | undefined;
+  trackInRoster(
+    node: number,
+    handle: number,
+    name: string,
+    key: string,
+    meta: string,
+    call: number,
+  ): boolean | undefined;
   endDropped(roster: RosterName, key: string, reference: string): void;
   rosterKick(roster: RosterName, key: string, call: number): string | undefined;
   watchOffline(roster: RosterName, afterMs: number, stream: number): void;
@@ -160,6 +168,7 @@ export interface Native {
   nodesWith(rooms: number, to: string[]): string[];
   allRooms(rooms: number): string[];
   roomSize(rooms: number, room: string): number;
+  unionSize(rooms: number, names: string[]): number;
   closeRooms(rooms: number): void;
   orderIn(rooms: number, to: string[], except: string[], operation: string, args: Data[], call: number): void;
 

@@ -1,20 +1,51 @@
 // Checks of arguments that are passed to the native module as JSON.
+import { types } from "node:util";
+
 import { createError } from "../errors.js";
+import { warnRarely } from "../warnings.js";
 
 /** It also ends the check of a circular value. */
 const MAX_PLAIN_DEPTH = 8;
 
-/** Like `JSON.stringify`, but refuses the values that it would silently turn into `null` or `{}`. */
+/** Like `JSON.stringify`, but refuses the numbers and collections that it would silently turn into `null` or `{}`. */
 export function toJson(root: unknown): string {
+  return stringify(root, (problem) => {
+    throw createError("BADOPTION", problem);
+  });
+}
+
+/** The same for calls that have always accepted them. */
+export function toJsonOrWarn(root: unknown): string {
+  return stringify(root, warnOfLoss);
+}
+
+function warnOfLoss(problem: string): void {
+  warnRarely("a value without a JSON form", `a value loses its content as JSON: ${problem}`);
+}
+
+function stringify(root: unknown, report: (problem: string) => void): string {
   // A replacer makes it several times slower.
   if (isPlain(root, MAX_PLAIN_DEPTH)) return JSON.stringify(root ?? null);
   return JSON.stringify(root, (name, value: unknown) => {
-    if (typeof value === "number" && !Number.isFinite(value))
-      throw createError("BADOPTION", `the value of "${name}" is infinite or NaN`);
-    if (value instanceof Set || value instanceof Map)
-      throw createError("BADOPTION", `the value of "${name}" must be an array or a plain object`);
+    if (typeof value === "number" && !Number.isFinite(value)) report(`the value of "${name}" is infinite or NaN`);
+    else if (value instanceof Set || value instanceof Map)
+      report(`the value of "${name}" must be an array or a plain object`);
+    else if (typeof value === "object" && value !== null) return toJsonForm(name, value);
     return value;
   });
+}
+
+/** Replaces an object whose content is not in its enumerable properties. */
+function toJsonForm(name: string, value: object): unknown {
+  if (value instanceof Error || types.isNativeError(value))
+    return Object.assign({ name: value.name, message: value.message }, value);
+  if (types.isAnyArrayBuffer(value)) return Buffer.from(value).toJSON();
+  if (types.isDataView(value)) return Buffer.from(value.buffer, value.byteOffset, value.byteLength).toJSON();
+  const type = Object.prototype.toString.call(value).slice("[object ".length, -1);
+  const hasForm = type === "Object" || type === "Array" || types.isBoxedPrimitive(value) || types.isTypedArray(value);
+  if (!hasForm && Object.keys(value).length === 0)
+    warnOfLoss(`the value of "${name}" is a ${type}${types.isPromise(value) ? "; await it first" : ""}`);
+  return value;
 }
 
 /** Whether a value has only arrays, object literals and primitives, and no number that is not finite. */

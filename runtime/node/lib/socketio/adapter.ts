@@ -1,5 +1,6 @@
 // Socket.IO adapter: makes the servers of several processes behave as one.
 import { randomUUID } from "node:crypto";
+import { types } from "node:util";
 
 import {
   type BroadcastOptions,
@@ -289,7 +290,7 @@ export class HeadcountAdapter extends ClusterAdapter {
       },
       this.#sessions?.packets.duration,
     );
-    shared.join();
+    shared.join(this.#startup, this.#sendBuffer);
     if (shared.ready) void this.#join(shared.ready);
     else void this.#start();
     // Delay connections until the join completes, so that a connected client receives what any server sends.
@@ -306,13 +307,15 @@ export class HeadcountAdapter extends ClusterAdapter {
       this.#startup.advanceTo("running");
       // If the application stopped its node, the server continues alone. Other errors go to the application.
       if (!this.#isClosed && (error as Partial<HeadcountError>).code !== "CLOSED") throw error;
-      if (this.#sendBuffer.take().length > 0)
-        warn(
-          new Error(
-            `packets in the namespace ${this.#namespace.name} were not sent to other servers, because the node stopped before it was ready`,
-          ),
-        );
+      this.#discardBuffer("the node stopped before it was ready");
     }
+  }
+
+  #discardBuffer(reason: string): void {
+    if (this.#sendBuffer.take().length > 0)
+      warn(
+        new Error(`packets in the namespace ${this.#namespace.name} were not sent to other servers, because ${reason}`),
+      );
   }
 
   async #join(node: Node): Promise<void> {
@@ -353,7 +356,7 @@ export class HeadcountAdapter extends ClusterAdapter {
       // Continue alone in this namespace. A client may have chosen a namespace name that is not a valid key.
       warn(error as Error);
     } finally {
-      this.#sendBuffer.take();
+      this.#discardBuffer("this server could not join them");
       this.#greeters.clear();
       this.#startup.advanceTo("running");
       this.#inbox.open();
@@ -511,16 +514,20 @@ export class HeadcountAdapter extends ClusterAdapter {
    * const players = await io.of("/").adapter.roomSize("lobby");
    * ```
    *
+   * Given several rooms, it counts each of their sockets once.
+   *
    * It rejects for a name that the cluster cannot store: an empty one, one with a zero byte, or one near `max_key_bytes`.
    */
-  async roomSize(room: Room): Promise<number> {
-    if (!isRegistrable(room))
+  async roomSize(room: Room | Room[] | Set<Room>): Promise<number> {
+    const rooms = Array.isArray(room) || types.isSet(room) ? [...(room as Iterable<Room>)] : [room];
+    if (!rooms.every(isRegistrable))
       throw createError(
         "BADOPTION",
         "roomSize cannot count a room whose name is empty or has a zero byte; use fetchSockets",
       );
     await this.#startup.joined(this.#shared.settings.requestsTimeout);
-    return unlessStopped(() => this.#membership?.sockets.size(room)) ?? this.rooms.get(room)?.size ?? 0;
+    const countLocally = () => new Set(rooms.flatMap((name) => [...(this.rooms.get(name) ?? [])])).size;
+    return unlessStopped(() => this.#membership?.sockets.size(rooms)) ?? countLocally();
   }
 
   /** Resolves with the ids of the sockets in any of these rooms, on all servers. `io.allSockets()` calls it. */

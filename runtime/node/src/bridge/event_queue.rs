@@ -4,7 +4,7 @@
 //! drained the queue join that batch. An open queue keeps the process running, so that a node stops
 //! only when the application stops it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use napi::Status;
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use crate::bridge::held_events::{HeldEvents, Turn};
 use crate::bridge::js_values::{CodedError, ReturnValue};
+use crate::bridge::stream_waker::WokenStream;
 
 /// Wakes JavaScript.
 pub(crate) type Wake = ThreadsafeFunction<(), (), (), Status, false>;
@@ -99,8 +100,16 @@ impl EventQueue {
         self.update(|pending| pending.held.push(to, event));
     }
 
-    pub(super) fn begin_turn(&self) -> Turn {
-        self.pending.lock().held.begin_turn()
+    /// Polls the streams that held messages wait for. The caller must not hold the node's lock.
+    pub(crate) fn release_held(&self) {
+        let streams = self.pending.lock().held.awaited_streams();
+        for stream in streams.iter().filter_map(Weak::upgrade) {
+            stream.poll_now();
+        }
+    }
+
+    pub(super) fn begin_turn(&self, stream: Weak<WokenStream>) -> Turn {
+        self.pending.lock().held.begin_turn(stream)
     }
 
     pub(super) fn end_turn(&self, turn: Turn) {

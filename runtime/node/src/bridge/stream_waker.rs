@@ -1,20 +1,33 @@
-//! The waker of a stream's task. From a wake-up to the end of the next poll, the stream has a
+//! The waker of a stream's work. From a wake-up to the end of the next poll, the stream has a
 //! [turn](super::held_events), which later messages wait for.
 
-use std::sync::Arc;
-use std::task::{Context, Wake, Waker};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Wake, Waker};
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use futures::task::AtomicWaker;
+use headcount::Error;
 use parking_lot::Mutex;
+use tokio::runtime::Handle as Runtime;
+use tokio::task::unconstrained;
 
 use super::event_queue::EventQueue;
 use super::held_events::Turn;
 
-/// Owned by the task. Its wakers may outlive it, but then hold up no message.
-pub(crate) struct StreamWaker(Arc<Shared>);
+/// A stream's work, which either thread may poll or drop. It is `None` once the stream has ended.
+pub(crate) type SharedWork = Mutex<Option<BoxFuture<'static, Result<(), Error>>>>;
 
-struct Shared {
+/// Owned by the task, as the work is. Its wakers may outlive it, but then hold up no message.
+pub(crate) struct StreamWaker {
+    stream: Arc<WokenStream>,
+    work: Arc<SharedWork>,
+}
+
+pub(super) struct WokenStream {
     queue: Arc<EventQueue>,
+    runtime: Runtime,
+    work: Weak<SharedWork>,
     state: Mutex<State>,
     task: AtomicWaker,
 }
@@ -27,44 +40,77 @@ enum State {
 
 impl StreamWaker {
     /// The stream counts as woken until its first poll.
-    pub(crate) fn new(queue: Arc<EventQueue>) -> Self {
-        Self(Arc::new(Shared {
-            state: Mutex::new(State::Woken(queue.begin_turn())),
+    pub(crate) fn new(queue: Arc<EventQueue>, runtime: Runtime, work: Arc<SharedWork>) -> Self {
+        let stream = Arc::new(WokenStream {
             queue,
+            runtime,
+            work: Arc::downgrade(&work),
+            state: Mutex::new(State::Idle),
             task: AtomicWaker::new(),
-        }))
+        });
+        stream.wake_by_ref();
+        Self { stream, work }
     }
 
-    pub(crate) fn poll<R>(
-        &self,
-        task: &Context<'_>,
-        poll: impl FnOnce(&mut Context<'_>) -> R,
-    ) -> R {
-        self.0.task.register(task.waker());
-        let _turn = self.enter(State::Idle);
-        poll(&mut Context::from_waker(&Waker::from(Arc::clone(&self.0))))
-    }
-
-    /// Changes the state, and returns the turn that the stream had.
-    fn enter(&self, state: State) -> Option<TurnGuard<'_>> {
-        match std::mem::replace(&mut *self.0.state.lock(), state) {
-            State::Woken(turn) => Some(TurnGuard(&self.0.queue, turn)),
-            State::Idle | State::Ended => None,
+    pub(crate) fn poll(&self, task: &Context<'_>) -> Poll<Result<(), Error>> {
+        self.stream.task.register(task.waker());
+        let _turn = self.stream.enter(State::Idle);
+        match &mut *self.work.lock() {
+            Some(work) => work.poll_unpin(&mut Context::from_waker(&self.stream.waker())),
+            None => Poll::Pending,
         }
     }
 }
 
 impl Drop for StreamWaker {
     fn drop(&mut self) {
-        self.enter(State::Ended);
+        self.stream.enter(State::Ended);
     }
 }
 
-impl Wake for Shared {
+impl WokenStream {
+    /// Takes the stream's turn on this thread, which must not hold the node's lock.
+    pub(super) fn poll_now(self: &Arc<Self>) {
+        let Some(work) = self.work.upgrade() else {
+            return;
+        };
+        let (_runtime, _turn) = (self.runtime.enter(), self.enter(State::Idle));
+        // The caller's task may have used up its cooperative budget.
+        if let Some(work) = &mut *work.lock()
+            && let Poll::Ready(result) =
+                unconstrained(&mut *work).poll_unpin(&mut Context::from_waker(&self.waker()))
+        {
+            *work = std::future::ready(result).boxed();
+            self.task.wake();
+        }
+    }
+
+    fn waker(self: &Arc<Self>) -> Waker {
+        Waker::from(Arc::clone(self))
+    }
+
+    /// Changes the state, unless the stream has ended, and returns the turn that it had.
+    fn enter(&self, next: State) -> Option<TurnGuard<'_>> {
+        let mut state = self.state.lock();
+        let turn = match *state {
+            State::Woken(turn) => Some(turn),
+            State::Idle => None,
+            State::Ended => return None,
+        };
+        *state = next;
+        turn.map(|turn| TurnGuard(&self.queue, turn))
+    }
+}
+
+impl Wake for WokenStream {
     fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
         let mut state = self.state.lock();
         if let State::Idle = *state {
-            *state = State::Woken(self.queue.begin_turn());
+            *state = State::Woken(self.queue.begin_turn(Arc::downgrade(self)));
         }
         drop(state);
         self.task.wake();

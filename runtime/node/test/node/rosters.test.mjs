@@ -254,7 +254,7 @@ test("invalid arguments are refused, and leave nothing behind", async () => {
     () => chat.subscribe(ignore, { gap: true }),
   ];
   for (const call of calls) await assert.rejects(async () => call(), { code: "BADOPTION" }, String(call));
-  await assert.rejects(room.follow(["x".repeat(1 << 20)], ignore), { code: "ERR" });
+  await assert.rejects(room.follow(["x".repeat(20 << 20)], ignore), { code: "ERR" });
   assert.equal(await room.count(), 0);
 });
 
@@ -304,4 +304,48 @@ test("callbacks may be methods of the options", async (context) => {
   await until(() => subscriber.calls, ["gap"]);
   receiver.kill();
   await until(() => [subscriber.calls, follower.calls], [["gap", "end"], ["end"]]);
+});
+
+for (const side of ["another", "the same"])
+  test(`on ${side} server, a player's last message comes between earlier leaves and their own`, async () => {
+    const [here, there] = [a, side === "another" ? b : a];
+    const [name, players, events] = [`leaving on ${side}`, [...Array(200).keys()].map(String), []];
+    const sessions = await Promise.all(players.map((player) => here.roster(name).track(player, null)));
+    await waitForReplication(here);
+    await there.roster(name).watch(({ gone }) => events.push(...gone.map((player) => `${player} is gone`)));
+    await there.channel(name).subscribe((player) => events.push(`${player} says bye`));
+    for (const [index, session] of sessions.entries()) {
+      await here.channel(name).publish(players[index]);
+      session.end();
+      // Four players leave together.
+      if (index % 4 === 3) await until(() => events.length, 2 * (index + 1));
+    }
+    assert.deepEqual(
+      events,
+      players.flatMap((player) => [`${player} says bye`, `${player} is gone`]),
+    );
+  });
+
+test("channels and requests send errors and buffers, and warn of what JSON loses", async () => {
+  const received = [];
+  await b.channel("values").subscribe((value) => received.push(value));
+  await b.serve("values", (value) => value);
+  const values = [Object.assign(new RangeError("too far"), { code: 7 }), { bytes: new Uint8Array([1, 2]).buffer }];
+  const expected = [{ name: "RangeError", message: "too far", code: 7 }, { bytes: { type: "Buffer", data: [1, 2] } }];
+  for (const value of values) await a.channel("values").publish(value);
+  await until(() => received, expected);
+  assert.deepEqual(await a.ask("b", "values", values), expected);
+
+  const warned = nextWarning(/"score" is a Promise; await it first/);
+  await a.channel("values").publish({ score: Promise.resolve(7) });
+  await warned;
+  assert.deepEqual(await a.ask("b", "values", new Map([[1, 2]])), {});
+});
+
+test("a rate limiter keeps the expiry of its first increment", async () => {
+  for (const [key, presence] of Object.entries({ plain: a.presence, atomic: a.presence.atomic() })) {
+    const counts = await Promise.all([presence.incrbyExpireNx(key, 1, 1000), presence.incrbyExpireNx(key, 2, 9000)]);
+    assert.deepEqual([counts, Math.ceil((await presence.ttl(key)) / 1000)], [[1, 3], 1]);
+    await assert.rejects(presence.incrbyExpireNx(key, 1, 0), { code: "BADOPTION" });
+  }
 });

@@ -23,6 +23,8 @@ test("it counts the sockets of all servers that are up, without a message", TIME
   const sent = ["publish", "publishTransient"].map((name) => t.mock.method(a.node.presence, name));
   const sizes = await Promise.all([7, ann.id, bob.id, "empty", undefined].map((room) => a.adapter.roomSize(room)));
   assert.deepEqual(sizes, [3, 1, 1, 0, 0]);
+  const lists = [["lobby", ann.id], new Set([ann.id, bob.id]), []];
+  assert.deepEqual(await Promise.all(lists.map((rooms) => a.adapter.roomSize(rooms))), [3, 2, 0]);
   for (const { mock } of sent) assert.equal(mock.callCount(), 0);
 
   a.io.sockets.sockets.get(ann.id).leave("lobby");

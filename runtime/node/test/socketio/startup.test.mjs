@@ -65,6 +65,20 @@ test("the first requests on a ready node reach the other servers", TIMEOUT, asyn
   assert.deepEqual(await Promise.all([askAll(io), io.of("/").adapter.serverCount()]), [ANSWERS, 2]);
 });
 
+test("a job that emits and awaits only `node.leave()` loses no event", TIMEOUT, async () => {
+  const running = await startServer("running");
+  const events = [];
+  (await client(running)).on("job", (number) => events.push(number));
+  for (const number of range(6)) {
+    const starting = Node.start(nodeOptions({ name: `job-${number}`, seeds: [running.node.me().address] }));
+    const source = number < 2 ? starting : await starting;
+    if (number >= 4) await source.ready();
+    new Server({ adapter: createAdapter(source) }).emit("job", number);
+    await (number < 2 ? await starting : source).leave();
+  }
+  await until(() => events, range(6));
+});
+
 test("the first requests wait for a node that is still starting", TIMEOUT, async (t) => {
   const running = await startRunningServer();
   const node = Node.start(nodeOptions({ name: "new", seeds: [running.node.me().address] }));

@@ -84,7 +84,7 @@ impl ClusterAdmission {
     async fn refuse_until_empty(&self, queue: &Queue) -> Result<()> {
         let mut checked = None;
         while let Some(ticket) = queue.newest_ticket() {
-            let players = self.presence.presence_count(&queue.roster).await?.players;
+            let players = self.presence.count_players(queue.roster.as_bytes()).await?;
             if checked.replace((ticket, players)) != Some((ticket, players)) {
                 self.refuse_at_limit(queue, players).await?;
             }
@@ -142,7 +142,7 @@ impl ClusterAdmission {
     /// Whether this player would be one too many.
     async fn is_full(&self, roster: &str, request: &Request) -> Result<bool> {
         // In this order, so that a session that ends in between can only cause a refusal.
-        let players = self.presence.presence_count(roster).await?.players;
+        let players = self.presence.count_players(roster.as_bytes()).await?;
         if players < request.limit {
             return Ok(false);
         }

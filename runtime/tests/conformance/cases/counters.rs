@@ -1,8 +1,8 @@
-//! `incr`, `decr`, `incrby`, `hincrby`, `hincrbyex`, and counting through `atomic()`.
+//! `incr`, `decr`, `incrby`, `hincrby`, `hincrbyex`, `incrby_expire_nx`, and counting through `atomic()`.
 
 use std::collections::BTreeSet;
 
-use headcount::{Error, Presence};
+use headcount::{Error, Presence, Ttl};
 use headcount_cluster::platform::executor;
 
 use crate::backend::Backend;
@@ -12,6 +12,7 @@ use crate::fixture::{Fixture, some};
 cases![
     an_increment_returns_the_new_value,
     hash_fields_are_incremented_like_keys,
+    a_rate_limiter_sets_an_expiry_only_if_there_is_none,
     a_non_integer_cannot_be_incremented,
     an_overflow_is_refused_and_changes_nothing,
     no_concurrent_increment_is_lost,
@@ -38,6 +39,34 @@ async fn an_increment_returns_the_new_value<B: Backend>() {
     assert_eq!(fixture.any().decr("n").await, Ok(-1));
     fixture.any().set("n", "5").await.unwrap();
     assert_eq!(fixture.any().incr("n").await, Ok(6));
+}
+
+async fn a_rate_limiter_sets_an_expiry_only_if_there_is_none<B: Backend>() {
+    let fixture = Fixture::<B>::start().await;
+    for (key, is_atomic) in [("plain", false), ("atomic", true)] {
+        let count = async |by, seconds| {
+            let any = fixture.any();
+            let presence = if is_atomic { any.atomic() } else { any.clone() };
+            presence.incrby_expire_nx(key, by, seconds).await
+        };
+        let expires_within = async |seconds| {
+            let ttl = fixture.any().ttl(key).await.unwrap();
+            matches!(ttl, Ttl::Remaining(it) if (seconds / 2..=seconds).contains(&it.as_secs()))
+        };
+        for seconds in [0, -1, i64::MAX] {
+            let refused = count(1, seconds).await;
+            assert!(matches!(refused, Err(Error::InvalidExpiry { .. })));
+        }
+        assert_eq!(count(1, 1_000).await, Ok(1));
+        assert_eq!(count(2, 9_000).await, Ok(3));
+        assert!(expires_within(1_000).await);
+        fixture.any().persist(key).await.unwrap();
+        assert_eq!(count(1, 9_000).await, Ok(4));
+        assert!(expires_within(9_000).await);
+        fixture.any().set(key, "text").await.unwrap();
+        assert_eq!(count(1, 1_000).await, Err(Error::NotAnInteger));
+        assert_eq!(fixture.any().ttl(key).await, Ok(Ttl::Never));
+    }
 }
 
 async fn hash_fields_are_incremented_like_keys<B: Backend>() {

@@ -1,4 +1,5 @@
 //! The seats of rosters, and the delivery of messages.
 
+mod early_calls;
 mod seats;
 mod topics;

@@ -4,6 +4,8 @@ use headcount::{ChangeKind, Presence as _, WatchEvent, Watching as _};
 use headcount_simulations::Simulation;
 use runtime_harness::nodes::name;
 
+use crate::inspect::secs;
+
 #[test]
 fn a_change_has_its_node_as_author_and_an_expiry_has_none() {
     Simulation::new(0).nodes(2).run(|world| {
@@ -32,5 +34,22 @@ fn a_change_has_its_node_as_author_and_an_expiry_has_none() {
                 (ChangeKind::Expired, None)
             ]
         );
+    });
+}
+
+#[test]
+fn a_rate_limiter_expires_although_another_node_deletes_it_at_the_same_time() {
+    Simulation::of(["a", "b"]).run(|world| {
+        world.start_all();
+        world.settle();
+        let [a, b] = ["a", "b"].map(|it| world.node(it).immediate());
+        a.incrby_expire_nx("attempts", 1, 10).unwrap();
+        world.run_for(secs(1));
+        assert_eq!(a.del("attempts"), Ok(1));
+        assert_eq!(b.incrby_expire_nx("attempts", 1, 10), Ok(2));
+        world.run_for(secs(1));
+        assert_eq!(a.get("attempts").unwrap().unwrap(), "1");
+        world.run_for(secs(9));
+        assert_eq!([a, b].map(|it| it.exists("attempts")), [Ok(0), Ok(0)]);
     });
 }

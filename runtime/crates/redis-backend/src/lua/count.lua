@@ -1,4 +1,5 @@
--- INCRBY or HINCRBY of the entry ARGV[2] by ARGV[3]. If ARGV[4] is not '', it sets the key's TTL in seconds.
+-- INCRBY or HINCRBY of the entry ARGV[2] by ARGV[3]. If ARGV[4] is not '', it sets the key's TTL in seconds, but
+-- keeps one that a string has.
 local key, entry, by, seconds, moment = KEYS[2], ARGV[2], ARGV[3], ARGV[4], 0
 local slot, name = slot_of(key, entry), string.sub(entry, 2)
 local is_field = string.sub(entry, 1, 1) == 'h'
@@ -37,6 +38,7 @@ elseif record and not record.base then
   record.base = true
   write_record(key, entry, record)
 end
+if seconds ~= '' and not is_field and deadline_of(key) >= 0 then seconds = '' end
 if seconds ~= '' and tonumber(seconds) > 0 then
   call('EXPIRE', key, seconds)
   if call('EXISTS', records_of(key)) == 1 then

@@ -91,14 +91,21 @@ impl Selection {
 
     /// Sends a packet to the selected sockets. It is delivered to local sockets immediately and
     /// sent once to each other node that has any. Packets from one sender arrive in order, and are
-    /// held for a node that is paused or cut off.
+    /// held for a node that is paused or cut off, and until this node is ready.
     ///
     /// # Errors
     /// [`Error::TooLarge`] or [`Error::Closed`]. No socket receives the packet.
     pub async fn broadcast(self, packet: impl Into<Bytes>) -> Result<(), Error> {
         let packet = packet.into();
         self.source.namespace.check_packet(&packet)?;
-        let to = self.targets(CommandKind::Packet)?.into_recipients();
+        let mut to = self.targets(CommandKind::Packet)?.into_recipients();
+        // Until it is ready, this node does not know where the sockets are.
+        if let Some(replica) = self.source.namespace.directory.replica()?
+            && !self.local
+            && replica.shared().read(|state, _| state.is_early())
+        {
+            to = Recipients::All;
+        }
         let Self {
             source: Rooms { namespace },
             filter,

@@ -7,6 +7,12 @@ const MAX_BYTES = 16 * 1024 * 1024;
 export class SendBuffer {
   readonly #messages: Buffer[] = [];
   #bytes = 0;
+  #wasUsed = false;
+
+  /** Whether it has ever held a message. */
+  get wasUsed(): boolean {
+    return this.#wasUsed;
+  }
 
   /** Buffers a message. Throws if the buffer is full. */
   add(message: Buffer): void {
@@ -16,6 +22,7 @@ export class SendBuffer {
         `dropped a message to other Socket.IO servers: the send buffer is full (${String(this.#messages.length)} messages, ${String(this.#bytes)} bytes); await node.ready() before emitting`,
       );
     }
+    this.#wasUsed = true;
     this.#messages.push(message);
     this.#bytes += message.length;
   }

@@ -129,10 +129,10 @@ export class SocketRegistry {
     return [...this.#open.values()].flatMap((sockets) => sockets.all());
   }
 
-  /** Returns the number of sockets in a room on all nodes, or `undefined` once this server has closed. */
-  size(room: unknown): number | undefined {
+  /** Returns the number of sockets in these rooms on all nodes, or `undefined` once this server has closed. */
+  size(rooms: unknown[]): number | undefined {
     // The mirror also has the sockets of old servers.
-    return (this.#open.get(DEFAULT_APPLICATION) ?? this.#open.get(this.#application))?.size(room);
+    return (this.#open.get(DEFAULT_APPLICATION) ?? this.#open.get(this.#application))?.size(rooms);
   }
 
   /** Returns the other nodes that are held or have a socket in one of these rooms, or `undefined` if they are not known. */

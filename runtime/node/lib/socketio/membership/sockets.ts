@@ -128,9 +128,11 @@ export class Sockets {
     return native.allRooms(this.#handle);
   }
 
-  /** Returns the number of sockets in a room, on all nodes. */
-  size(room: unknown): number {
-    return native.roomSize(this.#handle, roomToString(room));
+  /** Returns the number of sockets in any of these rooms, on all nodes. */
+  size(rooms: unknown[]): number {
+    return rooms.length === 1
+      ? native.roomSize(this.#handle, roomToString(rooms[0]))
+      : native.unionSize(this.#handle, rooms.map(roomToString));
   }
 
   /** Returns the other nodes with a socket in one of these rooms, or with any socket if `rooms` is empty. */

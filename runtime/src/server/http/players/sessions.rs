@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_presence::Tracking as _;
 use headcount_presence::internal::{PresenceInspector, SessionInfo};
 use hyper::StatusCode;
 use serde::Serialize;
@@ -113,7 +112,7 @@ async fn inspect<T>(
         return Err(NO_ROOM);
     }
     // Any query builds the index, and fails only if the node has stopped.
-    timeout(MAX_BUILD_TIME, node.presence().presence_count(""))
+    timeout(MAX_BUILD_TIME, node.presence().count_players(b""))
         .await
         .map_err(|_| BUILDING)?
         .map_err(|_| STOPPED)?;
