@@ -70,6 +70,14 @@ fn the_manual_s_script_passes_and_fails_at_the_right_line_without_its_heal() {
 }
 
 #[test]
+fn it_counts_the_expectations_and_warns_if_there_are_none() {
+    let values = "nodes 1\nn0 SADD words container -1 * <b> '>' returns\n";
+    assert_ends(values, 0, &["warning: the script has no expectation"]);
+    let checked = format!("{values}n0 SCARD words => (integer) 6\nn0 TYPE words contains set");
+    assert_ends(checked, 0, &["Checked 2 expectations"]);
+}
+
+#[test]
 fn the_example_scripts_pass_with_other_seeds_too() {
     let scripts = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/scripts"));
     for script in scripts.unwrap() {
@@ -192,6 +200,13 @@ fn a_mistake_gets_its_line_and_a_suggestion_before_anything_runs() {
         ("n0 crash", "`crash` begins its line"),
         ("n0 SADD lobby", "wrong number of arguments"),
         ("n0 SADD lobby a == (integer) 1", "did you mean `=>`"),
+        ("n0 SADD lobby a → 5", "did you mean `=>`"),
+        ("n0 EXISTS lobby > 1", "did you mean `=>`"),
+        ("n0 EXISTS lobby --> 1", "did you mean `=>`"),
+        ("n0 EXISTS lobby ==1", "did you mean `=>`"),
+        ("n0 EXISTS lobby returns 1", "did you mean `=>`"),
+        ("n0 SINTER a b contain bob", "did you mean `contains`"),
+        ("n0 HMGET scores bob contians 7", "did you mean `contains`"),
         ("n0 EXISTS lobby=> 1", "a space on each side"),
         ("n0 EXISTS lobby != 0", "no negation"),
         ("n0 SADD lobby a // add her", "a lone `#`"),

@@ -1,4 +1,4 @@
-//! One call in a simulation: its injected delays, and its lines in the report.
+//! One call in a simulation: its injected delays and failures, and its lines in the report.
 //!
 //! The result is recorded when the command executes, and not when its caller resumes, so the report
 //! shows concurrent calls in the order in which they took effect.
@@ -9,13 +9,15 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use headcount_presence::{
     Arg, Args, CountUpdates, PresenceCount, PresenceDiffs, PresencePage, Presences, Present,
     Result, Subscription, Tracked, Ttl, Values,
 };
 use tokio::time::Instant;
 
-use super::{Delay, RecordKind, Simulator, current, record};
+use super::{Delay, FailedCall, RecordKind, Simulator, current, record};
 
 /// More than a line of the report can show.
 const MAX_ARGS: usize = 100;
@@ -26,6 +28,7 @@ pub(crate) struct SimulatedCall {
     /// `None` if nothing is recorded.
     args: Option<Vec<Vec<u8>>>,
     delays: [Delay; 2],
+    failure: Option<FailedCall>,
     /// What to record if the caller drops the call now.
     if_cancelled: Option<&'static str>,
 }
@@ -48,8 +51,17 @@ impl SimulatedCall {
                 .is_some_and(Simulator::is_recording)
                 .then(Vec::new),
             delays: delays.unwrap_or([Delay::None; 2]),
+            failure: None,
             if_cancelled: None,
         }
+    }
+
+    /// Makes it fail if its server has an outage. `may_execute` allows it to take effect all the same.
+    pub(crate) fn draw_failure(&mut self, may_execute: bool) {
+        self.failure = (current().and_then(Simulator::draw_failure)).map(|it| FailedCall {
+            is_executed: it.is_executed && may_execute,
+            ..it
+        });
     }
 
     pub(crate) fn arg(&mut self, arg: &impl Arg) {
@@ -89,7 +101,17 @@ impl SimulatedCall {
         self.if_cancelled = Some("cancelled before it was executed");
         wait(before).await;
         self.if_cancelled = Some("cancelled while it was waiting");
-        let mut command = pin!(command);
+        let failure = self.failure;
+        let mut command = pin!(async {
+            let Some(FailedCall { wait, is_executed }) = failure else {
+                return command.await;
+            };
+            if is_executed {
+                drop(command.await);
+            }
+            tokio::time::sleep(wait).await;
+            Err(outage_error(is_executed))
+        });
         let (mut result, waited) = match futures::poll!(&mut command) {
             Poll::Ready(result) => (result, Duration::ZERO),
             Poll::Pending => {
@@ -138,6 +160,27 @@ impl Drop for SimulatedCall {
         if let Some(outcome) = self.if_cancelled {
             self.record(format_args!("{outcome}"));
         }
+    }
+}
+
+/// Fails a call that is otherwise neither delayed nor recorded here, if its server has an outage.
+pub(crate) fn fail_in_outage(method: &'static str, name: &str) -> BoxFuture<'static, Result<()>> {
+    let mut call = SimulatedCall::new(method, false);
+    call.draw_failure(false);
+    if call.failure.is_none() {
+        return std::future::ready(Ok(())).boxed();
+    }
+    call.arg(&name);
+    call.run(std::future::ready(Ok(()))).boxed()
+}
+
+fn outage_error(is_executed: bool) -> crate::Error {
+    let (backend, message) = ("redis", "a simulated outage (the fault `FailedCalls`)");
+    if is_executed {
+        crate::Error::unknown_outcome(backend, message)
+    } else {
+        let message = message.to_owned();
+        crate::Error::Backend { backend, message }
     }
 }
 

@@ -14,6 +14,8 @@ const MIN_GRAY_FAILURE_MS: u64 = 6_000;
 
 const MAX_CALL_FAULT_WINDOWS: u64 = 6;
 
+const MAX_BACKEND_OUTAGES: u64 = 3;
+
 /// Nodes hold messages for an unreachable peer for 40 s.
 const LONG_OUTAGE_MS: u64 = 50_000;
 const LONG_OUTAGE_STORM: Duration = Duration::from_secs(70);
@@ -87,6 +89,11 @@ pub enum FaultType {
     /// One in twenty waits for another node times out within 20 ms. An atomic command then fails with
     /// `OutcomeUnknown` or `TryAgain`, and may still execute. Ordinary writes never fail.
     CallTimeouts,
+    /// For up to 10 s, the calls through an [`AnyNode`](headcount::AnyNode) of one server or of all fail
+    /// with `Error::Backend` within 2 s, as in an outage of Redis. A quarter of the ordinary commands take
+    /// effect all the same. Streams continue, and synchronous methods do not fail. It is not a default, and
+    /// does not change a seed's other faults.
+    FailedCalls,
 }
 
 impl FaultType {
@@ -180,6 +187,7 @@ pub(crate) fn long_outage_plan(seed: u64, machines: Machines, types: &[FaultType
         FaultType::CLIENT_FAULTS,
         FaultType::SERVICE_FAULTS,
         FaultType::CALL_FAULTS,
+        &[FaultType::FailedCalls],
     ];
     let mut types = types.to_vec();
     types.retain(|it| spare_servers.iter().any(|group| group.contains(it)));
@@ -187,9 +195,13 @@ pub(crate) fn long_outage_plan(seed: u64, machines: Machines, types: &[FaultType
 }
 
 fn finish_plan(mut builder: PlanBuilder, machines: Machines, types: &[FaultType]) -> FaultPlan {
-    let (call_faults, types): (Vec<_>, Vec<_>) =
+    let (call_faults, mut types): (Vec<_>, Vec<_>) =
         (types.iter().copied()).partition(|it| FaultType::CALL_FAULTS.contains(it));
-    let windows = call_fault_windows(&builder, &call_faults);
+    let mut windows = call_fault_windows(&builder, &call_faults);
+    if types.contains(&FaultType::FailedCalls) {
+        types.retain(|it| *it != FaultType::FailedCalls);
+        windows.extend(backend_outages(&builder));
+    }
     let dice = &mut builder.dice;
     let mut order = dice.shuffled(types.len());
     order.truncate(dice.between(2, 6) as usize);
@@ -243,6 +255,24 @@ fn call_fault_windows(builder: &PlanBuilder, types: &[FaultType]) -> Vec<(u64, D
         (at_ms, disruption)
     };
     (0..count).map(window).collect()
+}
+
+/// The times at which calls fail, which have a generator of their own too.
+fn backend_outages(builder: &PlanBuilder) -> Vec<(u64, Disruption)> {
+    let mut dice = builder.dice.fork(FaultType::FailedCalls as u64);
+    let mut steps = Vec::new();
+    for _ in 0..dice.between(1, MAX_BACKEND_OUTAGES) {
+        let at_ms = dice.between(FIRST_FAULT_MS, builder.storm_ms - 1);
+        let ms = dice.between(1_000, 10_000).min(builder.storm_ms - at_ms);
+        let (only, seed) = (dice.index(builder.nodes), dice.below(1 << 32));
+        let nodes = if dice.percent(50) {
+            only..only + 1
+        } else {
+            0..builder.nodes
+        };
+        steps.extend(nodes.map(|node| (at_ms, Disruption::FailedCalls { node, ms, seed })));
+    }
+    steps
 }
 
 /// Adds a fault to the builder, or returns its steps if a `Plan` cannot hold them.
@@ -353,7 +383,9 @@ fn generate(
             return once(Disruption::CrashService { service, ms });
         }
         // These have windows of their own.
-        FaultType::SlowCalls | FaultType::CallTimeouts => return Vec::new(),
+        FaultType::SlowCalls | FaultType::CallTimeouts | FaultType::FailedCalls => {
+            return Vec::new();
+        }
         FaultType::ServiceOutages => {
             let service = dice.index(machines.services);
             return once(if dice.percent(50) {

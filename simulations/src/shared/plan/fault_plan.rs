@@ -9,8 +9,11 @@ use super::{Event, Fault, Plan, Settings, Step};
 use crate::shared::generator::FaultType;
 
 /// The latest version of the JSON format. Version 2 has added the steps after
-/// [`Disruption::FillDisk`], and version 3 the faults at calls.
-const VERSION: u32 = 3;
+/// [`Disruption::FillDisk`], version 3 the faults at calls, and version 4
+/// [`Disruption::FailedCalls`].
+const VERSION: u32 = 4;
+
+const VERSION_WITHOUT_FAILED_CALLS: u32 = 3;
 
 /// Plans without faults at calls have this version, so that earlier releases read them.
 const VERSION_WITHOUT_CALL_FAULTS: u32 = 2;
@@ -110,6 +113,8 @@ pub enum Disruption {
     SlowCalls { node: usize, ms: u64, seed: u64 },
     /// For a time, some of a server's waits for other nodes time out early. `seed` selects them.
     CallTimeouts { node: usize, ms: u64, seed: u64 },
+    /// For a time, calls through a server's `AnyNode` fail. `seed` selects those that still take effect.
+    FailedCalls { node: usize, ms: u64, seed: u64 },
 }
 
 impl Disruption {
@@ -117,6 +122,9 @@ impl Disruption {
     pub(crate) fn call_fault(&self) -> Option<FaultType> {
         if let Self::SlowCalls { .. } = self {
             return Some(FaultType::SlowCalls);
+        }
+        if let Self::FailedCalls { .. } = self {
+            return Some(FaultType::FailedCalls);
         }
         matches!(self, Self::CallTimeouts { .. }).then_some(FaultType::CallTimeouts)
     }
@@ -182,8 +190,11 @@ impl FaultPlan {
 
     /// Sets the version that its steps need.
     pub(crate) fn update_version(&mut self) {
-        self.version = if self.steps.iter().any(|(_, it)| it.call_fault().is_some()) {
+        let call_faults = || self.steps.iter().filter_map(|(_, it)| it.call_fault());
+        self.version = if call_faults().any(|it| it == FaultType::FailedCalls) {
             VERSION
+        } else if call_faults().next().is_some() {
+            VERSION_WITHOUT_FAILED_CALLS
         } else {
             self.version.min(VERSION_WITHOUT_CALL_FAULTS)
         };
@@ -268,7 +279,7 @@ mod tests {
     #[test]
     fn an_invalid_plan_is_refused_with_the_reason() {
         for (version, steps, expected) in [
-            (4, "", "has version 4"),
+            (5, "", "has version 5"),
             (
                 2,
                 r#"[5, {"starve": {"node": 0, "outage_ms": 7, "period_ms": 7, "ms": 1}}]"#,

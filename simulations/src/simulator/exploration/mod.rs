@@ -2,20 +2,22 @@
 //! shrinks a failure.
 //!
 //! - `phases`: one run; `operator`: faults and operations of servers; `outages`: faults of other
-//!   machines
+//!   machines; `progress`: the output of a long search
 
 pub(super) mod operator;
 mod outages;
 pub(super) mod phases;
+mod progress;
 
 use std::io::Write as _;
 use std::ops::Range;
 use std::sync::Once;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{env, fmt, fs, io, thread};
 
 use parking_lot::Mutex;
 
+use self::progress::Progress;
 use crate::shared::generator::FaultType;
 use crate::shared::generator::fault_types::{
     FIRST_FAULT_MS, Machines, fault_plan, long_outage_plan,
@@ -41,8 +43,12 @@ const SHRINK_RUNS: usize = 60;
 const SEEDS_PER_LONG_OUTAGE: u64 = 4;
 
 const SLOW_CALLS_NOTE: &str = "\n\nThe failure needs slow calls. On Redis every call waits, and in a \
-    cluster another thread can run between two calls. If your program has only one thread and never \
-    uses Redis, leave them out with `without([FaultType::SlowCalls])`.";
+    cluster another thread or server can act between two calls. Look for two calls that must not be \
+    interrupted, or that are in the wrong order.";
+
+const FAILED_CALLS_NOTE: &str = "\n\nThe failure needs calls that fail, as they do while Redis is \
+    unreachable. Look for an error that ends a task or is ignored, and for a retry of a call that has \
+    taken effect.";
 
 /// A name, and a function that panics if the property is violated.
 type Property = (String, Box<dyn Fn(&mut World) + Send + Sync>);
@@ -152,8 +158,8 @@ impl Simulation {
 
 impl Exploration {
     /// Uses only these types of fault. By default, all are used that the settings allow, except
-    /// [`FaultType::FullDisks`] and the [gray failures](FaultType::GRAY_FAILURES). The
-    /// [faults at calls](FaultType::CALL_FAULTS) are a default only with [`Simulation::main`].
+    /// [`FaultType::FullDisks`], [`FaultType::FailedCalls`] and the
+    /// [gray failures](FaultType::GRAY_FAILURES). The [faults at calls](FaultType::CALL_FAULTS) are a default only with [`Simulation::main`].
     ///
     /// # Panics
     /// If a type needs `data_dir` or a kind of machine that the simulation does not have.
@@ -309,9 +315,10 @@ impl Exploration {
             determinism::print_trace_and_exit(first.seed, &self.trace(&first).unwrap_or_default());
         }
         self.hint_at_player_networks();
+        let progress = Progress::start();
         let (passed, coverage, trace) = self
-            .search(seeds, time_limit)
-            .map_err(|run| self.shrink(*run))?;
+            .search(seeds, time_limit, &progress)
+            .map_err(|run| self.shrink(*run, &progress))?;
         let is_replay = failure::is_replay();
         self.check_coverage(&coverage, is_replay, &first)?;
         if !is_replay {
@@ -479,21 +486,25 @@ impl Exploration {
         &self,
         seeds: Range<u64>,
         time_limit: Duration,
+        progress: &Progress,
     ) -> Result<(Range<u64>, Coverage, Trace), Box<FailedRun>> {
-        #[allow(clippy::disallowed_methods)] // it decides only how many seeds run
-        let started_at = Instant::now();
         let first = seeds.start;
+        let goal = match time_limit {
+            Duration::MAX => format!("of {seeds:?}"),
+            limit => format!("of as many as fit into {limit:?}"),
+        };
         let remaining = Mutex::new(seeds);
         let coverage = Mutex::new(Coverage::default());
         let trace = Mutex::new(Trace::default());
         let failures = Mutex::new(Vec::new());
         let next_seed = || {
             let mut remaining = remaining.lock();
-            let has_time = remaining.start == first || started_at.elapsed() < time_limit;
+            let has_time = remaining.start == first || progress.elapsed() < time_limit;
             (has_time && failures.lock().is_empty()).then(|| remaining.next())?
         };
         let work = || {
             while let Some(seed) = next_seed() {
+                progress.report(&format!("exploring seed {seed} {goal}"));
                 let keep = if seed == first {
                     Keep::Trace
                 } else {
@@ -518,7 +529,7 @@ impl Exploration {
         lowest.map_or(Ok((passed, coverage.into_inner(), trace.into_inner())), Err)
     }
 
-    fn shrink(&self, mut run: FailedRun) -> Failure {
+    fn shrink(&self, mut run: FailedRun, progress: &Progress) -> Failure {
         let original = self.plan(run.seed);
         if run.cause == failure::HANG {
             return Failure::new(
@@ -532,6 +543,10 @@ impl Exploration {
         plan.steps
             .retain(|(at_ms, _)| Duration::from_millis(*at_ms) <= run.at);
         let mut still_fails = |candidate: &FaultPlan| {
+            let (seed, faults) = (candidate.seed, candidate.steps.len());
+            progress.report(&format!(
+                "seed {seed} fails; trying it with {faults} faults"
+            ));
             let outcome = (candidate.storm_ms > FIRST_FAULT_MS)
                 .then(|| self.play(candidate, Keep::Log, |_| ()));
             let same = outcome
@@ -542,7 +557,10 @@ impl Exploration {
         if !still_fails(&plan) {
             return Failure::unrepeatable(run, original, "but not in a second run");
         }
-        for call_fault in FaultType::CALL_FAULTS {
+        for call_fault in FaultType::CALL_FAULTS
+            .iter()
+            .chain(&[FaultType::FailedCalls])
+        {
             let mut steps = plan.steps.clone();
             steps.retain(|(_, it)| it.call_fault() != Some(*call_fault));
             let candidate = plan.with(plan.storm_ms, steps);
@@ -558,9 +576,13 @@ impl Exploration {
         );
         let replayed = self.play(&plan, Keep::Calls, |_| ()).err();
         if let Some(mut run) = replayed.filter(|it| (&it.cause, it.at) == (&run.cause, run.at)) {
-            let mut call_faults = plan.steps.iter().filter_map(|(_, it)| it.call_fault());
-            if call_faults.any(|it| it == FaultType::SlowCalls) {
-                run.message.push_str(SLOW_CALLS_NOTE);
+            for (needed, note) in [
+                (FaultType::SlowCalls, SLOW_CALLS_NOTE),
+                (FaultType::FailedCalls, FAILED_CALLS_NOTE),
+            ] {
+                if (plan.steps.iter()).any(|(_, it)| it.call_fault() == Some(needed)) {
+                    run.message.push_str(note);
+                }
             }
             Failure::new(&run, plan, &remark)
         } else {

@@ -187,6 +187,9 @@ impl Operator {
             Disruption::CallTimeouts { node, ms, seed } => {
                 world.begin_call_fault(machine_of(node), CallFault::Timeouts, ms, seed);
             }
+            Disruption::FailedCalls { node, ms, seed } => {
+                world.begin_call_fault(machine_of(node), CallFault::Failures, ms, seed);
+            }
             Disruption::RollingDeploy => self.operations.push_back(Operation::RollingDeploy),
             Disruption::NewNames => self.operations.push_back(Operation::NewNames),
             Disruption::BlueGreenDeploy => self.operations.push_back(Operation::BlueGreenDeploy),

@@ -1,4 +1,4 @@
-//! Faults at calls: the windows of time in which a machine's calls are delayed or time out.
+//! Faults at calls: the windows of time in which a machine's calls are delayed, time out or fail.
 //!
 //! Each window has its own generator, and nothing is drawn outside a window, so removing one while a
 //! plan is shrunk leaves the others as they were.
@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use headcount::simulation::Delay;
+use headcount::simulation::{Delay, FailedCall};
 
 use super::world::World;
 use crate::shared::generator::SeededRng;
@@ -16,10 +16,14 @@ const MAX_WAIT_MS: u64 = 20;
 
 const WAITS_PER_TIMEOUT: u64 = 20;
 
+/// The longest wait for an error: the Redis backend's default command timeout.
+const MAX_FAILURE_WAIT_MS: u64 = 2_000;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CallFault {
     Delays,
     Timeouts,
+    Failures,
 }
 
 /// The windows of each machine, oldest first. The newest of those that overlap applies.
@@ -43,6 +47,7 @@ impl World {
         let what = match fault {
             CallFault::Delays => "slow calls",
             CallFault::Timeouts => "calls that time out",
+            CallFault::Failures => "calls that fail",
         };
         self.record_action_of(machine, &format!("has {what} for {duration:?}"));
         let window = Window {
@@ -71,6 +76,14 @@ impl CallFaults {
         let dice = self.dice(machine, CallFault::Timeouts, now)?;
         (dice.below(WAITS_PER_TIMEOUT) == 0)
             .then(|| Duration::from_millis(dice.between(0, MAX_WAIT_MS)))
+    }
+
+    pub(super) fn draw_failure(&mut self, machine: usize, now: Duration) -> Option<FailedCall> {
+        let dice = self.dice(machine, CallFault::Failures, now)?;
+        Some(FailedCall {
+            wait: Duration::from_millis(dice.spread(1, MAX_FAILURE_WAIT_MS)),
+            is_executed: dice.percent(25),
+        })
     }
 
     fn dice(&mut self, machine: usize, fault: CallFault, now: Duration) -> Option<&mut SeededRng> {

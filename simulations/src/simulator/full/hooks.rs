@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use headcount::simulation::{Delay, Record, Simulator};
+use headcount::simulation::{Delay, FailedCall, Record, Simulator};
 use headcount::{Config, Node};
 
 use super::call_faults::CallFaults;
@@ -49,6 +49,10 @@ impl Simulator for Hooks {
 
     fn draw_timeout(&self) -> Option<Duration> {
         draw(CallFaults::draw_timeout)?
+    }
+
+    fn draw_failure(&self) -> Option<FailedCall> {
+        draw(CallFaults::draw_failure)?
     }
 
     fn is_recording(&self) -> bool {

@@ -5,12 +5,13 @@
 //! on virtual time, or the same seed produces different runs.
 //! [`Simulation::run_twice`](super::Simulation::run_twice) detects that.
 
+use std::any::Any;
 use std::error::Error;
-use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
@@ -47,10 +48,29 @@ impl MainResult for ExitCode {
     }
 }
 
-impl<T: MainResult, E: Into<Box<dyn Error>>> MainResult for Result<T, E> {
+/// The bound is that of a real `main`, because `Box<dyn Error + Send + Sync>` does not convert to
+/// `Box<dyn Error>`.
+impl<T: MainResult, E: fmt::Debug + 'static> MainResult for Result<T, E> {
     fn into_result(self) -> ServerResult {
-        self.map_err(Into::into)?.into_result()
+        self.map_err(|error| message_of(&error))?.into_result()
     }
+}
+
+/// The `Display` form of the usual error types, and the `Debug` form of any other.
+fn message_of(error: &(impl fmt::Debug + 'static)) -> String {
+    fn display<T: fmt::Display + 'static>(error: &dyn Any) -> Option<String> {
+        error.downcast_ref().map(T::to_string)
+    }
+    let forms = [
+        display::<Box<dyn Error>>,
+        display::<Box<dyn Error + Send + Sync>>,
+        display::<String>,
+        display::<&str>,
+        display::<io::Error>,
+        display::<headcount::Error>,
+        display::<headcount::NodeError>,
+    ];
+    (forms.iter().find_map(|form| form(error))).unwrap_or_else(|| format!("{error:?}"))
 }
 
 /// The type-erased main function of a server, a client or a service, which takes a handle.

@@ -22,6 +22,9 @@ use crate::simulator::full::diagnostics::timeline::printable;
 
 const MAX_SCRIPT_BYTES: usize = 64 * 1024;
 
+const NO_EXPECTATIONS: &str = "warning: the script has no expectation, so it checks only that no command \
+    fails; add one with `=>`, `contains` or `receives`";
+
 /// The exit code for a script or a file that cannot be used.
 const EXIT_INVALID: u8 = 2;
 
@@ -87,6 +90,12 @@ impl ScriptCommand {
             } else {
                 format!("Seed {seed} fails at {:.3} s", run.at.as_secs_f64())
             };
+            match script.expectations() {
+                _ if !has_passed => {}
+                0 => print(NO_EXPECTATIONS),
+                1 => print("Checked 1 expectation"),
+                count => print(&format!("Checked {count} expectations")),
+            }
             print(&title);
             if !has_passed {
                 print(&run.message);

@@ -124,6 +124,15 @@ struct ScriptParser<'a> {
 }
 
 impl Script {
+    /// How many lines check a reply or an event.
+    pub(super) fn expectations(&self) -> usize {
+        let checks = |line: &&Line| match &line.step {
+            Some(Step::Node { action, .. }) => !matches!(action, NodeAction::Command(_, None)),
+            _ => false,
+        };
+        self.lines.iter().filter(checks).count()
+    }
+
     /// The error names the file and the line.
     pub(super) fn parse(file: &Path, text: &str) -> Result<Self, String> {
         let name = file.display().to_string();
@@ -440,17 +449,39 @@ fn command(words: &[&str]) -> Result<NodeAction, String> {
 
 /// Many commands would take these words as further values, and the line would check nothing.
 fn check_for_mistyped_expectation(command: &[&str]) -> Result<(), String> {
-    for word in command.iter().filter(|it| !it.starts_with(['"', '\''])) {
+    let unquoted = (command.iter().enumerate()).filter(|(_, it)| !it.starts_with(['"', '\'']));
+    for (index, word) in unquoted {
+        // A separator follows the command's first argument, and precedes a reply.
+        let may_separate = index > 1 && index + 1 < command.len();
         let advice = match &*word.to_ascii_lowercase() {
-            "!=" | "not" => "a script has no negation, so expect a whole reply with `=>`.",
+            "!=" | "≠" | "not" => "a script has no negation, so expect a whole reply with `=>`.",
             "//" => "a comment begins with a lone `#`.",
-            "=" | "==" | "->" | "(integer)" | "(nil)" => "did you mean `=>`?",
+            "(integer)" | "(nil)" | "(error)" | "(empty" | "1)" => "did you mean `=>`?",
             _ if word.contains("=>") => "`=>` needs a space on each side.",
+            _ if resembles_arrow(word) => "did you mean `=>`?",
+            "equals" | "expect" | "expects" | "returns" | ":" if may_separate => {
+                "did you mean `=>`?"
+            }
+            lower if may_separate && resembles_contains(lower) => "did you mean `contains`?",
             _ => continue,
         };
         return Err(format!("{advice} To send `{word}` as a value, quote it"));
     }
     Ok(())
+}
+
+/// Whether a word is or begins with an arrow or a comparison. `-1`, `*` and `<b>` do not.
+fn resembles_arrow(word: &str) -> bool {
+    // Unicode's arrows, mathematical operators, dingbat arrows and full-width comparisons.
+    let is_sign =
+        |it| matches!(it, '=' | '>' | '←'..='⋿' | '➔'..='➾' | '⟰'..='⟿' | '⤀'..='⥿' | '＜'..='＞');
+    let symbols = word.split(char::is_alphanumeric).next().unwrap_or_default();
+    word == "<" || symbols.contains(is_sign)
+}
+
+fn resembles_contains(word: &str) -> bool {
+    let is_near = |name| strsim::damerau_levenshtein(&format!("{word:.40}"), name) <= 1;
+    is_near("contains") || is_near("includes") || word == "containing"
 }
 
 fn expected_event(words: &[&str]) -> Result<ExpectedEvent, String> {

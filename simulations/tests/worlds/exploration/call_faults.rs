@@ -259,3 +259,60 @@ fn a_flood_of_calls_is_bounded_and_displaces_no_gap() {
     assert!(page.contains("class=\"gap\"") && page.contains("HEADCOUNT_SIMULATION_CALLS"));
     assert!(page.len() < 20_000 * 400);
 }
+
+#[test]
+fn failed_calls_leave_a_seed_s_other_faults_as_they_were_and_have_version_4() {
+    let ordinary = || simulation().main(async || ()).explore();
+    for seed in 0..100 {
+        let mut plan = ordinary().with([FaultType::FailedCalls]).plan(seed);
+        assert!(plan.to_json().contains("\"version\": 4"));
+        assert_eq!(FaultPlan::from_json(&plan.to_json()).as_ref(), Ok(&plan));
+        (plan.steps).retain(|it| !matches!(it.1, Disruption::FailedCalls { .. }));
+        assert_eq!(plan.to_json(), ordinary().plan(seed).to_json());
+    }
+}
+
+async fn call_in_an_outage(server: Server) -> ServerResult {
+    let node = AnyNode::from(server.node().clone());
+    node.ready().await?;
+    let (presence, table) = (node.presence(), node.roster::<()>("table"));
+    let guard = table.track("ann", &()).await?;
+    while presence.get("key").await.is_ok() {
+        sleep(secs(1)).await;
+    }
+    let errors = [
+        presence.lpop("list").await.err(),
+        node.channel("chat").publish(&()).await.err(),
+        table.track("bob", &()).await.err(),
+        table.try_track("bob", &(), 2).await.err(),
+        table.count().await.err(),
+        table.watch().await.err(),
+        table.kick("ann").await.err(),
+        table.offline(secs(1)).await.err(),
+        guard.update(&()).await.err(),
+        guard.end().await.err(),
+    ];
+    assert!(
+        errors
+            .iter()
+            .all(|it| matches!(it, Some(Error::Backend { .. }))),
+        "{errors:?}"
+    );
+    for number in 0..20 {
+        let error = presence.sadd("written", number).await.unwrap_err();
+        let is_written = server.presence().sismember("written", number).await?;
+        assert_eq!(error.may_have_been_executed(), is_written);
+    }
+    assert!((1..20).contains(&server.presence().scard("written").await?));
+    reached("the end");
+    Ok(())
+}
+
+#[test]
+fn in_an_outage_all_calls_of_an_any_node_fail_and_some_take_effect() {
+    let exploration = simulation().nodes(1).node(call_in_an_outage).explore();
+    let exploration = exploration.duration(secs(80)).sometimes("the end");
+    let (mut plan, (node, ms, seed)) = (exploration.plan(0), (0, 70_000, 0));
+    plan.steps = vec![(10_000, Disruption::FailedCalls { node, ms, seed })];
+    exploration.replay(&plan.to_json());
+}

@@ -388,7 +388,11 @@ fn a_race_within_a_server_shrinks_to_one_window_and_its_report_shows_the_calls()
         matches!(plan.steps[..], [(_, Disruption::SlowCalls { .. })]),
         "{report}"
     );
-    assert!(report.contains("without([FaultType::SlowCalls])") && !report.contains(" → "));
+    assert!(
+        report.contains("needs slow calls")
+            && !report.contains("without(")
+            && !report.contains(" → ")
+    );
     let page = std::fs::read_to_string(report.rsplit_once("report: ").unwrap().1).unwrap();
     assert!(page.contains(":gold</button> → "), "{page}");
     let replayed = buggy.try_replay(&plan.to_json()).unwrap_err();

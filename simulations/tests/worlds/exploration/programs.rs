@@ -47,6 +47,15 @@ fn a_program_gets_the_simulated_node_so_a_false_assertion_fails() {
 }
 
 #[test]
+fn a_program_can_return_any_error_that_a_real_main_can() {
+    type Sendable = Box<dyn Error + Send + Sync>;
+    let sendable = async || Err::<(), Sendable>("no \"table\"".into());
+    assert_fails(simulation().main(sendable), &["no \"table\""]);
+    let only_debug = async || Err::<(), _>(Some(404));
+    assert_fails(simulation().main(only_debug), &["Some(404)"]);
+}
+
+#[test]
 fn the_machine_supplies_the_name_the_addresses_and_the_directory() {
     let simulation = simulation().configure(|config| config.data_dir = Some("simulated".into()));
     let program = async || -> MainResult {
