@@ -13,7 +13,7 @@
 //!
 //! `quickstart/` has the README's examples, and `scripts/` the scripts for `cargo simulate`.
 //!
-//! `tutorial/` builds and tests the code of `docs/tutorial/rust.md`, with `--features tutorial`.
+//! `tutorial/` builds and tests the code of the Rust tutorials, with `--features tutorial`.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -37,7 +37,6 @@ mod manual {
         Topics: "../docs/start/topics.md",
         Failures: "../docs/start/failures.md",
         Deployment: "../docs/start/deployment.md",
-        Axum: "../docs/guides/setup/axum.md",
         Actix: "../docs/guides/setup/actix.md",
         GameLoop: "../docs/guides/setup/game-loop.md",
         Presence: "../docs/guides/players/presence.md",

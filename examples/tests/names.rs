@@ -18,7 +18,7 @@ const RENAMES: &[Rename] = &[
         current: "atomic",
         kept_in: &[
             "presence-actor/src/api/presence.rs",
-            "runtime/src/any_presence.rs",
+            "runtime/src/any_presence/mod.rs",
             "presence-actor/src/protocol/atomic/calls.rs",
             "presence-actor/src/types/error.rs",
             "presence-actor/src/api/handle/commands.rs",

@@ -1,6 +1,6 @@
 //! Build script that extracts the project of `docs/tutorial/rust.md`, as it is after each step, into
-//! `$OUT_DIR/step1` and so on. The page is the only copy of that code, so it cannot differ from
-//! what is tested.
+//! `$OUT_DIR/step1` and so on, and that of `lobby.md` into `$OUT_DIR/lobby`. A page is the only copy of
+//! its code, so it cannot differ from what is tested.
 //!
 //! A code block is a file if the text before it ends with the file's path in backticks and a colon.
 //! A `diff` block edits the file, and each of its hunks must match exactly one place.
@@ -10,6 +10,7 @@ use std::path::Path;
 use std::{env, fs, io};
 
 const PAGE: &str = "../docs/tutorial/rust.md";
+const LOBBY: &str = "../docs/tutorial/lobby.md";
 
 const GUIDE: &str = "../docs/start/simulation.md";
 const EXPLORATIONS: &str = "../docs/guides/simulation/explorations.md";
@@ -24,19 +25,47 @@ fn main() -> io::Result<()> {
     let page = fs::read_to_string(PAGE)?.replace("\r\n", "\n");
     let out = env::var_os("OUT_DIR").expect("cargo sets OUT_DIR");
     extract_simulations(Path::new(&out))?;
+    extract_lobby(Path::new(&out))?;
     let mut files = BTreeMap::new();
     for (number, step) in page.split("\n## Step ").enumerate().skip(1) {
         apply_step(&mut files, step);
-        for (name, text) in &files {
-            let path = Path::new(&out).join(format!("step{number}/{name}"));
-            fs::create_dir_all(path.parent().expect("it is below OUT_DIR"))?;
-            fs::write(
-                path,
-                text.replace("#[test]", "#[test]\n#[ignore = \"slow\"]"),
-            )?;
-        }
+        write_project(&Path::new(&out).join(format!("step{number}")), &files)?;
     }
     Ok(())
+}
+
+fn write_project(directory: &Path, files: &BTreeMap<&str, String>) -> io::Result<()> {
+    for (name, text) in files {
+        let path = directory.join(name);
+        fs::create_dir_all(path.parent().expect("it is below OUT_DIR"))?;
+        let text = text.replace("#[test]", "#[test]\n#[ignore = \"slow\"]");
+        fs::write(path, text)?;
+    }
+    Ok(())
+}
+
+/// Writes the lobby as it is, and with the bug that its page plants.
+fn extract_lobby(out: &Path) -> io::Result<()> {
+    println!("cargo::rerun-if-changed={LOBBY}");
+    let page = fs::read_to_string(LOBBY)?.replace("\r\n", "\n");
+    let mut files = BTreeMap::new();
+    apply_step(&mut files, &page);
+    write_project(&out.join("lobby"), &files)?;
+    let expected = "#[should_panic(expected = \"needs calls that fail\")]\nfn logouts";
+    for (name, old, new) in [
+        (
+            "src/last_seen.rs",
+            "tracing::warn!(\"the event will return: {error}\")",
+            "return Err(error)",
+        ),
+        ("src/simulation.rs", "run(0..3)", "run(0..30)"),
+        ("src/simulation.rs", "fn logouts", expected),
+    ] {
+        let code = files.get_mut(name).expect("the page has this file");
+        assert_eq!(code.matches(old).count(), 1, "{LOBBY} must have one {old}");
+        *code = code.replace(old, new);
+    }
+    write_project(&out.join("lobby_with_bug"), &files)
 }
 
 /// Writes the programs that are simulated: that of the simulation guide, as it is and with its planted
@@ -98,7 +127,7 @@ fn apply_step<'a>(files: &mut BTreeMap<&'a str, String>, step: &'a str) {
             }
             (Some(name), _) => drop(files.insert(name, code.to_owned())),
             (None, "sh" | "text") => {}
-            (None, _) => panic!("{PAGE} does not name the file of this block:\n{code}"),
+            (None, _) => panic!("the page does not name the file of this block:\n{code}"),
         }
     }
 }

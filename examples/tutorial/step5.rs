@@ -1,4 +1,4 @@
-//! The tutorial's simulated crash test, and the example of the simulation guide.
+//! The simulations of the tutorials, and the example of the simulation guide.
 
 // The page is written for a new project, which has the default lints.
 #![allow(
@@ -8,6 +8,7 @@
     clippy::disallowed_methods
 )]
 
+mod lobby_simulation;
 mod simulation_guide;
 
 include!(concat!(env!("OUT_DIR"), "/step5/src/main.rs"));

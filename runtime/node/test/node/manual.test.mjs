@@ -9,17 +9,19 @@ import WebSocket from "ws";
 
 import { startNode } from "../harness/nodes.mjs";
 import { freePorts, isListening } from "../harness/ports.mjs";
-import { TIMEOUT, until } from "../harness/processes.mjs";
+import { TIMEOUT, exited, until } from "../harness/processes.mjs";
 
 const root = new URL("../..", import.meta.url);
 const [script] = /\/\/ social\.mjs.*?(?=```)/s.exec(
   fs.readFileSync(new URL("docs/guides/nodejs/nodejs.md", root), "utf8"),
 );
 
-test("the manual's server has friends, seats and chat across two processes", TIMEOUT, async (context) => {
+/** Starts two servers, and a node that observes them. */
+async function startServers(context) {
   const node = await startNode();
   context.after(() => node.kill());
   const ports = await freePorts(2);
+  const children = [];
   for (const PORT of ports) {
     const env = {
       PORT,
@@ -36,6 +38,7 @@ test("the manual's server has friends, seats and chat across two processes", TIM
       stdio: ["ignore", "ignore", "inherit"],
     });
     context.after(() => child.kill("SIGKILL"));
+    children.push(child);
     await until(() => isListening(PORT));
   }
 
@@ -49,6 +52,11 @@ test("the manual's server has friends, seats and chat across two processes", TIM
     await until(() => player.code ?? player.messages.some(({ welcome }) => welcome));
     return player;
   }
+  return { node, children, connect };
+}
+
+test("the manual's server has friends, seats and chat across two processes", TIMEOUT, async (context) => {
+  const { node, connect } = await startServers(context);
   const statusOf = (player, friend) =>
     player.messages.flatMap(({ friends }) => friends?.players[friend] ?? []).at(-1)?.meta.status;
 
@@ -74,4 +82,34 @@ test("the manual's server has friends, seats and chat across two processes", TIM
   bob.socket.send("not JSON");
   assert.equal((await once(bob.socket, "close"))[0], 1008);
   await until(() => Promise.all(["table:1", "online"].map((name) => node.roster(name).count())), [5, 5]);
+});
+
+const isAway = async (node, name) => (await node.roster("table:1").get(name))[0]?.away;
+
+test("it leaves in a deploy, and its players keep their seats", TIMEOUT, async (context) => {
+  const { node, children, connect } = await startServers(context);
+  const players = await Promise.all([1, 2, 3, 4, 5, 6].map((number) => connect(1, `name=p${number}`)));
+  children[1].kill("SIGTERM");
+  assert.deepEqual(await exited(children[1]), [0, null]);
+  await until(() => players.map(({ code }) => code), Array(6).fill(1012));
+  assert.equal(await isAway(node, "p1"), true);
+  assert.equal((await connect(0, "name=stranger")).code, 4000);
+  assert.equal((await connect(0, "name=p1")).code, undefined);
+});
+
+test("it disconnects a client that falls silent, and one that reads too slowly", TIMEOUT, async (context) => {
+  const { node, connect } = await startServers(context);
+  const [silent, healthy] = [await connect(0, "name=silent"), await connect(0, "name=healthy")];
+  silent.socket.pause();
+  await until(() => isAway(node, "silent"));
+  assert.equal(healthy.code, undefined);
+  healthy.socket.close();
+
+  const slow = await connect(1, "name=slow");
+  slow.socket.on("error", () => undefined).pause();
+  await until(async () => {
+    slow.socket.pong();
+    await node.channel("table:1").publish("x".repeat(200_000));
+    return isAway(node, "slow");
+  });
 });
