@@ -223,6 +223,8 @@ fn a_waiter_whose_node_fails_blocks_the_queue_for_less_than_its_lease() {
 fn a_waiter_that_was_paused_beyond_its_lease_keeps_its_place() {
     run_scenario(cluster(1, Majority), |world| {
         let held = hold(world, "n0");
+        // A node that does not see the holder yet asks the leader first, and enqueues only then.
+        world.run_for(secs(1));
         let tasks = [("n1", 'a'), ("n2", 'b')].map(|(node, mark)| spawn_waiter(world, node, mark));
         world.pause("n1");
         world.run_for(secs(10));
