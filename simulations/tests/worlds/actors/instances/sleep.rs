@@ -91,6 +91,20 @@ fn calls_that_meet_an_actor_as_it_falls_asleep_are_handled_once() {
 }
 
 #[test]
+fn a_tell_through_another_type_than_the_host_s_wakes_an_actor_on_the_same_node() {
+    run_scenario(cluster::<true>(1, 1), |world| {
+        create(world, "n0", "a");
+        wait_for_sleep(world);
+        let guild = guilds::<false>(&world.node("n0")).timeout(secs(1)).get("a");
+        let state = world.on("n0", async move |_| {
+            guild.tell(Order::Add(1)).unwrap();
+            guild.ask(Order::Read).await.unwrap()
+        });
+        assert_eq!(state.unwrap().gold, 1);
+    });
+}
+
+#[test]
 #[ignore = "slow"]
 fn no_call_overtakes_a_tell_to_an_actor_that_sleeps_or_is_falling_asleep() {
     run_scenario(cluster::<true>(1, 3), |world| {

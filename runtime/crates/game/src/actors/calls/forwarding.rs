@@ -168,7 +168,8 @@ async fn forward(kind: &Arc<ActorKind>, cells: &Arc<ActorCells>, id: &str) {
         let Ok(Some(claim)) = kind.claim(id) else {
             break Ok(None);
         };
-        let is_running = if claim.node == kind.services.me {
+        let is_hosted_here = cells.is_hosted.load(Ordering::Relaxed);
+        let is_running = if is_hosted_here && claim.node == kind.services.me {
             cells.get(id).is_some_and(|cell| cell.accepts_calls())
         } else {
             claim.has_host() && kind.hosts().contains(&claim.node)

@@ -275,6 +275,7 @@ async fn spawn_host(
             in_minority_at: Cell::default(),
             old_host_warned_at: Cell::default(),
         };
+        host.cells.is_hosted.store(true, Ordering::Relaxed);
         tokio::select! {
             biased;
             () = host.hand_over_on_stop(serving) => {}
@@ -282,6 +283,7 @@ async fn spawn_host(
             () = host.run(Inputs { claims, leases, creations, exits }) => {}
         }
         host.prune_announcements(true);
+        host.cells.is_hosted.store(false, Ordering::Relaxed);
         host.cells.unreadable.lock().clear();
         host.kind.counters().unreadable.store(0, Ordering::Relaxed);
         host.kind.counters().asleep.store(0, Ordering::Relaxed);

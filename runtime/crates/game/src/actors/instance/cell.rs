@@ -34,6 +34,8 @@ pub(in crate::actors) const MAX_MAILBOX_BYTES: usize = 16 << 20;
 /// The actors of one kind on this node.
 pub(crate) struct ActorCells<T: ?Sized = dyn Send + Sync> {
     pub(in crate::actors) by_id: RwLock<BTreeMap<Arc<str>, Arc<ActorCell>>>,
+    /// Whether a host keeps its actors here. Each Rust type of one kind has its own cells.
+    pub(in crate::actors) is_hosted: AtomicBool,
     pub(crate) held: HeldMessages,
     /// The actors whose snapshot this host could not read, by id.
     pub(in crate::actors) unreadable: Mutex<BTreeMap<Arc<str>, UnreadableSnapshot>>,
@@ -65,6 +67,7 @@ impl<A: Hosted> TypedCells<A> {
                 layout: LayoutCache::default(),
             },
             by_id: RwLock::default(),
+            is_hosted: AtomicBool::new(false),
             held: HeldMessages::default(),
             unreadable: Mutex::default(),
             wake_requests: Mutex::default(),
