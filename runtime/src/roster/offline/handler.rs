@@ -14,7 +14,7 @@ use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_cluster::platform::executor::{sleep, timeout_at};
 use headcount_presence::api::track::MarkedRoster;
-use headcount_presence::internal::{Mark, marks_key, parse_field};
+use headcount_presence::internal::{Cause, Mark, marks_key, parse_field};
 use headcount_presence::types::reserved_keys::OFFLINE_HANDLER_PREFIX;
 use headcount_presence::{Error, Presence as _, Result};
 use parking_lot::Mutex;
@@ -400,7 +400,17 @@ impl Handler {
         ledger.observe(key.clone(), player, (now, wall));
         let new = match ledger.take_repair(key, now) {
             None => None,
-            Some(Repair::Login) => roster.find_session(key, old.is_none()).map(Mark::Login),
+            Some(Repair::Login) => {
+                // An end mark precedes its session's removal, by seconds on a slow link.
+                let is_ending = |session| match old.as_ref().map(Mark::parse) {
+                    Some(Mark::End(it)) => {
+                        it.reference == session && matches!(it.cause, Cause::Dropped | Cause::Ended)
+                    }
+                    Some(Mark::Login(_)) | None => false,
+                };
+                let session = roster.find_session(key, old.is_none());
+                session.filter(|it| !is_ending(*it)).map(Mark::Login)
+            }
             Some(Repair::End { session, seen_at }) => {
                 let seen_at = WallMs(wall.0.saturating_sub((now - seen_at).as_millis() as u64));
                 Some(Mark::End(roster.departure(key, session, seen_at)))

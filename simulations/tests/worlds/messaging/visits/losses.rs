@@ -426,3 +426,26 @@ fn an_outnumbered_node_names_that_as_the_cause_and_says_which_sessions_its_leave
             );
         });
 }
+
+#[test]
+fn an_end_mark_is_kept_while_its_session_s_end_is_still_on_the_way() {
+    let simulation = cluster(0).nodes(2).bandwidth("n1", 100_000);
+    let simulation = simulation.node(async |server| match server.name() {
+        "n0" => handle_events(server, secs(1)).await,
+        _ => std::future::pending().await,
+    });
+    simulation.run(|world| {
+        world.start_all();
+        world.settle();
+        let guard = on(world, "n1", async |node| {
+            let table = node.roster::<String>("table").reconnect_window(WINDOW);
+            let large = "x".repeat(300_000);
+            table.report_offline().track("ann", &large).await.unwrap()
+        });
+        world.run_for(secs(10));
+        // The mark and the session that is away each take three seconds.
+        drop(guard);
+        world.until("ann is reported", 2 * WINDOW, |_| !events().is_empty());
+        assert_eq!(events()[0].2, Cause::Dropped);
+    });
+}
