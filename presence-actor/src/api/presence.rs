@@ -368,7 +368,8 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// expires after a crash, or beside a `del` on another node.
     ///
     /// Through an [`atomic`](Self::atomic) handle, a call that fails or is dropped beside a `del` can leave
-    /// the counter without an expiry until the next call.
+    /// the counter without an expiry until the next call. Of concurrent calls that find no expiry, the last
+    /// one sets it.
     ///
     /// ```
     /// # use headcount_presence::{LocalPresence, Presence};
