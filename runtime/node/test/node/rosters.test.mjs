@@ -146,8 +146,8 @@ for (const moment of ["before the calls", "while they are pending", "afterwards"
     const reasons = (await calls).map((result) => result.reason);
     assert.deepEqual(reasons, Array(6).fill(moment === "afterwards" ? undefined : reason));
 
-    // This caller gets its turn after the aborted one.
-    assert.ok(await room.tryTrack("carol", null, 1));
+    // The node's thread may have granted a seat during the abort, which is then freed a moment later.
+    await until(async () => (await room.tryTrack("carol", null, 1)) !== null, true);
     assert.equal(await a.presence.publish(moment, "1"), 0);
     await until(async () => Object.keys(await b.roster(moment).list()), ["carol"]);
     assert.equal(listener.mock.callCount(), 0);
