@@ -120,6 +120,9 @@ fn a_held_seat_waits_for_its_player_on_any_node_and_then_is_free() {
             ) == [1])
                 > secs(9)
         );
+        world.until("all nodes see the free seat", secs(1), |world| {
+            NODES.iter().all(|node| free_seats(world, node) == [1])
+        });
         let _eve = join(world, "n2", "eve");
         assert_eq!(
             wait_for_task(world, received),
