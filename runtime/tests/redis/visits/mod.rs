@@ -263,3 +263,33 @@ async fn a_copy_that_finds_a_session_gone_waits_for_the_notification_of_its_succ
         }
     }
 }
+
+/// The copies' tasks end on other threads, while the node is still stopping.
+#[macro_harness::needs_redis]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stops_does_not_report_other_servers_players_as_gone() {
+    let server = Server::start().await;
+    let other = start("other", server.options().lease(LONG)).await;
+    let names: Vec<_> = (0..300).map(|it| format!("table:{it}")).collect();
+    let mut guards = Vec::new();
+    for name in &names {
+        guards.push(other.roster(name).track("ann", &()).await.unwrap());
+    }
+    for round in 0..10 {
+        let node = start(&format!("stops-{round}"), server.options().lease(LONG)).await;
+        let mut watches = Vec::new();
+        for name in &names {
+            let mut updates = node.roster::<()>(name).watch().await.unwrap();
+            assert_eq!(updates.recv().await.unwrap().arrived, ["ann"]);
+            watches.push(tokio::spawn(async move { updates.recv().await }));
+        }
+        if round % 2 == 0 {
+            node.kill();
+        } else {
+            node.leave().await.unwrap();
+        }
+        for watch in watches {
+            assert_eq!(watch.await.unwrap().map(|it| it.gone), None);
+        }
+    }
+}

@@ -462,8 +462,10 @@ fn lingering<'a>(fields: impl IntoIterator<Item = &'a Bytes>) -> impl Iterator<I
 
 impl Drop for MirrorTask {
     fn drop(&mut self) {
-        // This fails only after the backend has stopped.
-        let _ = self.copies.del(&self.copy_key).now_or_never();
+        // A stop ends this task and the copy's streams in any order, and they must not see it empty.
+        if (self.backend.upgrade()).is_some_and(|it| it.check_open().is_ok()) {
+            let _ = self.copies.del(&self.copy_key).now_or_never();
+        }
     }
 }
 
