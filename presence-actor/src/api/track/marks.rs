@@ -113,7 +113,11 @@ impl ClusterPresence {
 
     /// Whether a player that this node does not list is probably offline.
     pub fn can_judge_absence(&self) -> bool {
-        self.read(|state, _| state.ready().is_some() && !state.peers.is_outnumbered())
+        self.read(|state, _| {
+            state.ready().is_some()
+                && !state.peers.is_outnumbered()
+                && !state.is_outnumbered_by_files()
+        })
     }
 
     /// Whether this node is about to list sessions that it does not list yet.

@@ -175,6 +175,11 @@ impl State {
             && self.disk.awaited_nodes.len() > self.peers.up_count()
     }
 
+    /// Whether those nodes outnumber this one. Like members that are Down, they count only for `grace`.
+    pub(crate) fn is_outnumbered_by_files(&self) -> bool {
+        self.awaits_most_files() && self.persistent_absence() < self.limits.grace
+    }
+
     /// The nodes that make [`is_missing_files`](Self::is_missing_files) true.
     pub fn awaited_files(&self) -> &BTreeSet<NodeId> {
         &self.disk.awaited_nodes

@@ -449,3 +449,32 @@ fn an_end_mark_is_kept_while_its_session_s_end_is_still_on_the_way() {
         assert_eq!(events()[0].2, Cause::Dropped);
     });
 }
+
+#[test]
+fn a_node_that_restarts_alone_from_its_file_reports_nobody_within_the_grace_period() {
+    const GRACE: Duration = Duration::from_mins(1);
+    for are_others_lost in [false, true] {
+        let simulation = cluster(0).configure(|config| {
+            config.data_dir = Some("data".into());
+            config.grace = GRACE;
+        });
+        let simulation = simulation.node(|server| handle_events(server, secs(1)));
+        simulation.run(|world| {
+            world.start_all();
+            let _ann = log_in(world, "n0", "ann");
+            world.leave("n2");
+            if are_others_lost {
+                world.crash("n0");
+                world.crash("n1");
+            } else {
+                world.partition(&["n2"], &["n0", "n1"]);
+            }
+            world.start("n2");
+            world.run_for(GRACE - secs(15));
+            assert_eq!(events(), []);
+            world.heal();
+            world.run_for(GRACE);
+            assert_eq!(events().len(), usize::from(are_others_lost));
+        });
+    }
+}
