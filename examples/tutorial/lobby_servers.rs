@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use cluster_harness::ports;
 use cluster_harness::wait::{blocking_until, until};
+use cluster_harness::{ports, signals};
 use futures::{SinkExt as _, StreamExt as _};
 use serde_json::Value;
 use tokio::net::TcpStream;
@@ -64,14 +64,7 @@ impl Server {
     }
 
     fn stop(&mut self) {
-        let kill = format!("kill -TERM {}", self.child.id());
-        assert!(
-            Command::new("sh")
-                .args(["-c", &kill])
-                .status()
-                .unwrap()
-                .success()
-        );
+        signals::send(&self.child, "TERM");
         blocking_until("it exits", || self.child.try_wait().unwrap().is_some());
         assert!(self.child.wait().unwrap().success());
     }

@@ -9,8 +9,8 @@ use std::net::TcpStream;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
-use cluster_harness::ports;
 use cluster_harness::wait::{blocking_poll, blocking_until};
+use cluster_harness::{ports, signals};
 use tempfile::TempDir;
 
 const PAGE: &str = include_str!("../../docs/tutorial/rust.md");
@@ -313,14 +313,7 @@ impl Process {
     }
 
     fn stop(&mut self, signal: &str) {
-        let kill = format!("kill -{signal} {}", self.child.id());
-        assert!(
-            Command::new("sh")
-                .args(["-c", &kill])
-                .status()
-                .unwrap()
-                .success()
-        );
+        signals::send(&self.child, signal);
         assert!(self.exit().success());
     }
 

@@ -7,4 +7,5 @@ pub mod cut;
 #[cfg(feature = "damage")]
 pub mod damage;
 pub mod ports;
+pub mod signals;
 pub mod wait;
