@@ -81,6 +81,8 @@ pub enum Capability {
     HeldPackets,
     /// The frame `Position`.
     Positions,
+    /// A home node executes the edit of a rate limiter.
+    RateLimitEdits,
 }
 
 impl Capability {
@@ -105,6 +107,7 @@ impl Capability {
             }
             Self::OpsUnavailable | Self::HeldPackets => 10,
             Self::Positions => 11,
+            Self::RateLimitEdits => 12,
         }
     }
 }

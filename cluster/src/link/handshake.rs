@@ -25,7 +25,7 @@ use crate::primitives::member::Member;
 pub const PROTOCOL_MIN: u16 = 1;
 
 /// The newest link protocol version that this build supports.
-pub const PROTOCOL_MAX: u16 = 11;
+pub const PROTOCOL_MAX: u16 = 12;
 
 /// What every handshake message begins with.
 const MAGIC: [u8; 8] = *b"\x89hdcnt\r\n";

@@ -367,10 +367,6 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// a rate limiter with a fixed window. Unlike `incr` and then `expire`, it leaves no counter that never
     /// expires after a crash, or beside a `del` on another node.
     ///
-    /// Through an [`atomic`](Self::atomic) handle, a call that fails or is dropped beside a `del` can leave
-    /// the counter without an expiry until the next call. Of concurrent calls that find no expiry, the last
-    /// one sets it.
-    ///
     /// ```
     /// # use headcount_presence::{LocalPresence, Presence};
     /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
@@ -382,7 +378,8 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// ```
     ///
     /// # Errors
-    /// Those of `incrby`, and [`Error::InvalidExpiry`] unless `seconds` is positive.
+    /// Those of `incrby`, and [`Error::InvalidExpiry`] unless `seconds` is positive. Through an
+    /// [`atomic`](Self::atomic) handle, [`Error::RefusedByHome`] if the home node is older than 0.1.9.
     fn incrby_expire_nx(
         &self,
         key: impl Arg,

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{ClusterPresence, Shared};
 use crate::collections::blob::Blob;
-use crate::format::atomic::{AtomicCommand, AtomicReply};
+use crate::format::atomic::{AtomicCommand, AtomicReply, Edit};
 use crate::format::element::End;
 use crate::protocol::State;
 use crate::protocol::atomic::{BlockingPopReply, CallStart, Executed};
@@ -195,23 +195,18 @@ impl ClusterPresence {
         guard
     }
 
-    /// `incrby_expire_nx` on the key's home node. That can only replace an expiry, so it gets one only if
-    /// this node knows of none. The counter may have been deleted meanwhile, so this node then checks again.
-    pub(super) async fn increment_atomic_in_window(
+    /// `incrby_expire_nx` on the key's home node.
+    pub(super) async fn increment_atomic_expire_nx(
         &self,
-        key: &[u8],
+        key: Blob,
         by: i64,
         seconds: i64,
     ) -> Result<i64> {
-        let now = self.shared().now();
-        let deadline = |now| positive_deadline("incrby_expire_nx", seconds, now);
-        deadline(now)?;
-        let has_expiry = self.read(|state, _| state.expires_at(key, now).flatten().is_some());
-        let sum = (self.increment_atomic(key, None, by, (!has_expiry).then_some(seconds))).await?;
-        self.write(|state, _, now| {
-            (state.replica).expire_unless_expiring(key, deadline(now)?, now)
-        })?;
-        Ok(sum)
+        // The home node could report this only as text.
+        positive_deadline("incrby_expire_nx", seconds, self.shared().now())?;
+        let edit = Edit::IncrementExpireNx { by, seconds };
+        let reply = self.execute_atomic(AtomicCommand::Edit { key, edit }).await;
+        reply.map(AtomicReply::into_number)
     }
 
     /// Increments a counter on the key's home node.

@@ -293,10 +293,10 @@ impl<T: HasHandle> Presence for T {
     async fn incrby_expire_nx(&self, key: impl Arg, by: i64, seconds: i64) -> Result<i64> {
         if self.handle().is_atomic {
             let key = Blob::from(key.arg_bytes());
-            return Box::pin(self.handle().increment_atomic_in_window(&key, by, seconds)).await;
+            return Box::pin(self.handle().increment_atomic_expire_nx(key, by, seconds)).await;
         }
         let written = self.handle().begin_write(|replica, owner, now| {
-            replica.incrby_expire_nx(owner, &key.arg_bytes(), by, seconds, now)
+            replica.incrby_expire_nx(owner, &key.arg_bytes(), by, seconds, None, now)
         });
         confirmed!(self, written)
     }

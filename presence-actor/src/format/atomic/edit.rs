@@ -1,5 +1,5 @@
-//! Read-modify-write commands that the Redis protocol server and topic histories send to a key's
-//! home node.
+//! Read-modify-write commands that the Redis protocol server, topic histories and rate limiters send to
+//! a key's home node.
 //!
 //! Each command produces operations and an [`AtomicReply`](super::AtomicReply) that all releases
 //! understand, so only the home node needs to support the command. Variants are numbered on the
@@ -52,6 +52,8 @@ pub enum Edit {
     /// Appends an entry to a stream and trims it. Returns the entry's id as a number, nil if the
     /// stream is missing and may not be created, or false if the id is too small or none is left.
     AppendEntry(Box<NewEntry>),
+    /// Increments the string, and makes it expire unless it has an expiry. Returns the sum.
+    IncrementExpireNx { by: i64, seconds: i64 },
 }
 
 /// The condition under which a value is written.
@@ -100,6 +102,7 @@ impl Edit {
             | Self::ClearHistory
             | Self::UpdateScore { .. }
             | Self::AppendEntry(_) => Capability::StreamAndScoreEdits,
+            Self::IncrementExpireNx { .. } => Capability::RateLimitEdits,
         }
     }
 
@@ -118,7 +121,10 @@ impl Edit {
             Self::UpdateScore { field, .. } => [Some(field), None, None],
             Self::AppendMessage { payload, .. } => [Some(payload), None, None],
             Self::AppendEntry(entry) => [Some(&entry.fields), None, None],
-            Self::GetDel | Self::PopMember { .. } | Self::ClearHistory => [None; 3],
+            Self::GetDel
+            | Self::PopMember { .. }
+            | Self::ClearHistory
+            | Self::IncrementExpireNx { .. } => [None; 3],
         };
         values.into_iter().flatten()
     }

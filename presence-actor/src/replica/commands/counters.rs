@@ -32,24 +32,16 @@ impl Replica {
         key: &[u8],
         by: i64,
         seconds: i64,
+        call: Option<CallContext>,
         now: WallMs,
     ) -> Result<i64> {
         let deadline = positive_deadline("incrby_expire_nx", seconds, now)?;
-        let sum = self.incrby(owner, key, by, now)?;
-        self.expire_unless_expiring(key, deadline, now)?;
-        Ok(sum)
-    }
-
-    /// An existing deadline is written again, because a concurrent `DEL` removes it, but not the latest
-    /// increment.
-    pub(crate) fn expire_unless_expiring(
-        &mut self,
-        key: &[u8],
-        deadline: WallMs,
-        now: WallMs,
-    ) -> Result<()> {
+        let sum = self.increment(owner, key, None, by, call, now)?;
+        // An existing deadline is written again, because a concurrent `DEL` removes it, but not the latest
+        // increment.
         let deadline = self.expires_at(key, now).flatten().unwrap_or(deadline);
-        self.expire_at(key, deadline, now).map(drop)
+        self.expire_at(key, deadline, now)?;
+        Ok(sum)
     }
 
     /// `HINCRBY key field by`.

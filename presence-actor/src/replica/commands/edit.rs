@@ -70,6 +70,9 @@ impl Replica {
             Edit::UpdateScore { field, update } => {
                 self.update_score(key, field, *update, call, now)
             }
+            Edit::IncrementExpireNx { by, seconds } => self
+                .incrby_expire_nx(Owner::SHARED, key, *by, *seconds, call, now)
+                .map(AtomicReply::Number),
         }
     }
 

@@ -344,7 +344,7 @@ test("channels and requests send errors and buffers, and warn of what JSON loses
 
 test("a rate limiter keeps the expiry of its first increment", async () => {
   for (const [key, presence] of Object.entries({ plain: a.presence, atomic: a.presence.atomic() })) {
-    const counts = [await presence.incrbyExpireNx(key, 1, 1000), await presence.incrbyExpireNx(key, 2, 9000)];
+    const counts = await Promise.all([presence.incrbyExpireNx(key, 1, 1000), presence.incrbyExpireNx(key, 2, 9000)]);
     assert.deepEqual([counts, Math.ceil((await presence.ttl(key)) / 1000)], [[1, 3], 1]);
     await assert.rejects(presence.incrbyExpireNx(key, 1, 0), { code: "BADOPTION" });
   }

@@ -1,6 +1,6 @@
 //! The expiry of a key, as a watcher on another node sees it.
 
-use headcount::{ChangeKind, Presence as _, WatchEvent, Watching as _};
+use headcount::{ChangeKind, Presence as _, Ttl, WatchEvent, Watching as _};
 use headcount_simulations::Simulation;
 use runtime_harness::nodes::name;
 
@@ -51,5 +51,24 @@ fn a_rate_limiter_expires_although_another_node_deletes_it_at_the_same_time() {
         assert_eq!(a.get("attempts").unwrap().unwrap(), "1");
         world.run_for(secs(9));
         assert_eq!([a, b].map(|it| it.exists("attempts")), [Ok(0), Ok(0)]);
+    });
+}
+
+#[test]
+fn the_first_of_concurrent_atomic_calls_sets_a_rate_limiter_s_expiry() {
+    Simulation::of(["a", "b"]).run(|world| {
+        world.start_all();
+        world.settle();
+        // Each node is the home of some of these keys.
+        for key in (0..10).map(|it| format!("attempts:{it}")) {
+            let (sums, ttl) = world.on("a", async move |presence| {
+                let atomic = presence.atomic();
+                let count = |seconds| atomic.incrby_expire_nx(&key, 1, seconds);
+                let sums = futures::join!(count(10), count(1_000));
+                (sums, presence.ttl(&key).await.unwrap())
+            });
+            assert_eq!(sums, (Ok(1), Ok(2)));
+            assert!(matches!(ttl, Ttl::Remaining(it) if it <= secs(10)));
+        }
     });
 }
