@@ -710,6 +710,44 @@ async fn a_node_of_a_redis_cluster_is_refused_even_when_it_has_all_slots() {
         text.contains("Redis Cluster, which headcount does not support; use the address"),
         "{text}"
     );
+    server.other(&["ACL", "SETUSER", "default", "-info"]).await;
+    for options in [server.options(), server.options().database(3)] {
+        let text = message(options.connect().await.unwrap_err());
+        assert!(
+            text.contains("Redis Cluster, which headcount does not support"),
+            "{text}"
+        );
+    }
+}
+
+#[cfg(feature = "resp")]
+#[tokio::test]
+async fn the_redis_port_of_a_node_is_refused_even_if_it_denies_info() {
+    let acl = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(
+        &acl,
+        "user all on >p ~* &* +@all\nuser few on >p ~* &* +ping\n",
+    )
+    .unwrap();
+    let mut config = headcount::Config::default();
+    config.listen = "127.0.0.1:0".to_owned();
+    config.resp.listen = Some("127.0.0.1:0".to_owned());
+    config.resp.acl_file = Some(acl.path().into());
+    let node = headcount::NodeBuilder::from(config).start().await.unwrap();
+    node.ready().await.unwrap();
+    let options = builder().host("127.0.0.1", node.resp_address().unwrap().port());
+    for user in ["all", "few"] {
+        let text = message(
+            options
+                .clone()
+                .user(user)
+                .password("p")
+                .connect()
+                .await
+                .unwrap_err(),
+        );
+        assert!(text.contains("join that cluster as a node"), "{text}");
+    }
 }
 
 #[macro_harness::needs_redis]

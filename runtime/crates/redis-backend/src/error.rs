@@ -188,7 +188,8 @@ fn server_error(code: &str, detail: &str, description: &str) -> Error {
         _ if mentions("hash value is not an integer") => return Error::HashValueNotAnInteger,
         _ if mentions("value is not an integer or out of range") => return Error::NotAnInteger,
         _ if mentions("DB index is out of range") => {
-            "it has fewer databases; see its `databases` setting"
+            "it has fewer databases; see its `databases` setting, and check that it is not a node of \
+             a Redis Cluster, which headcount does not support"
         }
         _ if mentions("increment or decrement would overflow") => return Error::Overflow,
         _ if mentions("SELECT is not allowed in cluster mode") => REDIS_CLUSTER_ADVICE,
@@ -221,7 +222,7 @@ fn server_error(code: &str, detail: &str, description: &str) -> Error {
 pub(super) fn is_permanent(error: &RedisError) -> bool {
     let has_no_database = error
         .detail()
-        .is_some_and(|detail| detail.contains("DB index is out of range"));
+        .is_some_and(|it| it.contains("DB index is out of range") || it.contains("cluster mode"));
     let is_refused = match error.kind() {
         ErrorKind::AuthenticationFailed
         | ErrorKind::InvalidClientConfig

@@ -1,16 +1,17 @@
 //! Startup checks of the Redis server's configuration, run once when connecting.
 //!
-//! A Redis Cluster node is rejected because it holds only some of the keys, and a Sentinel because
-//! it holds none. Two other findings are logged as warnings: any eviction policy, and a
-//! non-default database without a key prefix, because databases do not isolate pub/sub. If the ACL
-//! denies `INFO`, the checks that need it are skipped.
+//! A Redis Cluster node is rejected because it holds only some of the keys, a Sentinel because it holds
+//! none, and the Redis port of a headcount node because it reserves the backend's keys and channels. Two
+//! other findings are logged as warnings: any eviction policy, and a non-default database without a key
+//! prefix, because databases do not isolate pub/sub. If the ACL denies `INFO`, the policy stays unknown.
 
 use headcount_presence::Error;
+use redis::Value;
 
 use super::command_connection::RedisLink;
 use super::connect::Dialer;
 use super::reply;
-use crate::error::RedisFault;
+use crate::error::{RedisFault, backend_error};
 
 /// Rejects an unsupported Redis, and warns about risky settings.
 pub(crate) async fn check_server(
@@ -26,10 +27,16 @@ pub(crate) async fn check_server(
             dialer.database()
         );
     }
-    let Ok(Some(info)) = link.query(&redis::cmd("INFO")).await.and_then(reply::bulk) else {
-        return Ok(());
+    let info = match link.query(&redis::cmd("INFO")).await.and_then(reply::bulk) {
+        Ok(Some(info)) => String::from_utf8_lossy(&info).into_owned(),
+        Ok(None) | Err(_) => probe_info(link).await,
     };
-    let info = String::from_utf8_lossy(&info);
+    if info_field(&info, "headcount_version").is_some() {
+        return Err(backend_error(format!(
+            "{description} is the Redis port of a headcount node, which cannot be a backend; join \
+             that cluster as a node instead: remove `backend`, and list its nodes in `seeds`"
+        )));
+    }
     reject_partial_server(&info).map_err(|fault| fault.into_error(description))?;
     if let Some(policy) = evicting_policy(&info) {
         let victims = if policy.starts_with("volatile-") {
@@ -44,6 +51,25 @@ pub(crate) async fn check_server(
         );
     }
     Ok(())
+}
+
+/// The fields of `INFO` that identify a server, from commands that no ACL can deny.
+async fn probe_info(link: &RedisLink) -> String {
+    let hello = link.query(&redis::cmd("HELLO")).await;
+    let fields = hello.and_then(reply::value_pairs).unwrap_or_default();
+    let text = |it: &str| Value::BulkString(it.into());
+    if fields.contains(&(text("mode"), text("cluster"))) {
+        return "cluster_enabled:1".to_owned();
+    }
+    // Redis lacks this command, and arguments are checked before permissions.
+    match link.query(&redis::cmd("PRESENCES")).await {
+        Err(RedisFault::Rejected { detail, .. })
+            if detail.contains("wrong number of arguments") =>
+        {
+            "headcount_version:unknown".to_owned()
+        }
+        Ok(_) | Err(_) => String::new(),
+    }
 }
 
 /// Rejects a Redis Cluster node and a Sentinel, based on its `INFO` output.
