@@ -166,6 +166,16 @@ impl AnyNode {
         }
     }
 
+    /// The node on Redis. `None` in a cluster.
+    #[cfg(feature = "redis")]
+    #[doc(hidden)] // for the npm package
+    pub fn redis(&self) -> Option<&RedisNode> {
+        match &self.0 {
+            Backend::Cluster(_) => None,
+            Backend::Redis(node) => Some(node),
+        }
+    }
+
     /// Waits until the node has the cluster's data, or holds its lease in Redis.
     ///
     /// # Errors

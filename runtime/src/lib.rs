@@ -143,6 +143,11 @@ pub use backend::redis::{
     RedisClients, RedisMember, RedisMemberEvent, RedisMembers, RedisNode, RedisNodeBuilder,
     RedisPresence, RedisStats,
 };
+#[doc(hidden)] // for the npm package
+pub use headcount_presence::api::track::Ending as SessionEnding;
+#[cfg(feature = "redis")]
+#[doc(hidden)] // for the npm package
+pub use headcount_redis::CallKind as RedisCallKind;
 #[cfg(feature = "http")]
 #[doc(hidden)]
 pub use node::LastWarnings;

@@ -3,19 +3,27 @@ import { median } from "./processes.mjs";
 
 export const percentile = (values, share) => Float64Array.from(values).sort()[Math.floor(values.length * share)];
 
-/** Prints the median of each result of `measure`, and the median and the range of the rounds' ratios. */
-export async function compare([ours, theirs], rounds, measure) {
-  const results = new Map([ours, theirs].map((stack) => [stack, []]));
+/**
+ * Prints the median of each result of `measure` for each of the named stacks. For all but `Valkey`, it also prints the
+ * median and the range of the rounds' ratios to that.
+ */
+export async function compare(stacks, rounds, measure) {
+  const names = Object.keys(stacks);
+  const results = Object.fromEntries(names.map((name) => [name, []]));
   for (let round = 0; round < rounds; round++)
-    for (const stack of round % 2 ? [ours, theirs] : [theirs, ours]) results.get(stack).push(await measure(stack));
+    for (const name of round % 2 ? names : names.toReversed()) results[name].push(await measure(stacks[name]));
 
   const rows = {};
-  for (const name of Object.keys(results.get(ours)[0])) {
-    const [headcount, Valkey] = [ours, theirs].map((stack) => results.get(stack).map((round) => round[name]));
-    const ratios = headcount.map((value, round) => value / Valkey[round]);
-    const [lowest, highest] = [Math.min(...ratios), Math.max(...ratios)];
-    const row = { headcount: median(headcount), Valkey: median(Valkey), ratio: median(ratios), lowest, highest };
-    rows[name] = Object.fromEntries(Object.entries(row).map(([column, value]) => [column, Number(value.toFixed(2))]));
+  for (const figure of Object.keys(results.Valkey[0])) {
+    const valuesOf = (name) => results[name].map((round) => round[figure]);
+    const row = (rows[figure] = Object.fromEntries(names.map((name) => [name, rounded(median(valuesOf(name)))])));
+    for (const name of names.filter((it) => it !== "Valkey")) {
+      const ratios = valuesOf(name).map((value, round) => value / results.Valkey[round][figure]);
+      const [middle, lowest, highest] = [median(ratios), Math.min(...ratios), Math.max(...ratios)].map(rounded);
+      row[`${name}: ratio`] = `${middle} (${lowest} to ${highest})`;
+    }
   }
   console.table(rows);
 }
+
+const rounded = (value) => Number(value.toFixed(2));

@@ -1,5 +1,5 @@
-// Social servers, with logins, statuses, friends, seats, room lists and chat: the npm package against ioredis on one
-// Valkey. CPU time is summed over the servers and Valkey. It needs Linux with user namespaces, and iproute2.
+// Social servers, with logins, statuses, friends, seats, room lists and chat: the npm package in a cluster and on
+// Valkey, against ioredis on another Valkey. CPU time is summed over the servers and Valkey. It needs Linux with user namespaces, and iproute2.
 //
 //   runtime/node/build && node bench/social.mjs     (in the directory that the build prints)
 import { setTimeout as sleep } from "node:timers/promises";
@@ -46,10 +46,10 @@ function readArguments() {
 
 const askAll = (servers, command, options) => Promise.all(servers.map((server) => ask(server, command, options)));
 
-async function startStack(redis) {
+async function startStack(store, redis) {
   const ports = Array.from({ length: settings.servers }, (_, index) => FIRST_PORT + index);
   const servers = await Promise.all(ports.map(() => startWorker("social/server.mjs")));
-  const options = { hosts, ports, playersPerServer, redisPort: redis?.port };
+  const options = { store, hosts, ports, playersPerServer, redisPort: redis?.port };
   await Promise.all(servers.map((server, index) => ask(server, "start", { ...options, index })));
   await askAll(servers, "fill");
   await askAll(servers, "warmUp", { weights: MIX, count: WARM_UP_OPERATIONS });
@@ -100,14 +100,18 @@ async function crash({ servers, processes }) {
 const { settings, loads } = readArguments();
 const playersPerServer = Math.floor(settings.players / settings.servers);
 const hosts = await enterNetwork(settings.delay);
-const redis = await startRedis(hosts.listen);
+const [backend, redis] = [await startRedis(hosts.listen), await startRedis(hosts.listen)];
 console.log(settings, `round trip: ${(await measureRoundTrip(hosts.dial, redis.port)).toFixed(2)} ms`);
-const stacks = [await startStack(), await startStack(redis)];
+const stacks = {
+  cluster: await startStack("headcount"),
+  backend: await startStack("headcount", backend),
+  Valkey: await startStack("ioredis", redis),
+};
 for (const load of loads) {
   const [weights, rate] = load === "mix" ? [MIX, settings.rate] : [{ [load]: 1 }, settings.rate / 4];
   console.log(`${load}, ${rate} a second; for each operation`);
   // A new load makes V8 compile again.
-  for (const stack of [...stacks, ...stacks]) await measure(stack, weights, rate);
+  for (const stack of [stacks, stacks].flatMap(Object.values)) await measure(stack, weights, rate);
   await compare(stacks, settings.rounds, (stack) => measure(stack, weights, rate));
 }
 await compare(stacks, 1, crash);

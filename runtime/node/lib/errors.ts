@@ -8,6 +8,8 @@
  * - `NOTSAVED`: `save` found too few persistent nodes, or a disk failed or timed out. The writes remain.
  * - `BADOPTION`: an option is invalid, or a roster's or a channel's argument.
  * - `NOSTART`: the node could not start.
+ * - `BACKEND`: Redis is unreachable or has refused the call.
+ * - `UNSUPPORTED`: the call needs a cluster, but the node's backend is Redis.
  * - `InvalidArg`: a key or value has an unsupported type.
  * - `NOTSENT`: a request or an `Emitter` call was not executed.
  * - `UNKNOWN`: such a call may have been executed.
@@ -18,7 +20,8 @@ export type HeadcountError = Error & {
   code: string;
   /**
    * Set if a failed command has or may have taken effect. `unconfirmed`: the write was applied and is still being
-   * replicated, but too few nodes acknowledged it in time. `unknown`: the atomic command may or may not have run.
+   * replicated, but too few nodes acknowledged it in time. `unknown`: the atomic command, or the call to Redis, may
+   * or may not have run.
    *
    * It is not set for `TRYAGAIN`, which can always be retried. A pop may then have removed an element, which this node
    * puts back unless it stops first.

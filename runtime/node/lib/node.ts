@@ -1,4 +1,4 @@
-// A cluster node embedded in this process.
+// A node embedded in this process.
 import { EventEmitter } from "node:events";
 
 import { Actors } from "./game/actors.js";
@@ -9,11 +9,12 @@ import type { ValueOptions } from "./data/json-values.js";
 import { Leaderboard, type LeaderboardOptions } from "./game/leaderboard.js";
 import { toJsonOrWarn } from "./native/json-arguments.js";
 import { native, modulePath } from "./native/index.js";
-import { type NodeOptions, environment, toOptionError, toToml } from "./options.js";
+import { type NodeOptions, environment, selectsRedis, toOptionError, toToml } from "./options.js";
 import { Lock } from "./data/lock.js";
 import { Matchmaking } from "./game/matchmaking.js";
 import { Players } from "./game/players.js";
 import { type Ending, Presence } from "./data/presence.js";
+import { type ClusterFeature, unsupportedError } from "./native/redis-backend.js";
 import { RoomHost } from "./native/room-host.js";
 import { Rooms, type RoomsOptions } from "./game/rooms.js";
 import { Roster, type RosterOptions } from "./data/roster.js";
@@ -61,6 +62,14 @@ async function writeLog(lines: string): Promise<void> {
   if (!error) process.stderr.off("error", ignore);
 }
 
+/** A node that Redis has not answered has stopped all the same. */
+function reportFailedLeave(error: unknown): string {
+  const { code, message } = error as HeadcountError;
+  if (code !== "BACKEND") throw error;
+  warn(`the node could not leave gracefully: ${message}`);
+  return message;
+}
+
 /** Parses a node's reply. A Rust handler can reply with any bytes. */
 function parseReply(node: string, text: string): Told {
   try {
@@ -74,6 +83,7 @@ function parseReply(node: string, text: string): Told {
 
 export interface Member {
   name: string;
+  /** Empty on Redis. */
   address: string;
   /** Identifies one run of the node. It changes at every restart. */
   incarnation: string;
@@ -89,7 +99,7 @@ export interface NodeEvents {
 }
 
 /**
- * A cluster node. It keeps the process running until it leaves or is killed.
+ * A node of a cluster, or with the option `backend` on Redis. It keeps the process running until it leaves or is killed.
  *
  * ```js
  * const node = await Node.start({ name: "game-1", seeds: ["127.0.0.1:7946", "127.0.0.1:7947"] });
@@ -122,7 +132,9 @@ export class Node extends EventEmitter<NodeEvents> {
     super();
     this.#id = id;
     this.#dispatcher = dispatcher;
-    this.presence = new Presence(native.presence(id), dispatcher);
+    dispatcher.isOnRedis = native.isOnRedis(id);
+    dispatcher.handle = native.presence(id);
+    this.presence = new Presence(dispatcher.handle, dispatcher, !dispatcher.isOnRedis);
     this.players = new Players(id, dispatcher);
     dispatcher.listen(0, {
       item: (member) => this.emit("member", JSON.parse(member as string) as Member),
@@ -132,7 +144,7 @@ export class Node extends EventEmitter<NodeEvents> {
 
   /**
    * Starts a node. Resolves once it is listening and has contacted its seeds once. Call [`ready`](Node.ready) to wait
-   * for the cluster's data.
+   * for the cluster's data. On Redis, it resolves once it has its lease.
    */
   static async start(options: NodeOptions = {}): Promise<Node> {
     if (typeof options !== "object" || (options as unknown) === null)
@@ -194,7 +206,7 @@ export class Node extends EventEmitter<NodeEvents> {
     return native.respAddress(this.#id) ?? undefined;
   }
 
-  /** Returns the counters and gauges that `/stats` serves. */
+  /** Returns the counters and gauges that `/stats` serves, or on Redis those of its connection and its lease. */
   stats(): { presence: Record<string, number>; cluster: Record<string, unknown> } {
     return JSON.parse(native.stats(this.#id)) as ReturnType<Node["stats"]>;
   }
@@ -211,16 +223,19 @@ export class Node extends EventEmitter<NodeEvents> {
 
   /** Returns a handle to the actors of a kind. The actors are hosted by Rust nodes. */
   actors(kind: string): Actors {
+    this.#dispatcher.requireCluster("node.actors");
     return new Actors({ node: this.#id, name: kind }, this.#dispatcher, this.presence);
   }
 
   /** Returns the matchmaking of a kind of match: its queues, its players' status, and its game servers. */
   matchmaking(kind: string): Matchmaking {
+    this.#dispatcher.requireCluster("node.matchmaking");
     return new Matchmaking({ node: this.#id, name: kind, allowsServers: true }, this.#dispatcher, this.presence);
   }
 
   /** Opens the leaderboard at `key`. This builds a sorted index, so keep the result, and `close` it when you are done. */
-  leaderboard(key: string, options: LeaderboardOptions = {}): Promise<Leaderboard> {
+  async leaderboard(key: string, options: LeaderboardOptions = {}): Promise<Leaderboard> {
+    this.#dispatcher.requireCluster("node.leaderboard");
     return Leaderboard.open(this.#id, this.#dispatcher, key, options);
   }
 
@@ -237,6 +252,11 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Like `lock`, but resolves with `null` if another caller holds the lock, waits for it or has only just released it. */
   tryLock(name: string): Promise<Lock | null> {
     return Lock.acquire(this.#id, this.#dispatcher, name, false);
+  }
+
+  /** @internal */
+  requireCluster(feature: ClusterFeature): void {
+    this.#dispatcher.requireCluster(feature);
   }
 
   /** @internal */
@@ -275,6 +295,7 @@ export class Node extends EventEmitter<NodeEvents> {
     Constructor: new (id: number, dispatcher: Dispatcher) => Opened,
     application: string | undefined,
   ): Promise<Opened> {
+    this.#dispatcher.requireCluster("node.rooms");
     const call = nextCallId();
     const rooms = native.openRooms(this.#id, namespace, call, application);
     await this.#dispatcher.waitFor(call);
@@ -308,7 +329,7 @@ export class Node extends EventEmitter<NodeEvents> {
         const [requestId, from, value] = request as [number, string, string | Buffer];
         void sendReply(() => handler(value, from), requestId);
       },
-      end: () => undefined,
+      end: () => native.endStream(stream),
     });
     await this.#dispatcher.waitFor(stream);
     return {
@@ -346,6 +367,7 @@ export class Node extends EventEmitter<NodeEvents> {
    * has a `dataDir`. Rejects with `NOTSAVED` on failure, after at most `timeout` milliseconds (default 5,000).
    */
   async save(nodes = 1, timeout = DEFAULT_TIMEOUT_MS): Promise<void> {
+    this.#dispatcher.requireCluster("node.save");
     if (!Number.isInteger(nodes) || nodes < 1)
       throw createError("BADOPTION", `the number of nodes to save on must be a positive integer, not ${String(nodes)}`);
     const deadline = performance.now() + timeout;
@@ -384,7 +406,7 @@ export class Node extends EventEmitter<NodeEvents> {
     const call = nextCallId();
     this.#dispatcher.remove(0);
     native.leave(this.#id, call);
-    const report = (await this.#dispatcher.waitFor(call)) as string;
+    const report = (await this.#dispatcher.waitFor(call).catch(reportFailedLeave)) as string;
     const logged = writeLog(native.takeLeaveLog());
     this.#end("");
     await logged;
@@ -410,19 +432,25 @@ export class Node extends EventEmitter<NodeEvents> {
 /** Options for starting a new node, or a node that the application has already started. */
 export type NodeSource = NodeOptions | Node | Promise<Node>;
 
-/** Resolves a source to a node. If `ownsNode` is true, the node was started here and the caller must shut it down. */
-export function resolveNode(source: NodeSource): { node: Promise<Node>; ownsNode: boolean } {
+/** Resolves a source to a cluster node for `user`. If `ownsNode` is true, the node was started here and the caller must shut it down. */
+export function resolveNode(source: NodeSource, user: ClusterFeature): { node: Promise<Node>; ownsNode: boolean } {
   // Avoid `instanceof`: test runners reload this file for each test, and have their own `Promise`.
   const given = source as Partial<Node & Promise<Node>> | null;
-  if (given?.leave ?? given?.then)
-    return { node: Promise.resolve(source as Node | Promise<Node>).then(checkSameModule), ownsNode: false };
+  if (given?.leave ?? given?.then) {
+    given.requireCluster?.(user);
+    const node = Promise.resolve(source as Node | Promise<Node>).then((it) => checkGivenNode(it, user));
+    return { node, ownsNode: false };
+  }
+  if (selectsRedis(source as NodeOptions)) throw unsupportedError(user);
   return { node: Node.start(source as NodeOptions), ownsNode: true };
 }
 
-function checkSameModule(node: Node): Node {
-  if (node.modulePath === modulePath) return node;
-  throw createError(
-    "BADOPTION",
-    `this node was started by a different installation of headcount than ${modulePath}; install the package only once, for example with \`npm dedupe\``,
-  );
+function checkGivenNode(node: Node, user: ClusterFeature): Node {
+  if (node.modulePath !== modulePath)
+    throw createError(
+      "BADOPTION",
+      `this node was started by a different installation of headcount than ${modulePath}; install the package only once, for example with \`npm dedupe\``,
+    );
+  node.requireCluster(user);
+  return node;
 }

@@ -60,6 +60,35 @@ export interface NodeOptions {
   clientGrace?: Time;
   homeRequires?: "any" | "majority";
   voters?: string[];
+  /**
+   * A URL such as `"redis://127.0.0.1:6379"` keeps the data in Redis or Valkey, and of these options only `name`, `redis`
+   * and `limits` then apply. `"redis"` selects the server that `redis` describes. Default `"cluster"`.
+   */
+  backend?: string;
+  /** The options of the Redis backend. See `docs/guides/backend/redis-backend.md`. */
+  redis?: {
+    host?: string;
+    port?: number;
+    unixSocket?: string;
+    database?: number;
+    user?: string;
+    password?: string;
+    tls?: boolean;
+    /** The path of a PEM file, as are `clientCertificate` and `clientKey`. */
+    rootCertificates?: string;
+    clientCertificate?: string;
+    clientKey?: string;
+    keyPrefix?: string;
+    /** How long a server can be unresponsive before its players are away or removed. Default 10 s. */
+    lease?: Time;
+    /** Each as `host:port` or as a URL. */
+    sentinels?: string[];
+    primaryName?: string;
+    connectTimeout?: Time;
+    commandTimeout?: Time;
+    /** How long `Node.start` retries if Redis is unreachable. By default it fails at once. */
+    waitForRedis?: Time;
+  };
   /** Enables the server for Redis clients. See `docs/guides/redis/redis-clients.md`. */
   resp?: {
     /** With `"primary"`, all nodes act as one Redis. See `docs/guides/redis/primary-mode.md`. Default `"local"`. */
@@ -124,6 +153,12 @@ export function environment(): Record<string, string> {
   const isSetting = (entry: [string, string | undefined]): entry is [string, string] =>
     entry[0].startsWith("HEADCOUNT_") && entry[1] !== undefined;
   return Object.fromEntries(Object.entries(process.env).filter(isSetting));
+}
+
+/** Whether these options select the Redis backend. */
+export function selectsRedis(options: NodeOptions | null): boolean {
+  const variable = options?.fromEnv === true ? environment()["HEADCOUNT_BACKEND"] : undefined;
+  return /^\s*(redis|valkey|unix)/.test(variable ?? options?.backend ?? "");
 }
 
 /** Converts options to TOML. Strings, numbers and arrays have the same syntax in JSON and TOML. */

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::FutureExt as _;
-use headcount::{Command, Error, Presence as _, Reply};
+use futures::{FutureExt as _, TryFutureExt as _};
+use headcount::{Command, Error, Presence as _, RedisCallKind, Reply};
 use napi::Env;
 use napi::bindgen_prelude::Object;
 use napi_derive::napi;
@@ -15,7 +15,7 @@ use napi_derive::napi;
 use crate::bridge::event_queue::{CallId, QueuedEvent};
 use crate::bridge::fast_path::{FastPath, create_function};
 use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error};
-use crate::presence_handles::{Handle, with_handle};
+use crate::presence_handles::{Handle, Owner, with_handle};
 
 /// Runs a command. An immediate result is returned; otherwise the result is delivered to `call`.
 #[napi]
@@ -42,10 +42,20 @@ fn execute(
     let args: Vec<Bytes> = args.into_iter().map(Bytes::from).collect();
     let command = Command::parse(&args).map_err(|error| command_error(&error))?;
     with_handle(handle_id, |handle| {
-        let presence = if matches!(command, Command::Blpop { .. } | Command::Brpop { .. }) {
-            handle.without_session()
-        } else {
-            handle.presence.clone()
+        let is_push = matches!(command, Command::Lpush { .. } | Command::Rpush { .. });
+        if is_push && handle.owner != Owner::Shared && handle.presence.redis().is_some() {
+            let message = "on Redis, a node or a session cannot own the elements of a list; use a \
+                           set or a hash, or push through `node.presence`";
+            return Err(CodedError::new(
+                "UNSUPPORTED".to_owned(),
+                message.to_owned(),
+            ));
+        }
+        let (presence, awaited_keys) = match &command {
+            Command::Blpop { keys, .. } | Command::Brpop { keys, .. } => {
+                (handle.without_session(), Some(keys.clone()))
+            }
+            _ => (handle.presence.clone(), None),
         };
         let is_raw = handle.is_raw;
         let result = async move {
@@ -54,8 +64,29 @@ fn execute(
                 .await
                 .map(|reply| convert(&reply, is_raw))
         };
-        return_or_queue(handle, call, result)
+        match awaited_keys.filter(|_| handle.presence.redis().is_some()) {
+            None => run_command(handle, call, result),
+            Some(keys) => {
+                // A blocking pop has a connection of its own, so it follows the reply to an ordered command.
+                let presence = handle.without_session();
+                let reading = async move { presence.exists(keys).await };
+                let earlier = handle.in_order(RedisCallKind::Command, reading);
+                return_or_queue(handle, call, earlier.and_then(|_| result))
+            }
+        }
     })
+}
+
+fn run_command(
+    handle: &Handle,
+    call: CallId,
+    command: impl Future<Output = Result<ReturnValue, Error>> + Send + 'static,
+) -> Result<ReturnValue, CodedError> {
+    return_or_queue(
+        handle,
+        call,
+        handle.in_order(RedisCallKind::Command, command),
+    )
 }
 
 /// Sets a key to `new` if it holds `expected`, where null means no value. The result is 1 if it
@@ -77,7 +108,7 @@ pub fn compare_and_set(
                 .compare_and_set(key, expected.as_deref(), new.as_deref())
                 .await
         };
-        return_or_queue(
+        run_command(
             handle,
             call,
             result.map(|result| result.map(|done| ReturnValue::Number(f64::from(u8::from(done))))),
@@ -97,7 +128,7 @@ pub fn incrby_expire_nx(
     let key = Bytes::from(key);
     with_handle(handle_id, |handle| {
         let presence = handle.presence.clone();
-        return_or_queue(handle, call, async move {
+        run_command(handle, call, async move {
             let sum = presence.incrby_expire_nx(key, by, seconds).await?;
             Ok(ReturnValue::Number(sum as f64))
         })
@@ -142,7 +173,9 @@ pub(crate) fn error_event(error: &Error) -> QueuedEvent {
         Error::NotConfirmed { .. } => {
             QueuedEvent::FailureWithOutcome(command_error(error), "unconfirmed")
         }
-        Error::OutcomeUnknown => QueuedEvent::FailureWithOutcome(command_error(error), "unknown"),
+        _ if error.may_have_been_executed() => {
+            QueuedEvent::FailureWithOutcome(command_error(error), "unknown")
+        }
         _ => QueuedEvent::Failure(command_error(error)),
     }
 }
@@ -187,32 +220,34 @@ fn integer_value(sum: i64) -> ReturnValue {
     ReturnValue::Number(sum as f64)
 }
 
-/// The fast paths. Only the last two support handles that may wait; their last argument is the
-/// result's address.
+/// The fast paths. Only the last two support Redis and other handles that may wait; their last argument is
+/// the result's address.
 static FAST_PATHS: [(&str, FastPath); 13] = [
     ("get", |handle, args| {
-        args.with_bytes(|[key]| expect_ready(handle.presence.get(key)))
+        args.with_bytes(|[key]| expect_ready(handle.cluster()?.get(key)))
             .map(text_value)
     }),
     ("set", |handle, args| {
-        args.with_bytes(|[key, value]| expect_ready(handle.presence.set(key, value)))
+        args.with_bytes(|[key, value]| expect_ready(handle.cluster()?.set(key, value)))
             .map(|()| ReturnValue::Undefined)
     }),
     ("incrby", |handle, args| {
-        args.with_bytes(|[key]| expect_ready(handle.presence.incrby(key, args.integer(2)?)))
+        args.with_bytes(|[key]| expect_ready(handle.cluster()?.incrby(key, args.integer(2)?)))
             .map(integer_value)
     }),
     ("hget", |handle, args| {
-        args.with_bytes(|[key, field]| expect_ready(handle.presence.hget(key, field)))
+        args.with_bytes(|[key, field]| expect_ready(handle.cluster()?.hget(key, field)))
             .map(text_value)
     }),
     ("hset", |handle, args| {
-        args.with_bytes(|[key, field, value]| expect_ready(handle.presence.hset(key, field, value)))
-            .map(ReturnValue::Bool)
+        args.with_bytes(|[key, field, value]| {
+            expect_ready(handle.cluster()?.hset(key, field, value))
+        })
+        .map(ReturnValue::Bool)
     }),
     ("hsetBeyondMemoryLimit", |handle, args| {
         args.with_bytes(|[key, field, value]| {
-            let written = handle.presence.batch(|writer, owner| {
+            let written = handle.cluster()?.batch(|writer, owner| {
                 writer.beyond_memory_limit(|it| it.hset(owner, key, &[field, value]))
             });
             written.map_err(|error| command_error(&error))
@@ -220,16 +255,16 @@ static FAST_PATHS: [(&str, FastPath); 13] = [
         .map(|added| ReturnValue::Bool(added > 0))
     }),
     ("sadd", |handle, args| {
-        args.with_bytes(|[key, member]| expect_ready(handle.presence.sadd(key, member)))
+        args.with_bytes(|[key, member]| expect_ready(handle.cluster()?.sadd(key, member)))
             .map(count_value)
     }),
     ("sismember", |handle, args| {
-        args.with_bytes(|[key, member]| expect_ready(handle.presence.sismember(key, member)))
+        args.with_bytes(|[key, member]| expect_ready(handle.cluster()?.sismember(key, member)))
             .map(ReturnValue::Bool)
     }),
     ("publish", |handle, args| {
         let publish =
-            |[topic, message]: [&[u8]; 2]| expect_ready(handle.presence.publish(topic, message));
+            |[topic, message]: [&[u8]; 2]| expect_ready(handle.cluster()?.publish(topic, message));
         let subscribers = args.with_bytes(publish)?;
         if subscribers > 0 {
             handle.queue.release_held();
@@ -238,19 +273,19 @@ static FAST_PATHS: [(&str, FastPath); 13] = [
     }),
     ("publishTransient", |handle, args| {
         args.with_bytes(|[topic, message]| {
-            let published = handle.presence.publish_transient(topic, message);
+            let published = handle.cluster()?.publish_transient(topic, message);
             published.map_err(|error| command_error(&error))
         })
         .map(count_value)
     }),
     ("heldSubscribers", |handle, args| {
-        let shared = handle.presence.shared();
+        let shared = handle.cluster()?.shared();
         args.with_bytes(|[topic]| Ok(shared.read(|state, _| state.held_subscribers(topic))))
             .map(count_value)
     }),
     ("countKey", |handle, args| {
         let (presence, key, by) = (handle.presence.clone(), args.data(1)?, args.integer(2)?);
-        return_or_queue(handle, args.integer(3)?, async move {
+        run_command(handle, args.integer(3)?, async move {
             presence.incrby(&*key, by).await.map(integer_value)
         })
     }),
@@ -261,7 +296,7 @@ static FAST_PATHS: [(&str, FastPath); 13] = [
             args.data(2)?,
             args.integer(3)?,
         );
-        return_or_queue(handle, args.integer(4)?, async move {
+        run_command(handle, args.integer(4)?, async move {
             presence
                 .hincrby(&*key, &*field, by)
                 .await

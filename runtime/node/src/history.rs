@@ -5,7 +5,9 @@ use headcount::{History, HistoryEvent, HistoryMessage, MessageId};
 use napi_derive::napi;
 
 use crate::bridge::event_queue::{CallId, QueuedEvent};
-use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error, timeout_from_millis};
+use crate::bridge::js_values::{
+    CodedError, Data, ReturnValue, command_error, timeout_from_millis, unsupported_error,
+};
 use crate::commands::return_or_queue;
 use crate::presence_handles::{Handle, with_handle};
 use crate::streams::spawn_stream;
@@ -21,7 +23,7 @@ pub fn history_publish(
     call: CallId,
 ) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
-        let mut history = open(handle, &topic);
+        let mut history = open(handle, &topic)?;
         if let Some(max_len) = max_len {
             // A negative number or `NaN` becomes zero, which `publish` refuses.
             history = history.max_len(max_len as usize);
@@ -41,7 +43,7 @@ pub fn history_publish(
 #[napi]
 pub fn history_clear(handle_id: u32, topic: Data, call: CallId) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
-        let history = open(handle, &topic);
+        let history = open(handle, &topic)?;
         return_or_queue(handle, call, async move {
             history.clear().await.map(|()| ReturnValue::Null)
         })
@@ -52,7 +54,7 @@ pub fn history_clear(handle_id: u32, topic: Data, call: CallId) -> Result<Return
 #[napi]
 pub fn history_recent(handle_id: u32, topic: Data, count: f64) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
-        let messages = open(handle, &topic).recent(count as usize);
+        let messages = open(handle, &topic)?.recent(count as usize);
         let messages = messages.map_err(|error| command_error(&error))?;
         let values = messages.iter().map(|it| to_value(it, handle.is_raw));
         Ok(ReturnValue::List(values.collect()))
@@ -70,7 +72,8 @@ pub fn history_subscribe(
     let after = after.map(|id| id.parse::<MessageId>()).transpose();
     let after = after.map_err(|error| command_error(&error))?;
     with_handle(handle_id, |handle| {
-        let history = handle.without_session().history(&*topic);
+        let presence = handle.without_session();
+        let history = (presence.cluster().ok_or_else(unsupported_error)?).history(&*topic);
         let Handle { queue, is_raw, .. } = handle.clone();
         spawn_stream(stream, handle, async move {
             let mut subscription = history.subscribe(after).await?;
@@ -90,8 +93,8 @@ pub fn history_subscribe(
     })
 }
 
-fn open(handle: &Handle, topic: &[u8]) -> History {
-    handle.presence.history(topic)
+fn open(handle: &Handle, topic: &[u8]) -> Result<History, CodedError> {
+    Ok(handle.cluster()?.history(topic))
 }
 
 fn to_value(message: &HistoryMessage, is_raw: bool) -> ReturnValue {

@@ -14,6 +14,7 @@ mod emitters;
 mod follower_groups;
 mod game;
 mod history;
+mod members;
 mod nodes;
 mod offline_events;
 mod presence_handles;
@@ -34,8 +35,8 @@ use napi::Env;
 use napi_derive::napi;
 use tokio::runtime::Runtime;
 
-/// Runs node startup and shutdown, and emitters. Work for a running node runs on that node's own
-/// thread.
+/// Runs node startup and shutdown, emitters, and the nodes on Redis. Work for a running cluster node runs
+/// on that node's own thread.
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

@@ -1,23 +1,22 @@
-//! Node lifecycle and membership. JavaScript refers to nodes by number.
+//! Node lifecycle. JavaScript refers to nodes by number.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use headcount::config::{ConfigError, Layers};
-use headcount::{Config, Member, MemberState, Node, NodeBuilder, SaveError};
+use headcount::{AnyNode, Config, Error, Node, RedisCallKind, RedisNode, SaveError};
 use napi_derive::napi;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::task::AbortHandle;
 
 use crate::RUNTIME;
-use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent, Wake};
-use crate::bridge::js_values::{CodedError, ReturnValue, closed_error, timeout_from_millis};
+use crate::bridge::event_queue::{CallId, EventQueue, Wake};
+use crate::bridge::js_values::{
+    CodedError, ReturnValue, closed_error, command_error, timeout_from_millis, unsupported_error,
+};
 use crate::bridge::thread_tables::{Table, clear};
-use crate::presence_handles::{self, Handle};
-use crate::tracking;
-
-/// The address for the node's own events: membership changes, and the node stopping.
-const NODE_EVENTS: CallId = 0;
+use crate::presence_handles::{self, Handle, Owner};
+use crate::{members, tracking};
 
 pub(crate) const LEFT_MESSAGE: &str = "this node has left the cluster";
 
@@ -28,9 +27,14 @@ type Variables = BTreeMap<String, String>;
 struct OpenNode {
     queue: Arc<EventQueue>,
     /// Set once the node has started.
-    node: Arc<OnceLock<Node>>,
+    node: Arc<OnceLock<AnyNode>>,
     /// The task that starts the node and forwards its events.
     task: AbortHandle,
+}
+
+pub(crate) enum Backend<'a> {
+    Cluster(&'a Node),
+    Redis(&'a RedisNode),
 }
 
 thread_local! {
@@ -39,13 +43,25 @@ thread_local! {
 
 pub(crate) fn with_node<R>(
     node_index: u32,
-    action: impl FnOnce(&Node) -> R,
+    action: impl FnOnce(&AnyNode) -> R,
 ) -> Result<R, CodedError> {
     NODES.with_borrow(|nodes| {
         let open = nodes.get(node_index as usize).and_then(Option::as_ref);
         let node = open.and_then(|open| open.node.get()).map(action);
         node.ok_or_else(|| closed_error(LEFT_MESSAGE))
     })
+}
+
+fn with_cluster<R>(node_index: u32, action: impl FnOnce(&Node) -> R) -> Result<R, CodedError> {
+    with_node(node_index, |node| node.cluster().map(action))?.ok_or_else(unsupported_error)
+}
+
+pub(crate) fn backend_of(node: &AnyNode) -> Backend<'_> {
+    match (node.cluster(), node.redis()) {
+        (Some(node), _) => Backend::Cluster(node),
+        (_, Some(node)) => Backend::Redis(node),
+        (None, None) => unreachable!("a node has one of the two backends"),
+    }
 }
 
 /// Starts a node and returns its number. `options` holds settings in TOML, which `variables`
@@ -98,13 +114,21 @@ fn option_error(error: ConfigError) -> CodedError {
     CodedError::new("BADOPTION".to_owned(), error.to_string())
 }
 
-async fn run_node(config: Config, queue: Arc<EventQueue>, node: Arc<OnceLock<Node>>, call: CallId) {
-    match NodeBuilder::from(config).start().await {
+async fn run_node(
+    config: Config,
+    queue: Arc<EventQueue>,
+    node: Arc<OnceLock<AnyNode>>,
+    call: CallId,
+) {
+    match AnyNode::start(config).await {
         Ok(started) => {
             let held = Arc::downgrade(&queue);
             let release = move || held.upgrade().iter().for_each(|it| it.release_held());
-            started.presence().shared().call_after_messages(release);
-            let forwarding = forward_members(started.clone(), Arc::clone(&queue));
+            match backend_of(&started) {
+                Backend::Cluster(node) => node.presence().shared().call_after_messages(release),
+                Backend::Redis(node) => node.presence().call_after_messages(release),
+            }
+            let forwarding = members::forward(&started, Arc::clone(&queue));
             drop(node.set(started));
             queue.complete(call, Ok(ReturnValue::Null));
             forwarding.await;
@@ -119,40 +143,29 @@ async fn run_node(config: Config, queue: Arc<EventQueue>, node: Arc<OnceLock<Nod
     }
 }
 
-/// Forwards membership events until the node stops. It drops its node handle so as not to keep the
-/// node alive.
-fn forward_members(node: Node, queue: Arc<EventQueue>) -> impl Future<Output = ()> + Send {
-    let mut members = node.members();
-    async move {
-        drop(node);
-        while let Some(event) = members.recv().await {
-            let encoded = member_to_json(&event.member, event.state).to_string();
-            queue.push(NODE_EVENTS, QueuedEvent::Item(ReturnValue::Text(encoded)));
-        }
-        queue.push(NODE_EVENTS, QueuedEvent::End);
-    }
-}
-
-fn member_to_json(member: &Member, state: MemberState) -> Value {
-    json!({
-        "name": member.node.whole(),
-        "address": member.addr.to_string(),
-        "incarnation": member.incarnation.to_string(),
-        "state": format!("{state:?}").to_lowercase(),
-    })
-}
-
 /// A handle to the node's data.
 #[napi]
 pub fn presence(node_index: u32) -> Result<u32, CodedError> {
-    let (node, queue) = lookup(node_index)?;
+    let (node, queue) = lookup_any(node_index)?;
     Ok(presence_handles::add(Handle {
         presence: node.presence(),
         queue,
-        runtime: node.runtime().clone(),
+        runtime: runtime_of(&node),
         is_raw: false,
-        is_session: false,
+        owner: Owner::Shared,
     }))
+}
+
+pub(crate) fn runtime_of(node: &AnyNode) -> tokio::runtime::Handle {
+    node.cluster()
+        .map_or(RUNTIME.handle(), Node::runtime)
+        .clone()
+}
+
+/// Whether the node's backend is Redis.
+#[napi]
+pub fn is_on_redis(node_index: u32) -> Result<bool, CodedError> {
+    with_node(node_index, |node| node.redis().is_some())
 }
 
 /// Drains the node's event queue.
@@ -167,13 +180,13 @@ pub fn take(node_index: u32) -> Vec<ReturnValue> {
 /// The time on which the nodes agree, in milliseconds since 1970.
 #[napi]
 pub fn cluster_time(node_index: u32) -> Result<f64, CodedError> {
-    with_node(node_index, |node| node.presence().shared().now().0 as f64)
+    with_cluster(node_index, |node| node.presence().shared().now().0 as f64)
 }
 
 /// The short names of the nodes that are down or have no link, and for which messages are still held.
 #[napi]
 pub fn held_nodes(node_index: u32) -> Result<Vec<String>, CodedError> {
-    with_node(node_index, |node| {
+    with_cluster(node_index, |node| {
         node.presence().shared().read(|state, _| {
             let held = state.held_nodes();
             held.map(|node| node.as_str().to_owned()).collect()
@@ -184,24 +197,10 @@ pub fn held_nodes(node_index: u32) -> Result<Vec<String>, CodedError> {
 /// How many milliseconds a call that does not need a peer may wait for its reply, if that is limited.
 #[napi]
 pub fn patience_for(node_index: u32, peer: String) -> Result<Option<f64>, CodedError> {
-    with_node(node_index, |node| {
+    with_cluster(node_index, |node| {
         let peer = headcount::NodeId::new(&peer).ok()?;
         let patience = (node.presence().shared()).read(|state, _| state.patience_for(&peer))?;
         Some(patience.as_secs_f64() * 1000.0)
-    })
-}
-
-/// The members that are up or down, as JSON, this node first.
-#[napi]
-pub fn members(node_index: u32) -> Result<String, CodedError> {
-    with_node(node_index, |node| {
-        let members = node.members().current().into_iter();
-        Value::Array(
-            members
-                .map(|(member, state)| member_to_json(&member, state))
-                .collect(),
-        )
-        .to_string()
     })
 }
 
@@ -209,32 +208,40 @@ pub fn members(node_index: u32) -> Result<String, CodedError> {
 #[napi]
 pub fn resp_address(node_index: u32) -> Result<Option<String>, CodedError> {
     with_node(node_index, |node| {
-        node.resp_address().map(|address| address.to_string())
+        Some(node.cluster()?.resp_address()?.to_string())
     })
 }
 
 /// Counters and gauges, as JSON.
 #[napi]
 pub fn stats(node_index: u32) -> Result<String, CodedError> {
-    // Serializing plain numbers cannot fail.
-    with_node(node_index, |node| {
-        serde_json::to_string(&node.stats()).unwrap_or_default()
+    with_node(node_index, |node| match backend_of(node) {
+        // Serializing plain numbers cannot fail.
+        Backend::Cluster(node) => serde_json::to_string(&node.stats()).unwrap_or_default(),
+        Backend::Redis(node) => {
+            let it = node.stats();
+            let presence = json!({ "owned_rows": it.owned_rows, "topics": it.topics, "blocked_pops": it.blocked_pops });
+            let cluster = json!({ "connected": it.connected, "lease_held": it.lease_held, "members_up": it.members_up });
+            json!({ "presence": presence, "cluster": cluster }).to_string()
+        }
     })
 }
 
-/// Completes `call` once the node has loaded the cluster's data.
+/// Completes `call` once the node has loaded the cluster's data, or holds its lease in Redis.
 #[napi]
 pub fn ready(node_index: u32, call: CallId) -> Result<(), CodedError> {
-    let (node, queue) = lookup(node_index)?;
+    let (node, queue) = lookup_any(node_index)?;
     RUNTIME.spawn(async move {
-        let ready = async {
-            node.ready()
-                .await
-                .map(|ready| ReturnValue::Text(ready.to_string()))
+        let source = match backend_of(&node) {
+            Backend::Cluster(node) => (node.ready().await)
+                .map(|it| it.to_string())
+                .map_err(closed_error),
+            Backend::Redis(node) => (node.ready().await)
+                .map(|()| format!("Redis at {}", node.redis()))
+                .map_err(closed_error),
         };
-        let result = ready.await.map_err(closed_error);
         drop(node);
-        queue.complete(call, result);
+        queue.complete(call, source.map(ReturnValue::Text));
     });
     Ok(())
 }
@@ -263,9 +270,19 @@ pub fn save(
     Ok(())
 }
 
-/// A node and its queue.
+/// A cluster node and its queue.
 pub(crate) fn lookup(node_index: u32) -> Result<(Node, Arc<EventQueue>), CodedError> {
-    Ok((with_node(node_index, Node::clone)?, queue_of(node_index)?))
+    Ok((
+        with_cluster(node_index, Node::clone)?,
+        queue_of(node_index)?,
+    ))
+}
+
+pub(crate) fn lookup_any(node_index: u32) -> Result<(AnyNode, Arc<EventQueue>), CodedError> {
+    Ok((
+        with_node(node_index, AnyNode::clone)?,
+        queue_of(node_index)?,
+    ))
 }
 
 fn queue_of(node_index: u32) -> Result<Arc<EventQueue>, CodedError> {
@@ -278,13 +295,28 @@ fn queue_of(node_index: u32) -> Result<Arc<EventQueue>, CodedError> {
 /// the process running.
 #[napi]
 pub fn leave(node_index: u32, call: CallId) -> Result<(), CodedError> {
-    let (node, queue) = lookup(node_index)?;
+    let (node, queue) = lookup_any(node_index)?;
+    let turn = turn_of(&node);
     RUNTIME.spawn(async move {
-        let report = node.leave().await;
-        queue.complete(call, Ok(ReturnValue::Text(report.to_string())));
+        // The earlier calls have been sent or have failed.
+        drop(turn.await);
+        let report = match backend_of(&node) {
+            Backend::Cluster(node) => Ok(node.clone().leave().await.to_string()),
+            Backend::Redis(node) => (node.clone().leave().await)
+                .map(|()| "Redis has removed its ephemeral entries".to_owned()),
+        };
+        drop(node);
+        let report = report.map_err(|error| command_error(&error));
+        queue.complete(call, report.map(ReturnValue::Text));
         queue.close();
     });
     Ok(())
+}
+
+/// On Redis, waits until the calls so far have been sent.
+pub(crate) fn turn_of(node: &AnyNode) -> impl Future<Output = Result<(), Error>> + use<> {
+    let (presence, kind) = (node.presence(), RedisCallKind::Conversation);
+    presence_handles::in_order(presence.redis(), kind, std::future::ready(Ok(())))
 }
 
 /// Stops the node immediately, as if it had crashed.
@@ -295,8 +327,13 @@ pub fn kill(node_index: u32) {
     if let Some(open) = open {
         open.queue.close();
         open.task.abort();
-        if let Some(node) = open.node.get() {
-            node.clone().kill();
+        match open.node.get().map(backend_of) {
+            Some(Backend::Cluster(node)) => node.clone().kill(),
+            Some(Backend::Redis(node)) => {
+                node.clone().kill();
+                presence_handles::drop_handles_of(&open.queue);
+            }
+            None => {}
         }
         tracking::drop_sessions_of(&open.queue);
     }

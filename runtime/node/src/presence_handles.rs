@@ -3,44 +3,82 @@
 
 use std::sync::Arc;
 
-use headcount::{Ack, ClusterPresence, Presence as _};
+use futures::future::Either;
+use headcount::{
+    Ack, AnyPresence, ClusterPresence, Error, Presence as _, RedisCallKind, RedisPresence,
+};
 use napi_derive::napi;
 use slab::Slab;
 use tokio::runtime::Handle as Runtime;
 
 use crate::bridge::event_queue::EventQueue;
-use crate::bridge::js_values::{CodedError, closed_error};
+use crate::bridge::js_values::{CodedError, closed_error, unsupported_error};
 use crate::bridge::thread_tables::{Table, clear};
+use crate::nodes::LEFT_MESSAGE;
 
 #[derive(Clone)]
 pub(crate) struct Handle {
-    pub(crate) presence: ClusterPresence,
+    pub(crate) presence: AnyPresence,
     pub(crate) queue: Arc<EventQueue>,
     /// The node's runtime, on whose thread replies and messages arrive.
     pub(crate) runtime: Runtime,
     /// Whether values are returned as bytes instead of strings.
     pub(crate) is_raw: bool,
-    /// Whether each clone of `presence` keeps a session open.
-    pub(crate) is_session: bool,
+    pub(crate) owner: Owner,
+}
+
+/// The owner of the entries that a handle writes.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Owner {
+    Shared,
+    Node,
+    /// Each clone of the handle's presence keeps it open.
+    Session,
 }
 
 impl Handle {
     /// The presence for work that writes no ephemeral entry, and may outlast the handle's session.
-    pub(crate) fn without_session(&self) -> ClusterPresence {
-        if self.is_session {
+    pub(crate) fn without_session(&self) -> AnyPresence {
+        if self.owner == Owner::Session {
             self.presence.owned()
         } else {
             self.presence.clone()
         }
     }
+
+    pub(crate) fn cluster(&self) -> Result<&ClusterPresence, CodedError> {
+        self.presence.cluster().ok_or_else(unsupported_error)
+    }
+
+    /// Makes a call on Redis follow the node's earlier ones. In a cluster, JavaScript keeps that order.
+    pub(crate) fn in_order<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        kind: RedisCallKind,
+        call: F,
+    ) -> impl Future<Output = Result<T, Error>> + use<T, F> {
+        in_order(self.presence.redis(), kind, call)
+    }
+}
+
+pub(crate) fn in_order<T, F: Future<Output = Result<T, Error>>>(
+    redis: Option<&RedisPresence>,
+    kind: RedisCallKind,
+    call: F,
+) -> impl Future<Output = Result<T, Error>> + use<T, F> {
+    match redis {
+        None => Either::Left(call),
+        // Boxed, so that a cluster's future stays small.
+        Some(redis) => Either::Right(Box::pin(redis.in_order(kind, call))),
+    }
 }
 
 thread_local! {
-    static HANDLES: Table<Slab<Handle>> = Table::default();
+    /// A handle is `None` once its node has released it, so that its number is not reused.
+    static HANDLES: Table<Slab<Option<Handle>>> = Table::default();
 }
 
 pub(crate) fn add(handle: Handle) -> u32 {
-    HANDLES.with_borrow_mut(|handles| handles.insert(handle) as u32)
+    HANDLES.with_borrow_mut(|handles| handles.insert(Some(handle)) as u32)
 }
 
 /// Calls `action` with the handle. Fails if the handle has been ended.
@@ -49,7 +87,8 @@ pub(crate) fn with_handle<R>(
     action: impl FnOnce(&Handle) -> Result<R, CodedError>,
 ) -> Result<R, CodedError> {
     HANDLES.with_borrow(|handles| match handles.get(handle_id as usize) {
-        Some(handle) => action(handle),
+        Some(Some(handle)) => action(handle),
+        Some(None) => Err(closed_error(LEFT_MESSAGE)),
         None => Err(closed_error("this handle has been closed")),
     })
 }
@@ -58,16 +97,16 @@ pub(crate) fn with_handle<R>(
 #[napi]
 pub fn derive(handle_id: u32, kind: String) -> Result<u32, CodedError> {
     let derived = with_handle(handle_id, |handle| {
-        let presence = match kind.as_str() {
-            "owned" => handle.presence.owned(),
-            "session" => handle.presence.session(),
-            "atomic" => handle.presence.atomic(),
-            _ => handle.presence.clone(),
+        let (presence, owner) = match kind.as_str() {
+            "owned" => (handle.presence.owned(), Owner::Node),
+            "session" => (handle.presence.session(), Owner::Session),
+            "atomic" => (handle.presence.atomic(), handle.owner),
+            _ => (handle.presence.clone(), handle.owner),
         };
         Ok(Handle {
             presence,
             is_raw: handle.is_raw || kind == "raw",
-            is_session: kind == "session" || handle.is_session && kind != "owned",
+            owner,
             ..handle.clone()
         })
     })?;
@@ -98,7 +137,28 @@ pub fn acknowledged(handle_id: u32, nodes: i32, milliseconds: f64) -> Result<u32
 #[napi]
 pub fn end_handle(handle_id: u32) {
     let handle = HANDLES.with_borrow_mut(|handles| handles.try_remove(handle_id as usize));
-    drop(handle);
+    let session = handle.flatten().filter(|it| it.owner == Owner::Session);
+    if let Some(redis) = session.as_ref().and_then(|it| it.presence.redis()) {
+        redis.begin_ending();
+    }
+}
+
+/// On Redis, makes later calls wait for the removal of the entries of the sessions that have ended.
+#[napi]
+pub fn follow_ended_sessions(handle_id: u32) {
+    // A node that has stopped has no later calls.
+    drop(with_handle(handle_id, |handle| {
+        Ok((handle.presence.redis()).map(RedisPresence::order_after_removals))
+    }));
+}
+
+/// Drops the handles of a node on Redis that has stopped, which would keep its connections open.
+pub(crate) fn drop_handles_of(node: &Arc<EventQueue>) {
+    HANDLES.with_borrow_mut(|handles| {
+        for (_, handle) in handles.iter_mut() {
+            handle.take_if(|it| Arc::ptr_eq(&it.queue, node));
+        }
+    });
 }
 
 /// Drops all handles when this JavaScript thread exits.

@@ -40,8 +40,12 @@ fn request_error(error: &RequestError) -> CodedError {
         _ if error.may_have_been_executed() => {
             CodedError::new("UNKNOWN".to_owned(), error.to_string())
         }
-        _ => CodedError::new("NOTSENT".to_owned(), error.to_string()),
+        _ => not_sent_error(error),
     }
+}
+
+fn not_sent_error(error: &impl ToString) -> CodedError {
+    CodedError::new("NOTSENT".to_owned(), error.to_string())
 }
 
 fn serve_error(error: &ServeError) -> CodedError {
@@ -55,8 +59,8 @@ fn serve_error(error: &ServeError) -> CodedError {
 /// the requesting node, and the value as a string or, for internal handlers, as raw bytes.
 #[napi]
 pub fn serve(node: u32, name: String, is_raw: bool, stream: CallId) -> Result<(), CodedError> {
-    let (node, queue) = nodes::lookup(node)?;
-    let runtime = node.runtime().clone();
+    let (node, queue) = nodes::lookup_any(node)?;
+    let runtime = nodes::runtime_of(&node);
     let (requests, items) = (node.requests(), queue.clone());
     let requests = if is_raw {
         requests.internal()
@@ -98,7 +102,7 @@ pub fn serve(node: u32, name: String, is_raw: bool, stream: CallId) -> Result<()
 /// The node's limit on the length of a message, request or reply.
 #[napi]
 pub fn max_message_bytes(node: u32) -> Result<u32, CodedError> {
-    let (node, _) = nodes::lookup(node)?;
+    let (node, _) = nodes::lookup_any(node)?;
     let limit = node.requests().dispatcher.limits().max_message_bytes;
     Ok(u32::try_from(limit).unwrap_or(u32::MAX))
 }
@@ -123,9 +127,13 @@ pub fn ask(
     milliseconds: f64,
     call: CallId,
 ) -> Result<(), CodedError> {
-    let (node, queue) = nodes::lookup(node)?;
+    let (node, queue) = nodes::lookup_any(node)?;
     let requests = node.requests().timeout(timeout_from_millis(milliseconds));
-    node.runtime().spawn(async move {
+    let turn = nodes::turn_of(&node);
+    nodes::runtime_of(&node).spawn(async move {
+        if let Err(error) = turn.await {
+            return queue.complete(call, Err(not_sent_error(&error)));
+        }
         let reply = requests.ask_bytes(other, &name, value).await;
         queue.complete(
             call,
@@ -147,9 +155,13 @@ pub fn ask_all(
     milliseconds: f64,
     call: CallId,
 ) -> Result<(), CodedError> {
-    let (node, queue) = nodes::lookup(node)?;
+    let (node, queue) = nodes::lookup_any(node)?;
     let requests = node.requests().timeout(timeout_from_millis(milliseconds));
-    node.runtime().spawn(async move {
+    let turn = nodes::turn_of(&node);
+    nodes::runtime_of(&node).spawn(async move {
+        if let Err(error) = turn.await {
+            return queue.complete(call, Err(not_sent_error(&error)));
+        }
         let mut replies = match requests.ask_all_bytes(&name, value) {
             Ok(replies) => replies,
             Err(error) => return queue.complete(call, Err(request_error(&error))),

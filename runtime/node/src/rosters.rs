@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use headcount::roster::{Follower, List, Session, Update, Updates};
-use headcount::{Error, Roster};
+use headcount::{Error, RedisCallKind, Roster};
 use napi_derive::napi;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -90,7 +90,12 @@ pub fn try_track(
     call: CallId,
 ) -> Result<ReturnValue, CodedError> {
     let opened = roster.open()?;
-    tracking::start(roster.handle, call, async move {
+    let kind = if limit.is_some() || roster.is_exclusive {
+        RedisCallKind::Conversation
+    } else {
+        RedisCallKind::SessionChange
+    };
+    tracking::start(roster.handle, call, kind, async move {
         let guard = match limit {
             Some(limit) => {
                 let meta = parse_meta(meta.as_bytes())?;
@@ -113,7 +118,7 @@ pub fn track_in_roster(
     call: CallId,
 ) -> Result<ReturnValue, CodedError> {
     let roster = with_node(node, |node| node.roster(name))?;
-    tracking::start(handle_id, call, async move {
+    tracking::start(handle_id, call, RedisCallKind::SessionChange, async move {
         let guard = roster.track_encoded(&key, meta.as_bytes()).await?;
         Ok(Some(Guard::Json(guard)))
     })
@@ -123,10 +128,16 @@ pub fn track_in_roster(
 #[napi]
 pub fn end_dropped(roster: RosterName, key: String, reference: String) -> Result<(), CodedError> {
     with_handle(roster.handle, |handle| {
-        if let Ok(reference) = serde_json::from_value(reference.into()) {
-            let (topic, player) = (roster.name.as_bytes(), key.as_bytes());
+        let Ok(reference) = serde_json::from_value(reference.into()) else {
+            return Ok(());
+        };
+        let (topic, player) = (roster.name.into_bytes(), key.into_bytes());
+        if let Some(redis) = handle.presence.redis() {
+            let presence = redis.clone();
+            redis.end_in_order(move || presence.end_dropped_session(&topic, &player, reference));
+        } else {
             // It fails only if the node has stopped, and then the wait of `end` reports that.
-            drop((handle.presence).end_dropped_session(topic, player, reference));
+            drop((handle.cluster()?).end_dropped_session(&topic, &player, reference));
         }
         Ok(())
     })
@@ -139,16 +150,44 @@ pub fn roster_kick(
     key: String,
     call: CallId,
 ) -> Result<ReturnValue, CodedError> {
-    roster.query(call, |roster| async move { roster.kick(key).await })
+    with_handle(roster.handle, |handle| {
+        roster.query(call, |roster| {
+            handle.in_order(RedisCallKind::Conversation, async move {
+                roster.kick(key).await
+            })
+        })
+    })
 }
 
-/// Waits until the prompt peers have this node's writes, and fails after `subscribe_wait`.
+/// Waits until the prompt peers have this node's writes, and fails after `subscribe_wait`. On Redis, it
+/// waits for the ends of sessions.
 #[napi]
 pub fn wait_for_replication(handle_id: u32, call: CallId) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
-        let shared = Arc::clone(handle.presence.shared());
+        let done = |()| ReturnValue::Null;
+        if let Some(redis) = handle.presence.redis().cloned() {
+            return return_or_queue(handle, call, async move {
+                redis.await_departures().await.map(done)
+            });
+        }
+        let shared = Arc::clone(handle.cluster()?.shared());
+        return_or_queue(
+            handle,
+            call,
+            async move { shared.replicate().await.map(done) },
+        )
+    })
+}
+
+/// On Redis, waits until this process's copy of a topic has the node's earlier changes.
+#[napi]
+pub fn catch_up(handle_id: u32, topic: String, call: CallId) -> Result<ReturnValue, CodedError> {
+    with_handle(handle_id, |handle| {
+        let redis = handle.presence.redis().cloned();
         return_or_queue(handle, call, async move {
-            shared.replicate().await?;
+            if let Some(redis) = redis {
+                redis.local_topic(topic.as_bytes()).await?;
+            }
             Ok(ReturnValue::Null)
         })
     })

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use futures::FutureExt as _;
-use headcount::{Error, TryAgain};
+use futures::future::poll_fn;
+use headcount::Error;
 use napi_derive::napi;
 
 use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
@@ -18,7 +19,7 @@ use crate::presence_handles::with_handle;
 use crate::steered_stream::Steered;
 use crate::streams::{spawn_steered, steered};
 
-/// A stream of changes as JSON, whose first item is a snapshot and is available immediately.
+/// A stream of changes as JSON, whose first item is a snapshot.
 pub(crate) trait Changes: Send + 'static {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<String>>;
 
@@ -27,7 +28,8 @@ pub(crate) trait Changes: Send + 'static {
 }
 
 struct Watch {
-    changes: Box<dyn Changes>,
+    /// `None` while it opens, which on Redis loads the topic.
+    changes: Option<Box<dyn Changes>>,
     stream: CallId,
     queue: Arc<EventQueue>,
     has_changed: bool,
@@ -35,7 +37,10 @@ struct Watch {
 
 impl Watch {
     fn forward(&mut self, context: &mut Context<'_>) -> Poll<Option<()>> {
-        let change = ready!(self.changes.poll_next(context));
+        let Some(changes) = &mut self.changes else {
+            return Poll::Ready(None);
+        };
+        let change = ready!(changes.poll_next(context));
         Poll::Ready(change.map(|text| {
             self.has_changed = true;
             let item = QueuedEvent::Item(ReturnValue::Text(text));
@@ -53,33 +58,40 @@ impl Watch {
     }
 }
 
-/// Starts a watch with its first listener. Opening it only reads this node's replica.
+/// Starts a watch with its first listener. Others may join once that has its snapshot, which in a cluster is
+/// at once.
 pub(crate) fn open(
     handle_id: u32,
     stream: CallId,
     listener: CallId,
-    opening: impl Future<Output = Result<impl Changes, Error>>,
+    opening: impl Future<Output = Result<impl Changes, Error>> + Send + 'static,
 ) -> Result<(), CodedError> {
     with_handle(handle_id, |handle| {
-        let _runtime = handle.runtime.enter();
-        let first = async {
-            let mut changes = opening.await?;
-            let snapshot = std::future::poll_fn(|context| changes.poll_next(context)).await;
-            Ok((changes, snapshot.ok_or(Error::Closed)?))
-        };
-        let (changes, snapshot) = (first.now_or_never())
-            .unwrap_or(Err(Error::TryAgain(TryAgain::NoAnswer)))
-            .map_err(|error| command_error(&error))?;
         let queue = Arc::clone(&handle.queue);
-        let mut watch = Watch {
-            changes: Box::new(changes),
+        let watch = Steered::new(Watch {
+            changes: None,
             stream,
             queue: Arc::clone(&queue),
             has_changed: false,
+        });
+        let first = async {
+            let mut changes = opening.await?;
+            let snapshot = poll_fn(|context| changes.poll_next(context)).await;
+            Ok((changes, snapshot.ok_or(Error::Closed)?))
         };
-        watch.add_listener(listener, Some(snapshot));
-        let watch = Steered::new(watch);
+        let mut first = first.boxed();
+        // An immediate refusal is thrown, so that no listener joins the failed watch.
+        let _runtime = handle.runtime.enter();
+        if let Some(result) = (&mut first).now_or_never() {
+            let opened = result.map_err(|error| command_error(&error))?;
+            first = std::future::ready(Ok(opened)).boxed();
+        }
         spawn_steered(stream, handle, &Arc::clone(&watch), async move {
+            let (changes, snapshot) = first.await?;
+            watch.steer(|watch| {
+                watch.changes = Some(Box::new(changes));
+                watch.add_listener(listener, Some(snapshot));
+            });
             watch.run(&queue, Watch::forward).await;
             Ok(())
         });
@@ -95,9 +107,13 @@ pub fn join_watch(handle_id: u32, stream: CallId, listener: CallId) -> Result<()
         let watch = steered::<Watch>(stream).ok_or_else(|| closed_error(LEFT_MESSAGE))?;
         watch.steer(|watch| {
             let _ = watch.forward(&mut Context::from_waker(Waker::noop()));
-            let snapshot = watch.has_changed.then(|| watch.changes.snapshot());
+            let changes = watch
+                .changes
+                .as_ref()
+                .ok_or_else(|| closed_error(LEFT_MESSAGE))?;
+            let snapshot = watch.has_changed.then(|| changes.snapshot());
             watch.add_listener(listener, snapshot);
-        });
-        Ok(())
+            Ok(())
+        })
     })
 }

@@ -128,9 +128,7 @@ pub fn end_stream(stream: CallId) {
 pub fn watch(handle_id: u32, key: Data, is_prefix: bool, stream: CallId) -> Result<(), CodedError> {
     let key = Bytes::from(key);
     with_handle(handle_id, |handle| {
-        let Handle {
-            presence, queue, ..
-        } = handle.clone();
+        let (presence, queue) = (handle.cluster()?.clone(), Arc::clone(&handle.queue));
         spawn_stream(stream, handle, async move {
             let mut watch = if is_prefix {
                 presence.watch_prefix(key).await?

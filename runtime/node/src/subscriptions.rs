@@ -80,8 +80,8 @@ pub fn subscribe(
         // Boxed, so that its memory and the handle, which could keep a session alive, are dropped
         // when it completes.
         let subscribing = Box::pin(async move {
-            if is_internal == Some(true) {
-                let subscribed = presence.subscribe_internally(&name, is_pattern).await;
+            if let Some(replica) = presence.cluster().filter(|_| is_internal == Some(true)) {
+                let subscribed = replica.subscribe_internally(&name, is_pattern).await;
                 subscribed.map(|(subscription, _)| subscription)
             } else if is_pattern {
                 presence.psubscribe(name).await

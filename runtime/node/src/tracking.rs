@@ -10,7 +10,8 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, poll_fn};
 use futures::{FutureExt as _, StreamExt as _};
 use headcount::{
-    ClusterPresence, DisconnectReason, Error, PresenceDiffs, Tracked, Tracking as _, roster,
+    AnyPresence, DisconnectReason, Error, PresenceDiffs, RedisCallKind, RedisPresence,
+    SessionEnding, Tracked, roster,
 };
 use napi_derive::napi;
 use parking_lot::Mutex;
@@ -32,6 +33,15 @@ pub(crate) enum Guard {
     Json(roster::Guard<Meta>),
 }
 
+impl Guard {
+    fn release(&self, may_linger: bool) {
+        match self {
+            Self::Bytes(guard) => guard.finish(SessionEnding::Dropped),
+            Self::Json(guard) => guard.release(may_linger),
+        }
+    }
+}
+
 /// A tracked session.
 #[derive(Default)]
 struct Session {
@@ -39,6 +49,8 @@ struct Session {
     guard: OnceLock<Guard>,
     /// The call that waits. It may already hold a seat, which [`untrack`] frees before it returns.
     pending: Mutex<Option<PendingGuard>>,
+    /// Set if its end must follow the node's earlier calls to Redis.
+    redis: Option<RedisPresence>,
 }
 
 type PendingGuard = BoxFuture<'static, Result<Option<Guard>, Error>>;
@@ -74,7 +86,7 @@ pub fn track(
 ) -> Result<ReturnValue, CodedError> {
     let [topic, key, meta] = [topic, key, meta].map(Bytes::from);
     let presence = with_handle(handle_id, |handle| Ok(handle.presence.clone()))?;
-    start(handle_id, call, async move {
+    start(handle_id, call, RedisCallKind::SessionChange, async move {
         Ok(Some(Guard::Bytes(presence.track(topic, key, meta).await?)))
     })
 }
@@ -83,11 +95,15 @@ pub fn track(
 pub(crate) fn start(
     handle_id: u32,
     call: CallId,
+    kind: RedisCallKind,
     tracking: impl Future<Output = Result<Option<Guard>, Error>> + Send + 'static,
 ) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
-        let slot = Slot::default();
-        *slot.pending.lock() = Some(tracking.boxed());
+        let slot = Arc::new(Session {
+            guard: OnceLock::new(),
+            pending: Mutex::new(Some(handle.in_order(kind, tracking).boxed())),
+            redis: handle.presence.redis().cloned(),
+        });
         let entry = (Arc::clone(&slot), Arc::clone(&handle.queue));
         TRACKED.with_borrow_mut(|all| all.insert(call, entry));
         return_or_spawn(handle, call, async move {
@@ -97,7 +113,7 @@ pub(crate) fn start(
     })
 }
 
-/// Replaces the metadata of a session, before it returns. Returns `undefined` if `call` completes
+/// Replaces the metadata of a session, in a cluster before it returns. Returns `undefined` if `call` completes
 /// later, and then keeps the session present until `call` is ended as a stream.
 #[napi]
 pub fn update_tracked(
@@ -109,13 +125,22 @@ pub fn update_tracked(
     let slot = TRACKED.with_borrow(|all| all.get(&session).map(|(slot, _)| Arc::clone(slot)));
     let (slot, meta) = (slot.unwrap_or_default(), Bytes::from(meta));
     with_handle(handle_id, |handle| {
-        return_or_spawn(handle, call, async move {
+        let updating = async move {
             match slot.guard.get().ok_or(Error::Closed)? {
                 Guard::Bytes(guard) => guard.update(meta).await?,
                 Guard::Json(guard) => guard.update_encoded(&meta).await?,
             }
             Ok(ReturnValue::Null)
-        })
+        };
+        match handle.presence.redis() {
+            // The end of the session follows the update, and must not cancel it.
+            Some(redis) => return_or_queue(
+                handle,
+                call,
+                redis.in_order(RedisCallKind::SessionChange, updating),
+            ),
+            None => return_or_spawn(handle, call, updating),
+        }
     })
 }
 
@@ -150,10 +175,16 @@ pub fn untrack(call: CallId, may_linger: bool) -> Option<String> {
     end_stream(call);
     let (slot, _) = TRACKED.with_borrow_mut(|all| all.remove(&call))?;
     *slot.pending.lock() = None;
-    let Guard::Json(guard) = slot.guard.get()? else {
+    let guard = slot.guard.get()?;
+    if let Some(redis) = &slot.redis {
+        let slot = Arc::clone(&slot);
+        redis.end_in_order(move || slot.guard.get().map_or((), |it| it.release(may_linger)));
+    } else {
+        guard.release(may_linger);
+    }
+    let Guard::Json(guard) = guard else {
         return None;
     };
-    guard.release(may_linger);
     let reference = guard.reference();
     (may_linger && reference.login()?.options.lingers).then(|| reference.to_string())
 }
@@ -336,7 +367,7 @@ pub fn watch_presence_counts(
 fn query<F: Future<Output = Result<String, Error>> + Send + 'static>(
     handle_id: u32,
     call: CallId,
-    read: impl FnOnce(ClusterPresence) -> F,
+    read: impl FnOnce(AnyPresence) -> F,
 ) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
         let reading = read(handle.presence.clone());

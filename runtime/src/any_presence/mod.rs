@@ -223,6 +223,16 @@ impl AnyPresence {
         self.indexed().ok()
     }
 
+    /// The handle to Redis. `None` in a cluster.
+    #[cfg(feature = "redis")]
+    #[doc(hidden)] // for the npm package
+    pub fn redis(&self) -> Option<&RedisPresence> {
+        match &self.0 {
+            Backend::Replica(_) | Backend::Simulated { .. } => None,
+            Backend::Redis(presence) => Some(presence),
+        }
+    }
+
     #[cfg_attr(not(feature = "redis"), allow(clippy::unnecessary_wraps))]
     fn indexed(&self) -> Result<&ClusterPresence> {
         match &self.0 {

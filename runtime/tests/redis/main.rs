@@ -22,6 +22,7 @@ mod import;
 mod interop;
 mod large_rosters;
 mod node;
+mod notifications;
 mod ownership;
 mod pops;
 mod pops_without_client;

@@ -7,6 +7,9 @@ use crate::ownership::wait_for_sweep;
 use crate::redis_server::{Server, until};
 
 const PLAYERS: u64 = 1_500;
+
+/// Each player's removal has a name and a description.
+const NOTIFICATIONS: u64 = 2 * PLAYERS;
 const LOBBY: &str = "headcount:presence:lobby";
 
 /// A node whose heartbeats are too rare to count among the scripts.
@@ -48,7 +51,10 @@ async fn ended_sessions_of_any_size_share_scripts() {
     })
     .await;
     assert_batched(server.call_count("evalsha").await - scripts);
-    assert_eq!(server.call_count("publish").await - notifications, PLAYERS);
+    assert_eq!(
+        server.call_count("publish").await - notifications,
+        NOTIFICATIONS
+    );
     assert_eq!(presence.exists("members").await, Ok(0));
     let mut owners = server.ownership_keys().await;
     owners.retain(|key| key.starts_with("headcount:owned:"));
@@ -66,7 +72,10 @@ async fn a_graceful_leave_removes_many_players_with_each_script() {
     let notifications = server.call_count("publish").await;
     leaving.leave().await.unwrap();
     assert_batched(server.call_count("evalsha").await - scripts);
-    assert_eq!(server.call_count("publish").await - notifications, PLAYERS);
+    assert_eq!(
+        server.call_count("publish").await - notifications,
+        NOTIFICATIONS
+    );
     assert_eq!(other.hlen(LOBBY).await, Ok(1));
 }
 

@@ -20,6 +20,7 @@ use super::background_writes::{BackgroundWrites, PendingWrite, Position};
 use super::blocking_pops::PopPool;
 use super::error::{RedisFault, backend_error, wrong_type};
 use super::scripts::{PreparedScript, ScriptCall, Scripts, Sender};
+use crate::call_order::{self, CallOrder};
 use crate::clock::RedisClock;
 use crate::connections::command_connection::{LinkConnection, RedisLink, Timeouts};
 use crate::linger::Lingering;
@@ -29,6 +30,8 @@ use crate::ownership::owned_cache::{OwnedCache, session_suffix};
 use crate::topics::pubsub::RedisPubSub;
 use crate::topics::topic_mirror::Mirrors;
 use crate::write_queue::WriteQueue;
+
+pub(super) const LEASE_EXPIRED: &str = "it expired, and the node is acquiring a new one";
 
 /// The owner of the entries that a handle writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +103,7 @@ pub(super) struct Backend {
     /// Whether a refusal of `set_meta` was logged since one last succeeded.
     pub(super) is_meta_refusal_logged: AtomicBool,
     pub(super) background_writes: BackgroundWrites,
+    pub(super) call_order: CallOrder,
     /// The runtime of the connections. That of a caller may block or stop.
     pub(super) runtime: Handle,
     pub(super) topics: RedisPubSub,
@@ -196,14 +200,14 @@ impl Backend {
         match timeout(self.timeouts.command, confirmed).await {
             Ok(Ok(result)) => result.map_err(|fault| self.error(fault)),
             Ok(Err(_)) => Err(Error::Closed),
-            Err(_) => {
-                let reason =
-                    "the pub/sub connection was lost, or Redis is not responding on it".into();
-                Err(self.error(RedisFault::Unreachable {
-                    reason,
-                    waited: self.timeouts.command,
-                }))
-            }
+            Err(_) => Err(self.error(self.pubsub_fault())),
+        }
+    }
+
+    pub(super) fn pubsub_fault(&self) -> RedisFault {
+        RedisFault::Unreachable {
+            reason: "the pub/sub connection was lost, or Redis is not responding on it".into(),
+            waited: self.timeouts.command,
         }
     }
 
@@ -292,6 +296,9 @@ impl Backend {
             id: self.id,
             generation: connection.generation,
         };
+        if call_order::is_ordered() && call.claim_first_use(sender) {
+            return self.link.query_on(connection, &call.eval(sender)).await;
+        }
         let (uploads, by_hash) = (call.uploads(), call.evalsha(sender));
         for _ in 0..2 {
             match self.link.query_on(connection.clone(), &by_hash).await {
@@ -349,8 +356,12 @@ impl Backend {
         queue: &WriteQueue,
         call: &ScriptCall,
     ) -> Result<Value, RedisFault> {
-        let (backend, call) = (Arc::clone(self), call.clone());
-        let write = move |deadline| async move { backend.send_write(&call, deadline).await };
+        let (backend, call, ticket) =
+            (Arc::clone(self), call.clone(), call_order::current_ticket());
+        let write = move |deadline| {
+            let sending = async move { backend.send_write(&call, deadline).await };
+            call_order::with_ticket(ticket, sending)
+        };
         queue.run(write).await
     }
 
@@ -407,6 +418,9 @@ impl Backend {
             }
             // The node may have left while the write was queued.
             self.check_open()?;
+            if call_order::is_ordered() {
+                return Err(self.lease_lost_error(LEASE_EXPIRED));
+            }
             first_rejection.get_or_insert_with(Instant::now);
         }
     }
@@ -423,17 +437,21 @@ impl Backend {
         let lease_state = lease_state.borrow();
         match &*lease_state {
             RedisLeaseState::Held { origin } => Ok(origin.clone()),
-            RedisLeaseState::Lost { reason } => Err(backend_error(format!(
-                "nothing was written, because the node {} has lost its lease: {reason}",
-                self.name
-            ))),
+            RedisLeaseState::Lost { reason } => Err(self.lease_lost_error(reason)),
         }
+    }
+
+    fn lease_lost_error(&self, reason: &str) -> Error {
+        backend_error(format!(
+            "nothing was written, because the node {} has lost its lease: {reason}",
+            self.name
+        ))
     }
 
     /// Marks the lease of `origin` as lost and triggers a heartbeat, unless another write has.
     fn mark_lease_lost(&self, origin: &str) {
         let lost = RedisLeaseState::Lost {
-            reason: "it expired, and the node is acquiring a new one".into(),
+            reason: LEASE_EXPIRED.into(),
         };
         let is_first = self.lease_state.send_if_modified(|lease_state| {
             let is_current =

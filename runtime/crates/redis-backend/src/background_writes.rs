@@ -81,6 +81,12 @@ impl BackgroundWrites {
     }
 }
 
+impl PendingWrite {
+    pub(super) fn position(&self) -> Position {
+        self.position
+    }
+}
+
 impl Drop for PendingWrite {
     fn drop(&mut self) {
         let mut state = self.writes.0.lock();

@@ -14,6 +14,7 @@
 mod backend;
 mod background_writes;
 mod blocking_pops;
+mod call_order;
 mod clock;
 mod commands;
 mod connections;
@@ -30,6 +31,8 @@ mod topics;
 mod tracking;
 mod write_queue;
 
+#[doc(hidden)] // for the npm package
+pub use self::call_order::CallKind;
 pub use self::export::Export;
 pub use self::import::{Import, ImportError, ImportRefusal, ImportRefusedKeys, ImportReport};
 pub use self::options::{RedisBuilder, RedisClients};

@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::platform::executor;
+use headcount_presence::PresenceRef;
 use headcount_presence::api::presence::Result;
 use headcount_presence::api::track::Ending;
-use headcount_presence::internal::{Cause, SessionOptions};
+use headcount_presence::internal::{Cause, SessionOptions, session_field, topic_key};
 use parking_lot::Mutex;
 use redis::Value;
 use tokio::sync::Notify;
@@ -23,8 +24,10 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::backend::Backend;
 use crate::background_writes::{PendingWrite, Turn, Turns};
+use crate::call_order;
 use crate::connections::reply;
 use crate::error::{RedisFault, backend_error};
+use crate::presence::RedisPresence;
 use crate::scripts::ScriptCall;
 use crate::topics::invalidate_copies;
 use crate::tracking::MetaWriter;
@@ -105,6 +108,59 @@ impl Backend {
             ))),
         }
     }
+
+    /// Ends the sessions of a field's player that are away. Later calls wait until they are gone, also
+    /// from this node's copies of the topic.
+    fn end_away_sessions(self: &Arc<Self>, action: &str, hash_key: &Bytes, field: &[u8]) {
+        let (turn, call) = (
+            self.take_turn(hash_key, field),
+            self.linger_script(action, hash_key, field),
+        );
+        let (backend, hash_key) = (Arc::clone(self), hash_key.clone());
+        let pending = self.background_writes.begin();
+        let task = async move {
+            let _turn = turn.await;
+            if let Ok(removed) = backend.write_until_answered(&call).await {
+                invalidate_removed(&backend, &hash_key, removed);
+            }
+            drop(pending);
+        };
+        (self.runtime).spawn(call_order::with_ticket(call_order::current_ticket(), task));
+    }
+
+    fn take_turn(&self, hash_key: &[u8], field: &[u8]) -> impl Future<Output = Turn> + use<> {
+        let player = field.get(REFERENCE_DIGITS..).unwrap_or_default();
+        self.lingering.turns.take([hash_key, player].concat())
+    }
+
+    fn linger_script(&self, action: &str, hash_key: &[u8], field: &[u8]) -> ScriptCall {
+        let call = self.key_script(&self.scripts.linger, "", hash_key);
+        call.arg(action).arg(field)
+    }
+}
+
+#[doc(hidden)] // for the npm package
+#[allow(clippy::missing_errors_doc)]
+impl RedisPresence {
+    /// If a session that was dropped is still away, it ends with its player's other such sessions.
+    pub fn end_dropped_session(&self, topic: &[u8], player: &[u8], reference: PresenceRef) {
+        let field = session_field(reference, player);
+        (self.backend()).end_away_sessions("end", &topic_key(topic), &field);
+    }
+
+    /// Waits until Redis has recorded the ends of sessions so far.
+    pub async fn await_departures(&self) -> Result<()> {
+        self.await_earlier_writes().await?;
+        let backend = self.backend();
+        let is_refused = backend.lingering.is_refusal_logged.load(Ordering::Relaxed);
+        if is_refused || !backend.lease_state.borrow().is_held() {
+            let description = &backend.description;
+            return Err(backend_error(format!(
+                "{description} has not confirmed the end of a session"
+            )));
+        }
+        Ok(())
+    }
 }
 
 impl MetaWriter {
@@ -116,7 +172,7 @@ impl MetaWriter {
         let backend = self.session.backend();
         let handle_id = self.session.scope.handle_id;
         (backend.lingering.sessions.lock()).insert(handle_id, Arc::downgrade(self));
-        self.end_away_sessions_of_player();
+        backend.end_away_sessions("login", &self.hash_key, &self.field);
         if backend.check_open().is_err() {
             self.finish(Ending::NodeLeft);
         }
@@ -134,10 +190,11 @@ impl MetaWriter {
         let is_evicted = matches!(ending, Ending::Kicked | Ending::Replaced);
         let is_killed =
             backend.check_open().is_err() && !lingering.is_leaving.load(Ordering::Acquire);
-        if is_killed
-            || !self.session.scope.has_written.load(Ordering::Relaxed)
-            || !(is_evicted || options.is_marked || self.linger.get().is_some())
-        {
+        let needs_script = is_evicted
+            || options.is_marked
+            || self.linger.get().is_some()
+            || call_order::is_ordered();
+        if is_killed || !needs_script || !self.session.scope.has_written.load(Ordering::Relaxed) {
             return;
         }
         let linger = self.linger.get().copied().filter(|_| ending.lingers());
@@ -150,11 +207,12 @@ impl MetaWriter {
         }
         let cause = ending.cause().map_or("", Cause::stored_name);
         let (meta, at) = (self.meta.lock().clone(), backend.clock.now().0.to_string());
+        let call = backend.linger_script("depart", &self.hash_key, &self.field);
         let departure = Departure {
             backend: Arc::clone(backend),
             hash_key: self.hash_key.clone(),
             field: self.field.clone(),
-            call: self.script("depart").arg(meta).arg(cause).arg(at),
+            call: call.arg(meta).arg(cause).arg(at),
             scope: match self.linger.get() {
                 None if !is_evicted => "unconfirmed",
                 Some(_) if ending == Ending::Ended && options.lingers => "player",
@@ -166,34 +224,9 @@ impl MetaWriter {
             _pending: backend.background_writes.begin(),
         };
         (lingering.unconfirmed).fetch_add(usize::from(is_at_risk), Ordering::AcqRel);
-        let task = departure.run(self.take_turn(), is_at_risk);
+        let task = departure.run(backend.take_turn(&self.hash_key, &self.field), is_at_risk);
+        let task = call_order::with_ticket(call_order::current_ticket(), task);
         lingering.departures.spawn_on(task, &backend.runtime);
-    }
-
-    /// Later calls wait until the sessions are gone, also from this node's copies of the topic.
-    fn end_away_sessions_of_player(&self) {
-        let (backend, hash_key) = (Arc::clone(self.session.backend()), self.hash_key.clone());
-        let (turn, call) = (self.take_turn(), self.script("login"));
-        let pending = backend.background_writes.begin();
-        self.session.runtime().spawn(async move {
-            let _turn = turn.await;
-            if let Ok(removed) = backend.write_until_answered(&call).await {
-                invalidate_removed(&backend, &hash_key, removed);
-            }
-            drop(pending);
-        });
-    }
-
-    fn take_turn(&self) -> impl Future<Output = Turn> + use<> {
-        let player = self.field.get(REFERENCE_DIGITS..).unwrap_or_default();
-        let turns = &self.session.backend().lingering.turns;
-        turns.take([&self.hash_key[..], player].concat())
-    }
-
-    fn script(&self, action: &str) -> ScriptCall {
-        let backend = self.session.backend();
-        let call = backend.key_script(&backend.scripts.linger, "", &self.hash_key);
-        call.arg(action).arg(&self.field)
     }
 }
 

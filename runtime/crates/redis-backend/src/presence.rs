@@ -28,6 +28,7 @@ use super::blocking_pops::PopPool;
 use super::error::backend_error;
 use super::options::{Dialers, RedisBuilder, connect_error};
 use super::scripts::Scripts;
+use crate::call_order::{self, CallOrder};
 use crate::clock::RedisClock;
 use crate::connections::command_connection::RedisLink;
 use crate::connections::server_checks::check_server;
@@ -148,6 +149,7 @@ impl RedisPresence {
             meta_writes: WriteQueue::start(timeouts.command),
             is_meta_refusal_logged: AtomicBool::new(false),
             background_writes: BackgroundWrites::default(),
+            call_order: CallOrder::default(),
             runtime,
             topics: RedisPubSub::start(
                 dialers.subscribe,
@@ -263,9 +265,13 @@ impl RedisPresence {
     }
 
     /// Waits until Redis has answered the earlier calls of `set_meta`, and has removed the entries of
-    /// the sessions that have ended. Every call that uses Redis does this before it is sent.
+    /// the sessions that have ended. Every call that uses Redis does this before it is sent, unless it
+    /// is [ordered](call_order).
     pub(super) async fn await_earlier_writes(&self) -> Result<()> {
         let backend = self.backend();
+        if call_order::is_ordered() {
+            return backend.check_open();
+        }
         // In this order, so that a session's last writes never wait for its own removal.
         let position = backend.background_writes.position();
         if self.scope.removal.lock().is_some() {

@@ -37,6 +37,11 @@ impl RedisPresence {
         self.backend().id
     }
 
+    /// For the npm package, which merges watches and messages into one sequence.
+    pub fn call_after_messages(&self, hook: impl Fn() + Send + Sync + 'static) {
+        self.backend().topics.call_after_messages(hook);
+    }
+
     /// It is cancelled when the node stops.
     pub fn stop_signal(&self) -> CancellationToken {
         self.backend().stopped.child_token()

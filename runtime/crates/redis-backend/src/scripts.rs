@@ -62,6 +62,8 @@ pub(super) struct PreparedScript {
     hash: Arc<str>,
     /// How often a call has claimed to send the text.
     uploads: Arc<AtomicU64>,
+    /// The latest connection on which an ordered call has sent it.
+    used_on: Arc<AtomicU64>,
 }
 
 /// A script with its keys and arguments.
@@ -87,6 +89,7 @@ impl PreparedScript {
             text,
             hash: Script::new(text).get_hash().into(),
             uploads: Arc::default(),
+            used_on: Arc::default(),
         }
     }
 
@@ -130,6 +133,11 @@ impl ScriptCall {
     /// Returns whether this call must send the script's text, because no other has since `seen`.
     pub(super) fn claim_upload(&self, seen: u64) -> bool {
         self.script.uploads.fetch_max(seen + 1, Ordering::Relaxed) == seen
+    }
+
+    /// Returns whether no earlier call has claimed this on the sender's connection.
+    pub(super) fn claim_first_use(&self, sender: Sender) -> bool {
+        (self.script.used_on).fetch_max(sender.generation, Ordering::Relaxed) < sender.generation
     }
 
     /// Builds an `EVALSHA` command, which works once Redis has cached the script.

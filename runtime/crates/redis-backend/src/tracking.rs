@@ -27,6 +27,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::background_writes::PendingWrite;
 use super::presence::RedisPresence;
+use crate::call_order;
 use crate::commands::SeatWrite;
 use crate::connections::command_connection::ReconnectBackoff;
 use crate::error::RedisFault;
@@ -290,6 +291,9 @@ impl TrackedEntry for RedisEntry {
     fn update(&self, meta: Bytes) -> BoxFuture<'_, Result<()>> {
         async move {
             self.writer.set(meta)?;
+            if call_order::is_ordered() {
+                return self.writer.write().await;
+            }
             // In a task, so that a caller that is no longer polled does not keep the turn.
             let writer = Arc::clone(&self.writer);
             let task = self.writer.spawn(async move { writer.write().await });
@@ -367,7 +371,12 @@ impl MetaWriter {
     }
 
     async fn write_in(&self, queue: &WriteQueue) -> Result<std::result::Result<(), RedisFault>> {
-        let _turn = self.turn.lock().await;
+        // Ordered calls cannot overtake each other, and would wait a round trip for the turn.
+        let _turn = if call_order::is_ordered() {
+            None
+        } else {
+            Some(self.turn.lock().await)
+        };
         self.check_connected()?;
         let meta = self.meta.lock().clone();
         let writing = (self.session).write_meta(queue, &self.hash_key, &self.field, meta);

@@ -1,12 +1,13 @@
 // The social server's shared state on rosters and channels, as the manual teaches them.
 import { Node } from "headcount";
 
-export async function openHeadcountStore({ hosts, ports, index }) {
-  const node = await Node.start({
+export async function openHeadcountStore({ hosts, ports, index, redisPort }) {
+  const inCluster = {
     listen: `${hosts.listen}:${ports[index]}`,
     advertise: `${hosts.dial}:${ports[index]}`,
     seeds: ports.map((port) => `${hosts.dial}:${port}`),
-  });
+  };
+  const node = await Node.start(redisPort ? { backend: `redis://${hosts.dial}:${redisPort}` } : inCluster);
   await node.ready();
   const online = node.roster("online");
   const playersIn = async (room) => Object.keys(await node.roster(room).list());

@@ -169,7 +169,7 @@ serve({
     for (let account = settings.index; account < accounts; account += settings.ports.length)
       offlineAccounts.push(account);
     takeReport();
-    store = await (settings.redisPort ? openValkeyStore : openHeadcountStore)(settings);
+    store = await (settings.store === "ioredis" ? openValkeyStore : openHeadcountStore)(settings);
   },
 
   fill: () =>

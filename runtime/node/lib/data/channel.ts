@@ -37,8 +37,12 @@ export class Channel<Message = unknown> {
   }
 
   /** Sends a message to all subscribers, including this node's. It never waits for them. */
-  async publish(message: Message): Promise<void> {
-    await this.#presence.publish(this.name, encode(message));
+  publish(message: Message): Promise<void> {
+    return this.#presence.tolerateOutage(this.#publish(message));
+  }
+
+  async #publish(message: Message): Promise<void> {
+    await this.#presence.send(this.name, encode(message));
   }
 
   /** Calls `listener` with each message. Resolves once every live node knows about the subscription. */

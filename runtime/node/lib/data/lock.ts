@@ -16,6 +16,7 @@ export class Lock {
 
   /** @internal Resolves with `null` only if `waits` is false. */
   static async acquire(node: number, dispatcher: Dispatcher, name: string, waits: boolean): Promise<Lock | null> {
+    dispatcher.requireCluster("node.lock");
     const guard = new Guard(dispatcher);
     return (await guard.acquire((stream) => native.lock(node, name, waits, stream))) ? new Lock(guard) : null;
   }

@@ -139,6 +139,9 @@ const MAX_POP_CHECK_INTERVAL_MS = 100;
  *   leaderboard;
  * - any write that waits for one, such as `expire` after `incr`, or `rpush` after `lpop`;
  * - a Colyseus room's change to its listing, such as `setMetadata`.
+ *
+ * On Redis, all commands and messages of a node keep one order, and are pipelined. `docs/guides/nodejs/redis.md` lists
+ * the calls that do not.
  */
 export class Presence<Value extends string | Buffer = string> {
   #handle: number;
@@ -211,7 +214,8 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   #holdIfAtomic<Result>(keys: Data[], kind: CallKind, result: Result, field?: Data): Result {
-    if (kind === "atomic" && result instanceof Promise) this.#order.hold(keys, kind, result, field);
+    if (kind === "atomic" && result instanceof Promise && !this.#dispatcher.isOnRedis)
+      this.#order.hold(keys, kind, result, field);
     return result;
   }
 
@@ -256,7 +260,7 @@ export class Presence<Value extends string | Buffer = string> {
   async #blockingPop(command: string, keys: Data[], seconds: number): Promise<[string, Value] | null> {
     return (await this.inOrder(keys, "blockingPop", keys, (handle, keys) => {
       const popped = this.#execute(handle, [command, ...keys, seconds]);
-      if (popped instanceof Promise && anyExists(handle, keys))
+      if (popped instanceof Promise && !this.#dispatcher.isOnRedis && anyExists(handle, keys))
         this.#order.hold(keys, "blockingPop", untilServedOrBlocked(handle, keys.map(snapshot), popped));
       return popped;
     })) as [string, Value] | null;
@@ -280,7 +284,11 @@ export class Presence<Value extends string | Buffer = string> {
     const scope: Scope = new Set();
     const handle = native.derive(this.#handle, "session");
     const session = new Presence<Value>(handle, this.#dispatcher, this.#useFastPaths, this.#incrementKind, scope);
-    return Object.assign(session, { end: () => endAll(scope) });
+    const end = (): void => {
+      endAll(scope);
+      if (this.#dispatcher.isOnRedis) native.followEndedSessions(this.#dispatcher.handle);
+    };
+    return Object.assign(session, { end });
   }
 
   #derive<Other extends string | Buffer>(handle: number, incrementKind = this.#incrementKind): Presence<Other> {
@@ -311,6 +319,7 @@ export class Presence<Value extends string | Buffer = string> {
    */
   acknowledged(nodes: number | "majority" | "all", milliseconds: number): Presence<Value> {
     const count = encodeAckCount(nodes);
+    if (nodes !== 0) this.#dispatcher.requireCluster("presence.acknowledged");
     const name = `${String(count)} ${String(milliseconds)}`;
     const handles = (this.#acknowledged ??= new Map<string, Presence<Value>>());
     const handle = handles.get(name) ?? this.#derive<Value>(native.acknowledged(this.#handle, count, milliseconds));
@@ -556,8 +565,18 @@ export class Presence<Value extends string | Buffer = string> {
     return (await this.#run("local", "LRANGE", key, start, stop)) as Value[];
   }
 
-  /** Publishes a message. Resolves with the number of subscribers that it was sent to. */
-  async publish(topic: Data, message: Data): Promise<number> {
+  /** Publishes a message. Resolves with the number of subscribers that it was sent to, or on Redis of their processes. */
+  publish(topic: Data, message: Data): Promise<number> {
+    return this.tolerateOutage(this.send(topic, message));
+  }
+
+  /** @internal */
+  tolerateOutage<Result>(call: Promise<Result>): Promise<Result> {
+    return this.#dispatcher.tolerateOutage(call);
+  }
+
+  /** @internal Like `publish`, for a caller that handles an outage. */
+  async send(topic: Data, message: Data): Promise<number> {
     return this.#useFastPaths
       ? fastPaths.publish(this.#handle, topic, message)
       : ((await this.#execute(this.#handle, ["PUBLISH", topic, message])) as number);
@@ -571,6 +590,7 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Returns a topic that keeps its last messages. These topics are unrelated to those of `publish`. */
   history(topic: Data, options: HistoryOptions = {}): History<Value> {
+    this.#dispatcher.requireCluster("presence.history");
     return new History(this, this.#dispatcher, topic, options);
   }
 
@@ -621,6 +641,7 @@ export class Presence<Value extends string | Buffer = string> {
     listener: (change: Change) => void,
     callbacks: Others & { prefix?: boolean } = {},
   ): Promise<Ending> {
+    this.#dispatcher.requireCluster("presence.watch");
     const isPrefix = callbacks.prefix ?? false;
     const receive = (item: NativeValue): void => {
       const change = JSON.parse(item as string) as Change | { missed: number | null };
@@ -673,6 +694,7 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Lists the topics in which a player has a session, in byte order. */
   async topicsOf(key: Data): Promise<string[]> {
+    this.#dispatcher.requireCluster("presence.topicsOf");
     return this.#query((call) => native.topicsOf(this.#handle, key, call));
   }
 
@@ -693,9 +715,8 @@ export class Presence<Value extends string | Buffer = string> {
     checkListener(listener);
     const delay = checkDelay(callbacks.delayLeaves);
     const source = {
-      handle: this.#handle,
-      // A new watch must not inherit the delayed leaves of another.
-      name: delay === 0 ? watchName(topic) : undefined,
+      // A new watch must not inherit the delayed leaves of another. Topics that are not text are rare.
+      shared: delay === 0 && typeof topic === "string" ? { kind: "diffs", topic } : undefined,
       open: (stream: number, id: number) => native.watchPresences(this.#handle, topic, delay, stream, id),
     };
     const item = (json: string): void => listener(JSON.parse(json) as PresenceDiff);
@@ -734,9 +755,6 @@ export class Presence<Value extends string | Buffer = string> {
     this.#handle = ENDED_HANDLE;
   }
 }
-
-/** Names the watch that a topic's listeners share. Topics of another type than text, which are rare, share none. */
-const watchName = (topic: Data): string | undefined => (typeof topic === "string" ? `diffs ${topic}` : undefined);
 
 function checkListener(listener: unknown): void {
   if (typeof listener !== "function")

@@ -57,7 +57,7 @@ export interface RosterSeat<Meta> extends Omit<RosterGuard<Meta>, "end"> {
   /**
    * Ends the session at once, also after an abort, and resolves with true when the other nodes have freed its seat. It skips those that are
    * unreachable, and overdue ones unless `subscribeWait` is above its default. Resolves with false after
-   * `subscribeWait`, or if this node has stopped; the seat may then count as taken for a while. Never rejects.
+   * `subscribeWait`, in an outage of Redis, or if this node has stopped; the seat may then count as taken for a while. Never rejects.
    */
   end(): Promise<boolean>;
 }
@@ -282,9 +282,8 @@ export class Roster<Meta = unknown> {
   async watch(listener: (update: RosterUpdate<Meta>) => void, options: RosterWatchOptions = {}): Promise<Ending> {
     const delay = checkWatch("watch", listener, options);
     const source = {
-      handle: this.#roster.handle,
       // A new watch must not inherit the delayed leaves of another.
-      name: delay === 0 ? `roster ${this.name}` : undefined,
+      shared: delay === 0 ? { kind: "roster", topic: this.name } : undefined,
       open: (stream: number, id: number) => native.watchRoster(this.#roster, delay, stream, id),
     };
     const item = (json: string): void => listener(this.#decodeUpdate(parseUpdate(json)));

@@ -93,7 +93,8 @@ export async function track<Meta>(
     }
   };
 
-  const update = async (meta: Meta): Promise<void> => {
+  const update = (meta: Meta): Promise<void> => dispatcher.tolerateOutage(write(meta));
+  const write = async (meta: Meta): Promise<void> => {
     dispatcher.throwIfClosed();
     if (isEnded) throw createError("CLOSED", "this session has ended; track the player again");
     const call = nextCallId();

@@ -45,6 +45,7 @@ export class Players {
 
   /** Starts a session, and ends the account's earlier session on any node. `status` is what friends see. */
   async login(account: string, status: Data = ""): Promise<PlayerSession> {
+    this.#dispatcher.requireCluster("node.players");
     const guard = new Guard(this.#dispatcher);
     await guard.acquire((stream) => native.login(this.#node, account, status, stream));
     return new PlayerSession(guard);
@@ -52,15 +53,17 @@ export class Players {
 
   /** Returns those of the accounts that are online, each with its status. */
   online(accounts: string[]): Map<string, string> {
+    this.#dispatcher.requireCluster("node.players");
     return new Map(native.online(this.#node, accounts));
   }
 
   /** Calls `listener` with each status change, starting with the accounts that are online. `null` means offline. */
-  follow(
+  async follow(
     accounts: string[],
     listener: (account: string, status: string | null) => void,
     callbacks: Pick<Others, "end"> = {},
   ): Promise<Ending> {
+    this.#dispatcher.requireCluster("node.players");
     return openStream(
       this.#dispatcher,
       (stream) => native.followPlayers(this.#node, accounts, stream),

@@ -1,7 +1,8 @@
 // Dispatches events from the native module to pending calls and open streams.
 import { CallOrder } from "./call-order.js";
 import { type HeadcountError, createError } from "../errors.js";
-import { type NativeValue, copyIndex } from "./index.js";
+import { type NativeValue, copyIndex, native } from "./index.js";
+import { type ClusterFeature, tolerateOutage, unsupportedError } from "./redis-backend.js";
 import { nextTick } from "../timers.js";
 
 /** Receives a stream's items. `end` is called once: with an error, or without one if the stream or its node ended. */
@@ -51,6 +52,10 @@ export function invokeCallback(call: () => void): void {
 export class Dispatcher {
   /** @internal All presence handles of a node share it. */
   readonly order = new CallOrder();
+  /** The number of the node's first presence handle, which lasts as long as the node. */
+  handle = -1;
+  /** Whether the node's backend is Redis. The native module then keeps the order of calls. */
+  isOnRedis = false;
   readonly #closedMessage: string;
   readonly #calls = new Map<number, PendingCall>();
   readonly #streams = new Map<number, StreamListener>();
@@ -68,6 +73,20 @@ export class Dispatcher {
 
   throwIfClosed(): void {
     if (this.#isClosed) throw this.#closedError();
+  }
+
+  requireCluster(feature: ClusterFeature): void {
+    if (this.isOnRedis) throw unsupportedError(feature);
+  }
+
+  /** Makes an outage of Redis no unhandled rejection of this call. */
+  tolerateOutage<Result>(call: Promise<Result>): Promise<Result> {
+    return this.isOnRedis ? tolerateOutage(call) : call;
+  }
+
+  /** Resolves when this process's copy of a topic on Redis has the node's earlier changes. */
+  async catchUp(topic: string): Promise<void> {
+    await this.call((call) => native.catchUp(this.handle, topic, call));
   }
 
   /** Makes a native call that returns its result if it has one at once, and otherwise `undefined`. */

@@ -50,15 +50,19 @@ class FollowerGroup {
   readonly #dispatcher: Dispatcher;
   readonly #members = new Map<number, Member>();
   readonly #close: () => void;
+  readonly #topic: string;
+  readonly #opened: Promise<unknown>;
   #stream = 0;
   /** The keys of the members that wait for the stream to open. */
   #waiting: Map<number, string[]> | undefined = new Map();
 
   constructor(dispatcher: Dispatcher, roster: RosterName, groups: Map<string, FollowerGroup>) {
     this.#dispatcher = dispatcher;
+    this.#topic = roster.name;
     const start = (stream: number): void => native.openFollowerGroup(roster, (this.#stream = stream));
     const end = (error?: unknown): void => this.#end(error as HeadcountError | undefined);
     const stream = startStream(dispatcher, start, { end }, (item) => this.#receive(item));
+    this.#opened = stream.active;
     stream.active.then(() => this.#admitWaiting(), end);
     this.#close = () => {
       groups.delete(roster.name);
@@ -70,7 +74,8 @@ class FollowerGroup {
     const id = nextCallId();
     const active = this.#dispatcher.waitFor(id);
     this.#members.set(id, { item, end, count: undefined });
-    if (this.#waiting) this.#waiting.set(id, keys);
+    if (this.#dispatcher.isOnRedis) this.#admitWhenCurrent(id, keys);
+    else if (this.#waiting) this.#waiting.set(id, keys);
     else this.#admit(id, keys);
     const add = (key: string): boolean => {
       if (!this.#members.has(id)) return false;
@@ -85,13 +90,24 @@ class FollowerGroup {
     this.#waiting = undefined;
   }
 
+  #admitWhenCurrent(id: number, keys: string[]): void {
+    Promise.all([this.#opened, this.#dispatcher.catchUp(this.#topic)]).then(
+      () => this.#members.has(id) && this.#admit(id, keys),
+      (error: unknown) => this.#refuse(id, error),
+    );
+  }
+
   #admit(id: number, keys: string[]): void {
     try {
       native.followInGroup(this.#stream, id, keys);
     } catch (error) {
-      this.#dispatcher.reject(id, error as HeadcountError);
-      this.#leave(id);
+      this.#refuse(id, error);
     }
+  }
+
+  #refuse(id: number, error: unknown): void {
+    this.#dispatcher.reject(id, error as HeadcountError);
+    this.#leave(id);
   }
 
   #leave(id: number): void {

@@ -60,6 +60,7 @@ export interface Native {
   take(node: number): NativeValue[];
   ready(node: number, call: number): void;
   members(node: number): string;
+  isOnRedis(node: number): boolean;
   clusterTime(node: number): number;
   heldNodes(node: number): string[];
   patienceFor(node: number, peer: string): number | null;
@@ -74,6 +75,7 @@ export interface Native {
   derive(handle: number, kind: "owned" | "session" | "atomic" | "raw"): number;
   acknowledged(handle: number, nodes: number, milliseconds: number): number;
   endHandle(handle: number): void;
+  followEndedSessions(handle: number): void;
 
   run(handle: number, args: Data[], call: number): NativeValue;
   count(handle: number, args: Data[], call: number): string | undefined;
@@ -121,6 +123,7 @@ export interface Native {
   rosterGet(roster: RosterName, key: string, call: number): string | undefined;
   rosterList(roster: RosterName, call: number): string | undefined;
   waitForReplication(handle: number, call: number): NativeValue;
+  catchUp(handle: number, topic: string, call: number): NativeValue;
   rosterCount(roster: RosterName, call: number): string | undefined;
   rosterPage(roster: RosterName, after: string | undefined, size: number, call: number): string | undefined;
   watchRoster(roster: RosterName, delayMs: number, stream: number, listener: number): void;

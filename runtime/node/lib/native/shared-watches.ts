@@ -11,9 +11,8 @@ export interface WatchListener {
 }
 
 export interface WatchSource {
-  handle: number;
-  /** Listeners with the same name share a stream. */
-  name: string | undefined;
+  /** Listeners of the same kind and topic share a stream. */
+  shared: { kind: string; topic: string } | undefined;
   open(stream: number, listener: number): void;
 }
 
@@ -23,17 +22,14 @@ const watchesOfNodes = new WeakMap<Dispatcher, Map<string, SharedWatch>>();
 export function startWatch(dispatcher: Dispatcher, source: WatchSource, listener: WatchListener): StartedStream {
   const watches = watchesOfNodes.get(dispatcher) ?? new Map<string, SharedWatch>();
   watchesOfNodes.set(dispatcher, watches);
-  const { name } = source;
-  const id = nextCallId();
-  let watch = name === undefined ? undefined : watches.get(name);
-  if (watch) {
-    native.joinWatch(source.handle, watch.stream, id);
-  } else {
-    const stream = nextCallId();
-    source.open(stream, id);
-    watch = new SharedWatch(dispatcher, stream, () => name !== undefined && watches.delete(name));
-    if (name !== undefined) watches.set(name, watch);
-  }
+  const { shared } = source;
+  const name = shared && `${shared.kind} ${shared.topic}`;
+  const running = name === undefined ? undefined : watches.get(name);
+  if (shared && running) return running.join(shared.topic, listener);
+  const [id, stream] = [nextCallId(), nextCallId()];
+  source.open(stream, id);
+  const watch = new SharedWatch(dispatcher, stream, () => name !== undefined && watches.delete(name));
+  if (name !== undefined) watches.set(name, watch);
   return watch.add(id, listener);
 }
 
@@ -46,12 +42,32 @@ class SharedWatch {
   readonly #listeners = new Map<number, WatchListener>();
   /** Kept until the next change. */
   #snapshot = "";
+  #resolveOpened: (() => void) | undefined;
+  /** Resolves with the first snapshot. */
+  readonly #opened = new Promise<void>((resolve) => (this.#resolveOpened = resolve));
 
   constructor(dispatcher: Dispatcher, stream: number, onClose: () => void) {
     this.stream = stream;
     this.#dispatcher = dispatcher;
     this.#onClose = onClose;
     dispatcher.listen(stream, { item: (item) => this.#receive(item), end: (error) => this.#end(error) });
+  }
+
+  join(topic: string, listener: WatchListener): StartedStream {
+    const [dispatcher, id] = [this.#dispatcher, nextCallId()];
+    const join = (): void => native.joinWatch(dispatcher.handle, this.stream, id);
+    if (!dispatcher.isOnRedis) {
+      join();
+      return this.add(id, listener);
+    }
+    const started = this.add(id, listener);
+    Promise.all([this.#opened, dispatcher.catchUp(topic)])
+      .then(join)
+      .catch((error: unknown) => {
+        dispatcher.reject(id, error as HeadcountError);
+        started.end();
+      });
+    return started;
   }
 
   add(id: number, listener: WatchListener): StartedStream {
@@ -70,6 +86,7 @@ class SharedWatch {
       for (const listener of this.#listeners.values()) invokeCallback(() => listener.item(item));
       return;
     }
+    this.#resolveOpened?.();
     const [id, snapshot] = item as [number, string | null];
     this.#snapshot = snapshot ?? this.#snapshot;
     const listener = this.#joining.get(id);

@@ -20,7 +20,7 @@ export class SharedNode {
   #users = 0;
 
   constructor(source: NodeSource, settings: Settings) {
-    const { node, ownsNode } = resolveNode(source);
+    const { node, ownsNode } = resolveNode(source, "createAdapter");
     this.#node = node;
     this.settings = settings;
     this.#ownsNode = ownsNode;

@@ -205,6 +205,9 @@ pub(crate) fn command_error(error: &Error) -> CodedError {
     if *error == Error::Closed {
         return closed_error(error);
     }
+    if let Error::Backend { message, .. } = error {
+        return CodedError::new("BACKEND".to_owned(), message.clone());
+    }
     let text = error.to_string();
     let word = text.split(' ').next().unwrap_or_default();
     let is_code = word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase());
@@ -214,6 +217,12 @@ pub(crate) fn command_error(error: &Error) -> CodedError {
 /// The error for a node that has left or does not exist.
 pub(crate) fn closed_error(message: impl ToString) -> CodedError {
     CodedError::new("CLOSED".to_owned(), message.to_string())
+}
+
+/// The error for a call that needs a cluster. JavaScript refuses most of them first, with the alternative.
+pub(crate) fn unsupported_error() -> CodedError {
+    let message = "this call needs a cluster, but the node's backend is Redis";
+    CodedError::new("UNSUPPORTED".to_owned(), message.to_owned())
 }
 
 /// Converts a timeout. Negative values and `NaN` become zero.

@@ -2,6 +2,7 @@
 import { Node } from "headcount";
 
 import { HUNG_MS, until } from "./processes.mjs";
+import { isOnRedis, startOnRedis, waitForNotifications } from "./redis-backend.mjs";
 
 /**
  * A stalled node stays up for the detection time, and a crash is detected at once. If a stall interrupts the crash
@@ -21,8 +22,9 @@ export const nodeOptions = (options = {}) => ({
   limits: { ...NODE_OPTIONS.limits, ...options.limits },
 });
 
-/** Starts a node with `peers` as its seeds, and waits until it is ready. */
+/** Starts a node that shares the data of `peers`, and waits until it is ready. */
 export async function startNode(options = {}, peers = []) {
+  if (isOnRedis) return startOnRedis(options, peers);
   const node = await Node.start(nodeOptions({ seeds: peers.map((peer) => peer.me().address), ...options }));
   await node.ready();
   return node;
@@ -32,7 +34,8 @@ export async function startNode(options = {}, peers = []) {
  * Waits until all peers have a node's earlier writes and subscriptions. Whatever `subscribeWait` is, `subscribe` waits
  * only half a second for a stalled peer.
  */
-export const waitForReplication = (node) => node.presence.acknowledged("all", HUNG_MS).set("replicated", Math.random());
+export const waitForReplication = (node) =>
+  isOnRedis ? waitForNotifications(node) : node.presence.acknowledged("all", HUNG_MS).set("replicated", Math.random());
 
 /** Waits until a node has detected that all its peers have stopped. Until then, a joining node would wait for them. */
 export const waitUntilAlone = (node) => until(() => node.members().filter(({ state }) => state === "up").length === 1);

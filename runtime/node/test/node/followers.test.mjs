@@ -4,6 +4,7 @@ import { after, before, test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
 import { startNode, waitForReplication } from "../harness/nodes.mjs";
+import { CLUSTER_ONLY } from "../harness/redis-backend.mjs";
 import { mirror } from "../harness/rosters.mjs";
 import { until } from "../harness/until.mjs";
 
@@ -87,7 +88,7 @@ test("a follower that another's listener ends gets nothing more", async () => {
   assert.throws(() => second.add("bob"), { code: "CLOSED" });
 });
 
-test("a message does not overtake a change while other followers join", async () => {
+test("a message does not overtake a change while other followers join", CLUSTER_ONLY, async () => {
   const [online, seen, behind] = [a.roster("ordered"), mirror(), []];
   await online.follow(["alice"], seen);
   await a.channel("ordered").subscribe((level) => behind.push(!(seen.metas().alice?.[0] >= level)));

@@ -1,59 +1,10 @@
 // Runs the manual's server with players and chat as printed, except for its ports.
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { once } from "node:events";
-import fs from "node:fs";
 import { test } from "node:test";
 
-import WebSocket from "ws";
-
-import { startNode } from "../harness/nodes.mjs";
-import { freePorts, isListening } from "../harness/ports.mjs";
 import { TIMEOUT, exited, until } from "../harness/processes.mjs";
-
-const root = new URL("../..", import.meta.url);
-const [script] = /\/\/ social\.mjs.*?(?=```)/s.exec(
-  fs.readFileSync(new URL("docs/guides/nodejs/nodejs.md", root), "utf8"),
-);
-
-/** Starts two servers, and a node that observes them. */
-async function startServers(context) {
-  const node = await startNode();
-  context.after(() => node.kill());
-  const ports = await freePorts(2);
-  const children = [];
-  for (const PORT of ports) {
-    const env = {
-      PORT,
-      HEADCOUNT_LISTEN: "127.0.0.1:0",
-      HEADCOUNT_SEEDS: node.me().address,
-      HEADCOUNT_JOIN_TIMEOUT: "2m",
-      HEADCOUNT_DETECTION_TIME: "10s",
-      HEADCOUNT_LIMITS_HOME_WAIT: "60s",
-      HEADCOUNT_LIMITS_SUBSCRIBE_WAIT: "60s",
-    };
-    const child = spawn(process.execPath, ["--input-type=module", "-e", script], {
-      cwd: root,
-      env,
-      stdio: ["ignore", "ignore", "inherit"],
-    });
-    context.after(() => child.kill("SIGKILL"));
-    children.push(child);
-    await until(() => isListening(PORT));
-  }
-
-  /** Resolves once the player has been welcomed or refused. `early` is sent as soon as the socket opens. */
-  async function connect(server, query, early = []) {
-    const socket = new WebSocket(`ws://127.0.0.1:${ports[server]}/?table=1&${query}`);
-    context.after(() => socket.terminate());
-    const player = { socket, messages: [], send: (message) => socket.send(JSON.stringify(message)) };
-    socket.on("message", (data) => player.messages.push(JSON.parse(data))).on("close", (code) => (player.code = code));
-    socket.on("open", () => early.forEach(player.send));
-    await until(() => player.code ?? player.messages.some(({ welcome }) => welcome));
-    return player;
-  }
-  return { node, children, connect };
-}
+import { isAway, startServers } from "../harness/social.mjs";
 
 test("the manual's server has friends, seats and chat across two processes", TIMEOUT, async (context) => {
   const { node, connect } = await startServers(context);
@@ -83,8 +34,6 @@ test("the manual's server has friends, seats and chat across two processes", TIM
   assert.equal((await once(bob.socket, "close"))[0], 1008);
   await until(() => Promise.all(["table:1", "online"].map((name) => node.roster(name).count())), [5, 5]);
 });
-
-const isAway = async (node, name) => (await node.roster("table:1").get(name))[0]?.away;
 
 test("it leaves in a deploy, and its players keep their seats", TIMEOUT, async (context) => {
   const { node, children, connect } = await startServers(context);

@@ -8,6 +8,7 @@ import { Node } from "headcount";
 
 import { startNode, waitForReplication } from "../harness/nodes.mjs";
 import { HUNG_MS, until } from "../harness/processes.mjs";
+import { CLUSTER_ONLY, isOnRedis } from "../harness/redis-backend.mjs";
 import { nextWarning } from "../harness/warnings.mjs";
 
 let a, b;
@@ -18,6 +19,8 @@ before(async () => {
 // Leaving would wait for the node that a test has killed.
 after(() => [a, b].forEach((node) => node.kill()));
 
+const acknowledgedHandles = (nodes) => (isOnRedis ? [] : [a.presence.acknowledged(nodes, HUNG_MS)]);
+const countSubscriptions = () => a.stats().presence[isOnRedis ? "topics" : "subscriptions"];
 const code = (expected) => (error) => error.code === expected && error instanceof Error;
 
 test("homed is the former name of atomic", () => {
@@ -90,7 +93,7 @@ test("topic and pattern subscribers receive messages in order until they unsubsc
   assert.equal(received.length, 1000);
 });
 
-test("a tracked key is present until its session ends, and watchers see the changes", async () => {
+test("a tracked key is present until its session ends, and watchers see the changes", CLUSTER_ONLY, async () => {
   const [diffs, changes] = [[], []];
   const following = await b.presence.watchPresences("arena", (diff) => diffs.push(diff));
   const watching = await b.presence.watch("door", (change) => changes.push(change));
@@ -116,20 +119,20 @@ test("a tracked key is present until its session ends, and watchers see the chan
 });
 
 test("track ends at once, also through a handle that waits for acknowledgements, and leaves nothing behind if it fails", async () => {
-  for (const presence of [a.presence, a.presence.acknowledged("all", 60_000)]) {
+  for (const presence of [a.presence, ...acknowledgedHandles("all")]) {
     const seat = await presence.track("gate", "ann");
     assert.equal((await a.presence.presenceCount("gate")).players, 1);
     seat.end();
     seat.end();
     assert.deepEqual(await a.presence.presences("gate"), {});
   }
-  await assert.rejects(a.presence.acknowledged(9, 10).track("gate", "bob"));
+  if (!isOnRedis) await assert.rejects(a.presence.acknowledged(9, 10).track("gate", "bob"));
   await assert.rejects(a.presence.track("x".repeat(1 << 20), "bob"), /max_key_bytes/);
   assert.deepEqual(await a.presence.presences("gate"), {});
 });
 
 test("a session that ends takes its tracked keys and other entries with it, also if they were not awaited", async () => {
-  for (const presence of [a.presence, a.presence.acknowledged("all", 60_000)]) {
+  for (const presence of [a.presence, ...acknowledgedHandles("all")]) {
     const session = presence.session();
     await session.sadd("yard", "ann");
     const seat = await session.track("fence", "ann");
@@ -161,13 +164,10 @@ test("presence queries count, page and look up players, and a stream follows the
   ];
   await until(() => b.presence.presenceCounts("hall:"), counts);
   assert.deepEqual(await b.presence.presenceCount("hall:1"), counts[0]);
-  assert.deepEqual(await b.presence.topicsOf("9"), ["hall:1", "hall:2"]);
+  if (!isOnRedis) assert.deepEqual(await b.presence.topicsOf("9"), ["hall:1", "hall:2"]);
   assert.deepEqual(
     (await b.presence.presencesOf("hall:1", "9")).map(({ node, meta }) => [node, meta]),
-    [
-      ["a", "here"],
-      ["a", "here"],
-    ],
+    Array(2).fill([isOnRedis ? null : "a", "here"]),
   );
   const keys = [];
   for (let after; after !== null;) {
@@ -233,7 +233,7 @@ test("nodes send requests to each other", async () => {
   await until(() => a.ask("b", "size", "").then(() => false, code("NOTSENT")));
 });
 
-test("sockets of a custom protocol join cluster-wide rooms", async () => {
+test("sockets of a custom protocol join cluster-wide rooms", CLUSTER_ONLY, async () => {
   const [here, there] = await Promise.all([a.rooms("/game"), b.rooms("/game")]);
   const received = [];
   const ended = new Promise((end) => {
@@ -255,7 +255,7 @@ test("sockets of a custom protocol join cluster-wide rooms", async () => {
 
 test("64-bit counters are exact on every kind of handle", async () => {
   const [here, above] = [a.presence, 2n ** 53n];
-  for (const presence of [here, here.owned(), here.atomic(), here.raw(), here.acknowledged(1, HUNG_MS)]) {
+  for (const presence of [here, here.owned(), here.atomic(), here.raw(), ...acknowledgedHandles(1)]) {
     assert.equal(await presence.incrbyBigInt("exact", above), above);
     assert.equal(await presence.incrbyBigInt("exact", 1n), above + 1n);
     assert.equal(await here.get("exact"), String(above + 1n));
@@ -290,8 +290,9 @@ test("an invalid call fails with a code and a message", async () => {
   await assert.rejects(Node.start({ sedes: [] }), /there is no option `sedes`; did you mean `seeds`\?/);
   await assert.rejects(Node.start({ joinTimeout: 5 }), /the option `joinTimeout` is 5, but must be a duration/);
   await assert.rejects(Node.start({ limits: { maxKeyByte: 5 } }), /did you mean `limits.maxKeyBytes`\?/);
-  await assert.rejects(Node.start({ listen: a.me().address }), /this process has already started a node/);
-  const gone = await Node.start({ name: "gone", listen: "127.0.0.1:0" });
+  if (!isOnRedis)
+    await assert.rejects(Node.start({ listen: a.me().address }), /this process has already started a node/);
+  const gone = await startNode({ name: "gone" });
   const waiting = assert.rejects(gone.presence.blpop("never", 0), code("CLOSED"));
   gone.kill();
   await waiting;
@@ -313,11 +314,12 @@ test("a killed node is reported as down, and its ephemeral entries are removed",
   c.kill();
   await until(async () => !(await a.presence.sismember("online", "cat")));
   await until(() => states.length > 1);
-  assert.deepEqual(states, ["up", "down"]);
-  await until(() => a.stats().presence.subscriptions, 0);
+  // On Redis, its lease may be removed between two polls.
+  assert.deepEqual(states.slice(0, 2), ["up", isOnRedis && states[1] === "gone" ? "gone" : "down"]);
+  if (!isOnRedis) await until(countSubscriptions, 0);
 });
 
-test("a node stays up while its event loop is blocked", async (context) => {
+test("a node stays up while its event loop is blocked", CLUSTER_ONLY, async (context) => {
   const observer = await startNode({ name: "observer", detectionTime: "3s" });
   context.after(() => observer.kill());
   const script = `
@@ -359,11 +361,13 @@ test("the process exits after its node leaves, and a throwing callback affects n
 });
 
 test("ended subscriptions do not leak", async () => {
+  // On Redis, the copies of topics have subscriptions too.
+  const kept = isOnRedis ? countSubscriptions() : 0;
   for (let round = 0; round < 20; round++) {
     const subscriptions = await Promise.all(
       Array.from({ length: 500 }, (_, n) => a.presence.subscribe(`t${n}`, () => {})),
     );
     subscriptions.forEach((subscription) => subscription.end());
   }
-  await until(() => a.stats().presence.subscriptions === 0);
+  await until(() => countSubscriptions() <= kept);
 });

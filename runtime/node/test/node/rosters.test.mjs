@@ -6,6 +6,7 @@ import { after, before, test } from "node:test";
 import { createClient } from "redis";
 
 import { startNode, waitForReplication } from "../harness/nodes.mjs";
+import { CLUSTER_ONLY, isOnRedis } from "../harness/redis-backend.mjs";
 import { metasOf, mirror } from "../harness/rosters.mjs";
 import { until } from "../harness/until.mjs";
 import { nextWarning } from "../harness/warnings.mjs";
@@ -90,10 +91,12 @@ for (const [name, watch, keysOf] of [
   test(`each watcher of ${name} starts where it was called, with its own copy, and ends alone`, async () => {
     const room = a.roster(name);
     const [watchers, expected, sessions] = [[], [], []];
-    // Nothing is awaited, so all these snapshots and changes are queued together.
+    // In a cluster nothing is awaited, so all these snapshots and changes are queued together.
     for (let step = 0; step < 12; step++) {
       const items = [];
       watchers.push({ items, started: watch(name, (item) => items.push(item)) });
+      // On Redis, a snapshot can include later calls.
+      if (isOnRedis) await watchers.at(-1).started;
       expected.push(sessions.map((_, index) => `p${index}`));
       if (step % 3 !== 0) sessions.push(room.track(`p${sessions.length}`, step));
     }
@@ -160,7 +163,7 @@ test("a crowd on two nodes fills the seats exactly", async () => {
   assert.equal((await Promise.all(calls)).filter(Boolean).length, 2099);
 });
 
-test("an abort withdraws a request that waits for the lock", async () => {
+test("an abort withdraws a request that waits for the lock", CLUSTER_ONLY, async () => {
   const [room, controller] = [a.roster("locked"), new AbortController()];
   const lock = await b.lock("headcount:seats:1:locked");
   const aborted = room.tryTrack("ann", null, 1, { signal: controller.signal });
@@ -213,7 +216,7 @@ test("a subscription continues after an undecodable message", async () => {
   await warned;
 });
 
-test("a Redis client shares the players and the messages, as plain JSON", async (context) => {
+test("a Redis client shares the players and the messages, as plain JSON", CLUSTER_ONLY, async (context) => {
   const redis = await createClient({ url: `redis://${a.respAddress}` }).connect();
   context.after(() => redis.destroy());
   await redis.sendCommand(["TRACK", "shared", "bob", '{ "level": 2 }']);
@@ -254,7 +257,8 @@ test("invalid arguments are refused, and leave nothing behind", async () => {
     () => chat.subscribe(ignore, { gap: true }),
   ];
   for (const call of calls) await assert.rejects(async () => call(), { code: "BADOPTION" }, String(call));
-  await assert.rejects(room.follow(["x".repeat(20 << 20)], ignore), { code: "ERR" });
+  // On Redis, other servers may track with other limits.
+  if (!isOnRedis) await assert.rejects(room.follow(["x".repeat(20 << 20)], ignore), { code: "ERR" });
   assert.equal(await room.count(), 0);
 });
 
@@ -277,10 +281,11 @@ test("a crash removes a node's players, and ends its own streams and calls", asy
   await Promise.all([...pending, ...later].map((call) => assert.rejects(call, { code: "CLOSED" })));
   await seating;
   assert.equal(end.mock.callCount(), 4);
-  await until(() => [seen.metas(), gap.mock.callCount() > 0], [{}, true]);
+  // On Redis, a publisher holds no messages that its crash could lose.
+  await until(() => [seen.metas(), gap.mock.callCount() > 0], [{}, !isOnRedis]);
 });
 
-test("callbacks may be methods of the options", async (context) => {
+test("callbacks may be methods of the options", CLUSTER_ONLY, async (context) => {
   const sender = await startNode({ name: "sender" });
   const receiver = await startNode({ name: "receiver" }, [sender]);
   context.after(() => [sender, receiver].forEach((node) => node.kill()));
@@ -320,10 +325,10 @@ for (const side of ["another", "the same"])
       // Four players leave together.
       if (index % 4 === 3) await until(() => events.length, 2 * (index + 1));
     }
-    assert.deepEqual(
-      events,
-      players.flatMap((player) => [`${player} says bye`, `${player} is gone`]),
-    );
+    const expected = players.flatMap((player) => [`${player} says bye`, `${player} is gone`]);
+    // On Redis, a message can overtake the earlier leave of another player.
+    if (isOnRedis) events.sort((one, other) => parseInt(one) - parseInt(other));
+    assert.deepEqual(events, expected);
   });
 
 test("channels and requests send errors and buffers, and warn of what JSON loses", async () => {

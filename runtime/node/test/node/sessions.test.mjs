@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
 import { startNode } from "../harness/nodes.mjs";
+import { CLUSTER_ONLY, isOnRedis } from "../harness/redis-backend.mjs";
 import { HUNG_MS, until } from "../harness/until.mjs";
 
 let a, b;
@@ -27,8 +28,10 @@ const USES = {
   "another session": (session) => session.session().get("motd"),
 };
 
+const optionsOf = (name) => (/acknowledge|chain|history|^a watch$/.test(name) ? CLUSTER_ONLY : {});
+
 for (const [name, use] of Object.entries(USES)) {
-  test(`a session's entries end with it after ${name}`, async () => {
+  test(`a session's entries end with it after ${name}`, optionsOf(name), async () => {
     const session = a.presence.session();
     await session.sadd("online", name);
     await use(session);
@@ -55,21 +58,25 @@ for (const [name, derive] of [
   ["at once", (presence) => presence],
   ["after acknowledgements", (presence) => presence.acknowledged("all", HUNG_MS)],
 ]) {
-  test(`a session that was tracked ${name} keeps its reference through updates, in their order`, async () => {
-    const tracked = await derive(a.presence).track(name, "alice", "online");
-    const [{ reference }] = await a.presence.presencesOf(name, "alice");
-    const updates = ["busy", "away"].map((status) => tracked.update(status));
-    const expected = [{ reference, node: "a", meta: "away" }];
-    assert.deepEqual(await a.presence.presencesOf(name, "alice"), expected);
-    await Promise.all(updates);
-    await until(() => b.presence.presencesOf(name, "alice"), expected);
+  test(
+    `a session that was tracked ${name} keeps its reference through updates, in their order`,
+    optionsOf(name),
+    async () => {
+      const tracked = await derive(a.presence).track(name, "alice", "online");
+      const [{ reference }] = await a.presence.presencesOf(name, "alice");
+      const updates = ["busy", "away"].map((status) => tracked.update(status));
+      const expected = [{ reference, node: isOnRedis ? null : "a", meta: "away" }];
+      assert.deepEqual(await a.presence.presencesOf(name, "alice"), expected);
+      await Promise.all(updates);
+      await until(() => b.presence.presencesOf(name, "alice"), expected);
 
-    await assert.rejects(tracked.update({}), { code: "InvalidArg" });
-    const last = tracked.update("leaving");
-    tracked.end();
-    assert.deepEqual(await a.presence.presencesOf(name, "alice"), []);
-    await last;
-    await assert.rejects(tracked.update("back"), { code: "CLOSED" });
-    assert.deepEqual(await a.presence.presencesOf(name, "alice"), []);
-  });
+      await assert.rejects(tracked.update({}), { code: "InvalidArg" });
+      const last = tracked.update("leaving");
+      tracked.end();
+      assert.deepEqual(await a.presence.presencesOf(name, "alice"), []);
+      await last;
+      await assert.rejects(tracked.update("back"), { code: "CLOSED" });
+      assert.deepEqual(await a.presence.presencesOf(name, "alice"), []);
+    },
+  );
 }

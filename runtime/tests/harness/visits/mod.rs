@@ -7,6 +7,7 @@
 mod history;
 mod judge;
 mod plan;
+mod remote;
 mod server;
 mod timeline;
 

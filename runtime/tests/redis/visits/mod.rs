@@ -1,6 +1,7 @@
 //! Sessions that are away, kicks and offline events, where Redis or a node fails.
 
 mod checker;
+mod npm;
 
 use std::time::Duration;
 

@@ -35,6 +35,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::connect::{Connection, Dialer};
 use super::sentinel::Address;
+use crate::call_order;
 use crate::error::{RedisFault, is_permanent};
 
 /// The initial and the maximum reconnection delay.
@@ -156,7 +157,7 @@ impl RedisLink {
         mut link: LinkConnection,
         command: &Cmd,
     ) -> Result<Value, RedisFault> {
-        let reply = unconstrained(command.query_async(&mut link.connection));
+        let reply = call_order::send(unconstrained(command.query_async(&mut link.connection)));
         self.handle_result(link.generation, timeout_at(link.deadline, reply).await)
     }
 

@@ -42,7 +42,7 @@ for i = 2, #ARGV, 5 do
   else
     if ARGV[i + 4] == '1' then mark(field) end
     call('HSET', key, field, value)
-    announce(key, field)
+    announce(key, field, 'o', value)
     table.insert(replies, { 1, own(key, 'h' .. field, new_record(false), who, digest(value)), deadline, is_new })
     sessions, is_new = sessions + 1, 0
     if seen then count(field) end

@@ -3,6 +3,7 @@
 --   milliseconds since then, those for which it may still be away, and a scope. The scope 'player' also ends its player's
 --   sessions that are away, and 'unconfirmed' is for a login that may not have been written.
 -- - 'login' with a field: the sessions of that field's player that are away end.
+-- - 'end' with a field: if that session is away, they end as after a kick.
 -- - 'kick' with a player, a login time, and the fields of that player's sessions.
 -- - 'expire' with a budget: those whose time has ended are removed. Returns the milliseconds until the next one's does,
 --   or -1 if none is left.
@@ -38,7 +39,7 @@ local function depart(key, field, value, cause, at, elapsed, left, scope)
     local record = read_record(key, 'h' .. field)
     if record then erase_record(key, 'h' .. field, record) end
     if stored ~= value then call('HSET', key, field, value) end
-    keep_away(key, field, now + left)
+    keep_away(key, field, value, now + left)
   elseif stored then
     remove(key, field)
   end
@@ -77,6 +78,11 @@ elseif action == 'depart' then
   depart(key, ARGV[3], ARGV[4], ARGV[5], tonumber(ARGV[6]), tonumber(ARGV[7]), tonumber(ARGV[8]), ARGV[9])
 elseif action == 'login' then
   remove_away(key, ARGV[3])
+elseif action == 'end' then
+  local away = away_fields_of(key, ARGV[3])
+  if call('SISMEMBER', away, ARGV[3]) == 1 then
+    for _, field in ipairs(call('SMEMBERS', away)) do kick(key, field) end
+  end
 else
   for i = 5, #ARGV do kick(key, ARGV[i]) end
   local name = slot_of(topic_of(key), ARGV[3])

@@ -43,11 +43,19 @@ end
 -- The prefixes of a presence topic's sessions and of its offline marks, and the hash of kick orders.
 local TOPICS, MARKS, KICKS = meta .. 'presence:', meta .. 'offline:1:', meta .. 'kicks:1'
 
--- Tells the watchers of one of those hashes that a field has changed, or with '' that all may have.
-local function announce(key, field)
+-- The watchers of a larger field read it instead.
+local MAX_DESCRIBED_BYTES = 1024
+
+-- Tells the watchers of one of those hashes that a field has changed, or with '' that all may have. With a `state` it also
+-- describes the field, as `notifications.rs` explains: '-' for removed, 'o' for an owned `value`, and 's' for a shared one.
+local function announce(key, field, state, value)
   if string.sub(key, 1, #TOPICS) ~= TOPICS and string.sub(key, 1, #MARKS) ~= MARKS and key ~= KICKS then return end
   local prefix_length = #meta - #'headcount:'
-  redis.pcall('PUBLISH', string.sub(key, 1, prefix_length) .. '\0' .. string.sub(key, prefix_length + 1), field)
+  local channel = string.sub(key, 1, prefix_length) .. '\0' .. string.sub(key, prefix_length + 1)
+  redis.pcall('PUBLISH', channel, field)
+  if state and #field + #value <= MAX_DESCRIBED_BYTES then
+    redis.pcall('PUBLISH', channel, '\0' .. '1' .. state .. #field .. ':' .. field .. value)
+  end
 end
 
 local function parse_slot(slot)
@@ -178,10 +186,11 @@ end
 
 local function remove_entry(key, entry)
   local kind, name = string.sub(entry, 1, 1), string.sub(entry, 2)
+  local is_field_gone = false
   if kind == 's' then redis.pcall('SREM', key, name)
-  elseif kind == 'h' then redis.pcall('HDEL', key, name)
+  elseif kind == 'h' then is_field_gone = type(redis.pcall('HDEL', key, name)) == 'number'
   else call('DEL', key) end
-  announce(key, name)
+  announce(key, name, is_field_gone and '-', '')
 end
 
 local function add_to(key, entry, by)

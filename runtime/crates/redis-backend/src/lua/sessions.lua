@@ -25,10 +25,10 @@ local function is_kicked(key, field, login)
   return order ~= nil and login.time <= order
 end
 
-local function keep_away(key, field, deadline)
+local function keep_away(key, field, value, deadline)
   call('ZADD', LINGERING, string.format('%d', deadline), slot_of(key, field))
   call('SADD', away_fields_of(key, field), field)
-  announce(key, field)
+  announce(key, field, 's', value)
 end
 
 -- Returns whether the session had a deadline.
@@ -73,6 +73,6 @@ local function outlives_server(key, field, value, has_left)
       write_end_mark(key, field, now, now + login.window, 'server-gone', (stays or has_left) and value)
     end
   end
-  if stays then keep_away(key, field, now + login.window) end
+  if stays then keep_away(key, field, value, now + login.window) end
   return stays
 end

@@ -32,7 +32,7 @@ use tokio::time::Instant;
 
 use super::ended_sessions::{EndedSessions, REMOVAL_BUDGET};
 use super::owned_cache::{OwnedCache, session_suffix};
-use crate::backend::{Backend, LeaseCheck, LeaseRequest};
+use crate::backend::{Backend, LEASE_EXPIRED, LeaseCheck, LeaseRequest};
 use crate::connections::reply;
 use crate::error::{RedisFault, backend_error};
 
@@ -371,10 +371,7 @@ impl LeaseManager {
             renewal.apply(&mut backend.owned_cache.lock())?;
         } else if backend.lease_state.borrow().is_held() {
             // A later heartbeat keeps the reason for which the last attempt to acquire one failed.
-            mark_lost(
-                backend,
-                "it expired, and the node is acquiring a new one".into(),
-            );
+            mark_lost(backend, LEASE_EXPIRED.into());
         }
         backend.lease_check.send_replace(LeaseCheck {
             verified: generation,
@@ -660,8 +657,7 @@ fn leave_timeout_error(source: &Backend, has_ended: bool, why: Option<Error>) ->
 
 fn name_in_use_message(backend: &Backend) -> String {
     format!(
-        "another live process has the name {} on {}; give each node a unique name \
-         (`RedisBuilder::name`)",
+        "another live process has the name {} on {}; give each node a unique `name`",
         backend.name, backend.description
     )
 }

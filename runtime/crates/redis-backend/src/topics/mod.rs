@@ -1,6 +1,7 @@
 //! Subscriptions and requests over Redis pub/sub, and the reading and watching of presence topics.
 
 mod hash_reads;
+mod notifications;
 pub(crate) mod prefix_mirror;
 mod promptness;
 pub(crate) mod pubsub;
@@ -17,8 +18,8 @@ use self::prefix_mirror::PrefixMirror;
 use self::topic_mirror::TopicMirror;
 use crate::backend::Backend;
 
-/// Makes the local copies of a topic read a field that this node has changed. Redis' own
-/// notification may arrive only after the next query.
+/// Makes the next query of a topic's copies wait for a change that this node has made. Redis' own
+/// notification may arrive later than the reply.
 pub(crate) fn invalidate_copies(backend: &Backend, hash_key: &[u8], field: &Bytes) {
     TopicMirror::invalidate(backend, hash_key, field);
     PrefixMirror::invalidate(backend, hash_key, field);

@@ -6,9 +6,11 @@
 //! counts. It scans again after a gap. Like a [`topic_mirror`](super::topic_mirror), it compares the
 //! lengths once a lease period.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::platform::executor::{self, timeout};
@@ -25,6 +27,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::hash_reads;
+use super::notifications::{self, Freshness, Stored};
 use super::pubsub::{escape_glob, presence_pattern};
 use super::successors::Successors;
 use super::topic_mirror::{Barrier, IDLE_LIFETIME, channel, new_copies};
@@ -41,6 +44,9 @@ const MAX_PREFIX_BYTES: usize = 256;
 
 /// Above this many unread changes, the mirror scans again instead.
 const MAX_CHANGES: usize = 100_000;
+
+/// Queries that need not wait for the task still do so at this interval, which keeps it running.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A backend's mirrors, by the prefix of their topics' keys.
 #[derive(Debug, Default)]
@@ -60,6 +66,8 @@ pub(crate) struct PrefixMirror {
     pattern: Bytes,
     /// Asks the task to report when it has handled all earlier notifications.
     barriers: mpsc::UnboundedSender<Barrier>,
+    last_barrier: Instant,
+    freshness: Arc<Freshness>,
 }
 
 impl PrefixMirror {
@@ -77,10 +85,15 @@ impl PrefixMirror {
         copy.watch_presence_counts(prefix).await
     }
 
-    /// Makes the mirrors that cover a topic read a field again.
+    /// Tells the mirrors that cover a topic that this node has changed a field.
     pub(crate) fn invalidate(backend: &Backend, hash_key: &[u8], field: &Bytes) {
         for (key_prefix, mirror) in backend.mirrors.prefixes.0.lock().iter() {
-            if hash_key.starts_with(key_prefix) {
+            if !hash_key.starts_with(key_prefix) {
+                continue;
+            }
+            if backend.subscribes_on_primary() {
+                mirror.freshness.note_own_write();
+            } else {
                 let event = Event::Message {
                     topic: channel(hash_key).into(),
                     pattern: Some(mirror.pattern.clone()),
@@ -95,22 +108,36 @@ impl PrefixMirror {
     /// A copy of at least the topics with this prefix, with all changes notified so far.
     async fn current_copy(backend: &Arc<Backend>, prefix: &[u8]) -> Result<Arc<LocalPresence>> {
         let wanted = topic_key(&prefix[..prefix.len().min(MAX_PREFIX_BYTES)]);
-        let (barrier, reached) = oneshot::channel();
-        let copy = {
+        let (copy, freshness, barriers) = {
             let mut mirrors = backend.mirrors.prefixes.0.lock();
             backend.check_open()?;
             // A task ends early if its runtime shuts down.
             mirrors.retain(|_, mirror| !mirror.barriers.is_closed());
             let key_prefix = choose_prefix(&mirrors, wanted);
-            if !mirrors.contains_key(&key_prefix) {
-                mirrors.insert(key_prefix.clone(), Self::start(backend, &key_prefix)?);
+            let mirror = match mirrors.entry(key_prefix.clone()) {
+                Entry::Occupied(entry) => entry.into_mut(),
+                Entry::Vacant(entry) => entry.insert(Self::start(backend, &key_prefix)?),
+            };
+            let copy = Arc::clone(&mirror.copy);
+            if mirror.freshness.is_current(backend)
+                && mirror.last_barrier.elapsed() < KEEP_ALIVE_INTERVAL
+            {
+                return Ok(copy);
             }
-            let mirror = &mirrors[&key_prefix];
-            // If the task has ended, the receiver reports that.
-            let _ = mirror.barriers.send(barrier);
-            Arc::clone(&mirror.copy)
+            mirror.last_barrier = Instant::now();
+            (
+                copy,
+                Arc::clone(&mirror.freshness),
+                mirror.barriers.downgrade(),
+            )
         };
-        reached.await.unwrap_or(Err(Error::Closed))?;
+        let waiting = async {
+            let (barrier, reached) = oneshot::channel();
+            // If the task has ended, the receiver reports that.
+            let _ = barriers.upgrade().map(|it| it.send(barrier));
+            reached.await.unwrap_or(Err(Error::Closed))
+        };
+        freshness.confirm(backend, waiting).await?;
         Ok(copy)
     }
 
@@ -120,7 +147,10 @@ impl PrefixMirror {
         let subscribers = &backend.topics.subscribers;
         let (notifications, ()) =
             subscribers.subscribe_reserved(SubscriptionKind::Pattern, &pattern, id, 0, |_| ())?;
+        let freshness = Arc::<Freshness>::default();
         let task = PrefixTask {
+            freshness: Arc::clone(&freshness),
+            is_ahead: false,
             backend: Arc::downgrade(backend),
             key_prefix: key_prefix.clone(),
             pattern: pattern.clone(),
@@ -136,6 +166,8 @@ impl PrefixMirror {
             copy: Arc::new(copy),
             pattern,
             barriers,
+            last_barrier: Instant::now(),
+            freshness,
         })
     }
 
@@ -179,15 +211,28 @@ struct PrefixTask {
     copied_keys: BTreeSet<Bytes>,
     /// `None` if anything may have changed.
     changes: Option<Changes>,
+    freshness: Arc<Freshness>,
+    /// Whether a read may be ahead of the notifications.
+    is_ahead: bool,
     next_check: Instant,
 }
 
-/// What must be read from Redis.
+/// What has changed in Redis.
 #[derive(Default)]
 struct Changes {
     keys: BTreeSet<Bytes>,
-    /// Each after its key.
-    fields: BTreeSet<(Bytes, Bytes)>,
+    /// Each after its key, with whether it exists, if its latest notification has described that.
+    fields: BTreeMap<(Bytes, Bytes), Option<bool>>,
+}
+
+impl Changes {
+    fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.fields.is_empty()
+    }
+
+    fn is_described(&self) -> bool {
+        self.keys.is_empty() && self.fields.values().all(Option::is_some)
+    }
 }
 
 impl PrefixTask {
@@ -196,7 +241,7 @@ impl PrefixTask {
         let (mut idle_at, mut was_current) = (Instant::now() + IDLE_LIFETIME, false);
         loop {
             waiting.extend(std::iter::from_fn(|| barriers.try_recv().ok()));
-            let result = self.refresh().await;
+            let result = self.refresh(!waiting.is_empty()).await;
             if result.is_err() {
                 self.changes = None;
             }
@@ -208,12 +253,12 @@ impl PrefixTask {
             let wake_at = match &result {
                 Ok(()) => {
                     backoff = ReconnectBackoff::new();
-                    match &self.changes {
-                        Some(it) if it.keys.is_empty() && it.fields.is_empty() => {
-                            self.next_check.min(idle_at)
-                        }
-                        Some(_) | None => Instant::now(),
+                    if !self.changes.as_ref().is_some_and(Changes::is_empty)
+                        && !barriers.is_closed()
+                    {
+                        continue;
                     }
+                    self.next_check.min(idle_at)
                 }
                 Err(Error::Closed) => return,
                 Err(error) => {
@@ -231,7 +276,7 @@ impl PrefixTask {
                     Some(barrier) => waiting.push(barrier),
                     None => return,
                 },
-                event = self.notifications.recv(), if was_current => match event {
+                event = self.freshness.idle_until(&mut self.notifications), if was_current => match event {
                     Some(event) => self.record(event),
                     None => return,
                 },
@@ -278,7 +323,9 @@ impl PrefixTask {
                 if payload.is_empty() {
                     keys.insert(topic.slice_ref(key));
                 } else {
-                    fields.insert((topic.slice_ref(key), payload));
+                    let (field, state) = notifications::parse(payload);
+                    let exists = state.map(|it| it != Stored::Missing);
+                    fields.insert((topic.slice_ref(key), field), exists);
                 }
             }
             _ => self.changes = None,
@@ -286,24 +333,44 @@ impl PrefixTask {
     }
 
     /// Brings the copy up to date. After an error, anything may have changed.
-    async fn refresh(&mut self) -> Result<()> {
+    async fn refresh(&mut self, has_queries: bool) -> Result<()> {
         let backend = &self.backend.upgrade().ok_or(Error::Closed)?;
         backend.check_open()?;
-        let subscribed = self.await_subscribed(backend).await;
         self.take_notifications();
-        let changes = self.changes.replace(Changes::default());
-        subscribed?;
-        let mut keys = if let Some(Changes { keys, fields }) = changes {
-            self.apply(backend, fields).await?;
-            keys
-        } else {
-            &self.scan(backend).await? | &self.copied_keys
+        if has_queries || self.changes.is_none() {
+            self.await_subscribed(backend).await?;
+            self.take_notifications();
+        }
+        let has_descriptions = |it: &Changes| backend.subscribes_on_primary() && it.is_described();
+        let awaits_flush = |it: &Changes| !it.is_empty() && has_descriptions(it);
+        if has_queries && self.freshness.take_own_write()
+            || self.is_ahead && self.changes.as_ref().is_some_and(awaits_flush)
+        {
+            self.flush(backend).await?;
+        }
+        let mut keys = match self.changes.replace(Changes::default()) {
+            Some(changes) if has_descriptions(&changes) => {
+                self.apply_described(&changes).await?;
+                changes.keys
+            }
+            Some(Changes { keys, fields }) => {
+                self.apply(backend, fields.into_keys().collect()).await?;
+                keys
+            }
+            None => &self.scan(backend).await? | &self.copied_keys,
         };
         if Instant::now() >= self.next_check {
             self.next_check = Instant::now() + backend.lease;
             keys.extend(self.keys_with_other_lengths(backend).await?);
         }
         self.load(backend, &keys).await
+    }
+
+    async fn flush(&mut self, backend: &Backend) -> Result<()> {
+        (backend.flush_notifications().await).map_err(|fault| backend.error(fault))?;
+        self.take_notifications();
+        self.is_ahead = false;
+        Ok(())
     }
 
     /// Returns at once while the subscription is in place. Otherwise it waits for a new one, whose
@@ -342,6 +409,7 @@ impl PrefixTask {
     /// Reads whole topics.
     async fn load(&mut self, backend: &Backend, keys: &BTreeSet<Bytes>) -> Result<()> {
         let error = |fault| backend.error(fault);
+        self.is_ahead |= !keys.is_empty();
         let lengths = hash_reads::lengths(backend, keys).await.map_err(error)?;
         for batch in hash_reads::batches(&lengths) {
             let stored = hash_reads::field_names(backend, &batch).await;
@@ -361,15 +429,29 @@ impl PrefixTask {
     }
 
     /// Joins come first, so that a player who moves between two sessions stays counted.
+    async fn apply_described(&mut self, changes: &Changes) -> Result<()> {
+        let fields = |exists| (changes.fields.iter()).filter(move |it| *it.1 == Some(exists));
+        for ((key, field), _) in fields(true) {
+            self.add(key, field).await?;
+        }
+        for ((key, field), _) in fields(false) {
+            self.remove(key, field).await?;
+        }
+        Ok(())
+    }
+
+    /// The same for fields that must be read.
     async fn apply(&mut self, backend: &Backend, fields: BTreeSet<(Bytes, Bytes)>) -> Result<()> {
         let mut missing = self.add_existing(backend, fields).await?;
         let (mut successors, mut checked) = (Successors::default(), 0);
         while successors.expect_for(missing[checked..].iter().map(|(key, field)| (key, field))) {
-            Successors::await_notifications(backend).await;
-            self.take_notifications();
+            self.flush(backend).await?;
             let changed = self.changes.iter_mut().map(|it| &mut it.fields);
             let fields = changed
-                .flat_map(|it| it.extract_if(.., |(key, field)| successors.may_include(key, field)))
+                .flat_map(|it| {
+                    it.extract_if(.., |(key, field), _| successors.may_include(key, field))
+                })
+                .map(|(entry, _)| entry)
                 .collect();
             checked = missing.len();
             missing.extend(self.add_existing(backend, fields).await?);
@@ -386,6 +468,7 @@ impl PrefixTask {
         backend: &Backend,
         fields: BTreeSet<(Bytes, Bytes)>,
     ) -> Result<Vec<(Bytes, Bytes)>> {
+        self.is_ahead |= !fields.is_empty();
         let entries: Vec<_> = fields.iter().map(|(key, field)| (key, field)).collect();
         let metas = hash_reads::values(backend, &entries).await;
         let metas = metas.map_err(|fault| backend.error(fault))?;

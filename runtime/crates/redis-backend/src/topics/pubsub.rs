@@ -13,7 +13,8 @@
 //! follows those of the publishing connection, and whenever either is new for another reason, the
 //! task checks that both lead to the same server.
 
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -76,6 +77,20 @@ pub(crate) struct RedisPubSub {
     pub(crate) subscribers: Arc<Subscribers>,
     commands: mpsc::UnboundedSender<PubSubCommand>,
     task: Mutex<Option<AbortOnDropHandle<()>>>,
+    shared: Arc<SharedState>,
+}
+
+/// What the connection task shares.
+#[derive(Default)]
+struct SharedState {
+    disconnects: AtomicU64,
+    after_message: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl std::fmt::Debug for SharedState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SharedState").finish_non_exhaustive()
+    }
 }
 
 impl RedisPubSub {
@@ -96,7 +111,9 @@ impl RedisPubSub {
                 Bytes::copy_from_slice(name),
             )));
         });
+        let shared = Arc::<SharedState>::default();
         let worker = PubSubTask {
+            shared: Arc::clone(&shared),
             dialer,
             checked_generation: publishing.generation(),
             publishing,
@@ -115,7 +132,18 @@ impl RedisPubSub {
             task: Mutex::new(Some(AbortOnDropHandle::new(executor::spawn(
                 worker.run(receiver),
             )))),
+            shared,
         }
+    }
+
+    /// It starts at one, and grows when the connection is lost.
+    pub(super) fn connection_number(&self) -> u64 {
+        1 + self.shared.disconnects.load(Ordering::SeqCst)
+    }
+
+    /// Calls `hook` after each of the application's messages, before any later notification is delivered.
+    pub(crate) fn call_after_messages(&self, hook: impl Fn() + Send + Sync + 'static) {
+        self.shared.after_message.get_or_init(|| Box::new(hook));
     }
 
     /// Ends all subscriptions and the connection.
@@ -141,11 +169,11 @@ impl RedisPubSub {
     }
 
     /// Waits until the subscribers have the messages that Redis has published so far. This takes a
-    /// `PING`, which concurrent callers share. It returns early if the connection fails.
-    pub(super) async fn flush(&self) {
+    /// `PING`, which concurrent callers share. Returns false if the connection fails.
+    pub(super) async fn flush(&self) -> bool {
         let (caller, flushed) = oneshot::channel();
         let _ = self.commands.send(PubSubCommand::Flush(caller));
-        let _ = flushed.await;
+        flushed.await.is_ok()
     }
 
     /// Subscribes to internal topics. Returns when Redis has confirmed them.
@@ -171,6 +199,7 @@ impl RedisPubSub {
 
 /// The state of the connection task.
 struct PubSubTask {
+    shared: Arc<SharedState>,
     dialer: Dialer,
     publishing: Arc<RedisLink>,
     /// The number of the latest publishing connection whose server has been compared with this one's.
@@ -225,6 +254,7 @@ impl PubSubTask {
                     tracing::debug!(%error, "the pub/sub connection is not established yet");
                 }
             }
+            self.shared.disconnects.fetch_add(1, Ordering::SeqCst);
             self.table.handle_disconnect();
             let delay = executor::sleep(backoff.next_delay());
             tokio::pin!(delay);
@@ -320,7 +350,12 @@ impl PubSubTask {
                 Input::Incoming(IncomingItem::Message(message)) => {
                     self.deliver(&message, !in_flight.is_empty());
                 }
-                Input::Incoming(IncomingItem::Flush(callers)) => drop(callers),
+                Input::Incoming(IncomingItem::Flush(callers)) => {
+                    for caller in callers {
+                        // The caller may have stopped waiting.
+                        let _ = caller.send(());
+                    }
+                }
                 Input::Incoming(IncomingItem::Gap) => self.notify_gap(self.table.receiving()),
                 Input::Incoming(IncomingItem::End) => {
                     return Err(std::io::Error::from(std::io::ErrorKind::ConnectionReset).into());
@@ -375,7 +410,7 @@ impl PubSubTask {
             PubSubCommand::Listen(direct) => self.direct = Some(direct),
             PubSubCommand::Subscribe(name, confirm) => self.table.subscribe(name, confirm),
             PubSubCommand::Unsubscribe(name) => self.table.unsubscribe(name),
-            // Without a connection, no message is on its way.
+            // It fails without a connection.
             PubSubCommand::Flush(caller) => drop(caller),
         }
     }
@@ -477,12 +512,14 @@ impl PubSubTask {
         {
             return (direct.on_message)(Some(payload));
         }
+        let hook = (self.shared.after_message.get()).filter(|_| !topic.starts_with(DIRECT_PREFIX));
         let event = Event::Message {
             topic,
             pattern,
             payload,
         };
         subscribers.deliver(name.0, &name.1, &event);
+        hook.inspect(|hook| hook());
     }
 }
 
@@ -503,8 +540,8 @@ impl PubSubConnection {
         let answered = (callers.ready_chunks(MAX_COMMANDS_IN_FLIGHT)).then(move |callers| {
             let mut sink = ping_sink.clone();
             async move {
-                drop(sink.ping::<redis::Value>().await);
-                callers
+                let pong = sink.ping::<redis::Value>().await;
+                pong.map(|_| callers).unwrap_or_default()
             }
         });
         let filling = executor::spawn(async move { queue.fill(stream, answered).await });

@@ -8,10 +8,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use headcount_cluster::platform::executor;
 use headcount_presence::internal::{parse_field, topic_key};
-
-use crate::backend::Backend;
 
 /// A successor can be gone too. A client that reconnects in a loop must not stall the copy.
 const MAX_ROUNDS: usize = 4;
@@ -42,11 +39,6 @@ impl Successors {
         }
         self.rounds += 1;
         !self.players.is_empty() && self.rounds <= MAX_ROUNDS
-    }
-
-    /// Waits for the notifications of all writes before the last read, for at most a command timeout.
-    pub(super) async fn await_notifications(backend: &Backend) {
-        drop(executor::timeout(backend.timeouts.command, backend.topics.flush()).await);
     }
 
     /// Whether a changed field must be read in this round.

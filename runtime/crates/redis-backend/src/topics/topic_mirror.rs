@@ -1,7 +1,7 @@
 //! Local copies of the presence topics that this process watches, or reads through a roster.
 //!
-//! The scripts publish the name of each field that they change in a topic. One task for each watched
-//! topic reads those fields into a `LocalPresence`, whose ordinary diff streams serve the callers. It
+//! One task for each watched topic applies its [notifications](super::notifications) to a `LocalPresence`,
+//! whose ordinary diff streams serve the callers, and reads the fields that they do not describe. It
 //! reloads the topic after a gap, in pages. It also compares the lengths once a lease period, because
 //! nodes before 0.1.6 sweep without publishing, and so does `FLUSHALL`.
 //!
@@ -19,7 +19,7 @@ use headcount_cluster::platform::executor;
 use headcount_presence::api::handle::HasHandle as _;
 use headcount_presence::api::presence::Result;
 use headcount_presence::api::track::LocalTopic;
-use headcount_presence::internal::{SessionOptions, parse_field, topic_key};
+use headcount_presence::internal::topic_key;
 use headcount_presence::pubsub::SubscriptionKind;
 use headcount_presence::types::limits::MAX_CONFIGURABLE_VALUE_BYTES;
 use headcount_presence::{
@@ -33,6 +33,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::hash_reads::{self, DeniedCommands};
+use super::notifications::{self, Freshness, Stored, can_be_away};
 use super::prefix_mirror::PrefixMirrors;
 use super::shared_reads::SharedReads;
 use super::successors::Successors;
@@ -88,6 +89,7 @@ pub(crate) struct TopicMirror {
     copy_topic: String,
     /// Asks the task to report when it has handled all earlier notifications.
     barriers: mpsc::UnboundedSender<Barrier>,
+    freshness: Arc<Freshness>,
     /// Until when a task keeps this mirror after a read.
     idle_at: Mutex<Option<Instant>>,
     _task: AbortOnDropHandle<()>,
@@ -99,7 +101,9 @@ impl TopicMirror {
     pub(crate) async fn watch(backend: &Arc<Backend>, topic: Bytes) -> Result<PresenceDiffs> {
         let (mirror, copies) = Self::open(backend, topic_key(&topic))?;
         let diffs = copies.watch_presences(&mirror.copy_topic).await?;
-        mirror.catch_up().await?;
+        if !mirror.freshness.is_current(backend) {
+            mirror.catch_up().await?;
+        }
         Ok(diffs.with_source(topic, Some(mirror)))
     }
 
@@ -110,8 +114,13 @@ impl TopicMirror {
         hash_key: Bytes,
     ) -> Result<LocalTopic> {
         let (mirror, copies) = Self::open(backend, hash_key)?;
-        await_subscribed(backend, &mirror.hash_key).await?;
-        mirror.catch_up().await?;
+        if !mirror.freshness.is_current(backend) {
+            let waiting = async {
+                await_subscribed(backend, &mirror.hash_key).await?;
+                mirror.catch_up().await
+            };
+            mirror.freshness.confirm(backend, waiting).await?;
+        }
         let idle_at = Instant::now() + IDLE_LIFETIME;
         if mirror.idle_at.lock().replace(idle_at).is_none() {
             executor::spawn(Arc::clone(&mirror).keep_until_idle());
@@ -143,8 +152,13 @@ impl TopicMirror {
         *idle_at
     }
 
-    /// Makes a topic's mirror, if there is one, read a field again.
+    /// Tells a topic's mirror, if there is one, that this node has changed a field.
     pub(crate) fn invalidate(backend: &Backend, hash_key: &[u8], field: &Bytes) {
+        if backend.subscribes_on_primary() {
+            let mirror = (backend.mirrors.by_hash_key.lock().get(hash_key)).and_then(Weak::upgrade);
+            mirror.inspect(|it| it.freshness.note_own_write());
+            return;
+        }
         let event = Event::Message {
             topic: Bytes::new(),
             pattern: None,
@@ -166,7 +180,10 @@ impl TopicMirror {
         let (barriers, requests) = mpsc::unbounded_channel();
         let subscribers = &backend.topics.subscribers;
         let kind = SubscriptionKind::Topic;
+        let freshness = Arc::<Freshness>::default();
         let task = MirrorTask {
+            freshness: Arc::clone(&freshness),
+            is_ahead: false,
             notifications: subscribers
                 .subscribe_reserved(kind, &channel(&hash_key), id, 0, |_| ())?
                 .0,
@@ -184,6 +201,7 @@ impl TopicMirror {
             hash_key: hash_key.clone(),
             copy_topic: id.to_string(),
             barriers,
+            freshness,
             idle_at: Mutex::default(),
             _task: AbortOnDropHandle::new(executor::spawn(task.run(requests))),
         });
@@ -240,20 +258,17 @@ struct MirrorTask {
     /// By how much the lengths differed at the last check, less the fields that were read since.
     unexplained: usize,
     stale: Stale,
+    freshness: Arc<Freshness>,
+    /// Whether a read may be ahead of the notifications.
+    is_ahead: bool,
     next_check: Instant,
 }
 
-/// A field as it was read.
-enum Stored {
-    Missing,
-    Value(Bytes),
-    AwaySession(Bytes),
-}
-
-/// What must be read from Redis.
+/// What has changed in Redis.
 enum Stale {
     All,
-    Fields(BTreeSet<Bytes>),
+    /// Each with its state, if its latest notification has described that.
+    Fields(BTreeMap<Bytes, Option<Stored>>),
 }
 
 impl MirrorTask {
@@ -262,7 +277,7 @@ impl MirrorTask {
         loop {
             waiting.extend(std::iter::from_fn(|| barriers.try_recv().ok()));
             self.take_notifications();
-            let result = self.refresh().await;
+            let result = self.refresh(!waiting.is_empty()).await;
             if result.is_err() {
                 self.stale = Stale::All;
             }
@@ -284,7 +299,7 @@ impl MirrorTask {
             tokio::select! {
                 biased;
                 Some(barrier) = barriers.recv() => waiting.push(barrier),
-                event = self.notifications.recv(), if result.is_ok() => match event {
+                event = self.freshness.idle_until(&mut self.notifications), if result.is_ok() => match event {
                     Some(event) => self.stale.add(event, self.copied_fields + MAX_EXCESS_CHANGES),
                     None => return,
                 },
@@ -300,20 +315,42 @@ impl MirrorTask {
     }
 
     /// Applies the changes that are known to be stale.
-    async fn refresh(&mut self) -> Result<()> {
+    async fn refresh(&mut self, has_queries: bool) -> Result<()> {
         let backend = &self.backend.upgrade().ok_or(Error::Closed)?;
         backend.check_open()?;
+        let has_descriptions = |it: &Stale| backend.subscribes_on_primary() && it.is_described();
+        if has_queries && self.freshness.take_own_write()
+            || self.is_ahead && !self.stale.is_empty() && has_descriptions(&self.stale)
+        {
+            self.flush(backend).await?;
+        }
+        let is_described = has_descriptions(&self.stale);
         match self.stale.take_fields() {
             None => self.load(backend).await?,
             Some(fields) => {
                 self.unexplained = self.unexplained.saturating_sub(fields.len());
-                let fields = self.read_fields(backend, fields).await?;
-                self.apply(backend, fields).await?;
+                if is_described {
+                    let fields = (fields.into_iter()).filter_map(|(it, state)| Some((it, state?)));
+                    let missing = self.write(fields.collect()).await?;
+                    self.remove(missing).await?;
+                } else {
+                    let fields = self
+                        .read_fields(backend, fields.into_keys().collect())
+                        .await?;
+                    self.apply(backend, fields).await?;
+                }
             }
         }
         if Instant::now() >= self.next_check {
             self.check_length(backend).await?;
         }
+        Ok(())
+    }
+
+    async fn flush(&mut self, backend: &Backend) -> Result<()> {
+        self.read(backend, backend.flush_notifications()).await?;
+        self.take_notifications();
+        self.is_ahead = false;
         Ok(())
     }
 
@@ -340,7 +377,8 @@ impl MirrorTask {
         // Changes after the start of the load must be notified, and it includes all earlier ones.
         await_subscribed(backend, &self.hash_key).await?;
         self.take_notifications();
-        (self.stale, self.unexplained) = (Stale::Fields(BTreeSet::new()), 0);
+        (self.stale, self.unexplained) = (Stale::Fields(BTreeMap::new()), 0);
+        self.is_ahead = true;
         let key = self.hash_key.clone();
         let stored = self.read(backend, hash_reads::fields(backend, &key, true));
         let stored = stored.await?;
@@ -356,7 +394,7 @@ impl MirrorTask {
             self.end_slice(count).await;
         }
         // The pages may lack both sessions of a player who has reconnected meanwhile.
-        unsure.extend(self.stale.take_fields().into_iter().flatten());
+        unsure.extend(self.stale.take_if(|_| true));
         fields.extend(self.read_fields(backend, unsure).await?);
         self.apply(backend, fields).await?;
         self.next_check = Instant::now() + backend.lease;
@@ -370,6 +408,7 @@ impl MirrorTask {
         fields: BTreeSet<Bytes>,
     ) -> Result<BTreeMap<Bytes, Stored>> {
         let key = self.hash_key.clone();
+        self.is_ahead |= !fields.is_empty();
         let entries: Vec<_> = fields.iter().map(|field| (&key, field)).collect();
         let reads = async {
             let ownerless = hash_reads::ownerless(backend, &key, lingering(&fields)).await?;
@@ -411,14 +450,16 @@ impl MirrorTask {
         let mut missing = self.write(fields).await?;
         let mut checked = 0;
         while successors.expect_for(missing[checked..].iter().map(|field| (&key, field))) {
-            let notified = Successors::await_notifications(backend).map(Ok);
-            self.read(backend, notified).await?;
-            self.take_notifications();
+            self.flush(backend).await?;
             let fields = self.stale.take_if(|it| successors.may_include(&key, it));
             let fields = self.read_fields(backend, fields).await?;
             checked = missing.len();
             missing.extend(self.write(fields).await?);
         }
+        self.remove(missing).await
+    }
+
+    async fn remove(&mut self, missing: Vec<Bytes>) -> Result<()> {
         for (count, field) in (1..).zip(missing) {
             self.copies.hdel(&self.copy_key, field).await?;
             self.end_slice(count).await;
@@ -455,9 +496,7 @@ impl MirrorTask {
 
 /// The fields of the sessions that can be away.
 fn lingering<'a>(fields: impl IntoIterator<Item = &'a Bytes>) -> impl Iterator<Item = &'a Bytes> {
-    let lingers =
-        |it: &&Bytes| parse_field(it).is_some_and(|(it, _)| SessionOptions::of(it).lingers);
-    fields.into_iter().filter(lingers)
+    fields.into_iter().filter(|it| can_be_away(it))
 }
 
 impl Drop for MirrorTask {
@@ -474,18 +513,24 @@ impl Stale {
         matches!(self, Self::Fields(fields) if fields.is_empty())
     }
 
+    fn is_described(&self) -> bool {
+        matches!(self, Self::Fields(fields) if fields.values().all(Option::is_some))
+    }
+
     /// `None` if the whole topic is stale, which it then stays.
-    fn take_fields(&mut self) -> Option<BTreeSet<Bytes>> {
+    fn take_fields(&mut self) -> Option<BTreeMap<Bytes, Option<Stored>>> {
         match self {
             Self::All => None,
             Self::Fields(fields) => Some(std::mem::take(fields)),
         }
     }
 
-    fn take_if(&mut self, is_taken: impl FnMut(&Bytes) -> bool) -> BTreeSet<Bytes> {
+    fn take_if(&mut self, mut is_taken: impl FnMut(&Bytes) -> bool) -> BTreeSet<Bytes> {
         match self {
             Self::All => BTreeSet::new(),
-            Self::Fields(fields) => fields.extract_if(.., is_taken).collect(),
+            Self::Fields(fields) => (fields.extract_if(.., |field, _| is_taken(field)))
+                .map(|(field, _)| field)
+                .collect(),
         }
     }
 
@@ -495,7 +540,7 @@ impl Stale {
             (Self::Fields(fields), Event::Message { payload, .. })
                 if !payload.is_empty() && fields.len() < max_fields =>
             {
-                fields.insert(payload);
+                fields.extend([notifications::parse(payload)]);
             }
             _ => *self = Self::All,
         }

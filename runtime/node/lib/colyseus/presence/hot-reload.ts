@@ -13,7 +13,7 @@ export function resolveReloadedNode(source: NodeSource): ReturnType<typeof resol
   const previous = key === undefined ? undefined : running.get(key);
   if (previous && isDevMode()) return { node: previous, ownsNode: false };
 
-  const resolved = resolveNode(source);
+  const resolved = resolveNode(source, "HeadcountPresence");
   if (key === undefined || previous) return resolved;
   running.set(key, resolved.node);
   const forget = (): boolean => running.delete(key);

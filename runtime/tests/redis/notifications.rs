@@ -1,0 +1,131 @@
+//! A roster's copies follow the descriptions in notifications, and read the fields that have none.
+
+use headcount::{Node, RedisBuilder, RedisNode};
+
+use crate::proxy::Proxy;
+use crate::redis_server::{DEADLINE, Server, until};
+
+/// A longer field and value are not described.
+const MAX_DESCRIBED_BYTES: usize = 1024;
+
+async fn start(name: &str, options: RedisBuilder) -> RedisNode {
+    Box::pin(Node::builder(name).redis(options).start())
+        .await
+        .unwrap()
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn copies_read_only_a_field_that_is_too_large_to_be_described() {
+    let server = Server::start().await;
+    let (writer, reader) = (
+        start("a", server.options()).await,
+        start("b", server.options()).await,
+    );
+    let [here, there] =
+        [&writer, &reader].map(|it| it.roster::<String>("room").reconnect_window(DEADLINE));
+    let _counts = reader
+        .presence()
+        .watch_presence_counts("room")
+        .await
+        .unwrap();
+    let _updates = there.watch().await.unwrap();
+    let shows = async |expected: &[(&str, bool)]| {
+        until("the copies have the change", async || {
+            let sessions = there.get("ann").await.unwrap();
+            let counts = reader.presence().presence_counts("room").await.unwrap();
+            let listed = sessions
+                .iter()
+                .map(|it| (it.meta.as_deref().unwrap(), it.away));
+            listed.eq(expected.iter().copied()) && counts.len() == expected.len()
+        })
+        .await;
+    };
+
+    let first = here.track("ann", &"first".to_owned()).await.unwrap();
+    shows(&[("first", false)]).await;
+    drop(first);
+    shows(&[("first", true)]).await;
+    let second = here
+        .try_track("ann", &"second".to_owned(), 1)
+        .await
+        .unwrap()
+        .unwrap();
+    shows(&[("second", false)]).await;
+    // A field has a reference of 32 digits, and JSON adds two quotation marks.
+    let longest = "x".repeat(MAX_DESCRIBED_BYTES - 32 - "ann".len() - 2);
+    second.update(&longest).await.unwrap();
+    shows(&[(&longest, false)]).await;
+    assert_eq!(server.call_count("hmget").await, 0);
+
+    let longer = longest + "x";
+    second.update(&longer).await.unwrap();
+    shows(&[(&longer, false)]).await;
+    assert!(server.call_count("hmget").await > 0);
+    second.end().await.unwrap();
+    shows(&[]).await;
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_description_does_not_undo_a_later_state_that_was_read() {
+    let server = Server::start().await;
+    let proxy = Proxy::start(&server).await;
+    let (writer, reader) = (
+        start("a", server.options()).await,
+        start("b", proxy.options()).await,
+    );
+    let ann = writer
+        .roster("room")
+        .track("ann", &(0, String::new()))
+        .await
+        .unwrap();
+    let mut updates = reader
+        .roster::<(u32, String)>("room")
+        .watch()
+        .await
+        .unwrap();
+    let last = 3_000;
+    let write = async {
+        for version in 1..=last {
+            let padding = "x".repeat(if version % 10 == 1 {
+                MAX_DESCRIBED_BYTES
+            } else {
+                0
+            });
+            ann.update(&(version, padding)).await.unwrap();
+        }
+    };
+    let read = async {
+        let mut latest = 0;
+        while latest < last {
+            let update = updates.recv().await.unwrap();
+            let (version, _) = update.players["ann"][0].meta.clone().unwrap();
+            assert!(version >= latest, "{version} follows {latest}");
+            latest = version;
+        }
+    };
+    tokio::time::timeout(DEADLINE, futures::future::join(write, read))
+        .await
+        .unwrap();
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_copy_follows_the_notifications_of_an_older_node() {
+    let server = Server::start().await;
+    let node = start("a", server.options()).await;
+    let mut updates = node.roster::<u32>("room").watch().await.unwrap();
+    assert_eq!(updates.recv().await.unwrap().count, 0);
+    let (key, field) = ("headcount:presence:room", format!("{:032x}ann", 1));
+    for (command, count) in [
+        (&["HSET", key, &field, "1"][..], 1),
+        (&["HDEL", key, &field], 0),
+    ] {
+        server.other(command).await;
+        server
+            .other(&["PUBLISH", &format!("\0{key}"), &field])
+            .await;
+        assert_eq!(updates.recv().await.unwrap().count, count);
+    }
+}
