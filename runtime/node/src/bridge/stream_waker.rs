@@ -2,7 +2,7 @@
 //! [turn](super::held_events), which later messages wait for.
 
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -55,10 +55,14 @@ impl StreamWaker {
     pub(crate) fn poll(&self, task: &Context<'_>) -> Poll<Result<(), Error>> {
         self.stream.task.register(task.waker());
         let _turn = self.stream.enter(State::Idle);
-        match &mut *self.work.lock() {
-            Some(work) => work.poll_unpin(&mut Context::from_waker(&self.stream.waker())),
-            None => Poll::Pending,
-        }
+        let mut work = self.work.lock();
+        let Some(running) = &mut *work else {
+            return Poll::Pending;
+        };
+        let result = ready!(running.poll_unpin(&mut Context::from_waker(&self.stream.waker())));
+        // Another thread may be about to poll it.
+        *work = None;
+        Poll::Ready(result)
     }
 }
 

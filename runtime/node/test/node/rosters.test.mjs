@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
 import { after, before, test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 
 import { createClient } from "redis";
 
@@ -353,4 +354,17 @@ test("a rate limiter keeps the expiry of its first increment", async () => {
     assert.deepEqual([counts, Math.ceil((await presence.ttl(key)) / 1000)], [[1, 3], 1]);
     await assert.rejects(presence.incrbyExpireNx(key, 1, 0), { code: "BADOPTION" });
   }
+});
+
+// A publish polls the streams that its message waits for, while the node's thread may be completing them.
+test("local messages can be published while seats are granted", async () => {
+  const chat = a.channel("beside seats");
+  await chat.subscribe(() => {}, { gap() {} });
+  let isSeating = true;
+  const seat = async (room) => {
+    for (let round = 0; round < 300; round++) void (await a.roster(`seats:${room}`).tryTrack("ann", null, 1)).end();
+  };
+  const seating = Promise.all([...Array(8).keys()].map(seat)).finally(() => (isSeating = false));
+  for (; isSeating; await setImmediate()) await Promise.all([...Array(20).keys()].map((it) => chat.publish(it)));
+  await seating;
 });
