@@ -9,7 +9,8 @@ const [READ_INTERVAL_MS, UPDATE_INTERVAL_MS, HANDLING_TIME_MS] = [300, 2300, 250
 const [{ options, seats, after, tabs, kicks }, startedAt] = process.argv.slice(2).map((text) => JSON.parse(text));
 const now = () => (performance.timeOrigin + performance.now()) / 1000 - startedAt;
 const reach = (time) => sleep(Math.max(0, time - now()) * 1000);
-const report = (...words) => fs.writeSync(1, `${[now(), ...words].join(" ")}\n`);
+const reportAt = (time, ...words) => fs.writeSync(1, `${[time, ...words].join(" ")}\n`);
+const report = (...words) => reportAt(now(), ...words);
 const outcomeOf = (call) =>
   call.then(
     (result) => (result === false ? "failed" : "ok"),
@@ -18,7 +19,11 @@ const outcomeOf = (call) =>
 
 const node = await Node.start({ fromEnv: true });
 await node.ready();
-process.once("SIGTERM", () => node.leave().then(() => process.exit()));
+let leftAt;
+process.once("SIGTERM", () => {
+  leftAt = now();
+  void node.leave().then(() => process.exit());
+});
 fs.writeSync(1, "ready\n");
 const table = node.roster("table", { ...options, reportOffline: true });
 
@@ -44,7 +49,8 @@ async function openTab([tab, player, opensAt, closesAt, quits]) {
   const how = await Promise.race([me.ended, reach(closesAt).then(() => (quits ? "quit" : "dropped"))]);
   clearInterval(updating);
   isStopped = true;
-  report("stop", tab, how);
+  // The node's thread begins to leave before this thread gets the notice.
+  reportAt(how === "nodeStopped" ? leftAt : now(), "stop", tab, how);
   // Only a seat's `end` has a result.
   if (how === "quit") report("quit", tab, await outcomeOf(me.end() ?? node.replicate()));
   connection.abort();

@@ -87,6 +87,7 @@ impl Driver {
             .env_clear()
             .envs(std::env::var_os("PATH").map(|it| ("PATH", it)))
             .env("HEADCOUNT_NAME", format!("n{server}"))
+            .env("HEADCOUNT_LOG", "off")
             .envs(self.variables[server].clone())
             .stdout(Stdio::piped())
             .spawn()
