@@ -33,10 +33,10 @@ use std::sync::LazyLock;
 
 use napi::Env;
 use napi_derive::napi;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Handle, Runtime};
 
-/// Runs node startup and shutdown, emitters, and the nodes on Redis. Work for a running cluster node runs
-/// on that node's own thread.
+/// Runs node startup and shutdown, and emitters. Work for a running node runs on that node's own
+/// thread.
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -44,6 +44,21 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
         .enable_all()
         .build();
     runtime.expect("failed to start the tokio runtime's threads")
+});
+
+/// Runs all nodes on Redis. The scheduler of a single thread costs less for each wake-up.
+static REDIS_RUNTIME: LazyLock<Handle> = LazyLock::new(|| {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime.expect("failed to create the tokio runtime");
+    let handle = runtime.handle().clone();
+    let thread = std::thread::Builder::new().name("headcount-redis".to_owned());
+    let run = move || runtime.block_on(std::future::pending::<()>());
+    thread
+        .spawn(run)
+        .expect("failed to start the tokio runtime's thread");
+    handle
 });
 
 thread_local! {

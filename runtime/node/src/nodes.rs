@@ -9,14 +9,13 @@ use napi_derive::napi;
 use serde_json::json;
 use tokio::task::AbortHandle;
 
-use crate::RUNTIME;
 use crate::bridge::event_queue::{CallId, EventQueue, Wake};
 use crate::bridge::js_values::{
     CodedError, ReturnValue, closed_error, command_error, timeout_from_millis, unsupported_error,
 };
 use crate::bridge::thread_tables::{Table, clear};
 use crate::presence_handles::{self, Handle, Owner};
-use crate::{members, tracking};
+use crate::{REDIS_RUNTIME, RUNTIME, members, tracking};
 
 pub(crate) const LEFT_MESSAGE: &str = "this node has left the cluster";
 
@@ -82,7 +81,11 @@ pub fn start(
         .and_then(Layers::finish)
         .map_err(option_error)?;
     let (queue, node) = (EventQueue::new(wake), Arc::new(OnceLock::new()));
-    let task = RUNTIME
+    let runtime = match config.redis.url {
+        Some(_) => &REDIS_RUNTIME,
+        None => RUNTIME.handle(),
+    };
+    let task = runtime
         .spawn(run_node(
             config,
             Arc::clone(&queue),
@@ -157,9 +160,10 @@ pub fn presence(node_index: u32) -> Result<u32, CodedError> {
 }
 
 pub(crate) fn runtime_of(node: &AnyNode) -> tokio::runtime::Handle {
-    node.cluster()
-        .map_or(RUNTIME.handle(), Node::runtime)
-        .clone()
+    match backend_of(node) {
+        Backend::Cluster(node) => node.runtime().clone(),
+        Backend::Redis(_) => REDIS_RUNTIME.clone(),
+    }
 }
 
 /// Whether the node's backend is Redis.

@@ -158,7 +158,7 @@ impl PrefixMirror {
             copy: copy.clone(),
             copied_keys: BTreeSet::new(),
             changes: None,
-            next_check: Instant::now() + backend.lease,
+            next_check: backend.next_length_check(),
         };
         let (barriers, requests) = mpsc::unbounded_channel();
         executor::spawn(task.run(requests));
@@ -360,7 +360,7 @@ impl PrefixTask {
             None => &self.scan(backend).await? | &self.copied_keys,
         };
         if Instant::now() >= self.next_check {
-            self.next_check = Instant::now() + backend.lease;
+            self.next_check = backend.next_length_check();
             keys.extend(self.keys_with_other_lengths(backend).await?);
         }
         self.load(backend, &keys).await

@@ -54,6 +54,9 @@ const MAX_EXCESS_CHANGES_WHILE_READING: usize = 100_000;
 /// How long the notifications that explain another length may take.
 const NOTIFICATION_DELAY: Duration = Duration::from_secs(1);
 
+/// At how many times in a lease period copies compare their lengths.
+const CHECK_SLOTS: u32 = 4;
+
 /// How many fields are copied before other tasks run.
 const FIELDS_PER_SLICE: usize = 256;
 
@@ -64,10 +67,22 @@ const MARK_HEADER_BYTES: usize = 128;
 #[derive(Debug, Default)]
 pub(crate) struct Mirrors {
     copies: OnceLock<LocalPresence>,
+    first_check: OnceLock<Instant>,
     by_hash_key: Mutex<BTreeMap<Bytes, Weak<TopicMirror>>>,
     pub(super) prefixes: PrefixMirrors,
     pub(super) reads: SharedReads,
     pub(super) denied: DeniedCommands,
+}
+
+impl Backend {
+    /// When a copy next compares its length, in about a lease period. Copies share these times, and so their
+    /// wake-ups and round trips.
+    pub(super) fn next_length_check(&self) -> Instant {
+        let first = *self.mirrors.first_check.get_or_init(Instant::now);
+        let slot = self.lease / CHECK_SLOTS;
+        let slots = first.elapsed().div_duration_f64(slot).floor();
+        first + slot.mul_f64(slots) + self.lease
+    }
 }
 
 impl Mirrors {
@@ -194,7 +209,7 @@ impl TopicMirror {
             copied_fields: 0,
             unexplained: 0,
             stale: Stale::All,
-            next_check: Instant::now() + backend.lease,
+            next_check: backend.next_length_check(),
         };
         let mirror = Arc::new(Self {
             backend: Arc::downgrade(backend),
@@ -363,7 +378,7 @@ impl MirrorTask {
         let difference = length.map(|it| it.abs_diff(self.copied_fields));
         let was_unexplained = std::mem::take(&mut self.unexplained) > 0;
         match difference {
-            Ok(0) => self.next_check = Instant::now() + backend.lease,
+            Ok(0) => self.next_check = backend.next_length_check(),
             Ok(difference) if !was_unexplained => {
                 self.unexplained = difference;
                 self.next_check = Instant::now() + NOTIFICATION_DELAY.min(backend.lease);
@@ -397,7 +412,7 @@ impl MirrorTask {
         unsure.extend(self.stale.take_if(|_| true));
         fields.extend(self.read_fields(backend, unsure).await?);
         self.apply(backend, fields).await?;
-        self.next_check = Instant::now() + backend.lease;
+        self.next_check = backend.next_length_check();
         Ok(())
     }
 
