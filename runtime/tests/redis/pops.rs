@@ -290,3 +290,27 @@ async fn a_pop_can_block_for_longer_than_one_redis_call() {
         "its own timeout still applies"
     );
 }
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_blocked_pop_ends_with_its_node_and_takes_no_element() {
+    let server = Server::start().await;
+    let presence = server.presence("worker").await;
+    let popping = presence.blpop("jobs", Duration::ZERO);
+    let leave = async {
+        until("it blocks", async || {
+            server.clients().await.contains("cmd=blpop")
+        })
+        .await;
+        presence.clone().leave().await.unwrap();
+        server.other(&["RPUSH", "jobs", "one"]).await;
+    };
+    assert_eq!(
+        tokio::join!(popping, leave).0,
+        Err(headcount::Error::Closed)
+    );
+    until("the job is in its list", async || {
+        jobs(&server).await == ["one"]
+    })
+    .await;
+}

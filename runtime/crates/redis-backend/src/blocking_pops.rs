@@ -193,8 +193,15 @@ pub(super) async fn pop(
         timeout,
         grace,
     };
+    backend.check_open()?;
     executor::spawn(pop.run(prefixed, sender));
-    match receiver.await {
+    let result = tokio::select! {
+        biased;
+        // This cancels the pop.
+        () = backend.stopped.cancelled() => return Err(Error::Closed),
+        result = receiver => result,
+    };
+    match result {
         Ok(Ok(delivery)) => {
             let unprefixed = |key: Bytes| key.slice(backend.prefix.len().min(key.len())..);
             Ok(delivery
