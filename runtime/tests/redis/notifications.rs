@@ -2,7 +2,6 @@
 
 use headcount::{Node, RedisBuilder, RedisNode};
 
-use crate::proxy::Proxy;
 use crate::redis_server::{DEADLINE, Server, until};
 
 /// A longer field and value are not described.
@@ -70,44 +69,29 @@ async fn copies_read_only_a_field_that_is_too_large_to_be_described() {
 #[tokio::test]
 async fn a_description_does_not_undo_a_later_state_that_was_read() {
     let server = Server::start().await;
-    let proxy = Proxy::start(&server).await;
-    let (writer, reader) = (
-        start("a", server.options()).await,
-        start("b", proxy.options()).await,
-    );
-    let ann = writer
-        .roster("room")
-        .track("ann", &(0, String::new()))
-        .await
-        .unwrap();
-    let mut updates = reader
-        .roster::<(u32, String)>("room")
-        .watch()
-        .await
-        .unwrap();
-    let last = 3_000;
-    let write = async {
-        for version in 1..=last {
-            let padding = "x".repeat(if version % 10 == 1 {
-                MAX_DESCRIBED_BYTES
-            } else {
-                0
-            });
-            ann.update(&(version, padding)).await.unwrap();
-        }
+    let node = start("a", server.options()).await;
+    let mut updates = node.roster::<u32>("room").watch().await.unwrap();
+    let mut next_meta = async || {
+        let update = updates.recv().await.unwrap();
+        update.players.get("ann").map(|it| it[0].meta.unwrap())
     };
-    let read = async {
-        let mut latest = 0;
-        while latest < last {
-            let update = updates.recv().await.unwrap();
-            let (version, _) = update.players["ann"][0].meta.clone().unwrap();
-            assert!(version >= latest, "{version} follows {latest}");
-            latest = version;
-        }
-    };
-    tokio::time::timeout(DEADLINE, futures::future::join(write, read))
+    assert_eq!(next_meta().await, None);
+    let (key, field) = ("headcount:presence:room", format!("{:032x}ann", 1));
+    let channel = format!("\0{key}");
+    server.other(&["HSET", key, &field, "2"]).await;
+    server.other(&["PUBLISH", &channel, &field]).await;
+    assert_eq!(next_meta().await, Some(2));
+
+    // The read was ahead of the first description, and the pause separates it from the second.
+    let description = |meta| format!("\x001o{}:{field}{meta}", field.len());
+    let mut pipe = redis::pipe();
+    pipe.publish(&channel, description(1));
+    pipe.cmd("CLIENT").arg("PAUSE").arg(200);
+    pipe.publish(&channel, description(3));
+    pipe.exec_async(&mut server.connection().await)
         .await
         .unwrap();
+    assert_eq!(next_meta().await, Some(3));
 }
 
 #[macro_harness::needs_redis]

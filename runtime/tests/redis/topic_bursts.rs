@@ -202,7 +202,8 @@ async fn a_watcher_follows_thousands_of_leaves_without_reloading_the_topic() {
         let (server, options) = Server::with_minimal_acl().await;
         server.other(&["ACL", "SETUSER", "headcount", hmget]).await;
         let presence = options.connect().await.unwrap();
-        let players: Vec<String> = (0..3_000).map(|number| number.to_string()).collect();
+        // These are too long for a notification to describe, so the watcher must read them.
+        let players: Vec<String> = (0..3_000).map(|it| format!("{it:01000}")).collect();
         let fields: Vec<String> = players.iter().map(|it| format!("{:032}{it}", 0)).collect();
         let pairs: Vec<_> = fields.iter().map(|field| (field, "")).collect();
         presence.hset_multiple(KEY, &pairs).await.unwrap();
