@@ -9,7 +9,7 @@ import type { ValueOptions } from "./data/json-values.js";
 import { Leaderboard, type LeaderboardOptions } from "./game/leaderboard.js";
 import { toJsonOrWarn } from "./native/json-arguments.js";
 import { native, modulePath } from "./native/index.js";
-import { type NodeOptions, environment, selectsRedis, toOptionError, toToml } from "./options.js";
+import { type NodeOptions, checkRedisOptions, environment, selectsRedis, toOptionError, toToml } from "./options.js";
 import { Lock } from "./data/lock.js";
 import { Matchmaking } from "./game/matchmaking.js";
 import { Players } from "./game/players.js";
@@ -155,6 +155,9 @@ export class Node extends EventEmitter<NodeEvents> {
     const { fromEnv, ...settings } = options;
     if (fromEnv !== undefined && typeof fromEnv !== "boolean")
       throw createError("BADOPTION", `the option \`fromEnv\` must be true or false, not ${JSON.stringify(fromEnv)}`);
+    checkRedisOptions(settings.redis);
+    if (settings.redis && settings.backend === undefined && !fromEnv)
+      throw createError("BADOPTION", 'the option `redis` needs `backend`, with a URL or "redis"');
     const dispatcher = new Dispatcher();
     const call = nextCallId();
     let id: number | undefined;

@@ -161,6 +161,20 @@ export function selectsRedis(options: NodeOptions | null): boolean {
   return /^\s*(redis|valkey|unix)/.test(variable ?? options?.backend ?? "");
 }
 
+/** Refuses the forms that ioredis takes. An empty object, as in `tls: {}`, would otherwise be ignored. */
+export function checkRedisOptions(redis: unknown): void {
+  if (typeof redis === "string")
+    throw createError("BADOPTION", "the option `redis` is an object of settings; pass a URL as `backend`");
+  const isObject = (value: unknown): boolean => typeof value === "object" && value !== null;
+  for (const [name, value] of Object.entries(redis ?? {})) {
+    if (![value].flat().some(isObject)) continue;
+    throw createError(
+      "BADOPTION",
+      `the option \`redis.${name}\` takes no objects; write \`tls: true\`, and each Sentinel as "host:port"`,
+    );
+  }
+}
+
 /** Converts options to TOML. Strings, numbers and arrays have the same syntax in JSON and TOML. */
 export function toToml(options: object, table = ""): string {
   return Object.entries(options)

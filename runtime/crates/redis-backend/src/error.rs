@@ -198,8 +198,10 @@ fn server_error(code: &str, detail: &str, description: &str) -> Error {
             "list it in `sentinels`, and set `primary_name`; for an import or export, use the \
              address of the primary"
         }
-        "NOAUTH" | "WRONGPASS" | "NOPERM" => {
-            "check the user and password, and the user's ACL permissions"
+        "NOAUTH" | "WRONGPASS" => "check the user and password, and the user's ACL permissions",
+        "NOPERM" => {
+            "check the user and password, and the user's ACL permissions, whose keys and channels \
+             must match `key_prefix`"
         }
         "READONLY" => {
             "it is a replica; use the address of the primary. After a failover this node keeps \

@@ -101,6 +101,13 @@ describe("a node on Redis", { skip }, () => {
       message: /`redis.keyPrefix`/,
     });
     await assert.rejects(Node.start({ backend: true }), { code: "BADOPTION" });
+    for (const [options, message] of [
+      [{ backend, redis: { tls: {} } }, /`tls: true`/],
+      [{ backend, redis: { sentinels: [{ host: "127.0.0.1", port }] } }, /"host:port"/],
+      [{ redis: backend }, /a URL as `backend`/],
+      [{ redis: { host: "127.0.0.1" } }, /needs `backend`/],
+    ])
+      await assert.rejects(Node.start(options), { code: "BADOPTION", message });
     const member = await startNode({ resp: { listen: "127.0.0.1:0" } });
     context.after(() => member.kill());
     const onNode = Node.start({ backend: `redis://${member.respAddress}`, redis: PATIENT_REDIS });
