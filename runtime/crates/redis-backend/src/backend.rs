@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use headcount_cluster::platform::executor::{timeout, timeout_at};
+use headcount_cluster::platform::executor::{sleep_until, timeout, timeout_at};
 use headcount_presence::internal::{SessionNumbers, topic_key};
 use headcount_presence::{Error, Limits, Type};
 use parking_lot::Mutex;
@@ -62,6 +62,8 @@ pub(super) struct LeaseCheck {
     pub(super) verified: u64,
     /// A later connection on which verification failed, and the reason.
     pub(super) failure: Option<(u64, RedisFault)>,
+    /// Until when other nodes may be restoring the entries that Redis has lost.
+    pub(super) settles_at: Option<Instant>,
 }
 
 impl LeaseCheck {
@@ -367,22 +369,43 @@ impl Backend {
 
     /// Runs a write script, waiting for a connection on which the lease has been verified.
     async fn send_write(&self, call: &ScriptCall, deadline: Instant) -> Result<Value, RedisFault> {
+        let connection = self.verified_connection(deadline).await?;
+        if Instant::now() >= deadline {
+            return Err(RedisFault::Unreachable {
+                reason: "Redis has stopped replying to earlier writes".into(),
+                waited: self.timeouts.command,
+            });
+        }
+        self.run_on(connection, call).await
+    }
+
+    /// After Redis may have lost data, waits until the other nodes have had time to restore their
+    /// sessions. Their players would otherwise seem gone, and their seats free.
+    pub(super) async fn await_settled(&self) -> Result<(), Error> {
+        loop {
+            let deadline = Instant::now() + self.timeouts.command;
+            match self.verified_connection(deadline).await {
+                // A Redis that refuses heartbeats can still serve reads.
+                Ok(_) | Err(RedisFault::Rejected { .. }) => {}
+                Err(fault) => return Err(self.error(fault)),
+            }
+            let settles_at = self.lease_check.borrow().settles_at;
+            match settles_at.filter(|at| *at > Instant::now()) {
+                Some(at) => sleep_until(at).await,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    async fn verified_connection(&self, deadline: Instant) -> Result<LinkConnection, RedisFault> {
         let mut lease_check = self.lease_check.subscribe();
         loop {
             let connection = self.link.connection(deadline).await?;
             let writable = lease_check
                 .borrow_and_update()
                 .check_writable(connection.generation);
-            match writable {
-                Some(Ok(())) if Instant::now() >= deadline => {
-                    return Err(RedisFault::Unreachable {
-                        reason: "Redis has stopped replying to earlier writes".into(),
-                        waited: self.timeouts.command,
-                    });
-                }
-                Some(Ok(())) => return self.run_on(connection, call).await,
-                Some(Err(failure)) => return Err(failure),
-                None => {}
+            if let Some(writable) = writable {
+                return writable.map(|()| connection);
             }
             if !matches!(
                 timeout_at(deadline, lease_check.changed()).await,
@@ -485,6 +508,7 @@ mod tests {
             let writable = LeaseCheck {
                 verified: 2,
                 failure,
+                settles_at: None,
             }
             .check_writable(number);
             writable.map(|allowed| allowed.is_ok())

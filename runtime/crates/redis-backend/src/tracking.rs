@@ -79,6 +79,7 @@ impl RedisPresence {
         topic: &str,
         requests: Vec<SeatRequest>,
     ) -> Result<Vec<Option<Tracked>>> {
+        self.backend().await_settled().await?;
         let writes: Vec<_> = requests.iter().map(SeatRequest::write).collect();
         let decisions = self.admit(&topic_key(topic.as_bytes()), &writes).await?;
         let decided = requests.into_iter().zip(decisions);

@@ -294,3 +294,39 @@ async fn a_node_that_stops_does_not_report_other_servers_players_as_gone() {
         }
     }
 }
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn after_an_empty_restart_a_node_waits_for_the_sessions_of_one_that_reconnects_later() {
+    let mut server = Server::start().await;
+    let proxy = Proxy::start(&server).await;
+    let (late, early) = (
+        start("late", proxy.options()).await,
+        start("early", server.options()).await,
+    );
+    let _seat = table(&late).try_track("ann", &1, 1).await.unwrap().unwrap();
+    let mut updates = table(&early).watch().await.unwrap();
+    assert_eq!(updates.recv().await.unwrap().arrived, ["ann"]);
+
+    proxy.set_down(true);
+    server.kill();
+    server.restart().await;
+    let room = table(&early);
+    let return_late = async {
+        until("the first node has a lease again", async || {
+            early.ask_members().await.is_ok_and(|it| it.len() == 1)
+        })
+        .await;
+        proxy.set_down(false);
+    };
+    let seat = async {
+        loop {
+            if let Ok(seat) = room.try_track("bob", &2, 1).await {
+                return seat;
+            }
+        }
+    };
+    assert!(tokio::join!(seat, return_late).0.is_none());
+    assert_eq!(room.count().await, Ok(1));
+    assert!(std::iter::from_fn(|| updates.try_recv().ok()).all(|it| it.gone.is_empty()));
+}

@@ -32,7 +32,7 @@ use tokio::time::Instant;
 
 use super::ended_sessions::{EndedSessions, REMOVAL_BUDGET};
 use super::owned_cache::{OwnedCache, session_suffix};
-use crate::backend::{Backend, LEASE_EXPIRED, LeaseCheck, LeaseRequest};
+use crate::backend::{Backend, LEASE_EXPIRED, LeaseRequest};
 use crate::connections::reply;
 use crate::error::{RedisFault, backend_error};
 
@@ -49,6 +49,10 @@ const LEAVE_TIMEOUT_FACTOR: u32 = 5;
 
 /// The delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// How much later than this node another may restore its entries: the longest delay between attempts
+/// to connect, and a second.
+const SETTLING_TIME: Duration = Duration::from_secs(3);
 
 /// The value that an audit returns for a lost entry, in place of its key's expiry time.
 const AUDIT_LOST: i64 = -2;
@@ -373,9 +377,11 @@ impl LeaseManager {
             // A later heartbeat keeps the reason for which the last attempt to acquire one failed.
             mark_lost(backend, LEASE_EXPIRED.into());
         }
-        backend.lease_check.send_replace(LeaseCheck {
-            verified: generation,
-            failure: None,
+        backend.lease_check.send_modify(|check| {
+            (check.verified, check.failure) = (generation, None);
+            if is_new_epoch {
+                check.settles_at = Some(Instant::now() + SETTLING_TIME.min(self.lease));
+            }
         });
         if !renewal.is_alive {
             self.reacquire(backend, is_new_epoch).await?;

@@ -357,7 +357,10 @@ impl PrefixTask {
                 self.apply(backend, fields.into_keys().collect()).await?;
                 keys
             }
-            None => &self.scan(backend).await? | &self.copied_keys,
+            None => {
+                backend.await_settled().await?;
+                &self.scan(backend).await? | &self.copied_keys
+            }
         };
         if Instant::now() >= self.next_check {
             self.next_check = backend.next_length_check();
@@ -409,7 +412,11 @@ impl PrefixTask {
     /// Reads whole topics.
     async fn load(&mut self, backend: &Backend, keys: &BTreeSet<Bytes>) -> Result<()> {
         let error = |fault| backend.error(fault);
-        self.is_ahead |= !keys.is_empty();
+        if keys.is_empty() {
+            return Ok(());
+        }
+        backend.await_settled().await?;
+        self.is_ahead = true;
         let lengths = hash_reads::lengths(backend, keys).await.map_err(error)?;
         for batch in hash_reads::batches(&lengths) {
             let stored = hash_reads::field_names(backend, &batch).await;

@@ -77,6 +77,7 @@ impl TopicRead {
     }
 
     async fn read(&self, backend: &Backend) -> Result<Presences> {
+        backend.await_settled().await?;
         let key = &self.hash_key[..];
         match hash_reads::fields(backend, key, self.needs_meta).await {
             Ok(fields) => Ok(presences_from_fields(&Vec::from_iter(fields))),

@@ -391,6 +391,7 @@ impl MirrorTask {
     async fn load(&mut self, backend: &Backend) -> Result<()> {
         // Changes after the start of the load must be notified, and it includes all earlier ones.
         await_subscribed(backend, &self.hash_key).await?;
+        backend.await_settled().await?;
         self.take_notifications();
         (self.stale, self.unexplained) = (Stale::Fields(BTreeMap::new()), 0);
         self.is_ahead = true;
