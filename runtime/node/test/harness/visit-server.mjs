@@ -1,5 +1,6 @@
 // A server for the checker of visits in `runtime/tests/harness/visits/`, whose `remote.rs` reads its report.
 import fs from "node:fs";
+import { clearInterval, setInterval } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Node } from "headcount";

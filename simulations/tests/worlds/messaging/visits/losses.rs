@@ -470,7 +470,7 @@ fn a_node_that_restarts_alone_from_its_file_reports_nobody_within_the_grace_peri
                 world.partition(&["n2"], &["n0", "n1"]);
             }
             world.start("n2");
-            world.run_for(GRACE - secs(15));
+            world.run_for(GRACE.saturating_sub(secs(15)));
             assert_eq!(events(), []);
             world.heal();
             world.run_for(GRACE);
