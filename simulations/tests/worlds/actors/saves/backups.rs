@@ -100,6 +100,12 @@ fn the_first_copies_are_confirmed_together_unless_a_backup_node_is_slow() {
             let [host, first, second] = create_with_copies(world);
             let mut ids = (0..50).map(|number| format!("b{number}"));
             let id = ids.find(|id| create(world, "n0", id) == host).unwrap();
+            world.until("the backup node knows the actor", secs(1), |world| {
+                guilds::<false>(&world.node(&first))
+                    .get(&id)
+                    .node()
+                    .is_some()
+            });
             let delay = Duration::from_millis(delay_ms);
             world.slow_link(&second, &host, delay..delay + secs(1) / 100);
             order(world, &host, &id, Order::Add(5));
