@@ -130,11 +130,14 @@ fn no_call_overtakes_a_tell_to_an_actor_that_sleeps_or_is_falling_asleep() {
         world.on("n0", async move |_| {
             let plays = (0..).zip(all).map(async |(index, guild)| {
                 tokio::time::sleep(index * secs(1) / 80).await;
+                let starts = || event_count(&format!("{index} started"));
+                let before = starts();
                 guild.tell(Order::Add(1)).unwrap();
                 tokio::time::sleep(index % 3 * secs(1) / 20).await;
                 guild.tell(Order::Add(10)).unwrap();
                 let state = guild.ask(Order::Read).await.unwrap().unwrap();
-                assert_eq!(state.gold, 11, "actor {index}");
+                let starts = starts() - before;
+                assert_eq!(state.gold, 11, "{starts} starts of the actor {index}");
             });
             futures::future::join_all(plays).await;
         });
