@@ -17,7 +17,13 @@
 //!
 //! A home node that has served without interruption continues with the grants of most of its view, unless
 //! a node denies its request, so a paused node does not stop it. It needs no vector of that node, and any
-//! other view with one of the granting nodes is still excluded.
+//! other view with one of the granting nodes is still excluded. So it also asks only half of the view
+//! in each renewal, in turns that keep all grants valid.
+//!
+//! A home node that has served under its present view *resumes* on the same terms. A node that has
+//! served under another view since then includes its writes in its vector. One that has granted a lease
+//! for another view reports a higher timestamp bound, and the home node then needs all grants again. So
+//! that it can resume, an idle home node acquires the lease once in each view.
 //!
 //! Otherwise, a node that does not respond in time is not waited for. On a saturated link, however, grants queue
 //! behind the very operations that the home node lacks. So the timeout applies only once most of the
@@ -60,6 +66,10 @@ const GRANT_PERIOD: Period = Period {
 const RENEW_PERIOD: Period = Period { rounds: 2, ms: 450 };
 /// The fewest gossip rounds without a command after which leases are no longer renewed.
 const MIN_IDLE_ROUNDS: u64 = 10;
+/// The gossip rounds for which a view must last before an idle home node acquires its lease.
+const STABLE_VIEW_ROUNDS: u64 = 5;
+/// The gossip rounds after which it tries again.
+const IDLE_RETRY_ROUNDS: u64 = 25;
 /// How long to wait for unresponsive nodes before serving without them.
 const RESPONSE_TIMEOUT: Period = Period {
     rounds: 2,
@@ -137,6 +147,11 @@ pub(crate) struct ViewLease {
     last_lapsed_request: u64,
     /// Whether this node is serving. It had applied the required version vector when it started.
     serving: bool,
+    /// Whether this node has served under this view, and knows of no grant for another one since.
+    may_resume: bool,
+    /// The gossip round from which this node acquires the lease without a command, unless it may resume.
+    /// `None` until some node has requested a lease.
+    idle_request_round: Option<u64>,
     /// The requests that may still get a response.
     requests: BTreeMap<u64, SentRequest>,
     last_request: u64,
@@ -172,6 +187,28 @@ impl ViewLease {
     fn forget_vectors(&mut self) {
         self.required_from.clear();
         self.last_lapsed_request = self.last_request;
+    }
+
+    fn latest_request(&self) -> Option<&SentRequest> {
+        self.requests.values().next_back()
+    }
+
+    /// Notes that the cluster uses atomic commands.
+    fn record_use(&mut self, now: LeaseTime) {
+        self.idle_request_round
+            .get_or_insert(now.round + STABLE_VIEW_ROUNDS);
+    }
+
+    /// Removes peers that have granted the latest request, which lasts beyond the next renewal. The
+    /// remaining ones form a majority with this node.
+    fn skip_recent_grants(&self, peers: &mut Vec<Origin>) {
+        let latest = self.latest_request().map(|request| request.sent_at);
+        let mut skippable = peers.len() / 2;
+        peers.retain(|peer| {
+            let is_skipped = skippable > 0 && self.held.get(peer).map(|it| it.sent_at) == latest;
+            skippable -= usize::from(is_skipped);
+            !is_skipped
+        });
     }
 
     #[cfg(test)]
@@ -216,6 +253,7 @@ impl State {
             self.atomic.lease.forget_vectors();
         }
         if serving && !served {
+            self.atomic.lease.may_resume = true;
             self.reset_history();
         }
         let lease = &self.atomic.lease;
@@ -310,7 +348,7 @@ impl State {
         };
         let lease = &self.atomic.lease;
         let has_enough = || {
-            lease.serving && 2 * missing < self.view().nodes.len()
+            (lease.serving || lease.may_resume) && 2 * missing < self.view().nodes.len()
                 || self.has_timed_out(now) && self.has_most_vectors(now)
         };
         // A node that denies the request has a different view, and may serve under it or have granted
@@ -320,10 +358,11 @@ impl State {
             && !self.has_conflicting_grant(self.origin(), self.view_id(), now)
     }
 
-    /// Whether grants have been missing for the response timeout.
+    /// Whether grants have been missing for the response timeout, and are still being requested.
     fn has_timed_out(&self, now: WallMs) -> bool {
-        let since = self.atomic.lease.waiting_since;
-        since.is_some_and(|since| since.is_older_than(RESPONSE_TIMEOUT, self.lease_time(now)))
+        let (time, lease) = (self.lease_time(now), &self.atomic.lease);
+        (lease.waiting_since).is_some_and(|since| since.is_older_than(RESPONSE_TIMEOUT, time))
+            && (lease.latest_request()).is_some_and(|it| it.sent_at.is_within(LEASE_PERIOD, time))
     }
 
     /// Whether most nodes of the view that are not silent, this one included, have sent a vector.
@@ -352,17 +391,11 @@ impl State {
         let is_renewed = self.should_renew_lease();
         let round = self.uptime.round();
         self.atomic.lease.last_needed_round = Some(round);
-        let just_sent = self
-            .atomic
-            .lease
-            .requests
-            .values()
-            .next_back()
-            .is_some_and(|last| {
-                last.sent_at.round == round
-                    && now >= last.sent_at.at
-                    && now.since_ms(last.sent_at.at) < MIN_REQUEST_INTERVAL_MS
-            });
+        let just_sent = self.atomic.lease.latest_request().is_some_and(|last| {
+            last.sent_at.round == round
+                && now >= last.sent_at.at
+                && now.since_ms(last.sent_at.at) < MIN_REQUEST_INTERVAL_MS
+        });
         if !(just_sent || is_renewed && self.is_serving(now)) {
             self.send_lease_requests(now);
         }
@@ -376,15 +409,13 @@ impl State {
         let is_renewal = self.check_lease(now);
         let is_complete = self.missing_grants(now) == Some(0);
         let (time, view) = (self.lease_time(now), self.view_id());
-        let others: Vec<Origin> = self
-            .view()
-            .nodes
-            .keys()
-            .copied()
-            .filter(|origin| *origin != self.origin())
-            .collect();
+        let mut others: Vec<Origin> = self.peers_in_view().map(|(origin, _)| origin).collect();
         let until = self.max_timestamp(view, now);
         let lease = &mut self.atomic.lease;
+        if is_renewal && is_complete {
+            lease.skip_recent_grants(&mut others);
+        }
+        lease.record_use(time);
         lease
             .requests
             .retain(|_, request| request.sent_at.is_within(LEASE_PERIOD, time));
@@ -469,7 +500,22 @@ impl State {
     /// Renews leases while commands keep arriving. It runs at every tick, because a gossip round may be
     /// longer than a lease.
     pub(crate) fn renew_lease(&mut self, now: WallMs) {
-        if !self.peers.is_empty() && self.should_renew_lease() && self.is_renewal_due(now) {
+        if !self.should_renew_lease() {
+            self.acquire_lease_while_idle(now);
+        } else if !self.peers.is_empty() && self.is_renewal_due(now) {
+            self.send_lease_requests(now);
+        }
+    }
+
+    /// Makes this node able to resume, so that its next command will not wait for a node that is paused.
+    fn acquire_lease_while_idle(&mut self, now: WallMs) {
+        let (round, lease) = (self.uptime.round(), &self.atomic.lease);
+        let Some(due_round) = lease.idle_request_round.filter(|_| !lease.may_resume) else {
+            return;
+        };
+        let is_home = self.is_in_view() && self.view().primary.is_none();
+        if is_home && !self.check_lease(now) && round >= due_round {
+            self.atomic.lease.idle_request_round = Some(round + IDLE_RETRY_ROUNDS);
             self.send_lease_requests(now);
         }
     }
@@ -489,7 +535,7 @@ impl State {
     }
 
     fn is_renewal_due(&self, now: WallMs) -> bool {
-        let last = self.atomic.lease.requests.values().next_back();
+        let last = self.atomic.lease.latest_request();
         last.is_none_or(|last| !last.sent_at.is_within(RENEW_PERIOD, self.lease_time(now)))
     }
 
@@ -518,6 +564,7 @@ impl State {
             is_renewal,
             received_at: self.lease_time(now),
         };
+        self.atomic.lease.record_use(request.received_at);
         // A node that requests a different view has left its previous one.
         self.atomic
             .lease
@@ -610,6 +657,7 @@ impl State {
             return;
         };
         lease.denied_by.remove(&from);
+        lease.may_resume &= used <= lease.timestamps.used_before(lease.view);
         // Use this only from grants: a node with a different view also counts the timestamps of the
         // coming view as used.
         lease.timestamps.merge(used);
@@ -665,6 +713,7 @@ impl State {
             return;
         }
         let old = std::mem::take(&mut self.atomic.lease);
+        let stable_round = self.uptime.round() + STABLE_VIEW_ROUNDS;
         self.atomic.lease = ViewLease {
             view,
             held: BTreeMap::new(),
@@ -673,6 +722,8 @@ impl State {
             required_vector: BTreeMap::new(),
             required_from: BTreeSet::new(),
             serving: false,
+            may_resume: false,
+            idle_request_round: old.idle_request_round.map(|_| stable_round),
             requests: BTreeMap::new(),
             last_stale_request: old.last_request,
             waiting_since: None,

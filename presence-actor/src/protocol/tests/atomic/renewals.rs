@@ -2,7 +2,7 @@
 
 use headcount_cluster::Hlc;
 
-use super::faults::{InFlightFrame, ROUND_MS};
+use super::faults::{InFlightFrame, ROUND_MS, key_where};
 use super::primary::candidates;
 use super::*;
 use crate::format::wire::Frame;
@@ -144,18 +144,141 @@ fn one_denial_stops_a_home_that_most_of_its_view_supports() {
 }
 
 #[test]
-fn a_home_whose_lease_has_lapsed_waits_for_all_nodes() {
+fn each_renewal_asks_half_of_the_view_and_no_grant_expires() {
+    let all: Vec<usize> = (0..7).collect();
+    let mut world = World::new(all.len());
+    world.run_until_serving(0, &all);
+    let name = world.key_with_home(0);
+    let mut renewals = Vec::new();
+    for _ in 0..12 {
+        assert!(world.call(0, incr(&name)).outcome().is_some());
+        world.advance(ROUND_MS);
+        world.gossip_undelivered(&[0]);
+        let mut asked = Vec::new();
+        for &peer in &all[1..] {
+            for frame in world.take_sent(0, peer) {
+                asked.extend(is_lease_request(&frame).then_some(peer));
+                world.deliver_frame(&frame);
+            }
+            world.deliver_all(peer, 0);
+        }
+        renewals.extend(Some(asked).filter(|it| !it.is_empty()));
+    }
+    assert_eq!(renewals.len(), 6);
+    for pair in renewals.windows(2) {
+        let mut asked = pair.concat();
+        asked.sort_unstable();
+        assert_eq!(asked, all[1..]);
+    }
+}
+
+/// Three nodes, of which the first has served and then been idle for longer than its lease lasts.
+fn idle_home() -> (World, String) {
     let mut world = World::new(3);
     world.run_until_serving(0, &[0, 1, 2]);
-    let name = world.key_with_home(0);
     world.run_rounds(20);
+    let name = world.key_with_home(0);
+    (world, name)
+}
+
+/// Calls a home node while node 2 is paused. No time passes.
+fn call_beside_pause(world: &mut World, home: usize, name: &str) -> CallHandle {
+    let call = world.call(home, incr(name));
+    world.exchange(&[0, 1]);
+    call
+}
+
+#[test]
+fn a_home_whose_lease_has_lapsed_resumes_with_the_grants_of_most_of_its_view() {
+    let (mut world, name) = idle_home();
     let mut call = world.call(0, incr(&name));
-    for (from, to) in [(0, 1), (1, 0)] {
-        for frame in world.take_sent(from, to) {
-            world.deliver_frame(&frame);
-        }
-    }
     assert_eq!(call.outcome(), None);
+    world.exchange(&[0, 1]);
+    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))));
+}
+
+#[test]
+fn a_home_that_has_never_had_a_command_resumes_once_its_view_is_stable() {
+    for (rounds, is_served) in [(1, false), (6, true)] {
+        let (mut world, _) = idle_home();
+        for is_up in [false, true] {
+            world.set_status(1, 2, is_up);
+        }
+        world.run_rounds(rounds);
+        let name = world.key_with_home(1);
+        let outcome = call_beside_pause(&mut world, 1, &name).outcome();
+        assert_eq!(outcome.is_some(), is_served, "after {rounds} rounds");
+    }
+}
+
+/// Node 0 notices nothing, as if it were paused, while another node executes a command on its key.
+#[test]
+fn a_home_that_was_replaced_unnoticed_resumes_only_with_its_substitutes_writes() {
+    for substitute in [1, 2] {
+        let (mut world, _) = idle_home();
+        let name = key_where(|key| {
+            world.home(0, key) == 0 && world.home_among(&[1, 2], key) == substitute
+        });
+        for node in [1, 2] {
+            world.set_status(node, 0, false);
+        }
+        let mut call = world.call(substitute, incr(&name));
+        for (from, to) in [(substitute, 3 - substitute), (3 - substitute, substitute)] {
+            world.deliver_all(from, to);
+        }
+        assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))));
+        for node in [1, 2] {
+            world.set_status(node, 0, true);
+        }
+        // The grants for the other view are released, but the write stays in flight.
+        let mut writes = Vec::new();
+        for (from, to) in [(1, 2), (2, 1), (1, 0)] {
+            writes.extend(world.deliver_all_but_ops(from, to));
+        }
+        let mut call = world.call(0, incr(&name));
+        for (from, to) in [(0, 1), (1, 0)] {
+            writes.extend(world.deliver_all_but_ops(from, to));
+        }
+        assert_eq!(call.outcome(), None, "replaced by n{substitute}");
+        for write in &writes {
+            world.deliver_frame(write);
+        }
+        world.run_rounds(2);
+        assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(2))));
+    }
+}
+
+#[test]
+fn a_timeout_of_long_ago_does_not_replace_a_lease() {
+    let mut world = World::new(2);
+    let name = world.key_with_home(0);
+    let mut call = world.call(0, incr(&name));
+    requests_within(&mut world, 12);
+    assert!(call.outcome().is_some());
+    requests_within(&mut world, 50);
+    assert_eq!(world.call(0, incr(&name)).outcome(), None);
+}
+
+#[test]
+fn idle_nodes_request_a_lease_once_and_only_if_atomic_commands_are_in_use() {
+    let mut world = World::new(2);
+    let count_requests = |world: &mut World| {
+        let mut count = 0;
+        for _ in 0..60 {
+            world.advance(ROUND_MS);
+            world.gossip_undelivered(&[0, 1]);
+            world.work();
+            for frame in world.take_sent(0, 1) {
+                count += usize::from(is_lease_request(&frame));
+                world.deliver_frame(&frame);
+            }
+            world.deliver_all(1, 0);
+        }
+        count
+    };
+    assert_eq!(count_requests(&mut world), 0);
+    world.run_until_serving(1, &[0, 1]);
+    assert_eq!(count_requests(&mut world), 1);
 }
 
 /// Runs two nodes for 10 s. `check` is called at each of their ticks, with the elapsed time.
