@@ -20,6 +20,12 @@ use crate::protocol::State;
 use crate::protocol::peers::Peer;
 use crate::types::error::{Error, Result, TryAgain};
 
+/// The gossip rounds between two announcements of ended calls. Each costs a packet to every peer.
+const ANNOUNCEMENT_ROUNDS: u64 = 5;
+
+/// This many ended calls are announced in the next round, because every node stores their replies.
+const MAX_UNANNOUNCED_CALLS: u64 = 100;
+
 /// The result of an executed command: its reply, and the operation that it wrote, if any.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Executed {
@@ -115,6 +121,7 @@ pub(crate) struct PendingCalls {
     pub(crate) announced_through: u64,
     /// Whether a peer's operation has carried a reply since that announcement.
     has_remote_reply: bool,
+    next_announcement_round: u64,
 }
 
 impl PendingCalls {
@@ -721,11 +728,14 @@ impl State {
         }
     }
 
-    /// Writes an operation that tells peers which stored replies are no longer needed. Runs once
-    /// per gossip round.
+    /// Writes an operation that tells peers which stored replies are no longer needed. Runs in
+    /// each gossip round.
     pub(super) fn announce_ended_calls(&mut self, now: WallMs) {
-        let calls = &mut self.atomic.calls;
-        if calls.has_remote_reply && calls.ended_through > calls.announced_through {
+        let (round, calls) = (self.uptime.round(), &mut self.atomic.calls);
+        let ended = calls.ended_through.saturating_sub(calls.announced_through);
+        let is_due = round >= calls.next_announcement_round || ended >= MAX_UNANNOUNCED_CALLS;
+        if calls.has_remote_reply && ended > 0 && is_due {
+            calls.next_announcement_round = round + ANNOUNCEMENT_ROUNDS;
             calls.announced_through = calls.ended_through;
             calls.has_remote_reply = !calls.open.is_empty();
             let through = calls.ended_through;

@@ -9,7 +9,7 @@
 //!
 //! A home node records for each key what the nodes that used the key had written, and writes the
 //! fence only when *another* node sends a command for that key. So an uncontended command costs no
-//! extra operation and waits for no third node.
+//! extra operation and waits for no third node. Nor does a command whose dependencies all peers have.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -136,10 +136,14 @@ impl State {
             let seq = self.last_change_seq.min(self.origins.applied(origin));
             dots.push(Dot { origin, seq });
         }
+        // With `majority`, a fence also makes its operations durable.
+        let may_omit = !self.requires_majority();
         let Some(history) = &mut self.atomic.causality.history else {
             return;
         };
-        dots.extend(history.take_unknown_to(key, caller.origin));
+        let is_everywhere = |dot: &Dot| may_omit && self.peers.values().all(|peer| peer.has(*dot));
+        let unknown = history.take_unknown_to(key, caller.origin);
+        dots.extend(unknown.into_iter().filter(|dot| !is_everywhere(dot)));
         let mut fence = WireVector::new();
         for dot in dots.into_iter().filter(|dot| history.cover(*dot)) {
             advance_vector(&mut fence, dot);
@@ -178,7 +182,7 @@ impl State {
     }
 
     /// Discards the history, because keys may have been used without this node's knowledge: at
-    /// another home node, or by operations in a snapshot.
+    /// another home node, or by operations in a snapshot. A new peer may also lack what all others had.
     pub(crate) fn reset_history(&mut self) {
         self.atomic.causality.history = None;
     }

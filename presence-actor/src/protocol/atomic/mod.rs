@@ -177,6 +177,9 @@ impl State {
             .keyspace
             .awaited_changed
             .extend(self.replica.keyspace.awaited.iter().cloned());
+        if !self.requires_majority() {
+            self.reset_history();
+        }
         self.invalidate_view();
     }
 

@@ -5,7 +5,7 @@
 //! not the caller's. So the caller's later writes and messages could reach a third node before
 //! those operations do. The caller therefore records the operations, and writes a fence that names
 //! them before its next write or message. A node that only sends atomic commands writes one fence
-//! per gossip round.
+//! with each announcement of its ended calls.
 
 use headcount_cluster::primitives::codec;
 

@@ -267,6 +267,38 @@ fn uncontended_commands_add_no_operation_and_wait_for_no_third_node() {
 }
 
 #[test]
+fn a_home_writes_no_fence_for_what_all_peers_have() {
+    for (rounds, operations) in [(0, 2), (6, 1)] {
+        let mut world = World::new(4);
+        let (lock, _) = start_homes(&mut world);
+        write_under_lock(&mut world, &lock);
+        world.run_rounds(rounds);
+        let before = world.nodes[HOME].last_seq();
+        assert_eq!(world.call_via(NEXT, HOME, acquire(&lock)), YES);
+        assert_eq!(world.nodes[HOME].last_seq() - before, operations);
+    }
+}
+
+#[test]
+fn ended_calls_are_announced_once_in_five_rounds_unless_they_are_many() {
+    for (calls_per_round, announcements) in [(1, 2), (100, 10)] {
+        let mut world = World::new(4);
+        let (counter, _) = start_homes(&mut world);
+        let mut announced = Vec::new();
+        for _ in 0..10 {
+            for _ in 0..calls_per_round {
+                world.call(FIRST, incr(&counter));
+            }
+            world.flush();
+            world.run_rounds(1);
+            announced.push(world.nodes[FIRST].atomic.calls.announced_through);
+        }
+        announced.dedup();
+        assert_eq!(announced.len(), announcements);
+    }
+}
+
+#[test]
 fn a_caller_of_many_homes_writes_a_fence_instead_of_naming_them_all() {
     let nodes: Vec<usize> = (0..MAX_DEPENDENCIES + 3).collect();
     let mut world = World::new(nodes.len());
