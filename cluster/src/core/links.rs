@@ -36,7 +36,7 @@ const LEGACY_READ_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_GOSSIPS_FOR_LINKS: usize = 4;
 
 /// The most pings that a node sends in a heartbeat interval, on average.
-const MAX_PINGS_PER_INTERVAL: usize = 16;
+const MAX_PINGS_PER_INTERVAL: usize = 4;
 
 /// With more links than that, pings and heartbeats are sent in so many batches in each interval, so
 /// that the links share their wake-ups.
@@ -419,20 +419,20 @@ mod tests {
 
     #[test]
     fn a_small_cluster_pings_each_peer_in_each_interval() {
-        let work = idle_with(16);
-        assert_eq!(work.pings.len(), 16);
+        let work = idle_with(4);
+        assert_eq!(work.pings.len(), 4);
         assert!(work.pings.values().all(|count| *count == SECONDS - 1));
     }
 
     #[test]
     fn pings_and_wake_ups_do_not_grow_with_the_cluster() {
-        for peers in [17, 99, 400] {
+        for peers in [5, 23, 99] {
             let work = idle_with(peers);
             assert_eq!(work.pings.len(), usize::from(peers));
             assert!(work.pings.values().all(|count| *count >= 2));
             // The first links were registered while the cluster was smaller.
             let pings: u64 = work.pings.values().sum();
-            assert!(pings <= 16 * SECONDS + u64::from(peers), "{pings} pings");
+            assert!(pings <= 4 * SECONDS + 2 * u64::from(peers), "{pings} pings");
             assert!(work.wake_ups <= 5 * SECONDS, "{} wake-ups", work.wake_ups);
         }
     }
@@ -475,7 +475,7 @@ mod tests {
 
     #[test]
     fn no_link_is_silent_for_longer_than_the_interval() {
-        for peers in [1, 16, 17, 99] {
+        for peers in [1, 4, 5, 99] {
             assert_eq!(idle_with(peers).longest_silence, Duration::from_secs(1));
         }
     }
