@@ -449,7 +449,10 @@ impl Actor for PresenceActor {
                 Some((Woken, shared))
             },
         ));
-        context.run_interval(TICK_INTERVAL, Self::start_work);
+        context.run_interval(TICK_INTERVAL, |actor, context| {
+            actor.shared().tick.notify_waiters();
+            actor.start_work(context);
+        });
         self.schedule_gossip(context);
     }
 }

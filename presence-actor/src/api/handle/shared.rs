@@ -52,6 +52,7 @@ pub struct Shared {
     /// Whether the actor has a pending wake-up.
     awake: AtomicBool,
     wake: Notify,
+    pub(crate) tick: Notify,
     /// Direct writers for the links that the state knows. Lock order: a writer before the state,
     /// never after.
     pub(crate) direct_writers: Mutex<BTreeMap<Origin, Arc<DirectWriter>>>,
@@ -105,6 +106,7 @@ impl Shared {
             with_actor,
             awake: AtomicBool::new(false),
             wake: Notify::new(),
+            tick: Notify::new(),
             direct_writers: Mutex::default(),
             bursts: Mutex::default(),
             progress: watch::Sender::new(()),
@@ -348,6 +350,22 @@ impl Shared {
         }
     }
 
+    /// Runs short calls without waking the actor, so that their frames share packets with the caller's
+    /// next ones. The caller must soon call [`wake`](Self::wake), also for other threads' calls meanwhile.
+    pub fn without_wake<R>(&self, calls: impl FnOnce() -> R) -> R {
+        struct ClearOnDrop<'a>(&'a AtomicBool);
+
+        impl Drop for ClearOnDrop<'_> {
+            fn drop(&mut self) {
+                self.0.store(false, Ordering::Release);
+            }
+        }
+
+        let is_awake = self.awake.swap(true, Ordering::AcqRel);
+        let _suppression = (!is_awake).then(|| ClearOnDrop(&self.awake));
+        calls()
+    }
+
     /// Returns and clears the pending wake-up flag, for an actor that polls instead of waiting.
     pub fn take_wake(&self) -> bool {
         self.awake.swap(false, Ordering::AcqRel)
@@ -357,6 +375,12 @@ impl Shared {
     pub(crate) async fn wait_for_wake(&self) {
         self.wake.notified().await;
         self.awake.store(false, Ordering::Release);
+    }
+
+    /// Waits for the actor's next [tick](crate::protocol::TICK_INTERVAL). Unlike a timer, that costs
+    /// the node's thread no wake-up.
+    pub async fn next_tick(&self) {
+        self.tick.notified().await;
     }
 
     /// Wakes the calls that wait for peers to confirm something.
@@ -395,6 +419,11 @@ impl Shared {
             state.request_acks();
             state.update_overdue(self.now());
         });
+    }
+
+    /// Like [`request_acks`](Self::request_acks), for the promptest node of the view.
+    pub fn request_one_ack(&self) {
+        self.write_topics(State::request_one_ack);
     }
 
     /// See [`State::announce_writes`].

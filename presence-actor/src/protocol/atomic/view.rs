@@ -111,6 +111,17 @@ impl State {
         applied.is_none_or(|applied| applied >= seq)
     }
 
+    /// Asks one node of the view to acknowledge this node's operations so far, which suffices for
+    /// [`is_known_to_next_home`](Self::is_known_to_next_home).
+    pub(crate) fn request_one_ack(&mut self) {
+        let linked = self.peers_in_view().filter(|(_, it)| it.is_established());
+        let promptest = linked
+            .min_by_key(|(_, it)| (self.peers.is_lagging(it), it.response_times.average_ms()));
+        if let Some((origin, _)) = promptest {
+            self.peers.request_ack(origin, self.replica.last_seq());
+        }
+    }
+
     /// Whether this node is the home node of a key, in its own view.
     pub fn is_home(&self, key: &[u8]) -> bool {
         self.home_of(key) == Some(self.origin())

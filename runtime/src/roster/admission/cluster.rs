@@ -71,7 +71,10 @@ impl ClusterAdmission {
                 lock = Lock::acquire(&self.leases, &name) => lock.map(Some),
             };
             match turn {
-                Ok(Some(lock)) => self.take_turn(&queue, &lock).await,
+                Ok(Some(lock)) => {
+                    self.take_turn(&queue, &lock).await;
+                    lock.release_locally();
+                }
                 Ok(None) => {}
                 Err(error) => queue.fail_until(Instant::now(), &error),
             }

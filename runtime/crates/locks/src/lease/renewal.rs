@@ -17,14 +17,17 @@
 //! A *term* is a period during which a node holds its lease without interruption. Invariant: an
 //! expired term never becomes valid again. Instead, the node starts a new term and claims its
 //! actors again.
+//!
+//! Each renewal is a write to every node, so a node ends a term that nothing has used for a while.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use headcount_cluster::platform::executor::{sleep, timeout, timeout_at};
+use headcount_cluster::platform::executor::{sleep, sleep_until, timeout_at};
 use headcount_cluster::primitives::rendezvous;
 use headcount_cluster::{Origin, WallClock, WallMs};
 use headcount_presence::types::reserved_keys::{LEASE_PREFIX, TERMS_KEY};
@@ -36,7 +39,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::Leases;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a lease is kept after its last use.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The search for lost leases reads this many segments, of up to 32 keys, at each interval.
 const SEGMENTS_PER_SCAN: usize = 100;
@@ -72,6 +78,11 @@ pub(super) struct LeaseState {
     duration: Duration,
     clock: Arc<dyn WallClock>,
     current: Mutex<Option<Arc<LeaseTerm>>>,
+    /// Whether the term was asked for since the last renewal. It changes under the lock of `current`.
+    is_wanted: AtomicBool,
+    /// Notified when it is asked for and there is none.
+    wanted: Notify,
+    acquired: Notify,
     /// Notified when a member may have crashed.
     members_changed: Notify,
     started: Once,
@@ -86,6 +97,12 @@ pub struct LeaseTerm {
     clock: Arc<dyn WallClock>,
     /// `None` once the term has ended.
     deadline: Mutex<Option<Deadline>>,
+}
+
+/// Why renewals have stopped.
+enum TermEnd {
+    Lost,
+    Unused,
 }
 
 /// Ends a term also if the node's thread panics. That closes the node's port, so peers revoke the
@@ -138,6 +155,9 @@ impl LeaseState {
             duration: timing.detection_time + margin,
             clock: timing.clock,
             current: Mutex::new(None),
+            is_wanted: AtomicBool::new(false),
+            wanted: Notify::new(),
+            acquired: Notify::new(),
             members_changed: Notify::new(),
             started: Once::new(),
             closed: CancellationToken::new(),
@@ -152,6 +172,24 @@ impl LeaseState {
         }
     }
 
+    /// Ends the term if nothing has used it since `used_at`, and that is long ago. Returns whether it did.
+    fn end_if_unused(&self, term: &Arc<LeaseTerm>, used_at: &mut Instant) -> bool {
+        /// Those of `current` and of the task that renews it.
+        const OWN_REFERENCES: usize = 2;
+
+        let mut current = self.current.lock();
+        if self.is_wanted.swap(false, Ordering::Relaxed) || Arc::strong_count(term) > OWN_REFERENCES
+        {
+            *used_at = Instant::now();
+        }
+        let is_unused = used_at.elapsed() >= IDLE_TIMEOUT;
+        if is_unused {
+            term.end();
+            *current = None;
+        }
+        is_unused
+    }
+
     pub(super) fn close(&self) -> Option<Arc<LeaseTerm>> {
         self.closed.cancel();
         self.current.lock().take().inspect(|term| term.end())
@@ -159,7 +197,8 @@ impl LeaseState {
 }
 
 impl Leases {
-    /// Returns the current term, if it is valid. The first call starts acquiring the lease.
+    /// Returns the current term if it is valid, and otherwise starts acquiring the lease. The term lasts
+    /// while it is referenced or asked for.
     pub fn term(self: &Arc<Self>) -> Option<Arc<LeaseTerm>> {
         self.state.started.call_once(|| {
             let leases = Arc::clone(self);
@@ -175,11 +214,28 @@ impl Leases {
                 }
             });
         });
-        self.state
-            .current
-            .lock()
-            .clone()
-            .filter(|term| term.is_valid())
+        let current = self.state.current.lock();
+        self.state.is_wanted.store(true, Ordering::Relaxed);
+        let term = current.clone().filter(|term| term.is_valid());
+        if term.is_none() {
+            self.state.wanted.notify_one();
+        }
+        term
+    }
+
+    /// Waits until this node has a valid term. Fails once it is leaving.
+    pub(crate) async fn wait_for_term(self: &Arc<Self>) -> Result<Arc<LeaseTerm>, Error> {
+        let waiting = async {
+            loop {
+                let acquired = self.state.acquired.notified();
+                if let Some(term) = self.term() {
+                    return term;
+                }
+                acquired.await;
+            }
+        };
+        let term = self.leaving.run_until_cancelled(waiting).await;
+        term.ok_or(Error::Closed)
     }
 
     /// Whether the term's lease exists in the local replica.
@@ -221,14 +277,15 @@ impl Leases {
         let Some(term) = self.state.close() else {
             return;
         };
+        self.delete_lease(&term.name).await;
+    }
+
+    /// Deletes the lease of a term that has ended. If that fails, the lease expires.
+    async fn delete_lease(&self, term: &str) {
         self.store.replicate_for_older_homes().await;
         // Retry, because a renewal may be in flight.
-        while self
-            .revoke_lease(&term.name, self.lease_value(&term.name))
-            .await
-            == Ok(false)
-        {
-            sleep(POLL_INTERVAL / 10).await;
+        while self.revoke_lease(term, self.lease_value(term)).await == Ok(false) {
+            sleep(RETRY_INTERVAL / 10).await;
         }
     }
 
@@ -239,15 +296,23 @@ impl Leases {
                 continue;
             };
             *self.state.current.lock() = Some(Arc::clone(&term));
+            self.state.acquired.notify_waiters();
             let term = EndOnDrop(term);
-            self.renew(&term.0, deadline).await;
-            // A leaving node has ended the term itself.
-            if self.state.closed.is_cancelled() {
-                return;
+            match self.renew(&term.0, deadline).await {
+                // A leaving node has ended the term itself.
+                _ if self.state.closed.is_cancelled() => return,
+                TermEnd::Lost => {
+                    tracing::warn!(node = %self.me, "this node could not renew its lease within {:?}: it was paused, \
+                        suspended or partitioned, or its clock was set ahead. Its locks are released, and its actors \
+                        are suspended or fail over to other nodes", self.state.duration);
+                }
+                TermEnd::Unused => {
+                    self.delete_lease(&term.0.name).await;
+                    while !self.state.is_wanted.load(Ordering::Relaxed) {
+                        self.state.wanted.notified().await;
+                    }
+                }
             }
-            tracing::warn!(node = %self.me, "this node could not renew its lease within {:?}: it was paused, \
-                suspended or partitioned, or its clock was set ahead. Its locks are released, and its actors are \
-                suspended or fail over to other nodes", self.state.duration);
         }
     }
 
@@ -279,21 +344,28 @@ impl Leases {
             .expect("there are candidates")
     }
 
-    /// Renews the lease until the term expires or is revoked.
-    async fn renew(&self, term: &LeaseTerm, mut deadline: Deadline) {
+    /// Renews the lease until the term expires, is revoked, or is no longer used.
+    async fn renew(&self, term: &Arc<LeaseTerm>, mut deadline: Deadline) -> TermEnd {
         let mut count = 0;
+        let mut used_at = Instant::now();
         loop {
             let due = deadline.monotonic + self.state.renew_interval - self.state.duration;
-            let until_due = due.saturating_duration_since(Instant::now());
-            sleep(until_due.min(POLL_INTERVAL)).await;
+            tokio::select! {
+                biased;
+                () = sleep_until(due) => {}
+                () = self.store.wait_for_next_poll() => {}
+            }
             let Some(old) = self
                 .lease_value(&term.name)
                 .filter(|_| term.is_valid() && self.is_lease_visible(&term.name))
             else {
-                return;
+                return TermEnd::Lost;
             };
             if Instant::now() < due {
                 continue;
+            }
+            if self.state.end_if_unused(term, &mut used_at) {
+                return TermEnd::Unused;
             }
             count += 1;
             let next = self.state.deadline_from_now();
@@ -301,7 +373,7 @@ impl Leases {
             if timeout_at(deadline.monotonic, renewal).await == Ok(true) && term.extend(next) {
                 deadline = next;
             } else {
-                sleep(POLL_INTERVAL).await;
+                sleep(RETRY_INTERVAL).await;
             }
         }
     }
@@ -377,7 +449,11 @@ impl Leases {
                     || predecessors.contains(*term)
             });
             join_all(stale.map(|(term, (value, _))| self.revoke_lease(term, value.clone()))).await;
-            let _ = timeout(POLL_INTERVAL, self.state.members_changed.notified()).await;
+            tokio::select! {
+                biased;
+                () = self.state.members_changed.notified() => {}
+                () = self.store.wait_for_next_poll() => {}
+            }
         }
     }
 

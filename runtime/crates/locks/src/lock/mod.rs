@@ -35,6 +35,9 @@ const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_mins(1);
 /// With `any`, how long a release waits for the home node before it becomes an ordinary write.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// How long a caller waits for its node's lease before it joins the queue without one.
+const LEASE_WAIT: Duration = Duration::from_millis(250);
+
 /// How many changes to locks are queued. Beyond it, the node scans all its keys for locks.
 const MAX_QUEUED_CHANGES: usize = 65_536;
 
@@ -85,7 +88,7 @@ impl Lock {
     #[doc(hidden)]
     pub async fn acquire(leases: &Arc<Leases>, name: &str) -> Result<Self, Error> {
         let mut caller = Caller::new();
-        if leases.term().is_some()
+        if let Ok(Ok(_)) = timeout(LEASE_WAIT, leases.wait_for_term()).await
             && let Some(outcome) = final_outcome(Self::try_for(&mut caller, leases, name).await)
         {
             return outcome;
@@ -107,7 +110,7 @@ impl Lock {
         name: &str,
     ) -> Result<Option<Self>, Error> {
         loop {
-            let term = timeout(leases.home_wait, wait_for_term(leases)).await;
+            let term = timeout(leases.home_wait, leases.wait_for_term()).await;
             let term = term.unwrap_or(Err(Error::TryAgain(TryAgain::NoAnswer)))?;
             if !seems_free(leases, name) {
                 return Ok(None);
@@ -175,6 +178,17 @@ impl Lock {
             .await?;
         lock.is_outcome_known = true;
         Ok((is_acquired && lock.is_held()).then_some(lock))
+    }
+
+    /// Like a drop, but with `any` by an ordinary write, which shares its packets with the holder's
+    /// last ones. A node may then see the release before the home node does, and fail one attempt.
+    #[doc(hidden)]
+    pub fn release_locally(self) {
+        let store = &self.leases.store;
+        if !self.leases.requires_majority() && !store.has_peer_without_causality() {
+            // After a failure, the drop tries again.
+            drop(store.write(|it| it.del_if_equal(self.key.as_bytes(), self.value.as_bytes())));
+        }
     }
 
     /// Whether this node still holds the lock.
@@ -296,17 +310,6 @@ fn lock_key(name: &str) -> String {
 
 fn queue_key(name: &str) -> String {
     format!("{LOCK_QUEUE_PREFIX}{name}")
-}
-
-async fn wait_for_term(leases: &Arc<Leases>) -> Result<Arc<LeaseTerm>, Error> {
-    let mut backoff = RETRY_BACKOFF;
-    while !leases.leaving.is_cancelled() {
-        if let Some(term) = leases.term() {
-            return Ok(term);
-        }
-        sleep(backoff.next_span()).await;
-    }
-    Err(Error::Closed)
 }
 
 /// Whether the local replica shows no holder with a lease.

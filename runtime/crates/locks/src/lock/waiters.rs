@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount_cluster::platform::executor::sleep;
+use headcount_cluster::platform::executor::{sleep, timeout};
+use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_presence::Error;
 use parking_lot::Mutex;
 
@@ -87,6 +88,7 @@ impl Waiters {
         let keys = [lock_key(&self.name), queue_key(&self.name)];
         let mut wakeups = Wakeups::new(&leases.store, &[&keys[0], &keys[1]]);
         let mut probe = HeadProbe::default();
+        let mut backoff = RETRY_BACKOFF;
         while let Some(ticket) = self.oldest_ticket() {
             let is_waiting = |entry: &QueueEntry| leases.is_lease_visible(&entry.term);
             if let Some(head) = self.queue.ahead_of(ticket).filter(is_waiting).min() {
@@ -95,15 +97,22 @@ impl Waiters {
                     let _tickets = self.tickets.lock();
                     probe.observe(&self.queue, head);
                 }
-            } else if let Some(term) = leases.term()
-                && let Some(outcome) =
-                    final_outcome(Lock::take_if_free(leases, term, &self.name).await)
-                && let Some(sender) = self.remove(ticket)
-            {
-                if let Some(_unclaimed) = sender.send(outcome.map(Some)).await {
-                    self.drop_unpolled_waiters().await;
+            } else if let Some(term) = leases.term() {
+                let attempt = Lock::take_if_free(leases, term, &self.name).await;
+                if matches!(attempt, Ok(None)) && seems_free(leases, &self.name) {
+                    // The release is on its way to the home node, and its arrival wakes nobody here.
+                    let _ = timeout(backoff.next_span(), wakeups.wait()).await;
+                    continue;
                 }
-                continue;
+                backoff.reset();
+                if let Some(outcome) = final_outcome(attempt)
+                    && let Some(sender) = self.remove(ticket)
+                {
+                    if let Some(_unclaimed) = sender.send(outcome.map(Some)).await {
+                        self.drop_unpolled_waiters().await;
+                    }
+                    continue;
+                }
             }
             wakeups.wait().await;
         }

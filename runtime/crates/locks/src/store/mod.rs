@@ -218,14 +218,24 @@ impl Store {
 
     /// Waits until any node that replaces this one as a home node will have its writes so far.
     pub async fn replicate_to_next_home(&self) {
-        /// A change of the view does not always wake the wait.
+        /// A change of the view does not always wake the wait. After the first interval, all peers are asked.
         const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
         let shared = self.0.shared();
         let seq = shared.read(|state, _| state.last_seq());
-        shared.request_acks();
+        shared.request_one_ack();
         let wait = || shared.wait_until(RECHECK_INTERVAL, |it| it.is_known_to_next_home(seq));
-        while !wait().await {}
+        if !wait().await {
+            shared.request_acks();
+            while !wait().await {}
+        }
+    }
+
+    /// Waits for about 100 ms, without a timer of its own.
+    pub async fn wait_for_next_poll(&self) {
+        let shared = self.0.shared();
+        shared.next_tick().await;
+        shared.next_tick().await;
     }
 
     /// Publishes a transient message: an event of an actor must not follow those of its successor.
