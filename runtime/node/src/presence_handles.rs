@@ -93,6 +93,24 @@ pub(crate) fn with_handle<R>(
     })
 }
 
+/// Ends something, and leaves its frames for the next call or for [`send_deferred`]. A player who changes
+/// rooms then costs each peer one packet instead of three.
+pub(crate) fn end_deferred<R>(handle_id: u32, end: impl FnOnce() -> R) -> R {
+    match with_handle(handle_id, |it| Ok(it.presence.cluster().cloned())) {
+        Ok(Some(presence)) => presence.shared().without_wake(end),
+        Ok(None) | Err(_) => end(),
+    }
+}
+
+/// Sends what [`end_deferred`] has left.
+#[napi]
+pub fn send_deferred(handle_id: u32) {
+    // A node that has stopped has nothing to send.
+    drop(with_handle(handle_id, |handle| {
+        handle.cluster().map(|it| it.shared().wake())
+    }));
+}
+
 /// Derives an `owned`, `session`, `atomic` or `raw` handle.
 #[napi]
 pub fn derive(handle_id: u32, kind: String) -> Result<u32, CodedError> {

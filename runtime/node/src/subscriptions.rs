@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 
 use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
 use crate::bridge::js_values::{CodedError, Data, ReturnValue};
-use crate::presence_handles::{Handle, with_handle};
-use crate::streams::spawn_stream;
+use crate::presence_handles::{Handle, end_deferred, with_handle};
+use crate::streams::{end_stream, spawn_stream};
 
 /// A longer message is not worth checking for valid UTF-8.
 const MAX_PREFERRED_TEXT_BYTES: usize = 4096;
@@ -107,6 +107,12 @@ pub fn subscribe(
         });
         Ok(())
     })
+}
+
+/// Ends a subscription.
+#[napi]
+pub fn unsubscribe(handle_id: u32, stream: CallId) {
+    end_deferred(handle_id, || end_stream(stream));
 }
 
 impl Forwarding {

@@ -21,7 +21,7 @@ use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
 use crate::bridge::js_values::{CodedError, Data, ReturnValue, timeout_from_millis, to_json};
 use crate::bridge::thread_tables::Table;
 use crate::commands::{error_event, return_or_queue};
-use crate::presence_handles::{Handle, with_handle};
+use crate::presence_handles::{Handle, end_deferred, with_handle};
 use crate::presence_json::{DiffJson, NamesJson, PresencesJson, SessionsJson};
 use crate::rosters::Meta;
 use crate::shared_watches::{self, Changes};
@@ -171,7 +171,7 @@ pub fn await_ended(
 /// Ends a tracked session, also one that still waits, or lets it linger if its roster says so. Returns
 /// its reference if it may linger.
 #[napi]
-pub fn untrack(call: CallId, may_linger: bool) -> Option<String> {
+pub fn untrack(handle_id: u32, call: CallId, may_linger: bool) -> Option<String> {
     end_stream(call);
     let (slot, _) = TRACKED.with_borrow_mut(|all| all.remove(&call))?;
     *slot.pending.lock() = None;
@@ -180,7 +180,7 @@ pub fn untrack(call: CallId, may_linger: bool) -> Option<String> {
         let slot = Arc::clone(&slot);
         redis.end_in_order(move || slot.guard.get().map_or((), |it| it.release(may_linger)));
     } else {
-        guard.release(may_linger);
+        end_deferred(handle_id, || guard.release(may_linger));
     }
     let Guard::Json(guard) = guard else {
         return None;

@@ -616,6 +616,7 @@ export class Presence<Value extends string | Buffer = string> {
         if (typeof item === "number") reportGap(callbacks, "subscription", topic, item < 0 ? undefined : item);
         else listener(item as Value);
       },
+      (stream) => this.#dispatcher.endDeferred((node) => native.unsubscribe(node, stream)),
     );
   }
 

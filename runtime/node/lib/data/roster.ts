@@ -10,6 +10,7 @@ import {
 } from "../native/follower-groups.js";
 import { type NativeValue, type RosterName, native } from "../native/index.js";
 import { checkDelay, checkFunction, checkInteger, checkOptions, checkString } from "../native/json-arguments.js";
+import { LazyPromise } from "../native/lazy-promise.js";
 import { type ValueOptions, encode, warnOfUndecodable } from "./json-values.js";
 import type { Ending } from "./presence.js";
 import { type Scope, withSignal } from "../native/scope.js";
@@ -58,6 +59,7 @@ export interface RosterSeat<Meta> extends Omit<RosterGuard<Meta>, "end"> {
    * Ends the session at once, also after an abort, and resolves with true when the other nodes have freed its seat. It skips those that are
    * unreachable, and overdue ones unless `subscribeWait` is above its default. Resolves with false after
    * `subscribeWait`, in an outage of Redis, or if this node has stopped; the seat may then count as taken for a while. Never rejects.
+   * The other nodes are asked only once the result is awaited.
    */
   end(): Promise<boolean>;
 }
@@ -188,14 +190,18 @@ export class Roster<Meta = unknown> {
     const session = await this.#track(key, options, start);
     if (!session) return null;
     const endSession = session.end.bind(session);
-    const end = async (): Promise<boolean> => {
-      endSession();
+    const confirm = async (): Promise<boolean> => {
       try {
         await this.#dispatcher.call((call) => native.waitForReplication(this.#roster.handle, call));
         return true;
       } catch {
         return false;
       }
+    };
+    const end = (): Promise<boolean> => {
+      endSession();
+      // The confirmation costs a round trip with every node.
+      return new LazyPromise(confirm);
     };
     return Object.assign(session, { end });
   }

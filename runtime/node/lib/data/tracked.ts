@@ -75,7 +75,7 @@ export async function track<Meta>(
       native.endStream(call);
     }
     dispatcher.resolve(session);
-    dropped = native.untrack(session, lingers);
+    dropped = dispatcher.endDeferred((node) => native.untrack(node, session, lingers));
   };
   const end = (): void => {
     if (dropped !== null && !dispatcher.isClosed) lingering?.endDropped(dropped);

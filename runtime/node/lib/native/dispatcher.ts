@@ -3,7 +3,7 @@ import { CallOrder } from "./call-order.js";
 import { type HeadcountError, createError } from "../errors.js";
 import { type NativeValue, copyIndex, native } from "./index.js";
 import { type ClusterFeature, tolerateOutage, unsupportedError } from "./redis-backend.js";
-import { nextTick } from "../timers.js";
+import { nextTick, queueMicrotask } from "../timers.js";
 
 /** Receives a stream's items. `end` is called once: with an error, or without one if the stream or its node ended. */
 export interface StreamListener {
@@ -60,6 +60,7 @@ export class Dispatcher {
   readonly #calls = new Map<number, PendingCall>();
   readonly #streams = new Map<number, StreamListener>();
   #isClosed = false;
+  #isSendDue = false;
 
   /** `closedMessage` is the error message for calls that fail because of `close`. */
   constructor(closedMessage = "this node has left the cluster") {
@@ -87,6 +88,18 @@ export class Dispatcher {
   /** Resolves when this process's copy of a topic on Redis has the node's earlier changes. */
   async catchUp(topic: string): Promise<void> {
     await this.call((call) => native.catchUp(this.handle, topic, call));
+  }
+
+  /** Makes a native call that leaves its frames to the calls that follow it at once, or else sends them afterwards. */
+  endDeferred<Result>(end: (handle: number) => Result): Result {
+    if (!this.#isSendDue && !this.isOnRedis) {
+      this.#isSendDue = true;
+      queueMicrotask(() => {
+        this.#isSendDue = false;
+        native.sendDeferred(this.handle);
+      });
+    }
+    return end(this.handle);
   }
 
   /** Makes a native call that returns its result if it has one at once, and otherwise `undefined`. */

@@ -94,7 +94,7 @@ export interface Native {
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
   track(handle: number, topic: Data, key: Data, meta: Data, call: number): boolean | undefined;
   updateTracked(handle: number, session: number, meta: Data, call: number): null | undefined;
-  untrack(call: number, mayLinger: boolean): string | null;
+  untrack(handle: number, call: number, mayLinger: boolean): string | null;
   awaitEnded(handle: number, session: number, call: number): string | undefined;
   presences(handle: number, topic: Data, call: number): string | undefined;
   presenceCount(handle: number, topic: Data, call: number): string | undefined;
@@ -106,6 +106,9 @@ export interface Native {
   joinWatch(handle: number, stream: number, listener: number): void;
   watchPresenceCounts(handle: number, prefix: Data, delayMs: number, stream: number): void;
   endStream(stream: number): void;
+  unsubscribe(handle: number, stream: number): void;
+  /** Sends the frames of `untrack` and `unsubscribe`, unless another call has. */
+  sendDeferred(handle: number): void;
 
   tryTrack(roster: RosterName, key: string, meta: string, limit: number | undefined, call: number): boolean | undefined;
   trackInRoster(

@@ -48,6 +48,7 @@ export function startStream(
   start: (stream: number) => void,
   callbacks: StreamCallbacks,
   item: (item: NativeValue) => void,
+  endNatively = (stream: number): void => native.endStream(stream),
 ): StartedStream {
   const stream = nextCallId();
   start(stream);
@@ -58,7 +59,7 @@ export function startStream(
   const end = (): void => {
     dispatcher.remove(stream);
     dispatcher.resolve(stream);
-    native.endStream(stream);
+    endNatively(stream);
   };
   const active = dispatcher.waitFor(stream);
   active.catch(end);
