@@ -6,8 +6,8 @@ import fs from "node:fs";
 export const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
 
 /** Starts a script that calls `serve`. It ends with this process. */
-export async function startWorker(script) {
-  const worker = fork(new URL(script, import.meta.url));
+export async function startWorker(script, forkOptions = { execArgv: [] }) {
+  const worker = fork(new URL(script, import.meta.url), forkOptions);
   worker.on("exit", (code) => {
     throw new Error(`${script} has ended with code ${code}`);
   });
@@ -32,13 +32,19 @@ export function serve(commands) {
   process.send(null);
 }
 
-/** The CPU time of all threads of these processes so far. It needs Linux. */
-export function cpuMicroseconds(processes) {
-  const threads = processes.flatMap(({ pid }) =>
-    fs.readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`),
+/** Sums a number in a file of each thread of these processes. It needs Linux. */
+function sumOverThreads(processes, file, pattern) {
+  const paths = processes.flatMap(({ pid }) =>
+    fs.readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}/${file}`),
   );
-  return threads.reduce((sum, thread) => sum + parseInt(fs.readFileSync(`${thread}/schedstat`, "utf8")) / 1000, 0);
+  return paths.reduce((sum, path) => sum + Number(pattern.exec(fs.readFileSync(path, "utf8"))[1]), 0);
 }
+
+/** The CPU time of all threads of these processes so far. */
+export const cpuMicroseconds = (processes) => sumOverThreads(processes, "schedstat", /^(\d+)/) / 1000;
+
+/** How often their threads have slept so far. */
+export const countWakeUps = (processes) => sumOverThreads(processes, "status", /\nvoluntary_ctxt_switches:\s*(\d+)/);
 
 export function residentMegabytes(processes) {
   const kibibytes = ({ pid }) => Number(/VmRSS:\s*(\d+)/.exec(fs.readFileSync(`/proc/${pid}/status`, "utf8"))[1]);

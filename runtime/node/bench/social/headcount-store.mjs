@@ -1,7 +1,7 @@
 // The social server's shared state on rosters and channels, as the manual teaches them.
-import { Node } from "headcount";
 
-export async function openHeadcountStore({ hosts, ports, index, redisPort }) {
+export async function openHeadcountStore({ module, hosts, ports, index, redisPort, window, countOfflineEvent }) {
+  const { Node } = await import(module);
   const inCluster = {
     listen: `${hosts.listen}:${ports[index]}`,
     advertise: `${hosts.dial}:${ports[index]}`,
@@ -9,12 +9,16 @@ export async function openHeadcountStore({ hosts, ports, index, redisPort }) {
   };
   const node = await Node.start(redisPort ? { backend: `redis://${hosts.dial}:${redisPort}` } : inCluster);
   await node.ready();
-  const online = node.roster("online");
+  const seatOptions = window > 0 ? { reconnectWindow: window } : {};
+  const online = node.roster("online", { ...seatOptions, reportOffline: window > 0 });
+  const saveLastSeen = ({ key, since }) => node.presence.hset("last-seen", key, since).then(countOfflineEvent);
+  if (window > 0) await online.onOffline(saveLastSeen, { after: window });
   const playersIn = async (room) => Object.keys(await node.roster(room).list());
 
   return {
     async login({ name, friends, reply, notify }, status) {
-      const me = await online.track(name, status);
+      const connection = window > 0 ? new AbortController() : undefined;
+      const me = await online.track(name, status, { signal: connection?.signal });
       const follower = await online.follow(friends, (update) =>
         (update.snapshot ? reply : notify)(JSON.stringify(update)),
       );
@@ -22,7 +26,8 @@ export async function openHeadcountStore({ hosts, ports, index, redisPort }) {
         setStatus: (status) => me.update(status),
         end() {
           follower.end();
-          me.end();
+          if (connection) connection.abort("the socket has closed");
+          else me.end();
         },
       };
     },
@@ -38,7 +43,7 @@ export async function openHeadcountStore({ hosts, ports, index, redisPort }) {
     },
 
     async sit(room, name, limit) {
-      const seat = await node.roster(room).tryTrack(name, null, limit);
+      const seat = await node.roster(room, seatOptions).tryTrack(name, null, limit);
       return seat && { players: await playersIn(room), end: () => seat.end() };
     },
 

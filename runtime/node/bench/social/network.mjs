@@ -1,5 +1,5 @@
 // A private network namespace, in which all traffic can be counted and delayed.
-import { execFileSync, spawn, spawnSync } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
 import net from "node:net";
@@ -16,17 +16,12 @@ const PINGS = 200;
 
 const ip = (command) => execFileSync("ip", command.split(" "));
 
-/** Continues this program in a new namespace. Returns the host on which servers listen, and the one to dial. */
-export async function enterNetwork(delayMicroseconds) {
-  if (!process.env.IS_IN_BENCHMARK_NAMESPACE) {
-    const env = { ...process.env, IS_IN_BENCHMARK_NAMESPACE: "1" };
-    const { status, error } = spawnSync("unshare", ["--map-root-user", "--net", ...process.argv], {
-      env,
-      stdio: "inherit",
-    });
-    if (error) throw error;
-    process.exit(status ?? 1);
-  }
+/** The options of `fork` for a process in a new namespace. */
+export const IN_NEW_NETWORK = { execPath: "unshare", execArgv: ["--map-root-user", "--net", process.execPath] };
+
+/** Prepares the new namespace of this process. Returns the host on which servers listen, and the one to dial. */
+export async function setUpNetwork(delayMicroseconds) {
+  if (Object.keys(os.networkInterfaces()).length > 0) throw new Error("this is not a new network; run social.mjs");
   ip("link set lo up");
   // BBR would pace small writes.
   fs.writeFileSync("/proc/sys/net/ipv4/tcp_congestion_control", "reno");
@@ -52,10 +47,11 @@ async function startDelay(microseconds) {
   }
 }
 
-/** The bytes of all packets so far, with their headers. */
-export function transferredBytes() {
-  const devices = fs.readFileSync("/proc/net/dev", "utf8").matchAll(/:\s*(\d+)/g);
-  return [...devices].reduce((sum, [, received]) => sum + Number(received), 0);
+/** All packets so far, with TCP's acknowledgements, and their bytes with headers. */
+export function traffic() {
+  const devices = [...fs.readFileSync("/proc/net/dev", "utf8").matchAll(/:\s*(?<bytes>\d+)\s+(?<packets>\d+)/g)];
+  const total = (name) => devices.reduce((sum, { groups }) => sum + Number(groups[name]), 0);
+  return { packets: total("packets"), bytes: total("bytes") };
 }
 
 /** The median milliseconds of a `PING`. */

@@ -157,7 +157,11 @@ async function repeat(count, run) {
 
 function takeReport() {
   const taken = report;
-  report = { notices: 0, latencies: Object.fromEntries(Object.keys(operations).map((name) => [name, []])) };
+  report = {
+    notices: 0,
+    offlineEvents: 0,
+    latencies: Object.fromEntries(Object.keys(operations).map((name) => [name, []])),
+  };
   return taken;
 }
 
@@ -169,7 +173,8 @@ serve({
     for (let account = settings.index; account < accounts; account += settings.ports.length)
       offlineAccounts.push(account);
     takeReport();
-    store = await (settings.store === "ioredis" ? openValkeyStore : openHeadcountStore)(settings);
+    const countOfflineEvent = () => report.offlineEvents++;
+    store = await (settings.module ? openHeadcountStore : openValkeyStore)({ ...settings, countOfflineEvent });
   },
 
   fill: () =>
