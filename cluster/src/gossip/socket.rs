@@ -147,6 +147,10 @@ impl Socket for GossipSocket {
     /// Never fails: chitchat would log a warning for each error, and unreachable addresses are
     /// normal in gossip.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        // At rest, a third of all datagrams would say nothing.
+        if is_empty_ack(&message) {
+            return Ok(());
+        }
         self.outgoing.clear();
         message.serialize(&mut self.outgoing);
         if self.outgoing.len() > MAX_DATAGRAM_BYTES {
@@ -221,6 +225,12 @@ impl Socket for GossipSocket {
             }
         }
     }
+}
+
+/// Whether a message ends an exchange without an update. Only the other two carry heartbeats.
+fn is_empty_ack(message: &ChitchatMessage) -> bool {
+    const EMPTY_DELTA_BYTES: usize = 1;
+    matches!(message, ChitchatMessage::Ack { delta } if delta.serialized_len() == EMPTY_DELTA_BYTES)
 }
 
 impl GossipTransport {

@@ -73,3 +73,34 @@ fn a_home_node_that_is_in_use_never_waits_for_its_lease() {
         }
     }
 }
+
+/// The frames and datagrams that the busiest node sends in a second, long after each has given a seat.
+fn traffic_at_rest(nodes: usize) -> u64 {
+    const SECONDS: u64 = 10;
+    let simulation = Simulation::new(0).nodes(nodes).node(|server| async move {
+        server.node().ready().await?;
+        let table = server.node().roster(server.name());
+        let _seat = table.try_track("alice", &(), 1).await?.unwrap();
+        std::future::pending().await
+    });
+    simulation.run(|world| {
+        world.start_all();
+        world.settle();
+        world.run_for(Duration::from_secs(20));
+        let sent = |world: &World| -> Vec<u64> {
+            let stats = (0..nodes).map(|it| world.node(&format!("n{it}")).stats().cluster);
+            stats.map(|it| it.frames_out + it.datagrams_out).collect()
+        };
+        let before = sent(world);
+        world.run_for(Duration::from_secs(SECONDS));
+        let each = std::iter::zip(sent(world), before).map(|(after, before)| after - before);
+        each.max().unwrap() / SECONDS
+    })
+}
+
+#[test]
+#[ignore = "slow"]
+fn at_rest_a_further_peer_costs_a_node_little_more_than_a_heartbeat() {
+    let [small, large] = [6, 24].map(traffic_at_rest);
+    assert!(large <= small + 18 * 3 / 2, "{small} and {large} a second");
+}
