@@ -23,6 +23,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use actix::dev::channel::{AddressReceiver, channel};
@@ -30,7 +31,7 @@ use actix::{
     Actor, ActorFutureExt as _, Addr, AsyncContext, Context, StreamHandler, WrapFuture as _,
 };
 use bytes::Bytes;
-use futures::StreamExt as _;
+use futures::Stream;
 use headcount_cluster::primitives::codec::CodecError;
 use headcount_cluster::{
     Class, ClusterEvent, GoneReason, Link, LinkSendError, Member, MemberState, Origin,
@@ -172,6 +173,19 @@ impl PresenceActor {
         let _ = self.notify.send(event);
     }
 
+    /// Runs a step, the background work and a flush. That is cheaper than if the step woke the actor.
+    fn step(
+        &mut self,
+        context: &mut Context<Self>,
+        step: impl FnOnce(&mut Self, &mut Context<Self>),
+    ) {
+        Arc::clone(self.shared()).without_wake(|| {
+            step(self, context);
+            self.start_work(context);
+        });
+        self.flush(context);
+    }
+
     /// Sends pending frames on every link that has capacity.
     fn flush(&mut self, context: &mut Context<Self>) {
         self.shared().yield_to_loops();
@@ -307,11 +321,31 @@ impl PresenceActor {
             .shared()
             .read(|state, _| state.limits().gossip_interval);
         context.run_later(gossip_interval, |actor, context| {
-            actor.driver.drive(|core| core.handle_gossip());
-            actor.shared().wake();
-            actor.start_work(context);
+            actor.step(context, |actor, _| {
+                actor.driver.drive(|core| core.handle_gossip());
+            });
             actor.schedule_gossip(context);
         });
+    }
+
+    fn apply_events(&mut self, events: Vec<ClusterEvent>, context: &mut Context<Self>) {
+        let mut events = events.into_iter().peekable();
+        while let Some(event) = events.next() {
+            if let ClusterEvent::Frame { from, payload, .. } = event {
+                let mut frames = vec![payload];
+                while let Some(ClusterEvent::Frame { payload, .. }) =
+                    events.next_if(|next| is_small_frame(next, from))
+                {
+                    frames.push(payload);
+                }
+                self.apply_frames(from, &frames);
+                self.last_sender = Some(from);
+            } else {
+                self.driver.drive(|core| core.handle_cluster(&event));
+                self.apply_cluster_event(event, context);
+            }
+        }
+        self.deliver_direct();
     }
 
     /// Applies a cluster event to the links and reports it to the owner.
@@ -432,12 +466,7 @@ impl Actor for PresenceActor {
 
     fn started(&mut self, context: &mut Self::Context) {
         if let Some(events) = self.cluster.take() {
-            context.add_stream(
-                futures::stream::unfold(events, |mut events| async {
-                    events.recv().await.map(|event| (event, events))
-                })
-                .ready_chunks(MAX_EVENT_BATCH),
-            );
+            context.add_stream(batches_of(events));
         }
         if let Some(mailbox) = self.mailbox.take() {
             context.add_stream(mailbox);
@@ -450,8 +479,7 @@ impl Actor for PresenceActor {
             },
         ));
         context.run_interval(TICK_INTERVAL, |actor, context| {
-            actor.shared().tick.notify_waiters();
-            actor.start_work(context);
+            actor.step(context, |actor, _| actor.shared().tick.notify_waiters());
         });
         self.schedule_gossip(context);
     }
@@ -470,29 +498,30 @@ impl StreamHandler<Woken> for PresenceActor {
 #[doc(hidden)]
 impl StreamHandler<Vec<ClusterEvent>> for PresenceActor {
     fn handle(&mut self, events: Vec<ClusterEvent>, context: &mut Self::Context) {
-        let has_only_messages = events.iter().all(is_messages);
-        let mut events = events.into_iter().peekable();
-        while let Some(event) = events.next() {
-            if let ClusterEvent::Frame { from, payload, .. } = event {
-                let mut frames = vec![payload];
-                while let Some(ClusterEvent::Frame { payload, .. }) =
-                    events.next_if(|next| is_small_frame(next, from))
-                {
-                    frames.push(payload);
-                }
-                self.apply_frames(from, &frames);
-                self.last_sender = Some(from);
-            } else {
-                self.driver.drive(|core| core.handle_cluster(&event));
-                self.apply_cluster_event(event, context);
-            }
-        }
-        self.deliver_direct();
-        if !has_only_messages {
-            self.start_work(context);
-            self.shared().wake();
+        if events.iter().all(is_messages) {
+            self.apply_events(events, context);
+        } else {
+            self.step(context, |actor, context| {
+                actor.apply_events(events, context);
+            });
         }
     }
+}
+
+/// The events that are ready together. Most batches have one, and `ready_chunks` would allocate a full one.
+fn batches_of(mut events: mpsc::Receiver<ClusterEvent>) -> impl Stream<Item = Vec<ClusterEvent>> {
+    futures::stream::poll_fn(move |context| {
+        let Some(first) = std::task::ready!(events.poll_recv(context)) else {
+            return Poll::Ready(None);
+        };
+        let mut batch = vec![first];
+        while batch.len() < MAX_EVENT_BATCH
+            && let Poll::Ready(Some(event)) = events.poll_recv(context)
+        {
+            batch.push(event);
+        }
+        Poll::Ready(Some(batch))
+    })
 }
 
 fn is_messages(event: &ClusterEvent) -> bool {
