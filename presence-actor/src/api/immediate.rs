@@ -70,6 +70,7 @@ impl ImmediatePresence {
     #[doc(hidden)]
     pub fn new(handle: ClusterPresence) -> Self {
         handle.shared().write_topics(State::shorten_slices);
+        handle.shared().loop_priority.add_loop();
         Self(handle)
     }
 

@@ -20,6 +20,8 @@ const PERIOD: Duration = Duration::from_millis(8);
 pub(crate) struct LoopPriority {
     /// False in a simulation, which has only one thread.
     is_enabled: AtomicBool,
+    /// Without a game loop, a pause would only delay the write that has caused it.
+    has_loop: AtomicBool,
     calls_in_progress: AtomicUsize,
     has_recent_call: AtomicBool,
     /// The start of the period, and the time paused in it.
@@ -31,10 +33,14 @@ impl LoopPriority {
         self.is_enabled.store(true, Relaxed);
     }
 
-    /// Executes a call of a game loop.
+    pub(crate) fn add_loop(&self) {
+        self.has_loop.store(true, Relaxed);
+    }
+
+    /// Executes a call that may come from a game loop.
     #[inline]
     pub(crate) fn call<T>(&self, call: impl FnOnce() -> T) -> T {
-        if !self.is_enabled.load(Relaxed) {
+        if !(self.has_loop.load(Relaxed) && self.is_enabled.load(Relaxed)) {
             return call();
         }
         self.calls_in_progress.fetch_add(1, Relaxed);
@@ -75,6 +81,7 @@ mod tests {
     fn a_call_that_never_ends_pauses_background_work_only_up_to_the_limit() {
         let priority = LoopPriority::default();
         priority.enable();
+        priority.add_loop();
         priority.call(|| priority.yield_to_loops());
         assert!(priority.period.lock().unwrap().1 >= MAX_PAUSE);
     }
@@ -86,10 +93,20 @@ mod tests {
             priority.yield_to_loops();
             priority.period.lock().take().is_some()
         };
+        priority.add_loop();
         priority.call(|| ());
         assert!(!pauses());
         priority.enable();
         priority.call(|| ());
         assert_eq!([pauses(), pauses()], [true, false]);
+    }
+
+    #[test]
+    fn a_node_without_a_game_loop_never_pauses() {
+        let priority = LoopPriority::default();
+        priority.enable();
+        priority.call(|| ());
+        priority.yield_to_loops();
+        assert!(priority.period.lock().is_none());
     }
 }
