@@ -94,12 +94,15 @@ export class Dispatcher {
   endDeferred<Result>(end: (handle: number) => Result): Result {
     if (!this.#isSendDue && !this.isOnRedis) {
       this.#isSendDue = true;
-      queueMicrotask(() => {
-        this.#isSendDue = false;
-        native.sendDeferred(this.handle);
-      });
+      // This runs after all microtasks, so it includes the calls that follow an `await`.
+      queueMicrotask(() => nextTick(() => this.#sendDeferred()));
     }
     return end(this.handle);
+  }
+
+  #sendDeferred(): void {
+    this.#isSendDue = false;
+    native.sendDeferred(this.handle);
   }
 
   /** Makes a native call that returns its result if it has one at once, and otherwise `undefined`. */

@@ -4,7 +4,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { LazyPromise } from "../../dist/native/lazy-promise.js";
 import { startNode } from "../harness/nodes.mjs";
+import { until } from "../harness/until.mjs";
 
 test("concurrent callers on two nodes fill the seats exactly", async (context) => {
   const a = await startNode();
@@ -28,4 +30,27 @@ test("concurrent callers on two nodes fill the seats exactly", async (context) =
   assert.equal(await table.tryTrack("late", 0, 6), null);
   assert.equal(await seats[index].end(), true);
   assert.ok(await tables[1 - (index % 2)].tryTrack("late", 0, 6));
+});
+
+test("a seat whose end is not awaited is freed, and can be confirmed later", async (context) => {
+  const a = await startNode();
+  const b = await startNode({}, [a]);
+  context.after(() => [a, b].forEach((node) => node.kill()));
+  const seat = await a.roster("duel").tryTrack("ann", 0, 1);
+  await until(async () => (await b.roster("duel").count()) === 1);
+  const ending = seat.end();
+  await until(async () => (await b.roster("duel").count()) === 0);
+  assert.ok(ending instanceof Promise);
+  assert.equal(await ending, true);
+});
+
+test("the confirmation of an end starts once, at any use of its promise", async () => {
+  const uses = [(it) => it, (it) => it.catch(), (it) => it.finally(), (it) => Promise.race([it])];
+  for (const use of uses) {
+    let starts = 0;
+    const confirmation = new LazyPromise(async () => ++starts);
+    await new Promise(setImmediate);
+    assert.equal(starts, 0);
+    assert.deepEqual([await use(confirmation), await confirmation], [1, 1]);
+  }
 });
