@@ -236,7 +236,8 @@ fn a_home_that_was_replaced_unnoticed_resumes_only_with_its_substitutes_writes()
             writes.extend(world.deliver_all_but_ops(from, to));
         }
         let mut call = world.call(0, incr(&name));
-        for (from, to) in [(0, 1), (1, 0)] {
+        // The first grant allows no timestamp beyond those of the other view.
+        for (from, to) in [(0, 1), (1, 0), (0, 1), (1, 0)] {
             writes.extend(world.deliver_all_but_ops(from, to));
         }
         assert_eq!(call.outcome(), None, "replaced by n{substitute}");
