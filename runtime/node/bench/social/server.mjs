@@ -14,6 +14,8 @@ const PLAYERS_PER_PAGE = 100;
 const MAX_SEAT_ATTEMPTS = 100;
 /** How many operations run at once before the measurement. */
 const CONCURRENCY = 8;
+/** It spreads the kinds of operations over a part of their cycle, and has no factor in common with its length. */
+const CYCLE_STRIDE = 7;
 /** The latency of one notice in this many is measured. */
 const NOTICES_PER_SAMPLE = 7;
 
@@ -143,7 +145,9 @@ const operations = {
 /** Returns `count` operations in these proportions and in random order, each with a time in milliseconds. */
 function schedule(weights, count, seconds) {
   const cycle = Object.entries(weights).flatMap(([name, weight]) => Array(weight).fill(operations[name]));
-  const plan = (_, index) => ({ run: cycle[index % cycle.length], due: random(seconds * 1e6) / 1e3 });
+  // A server's share may not be a whole number of cycles, so each continues where the previous one has stopped.
+  const position = (index) => ((settings.index * count + index) * CYCLE_STRIDE) % cycle.length;
+  const plan = (_, index) => ({ run: cycle[position(index)], due: random(seconds * 1e6) / 1e3 });
   return Array.from({ length: count }, plan).sort((a, b) => a.due - b.due);
 }
 
