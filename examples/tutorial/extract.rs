@@ -79,7 +79,7 @@ fn extract_simulations(out: &Path) -> io::Result<()> {
         (
             "guide.rs",
             GUIDE,
-            &[as_function, (".run(0..24)", ".run(0..4)")],
+            &[as_function, (".run(0..64)", ".run(0..4)")],
         ),
         (
             "guide_with_bug.rs",

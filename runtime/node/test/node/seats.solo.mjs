@@ -3,6 +3,7 @@
 // It runs alone, because the end of a seat waits only half a second for a stalled node's confirmation.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 
 import { LazyPromise } from "../../dist/native/lazy-promise.js";
 import { startNode } from "../harness/nodes.mjs";
@@ -49,7 +50,7 @@ test("the confirmation of an end starts once, at any use of its promise", async 
   for (const use of uses) {
     let starts = 0;
     const confirmation = new LazyPromise(async () => ++starts);
-    await new Promise(setImmediate);
+    await setImmediate();
     assert.equal(starts, 0);
     assert.deepEqual([await use(confirmation), await confirmation], [1, 1]);
   }
