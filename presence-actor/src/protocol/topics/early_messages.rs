@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use headcount_cluster::Origin;
+use headcount_cluster::{NodeId, Origin};
 
 use super::PubSub;
 use crate::protocol::Replica;
@@ -27,6 +27,8 @@ pub(super) struct EarlyMessages {
     has_overflowed: bool,
     /// The peers that have got them, and get later ones directly.
     served: BTreeSet<Origin>,
+    /// Their names. A later incarnation may be the same process, and so gets a gap instead.
+    served_names: BTreeSet<NodeId>,
 }
 
 impl EarlyMessages {
@@ -97,10 +99,11 @@ impl PubSub {
     ) {
         let has_interest = peers.get(&to).is_some_and(|it| it.link.has_interest);
         let is_due = |it: &mut EarlyMessages| has_interest && it.served.insert(to);
-        let Some(early) = self.early.take_if(is_due) else {
+        let Some(mut early) = self.early.take_if(is_due) else {
             return;
         };
-        for message in &early.messages {
+        let is_first = early.served_names.insert(peers[&to].member.node.clone());
+        for message in early.messages.iter().filter(|_| is_first) {
             let topic = message::topic_of(message);
             if direct::is_direct(topic) {
                 if self.direct.receivers(topic).any(|(_, peer)| peer == to) {
@@ -112,7 +115,7 @@ impl PubSub {
                 super::send_message(replica, peers, stats, events, to, message, delivery);
             }
         }
-        if early.has_overflowed {
+        if early.has_overflowed || !is_first && !early.messages.is_empty() {
             self.report_earlier_publishes(peers, stats, to);
         }
         self.early = Some(early);

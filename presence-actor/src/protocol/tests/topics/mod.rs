@@ -3,6 +3,7 @@
 mod catch_up;
 mod chunking;
 mod direct;
+mod early_messages;
 mod held_packets;
 mod late_interest;
 mod link_loss;
