@@ -365,7 +365,8 @@ mod tests {
     use crate::link::handshake::PROTOCOL_MAX;
     use crate::primitives::clock::WallMs;
 
-    const SECONDS: u64 = 60;
+    /// Among 400 peers, each is pinged once in 100 seconds.
+    const SECONDS: u64 = 210;
 
     /// What an idle node has done.
     #[derive(Default)]
@@ -426,13 +427,12 @@ mod tests {
 
     #[test]
     fn pings_and_wake_ups_do_not_grow_with_the_cluster() {
-        for peers in [5, 23, 99] {
+        for peers in [5, 23, 99, 400] {
             let work = idle_with(peers);
             assert_eq!(work.pings.len(), usize::from(peers));
             assert!(work.pings.values().all(|count| *count >= 2));
-            // The first links were registered while the cluster was smaller.
             let pings: u64 = work.pings.values().sum();
-            assert!(pings <= 4 * SECONDS + 2 * u64::from(peers), "{pings} pings");
+            assert!(pings <= 4 * SECONDS + u64::from(peers), "{pings} pings");
             assert!(work.wake_ups <= 5 * SECONDS, "{} wake-ups", work.wake_ups);
         }
     }

@@ -381,6 +381,23 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn an_empty_acknowledgement_is_not_sent() {
+        let transport = GossipTransport {
+            delivered: Arc::new(Mutex::new(Some(mpsc::channel(1).1))),
+            ..transport()
+        };
+        let peer = ([127, 0, 0, 1], 2).into();
+        let mut socket = transport.open(peer).await.unwrap();
+        // The header of an acknowledgement, and the end of its delta.
+        let empty = [&45_139_u16.to_le_bytes()[..], &[0, 2, 0]].concat();
+        for (bytes, sent) in [(empty, 0), (syn("demo", (0..1).map(id)), 1)] {
+            let message = transport.decode(&bytes).unwrap();
+            socket.send(peer, message).await.unwrap();
+            assert_eq!(transport.counters.sent.load(Ordering::Relaxed), sent);
+        }
+    }
+
     #[test]
     fn only_gossip_of_this_cluster_is_accepted() {
         let transport = transport();
