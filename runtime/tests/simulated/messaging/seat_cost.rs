@@ -12,32 +12,43 @@ use tokio::time::Instant;
 use crate::inspect::secs;
 use crate::tasks::{spawn, wait_for_task};
 
-const NODES: [&str; 3] = ["n0", "n1", "n2"];
-const ROUND_TRIP: Duration = Duration::from_millis(20);
+pub(super) const NODES: [&str; 3] = ["n0", "n1", "n2"];
+pub(super) const ROUND_TRIP: Duration = Duration::from_millis(20);
 
 /// Longer than a node keeps an unused lease, and than its home node then renews its own.
-const IDLE: Duration = Duration::from_secs(16);
+pub(super) const IDLE: Duration = Duration::from_secs(16);
+
+pub(super) const MAX_MEMORY_BYTES: usize = 1 << 20;
 
 /// Runs a scenario after each node has given a seat.
-fn run(seed: u64, requires: HomeRequires, scenario: impl FnOnce(&mut World) + Send) {
+pub(super) fn run<T: Send>(
+    seed: u64,
+    requires: HomeRequires,
+    scenario: impl FnOnce(&mut World) -> T + Send,
+) -> T {
     let latency = ROUND_TRIP / 2;
     Simulation::of(NODES)
         .seed(seed)
         .tick(latency / 2)
         .latency(latency..latency + Duration::from_millis(1))
         .configure(|config| config.home_requires = requires)
+        .configure(|config| config.limits.max_memory_bytes = MAX_MEMORY_BYTES)
         .run(|world| {
             world.start_all();
             world.run_for(secs(3));
             for node in NODES {
                 visit(world, node, 0..1);
             }
-            scenario(world);
-        });
+            scenario(world)
+        })
 }
 
 /// Takes a seat at each of these tables at once, and leaves it. Returns how long each took.
-fn visit(world: &mut World, name: &'static str, tables: std::ops::Range<u32>) -> Vec<Duration> {
+pub(super) fn visit(
+    world: &mut World,
+    name: &'static str,
+    tables: std::ops::Range<u32>,
+) -> Vec<Duration> {
     let visits = spawn(world, name, async move |node| {
         let sit = async |table| {
             let (began, table) = (Instant::now(), node.roster(format!("table:{table}")));
@@ -54,7 +65,7 @@ fn operations(world: &World) -> u64 {
     written.iter().sum()
 }
 
-fn leases(world: &World) -> usize {
+pub(super) fn leases(world: &World) -> usize {
     let count = async |presence: headcount::ClusterPresence| {
         presence.scard("headcount:leases:1").await.unwrap()
     };
@@ -90,18 +101,6 @@ fn idle_nodes_write_nothing_and_their_next_seat_waits_for_no_timer() {
             assert!(slowest < 6 * ROUND_TRIP, "{slowest:?} with {requires:?}");
         });
     }
-}
-
-#[test]
-fn a_lock_that_is_only_held_keeps_its_lease() {
-    run(0, Any, |world| {
-        let locking = spawn(world, "n1", async |node| node.lock("season").await);
-        let lock = wait_for_task(world, locking).unwrap();
-        world.run_for(IDLE);
-        assert_eq!(leases(world), 1);
-        let checking = spawn(world, "n1", async move |_| lock.is_held());
-        assert!(wait_for_task(world, checking));
-    });
 }
 
 #[test]
