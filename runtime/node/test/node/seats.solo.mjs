@@ -45,6 +45,15 @@ test("a seat whose end is not awaited is freed, and can be confirmed later", asy
   assert.equal(await ending, true);
 });
 
+test("an end that precedes leave is confirmed, even if it is awaited afterwards", async (context) => {
+  const a = await startNode();
+  const b = await startNode({}, [a]);
+  context.after(() => [a, b].forEach((node) => node.kill()));
+  const ending = (await a.roster("pair").tryTrack("ann", 0, 2)).end();
+  await a.leave();
+  assert.equal(await ending, true);
+});
+
 test("the confirmation of an end starts once, at any use of its promise", async () => {
   const uses = [(it) => it, (it) => it.catch(), (it) => it.finally(), (it) => Promise.race([it])];
   for (const use of uses) {
