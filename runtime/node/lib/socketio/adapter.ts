@@ -21,7 +21,7 @@ import type { NodeOptions } from "../options.js";
 import { Acknowledgements } from "./delivery/acknowledgements.js";
 import { type BatchReader, isBatch, readBatch } from "./protocol/batch.js";
 import { clusterTime, clusterTimeAgo, heldNodes, patienceFor, unlessStopped } from "./membership/cluster-view.js";
-import { type Encoded, decode, encode, toBuffer } from "./protocol/codec.js";
+import { type Encoded, encode, toBuffer } from "./protocol/codec.js";
 import { Departures } from "./delivery/departures.js";
 import { EmitterCommands } from "./emitter/commands.js";
 import { RecoveryGuard } from "./emitter/redis/recovery-guard.js";
@@ -376,7 +376,7 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   /** Sends a message that was buffered before this server had its id. */
   #sendBuffered(node: Node, buffered: Buffer): void {
-    const [, sequence, message] = decode(buffered) as Envelope;
+    const [, sequence, message] = decodeEnvelope(buffered);
     if (isExpired(message)) return;
     message.uid = this.uid;
     if (isRoomOperation(message)) message.data.stamp &&= clusterTimeAgo(node, performance.now() - message.data.stamp);
@@ -405,7 +405,6 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   #handleInterruption(): void {
     this.#servers.interrupt();
-    this.#inbox.interrupt();
     this.#departures.interrupt();
     // The lost messages may include a request for this server's offset.
     this.#greet([...this.#servers.others.keys()]);
@@ -685,7 +684,8 @@ export class HeadcountAdapter extends ClusterAdapter {
     if (this.#outbox) return this.#outbox.publish(message, this.#sequence);
     let encoded: Buffer | undefined;
     tryOrWarn(() => {
-      encoded = toBuffer(encodeEnvelope([this.#runId, this.#sequence, message, 1]));
+      // It gets its position when it is sent.
+      encoded = toBuffer(encodeEnvelope([this.#runId, this.#sequence, message, 1, 0]));
       const isVolatile = isPlainBroadcast(message) && message.data.opts.flags.volatile;
       if (this.#startup.isBuffering && !isVolatile) this.#sendBuffer.add(encoded);
     });
@@ -764,25 +764,23 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   /** Executes a message whose predecessors have been executed, or are lost. */
-  #execute([runId, sequence, message, countsPackets]: Envelope, bytes: Encoded): void {
-    if (isPlainBroadcast(message)) this.#receiveBroadcast(message, runId, sequence, countsPackets ? 0 : 1, bytes);
+  #execute([runId, sequence, message]: Envelope, bytes: Encoded): void {
+    if (isPlainBroadcast(message)) this.#receiveBroadcast(message, runId, sequence, bytes);
     else {
-      // Version 0.1.1 servers number every message except replies.
-      if (countsPackets || sequence > 0) this.#sessions?.packets.observe(runId, sequence, countsPackets ? 0 : 1);
+      this.#sessions?.packets.observe(runId, sequence, 0);
       this.#receiveControl(message);
     }
     // A message from a server that has closed does not mean that it is back.
     if (this.#departures.hasEnded(runId)) this.#sessions?.packets.leave(runId);
   }
 
-  #trackRun([runId, , { uid: name }, countsPackets, position]: Envelope): void {
+  #trackRun([runId, , { uid: name }]: Envelope): void {
     const server = this.#servers.others.get(name);
     // The run of a new server is in its record. This message may be one of its predecessor.
     if (!server || (!server.isOld && server.runId !== runId)) return;
     const previous = server.runId;
     server.runId = runId;
-    server.supportsRecovery = countsPackets === 1;
-    server.hasPositions = position !== undefined;
+    server.isSilent = false;
     if (previous === undefined) this.#departures.cancel(runId);
     if (previous === undefined || previous === runId) return;
     // The server crashed and restarted before its failure was detected.
@@ -790,10 +788,10 @@ export class HeadcountAdapter extends ClusterAdapter {
     this.#handleDeparture({ ...server, runId: previous });
   }
 
-  #receiveBroadcast({ data }: Broadcast, runId: string, sequence: number, counted: 0 | 1, bytes: Encoded): void {
+  #receiveBroadcast({ data }: Broadcast, runId: string, sequence: number, bytes: Encoded): void {
     const [packet, opts] = [data.packet as Packet, fromJson(data.opts)];
     checkEvent(packet.data);
-    if (!this.#isRecoverable(packet, opts)) this.#sessions?.packets.observe(runId, sequence, counted);
+    if (!this.#isRecoverable(packet, opts)) this.#sessions?.packets.observe(runId, sequence, 0);
     const logged = this.#withOffset(packet, opts, runId, sequence, bytes);
     if (this.#hasClientIn(data.opts.rooms)) Adapter.prototype.broadcast.call(this, logged, opts);
   }
@@ -964,13 +962,13 @@ export class HeadcountAdapter extends ClusterAdapter {
   ): Promise<unknown[][] | undefined> {
     // Make two passes, because a packet may still be in flight to the first servers.
     for (const [name, server] of [...this.#servers.others, ...this.#servers.others]) {
-      if (server.supportsRecovery === false || !this.#servers.reachable().includes(name)) continue;
+      if (server.isSilent || !this.#servers.reachable().includes(name)) continue;
       const send = (requestId: string): void =>
         void this.#sendTo([name], { type: "missed", data: { requestId, after, until, stays: intervals, received } });
       const {
         replies: [reply],
       } = await this.#servers.request(send, RECOVERY_TIMEOUT_MS, undefined, [name]);
-      if (reply?.type !== "missed-answer") server.supportsRecovery = false;
+      if (reply?.type !== "missed-answer") server.isSilent = true;
       else if (reply.data.packets) return reply.data.packets;
     }
     return undefined;

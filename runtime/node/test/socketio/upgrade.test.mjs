@@ -1,4 +1,4 @@
-// A rolling upgrade from release 0.1.4, which knows neither batches nor positions.
+// A rolling upgrade from release 0.1.5, the oldest that can run beside this one.
 import assert from "node:assert/strict";
 import { after, afterEach, before, describe, test } from "node:test";
 
@@ -8,13 +8,13 @@ import { NODE_OPTIONS, waitForReplication } from "../harness/nodes.mjs";
 import { TIMEOUT, until } from "../harness/processes.mjs";
 import { client, closeAll, dropConnection, news, range, reconnect } from "./harness/cluster.mjs";
 import { buildRelease, skipWithout } from "./harness/release.mjs";
-import { dropMessages, startServer, startServerOn, stopAll, synchronize } from "./harness/servers.mjs";
+import { startServer, startServerOn, stopAll, synchronize } from "./harness/servers.mjs";
 
-const COMMIT = "c76576fe";
+const COMMIT = "d810fc1e";
 const skip = skipWithout(COMMIT);
 const recovery = { connectionStateRecovery: {} };
 
-describe("with a server of 0.1.4", { skip }, () => {
+describe("with a server of 0.1.5", { skip }, () => {
   let released, oldNode;
   before(() => (released = buildRelease(COMMIT)));
   after(() => released.remove());
@@ -100,30 +100,5 @@ describe("with a server of 0.1.4", { skip }, () => {
     }
     await until(() => news(socket), range(sent));
     assert.deepEqual([one.losses(), two.losses()], [0, 0]);
-  });
-
-  test("its lost packets are resent by a new server, or else clients get new sessions", TIMEOUT, async () => {
-    const {
-      servers: [old, one, two],
-      sockets: [, socket],
-    } = await startMixed(recovery);
-    await dropMessages(old, one, () => old.io.emit("news", 0));
-    await two.io.fetchSockets();
-    old.io.emit("news", 1);
-    await until(() => news(socket), [0, 1]);
-    await two.end();
-    await dropMessages(old, one, () => old.io.emit("news", 2));
-    old.io.emit("news", 3);
-    await until(() => !socket.connected);
-    await reconnect(socket, one);
-    assert.deepEqual([socket.recovered, news(socket)], [false, [0, 1]]);
-  });
-
-  test("without recovery, any broken link counts as a loss, because its packets have no numbers", TIMEOUT, async () => {
-    const {
-      servers: [, one, two],
-    } = await startMixed({});
-    two.node.kill();
-    await until(() => one.losses() > 0);
   });
 });

@@ -13,7 +13,6 @@ import {
   type Greeting,
   type Message,
   type Positions,
-  type Progress,
   type ResendReply,
   decodeEnvelope,
   encodeOmitted,
@@ -21,7 +20,6 @@ import {
   isRequest,
   positionsOf,
 } from "../protocol/messages.js";
-import { parseOffset } from "../recovery/packet-log.js";
 import type { Servers } from "../membership/servers.js";
 import { hasStalled } from "./stalls.js";
 import { clearInterval, performance, setInterval } from "../../timers.js";
@@ -73,10 +71,6 @@ export class Inbox {
   #openedAt: number | undefined;
   /** The callbacks that wait until there is no gap. */
   readonly #waiting: (() => void)[] = [];
-  /** The number of times that pub/sub has reported a possible loss. */
-  #interruptions = 0;
-  /** That number at the last message of each run that does not number its messages. */
-  readonly #unnumbered = new WeakMap<Run, number>();
 
   constructor(log: MessageLog, servers: Servers, listener: InboxListener) {
     this.#log = log;
@@ -94,11 +88,6 @@ export class Inbox {
     this.#gaps.clear();
   }
 
-  /** Records that messages of unknown senders may have been lost. */
-  interrupt(): void {
-    this.#interruptions++;
-  }
-
   /** Calls back once no message is known to be missing. */
   whenComplete(callback: () => void): void {
     if (this.#gaps.size === 0) callback();
@@ -108,17 +97,9 @@ export class Inbox {
   /** Handles a message that comes directly from its sender. */
   receive(envelope: Envelope, bytes: Encoded): void {
     const run = this.#log.run(envelope[0]);
-    const positions = positionsOf(envelope, this.#log.keepsMessages);
-    if (!positions) {
-      if ((this.#unnumbered.get(run) ?? this.#interruptions) < this.#interruptions && !this.#log.keepsMessages)
-        this.#listener.lost();
-      this.#unnumbered.set(run, this.#interruptions);
-      this.#listener.execute(envelope, bytes);
-      return;
-    }
-    const { before, after } = positions;
+    const { before, after } = positionsOf(envelope);
     const received = { before, after, envelope, bytes };
-    if (this.#openedAt === undefined && run.unrecoverable === undefined) run.position = before;
+    if (this.#openedAt === undefined && !run.hasExecuted) run.position = before;
     if (before <= run.position) {
       this.#execute(run, received);
       this.#release(run);
@@ -144,31 +125,16 @@ export class Inbox {
    */
   compare({ uid, data }: Greeting, isAwaited: (runId: string) => boolean = () => false): void {
     const running = this.#servers.runIds();
-    for (const [runId, position, age] of data.progress ?? this.#estimateProgress(data)) {
+    for (const [runId, position, age] of data.progress) {
       const run = this.#log.run(runId);
       const isRunning = running.has(runId);
-      if (
-        run === this.#log.own ||
-        run.isForeign ||
-        position <= run.position ||
-        (isRunning && run.unrecoverable !== undefined)
-      )
+      if (run === this.#log.own || run.isForeign || position <= run.position || (isRunning && run.hasExecuted))
         continue;
       if (this.#precedesOpening(age)) {
         this.#log.skipTo(run, position, age);
         this.#release(run);
       } else if (!isRunning && (this.#log.keepsMessages || !isAwaited(runId))) this.#expect(run, position, uid);
     }
-  }
-
-  /** Servers up to version 0.1.4 report only recoverable packets, which gives a lower bound for each position. */
-  #estimateProgress({ place, departed = {} }: Greeting["data"]): Progress[] {
-    if (!this.#log.keepsMessages) return [];
-    return [...parseOffset(place)].map(([runId, sequence]) => [
-      runId,
-      sequence + (this.#log.run(runId).unrecoverable ?? 0),
-      Number(departed[runId]) || 0,
-    ]);
   }
 
   /** Executes resent messages, and asks for those that are still missing. */
@@ -204,7 +170,7 @@ export class Inbox {
       if (after <= run.position) return;
       this.#log.append(run, isRequest(message) ? encodeOmitted(envelope) : bytes);
     }
-    run.unrecoverable = after - envelope[1];
+    run.hasExecuted = true;
     if (!this.#isLate(run, message)) this.#listener.execute(envelope, bytes);
   }
 
@@ -241,9 +207,7 @@ export class Inbox {
   #requestResend(run: Run, { source, lacking, retries }: Gap): boolean {
     if (!this.#log.keepsMessages) return false;
     const { others } = this.#servers;
-    const candidates = [...new Set([source, ...others.keys()])].filter(
-      (name) => !lacking.has(name) && others.get(name)?.hasPositions !== false,
-    );
+    const candidates = [...new Set([source, ...others.keys()])].filter((name) => !lacking.has(name));
     if (candidates.length === 0) return false;
     this.#listener.requestResend(candidates[retries % candidates.length] as string, run.id, run.position);
     return true;

@@ -26,8 +26,8 @@ export interface Run {
   position: number;
   /** The latest time at which that message can have been sent. */
   activeAt: number;
-  /** How many of its numbered messages are not recoverable packets. Undefined until a message of it is executed. */
-  unrecoverable?: number;
+  /** Whether this server has executed a message of it. */
+  hasExecuted?: boolean;
   /** Whether it belongs to another application. Old servers receive its messages, and report its position. */
   isForeign?: boolean;
 }

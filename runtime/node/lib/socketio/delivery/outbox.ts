@@ -24,7 +24,6 @@ import {
   isPlainBroadcast,
   isRequest,
   isTransient,
-  toFullEnvelope,
 } from "../protocol/messages.js";
 import { RecentJoins } from "./recent-joins.js";
 import type { Server, Servers } from "../membership/servers.js";
@@ -42,8 +41,6 @@ const CATCH_UP_MS = 5_000;
 
 interface QueuedMessage extends BatchEntry {
   bytes: Encoded;
-  /** Its form for older servers, once one has needed it. */
-  full?: Encoded;
   /** With `toMembersOnly`, the other nodes that need it. */
   nodes?: string[] | undefined;
 }
@@ -135,8 +132,7 @@ export class Outbox {
     const recipients = this.#servers.recipients();
     for (const name of names) {
       const server = recipients.get(name);
-      if (server?.hasPositions)
-        this.#sendSelected(name, server, [{ before: position, after: position, bytes, rooms: [] }], content);
+      if (server) this.#sendSelected(name, server, [{ before: position, after: position, bytes, rooms: [] }], content);
       else this.#send(name, server, [bytes], content);
     }
   }
@@ -155,14 +151,8 @@ export class Outbox {
     this.#queuedBytes = 0;
     let common: Encoded[] | undefined;
     for (const [name, server] of content === "transient" ? this.#servers.others : this.#servers.recipients()) {
-      if (server.hasPositions && this.isSelective) this.#sendSelected(name, server, queue, content);
-      else if (server.hasPositions) this.#send(name, server, (common ??= this.#encode(queue)), content);
-      else {
-        // A server of unknown version can neither be sent a batch, nor be left with a gap.
-        const needed = server.hasPositions === undefined ? queue : queue.filter(this.#neededBy(name, server));
-        for (const queued of needed)
-          tryOrWarn(() => this.#membership.send(name, server, (queued.full ??= toFullEnvelope(queued.bytes)), content));
-      }
+      if (this.isSelective) this.#sendSelected(name, server, queue, content);
+      else this.#send(name, server, (common ??= this.#encode(queue)), content);
     }
   }
 

@@ -79,10 +79,7 @@ export class Reconciliation {
 
   /** Finishes, unless a server can still reply. */
   #settle(): void {
-    for (const name of this.#awaited) {
-      const server = this.#servers.others.get(name);
-      if (!server || (server.supportsRecovery === false && !server.hasPositions)) this.#awaited.delete(name);
-    }
+    for (const name of this.#awaited) if (!this.#servers.others.has(name)) this.#awaited.delete(name);
     if (this.#waiters.size > 0 && !this.#awaitsReachable()) for (const done of this.#waiters) done();
     if (this.#awaited.size > 0) return;
     clearInterval(this.#timer);

@@ -134,8 +134,7 @@ export class ServerList {
       this.#listener.foreign(record.runId);
     } else if (!this.#servers.others.has(id)) {
       const [node = id] = id.split(ID_SEPARATOR);
-      // Version 0.1.1 servers use the full name of their node.
-      this.#listener.joined(id, this.#servers.add(id, native.shortName(node), record?.runId));
+      this.#listener.joined(id, this.#servers.add(id, node, record?.runId));
     }
   }
 

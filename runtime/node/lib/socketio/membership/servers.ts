@@ -31,16 +31,14 @@ export interface Replies {
 export interface Server {
   /** The name of its node, in the short form that peers use. */
   node: string;
-  /** Whether it runs version 0.1.5 or earlier. */
+  /** Whether it runs version 0.1.5. */
   isOld: boolean;
   /** Its run id. That of an old server is set once a message from it has arrived. */
   runId?: string | undefined;
   /** Whether it has sent its farewell. */
   isClosed?: boolean;
-  /** Whether it replies to recovery requests. Version 0.1.1 servers do not. */
-  supportsRecovery?: boolean | undefined;
-  /** Whether it sends positions, and so also reads batches and resends messages. Servers up to version 0.1.4 do not. */
-  hasPositions?: boolean | undefined;
+  /** Whether a recovery request to it has timed out since its last message. */
+  isSilent: boolean;
   /** When it last returned from an absence. */
   returnedAt?: number;
 }
@@ -119,8 +117,7 @@ export class Servers {
   add(name: string, node: string, runId: string | undefined): Server {
     const isOld = runId === undefined;
     const absent = this.#absent.get(name)?.server;
-    const isKnown = isOld ? undefined : true;
-    const details = { node, isOld, runId, supportsRecovery: isKnown, hasPositions: isKnown };
+    const details = { node, isOld, runId, isSilent: false };
     const hasReturned = absent && (isOld ? absent.isOld : absent.runId === runId);
     if (absent && !hasReturned) this.forget(name);
     // The outbox keeps state for the object of a server that returns.

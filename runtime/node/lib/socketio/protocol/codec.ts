@@ -18,7 +18,7 @@ interface Header {
   mark: string;
   lengths: number[];
   value: unknown;
-  /** Version 0.1.2 servers ignore this, and use the JSON form in `value`. */
+  /** `value` has the JSON form of these. */
   nonJson?: NonJsonValue[];
 }
 

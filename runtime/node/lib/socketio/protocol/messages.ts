@@ -1,5 +1,4 @@
-// Messages between Socket.IO servers. Version 0.1.1 servers understand the types of `socket.io-adapter` and ignore all
-// others.
+// Messages between Socket.IO servers.
 import {
   type BroadcastFlags,
   type BroadcastOptions,
@@ -40,8 +39,8 @@ export type Progress = [runId: string, position: number, age: number];
 
 /**
  * Sends the current offset (`place`) to a server, so that it knows which packets it lacks. `departed` has the
- * milliseconds since each departed run left; version 0.1.2 servers omit it. Those up to 0.1.4 omit `progress`, and
- * those up to 0.1.5 `ended`, the runs whose last position the sender knows. A *farewell* lists the sender's own run there.
+ * milliseconds since each departed run left. `ended` has the runs whose last position the sender knows, and
+ * servers of version 0.1.5 omit it. A *farewell* lists the sender's own run there.
  */
 export type Greeting = Addressed & {
   type: "greeting";
@@ -49,8 +48,8 @@ export type Greeting = Addressed & {
     requestId: typeof GREETING;
     place: string;
     knowsAll: boolean;
-    departed?: Record<string, number>;
-    progress?: Progress[];
+    departed: Record<string, number>;
+    progress: Progress[];
     ended?: string[];
   };
 };
@@ -133,11 +132,10 @@ export const fromJson = ({ rooms, except, flags }: Options): BroadcastOptions =>
 });
 
 /**
- * The wire format: the sender's run id, the sequence number of its last recoverable packet, the message, and the
- * sender's position, which counts its numbered messages. Servers up to version 0.1.4 omit and ignore the position.
- * Version 0.1.1 servers also omit `countsPackets`, and count every message except replies in `sequence`.
+ * The wire format: the sender's run id, the sequence number of its last recoverable packet, the message, a flag that
+ * released servers expect, and the sender's position, which counts its numbered messages.
  */
-export type Envelope = [runId: string, sequence: number, message: Message, countsPackets?: 1, position?: number];
+export type Envelope = [runId: string, sequence: number, message: Message, countsPackets: 1, position: number];
 
 /** The envelope of the most common message, a plain broadcast of an event. Without keys, it is cheaper to encode and parse. */
 type CompactEnvelope = [
@@ -187,21 +185,13 @@ export const isTransient = (message: Message): boolean =>
 export const isExpired = ({ expiresAt = Infinity }: Expiring): boolean => wallTime() > expiresAt;
 
 /** Encodes the message that takes the position of a request, for servers that miss the request itself. */
-export const encodeOmitted = ([runId, sequence, { uid, nsp }, , position = 0]: Envelope): Buffer =>
+export const encodeOmitted = ([runId, sequence, { uid, nsp }, , position]: Envelope): Buffer =>
   encode([runId, sequence, { type: "omitted", uid, nsp, data: {} }, 1, position] satisfies Envelope);
 
-/** Returns a message's positions, if it has any. With recovery, an older server's sequence number serves as one. */
-export function positionsOf(
-  [, sequence, message, countsPackets, position]: Envelope,
-  hasRecovery: boolean,
-): Positions | undefined {
-  if (position !== undefined) return { before: isNumbered(message) ? position - 1 : position, after: position };
-  if (!hasRecovery || sequence === 0) return undefined;
-  const isCounted =
-    !countsPackets ||
-    (isPlainBroadcast(message) && isNumbered(message) && (message.data.packet as Packet).type === EVENT);
-  return { before: isCounted ? sequence - 1 : sequence, after: sequence };
-}
+export const positionsOf = ([, , message, , position]: Envelope): Positions => ({
+  before: isNumbered(message) ? position - 1 : position,
+  after: position,
+});
 
 /** Whether the message is a broadcast to clients that needs no acknowledgement. */
 export const isPlainBroadcast = (message: Message): message is Broadcast & Expiring =>
@@ -248,8 +238,8 @@ function isMessage(value: unknown): value is Message {
     case "greeting":
       return (
         typeof data["place"] === "string" &&
-        (data["departed"] === undefined || isObject(data["departed"])) &&
-        isListOf(data["progress"] ?? [], isProgress) &&
+        isObject(data["departed"]) &&
+        isListOf(data["progress"], isProgress) &&
         isTextList(data["ended"] ?? [])
       );
     case "resend":
@@ -269,7 +259,7 @@ function isMessage(value: unknown): value is Message {
 /** Encodes a message for other servers. As with the Redis adapter, values that only servers exchange are JSON. */
 export function encodeEnvelope(envelope: Envelope): Encoded {
   const [runId, sequence, message, , position] = envelope;
-  if (position !== undefined && isPlainBroadcast(message)) {
+  if (isPlainBroadcast(message)) {
     const { packet, opts } = message.data as { packet: Packet; opts: Options };
     const compact: CompactEnvelope = [
       runId,
@@ -309,9 +299,6 @@ function expand(value: unknown): unknown {
   ];
 }
 
-/** Encodes a message again for servers up to version 0.1.4, which cannot read compact envelopes. */
-export const toFullEnvelope = (bytes: Encoded): Encoded => encodeForClients(expand(decode(bytes)));
-
 /** Decodes and validates a message from another server. Any application can publish to the same topic. */
 export function decodeEnvelope(bytes: Encoded): Envelope {
   const value = expand(tryDecode(bytes));
@@ -320,7 +307,7 @@ export function decodeEnvelope(bytes: Encoded): Envelope {
     typeof value[0] === "string" &&
     Number.isSafeInteger(value[1]) &&
     isMessage(value[2]) &&
-    (value.length < 5 || Number.isSafeInteger(value[4]))
+    Number.isSafeInteger(value[4])
   )
     return value as unknown as Envelope;
   throw malformedMessage();
