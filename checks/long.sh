@@ -315,7 +315,8 @@ long_redis() {
     done
 }
 
-releases=(913a2d2 8e51a8f 813fd2a 28a0c01b c76576fe d810fc1e fbc877f1 66d5626e acbdcd80)
+# The releases that can run beside this one, from 0.1.5 on.
+releases=(d810fc1e fbc877f1 66d5626e acbdcd80)
 
 has_release() {
     git cat-file -e "$1^{commit}" 2>/dev/null && return
@@ -323,40 +324,44 @@ has_release() {
     return 1
 }
 
-# Runs the tests that match the argument, with a host of the release that `long_releases` has just built.
+# Builds a release's program `$2` as `$target/released/$1/$2`. The releases share their dependencies' builds.
+build_release() {
+    local old=$target/released/$1 old_target=$target/released/target
+    cargo build --manifest-path "$old/Cargo.toml" --target-dir "$old_target" --locked --bin "$2" &&
+        cp "$old_target/debug/$2" "$old/$2"
+}
+
+# Builds a release's CLI for `test_release`. Fresh timestamps make cargo rebuild its own crates.
+select_release() {
+    has_release "$1" || return
+    mkdir -p "$target/released/$1" && git archive "$1" | tar xm -C "$target/released/$1"
+    step "build release $1" build_release "$1" headcount
+    export HEADCOUNT_RELEASED=$target/released/$1/headcount
+}
+
+test_release() {
+    cargo test "${workspace_flags[@]}" --test cluster_process -- --ignored "$@"
+}
+
 upgrade_actors() {
-    cp runtime/tests/cluster_process/operations/mixed_hosts/host.rs "$old/runtime/src/bin/"
-    step "build a host of actors with release $released" "${build_release[@]}" --bin host
-    step "actors of release $released are upgraded" env HEADCOUNT_RELEASED_HOST="$old_target/debug/host" \
-        cargo test "${workspace_flags[@]}" --test cluster_process "$1" -- --ignored
+    cp runtime/tests/cluster_process/operations/mixed_hosts/host.rs "$target/released/$1/runtime/src/bin/"
+    step "build a host of actors with release $1" build_release "$1" host
+    HEADCOUNT_RELEASED_HOST=$target/released/$1/host step "actors of release $1 are upgraded" test_release mixed_hosts::
 }
 
 long_releases() {
-    # Builds each release below cargo's target directory, and runs it in one cluster with the current build.
+    local released
     for released in "${releases[@]}"; do
-        has_release "$released" || continue
-        # The releases share their dependencies' builds. Fresh timestamps make cargo rebuild their own crates.
-        old=$target/released/$released
-        old_target=$target/released/target
-        build_release=(cargo build --manifest-path "$old/Cargo.toml" --target-dir "$old_target" --locked)
-        mkdir -p "$old" && git archive "$released" | tar xm -C "$old"
-        step "build release $released" "${build_release[@]}" --bin headcount
-        step "release $released is upgraded node by node" env HEADCOUNT_RELEASED="$old_target/debug/headcount" \
-            cargo test "${workspace_flags[@]}" --test cluster_process upgrade -- --ignored --skip mixed_hosts::
-        if [ "$released" = d810fc1e ]; then
-            upgrade_actors mixed_hosts::
-        elif [ "$released" = 28a0c01b ]; then
-            if has_namespaces; then
-                step "the checker finds the anomalies of release $released" env HEADCOUNT_RELEASED="$old_target/debug/headcount" \
-                    cargo test "${workspace_flags[@]}" --test cluster_process linearizable::the_checker -- --ignored
-            fi
-            upgrade_actors mixed_hosts::no_count_is_lost
-            needs "durable rooms of release $released" node npm || continue
-            step "build the npm package of release $released" env CARGO_TARGET_DIR="$old_target" "$old/runtime/node/build" --debug
-            step "durable rooms of release $released are upgraded" env HEADCOUNT_RELEASED_PACKAGE="$old_target/npm/package" \
-                node --test --test-reporter=spec "$target/npm/package/test/durable/processes/upgrade.test.mjs"
-        fi
+        select_release "$released" || continue
+        step "release $released is upgraded node by node" test_release operations::upgrade::
+        [ "$released" != d810fc1e ] || upgrade_actors "$released"
     done
+    local -x HEADCOUNT_0_1_8=$target/released/acbdcd80/headcount
+    select_release 913a2d2 && step "0.1.0 is upgraded through 0.1.8" test_release old_releases:: --skip a_sorted_set
+    select_release c76576fe && step "0.1.4 is upgraded through 0.1.8" test_release old_releases::
+    select_release 28a0c01b || return
+    step "the sorted sets of 0.1.3 keep their type" test_release old_releases::a_sorted_set
+    ! has_namespaces || step "the checker finds the anomalies of 0.1.3" test_release linearizable::the_checker
 }
 
 long_api() {

@@ -8,15 +8,14 @@
 //! Invariant: a single wrong clock does not change the time of a node that has compared its own
 //! clock with its peers' clocks. If no majority of the clocks agrees, because they are split evenly
 //! or the node has lost all its peers, the node's time keeps running without a new adjustment.
-//! Nodes of version 0.1.0 are not pinged, and use their own clocks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Core, Output};
 use crate::event::ClusterEvent;
+use crate::link::Link;
 use crate::link::frame::ControlFrame;
-use crate::link::{Capabilities, Capability, Link};
 use crate::primitives::clock::{ClockStatus, Correction, WallMs};
 use crate::primitives::id::Origin;
 use crate::primitives::member::{Member, MemberState};
@@ -38,8 +37,8 @@ pub struct ClockSample {
     pub ahead_ms: i64,
     /// The round-trip time of the ping. The measurement error is at most half of it.
     pub round_trip: Duration,
-    /// How the peer corrects its clock. A node of 0.1.2 or earlier does not report that.
-    pub correction: Option<Correction>,
+    /// How the peer corrects its clock.
+    pub correction: Correction,
 }
 
 impl ClockSample {
@@ -100,12 +99,11 @@ impl Core {
         if self.detect_clock_step(wall) {
             self.sync_clock();
         }
-        link.outbox_mut().push_control(&ping_reply(
+        link.outbox_mut().push_control(&ControlFrame::Pong {
             ping,
             wall,
-            self.clock_sync.correction,
-            link.capabilities(),
-        ));
+            correction: self.clock_sync.correction,
+        });
         self.outputs.push_back(Output::Send(link.clone()));
     }
 
@@ -116,7 +114,7 @@ impl Core {
         now: Duration,
         link: &Link,
         ping: u64,
-        (theirs, correction): (WallMs, Option<Correction>),
+        (theirs, correction): (WallMs, Correction),
         wall: WallMs,
     ) {
         self.now = self.now.max(now);
@@ -212,7 +210,7 @@ impl Core {
         let is_read = |member: &Member| {
             self.links
                 .get(&member.node)
-                .is_some_and(|active| active.clock.is_some() || !active.supports_pings())
+                .is_some_and(|active| active.clock.is_some())
         };
         let up = || {
             self.members()
@@ -267,36 +265,6 @@ fn next_correction(current_ms: i64, target_ms: i64) -> i64 {
     }
 }
 
-/// The answer to a ping on a link with these capabilities.
-fn ping_reply(
-    ping: u64,
-    wall: WallMs,
-    correction: Correction,
-    capabilities: Capabilities,
-) -> ControlFrame {
-    if capabilities.has(Capability::ClockCorrections) {
-        return ControlFrame::Pong {
-            ping,
-            wall,
-            correction: Some(correction),
-        };
-    }
-    // An older node takes the mean of two clocks, so it must never be sent a wrong time.
-    if correction.status != ClockStatus::Compared {
-        return ControlFrame::Heartbeat;
-    }
-    let by_ms = if correction.by_ms.unsigned_abs() > MAX_SKEW_MS {
-        correction.by_ms
-    } else {
-        0
-    };
-    ControlFrame::Pong {
-        ping,
-        wall: WallMs(wall.0.saturating_add_signed(by_ms)),
-        correction: None,
-    }
-}
-
 /// Yields each machine's clock offset from this machine's, starting with this machine's own.
 fn clock_offsets(samples: &[ClockSample]) -> impl Iterator<Item = i64> {
     std::iter::once(0).chain(
@@ -318,23 +286,19 @@ fn cluster_time(own: Correction, samples: &[ClockSample]) -> (i64, bool) {
     if low.abs_diff(high) <= MAX_SKEW_MS {
         return (i64::midpoint(low, high), true);
     }
-    let rank = |correction: Option<Correction>| match correction.map(|correction| correction.status)
-    {
-        Some(ClockStatus::Compared) => 0,
-        // An older node relies on its clock from startup.
-        Some(ClockStatus::Trusted) | None => 1,
-        Some(ClockStatus::Unchecked) => 2,
+    let rank = |correction: Correction| match correction.status {
+        ClockStatus::Compared => 0,
+        ClockStatus::Trusted => 1,
+        ClockStatus::Unchecked => 2,
     };
     let times = samples.iter().map(|sample| {
-        let time_ms = sample
-            .ahead_ms
-            .saturating_add(sample.correction.map_or(0, |correction| correction.by_ms));
+        let time_ms = sample.ahead_ms.saturating_add(sample.correction.by_ms);
         (
             rank(sample.correction),
             sample.significant_offset(time_ms, own.by_ms),
         )
     });
-    let (_, time_ms) = times.fold((rank(Some(own)), own.by_ms), Ord::min);
+    let (_, time_ms) = times.fold((rank(own), own.by_ms), Ord::min);
     (time_ms.clamp(low, high), false)
 }
 
@@ -348,7 +312,7 @@ mod tests {
         ClockSample {
             ahead_ms,
             round_trip: Duration::from_millis(round_trip_ms),
-            correction: None,
+            correction: Correction::default(),
         }
     }
 
@@ -384,20 +348,20 @@ mod tests {
         use ClockStatus::{Compared, Trusted, Unchecked};
         // This node's status; the peer's clock, correction and status; the time.
         for (own, ahead_ms, peer, expected) in [
-            (Compared, 1_001, Some((0, Unchecked)), 0),
-            (Compared, -HOUR_MS, Some((0, Trusted)), 0),
-            (Compared, -HOUR_MS, None, 0),
-            (Compared, -HOUR_MS, Some((HOUR_MS - 40, Compared)), 0),
-            (Compared, -HOUR_MS, Some((0, Compared)), -HOUR_MS),
-            (Trusted, -HOUR_MS, Some((0, Unchecked)), 0),
-            (Unchecked, HOUR_MS, Some((0, Compared)), HOUR_MS),
-            (Unchecked, HOUR_MS, Some((-HOUR_MS, Compared)), 0),
-            (Unchecked, HOUR_MS, Some((i64::MAX, Compared)), HOUR_MS),
-            (Unchecked, HOUR_MS, None, HOUR_MS),
-            (Unchecked, HOUR_MS, Some((0, Unchecked)), 0),
-            (Unchecked, -HOUR_MS, Some((0, Unchecked)), -HOUR_MS),
+            (Compared, 1_001, (0, Unchecked), 0),
+            (Compared, -HOUR_MS, (0, Trusted), 0),
+            (Compared, -HOUR_MS, (HOUR_MS - 40, Compared), 0),
+            (Compared, -HOUR_MS, (0, Compared), -HOUR_MS),
+            (Trusted, -HOUR_MS, (0, Unchecked), 0),
+            (Unchecked, HOUR_MS, (0, Compared), HOUR_MS),
+            (Unchecked, HOUR_MS, (-HOUR_MS, Compared), 0),
+            (Unchecked, HOUR_MS, (i64::MAX, Compared), HOUR_MS),
+            (Unchecked, HOUR_MS, (0, Trusted), HOUR_MS),
+            (Unchecked, HOUR_MS, (0, Unchecked), 0),
+            (Unchecked, -HOUR_MS, (0, Unchecked), -HOUR_MS),
         ] {
-            let correction = peer.map(|(by_ms, status)| Correction { by_ms, status });
+            let (by_ms, status) = peer;
+            let correction = Correction { by_ms, status };
             let time = cluster_time(
                 Correction {
                     by_ms: 0,
@@ -413,38 +377,17 @@ mod tests {
     }
 
     #[test]
-    fn an_older_peer_is_never_sent_a_wrong_time() {
-        let older = |by_ms, status| {
-            ping_reply(
-                1,
-                WallMs(9_000),
-                Correction { by_ms, status },
-                Capabilities::of(Capability::ClockCorrections.first_version() - 1),
-            )
-        };
-        let pong = |wall| ControlFrame::Pong {
-            ping: 1,
-            wall: WallMs(wall),
-            correction: None,
-        };
-        assert_eq!(older(0, ClockStatus::Unchecked), ControlFrame::Heartbeat);
-        assert_eq!(older(-1_000, ClockStatus::Compared), pong(9_000));
-        assert_eq!(older(-1_001, ClockStatus::Compared), pong(7_999));
-    }
-
-    #[test]
     fn a_pong_with_a_correction_round_trips() {
         for status in [
             ClockStatus::Unchecked,
             ClockStatus::Trusted,
             ClockStatus::Compared,
         ] {
-            let pong = ping_reply(
-                1,
-                WallMs(2),
-                Correction { by_ms: -3, status },
-                Capabilities::of(Capability::ClockCorrections.first_version()),
-            );
+            let pong = ControlFrame::Pong {
+                ping: 1,
+                wall: WallMs(2),
+                correction: Correction { by_ms: -3, status },
+            };
             let mut payload = pong.payload().to_vec();
             assert_eq!(ControlFrame::parse(&payload), Ok(pong));
             assert!(ControlFrame::parse(&payload[..payload.len() - 1]).is_err());

@@ -7,8 +7,8 @@
 //! found to have crashed. [`Membership`](super::membership::Membership) then marks it Down.
 //!
 //! Any sign of life ends the check, and so does a timeout. A member that cannot be asked, because
-//! it has no link or runs an older version, never confirms. In all these cases the member is Down
-//! only after the detection time.
+//! it has no link, never confirms. In all these cases the member is Down only after
+//! the detection time.
 //!
 //! A firewall that rejects all traffic produces the same evidence as a crash. A crashed member is
 //! therefore Down, not Gone, and nothing that must hold during a partition may rely on it.
@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use super::dialing::DialPurpose;
 use super::{Core, DialResult, Output, Phase, Timer};
+use crate::link::Link;
 use crate::link::frame::ControlFrame;
-use crate::link::{Capability, Link};
 use crate::primitives::id::Origin;
 use crate::primitives::member::{Member, MemberState};
 use crate::primitives::probe::Probe;
@@ -188,9 +188,6 @@ impl Core {
         detection
             .requests
             .retain(|_, request| !request.link.is_closed());
-        if !link.capabilities().has(Capability::LivenessProbes) {
-            return;
-        }
         detection
             .round_trips
             .entry(origin)
@@ -207,7 +204,7 @@ impl Core {
 
     /// Starts to check the peer of a link that was lost.
     pub(super) fn check_lost_peer(&mut self, link: &Link) {
-        if link.capabilities().has(Capability::LivenessProbes) && self.is_up(&link.peer().node) {
+        if self.is_up(&link.peer().node) {
             self.start_check(link.peer().clone(), true);
         }
     }
@@ -253,10 +250,7 @@ impl Core {
         };
         if check.is_asking_peers() {
             let request = check.request();
-            let links = self
-                .links()
-                .filter(|link| link.capabilities().has(Capability::LivenessProbes));
-            for link in links.cloned().collect::<Vec<Link>>() {
+            for link in self.links().cloned().collect::<Vec<Link>>() {
                 self.send_control(link, &request);
             }
         }
@@ -378,12 +372,9 @@ mod tests {
     use super::*;
     use crate::config::ClusterConfig;
     use crate::event::ClusterEvent;
-    use crate::link::handshake::Intent;
+    use crate::link::handshake::{Intent, PROTOCOL_MAX};
     use crate::primitives::clock::WallMs;
     use crate::primitives::id::{Incarnation, NodeId};
-
-    const OLD: u16 = Capability::LivenessProbes.first_version() - 1;
-    const NEW: u16 = Capability::LivenessProbes.first_version();
 
     /// A node that is linked with a suspect and a witness.
     struct Harness {
@@ -403,8 +394,8 @@ mod tests {
         }
     }
 
-    fn link(core: &mut Core, peer: &Member, version: u16) -> Link {
-        core.handle_accepted(core.now, &core.me.clone(), peer, version)
+    fn link(core: &mut Core, peer: &Member) -> Link {
+        core.handle_accepted(core.now, &core.me.clone(), peer, PROTOCOL_MAX)
             .unwrap()
     }
 
@@ -416,15 +407,15 @@ mod tests {
     }
 
     impl Harness {
-        fn new(suspect_version: u16, witness_version: u16) -> Self {
+        fn new() -> Self {
             let me = member("me", 1);
             let config = ClusterConfig::new(me.node, me.addr);
             let mut core = Core::new(Rc::new(config), Duration::ZERO, WallMs(1), 1);
             core.start();
             core.handle_gossip_started();
             Self {
-                suspect: link(&mut core, &member("suspect", 1), suspect_version),
-                witness: link(&mut core, &member("witness", 1), witness_version),
+                suspect: link(&mut core, &member("suspect", 1)),
+                witness: link(&mut core, &member("witness", 1)),
                 core,
                 port: Some(DialResult::PortClosed(String::new())),
                 crashed: Vec::new(),
@@ -483,13 +474,13 @@ mod tests {
         let suspect = member("suspect", 1);
         for (port, is_evidence) in [
             (Some(DialResult::PortClosed(String::new())), true),
-            (Some(DialResult::Accepted(suspect, NEW)), false),
+            (Some(DialResult::Accepted(suspect, PROTOCOL_MAX)), false),
             // A proxy accepts and then closes.
             (Some(DialResult::Unreachable(String::new())), false),
             // The accept queue is full, or the process is paused.
             (None, false),
         ] {
-            let mut harness = Harness::new(NEW, NEW);
+            let mut harness = Harness::new();
             harness.port = port.clone();
             harness.lose_link();
             assert_eq!(harness.finds_crash(), is_evidence, "{port:?}");
@@ -498,7 +489,7 @@ mod tests {
 
     #[test]
     fn a_listener_that_closes_after_the_links_is_tried_again() {
-        let mut harness = Harness::new(NEW, NEW);
+        let mut harness = Harness::new();
         let closed = harness.port.replace(DialResult::Unreachable(String::new()));
         harness.lose_link();
         harness.port = closed;
@@ -507,27 +498,16 @@ mod tests {
     }
 
     #[test]
-    fn an_older_version_is_neither_checked_nor_asked() {
-        for (suspect, witness) in [(OLD, NEW), (NEW, OLD)] {
-            let mut harness = Harness::new(suspect, witness);
-            harness.lose_link();
-            assert!(!harness.finds_crash());
-        }
-    }
-
-    #[test]
-    fn a_new_incarnation_is_evidence_unless_the_old_one_ran_an_older_version() {
-        for version in [OLD, NEW] {
-            let mut harness = Harness::new(version, NEW);
-            link(&mut harness.core, &member("suspect", 2), NEW);
-            assert_eq!(harness.finds_crash(), version == NEW);
-        }
+    fn a_new_incarnation_is_evidence() {
+        let mut harness = Harness::new();
+        link(&mut harness.core, &member("suspect", 2));
+        assert!(harness.finds_crash());
     }
 
     #[test]
     fn only_a_reply_from_the_same_incarnation_ends_the_check() {
         for incarnation in [1, 2] {
-            let mut harness = Harness::new(NEW, NEW);
+            let mut harness = Harness::new();
             harness.lose_link();
             let sender = member("suspect", incarnation);
             let reply = Probe {
@@ -546,7 +526,7 @@ mod tests {
             (CHECK_TIMEOUT.saturating_sub(PROBE_INTERVAL), true),
             (CHECK_TIMEOUT, false),
         ] {
-            let mut harness = Harness::new(NEW, NEW);
+            let mut harness = Harness::new();
             harness.lose_link();
             harness.run(delay);
             assert_eq!(harness.finds_crash(), counts);
@@ -555,9 +535,9 @@ mod tests {
 
     #[test]
     fn a_confirmation_of_an_earlier_check_does_not_count() {
-        let mut harness = Harness::new(NEW, NEW);
+        let mut harness = Harness::new();
         harness.lose_link();
-        harness.suspect = link(&mut harness.core, &member("suspect", 1), NEW);
+        harness.suspect = link(&mut harness.core, &member("suspect", 1));
         harness.port = None;
         harness.lose_link();
         harness.confirm();
@@ -570,7 +550,7 @@ mod tests {
 
     #[test]
     fn a_pause_of_this_process_is_not_the_members_silence() {
-        let mut harness = Harness::new(NEW, NEW);
+        let mut harness = Harness::new();
         harness.lose_link();
         harness.confirm();
         harness.core.handle_time(CHECK_TIMEOUT / 2);
@@ -581,7 +561,7 @@ mod tests {
 
     #[test]
     fn a_request_is_confirmed_only_once_the_member_is_unreachable_from_here() {
-        let mut harness = Harness::new(NEW, NEW);
+        let mut harness = Harness::new();
         let member = harness.suspect.peer().origin();
         let confirmation = ControlFrame::CheckConfirmed { member, check: 9 };
         harness

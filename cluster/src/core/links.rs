@@ -3,8 +3,8 @@
 //! This node pings each peer for its time, which also shows each side that the other is alive. In a
 //! small cluster it does so every `heartbeat_interval`. A large cluster would spend most of its idle
 //! time on that, so pings become less frequent there. A link on which nothing was sent for the
-//! interval gets a heartbeat, which needs no reply. A peer of version 0.1.0 gets only heartbeats. A
-//! link that receives nothing for `read_timeout` is closed.
+//! interval gets a heartbeat, which needs no reply. A link that receives nothing for `read_timeout`
+//! is closed.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use super::log::Level;
 use super::{ClockSample, Core, Output, Phase, Timer};
 use crate::config::ClusterConfig;
 use crate::event::ClusterEvent;
+use crate::link::Link;
 use crate::link::frame::ControlFrame;
-use crate::link::{Capability, Link};
 use crate::primitives::id::NodeId;
 use crate::primitives::member::Member;
 
@@ -26,10 +26,6 @@ const READ_GRACE: Duration = Duration::from_millis(100);
 
 /// A link that falls silent within this time of being established probably loses large packets.
 const EARLY_SILENCE_WINDOW: Duration = Duration::from_secs(1);
-
-/// The minimum read timeout for a peer of version 0.1.0, which sends one heartbeat a second
-/// regardless of this node's detection time.
-const LEGACY_READ_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Only so many new links in a gossip round start an exchange of gossip. Each exchange lists all
 /// members, so one for each link would make the start of a cluster cubic.
@@ -55,10 +51,6 @@ pub(super) struct ActiveLink {
 }
 
 impl ActiveLink {
-    pub(super) fn supports_pings(&self) -> bool {
-        self.link.capabilities().has(Capability::Pings)
-    }
-
     /// Whether it has received data the detection time after it was established. That it is still
     /// open proves nothing, because it may be about to time out.
     pub(super) fn is_proven(&self, config: &ClusterConfig) -> bool {
@@ -177,19 +169,14 @@ impl Core {
         self.stalls.is_stalling(peer.origin(), self.now)
     }
 
-    /// Sends a gossip message over the link to the node at `peer_addr`. Returns whether there is a
-    /// link that supports gossip.
+    /// Sends a gossip message over the link to the node at `peer_addr`. Returns whether there is one.
     pub fn gossip_over_link(
         &mut self,
         peer_addr: SocketAddr,
         message: Bytes,
         is_udp_blocked: bool,
     ) -> bool {
-        let mut links = self.links.values().filter(|active| active.supports_pings());
-        let Some(link) = links
-            .find(|active| active.link.peer().addr == peer_addr)
-            .map(|active| active.link.clone())
-        else {
+        let Some(link) = self.links().find(|it| it.peer().addr == peer_addr).cloned() else {
             return false;
         };
         if is_udp_blocked {
@@ -295,12 +282,8 @@ impl Core {
             return;
         };
         let link = active.link.clone();
-        let (mut read_timeout, mut heartbeat_interval) =
+        let (read_timeout, heartbeat_interval) =
             (self.config.read_timeout, self.config.heartbeat_interval);
-        if !active.supports_pings() {
-            read_timeout = read_timeout.max(LEGACY_READ_TIMEOUT);
-            heartbeat_interval = heartbeat_interval.min(LEGACY_READ_TIMEOUT / 4);
-        }
         let silent_at = link.last_received() + read_timeout;
         let next_check = if self.now < silent_at {
             active.suspected_at = None;
@@ -328,7 +311,7 @@ impl Core {
         // A peer with a longer detection time sends its heartbeats too rarely for this node.
         let is_peer_late = self.now >= link.last_received() + heartbeat_interval * 3 / 2;
         let is_ping_due = self.now >= active.next_ping_at || intervals_per_ping > 1 && is_peer_late;
-        let frame = if active.supports_pings() && is_ping_due {
+        let frame = if is_ping_due {
             active.next_ping_at = batched(self.now + heartbeat_interval * intervals_per_ping);
             Some(ControlFrame::Ping(self.now.as_micros() as u64))
         } else {
@@ -339,11 +322,7 @@ impl Core {
             link.record_sent(self.now);
             self.outputs.push_back(Output::Send(link.clone()));
         }
-        let next_heartbeat = if active.supports_pings() {
-            heartbeat_at().min(active.next_ping_at)
-        } else {
-            heartbeat_at()
-        };
+        let next_heartbeat = heartbeat_at().min(active.next_ping_at);
         self.timers.insert((
             next_check.min(next_heartbeat),
             Timer::CheckLink(node.clone(), number),

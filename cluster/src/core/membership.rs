@@ -77,7 +77,7 @@ struct MemberEntry {
     is_isolated: bool,
     /// Its last sign of life while it was Down, which restarts the grace period.
     alive_at: Duration,
-    /// The members to which it reports having no link. Version 0.1.0 reports nothing.
+    /// The members to which it reports having no link, once gossip has delivered that.
     broken_links: Option<BTreeSet<Origin>>,
     working_links: BTreeSet<Origin>,
     version: Option<String>,
@@ -122,12 +122,11 @@ pub struct LiveNode {
     pub member: Member,
     /// Whether it has announced a graceful leave.
     pub left: bool,
-    /// The live nodes to which it reports having no link. `None` for version 0.1.0, which does not
-    /// report them.
+    /// The live nodes to which it reports having no link. `None` until its report has arrived.
     pub broken_links: Option<BTreeSet<Origin>>,
     /// Those of its working links that may bypass a broken one. Empty before 0.1.9.
     pub working_links: BTreeSet<Origin>,
-    /// Its version of headcount. `None` before 0.1.3.
+    /// Its version of headcount.
     pub version: Option<String>,
     /// Its zone, if it has configured one.
     pub zone: Option<String>,

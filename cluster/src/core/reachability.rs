@@ -4,8 +4,7 @@
 //! node can exchange data with it. Each node publishes by gossip the live nodes to which it has had
 //! no link for a while. From these reports, all nodes compute the same set of excluded nodes:
 //! [`choose_excluded`]. A broken link counts as repaired once one connection has delivered data for
-//! the detection time. Nodes of version 0.1.0 report nothing, and no node is excluded while one of
-//! them is Up.
+//! the detection time. No node is excluded until the reports of all live members have arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

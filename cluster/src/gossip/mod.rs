@@ -45,14 +45,14 @@ const FORGET_DEAD_AFTER: Duration = Duration::from_secs(30);
 const LEFT_KEY: &str = "left";
 
 /// The key that lists the live nodes to which a node has no link, as comma-separated hexadecimal
-/// origins. Nodes of version 0.1.0 do not publish it.
+/// origins.
 const BROKEN_KEY: &str = "broken";
 
 /// The key that lists the working links that may bypass a broken one, in the same format. Nodes
 /// before 0.1.9 neither publish nor read it.
 const WORKING_KEY: &str = "working";
 
-/// The key under which a node publishes its version, from 0.1.3 on.
+/// The key under which a node publishes its version.
 const VERSION_KEY: &str = "version";
 
 /// The key under which a node publishes its zone, if it has one.

@@ -41,7 +41,6 @@ pub enum ControlFrame {
     /// The sender acknowledges a leave.
     LeaveAck,
     /// A heartbeat that also requests the peer's time. It carries a number chosen by the sender.
-    /// Requires [`Pings`](super::Capability::Pings).
     Ping(u64),
     /// The reply to a ping.
     Pong {
@@ -49,15 +48,12 @@ pub enum ControlFrame {
         ping: u64,
         /// The sender's wall clock time.
         wall: WallMs,
-        /// The sender's correction of that clock. Requires
-        /// [`ClockCorrections`](super::Capability::ClockCorrections).
-        correction: Option<Correction>,
+        /// The sender's correction of that clock.
+        correction: Correction,
     },
-    /// A gossip message that cannot be delivered over UDP. Requires
-    /// [`Pings`](super::Capability::Pings).
+    /// A gossip message that cannot be delivered over UDP.
     Gossip(Bytes),
-    /// Asks whether a member is unreachable from the peer too. Requires
-    /// [`LivenessProbes`](super::Capability::LivenessProbes).
+    /// Asks whether a member is unreachable from the peer too.
     CheckRequest {
         /// The member that may have crashed.
         member: Origin,
@@ -95,14 +91,7 @@ impl ControlFrame {
             Self::Pong {
                 ping,
                 wall,
-                correction: None,
-            } => [&[5], &ping.to_le_bytes()[..], &wall.0.to_le_bytes()]
-                .concat()
-                .into(),
-            Self::Pong {
-                ping,
-                wall,
-                correction: Some(Correction { by_ms, status }),
+                correction: Correction { by_ms, status },
             } => [
                 &[7, *status as u8],
                 &by_ms.to_le_bytes()[..],
@@ -126,15 +115,9 @@ impl ControlFrame {
             [4, number @ ..] if let Ok(number) = number.try_into() => {
                 Ok(Self::Ping(u64::from_le_bytes(number)))
             }
-            [5, numbers @ ..] if let Some((ping, wall)) = parse_u64_pair(numbers) => {
-                Ok(Self::Pong {
-                    ping,
-                    wall: WallMs(wall),
-                    correction: None,
-                })
-            }
+            // 5 is retired.
             [6, message @ ..] => Ok(Self::Gossip(Bytes::copy_from_slice(message))),
-            [7, fields @ ..] if let Some(pong) = parse_corrected_pong(fields) => Ok(pong),
+            [7, fields @ ..] if let Some(pong) = parse_pong(fields) => Ok(pong),
             [8, numbers @ ..] if let Some((member, check)) = parse_u64_pair(numbers) => {
                 let member = Origin(member);
                 Ok(Self::CheckRequest { member, check })
@@ -151,7 +134,7 @@ impl ControlFrame {
     }
 }
 
-fn parse_corrected_pong(fields: &[u8]) -> Option<ControlFrame> {
+fn parse_pong(fields: &[u8]) -> Option<ControlFrame> {
     let (status, numbers) = fields.split_first()?;
     let known = [
         ClockStatus::Unchecked,
@@ -161,10 +144,10 @@ fn parse_corrected_pong(fields: &[u8]) -> Option<ControlFrame> {
     let status = known.into_iter().find(|known| *known as u8 == *status)?;
     let (by_ms, numbers) = numbers.split_first_chunk()?;
     let (ping, wall) = parse_u64_pair(numbers)?;
-    let correction = Some(Correction {
+    let correction = Correction {
         by_ms: i64::from_le_bytes(*by_ms),
         status,
-    });
+    };
     Some(ControlFrame::Pong {
         ping,
         wall: WallMs(wall),
@@ -394,23 +377,21 @@ mod tests {
         ));
     }
 
-    fn control_frames() -> [ControlFrame; 9] {
-        let pong = |correction| ControlFrame::Pong {
-            ping: 1,
-            wall: WallMs(2),
-            correction,
-        };
+    fn control_frames() -> [ControlFrame; 8] {
         let member = Origin(3);
         [
             ControlFrame::Heartbeat,
             ControlFrame::Leave,
             ControlFrame::LeaveAck,
             ControlFrame::Ping(1),
-            pong(None),
-            pong(Some(Correction {
-                by_ms: -5,
-                status: ClockStatus::Compared,
-            })),
+            ControlFrame::Pong {
+                ping: 1,
+                wall: WallMs(2),
+                correction: Correction {
+                    by_ms: -5,
+                    status: ClockStatus::Compared,
+                },
+            },
             ControlFrame::Gossip(Bytes::from_static(b"digest")),
             ControlFrame::CheckRequest { member, check: 4 },
             ControlFrame::CheckConfirmed { member, check: 4 },

@@ -20,9 +20,9 @@ use crate::primitives::limits::{
 };
 use crate::primitives::member::Member;
 
-/// The oldest link protocol version that this build supports. Clients have their own
-/// [versions](super::client_handshake::VERSIONS).
-pub const PROTOCOL_MIN: u16 = 1;
+/// The oldest link protocol version that this build supports, which is that of release 0.1.5. Clients
+/// have their own [versions](super::client_handshake::VERSIONS).
+pub const PROTOCOL_MIN: u16 = 8;
 
 /// The newest link protocol version that this build supports.
 pub const PROTOCOL_MAX: u16 = 12;
@@ -152,7 +152,8 @@ pub enum Refusal {
     /// No protocol version in common.
     #[error(
         "it supports link protocol versions {min} to {max}, and this node supports {PROTOCOL_MIN} \
-         to {PROTOCOL_MAX}; upgrade the older of the two"
+         to {PROTOCOL_MAX}; {}",
+        upgrade_advice(*.max)
     )]
     IncompatibleVersion {
         /// The acceptor's oldest version.
@@ -218,6 +219,15 @@ pub enum Refusal {
          cluster; compare `keys` and `cluster` on both sides"
     )]
     OtherKey,
+}
+
+/// What to do about a node whose newest version is `max`, and that has none in common with this one.
+fn upgrade_advice(max: u16) -> &'static str {
+    if max < PROTOCOL_MIN {
+        "it runs a release before 0.1.5, so upgrade all nodes to 0.1.8 first, and then to this release"
+    } else {
+        "upgrade this node, as the changelog of the newer release describes"
+    }
 }
 
 /// What the acceptor knows about the dialer.
@@ -612,6 +622,18 @@ mod tests {
         assert_eq!(range(2, 2).common(range(1, 9)), Some(2));
         assert_eq!(range(1, 2).common(range(3, 4)), None);
         assert_eq!(range(9, 1).common(range(1, 9)), None);
+    }
+
+    #[test]
+    fn a_refusal_says_which_node_to_upgrade_and_how() {
+        for (min, max, advice) in [
+            (1, PROTOCOL_MIN - 1, "upgrade all nodes to 0.1.8 first"),
+            (PROTOCOL_MAX + 1, PROTOCOL_MAX + 5, "upgrade this node"),
+        ] {
+            assert_eq!(Versions::OURS.common(Versions { min, max }), None);
+            let text = Refusal::IncompatibleVersion { min, max }.to_string();
+            assert!(text.contains(advice), "{text}");
+        }
     }
 
     #[test]

@@ -151,11 +151,6 @@ impl Link {
         self.inner.version
     }
 
-    /// What that version supports.
-    pub fn capabilities(&self) -> Capabilities {
-        Capabilities::of(self.version())
-    }
-
     /// The link's number, which this node never reuses.
     pub fn number(&self) -> u64 {
         self.inner.number

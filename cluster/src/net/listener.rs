@@ -23,8 +23,7 @@ use super::{Listener, Stream, session};
 use crate::encryption::{is_encrypted, key_mismatch};
 use crate::link::client_handshake::{self, ClientHelloReply, decode_role};
 use crate::link::handshake::{
-    Hello, HelloReply, Intent, PREFIX_BYTES, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, Versions,
-    decode_hello, decode_prefix, encode,
+    Hello, HelloReply, Intent, PREFIX_BYTES, Refusal, Versions, decode_hello, decode_prefix, encode,
 };
 use crate::primitives::limits::{
     CLIENT_FRAME_BYTES, MAX_PENDING_HANDSHAKES, MAX_PENDING_PER_ADDRESS,
@@ -197,16 +196,19 @@ async fn handshake(
         if client_handshake::VERSIONS.common(versions).is_some() {
             return client_handshake(hub, stream, from, &body).await;
         }
-        let refusal = if is_encrypted(versions) {
-            key_mismatch("not set", "set")
-        } else {
-            Refusal::IncompatibleVersion {
-                min: PROTOCOL_MIN,
-                max: PROTOCOL_MAX,
-            }
-        };
-        hub.drive(|core, _| core.record_refusal(&from.to_string(), &refusal));
-        return refuse(stream, &HelloReply::Refused(refusal)).await;
+        if is_encrypted(versions) {
+            let refusal = key_mismatch("not set", "set");
+            hub.drive(|core, _| core.record_refusal(&from.to_string(), &refusal));
+            return refuse(stream, &HelloReply::Refused(refusal)).await;
+        }
+        let incompatible = |Versions { min, max }| Refusal::IncompatibleVersion { min, max };
+        // An older dialer cannot know which release to upgrade to, so this node tells the operator.
+        let reason = incompatible(versions);
+        hub.update_stats(|stats| stats.refused.count(&reason));
+        if hub.should_log_once(format!("refused {}: {reason:?}", from.ip())) {
+            warn!(node = %hub.config.node, addr = %from, "refused a node at {}: {reason}", from.ip());
+        }
+        return refuse(stream, &HelloReply::Refused(incompatible(Versions::OURS))).await;
     };
     let hello = decode_hello(&body).map_err(|error| error.to_string())?;
     match hub.drive(|core, _| core.handle_hello(&hello, version)) {

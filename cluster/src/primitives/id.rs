@@ -101,8 +101,8 @@ impl NodeId {
     }
 }
 
-/// Shortens a long name to a hash and a suffix. Version 0.1.0 treats the result as an ordinary
-/// name, so the format must never change.
+/// Shortens a long name to a hash and a suffix. Peers and stored data identify the node by the
+/// result, so the format must never change.
 fn wire_form(name: &str) -> String {
     let hash = xxhash_rust::xxh3::xxh3_64(name.as_bytes()) >> (64 - 4 * WIRE_HASH_DIGITS);
     let end = &name[name.len() - (MAX_WIRE_BYTES - WIRE_HASH_DIGITS - WIRE_SEPARATOR.len())..];
@@ -296,7 +296,7 @@ mod tests {
         );
     }
 
-    /// The rule by which version 0.1.0 reads a name: 1 to 32 bytes.
+    /// The rule by which released nodes read a name: 1 to 32 bytes.
     fn released_node_reads(name: &str) -> bool {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | ':' | '-');
         (1..=32).contains(&name.len()) && name.chars().all(is_allowed)

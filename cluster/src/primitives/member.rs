@@ -58,8 +58,7 @@ pub enum GoneReason {
 }
 
 impl GoneReason {
-    /// An operator removed it with `FORGET`. Nodes of version 0.1.0 lack this variant and receive
-    /// `Left` instead.
+    /// An operator removed it with `FORGET`. Other nodes may report it as `Left`.
     ///
     /// Use it like a variant. To match a reference, write `&` before it.
     #[doc(alias = "WrittenOff")]
@@ -79,8 +78,7 @@ pub struct MemberDetails {
     pub state_for: Duration,
     /// How long the current link to the member has been up, or `None` if there is no link.
     pub linked_for: Option<Duration>,
-    /// The round-trip time of the link. `None` until measured, and for version 0.1.0, which does
-    /// not answer pings.
+    /// The round-trip time of the link. `None` until measured.
     pub round_trip: Option<Duration>,
     /// How far the member's wall clock is ahead of this node's, in milliseconds.
     pub clock_ahead_ms: Option<i64>,
@@ -90,8 +88,7 @@ pub struct MemberDetails {
     pub is_left_out: bool,
     /// Whether the member's gossip arrives over UDP. If not, gossip falls back to the TCP link.
     pub has_datagrams: bool,
-    /// Its version of headcount. `None` for a version before 0.1.3, and for a moment after it has
-    /// joined.
+    /// Its version of headcount. `None` for a moment after it has joined.
     pub version: Option<String>,
     /// Its `zone` setting. `None` if it has none, and for a moment after it has joined.
     pub zone: Option<String>,

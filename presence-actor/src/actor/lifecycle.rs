@@ -50,14 +50,9 @@ impl ActorHandle {
         drop(self.shared.write(|state, _| state.close()));
     }
 
-    /// Ends the rule of release 0.1.3 for sorted sets, if no such node is left. This one must be ready.
+    /// Ends the rule of release 0.1.3 for sorted sets. The node must be ready.
     pub async fn end_legacy_sorted_sets(&self) {
         _ = self.lifecycle.send(EndLegacySortedSets).await;
-    }
-
-    /// The same without waiting.
-    pub fn recheck_legacy_sorted_sets(&self) {
-        self.lifecycle.do_send(EndLegacySortedSets);
     }
 
     /// Changes `max_memory_bytes`.

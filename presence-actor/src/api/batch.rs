@@ -127,8 +127,6 @@ impl<S: Deref<Target = State>> Locked<S> {
         origin() -> Origin;
         uptime() -> Duration;
         limits() -> &Limits;
-        has_peer_before_0_1_4() -> bool;
-        check_value_bytes(bytes: usize) -> Result<()>;
         stats() -> Stats;
         memory_bytes() -> usize;
         check_memory() -> Result<()>;

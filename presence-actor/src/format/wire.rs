@@ -148,7 +148,7 @@ pub(crate) enum Frame {
         last: Option<KnownVersions>,
     },
     /// Asks a home node to execute a command once it has applied the caller's operations up to
-    /// `after`. Only releases before 0.1.4 set `confirm`.
+    /// `after`. `confirm` is retired, and always false.
     AtomicRequest {
         number: u64,
         command: AtomicCommand,
@@ -161,7 +161,7 @@ pub(crate) enum Frame {
         number: u64,
         outcome: Result<AtomicReply, Rejection>,
     },
-    /// Sent only before 0.1.4, with `majority`. Its fields are ignored.
+    /// Retired. It keeps its number.
     Confirmed,
     /// The caller has cancelled the call.
     Cancel {
@@ -192,17 +192,11 @@ pub(crate) enum Frame {
         vector: Option<WireVector>,
         used: Hlc,
     },
-    /// This and the next two are sent only before 0.1.4, with `majority`. Their fields are ignored.
+    /// This and the next three are retired. They keep their numbers.
     LeaseExpired,
     PopsRequest,
     PopsReply,
-    /// For releases before 0.1.4: a hash of the sender's `voters`, and whether it counts towards
-    /// their majority. This and later variants are only sent to nodes that support
-    /// `Capability::Votes`.
-    Vote {
-        voters: u64,
-        votes: bool,
-    },
+    Vote,
     /// An operator has removed this node with `FORGET`.
     Forget {
         node: NodeId,
@@ -215,19 +209,17 @@ pub(crate) enum Frame {
     },
     /// A part of a large message, the next of the sender's; bytes of a
     /// [`Message`](crate::pubsub::message::Message) follow. `after` is the last of the sender's own
-    /// operations before it. It goes only to nodes that have `Capability::MessageParts`.
+    /// operations before it.
     MessagePart {
         after: u64,
         is_last: bool,
     },
-    /// The sender waits for `Applied` up to this operation. It goes only to nodes that have
-    /// `Capability::DelayedAcks`.
+    /// The sender waits for `Applied` up to this operation.
     AckRequest {
         seq: u64,
     },
     /// An `AtomicRequest` that also waits for `dependencies`, the writes that other home nodes made
-    /// for the caller. This and the next two variants are only sent to nodes that support
-    /// `Capability::Causality`.
+    /// for the caller.
     AtomicRequestAfter {
         number: u64,
         command: AtomicCommand,
@@ -246,8 +238,7 @@ pub(crate) enum Frame {
         first: u64,
         last: Dot,
     },
-    /// Asks which of these entries the receiver lacks once it has applied `vector`. It goes only to
-    /// nodes that have `Capability::Digests`.
+    /// Asks which of these entries the receiver lacks once it has applied `vector`.
     CompareRequest {
         id: u64,
         vector: WireVector,
@@ -259,11 +250,9 @@ pub(crate) enum Frame {
         vector: WireVector,
         missing: Vec<u32>,
     },
-    /// What the sender offers to Redis clients, unless that is nothing. It goes only to nodes that
-    /// have `Capability::Primary`.
+    /// What the sender offers to Redis clients, unless that is nothing.
     RedisRole(RedisRole),
-    /// Asks for an `ExpiryReport`, before expired keys are removed or to measure the lag. It goes only
-    /// to nodes that have `Capability::ExpiryChecks`.
+    /// Asks for an `ExpiryReport`, before expired keys are removed or to measure the lag.
     ExpiryCheck {
         number: u64,
     },
@@ -273,13 +262,12 @@ pub(crate) enum Frame {
         report: ExpiryReport,
     },
     /// The next bytes of a large frame follow. Snapshots use a link's bulk queue, whose frames are
-    /// reassembled separately. It goes only to nodes that have `Capability::Fragments`.
+    /// reassembled separately.
     Fragment {
         is_bulk: bool,
         is_last: bool,
     },
-    /// When a backup was last restored, if ever. It precedes `Hello`. This and the next go only to
-    /// nodes that have `Capability::Restores`.
+    /// When a backup was last restored, if ever. It precedes `Hello`.
     Restored {
         at: WallMs,
     },
@@ -288,7 +276,6 @@ pub(crate) enum Frame {
         host: String,
         port: u16,
     },
-    /// This and the next go only to nodes that have `Capability::Raft`.
     Status(Box<Status>),
     /// A message from the voter in the sender's last `Status`.
     Raft {
@@ -557,7 +544,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::PublishQuery { .. }
         | Frame::PublishReport { .. }
         | Frame::LeaseReply { vector: None, .. }
-        | Frame::Vote { .. }
+        | Frame::Vote
         | Frame::Confirmed
         | Frame::LeaseExpired
         | Frame::PopsRequest
@@ -841,13 +828,7 @@ mod tests {
             (Frame::LeaseExpired, 22),
             (Frame::PopsRequest, 23),
             (Frame::PopsReply, 24),
-            (
-                Frame::Vote {
-                    voters: 1,
-                    votes: true,
-                },
-                25,
-            ),
+            (Frame::Vote, 25),
             (
                 Frame::Forget {
                     node: NodeId::new("n").unwrap(),

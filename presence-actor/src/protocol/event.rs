@@ -73,16 +73,6 @@ pub enum StateEvent {
         /// The peer.
         peer: NodeId,
     },
-    /// A peer older than 0.1.2 was not sent a message, and its subscribers are notified of the gap.
-    /// Reported once for each link.
-    MessageTooLong {
-        /// The peer.
-        peer: NodeId,
-        /// The length of the message, in bytes.
-        bytes: usize,
-        /// The maximum length that the peer accepts, in bytes.
-        limit: usize,
-    },
     /// A link has recovered, and the Redis protocol cannot notify subscribers of the gap.
     ListenersMissedMessages {
         /// The peer whose messages may be missing.
@@ -93,11 +83,6 @@ pub enum StateEvent {
     ElementRemovedTwice {
         /// The key of the list.
         key: Bytes,
-    },
-    /// A peer older than 0.1.4 cannot receive a stored value, and so cannot catch up.
-    ValueTooLong {
-        /// The peer.
-        peer: NodeId,
     },
     /// A peer's ephemeral entries are shown, although this node has not caught up with its writes.
     ShownWhileLagging {

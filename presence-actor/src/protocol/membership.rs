@@ -304,7 +304,7 @@ impl State {
             .iter()
             .map(|origin| (*origin, self.gc_hold_ms(*origin)))
             .collect();
-        // A node of version 0.1.0 would not understand the frame.
+        // Only `Left` makes peers stop keeping anything for an origin.
         let reason = if reason == GoneReason::Forgotten {
             GoneReason::Left
         } else {

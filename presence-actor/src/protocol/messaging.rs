@@ -131,7 +131,6 @@ impl State {
             &mut self.replica,
             &mut self.peers,
             &mut self.stats,
-            &mut self.events,
             topic,
             payload,
             encoded,

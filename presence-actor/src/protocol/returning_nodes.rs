@@ -47,13 +47,10 @@ impl State {
         if !self.readiness.is_ready() || self.origins.status(ix) == OriginStatus::Up {
             return self.show(origin, now);
         }
-        let linked = self.peers.get(&origin).filter(|it| it.is_established());
-        let target = match linked.map(Peer::position) {
-            None => Target::InHello,
-            // A release before 0.1.4 cannot be asked.
-            Some(known) => {
-                (self.request_report(origin)).map_or(Target::Known(known.seq), Target::InReport)
-            }
+        let target = if self.peers.get(&origin).is_some_and(Peer::is_established) {
+            Target::InReport(self.request_report(origin))
+        } else {
+            Target::InHello
         };
         self.returning.entry(origin).or_default().target = target;
         self.replica.renew_client_grace(ix);

@@ -7,10 +7,8 @@
 use std::collections::BTreeSet;
 
 use headcount_cluster::NodeId;
-use headcount_cluster::link::Capability;
 
 use super::State;
-use super::peers::Peer;
 
 /// What a tool does with the cluster's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,9 +23,7 @@ pub enum Access {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Outage {
     /// There is no node to read from or write to.
-    #[error(
-        "no node can be used: they have stopped, or are not ready and run a release before 0.1.5"
-    )]
+    #[error("no node can be used, because they have stopped")]
     NoNode,
     /// The nodes are waiting for the rest of their cluster.
     #[error("no reachable node is ready")]
@@ -52,28 +48,16 @@ impl State {
         tools.map(|peer| &peer.member.node)
     }
 
-    /// Whether all frames to a peer are held back. An older release counts every `Hello` towards its
-    /// startup quorum, so between a tool and a node it gets none until the node is ready.
-    pub(super) fn withholds_frames_from(&self, peer: &Peer) -> bool {
-        !peer.link.has(Capability::Tools)
-            && peer.link.sync_target.is_none()
-            && (self.is_tool() || peer.is_tool() && !self.readiness.is_ready())
-    }
-
-    /// The nodes with which this tool exchanges data.
-    pub(super) fn sources(&self) -> impl Iterator<Item = &Peer> {
-        let connected = self.peers.connected_nodes();
-        connected.filter(|peer| !self.withholds_frames_from(peer))
-    }
-
     /// Why this tool cannot rely on its replica, if it cannot.
     pub fn outage(&self, access: Access) -> Option<Outage> {
-        let loaded = || (self.sources()).filter(|it| it.ready && it.is_merged_into(&self.replica));
-        if self.sources().next().is_none() {
+        let loaded = || {
+            (self.peers.connected_nodes()).filter(|it| it.ready && it.is_merged_into(&self.replica))
+        };
+        if self.peers.connected_nodes().next().is_none() {
             Some(Outage::NoNode)
         } else if loaded().next().is_none() {
             Some(Outage::NotReady)
-        } else if self.requires_majority() && !loaded().all(Peer::is_before_raft) {
+        } else if self.requires_majority() {
             let has_leader = loaded().any(|it| Some(it.member.origin()) == self.leader());
             (!has_leader).then_some(Outage::NoLeader)
         } else {
@@ -84,7 +68,7 @@ impl State {
     /// A reader needs more than half of the nodes. A writer must only not outvote the data files
     /// of a majority, so that the survivor of two nodes can be repaired.
     fn minority(&self, access: Access) -> Option<Outage> {
-        let reached = self.sources().count();
+        let reached = self.peers.connected_nodes().count();
         // Where there are data files, the other nodes are usually game servers that come and go.
         let missing = if self.has_persistence() || access == Access::Write {
             self.missing_nodes()

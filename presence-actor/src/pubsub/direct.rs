@@ -45,7 +45,7 @@ pub enum SendOutcome {
     NotLinked,
     /// The peer's queue is full (`peer_queue_bytes`).
     Full,
-    /// The message is too long for the peer, which is older than 0.1.2.
+    /// The message is too long for the peer to reassemble.
     TooLong {
         /// The longest message that the peer accepts, in bytes.
         limit: usize,

@@ -82,9 +82,6 @@ pub struct Replica {
     /// Gone origins whose ephemeral entries are still being dropped.
     pub(crate) pending_purge: VecDeque<OriginIx>,
     pub(crate) closed: bool,
-    /// Whether all peers can resolve [`conflicting_claims`](merging::conflicting_claims).
-    pub(crate) reports_conflicts: bool,
-    pub(crate) has_peer_before_0_1_4: bool,
     /// Counts only local writes, so that the numbers of several nodes can be summed.
     pub(crate) hot_keys: HotNames,
     pub(crate) local_ops: u64,
@@ -151,8 +148,6 @@ impl Replica {
             early_erasures: Vec::new(),
             pending_purge: VecDeque::new(),
             closed: false,
-            reports_conflicts: true,
-            has_peer_before_0_1_4: false,
             hot_keys: HotNames::default(),
             local_ops: 0,
             last_change_seq: 0,

@@ -360,7 +360,7 @@ pub enum TryAgain {
         /// The number of voters, or before the first election of known nodes.
         known: usize,
     },
-    /// `home_requires` is `majority`, and some nodes run a release with an earlier protocol for it.
+    /// No longer returned, because a node cannot join a cluster with such a release.
     #[error(
         "a release before 0.1.4 runs on {older} of the nodes, and home_requires is majority; atomic commands \
          resume when all nodes are upgraded"

@@ -28,20 +28,12 @@ pub const MAX_CONFIGURABLE_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 /// and any request header.
 pub const MAX_REASSEMBLED_BYTES: usize = MAX_CONFIGURABLE_MESSAGE_BYTES + 1024 * 1024;
 
-/// The longest message for a peer older than 0.1.2, which does not accept parts and limits frames
-/// to 8 MiB.
-pub const MAX_UNCHUNKED_BYTES: usize = 7 * 1024 * 1024;
-
 /// The highest [`Limits::max_value_bytes`]. An atomic command can hold three values, and must fit
 /// into [`MAX_REASSEMBLED_BYTES`].
 pub const MAX_CONFIGURABLE_VALUE_BYTES: usize = 20 * 1024 * 1024;
 
 /// The highest [`Limits::max_command_bytes`].
 pub const MAX_CONFIGURABLE_COMMAND_BYTES: usize = 32 * 1024 * 1024;
-
-/// The largest value or command while a member is older than 0.1.4, and so needs each operation in
-/// one frame.
-pub const MAX_UNFRAGMENTED_BYTES: usize = 4 * 1024 * 1024;
 
 /// Maximum bytes of events queued for one subscriber or watcher. Beyond it the oldest are dropped
 /// and counted.

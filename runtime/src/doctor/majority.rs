@@ -8,7 +8,6 @@ use crate::Node;
 pub(super) fn remedy(node: &Node) -> Option<String> {
     let ask = format!("headcount ask {}", node.me().addr);
     let describe = |remedy: &Remedy| match remedy {
-        Remedy::Upgrade(name) => format!("Restart {} with the current release.", name.whole()),
         Remedy::Start(name) => format!(
             "Start or reconnect {0}; if its disk is lost, run `headcount node --name {0}` with this \
              cluster's settings and an empty data_dir.",

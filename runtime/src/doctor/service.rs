@@ -110,11 +110,8 @@ pub(crate) async fn diagnose(node: &Node) -> Bytes {
                 .or_default()
                 .push(name.whole());
         };
-        match (versions[name].as_deref(), report) {
-            (Some(version), _) => record("version", version),
-            (None, Err(_)) => record("version", "before 0.1.3"),
-            // Such an old node would not have answered, so gossip has yet to deliver the version.
-            (None, Ok(_)) => {}
+        if let Some(version) = &versions[name] {
+            record("version", version.as_str());
         }
         match report {
             Ok(report) => {
@@ -195,20 +192,16 @@ async fn collect(
     body: &'static [u8],
 ) -> BTreeMap<NodeId, Result<Report, String>> {
     let requests = &node.requests().timeout(REPLY_TIMEOUT);
-    let tools: Vec<NodeId> =
-        (node.shared).read(|state, _| state.running_tools().cloned().collect());
     let reports = from
         .into_iter()
-        .filter(|it| !it.is_tool() && !tools.contains(it))
+        .filter(|it| !it.is_tool())
         .map(|name| async move {
             let report = match requests
                 .ask_bytes(&name, REPORT_REQUEST, Bytes::from_static(body))
                 .await
             {
                 Ok(json) => serde_json::from_slice(&json).map_err(|it| it.to_string()),
-                Err(RequestError::NotServed { .. }) => {
-                    Err("it is starting, leaving, or older than 0.1.4".to_owned())
-                }
+                Err(RequestError::NotServed { .. }) => Err("it is starting or leaving".to_owned()),
                 Err(error) => Err(error.to_string()),
             };
             (name, report)

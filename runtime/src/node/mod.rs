@@ -632,8 +632,7 @@ impl Node {
     }
 
     /// Removes a node that will not return. It no longer counts when a majority is calculated, and
-    /// no node waits for its data file. All linked nodes are notified, but nodes of version 0.1.0
-    /// still count it.
+    /// no node waits for its data file. All linked nodes are notified.
     ///
     /// # Errors
     /// [`ForgetError`], in which case nothing has changed.

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use headcount_cluster::link::Capability;
 use headcount_cluster::{Cluster, LeaveOutcome, NodeId};
 use headcount_presence::types::reserved_keys::GET_COPY_REQUEST;
 
@@ -26,9 +25,7 @@ impl StayingPeers {
         let serving = node.dispatcher.other_nodes(GET_COPY_REQUEST);
         let links = cluster.links();
         let staying = links.iter().filter(|link| {
-            ready.contains(&link.peer().origin())
-                && (!link.capabilities().has(Capability::Copies)
-                    || serving.contains(&link.peer().node))
+            ready.contains(&link.peer().origin()) && serving.contains(&link.peer().node)
         });
         Self(staying.map(|link| link.peer().node.clone()).collect())
     }

@@ -94,9 +94,6 @@ impl Runner {
     fn refresh(&self) -> Option<StopReason> {
         self.node.member_cache.refresh(&self.cluster);
         (self.node.services).update_topology(&self.node.me(), &self.node.member_details());
-        if self.node.is_ready() && self.node.dispatcher.limits().is_primary_candidate {
-            self.node.actor.recheck_legacy_sorted_sets();
-        }
         let disk = self.node.disk.as_ref()?;
         let is_obsolete = self.node.shared.read(|state, _| state.has_obsolete_file());
         is_obsolete.then(|| StopReason::ObsoleteFile {

@@ -90,19 +90,19 @@ impl Edit {
         self.values().map(|value| value.len()).sum()
     }
 
-    /// What a home node needs to execute it.
-    pub(crate) fn capability(&self) -> Capability {
+    /// What a home node needs to execute it, unless all supported releases can.
+    pub(crate) fn capability(&self) -> Option<Capability> {
         match self {
             Self::Set { .. }
             | Self::GetDel
             | Self::Splice { .. }
             | Self::SetField { .. }
-            | Self::PopMember { .. } => Capability::Edits,
-            Self::AppendMessage { .. }
+            | Self::PopMember { .. }
+            | Self::AppendMessage { .. }
             | Self::ClearHistory
             | Self::UpdateScore { .. }
-            | Self::AppendEntry(_) => Capability::StreamAndScoreEdits,
-            Self::IncrementExpireNx { .. } => Capability::RateLimitEdits,
+            | Self::AppendEntry(_) => None,
+            Self::IncrementExpireNx { .. } => Some(Capability::RateLimitEdits),
         }
     }
 

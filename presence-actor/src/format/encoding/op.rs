@@ -123,8 +123,7 @@ impl TransactionMarker {
     }
 }
 
-/// Restricts a removal to the entries of one of its author's owners. Releases before 0.1.4 ignore
-/// it, and remove the entries of all the author's owners.
+/// Restricts a removal to the entries of one of its author's owners.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OwnerRestriction(pub(crate) Owner);
 

@@ -84,7 +84,8 @@ impl State {
         keys: &[&[u8]],
         now: WallMs,
     ) -> Result<(u64, oneshot::Receiver<Result<BlockingPopReply>>)> {
-        self.check_values(if end == End::Left { "blpop" } else { "brpop" }, keys)?;
+        self.limits
+            .check_values(if end == End::Left { "blpop" } else { "brpop" }, keys)?;
         keys.iter().try_for_each(|key| self.check_key(key))?;
         self.check_not_leaving()?;
         self.check_majority()

@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::channel::oneshot;
-use headcount_cluster::link::Capability;
 use headcount_cluster::primitives::knobs::Knob;
 use headcount_cluster::{Origin, WallMs};
 
@@ -320,12 +319,7 @@ impl State {
         if self.peers.get(&home).is_some_and(is_older) {
             return self.fail_unsupported(number, home);
         }
-        let request = if dependencies.is_empty()
-            || self
-                .peers
-                .get(&home)
-                .is_some_and(|peer| !peer.link.has(Capability::Causality))
-        {
+        let request = if dependencies.is_empty() {
             Frame::AtomicRequest {
                 number,
                 command,

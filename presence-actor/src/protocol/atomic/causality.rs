@@ -14,7 +14,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use headcount_cluster::Origin;
-use headcount_cluster::link::Capability;
 use headcount_cluster::primitives::knobs::Knob;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -24,9 +23,7 @@ use crate::format::encoding::op::OpKind;
 use crate::format::op::{Action, Op};
 use crate::format::wire::{Frame, WireVector};
 use crate::protocol::State;
-use crate::protocol::peers::Peer;
 use crate::replica::writes::fence::advance_vector;
-use crate::types::error::Error;
 
 /// Keys share this many records, by hash. A collision costs a needless fence, and never omits one.
 const BUCKETS: usize = 4096;
@@ -231,18 +228,11 @@ impl State {
         number: u64,
         outcome: Result<AtomicReply, Rejection>,
     ) {
-        let is_older = |peer: &Peer| !peer.link.has(Capability::FullDisks);
-        let outcome = match outcome {
-            Err(Rejection::DiskFull { node }) if self.peers.get(&caller).is_some_and(is_older) => {
-                Err(Rejection::Other(Error::DiskFull { node }.to_string()))
-            }
-            outcome => outcome,
-        };
         let after = self.last_seq();
         let may_lag = self
             .peers
             .get(&caller)
-            .is_some_and(|peer| peer.link.has(Capability::Causality) && peer.applied < after);
+            .is_some_and(|peer| peer.applied < after);
         let frame = if may_lag {
             Frame::AtomicReplyAfter {
                 number,

@@ -10,7 +10,6 @@ use super::requeue::RequeueAt;
 use crate::format::atomic::{AtomicCommand, AtomicReply, Dot, Rejection};
 use crate::format::wire::{Frame, WireVector};
 use crate::protocol::State;
-use crate::protocol::peers::Peer;
 use crate::types::error::{Error, Result, TryAgain};
 
 /// A request to a home node.
@@ -28,7 +27,6 @@ impl State {
     /// Handles a call sent to this node as a key's home node.
     pub(crate) fn handle_call(&mut self, caller: Origin, request: CallRequest, now: WallMs) {
         let number = request.number;
-        let is_older = || self.peers.get(&caller).is_some_and(Peer::is_before_raft);
         let is_home = self.is_home(request.command.key());
         let queue = if is_home {
             &self.atomic.queue
@@ -37,7 +35,7 @@ impl State {
         };
         if !self.should_execute(caller, number) {
             // The call already has a reply or has ended.
-        } else if self.closed || self.requires_majority() && (!is_home || is_older()) {
+        } else if self.closed || self.requires_majority() && !is_home {
             self.send_reply(caller, number, Err(Rejection::NotHome));
         } else if queue.contains(caller, number) {
             // The call was resent after a link broke.

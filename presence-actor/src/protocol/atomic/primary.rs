@@ -1,9 +1,8 @@
 //! The primary: one node that is the home node of every key.
 //!
-//! The primary is the oldest candidate in the view, so a joining node never displaces it. There is
-//! none while the view contains a node that is too old to know about it. The primary is part of the
-//! view, so the ordinary [leases](super::lease) ensure that only one primary serves at a time, and
-//! that it has its predecessor's writes.
+//! The primary is the oldest candidate in the view, so a joining node never displaces it. The primary
+//! is part of the view, so the ordinary [leases](super::lease) ensure that only one primary serves at a
+//! time, and that it has its predecessor's writes.
 //!
 //! The primary can execute any sequence of commands directly on its replica, between
 //! [`State::begin_primary_batch`] and [`State::end_primary_batch`]. Such commands are not
@@ -14,7 +13,6 @@
 
 use std::net::SocketAddr;
 
-use headcount_cluster::link::Capability;
 use headcount_cluster::{Incarnation, NodeId, Origin, WallMs};
 
 use crate::format::atomic::{AtomicCommand, AtomicReply, Dot};
@@ -32,8 +30,6 @@ pub enum PrimaryStatus {
     Elsewhere(NodeId),
     /// There is no primary yet, or this node is waiting for its lease.
     Pending,
-    /// There can be no primary, because this node is older than 0.1.3.
-    PreventedBy(NodeId),
     /// A required majority is missing.
     Unavailable(Error),
 }
@@ -147,11 +143,9 @@ impl State {
     }
 
     fn status_of_other_primary(&self) -> PrimaryStatus {
-        match (self.primary(), self.peer_without_primary_mode()) {
-            (Some(node), _) => PrimaryStatus::Elsewhere(node.clone()),
-            (None, Some(peer)) => PrimaryStatus::PreventedBy(peer.member.node.clone()),
-            (None, None) => PrimaryStatus::Pending,
-        }
+        self.primary()
+            .cloned()
+            .map_or(PrimaryStatus::Pending, PrimaryStatus::Elsewhere)
     }
 
     /// Chooses the primary of the current view.
@@ -168,13 +162,7 @@ impl State {
             .map(|(origin, peer)| (peer.member.incarnation, origin))
             .chain(me)
             .min()?;
-        self.peer_without_primary_mode().is_none().then_some(oldest)
-    }
-
-    fn peer_without_primary_mode(&self) -> Option<&Peer> {
-        self.peers_in_view()
-            .map(|(_, peer)| peer)
-            .find(|peer| peer.is_known_to_lack(Capability::Primary))
+        Some(oldest)
     }
 
     /// Announces the address of this node's Redis port to its peers, and the host and port that
@@ -219,7 +207,7 @@ impl State {
     pub(crate) fn lacks_primary(&self, now: WallMs) -> bool {
         self.limits.is_primary_candidate
             && match self.primary_origin() {
-                None => self.peer_without_primary_mode().is_none(),
+                None => true,
                 Some(_) if self.is_primary() => !self.is_leader() && !self.has_lease(now),
                 Some(primary) => !self.peers.get(&primary).is_some_and(Peer::is_linked),
             }
@@ -234,13 +222,8 @@ impl State {
 
     pub(crate) fn send_redis_role(&mut self, to: Origin) {
         let role = self.redis_role();
-        if let Some(peer) = self.peers.get(&to)
-            && peer.link.has(Capability::Primary)
-            && role != RedisRole::default()
-        {
-            if peer.link.has(Capability::Restores)
-                && let Some((host, port)) = self.atomic.primary.redis_host.clone()
-            {
+        if self.peers.get(&to).is_some_and(Peer::is_linked) && role != RedisRole::default() {
+            if let Some((host, port)) = self.atomic.primary.redis_host.clone() {
                 self.peers.send(to, &Frame::RedisHost { host, port });
             }
             self.peers.send(to, &Frame::RedisRole(role));

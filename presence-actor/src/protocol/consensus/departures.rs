@@ -10,7 +10,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use headcount_cluster::link::Capability;
 use headcount_cluster::{NodeId, Origin};
 
 use super::voters::is_live;
@@ -68,12 +67,10 @@ impl State {
         self.consensus.departures.contains_key(&id)
     }
 
-    /// Whether a voter may be restarting, and would then vote again. An older release waits for its
-    /// removal.
+    /// Whether a voter may be restarting, and would then vote again.
     pub(super) fn may_return(&self, id: VoterId) -> bool {
         let departure = self.consensus.departures.get(&id);
         departure.is_some_and(|it| it.has_disk && self.age_of(*it) < self.limits.grace)
-            && self.peers.all_support(Capability::LeaveAcks)
     }
 
     /// Whether the leaving voters can wait longer for their replacements.
@@ -128,7 +125,6 @@ impl State {
         let is_voter = |it: &Status| self.consensus.known.configuration.is_voter(it.id);
         self.is_leaving()
             && self.limits.voters.is_empty()
-            && peer.link.has(Capability::LeaveAcks)
             && !peer.link.has_acked_leave
             && peer.live_status().is_some_and(is_voter)
             && !self.consensus.storage.is_stalled(self.uptime.round())

@@ -7,7 +7,6 @@
 
 use std::cmp::Reverse;
 
-use headcount_cluster::link::Capability;
 use headcount_cluster::{Incarnation, NodeId, Origin};
 use rand::RngExt as _;
 use xxhash_rust::xxh3::xxh3_64;
@@ -212,29 +211,10 @@ impl State {
     pub(crate) fn send_status(&mut self, to: Origin) {
         if let Some(status) = &self.consensus.announced
             && let Some(peer) = self.peers.get(&to)
-            && peer.link.has(Capability::Raft)
             && peer.link.handshake == Handshake::Complete
         {
             self.peers
                 .send(to, &Frame::Status(Box::new(status.clone())));
-        }
-    }
-
-    /// Tells a node of an older release not to count this one towards its majority.
-    pub(crate) fn send_abstention(&mut self, to: Origin) {
-        let voters = self.voters_setting();
-        if self.requires_majority()
-            && let Some(peer) = self.peers.get(&to)
-            && peer.link.has(Capability::Votes)
-            && !peer.link.has(Capability::Raft)
-        {
-            self.peers.send(
-                to,
-                &Frame::Vote {
-                    voters,
-                    votes: false,
-                },
-            );
         }
     }
 
@@ -261,8 +241,7 @@ impl State {
             // What was sent on an earlier link may be lost.
             self.consensus.raft.send_heartbeat(status.id);
         }
-        let needs_ack =
-            status.availability == Availability::Leaving && peer.link.has(Capability::LeaveAcks);
+        let needs_ack = status.availability == Availability::Leaving;
         peer.status = Some(status);
         if needs_ack {
             self.peers.send(from, &Frame::LeaveAck);

@@ -27,7 +27,6 @@ use crate::format::atomic::Dot;
 use crate::format::consensus::{
     Availability, Configuration, Generation, KnownVoters, Members, Position, Role, Snapshot,
 };
-use crate::protocol::peers::Peer;
 use crate::protocol::{State, StateEvent};
 
 /// Where the log of a new generation starts. Empty logs end before it, and so get a snapshot.
@@ -120,14 +119,11 @@ impl State {
         let has_no_leader = |it: &Participant<'_>| {
             it.last().is_some() && it.status.known.generation == self.consensus.known.generation
         };
-        // A node of an older release reports no status, and so holds back the first generation.
-        let is_heard =
-            |it: &Peer| it.link.has_status || it.is_before_raft() && self.consensus.known.exists();
         !self.is_tool()
             && self
                 .peers
                 .reachable(&self.replica)
-                .all(|it| it.is_tool() || is_heard(it))
+                .all(|it| it.is_tool() || it.link.has_status)
             && participants.iter().all(has_no_leader)
             && self.required_names(may_proceed).iter().all(is_present)
             && (may_proceed || !self.lacks_first_nodes(participants.len()))

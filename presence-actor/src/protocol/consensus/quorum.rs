@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use headcount_cluster::link::Capability;
 use headcount_cluster::{GoneReason, NodeId, Origin};
 
 use super::generation::may_proceed;
@@ -19,7 +18,7 @@ use crate::types::error::TryAgain;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortfall {
     pub(crate) reason: TryAgain,
-    /// The nodes that are needed and not Up, or that run an older release.
+    /// The nodes that are needed and not Up.
     pub(crate) absent: Vec<NodeId>,
     /// The voters that are Up, but have lost their state or cannot write to their disks.
     pub(crate) behind: Vec<NodeId>,
@@ -30,8 +29,6 @@ pub struct Shortfall {
 /// A step by which an operator ends a [`Shortfall`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Remedy {
-    /// Restart a node with the current release.
-    Upgrade(NodeId),
     /// Start a node with a name from the `voters` setting, if necessary without data.
     Start(NodeId),
     /// Start a node, or `FORGET` it.
@@ -131,9 +128,7 @@ impl State {
             return Vec::new();
         };
         let for_absent = |name: NodeId| {
-            if matches!(shortfall.reason, TryAgain::Upgrading { .. }) {
-                Remedy::Upgrade(name)
-            } else if self.limits.voters.contains(&name) {
+            if self.limits.voters.contains(&name) {
                 Remedy::Start(name)
             } else {
                 Remedy::StartOrForget(name)
@@ -158,22 +153,6 @@ impl State {
     fn find_shortfall(&self) -> Option<Shortfall> {
         if !self.readiness.is_ready() {
             return None;
-        }
-        let older = self
-            .peers
-            .counted()
-            .filter(|it| it.up && it.is_before_raft());
-        let older: Vec<NodeId> = older.map(|peer| peer.member.node.clone()).collect();
-        // Without `voters`, so many could form a majority of their own.
-        let may_serve =
-            self.limits.voters.is_empty() && 2 * older.len() > self.peers.counted().count();
-        if !older.is_empty() && (may_serve || !self.consensus.known.exists()) {
-            return Some(Shortfall {
-                reason: TryAgain::Upgrading { older: older.len() },
-                absent: older,
-                behind: Vec::new(),
-                is_new: false,
-            });
         }
         if self.leader().is_some() {
             None
@@ -259,7 +238,6 @@ impl State {
             let status = peer.status.as_ref();
             peer.up
                 && peer.member.node == *name
-                && !peer.is_before_raft()
                 && status.is_none_or(|it| it.id == id && it.can_vote())
         })
     }
@@ -293,9 +271,9 @@ impl State {
     pub(crate) fn awaits_first_leader(&self) -> bool {
         let is_needed = |name: &NodeId| self.limits.voters.contains(name);
         !self.consensus.has_had_leader
-            && self.shortfall().is_some_and(|it| {
-                !matches!(it.reason, TryAgain::Upgrading { .. }) && !it.absent.iter().any(is_needed)
-            })
+            && self
+                .shortfall()
+                .is_some_and(|it| !it.absent.iter().any(is_needed))
     }
 
     /// Removes a node that will not return, as `FORGET` does. It no longer counts towards any
@@ -326,10 +304,8 @@ impl State {
         }
         let declare_gone = |origin| StateEvent::DeclareGone(origin, GoneReason::Forgotten);
         self.events.extend(down.into_iter().map(declare_gone));
-        // Nodes of version 0.1.0 would not understand the frame.
-        let understands = |peer: &Peer| peer.link.has(Capability::Votes);
         self.peers
-            .broadcast(understands, &Frame::Forget { node: node.clone() });
+            .broadcast(Peer::is_linked, &Frame::Forget { node: node.clone() });
         self.consensus.needs_review = true;
         self.wake_atomic();
         Ok(())

@@ -8,7 +8,6 @@
 use std::collections::BTreeMap;
 
 use headcount_cluster::Origin;
-use headcount_cluster::link::Capability;
 
 use crate::format::wire::Frame;
 use crate::protocol::State;
@@ -67,9 +66,7 @@ impl State {
 
     fn report_volume(&mut self) {
         let frame = Frame::DiskFull(self.disk_space() == DiskSpace::Full);
-        let understands =
-            |peer: &Peer| peer.is_established() && peer.link.has(Capability::FullDisks);
-        self.peers.broadcast(understands, &frame);
+        self.peers.broadcast(Peer::is_established, &frame);
     }
 
     fn update_disk_refusal(&mut self) {

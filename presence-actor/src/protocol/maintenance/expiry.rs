@@ -18,7 +18,6 @@
 
 use std::collections::BTreeMap;
 
-use headcount_cluster::link::Capability;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 use super::isolation::Isolation;
@@ -231,9 +230,7 @@ impl State {
         };
         let number = check.number;
         let is_awaited = |peer: &Peer| {
-            peer.is_established()
-                && peer.link.has(Capability::ExpiryChecks)
-                && !check.reports.contains_key(&peer.member.origin())
+            peer.is_established() && !check.reports.contains_key(&peer.member.origin())
         };
         self.peers
             .broadcast(is_awaited, &Frame::ExpiryCheck { number });
@@ -271,17 +268,13 @@ impl State {
         let Some(check) = &self.expiry.pending else {
             return;
         };
-        // A node before 0.1.4 cannot be asked.
-        let has_answered = |origin: Origin, peer: &Peer| {
-            peer.is_established() && !peer.link.has(Capability::ExpiryChecks)
-                || check.reports.contains_key(&origin)
-        };
+        let has_answered = |origin: Origin| check.reports.contains_key(&origin);
         // After a pause, the peers are still in the view although their links have ended.
         let is_awaited = |origin: Origin, peer: &Peer| {
             self.is_origin_in_view(origin) || peer.up && peer.is_established()
         };
         let mut peers = self.peers.iter();
-        if peers.any(|(origin, peer)| is_awaited(*origin, peer) && !has_answered(*origin, peer)) {
+        if peers.any(|(origin, peer)| is_awaited(*origin, peer) && !has_answered(*origin)) {
             return;
         }
         let reports = || {
@@ -289,8 +282,7 @@ impl State {
             let reports = check.reports.iter();
             reports.filter_map(move |(origin, report)| is_up(origin).then_some(report))
         };
-        let is_half =
-            self.is_half_of_cluster(|peer| peer.up && has_answered(peer.member.origin(), peer));
+        let is_half = self.is_half_of_cluster(|peer| peer.up && has_answered(peer.member.origin()));
         if !is_half && self.expiry.isolation.is_none()
             || !reports().all(|report| self.has_applied(&report.vector))
         {

@@ -62,22 +62,12 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             "{peer} has different `voters` than this node: the cluster keeps its present voters until all nodes have the \
              same list"
         ),
-        StateEvent::MessageTooLong { peer, bytes, limit } => warn!(
-            %node, %peer, bytes, limit,
-            "{peer} runs an older release that does not accept messages over {limit} bytes: its subscribers will miss \
-             a message of {bytes} bytes, and others of that size. Upgrade {peer}"
-        ),
         StateEvent::ListenersMissedMessages { peer } => warn!(
             %node, %peer,
             "subscribed Redis clients have missed any messages that were published on {peer} while the link to it was \
              broken. For messages that must arrive, use a stream"
         ),
         StateEvent::ElementRemovedTwice { key } => log_removed_twice(node, key),
-        StateEvent::ValueTooLong { peer } => error!(
-            %node, %peer,
-            "{peer} runs a release before 0.1.4 and cannot catch up, because the cluster has a write of more than 8 MiB. \
-             Upgrade {peer}"
-        ),
         StateEvent::ShownWhileLagging { peer } => warn!(
             %node, %peer,
             "{peer} has been up for {} s, but this node has not caught up with its writes. Its players are listed now, \
@@ -167,10 +157,6 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
 fn log_shortfall(node: &str, shortfall: &Shortfall) {
     let (absent, behind) = (join_names(&shortfall.absent), join_names(&shortfall.behind));
     match shortfall.reason {
-        TryAgain::Upgrading { .. } => {
-            warn!(%node, "atomic commands fail with TRYAGAIN on this node until these nodes \
-            run release 0.1.4 or later, because home_requires is majority: {absent}");
-        }
         TryAgain::NoVoters { .. } if shortfall.is_new => warn!(
             %node,
             "no majority: all voters must meet once before a new or upgraded cluster elects its first leader. Until then, \
@@ -207,6 +193,7 @@ fn log_shortfall(node: &str, shortfall: &Shortfall) {
         | TryAgain::PopNotConfirmed { .. }
         | TryAgain::Overloaded
         | TryAgain::SeatNotDecided
+        | TryAgain::Upgrading { .. }
         | TryAgain::NotReady => {}
     }
 }

@@ -68,7 +68,7 @@ impl Peers {
     /// Asks one peer to acknowledge a local operation without delay. The request is not repeated.
     pub(crate) fn request_ack(&mut self, to: Origin, seq: u64) {
         if let Some(peer) = self.get_mut(to)
-            && peer.link.has(Capability::DelayedAcks)
+            && peer.is_linked()
         {
             peer.link.acks.to_request = Some(seq);
             self.has_output = true;
@@ -82,7 +82,7 @@ impl Peers {
         };
         let mut is_requested = false;
         for peer in self.values_mut() {
-            if peer.applied < seq && peer.link.has(Capability::DelayedAcks) {
+            if peer.applied < seq && peer.is_linked() {
                 peer.link.acks.to_request = Some(seq);
                 is_requested = true;
             }

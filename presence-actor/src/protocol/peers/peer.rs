@@ -27,12 +27,6 @@ use crate::telemetry::uptime::Uptime;
 /// Gossip rounds to wait for the first link to a peer: three seconds by default.
 pub(crate) const FIRST_LINK_ROUNDS: u64 = 15;
 
-/// The node names of the tools before 0.1.5.
-const OLD_TOOL_NAMES: [&str; 4] = ["import", "export", "backup", "restore"];
-
-/// The lowest port that common operating systems assign by themselves.
-const MIN_EPHEMERAL_PORT: u16 = 32_768;
-
 /// The handshake state of the link to a peer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Handshake {
@@ -160,8 +154,6 @@ pub(crate) struct PeerLink {
     pub(crate) received_bytes: usize,
     /// When the unanswered probe was sent.
     pub(crate) probed_at: Option<WallMs>,
-    /// Whether it has been reported that messages are too long for the peer.
-    pub(crate) reported_too_long: bool,
     /// The parts of a large message received so far.
     pub(crate) partial_message: Vec<u8>,
     /// For the ordered stream, and for the bulk queue.
@@ -210,7 +202,7 @@ impl PeerLink {
     /// Whether the peer can execute a command as its home node.
     pub(crate) fn supports(&self, command: &AtomicCommand) -> bool {
         match command {
-            AtomicCommand::Edit { edit, .. } => self.has(edit.capability()),
+            AtomicCommand::Edit { edit, .. } => edit.capability().is_none_or(|it| self.has(it)),
             AtomicCommand::Pop { .. }
             | AtomicCommand::SetNx { .. }
             | AtomicCommand::Getset { .. }
@@ -497,27 +489,16 @@ impl Peer {
         self.outbox.is_holding() && self.outbox.backlog_bytes() > 0
     }
 
-    /// Notifies the peer that a message on a topic was dropped, if it is linked and supports the
-    /// notification.
+    /// Notifies the peer that a message on a topic was dropped, if it is linked.
     pub(crate) fn report_missed(&mut self, topic: &[u8]) {
-        if self.link.has(Capability::MissedMessages) {
+        if self.is_linked() {
             self.outbox.enqueue_missed(topic);
             self.announce_position();
         }
     }
 
-    /// Before 0.1.5, a tool had the name of its command. A server may be called `backup` too, but
-    /// it has a configured port.
     pub(crate) fn is_tool(&self) -> bool {
         self.member.node.is_tool()
-            || !self.is_known_to_have(Capability::Tools)
-                && self.member.addr.port() >= MIN_EPHEMERAL_PORT
-                && OLD_TOOL_NAMES.contains(&self.member.node.as_str())
-    }
-
-    /// Whether it runs a release before 0.1.4, which has another protocol for `majority`.
-    pub(crate) fn is_before_raft(&self) -> bool {
-        self.is_known_to_lack(Capability::Raft)
     }
 
     /// Its status, if it is Up and has reported that on the current link.

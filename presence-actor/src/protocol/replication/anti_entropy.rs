@@ -70,12 +70,11 @@ impl State {
         }
     }
 
-    /// Asks a peer for its version vector. Returns the number of the request, if the peer supports it.
-    pub(in crate::protocol) fn request_report(&mut self, from: Origin) -> Option<u64> {
-        let is_supported = self.peers.get(&from)?.link.has(Capability::ExpiryChecks);
-        let number = is_supported.then(|| self.expiry.next_number())?;
+    /// Asks a linked peer for its version vector. Returns the number of the request.
+    pub(in crate::protocol) fn request_report(&mut self, from: Origin) -> u64 {
+        let number = self.expiry.next_number();
         self.peers.send(from, &Frame::ExpiryCheck { number });
-        Some(number)
+        number
     }
 
     /// Handles a peer's reply to a request for its version vector.
@@ -395,12 +394,7 @@ impl State {
         let missing_bytes = (stream.target() - received).saturating_mul(op_bytes);
         let source = stream.third_node()?;
         let last = source.last.min(stream.awaited);
-        let serves_fetches = self
-            .peers
-            .get(&source.peer)?
-            .link
-            .has(Capability::Causality);
-        (serves_fetches && missing_bytes <= MAX_HEDGED_BYTES)
+        (self.peers.get(&source.peer)?.is_linked() && missing_bytes <= MAX_HEDGED_BYTES)
             .then_some(Remedy::Fetch(Source { last, ..source }, RequestKind::Fetch))
     }
 

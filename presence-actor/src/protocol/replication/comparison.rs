@@ -20,7 +20,6 @@
 use std::ops::Bound::{Excluded, Unbounded};
 
 use headcount_cluster::Origin;
-use headcount_cluster::link::Capability;
 use headcount_cluster::primitives::knobs::Knob;
 
 use crate::collections::blob::Blob;
@@ -141,9 +140,7 @@ impl State {
             .peers
             .range((Excluded(self.origin()), Unbounded))
             .chain(self.peers.iter());
-        let is_eligible = |peer: &Peer| {
-            peer.up && peer.ready && peer.is_established() && peer.link.has(Capability::Digests)
-        };
+        let is_eligible = |peer: &Peer| peer.up && peer.ready && peer.is_established();
         ring.find(|(_, peer)| is_eligible(peer))
             .map(|(origin, _)| *origin)
     }

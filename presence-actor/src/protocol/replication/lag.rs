@@ -210,11 +210,7 @@ impl State {
     fn start_measurement(&mut self, peer: Origin, now: WallMs) {
         let number = self.request_report(peer);
         let link = self.lag.links.entry(peer).or_default();
-        link.measurement = number.map(|number| Measurement::Requested { number, at: now });
-        if number.is_none() {
-            // A release before 0.1.4 cannot be asked.
-            (link.has_caught_up, link.last_ms) = (true, 0);
-        }
+        link.measurement = Some(Measurement::Requested { number, at: now });
     }
 
     /// Periodic work of a gossip round.

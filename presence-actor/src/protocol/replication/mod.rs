@@ -63,7 +63,7 @@ impl State {
         peer.link.initial_interest = self.pubsub.interest_version();
         let receipt = peer.receipts.acknowledge();
         self.peers.queue(member.origin(), |outbox| {
-            if let Some(at) = restored_at.filter(|_| capabilities.has(Capability::Restores)) {
+            if let Some(at) = restored_at {
                 outbox.send(&Frame::Restored { at });
             }
             outbox.send(&Frame::Hello {
@@ -78,24 +78,14 @@ impl State {
                 outbox.enable_resumption(self.replica.limits.peer_queue_bytes);
             }
             self.pubsub.send_all_interest(outbox);
-            if capabilities.has(Capability::MessageParts) {
-                outbox.enable_chunking(self.batch_sizes.part_bytes);
-            }
+            outbox.set_part_bytes(self.batch_sizes.part_bytes);
             if self.replica.closed {
                 outbox.finish();
             }
         });
         self.comparison.expedite();
-        self.adapt_to_oldest_peer();
-        self.send_abstention(member.origin());
         self.send_redis_role(member.origin());
         self.update_readiness();
-    }
-
-    /// Turns off what a member of an older release cannot handle.
-    fn adapt_to_oldest_peer(&mut self) {
-        self.replica.has_peer_before_0_1_4 = !self.peers.all_support(Capability::Fragments);
-        self.replica.reports_conflicts = self.peers.all_support(Capability::ClaimVotes);
     }
 
     /// Handles the closing of the link to a peer.
@@ -128,7 +118,6 @@ impl State {
             .forget_peer(&self.replica, &mut self.peers, &mut self.stats, peer, now);
         self.peers.remove(peer);
         self.returning.remove(&peer);
-        self.adapt_to_oldest_peer();
         self.replica.others.remove(&peer);
         self.readiness.set_peer_ready(peer, false);
         self.abandon_load(peer);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use headcount_cluster::link::Capability;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 use crate::protocol::State;
@@ -63,19 +62,6 @@ impl State {
             .update_overdue(&self.replica, interest_version, now);
     }
 
-    /// Whether a reachable peer is older than 0.1.3. As a home node, it does not make a caller wait
-    /// for the writes of the key's previous caller.
-    pub fn has_peer_without_causality(&self) -> bool {
-        self.peers
-            .reachable(&self.replica)
-            .any(|peer| !peer.link.has(Capability::Causality))
-    }
-
-    /// Whether a member, reachable or not, is known to be older than 0.1.3.
-    pub fn has_older_member(&self) -> bool {
-        !self.peers.all_support(Capability::Causality)
-    }
-
     /// How many local operations the slowest reachable peer has not acknowledged. If no peer is
     /// reachable, the slowest of all peers is used.
     pub fn unacked_ops(&self) -> u64 {
@@ -101,7 +87,6 @@ impl State {
             let awaits_receipt =
                 peer.is_linked() && peer.outbox().awaits_receipt() || peer.has_backlog();
             peer.outbox().is_empty() && !peer.has_unsent_fragments() && !awaits_receipt
-                || self.withholds_frames_from(peer)
         };
         self.unacked_ops() == 0
             && self.is_atomic_drained()

@@ -307,7 +307,11 @@ impl State {
             .is_some_and(|tried| self.uptime.round() >= tried.discovery_deadline);
         if self.is_tool() {
             // It starts no cluster, and takes what the waiting nodes have.
-            let has_loaded = was_found && self.sources().all(|it| it.is_covered_by(&self.replica));
+            let has_loaded = was_found
+                && self
+                    .peers
+                    .connected_nodes()
+                    .all(|it| it.is_covered_by(&self.replica));
             let source = established().next().filter(|_| has_loaded)?;
             return Some(ReadyBy::Synchronised {
                 peer: source.member.node.clone(),

@@ -76,8 +76,7 @@ impl State {
             } => {
                 let (pubsub, peers) = (&mut self.pubsub, &mut self.peers);
                 pubsub.handle_interest(peers, from, version, reset, count, tail)?;
-                let (stats, events) = (&mut self.stats, &mut self.events);
-                pubsub.send_early_messages(&mut self.replica, peers, stats, events, from);
+                pubsub.send_early_messages(&mut self.replica, peers, &mut self.stats, from);
             }
             Frame::Messages { after, count } => {
                 self.peers.count_received(from, count);
@@ -237,8 +236,8 @@ impl State {
                 to,
                 message,
             } => self.handle_raft_message(from, (generation, to), *message),
-            // Only older releases act on these.
-            Frame::Vote { .. }
+            // These are retired.
+            Frame::Vote
             | Frame::Confirmed
             | Frame::LeaseExpired
             | Frame::PopsRequest

@@ -7,10 +7,8 @@ use headcount_cluster::{Class, Origin};
 
 use crate::format::wire::{self, Frame};
 use crate::protocol::State;
-use crate::protocol::event::StateEvent;
 use crate::protocol::peers::outbox::Due;
 use crate::protocol::peers::{Fragments, SendTurn};
-use crate::types::limits::MAX_UNCHUNKED_BYTES;
 
 /// The byte budget for frames that a calling thread sends itself. No new frame is started beyond
 /// it.
@@ -38,9 +36,6 @@ impl State {
 
     /// The next frame of the ordered stream to a peer; `None` when nothing is due.
     pub fn poll_stream(&mut self, to: Origin) -> Option<Bytes> {
-        if self.withholds_frames_from(self.peers.get(&to)?) {
-            return None;
-        }
         self.poll_fragmented(to, Class::Stream, Self::next_stream_frame)
     }
 
@@ -155,13 +150,6 @@ impl State {
                 return Some(frame);
             }
             let peer = self.peers.get_mut(to)?;
-            if !peer.link.has(Capability::Fragments) {
-                if frame.len() > MAX_UNCHUNKED_BYTES + 1024 * 1024 {
-                    let peer = peer.member.node.clone();
-                    self.events.push_back(StateEvent::ValueTooLong { peer });
-                }
-                return Some(frame);
-            }
             peer.link.fragments[usize::from(is_bulk)].begin(frame);
         }
         Some(self.peers.get_mut(to)?.link.fragments[usize::from(is_bulk)].take_next(is_bulk, sizes))

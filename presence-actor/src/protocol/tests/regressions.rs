@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use headcount_cluster::link::handshake::PROTOCOL_MAX;
 use headcount_cluster::primitives::codec;
 use headcount_cluster::primitives::timing::DISCOVERY_ROUNDS;
 use headcount_cluster::{GoneReason, Hlc, Origin, WallClock, WallMs};
@@ -465,7 +466,7 @@ fn a_joiner_whose_only_seed_dies_gets_ready() {
     let seed = world.members[0].clone();
     state.handle_seeds_tried(1);
     state.handle_member_up(&seed, world.now);
-    state.handle_link_up(&seed, 1);
+    state.handle_link_up(&seed, PROTOCOL_MAX);
     state.handle_link_down(seed.origin(), world.now);
     state.handle_member_down(&seed, world.now);
     for _ in 0..4_000 {

@@ -13,6 +13,7 @@ use crate::pubsub::{Delivery, message};
 use crate::replica::store::authors::OriginStatus;
 use crate::telemetry::stats::Stats;
 use crate::types::error::Result;
+use crate::types::limits::MAX_REASSEMBLED_BYTES;
 
 impl PubSub {
     pub(crate) fn register_receiver(
@@ -110,7 +111,7 @@ impl PubSub {
             EnqueueOutcome::Unreachable => return SendOutcome::NotLinked,
             EnqueueOutcome::Full => SendOutcome::Full,
             EnqueueOutcome::TooLong => SendOutcome::TooLong {
-                limit: peers[&peer].outbox().max_message_bytes(),
+                limit: MAX_REASSEMBLED_BYTES,
             },
         };
         if delivery == Delivery::Resumable

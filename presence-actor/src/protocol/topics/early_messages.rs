@@ -10,7 +10,6 @@ use headcount_cluster::{NodeId, Origin};
 
 use super::PubSub;
 use crate::protocol::Replica;
-use crate::protocol::event::Events;
 use crate::protocol::peers::Peers;
 use crate::pubsub::direct::{self, DirectMessage};
 use crate::pubsub::{Delivery, message};
@@ -94,7 +93,6 @@ impl PubSub {
         replica: &mut Replica,
         peers: &mut Peers,
         stats: &mut Stats,
-        events: &mut Events,
         to: Origin,
     ) {
         let has_interest = peers.get(&to).is_some_and(|it| it.link.has_interest);
@@ -112,7 +110,7 @@ impl PubSub {
                 }
             } else if (self.interest.subscribed_peers(topic).iter()).any(|it| it.0 == to) {
                 let delivery = Delivery::Resumable;
-                super::send_message(replica, peers, stats, events, to, message, delivery);
+                super::send_message(replica, peers, stats, to, message, delivery);
             }
         }
         if early.has_overflowed || !is_first && !early.messages.is_empty() {

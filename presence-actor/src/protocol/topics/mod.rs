@@ -32,7 +32,6 @@ use self::stalls::{LONG_STALL, SHORT_STALL, Stalls};
 use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::Replica;
-use crate::protocol::event::{Events, StateEvent};
 use crate::protocol::peers::outbox::EnqueueOutcome;
 use crate::protocol::peers::{Peer, Peers};
 use crate::pubsub::direct::DirectTopics;
@@ -225,7 +224,6 @@ impl PubSub {
         replica: &mut Replica,
         peers: &mut Peers,
         stats: &mut Stats,
-        events: &mut Events,
         topic: &[u8],
         payload: &[u8],
         encoded: Option<&Bytes>,
@@ -252,7 +250,7 @@ impl PubSub {
         for (origin, subscribers) in self.interest.subscribed_peers(topic) {
             let message = encoded.get_or_insert_with(encode);
             if early.as_ref().is_some_and(|it| !it.has_served(origin))
-                || send_message(replica, peers, stats, events, origin, message, delivery)
+                || send_message(replica, peers, stats, origin, message, delivery)
             {
                 recipients += subscribers as usize;
             }
@@ -348,7 +346,6 @@ fn send_message(
     replica: &mut Replica,
     peers: &mut Peers,
     stats: &mut Stats,
-    events: &mut Events,
     to: Origin,
     message: &Bytes,
     delivery: Delivery,
@@ -366,15 +363,6 @@ fn send_message(
     };
     peer.report_missed(message::topic_of(message));
     stats.messages_dropped += 1;
-    if outcome == EnqueueOutcome::TooLong
-        && !std::mem::replace(&mut peer.link.reported_too_long, true)
-    {
-        events.push_back(StateEvent::MessageTooLong {
-            peer: peer.member.node.clone(),
-            bytes: message.len(),
-            limit: peer.outbox().max_message_bytes(),
-        });
-    }
     false
 }
 

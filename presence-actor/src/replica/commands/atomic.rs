@@ -22,7 +22,7 @@ impl Replica {
             AtomicCommand::Getset { value, .. } => (Some(value), None),
             AtomicCommand::CompareAndSet { new, seconds, .. } => (new.as_ref(), *seconds),
             AtomicCommand::Edit { edit, .. } => {
-                return edit.values().try_for_each(|it| self.check_value(it));
+                return edit.values().try_for_each(|it| self.limits.check_value(it));
             }
             AtomicCommand::Increment { field, seconds, .. } => {
                 seconds
@@ -36,7 +36,7 @@ impl Replica {
         seconds
             .map(|seconds| positive_deadline("set", seconds, now))
             .transpose()?;
-        value.map_or(Ok(()), |value| self.check_value(value))
+        value.map_or(Ok(()), |value| self.limits.check_value(value))
     }
 
     /// Executes a command on the local replica. Without a `call`, the operation carries no reply.

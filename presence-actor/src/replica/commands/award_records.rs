@@ -22,7 +22,7 @@ impl Replica {
     /// Writes an award's total to the player's field. Unlike `HSET`, it never changes the record.
     pub fn copy_award_total(&mut self, key: &[u8], pair: [&[u8]; 2], now: WallMs) -> Result<()> {
         self.check_key_and_memory(key)?;
-        self.check_values("hset", &pair)?;
+        self.limits.check_values("hset", &pair)?;
         self.write_fields(Owner::SHARED, key, &pair, now)?;
         self.mark_sorted_set(key, now);
         Ok(())

@@ -84,8 +84,9 @@ impl Replica {
     ) -> Result<Loaded> {
         self.check_key(key)?;
         // An entry of a stream consists of many values.
-        if self.has_peer_before_0_1_4 || !matches!(dump.contents, Contents::Stream(_)) {
-            self.check_value_bytes(dump.contents.max_value_bytes())?;
+        if !matches!(dump.contents, Contents::Stream(_)) {
+            self.limits
+                .check_value_bytes(dump.contents.max_value_bytes())?;
         }
         let present = self.dump(key, now);
         match &present {

@@ -119,7 +119,7 @@ impl Replica {
             usize::try_from(offset).unwrap_or(usize::MAX)
         });
         let end = from.saturating_add(bytes.len());
-        self.check_value_bytes(end)?;
+        self.limits.check_value_bytes(end)?;
         value.resize(end.max(value.len()), 0);
         value[from..end].copy_from_slice(bytes);
         let (reply, deadline) = (
@@ -205,7 +205,7 @@ impl Replica {
             return Ok(AtomicReply::from_value(previous.as_deref()));
         };
         let new = new.to_string();
-        self.check_values("zadd", &[new.as_bytes()])?;
+        self.limits.check_values("zadd", &[new.as_bytes()])?;
         self.set_field(
             key,
             field,

@@ -42,7 +42,7 @@ impl Replica {
         now: WallMs,
     ) -> Result<usize> {
         self.check_key_and_memory(key)?;
-        self.check_values("hset", pairs)?;
+        self.limits.check_values("hset", pairs)?;
         self.update_award_records(key, pairs.iter().copied().step_by(2), now);
         if let [field, value] = pairs
             && self.try_overwrite_field(owner, key, [field, value], now)
@@ -152,7 +152,7 @@ impl Replica {
 
     /// `HDEL key field..`
     pub fn hdel(&mut self, key: &[u8], fields: &[&[u8]], now: WallMs) -> Result<usize> {
-        self.check_values("hdel", fields)?;
+        self.limits.check_values("hdel", fields)?;
         self.drop_batch(key, fields, now)
     }
 

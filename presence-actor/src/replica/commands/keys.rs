@@ -17,7 +17,7 @@ impl Replica {
     /// `EXISTS key..`
     pub fn exists(&self, keys: &[&[u8]], now: WallMs) -> Result<usize> {
         self.check_open()?;
-        self.check_values("exists", keys)?;
+        self.limits.check_values("exists", keys)?;
         Ok(keys
             .iter()
             .filter(|key| self.lookup(key, now).is_some())
@@ -27,7 +27,7 @@ impl Replica {
     /// `DEL key..`
     pub fn del(&mut self, keys: &[&[u8]], now: WallMs) -> Result<usize> {
         self.check_open()?;
-        self.check_values("del", keys)?;
+        self.limits.check_values("del", keys)?;
         let mut deleted = 0;
         for key in keys {
             if self.lookup(key, now).is_some() {

@@ -37,7 +37,8 @@ impl Replica {
         now: WallMs,
     ) -> Result<usize> {
         self.check_key_and_memory(key)?;
-        self.check_values(if end == End::Left { "lpush" } else { "rpush" }, values)?;
+        self.limits
+            .check_values(if end == End::Left { "lpush" } else { "rpush" }, values)?;
         self.purge_expired(key, now)?;
         let list = self.list(key, now)?;
         let length = list.map_or(0, |list| list.len(&self.origins)) + values.len();

@@ -134,7 +134,7 @@ impl Replica {
         now: WallMs,
     ) -> Result<Vec<ElementKey>> {
         self.check_key_and_memory(key)?;
-        self.check_value(value)?;
+        self.limits.check_value(value)?;
         let stamp = self.clock.tick(now);
         let Some(list) = self.list(key, now)? else {
             return Ok(Vec::new());

@@ -36,7 +36,7 @@ impl Replica {
         now: WallMs,
     ) -> Result<usize> {
         self.check_key_and_memory(key)?;
-        self.check_values("sadd", members)?;
+        self.limits.check_values("sadd", members)?;
         if let [member] = members
             && self.try_overwrite_member(owner, key, member, now)
         {
@@ -117,7 +117,7 @@ impl Replica {
 
     /// `SREM key member..`
     pub fn srem(&mut self, key: &[u8], members: &[&[u8]], now: WallMs) -> Result<usize> {
-        self.check_values("srem", members)?;
+        self.limits.check_values("srem", members)?;
         self.remove_members(key, members, None, now)
     }
 
@@ -198,7 +198,7 @@ impl Replica {
 
     /// `SINTER key..`
     pub fn sinter(&self, keys: &[&[u8]], now: WallMs) -> Result<Vec<Bytes>> {
-        self.check_values("sinter", keys)?;
+        self.limits.check_values("sinter", keys)?;
         let mut sets = Vec::with_capacity(keys.len());
         // Check all keys before returning early for a missing one, because a wrong type is an error
         // in any position.

@@ -62,20 +62,18 @@ impl Replica {
         )
     }
 
-    /// Ends the rule of release 0.1.3 for later writes, once no such node is left. The node must be
-    /// ready.
+    /// Ends the rule of release 0.1.3 for later writes. The node must be ready.
     pub fn end_legacy_sorted_sets(&mut self, now: WallMs) {
-        let applies = self.limits.is_primary_candidate && !self.has_peer_before_0_1_4;
-        if applies && !self.closed && self.marked_since().is_none() {
+        if self.limits.is_primary_candidate && !self.closed && self.marked_since().is_none() {
             self.write_value(Owner::SHARED, MARKED_SINCE_KEY, b"", None, None, now);
         }
     }
 
     fn is_legacy_sorted_set(&self, fields: &Fields) -> bool {
         let until = match self.marked_since() {
-            Some(since) if !self.has_peer_before_0_1_4 => since,
+            Some(since) => since,
             None if !self.limits.is_primary_candidate => return false,
-            Some(_) | None => Hlc(u64::MAX),
+            None => Hlc(u64::MAX),
         };
         fields
             .registers

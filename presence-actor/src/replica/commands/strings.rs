@@ -112,7 +112,7 @@ impl Replica {
         now: WallMs,
     ) -> Result<Option<WallMs>> {
         self.check_key_and_memory(key)?;
-        self.check_value(value)?;
+        self.limits.check_value(value)?;
         seconds
             .map(|seconds| positive_deadline(command, seconds, now))
             .transpose()

@@ -17,15 +17,14 @@ const CLAIM_SEPARATOR: u8 = b'\n';
 
 impl Replica {
     /// The different concurrent values of a string or field, beginning with the one that this
-    /// replica had before the others arrived. It is empty if there is no conflict, and while a peer
-    /// runs a release that cannot resolve one.
+    /// replica had before the others arrived. It is empty if there is no conflict.
     pub fn conflicting_values(&self, key: &[u8], field: Option<&[u8]>) -> Vec<Bytes> {
         let register = self
             .keyspace
             .keys
             .get(key)
             .and_then(|it| it.register(field));
-        let register = register.filter(|it| it.entries.len() > 1 && self.reports_conflicts);
+        let register = register.filter(|it| it.entries.len() > 1);
         let mut values: Vec<Bytes> = Vec::new();
         for entry in register.iter().flat_map(|it| it.entries.iter()) {
             if let Content::Value { value, .. } = entry.content()

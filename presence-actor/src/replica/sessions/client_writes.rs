@@ -79,8 +79,8 @@ impl Replica {
         now: WallMs,
     ) -> Result<bool> {
         self.check_key(key)?;
-        self.check_value(field.unwrap_or_default())?;
-        self.check_value(value)?;
+        self.limits.check_value(field.unwrap_or_default())?;
+        self.limits.check_value(value)?;
         self.purge_expired(key, now)?;
         self.lookup_for_write(key, field.map_or(Type::String, |_| Type::Hash), now)?;
         let mut observed = Observed::new(self.me);
@@ -174,12 +174,7 @@ impl Replica {
         if !self.sismember(key, member, now)? {
             return Ok(false);
         }
-        // All nodes must remove the same entries. Observing nothing spares those of other nodes.
-        let observed = if self.has_peer_before_0_1_4 {
-            ObservedEntries::default()
-        } else {
-            OwnerRestriction(owner).encode(self.origin())
-        };
+        let observed = OwnerRestriction(owner).encode(self.origin());
         let action = Action::Srem {
             key: Raw(key),
             members: RawList([Raw(member)].as_slice().into()),
@@ -200,7 +195,7 @@ impl Replica {
         now: WallMs,
     ) -> Result<()> {
         self.check_key(key)?;
-        self.check_values("sadd", members)?;
+        self.limits.check_values("sadd", members)?;
         let set = self.keyspace.keys.get(key).and_then(|state| state.set());
         if !set.is_some_and(|set| members.iter().all(|it| set.entries.get(it).is_some())) {
             self.check_memory()?;

@@ -51,7 +51,7 @@ impl Replica {
         if login.options.is_marked {
             // A refused login leaves the mark as it is.
             self.check_key_and_memory(topic_key)?;
-            self.check_values("hset", &pair)?;
+            self.limits.check_values("hset", &pair)?;
             self.fields(topic_key, now)?;
             self.write_mark(topic_key, key, &Mark::Login(reference), now)?;
             self.write_fields(login.owner(), topic_key, &pair, now)?;

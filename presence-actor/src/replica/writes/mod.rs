@@ -6,5 +6,4 @@ pub(super) mod observe;
 mod overwrite;
 mod round;
 pub(super) mod transaction;
-mod value_sizes;
 pub(super) mod write;

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use headcount::{ClusterKey, Event, Node, Presence};
+use headcount_cluster::link::handshake::PROTOCOL_MAX;
 use headcount_cluster::{Incarnation, Member, NodeId, WallMs};
 use headcount_presence::protocol::State;
 use headcount_presence::{Limits, Owner};
@@ -71,7 +72,7 @@ fn exchange_frames(a: &mut State, b: &mut State, now: WallMs) -> usize {
 fn link(a: &mut State, b: &mut State, now: WallMs) {
     for (state, peer) in [(a, member(2)), (b, member(1))] {
         state.handle_member_up(&peer, now);
-        state.handle_link_up(&peer, 1);
+        state.handle_link_up(&peer, PROTOCOL_MAX);
     }
 }
 

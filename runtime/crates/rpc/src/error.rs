@@ -149,10 +149,10 @@ pub enum RequestError {
         /// The encoding or decoding error.
         reason: String,
     },
-    /// The node is older than 0.1.2 and does not accept a request of this size.
+    /// The request, with its header, is too large for the link to that node.
     #[error(
-        "{node} runs an older release that accepts at most {limit} bytes, and the request has \
-         {bytes}; upgrade {node}"
+        "the link to {node} carries at most {limit} bytes in one message, and the request has \
+         {bytes}; send less"
     )]
     TooLargeForNode {
         /// The node.

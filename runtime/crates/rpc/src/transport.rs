@@ -36,7 +36,7 @@ pub struct InFlight {
     pub since: LossCount,
 }
 
-/// The message is too long for a peer older than 0.1.2.
+/// The message is too long for a peer to reassemble.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooLong {
     /// The maximum length that the peer accepts, in bytes.

@@ -6,5 +6,6 @@ mod backups;
 mod deploy;
 mod full_shutdown;
 mod mixed_hosts;
+mod old_releases;
 mod upgrade;
 mod voters;

@@ -1,7 +1,6 @@
 //! Rolling upgrade from a released version while the cluster is in use.
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -11,37 +10,26 @@ use crate::operations::voters::{assert_next_ticket, wait_for_voters, with_majori
 use crate::process::{Node, Plan, plans, state_of};
 
 /// A plan with the default timers, which the released nodes have too.
-fn new_plan(name: &str) -> Plan {
+pub(super) fn new_plan(name: &str) -> Plan {
     Plan::new(name).default_timers()
 }
 
 /// The released binary, which `./test --long` builds.
-fn released_binary() -> PathBuf {
+pub(super) fn released_binary() -> PathBuf {
     std::env::var_os("HEADCOUNT_RELEASED")
         .expect("HEADCOUNT_RELEASED is the released binary")
         .into()
 }
 
-/// What the released binary prints for these arguments.
-fn released_output(args: &[&str]) -> String {
-    let output = Command::new(released_binary()).args(args).output().unwrap();
-    String::from_utf8(output.stdout).unwrap()
-}
-
-/// All earlier releases report the version 0.1.0.
-fn is_before_0_1_3() -> bool {
-    released_output(&["--version"]).contains("0.1.0")
-}
-
 /// Waits until a node is ready, and connects to its Redis port.
 #[cfg(feature = "resp")]
-fn connect_when_ready(node: &mut Node) -> crate::wire::Client {
+pub(super) fn connect_when_ready(node: &mut Node) -> crate::wire::Client {
     let line = node.ready();
     crate::wire::Client::connect(line.split_once(" resp=").unwrap().1.parse().unwrap())
 }
 
 /// Asserts that every node sees all members, has all entries and receives every node's messages.
-fn assert_healthy(nodes: &mut [Node], entries: &[String], ticket: &mut u64) {
+pub(super) fn assert_healthy(nodes: &mut [Node], entries: &[String], ticket: &mut u64) {
     let names: Vec<String> = nodes.iter().map(|node| node.plan.name.clone()).collect();
     for node in &mut *nodes {
         for name in &names {
@@ -108,7 +96,7 @@ fn a_rolling_upgrade_loses_no_entries_or_messages() {
     }
 }
 
-/// Beyond 16 links, a node pings less often than released nodes do.
+/// Beyond 4 links, a node pings less often than released nodes do.
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn an_idle_released_node_keeps_its_links_in_a_large_cluster() {
@@ -157,7 +145,7 @@ fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
 #[cfg(feature = "resp")]
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
+fn redis_clients_work_beside_a_released_node() {
     let plan = new_plan("old").binary(released_binary());
     let mut old = plan.start();
     let mut new = new_plan("new")
@@ -165,7 +153,6 @@ fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
         .flags(&["--resp-listen", "127.0.0.1:0"])
         .spawn();
     let mut client = connect_when_ready(&mut new);
-    let mut refused = 0;
     for key in 0..20 {
         assert_eq!(client.call(&format!("INCR n{key}")), ":1");
         assert_eq!(
@@ -173,19 +160,10 @@ fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
             "+OK"
         );
         assert_eq!(client.call(&format!("DELEX lock{key} IFEQ me")), ":1");
-        let appended = client.call(&format!("APPEND s{key} x"));
-        refused += usize::from(appended.contains("it runs an older release"));
-        if appended == ":1" {
-            old.eventually_shows(&format!("GET s{key}"), &["\"x\""]);
-        }
+        assert_eq!(client.call(&format!("APPEND s{key} x")), ":1");
+        old.eventually_shows(&format!("GET s{key}"), &["\"x\""]);
+        assert_eq!(client.call(&format!("ZINCRBY z{key} 0.5 m")), r#""0.5""#);
     }
-    // From 0.1.2 on, a node serves the Redis protocol and knows all of these commands.
-    let expected = if released_output(&["node", "--help"]).contains("--resp-listen") {
-        0..1
-    } else {
-        1..20
-    };
-    assert!(expected.contains(&refused), "{refused}");
     for line in ["RPUSH l a b c", "LTRIM l 1 -1", "ZADD z 1 m"] {
         client.call(line);
     }
@@ -200,35 +178,10 @@ fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
     assert_eq!(old.ask("DIGEST"), new.ask("DIGEST"));
 }
 
-#[cfg(feature = "resp")]
-#[test]
-#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn a_home_node_before_0_1_3_is_never_sent_a_fractional_increment() {
-    let plan = new_plan("old").binary(released_binary());
-    let mut old = plan.start();
-    let mut new = new_plan("new")
-        .seeds([&plan])
-        .flags(&["--resp-listen", "127.0.0.1:0"])
-        .spawn();
-    let mut client = connect_when_ready(&mut new);
-    let mut refused = 0;
-    for key in 0..20 {
-        assert_eq!(client.call(&format!("ZINCRBY z{key} 2 m")), r#""2""#);
-        let sum = client.call(&format!("ZINCRBY z{key} 0.5 m"));
-        let is_refused = sum.contains("it runs an older release");
-        refused += usize::from(is_refused);
-        let expected = if is_refused { r#""2""# } else { r#""2.5""# };
-        old.eventually_shows(&format!("HGET z{key} m"), &[expected]);
-    }
-    let expected = if is_before_0_1_3() { 1..20 } else { 0..1 };
-    assert!(expected.contains(&refused), "{refused}");
-    assert!(new.ask("STATS").contains(&"links_lost:0".to_owned()));
-}
-
 #[cfg(feature = "lua")]
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn primary_mode_waits_for_a_released_node_which_replicates_all_of_its_data() {
+fn a_released_node_replicates_all_data_of_primary_mode() {
     let plan = new_plan("old").binary(released_binary());
     let mut old = plan.start();
     let flags = ["--resp-listen", "127.0.0.1:0", "--resp-mode", "primary"];
@@ -236,10 +189,6 @@ fn primary_mode_waits_for_a_released_node_which_replicates_all_of_its_data() {
     let mut new = upgraded.spawn();
     let mut client = connect_when_ready(&mut new);
     let script = "EVAL redis.call('SET','x',1);return(redis.call('INCR','n')) 0";
-    if is_before_0_1_3() {
-        let refusal = client.call(script);
-        assert!(refusal.contains("while old runs a release"), "{refusal}");
-    }
     assert_eq!(client.call("INCR n"), ":1");
     assert_eq!(client.call("OWNED SADD free s1"), ":1");
     old.eventually_shows("SMEMBERS free", &["\"s1\""]);
@@ -269,7 +218,7 @@ fn primary_mode_waits_for_a_released_node_which_replicates_all_of_its_data() {
 
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn a_crash_takes_the_detection_time_only_beside_a_node_before_0_1_3() {
+fn a_crash_is_detected_beside_a_released_node() {
     let bare = ["a", "b", "old"].map(new_plan);
     let [a, b, old] = bare.clone().map(|plan| plan.seeds(&bare));
     let mut nodes = vec![a.spawn(), b.spawn(), old.binary(released_binary()).spawn()];
@@ -279,7 +228,6 @@ fn a_crash_takes_the_detection_time_only_beside_a_node_before_0_1_3() {
     }
     let mut ticket = 0;
     assert_healthy(&mut nodes, &["(empty array)".to_owned()], &mut ticket);
-    // First the released node cannot confirm a crash, and then its own cannot be checked.
     for name in ["b", "old"] {
         nodes.remove(1).kill();
         nodes[0].logs(&format!("{name} is not responding"));
@@ -287,17 +235,13 @@ fn a_crash_takes_the_detection_time_only_beside_a_node_before_0_1_3() {
         let next = nodes[0].ask("HOMED INCR ticket");
         assert_eq!(next, [format!("(integer) {ticket}")]);
     }
-    if is_before_0_1_3() {
-        assert_eq!(nodes[0].log_lines(CRASH_DETECTED), [""; 0]);
-    } else {
-        nodes[0].logs(CRASH_DETECTED);
-    }
+    nodes[0].logs(CRASH_DETECTED);
 }
 
 #[cfg(feature = "resp")]
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn beside_a_released_node_keys_expire_and_large_values_are_refused() {
+fn beside_a_released_node_keys_expire_and_large_values_replicate() {
     let plan = new_plan("old").binary(released_binary());
     let mut old = plan.start();
     let mut new = new_plan("new")
@@ -314,56 +258,14 @@ fn beside_a_released_node_keys_expire_and_large_values_are_refused() {
         });
     }
     let large = format!("SET large {}", "x".repeat(5_000_000));
-    let reply = client.call(&large);
-    if is_before_0_1_3() || released_output(&["--version"]).contains("0.1.3") {
-        assert!(reply.contains("until all nodes run 0.1.4"), "{reply}");
-    } else {
-        assert_eq!(reply, "+OK");
-    }
-    old.signal(Signal::TERM);
-    assert!(old.exit().success());
-    new.eventually("MEMBERS", "old has left", |lines| {
-        state_of(lines, "old").is_none()
-    });
     assert_eq!(client.call(&large), "+OK");
-}
-
-#[cfg(feature = "resp")]
-#[test]
-#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn a_sorted_set_that_a_release_has_stored_keeps_its_type() {
-    if is_before_0_1_3() {
-        return;
-    }
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().to_str().unwrap();
-    let plan = new_plan("a").flags(&[
-        "--resp-listen",
-        "127.0.0.1:0",
-        "--resp-mode",
-        "primary",
-        "--data-dir",
-        path,
-    ]);
-    let mut old = plan.clone().binary(released_binary()).spawn();
-    assert_eq!(
-        connect_when_ready(&mut old).call("ZADD delayed 1 job"),
-        ":1"
-    );
-    old.signal(Signal::TERM);
-    old.exit();
-    let mut new = plan.spawn();
-    let mut client = connect_when_ready(&mut new);
-    let replies = ["TYPE delayed", "HSET counts a 1", "TYPE counts"].map(|it| client.call(it));
-    assert_eq!(replies, ["+zset", ":1", "+hash"]);
+    let digest = new.ask("DIGEST");
+    old.eventually("DIGEST", "both have the same data", |it| *it == digest);
 }
 
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn a_rolling_upgrade_with_a_majority_fails_no_command() {
-    if is_before_0_1_3() || released_output(&["--version"]).contains("0.1.3") {
-        return;
-    }
     for (voters, order) in [
         (&[][..], [0, 1, 2]),
         (&[], [2, 1, 0]),
@@ -399,14 +301,10 @@ fn a_rolling_upgrade_with_a_majority_fails_no_command() {
     }
 }
 
-/// The guide promises this only for the previous release, but 0.1.4 has the same formats.
 #[cfg(feature = "resp")]
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn a_rollback_keeps_what_the_new_version_has_written() {
-    if is_before_0_1_3() || released_output(&["--version"]).contains("0.1.3") {
-        return;
-    }
     let stop = |node: &mut Node| {
         node.signal(Signal::TERM);
         assert!(node.exit().success());

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::saves::full_memory::{LIMIT_BYTES, fill_memory};
 use super::tally::{NODES, run_scenario};
-use crate::inspect::{field, run_command, secs, value};
+use crate::inspect::{run_command, secs, value};
 
 const OLD_PREFIX: &str = "headcount:colyseus:durable:1:";
 
@@ -226,10 +226,10 @@ fn start_times(id: &str) -> Vec<Instant> {
     STARTS.with_borrow(|all| all.iter().filter(|it| it.0 == id).map(|it| it.1).collect())
 }
 
-fn old_claim(id: &str, name: &str, term: Option<&str>, is_doubtful: bool) -> String {
+fn old_claim(id: &str, name: &str, term: Option<&str>) -> String {
     let term = term.map_or("null".to_owned(), |term| format!("{term:?}"));
     format!(
-        r#"{{"roomId":"{id}","name":"{name}","birth":"b-{id}","epoch":3,"term":{term},"isDoubtful":{is_doubtful},"failedOn":[]}}"#
+        r#"{{"roomId":"{id}","name":"{name}","birth":"b-{id}","epoch":3,"term":{term},"isDoubtful":false,"failedOn":[]}}"#
     )
 }
 
@@ -509,7 +509,7 @@ fn only_the_rooms_without_a_running_host_wait_for_a_missing_data_file() {
             world,
             "n2",
             "old",
-            Some(old_claim("old", "game", Some("old"), false)),
+            Some(old_claim("old", "game", Some("old"))),
         );
         renew_old_lease(world, "n2", 5);
         world.run_for(secs(2));
@@ -547,7 +547,7 @@ fn rooms_of_release_0_1_3_are_migrated_once_they_have_no_host() {
             ("running", "game", Some("old")),
             ("foreign", "chat", None),
         ] {
-            store_old_room(world, "n0", id, Some(old_claim(id, name, term, false)));
+            store_old_room(world, "n0", id, Some(old_claim(id, name, term)));
         }
         store_old_room(world, "n0", "late-write", None);
         world.run_for(secs(5));
@@ -571,12 +571,7 @@ fn a_node_that_fails_at_any_step_of_a_migration_loses_no_room() {
     for step in 0..12 {
         run_scenario(cluster(step, Any, None), |world| {
             renew_old_lease(world, "n2", 0);
-            store_old_room(
-                world,
-                "n2",
-                "a",
-                Some(old_claim("a", "game", Some("old"), false)),
-            );
+            store_old_room(world, "n2", "a", Some(old_claim("a", "game", Some("old"))));
             let claim = |world: &World| value(world, "n2", &format!("{OLD_PREFIX}claim:a"));
             world.until("the claim is marked", secs(20), |world| {
                 claim(world).is_some_and(|claim| claim.contains("migrating"))
@@ -602,50 +597,6 @@ fn a_node_that_fails_at_any_step_of_a_migration_loses_no_room() {
             assert_eq!(claim(world), None);
         });
     }
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_room_that_also_runs_on_a_host_of_release_0_1_3_keeps_one_instance() {
-    for is_doubtful in [true, false] {
-        run_scenario(cluster(1, Any, None), |world| {
-            create(world, "n0", "a", "new").unwrap();
-            renew_old_lease(world, "n1", 10);
-            let claim = old_claim("a", "game", Some("old"), is_doubtful);
-            store_old_room(world, "n1", "a", Some(claim.clone()));
-            world.run_for(secs(6));
-            let stored = value(world, "n2", &format!("{OLD_PREFIX}claim:a"));
-            assert_eq!(stored, (!is_doubtful).then_some(claim));
-            assert_eq!(instances("a").len(), usize::from(is_doubtful));
-            world.run_for(secs(15));
-            host_of("a", if is_doubtful { "new" } else { "a" });
-        });
-    }
-}
-
-#[test]
-fn the_last_newer_host_hands_its_rooms_back_to_release_0_1_3() {
-    run_scenario(cluster(1, Any, None), |world| {
-        world.on("n2", async |presence| {
-            let host = r#"{"processId":"p","names":["game"]}"#;
-            let key = format!("{OLD_PREFIX}hosts");
-            presence.hset(key, "old", host).await.unwrap();
-        });
-        let stopping = process("n2").unwrap();
-        world.on("n2", async move |_| stopping.handle.stop());
-        create(world, "n0", "a", "created").unwrap();
-        shut_down(world, "n0");
-        change(world, host_of("a", "created"), "a", "final", false);
-        shut_down(world, "n1");
-        let claim = value(world, "n2", &format!("{OLD_PREFIX}claim:a")).unwrap();
-        assert!(claim.contains(r#""name":"game""#) && claim.contains(r#""term":null"#));
-        let snapshots = &keys_with(world, "n2", &format!("{OLD_PREFIX}saved:"))[0];
-        assert_eq!(field(world, "n2", snapshots, "3").unwrap(), "final");
-        for category in ["actor", "saved"] {
-            let keys = keys_with(world, "n2", &format!("headcount:{category}:1:"));
-            assert!(keys.is_empty(), "{keys:?}");
-        }
-    });
 }
 
 #[test]

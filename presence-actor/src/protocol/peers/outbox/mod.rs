@@ -34,14 +34,14 @@ use crate::pubsub::message::{self, Delivery};
 use crate::pubsub::missed::max_missed_topics;
 use crate::pubsub::subscription_registry::Topics;
 use crate::pubsub::topic_map::ScanCursor;
-use crate::types::limits::{MAX_QUEUED_FRAMES, MAX_REASSEMBLED_BYTES, MAX_UNCHUNKED_BYTES};
+use crate::types::limits::{MAX_QUEUED_FRAMES, MAX_REASSEMBLED_BYTES};
 
 /// A queue to one peer.
 #[derive(Debug)]
 pub(crate) struct PeerOutbox {
     items: VecDeque<OutboxItem>,
     chunks: ChunkQueue,
-    /// Bytes beyond which a message travels in parts. A peer older than 0.1.2 accepts none.
+    /// Bytes beyond which a message travels in parts. Each link sets it.
     part_bytes: usize,
     /// Bytes of queued messages that are sent whole.
     small_bytes: usize,
@@ -95,7 +95,7 @@ pub(crate) enum EnqueueOutcome {
     Queued,
     /// There was no room.
     Full,
-    /// The peer is older than 0.1.2, and never accepts a message of this length.
+    /// No peer can reassemble a message of this length.
     TooLong,
     /// The peer has no link, and the message is not held for it.
     Unreachable,
@@ -158,8 +158,7 @@ impl PeerOutbox {
         self.items.push_back(OutboxItem::Frame(frame));
     }
 
-    /// The peer takes large messages in parts of this size.
-    pub(crate) fn enable_chunking(&mut self, part_bytes: usize) {
+    pub(crate) fn set_part_bytes(&mut self, part_bytes: usize) {
         self.part_bytes = part_bytes;
     }
 
@@ -183,7 +182,7 @@ impl PeerOutbox {
         cap: usize,
     ) -> EnqueueOutcome {
         let bytes = message.len();
-        if bytes > self.max_message_bytes() {
+        if bytes > MAX_REASSEMBLED_BYTES {
             return EnqueueOutcome::TooLong;
         }
         let queued = match self.backlog {
@@ -227,15 +226,6 @@ impl PeerOutbox {
         }
         self.messages += 1;
         self.items.push_back(OutboxItem::Topic(item));
-    }
-
-    /// The longest message that the peer takes, its topic included.
-    pub(crate) fn max_message_bytes(&self) -> usize {
-        if self.part_bytes == usize::MAX {
-            MAX_UNCHUNKED_BYTES
-        } else {
-            MAX_REASSEMBLED_BYTES
-        }
     }
 
     /// The queued byte count for the size class of this length.

@@ -231,23 +231,6 @@ fn a_plain_del_on_the_leader_releases_a_lock_with_its_data() {
 }
 
 #[test]
-fn a_caller_of_an_older_release_waits_for_the_data_too() {
-    let mut world = World::new(4);
-    world.cut(FIRST, NEXT);
-    world.cut(HOME, NEXT);
-    world.link_with_version(5, HOME, NEXT);
-    world.flush();
-    let (lock, _) = start_homes(&mut world);
-    write_under_lock(&mut world, &lock);
-    let mut call = world.call(NEXT, acquire(&lock));
-    world.exchange(&[NEXT, HOME]);
-    assert_eq!(call.outcome(), None, "it cannot fetch");
-    world.run_rounds(2);
-    assert_eq!(call.outcome(), YES);
-    assert_eq!(world.get_number(NEXT, "gold"), 7);
-}
-
-#[test]
 fn uncontended_commands_add_no_operation_and_wait_for_no_third_node() {
     let mut world = World::new(4);
     let (lock, _) = start_homes(&mut world);

@@ -1,29 +1,25 @@
 //! Atomic edits are executed once, and never sent to a home that does not support them.
 
+use headcount_cluster::link::Capability;
+
 use super::*;
 use crate::format::atomic::{Edit, WriteCondition};
 use crate::protocol::tests::world::drain;
 
 type Prepare = fn(&mut World, &str);
 
-fn append(name: &str) -> AtomicCommand {
-    AtomicCommand::Edit {
-        key: key(name),
-        edit: Edit::Splice {
-            offset: None,
-            bytes: key("x"),
-        },
-    }
-}
-
 #[test]
 fn an_edit_for_a_home_of_an_older_release_fails_with_a_reason() {
     let mut world = World::new(2);
     world.cut(0, 1);
-    world.link_with_version(PROTOCOL_OF_0_1_2 - 1, 0, 1);
+    world.link_with_version(Capability::RateLimitEdits.first_version() - 1, 0, 1);
     world.settle_and_prune();
     let name = world.key_with_home(1);
-    let (mut edit, mut counted) = (world.call(0, append(&name)), world.call(0, incr(&name)));
+    let limit = AtomicCommand::Edit {
+        key: key(&name),
+        edit: Edit::IncrementExpireNx { by: 1, seconds: 1 },
+    };
+    let (mut edit, mut counted) = (world.call(0, limit), world.call(0, incr(&name)));
     world.flush();
     let Some(Err(Error::RefusedByHome { reason, .. })) = edit.outcome() else {
         panic!("{edit:?}")
@@ -32,28 +28,6 @@ fn an_edit_for_a_home_of_an_older_release_fails_with_a_reason() {
     assert_eq!(counted.outcome(), Some(Ok(AtomicReply::Number(1))));
     world.settle_and_prune();
     world.assert_no_open_calls();
-}
-
-#[test]
-fn a_history_whose_home_runs_0_1_2_fails_with_a_reason() {
-    let mut world = World::new(2);
-    world.cut(0, 1);
-    world.link_with_version(PROTOCOL_OF_0_1_2, 0, 1);
-    world.settle_and_prune();
-    let publish = Edit::AppendMessage {
-        payload: key("hello"),
-        max_len: 1,
-        max_age_ms: None,
-    };
-    for edit in [publish, Edit::ClearHistory] {
-        let key = key(&world.key_with_home(1));
-        let mut call = world.call(0, AtomicCommand::Edit { key, edit });
-        world.flush();
-        let Some(Err(Error::RefusedByHome { reason, .. })) = call.outcome() else {
-            panic!("{call:?}")
-        };
-        assert!(reason.contains("upgrade all nodes"), "{reason}");
-    }
 }
 
 #[test]

@@ -35,9 +35,6 @@ use crate::types::home_requires::HomeRequires;
 use crate::types::limits::Limits;
 use crate::types::reply::Type;
 
-/// The link protocol version of release 0.1.2, the first with edits.
-const PROTOCOL_OF_0_1_2: u16 = 5;
-
 /// A pending call, or its outcome.
 #[derive(Debug)]
 enum CallHandle {

@@ -58,28 +58,6 @@ fn the_oldest_candidate_is_the_home_node_of_every_key() {
 }
 
 #[test]
-fn there_is_no_primary_beside_an_older_release() {
-    let mut world = candidates(3);
-    world.add_with_peers(member(3, 9), Limits::default(), &[]);
-    for other in 0..3 {
-        world.link_with_version(5, 3, other);
-        world.introduce(3, other);
-    }
-    world.settle();
-    assert_eq!(
-        status(&mut world, 0),
-        PrimaryStatus::PreventedBy(member(3, 0).node)
-    );
-    assert_eq!(
-        ticket(&mut world, 3, &[0, 1, 2, 3]),
-        Some(Ok(AtomicReply::Number(1)))
-    );
-    world.mark_down(3);
-    world.run_rounds_on(&[0, 1, 2], 10);
-    assert_eq!(status(&mut world, 0), PrimaryStatus::Serving);
-}
-
-#[test]
 fn the_write_of_a_partitioned_primary_loses_whatever_its_clock() {
     let mut world = candidates(3);
     world.advance_clock(0, 30_000);

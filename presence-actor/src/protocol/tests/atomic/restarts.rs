@@ -171,30 +171,3 @@ fn a_join_or_a_restart_fails_no_call() {
         Some(Ok(AtomicReply::Number(2)))
     );
 }
-
-#[test]
-fn raft_starts_only_when_no_node_runs_an_older_release() {
-    let mut world = World::new(0);
-    let limits = Limits {
-        home_requires: HomeRequires::Majority,
-        fleet_size: 3,
-        ..Limits::default()
-    };
-    for node in 0..3 {
-        world.add_with_peers(member(node, 1), limits.clone(), &[]);
-    }
-    for (a, b, version) in [(0, 1, 7), (0, 2, 6), (1, 2, 6)] {
-        world.link_with_version(version, a, b);
-        world.introduce(a, b);
-    }
-    world.run_rounds(60);
-    world.set(2, "ticket", "7");
-    let refusal = Error::TryAgain(TryAgain::Upgrading { older: 1 });
-    assert_eq!(ticket(&mut world, 0, &[0, 1, 2]), Some(Err(refusal)));
-    world.restart(2);
-    world.run_rounds(20);
-    assert_eq!(
-        ticket(&mut world, 2, &[0, 1, 2]),
-        Some(Ok(AtomicReply::Number(8)))
-    );
-}

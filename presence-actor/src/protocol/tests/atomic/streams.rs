@@ -193,17 +193,3 @@ fn a_remote_home_reports_wrong_types_by_name() {
     };
     assert_eq!(call.outcome(), Some(Err(expected)));
 }
-
-#[test]
-fn a_stream_whose_home_runs_0_1_2_fails_with_a_reason() {
-    let mut world = World::new(2);
-    world.cut(0, 1);
-    world.link_with_version(PROTOCOL_OF_0_1_2, 0, 1);
-    world.settle_and_prune();
-    let mut call = world.call(0, xadd(&world.key_with_home(1), None));
-    world.flush();
-    let Some(Err(Error::RefusedByHome { reason, .. })) = call.outcome() else {
-        panic!("{call:?}")
-    };
-    assert!(reason.contains("upgrade all nodes"), "{reason}");
-}

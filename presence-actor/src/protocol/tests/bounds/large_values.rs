@@ -5,11 +5,10 @@ use bytes::Bytes;
 use crate::format::atomic::AtomicCommand;
 use crate::format::dot::Owner;
 use crate::format::wire::{self, Frame};
-use crate::protocol::StateEvent;
 use crate::protocol::atomic::CallStart;
 use crate::protocol::tests::world::{World, member};
 use crate::types::error::Error;
-use crate::types::limits::{Limits, MAX_REASSEMBLED_BYTES, MAX_UNFRAGMENTED_BYTES, PART_BYTES};
+use crate::types::limits::{Limits, MAX_REASSEMBLED_BYTES, PART_BYTES};
 
 fn set(world: &mut World, node: usize, bytes: usize) -> Result<(), Error> {
     let (now, replica) = (world.now, &mut world.nodes[node].replica);
@@ -102,42 +101,6 @@ fn endless_or_nested_fragments_are_malformed() {
     assert!(send(&fragment(true, &fragment(true, b""))).is_err());
     assert!(send(&fragment(false, &vec![0; MAX_REASSEMBLED_BYTES])).is_ok());
     assert!(send(&fragment(false, b"x")).is_err());
-}
-
-#[test]
-fn large_writes_are_refused_while_a_member_cannot_receive_them() {
-    let mut world = World::new(2);
-    world.cut(0, 1);
-    world.link_with_version(6, 0, 1);
-    set(&mut world, 0, MAX_UNFRAGMENTED_BYTES).unwrap();
-    let refusal = set(&mut world, 0, MAX_UNFRAGMENTED_BYTES + 1).unwrap_err();
-    assert!(refusal.to_string().contains("until all nodes run 0.1.4"));
-    let (half, now) = (vec![0; MAX_UNFRAGMENTED_BYTES / 2 + 1], world.now);
-    let replica = &mut world.nodes[0].replica;
-    assert!(
-        replica
-            .hset(Owner::SHARED, b"h", &[&half, &half], now)
-            .is_err()
-    );
-    world.settle();
-    world.assert_converged();
-
-    world.mark_down(1);
-    assert!(set(&mut world, 0, MAX_UNFRAGMENTED_BYTES + 1).is_err());
-    world.restart(1);
-    set(&mut world, 0, 3 * MAX_UNFRAGMENTED_BYTES).unwrap();
-}
-
-#[test]
-fn an_older_node_that_cannot_receive_a_stored_value_is_reported() {
-    let mut world = World::new(2);
-    world.cut(0, 1);
-    set(&mut world, 0, 3 * MAX_UNFRAGMENTED_BYTES).unwrap();
-    world.link_with_version(6, 0, 1);
-    world.flush();
-    let peer = world.members[1].node.clone();
-    let mut events = std::iter::from_fn(|| world.nodes[0].poll_event());
-    assert!(events.any(|event| event == StateEvent::ValueTooLong { peer: peer.clone() }));
 }
 
 #[test]

@@ -272,14 +272,3 @@ fn nodes_that_a_majority_has_lost_one_by_one_do_not_stop_expiry() {
     world.run_rounds(ROUNDS_PAST_DEADLINE);
     assert_eq!(stored(&world, 0), 0);
 }
-
-#[test]
-fn a_node_before_0_1_4_is_not_asked_and_does_not_delay_expiry() {
-    let mut world = world_with_keys(2, HomeRequires::Any);
-    world.cut(0, 1);
-    world.link_with_version(6, 0, 1);
-    world.flush();
-    world.advance(TTL_SECONDS as u64 * 1000);
-    world.advance(1);
-    assert_eq!(stored(&world, 0), 0);
-}

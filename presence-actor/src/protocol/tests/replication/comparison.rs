@@ -1,7 +1,6 @@
 //! The background comparison finds and repairs differences, and raises no false alarms.
 
 use headcount_cluster::GoneReason;
-use headcount_cluster::link::Capability;
 use proptest::prelude::*;
 
 use super::convergence::{perform, step, test_config};
@@ -200,16 +199,6 @@ fn expired_hidden_and_dropped_entries_are_not_differences() {
         assert_eq!(differing_entries(&world), 0);
     }
     assert_ne!(world.nodes[0].digest(), world.nodes[1].digest());
-}
-
-#[test]
-fn a_released_peer_is_sent_no_digests() {
-    let mut world = World::new(2);
-    world.cut(0, 1);
-    world.link_with_version(Capability::Digests.first_version() - 1, 0, 1);
-    world.set(0, "k", "v");
-    world.run_rounds(PASS_ROUNDS);
-    assert_eq!(compared_entries(&world), 0);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! When a writer receives confirmation that its operations were applied.
 
-use headcount_cluster::link::handshake::PROTOCOL_MAX;
+use headcount_cluster::link::handshake::{PROTOCOL_MAX, PROTOCOL_MIN};
 
 use crate::protocol::tests::world::World;
 
@@ -77,18 +77,5 @@ fn a_wait_sent_before_its_operation_applies_only_to_that_operation() {
 
 #[test]
 fn a_peer_of_an_earlier_release_is_confirmed_without_a_request() {
-    for version in 1..=8 {
-        assert!(is_confirmed(&mut with_unsent_write(version)));
-    }
-}
-
-#[test]
-fn an_older_peer_is_confirmed_at_once_and_is_not_sent_waits() {
-    for version in [1, 2] {
-        let mut world = with_unsent_write(version);
-        world.transmit(0, usize::MAX);
-        world.nodes[0].request_acks();
-        assert_eq!(world.nodes[0].peers_with_output(), []);
-        assert!(is_confirmed(&mut world));
-    }
+    assert!(is_confirmed(&mut with_unsent_write(PROTOCOL_MIN)));
 }

@@ -42,14 +42,6 @@ fn only_a_call_that_expects_all_claims_replaces_them_even_on_a_full_node() {
 }
 
 #[test]
-fn beside_an_older_release_the_last_writer_wins() {
-    let mut world = with_conflict();
-    world.cut(0, 1);
-    world.link_with_version(7, 0, 1);
-    assert!(replaces(&mut world, b"later"));
-}
-
-#[test]
 fn a_later_claim_of_the_own_side_stays_the_first() {
     let mut world = World::new(3);
     world.isolate(2);

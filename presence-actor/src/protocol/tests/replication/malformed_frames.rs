@@ -160,10 +160,7 @@ fn rare_frames() -> Vec<Frame> {
         Frame::LeaseExpired,
         Frame::PopsRequest,
         Frame::PopsReply,
-        Frame::Vote {
-            voters: 1,
-            votes: true,
-        },
+        Frame::Vote,
         Frame::Cancel { number: 1 },
         Frame::Wait {
             number: 2,
@@ -256,7 +253,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::LeaseExpired => 22,
         Frame::PopsRequest => 23,
         Frame::PopsReply => 24,
-        Frame::Vote { .. } => 25,
+        Frame::Vote => 25,
         Frame::Forget { .. } => 26,
         Frame::Missed { .. } => 27,
         Frame::MessagePart { .. } => 28,

@@ -8,10 +8,6 @@ use crate::protocol::{Access, Outage};
 use crate::types::limits::Limits;
 use crate::{Ack, HomeRequires};
 
-/// The link protocols of 0.1.4 and 0.1.5.
-const OLD: u16 = 7;
-const NEW: u16 = 8;
-
 fn of_three(running: usize) -> World {
     let limits = Limits {
         fleet_size: 3,
@@ -22,24 +18,19 @@ fn of_three(running: usize) -> World {
     world
 }
 
-fn join(world: &mut World, name: &str, port: u16, version: u16) -> usize {
-    let mut joining = Member {
+fn join(world: &mut World, name: &str) -> usize {
+    let joining = Member {
         node: NodeId::new(name).unwrap(),
         ..member(world.nodes.len(), 1)
     };
-    joining.addr.set_port(port);
     let index = world.add(joining, world.nodes[0].limits.clone());
-    for other in 0..index {
-        world.cut(index, other);
-        world.link_with_version(version, index, other);
-    }
     world.run_rounds(40);
     index
 }
 
-fn join_tool(world: &mut World, version: u16) -> usize {
+fn join_tool(world: &mut World) -> usize {
     let name = format!("{TOOL_PREFIX}{}", world.nodes.len());
-    join(world, &name, 7000, version)
+    join(world, &name)
 }
 
 #[test]
@@ -47,7 +38,7 @@ fn tools_load_the_data_of_a_waiting_node_and_leave_it_waiting() {
     let mut world = of_three(1);
     world.set(0, "key", "value");
     for _ in 0..2 {
-        let tool = join_tool(&mut world, NEW);
+        let tool = join_tool(&mut world);
         assert!(world.nodes[tool].ready().is_some());
         assert_eq!(world.get(tool, "key").unwrap(), "value");
         let outage = world.nodes[tool].outage(Access::Read);
@@ -59,39 +50,16 @@ fn tools_load_the_data_of_a_waiting_node_and_leave_it_waiting() {
 #[test]
 fn a_tool_does_not_keep_a_cluster_from_starting() {
     let mut world = of_three(1);
-    let tool = join_tool(&mut world, NEW);
-    join(&mut world, "n2", 7946, NEW);
+    let tool = join_tool(&mut world);
+    join(&mut world, "n2");
     assert!(world.nodes.iter().all(|it| it.ready().is_some()));
     assert_eq!(world.nodes[tool].outage(Access::Write), None);
 }
 
 #[test]
-fn a_tool_greets_an_older_node_only_once_that_is_ready() {
-    let mut world = of_three(1);
-    let tool = join_tool(&mut world, OLD);
-    assert!(!world.nodes[0].peers[&world.origin(tool)].is_established());
-    assert_eq!(world.nodes[tool].outage(Access::Read), Some(Outage::NoNode));
-    join(&mut world, "n2", 7946, OLD);
-    assert!(world.nodes[0].peers[&world.origin(tool)].is_established());
-    assert_eq!(world.nodes[tool].outage(Access::Read), None);
-}
-
-#[test]
-fn an_older_tool_starts_no_cluster_but_a_server_with_its_name_does() {
-    for (port, version, is_ready) in [(40_000, OLD, false), (7946, OLD, true), (40_000, NEW, true)]
-    {
-        let mut world = of_three(1);
-        join(&mut world, "backup", port, version);
-        for node in &world.nodes {
-            assert_eq!(node.ready().is_some(), is_ready, "{port} {version}");
-        }
-    }
-}
-
-#[test]
 fn a_tool_is_no_home_node_and_confirms_no_write() {
     let mut world = World::new(1);
-    let tool = join_tool(&mut world, NEW);
+    let tool = join_tool(&mut world);
     world.set(0, "key", "value");
     world.settle();
     assert_eq!(world.get(tool, "key").unwrap(), "value");
@@ -109,8 +77,7 @@ fn a_tool_finds_the_leader_and_never_votes() {
     };
     let mut world = World::with_limits(3, &limits);
     world.run_rounds(40);
-    let tool = join_tool(&mut world, NEW);
-    join(&mut world, "restore", 40_000, OLD);
+    let tool = join_tool(&mut world);
     assert_eq!(world.nodes[0].voters().unwrap().names.len(), 3);
     assert_eq!(world.nodes[tool].outage(Access::Write), None);
     world.mark_down(1);
@@ -125,7 +92,7 @@ fn a_tool_finds_the_leader_and_never_votes() {
 #[test]
 fn a_killed_tool_is_not_missed() {
     let mut world = World::new(1);
-    let tool = join_tool(&mut world, NEW);
+    let tool = join_tool(&mut world);
     world.mark_down(tool);
     assert!(world.nodes[0].sees_majority() && !world.nodes[0].may_be_cut_off());
     world.mark_gone_at(0, tool);
@@ -135,7 +102,7 @@ fn a_killed_tool_is_not_missed() {
 #[test]
 fn a_reader_needs_more_than_half_of_the_nodes() {
     let mut world = of_three(3);
-    let tool = join_tool(&mut world, NEW);
+    let tool = join_tool(&mut world);
     world.mark_down(2);
     assert_eq!(world.nodes[tool].outage(Access::Read), None);
     world.mark_down(1);

@@ -3,18 +3,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use headcount_cluster::link::Capability;
 use proptest::prelude::*;
 
 use crate::format::wire::{self, Frame};
-use crate::protocol::StateEvent;
 use crate::protocol::tests::replication::convergence::test_config;
 use crate::protocol::tests::replication::small_batches::SMALL;
 use crate::protocol::tests::world::{World, drain};
 use crate::pubsub::Delivery;
 use crate::pubsub::Event;
 use crate::pubsub::direct::{DirectMessage, SendOutcome};
-use crate::types::limits::{Limits, MAX_REASSEMBLED_BYTES, MAX_UNCHUNKED_BYTES};
+use crate::types::limits::{Limits, MAX_REASSEMBLED_BYTES};
 use crate::types::reserved_keys::REPLY_TOPIC;
 
 fn payloads(events: &[Event]) -> Vec<&Bytes> {
@@ -145,49 +143,12 @@ fn a_partly_sent_message_is_sent_again_when_its_link_breaks() {
 }
 
 #[test]
-fn an_older_peer_gets_messages_that_fit_a_frame_and_a_gap_for_the_rest() {
-    for version in 1..Capability::MessageParts.first_version() {
-        let mut world = World::new(2);
-        world.cut(0, 1);
-        world.link_with_version(version, 0, 1);
-        let maps = world.subscribe(1, "maps");
-        world.settle();
-        drain(&maps);
-        while world.nodes[0].poll_event().is_some() {}
-        for bytes in [
-            MAX_UNCHUNKED_BYTES - 100,
-            MAX_UNCHUNKED_BYTES,
-            MAX_UNCHUNKED_BYTES + 1,
-        ] {
-            world.nodes[0].publish(b"maps", &vec![7; bytes]).unwrap();
-        }
-        world.flush();
-        let events = drain(&maps);
-        assert_eq!(payloads(&events).len(), 1);
-        // Version 0.1.0 does not understand a gap that a peer reports.
-        let gap = (version > 1).then_some(&Event::Gap { missed: Some(2) });
-        assert_eq!(events.get(1), gap);
-        let reported: Vec<StateEvent> =
-            std::iter::from_fn(|| world.nodes[0].poll_event()).collect();
-        assert!(
-            matches!(
-                reported[..],
-                [StateEvent::MessageTooLong {
-                    limit: MAX_UNCHUNKED_BYTES,
-                    ..
-                }]
-            ),
-            "{reported:?}"
-        );
-        let request = DirectMessage::new(b"\0headcount:ask:map", &[&vec![7; MAX_UNCHUNKED_BYTES]]);
-        let to = world.origin(1);
-        assert_eq!(
-            world.nodes[0].publish_to(to, &request, Delivery::Transient),
-            SendOutcome::TooLong {
-                limit: MAX_UNCHUNKED_BYTES
-            }
-        );
-    }
+fn a_message_that_no_peer_could_reassemble_is_not_sent() {
+    let mut world = World::new(2);
+    let reply = DirectMessage::new(REPLY_TOPIC, &[&vec![7; MAX_REASSEMBLED_BYTES]]);
+    let (to, limit) = (world.origin(1), MAX_REASSEMBLED_BYTES);
+    let outcome = world.nodes[0].publish_to(to, &reply, Delivery::Transient);
+    assert_eq!(outcome, SendOutcome::TooLong { limit });
 }
 
 #[test]

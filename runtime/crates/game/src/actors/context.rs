@@ -104,7 +104,6 @@ pub(crate) struct HereInner {
     recorded_epoch: Flag<u64>,
     data: HostData,
     pub(super) has_warned_of_snapshot: Flag<bool>,
-    pub(super) has_warned_of_alarm: Flag<bool>,
     has_warned_of_event: Flag<bool>,
 }
 
@@ -133,7 +132,6 @@ impl<A: Hosted> Here<A> {
             recorded_epoch: Flag::default(),
             data,
             has_warned_of_snapshot: Flag::default(),
-            has_warned_of_alarm: Flag::default(),
             has_warned_of_event: Flag::default(),
         };
         Self(Rc::new(inner), PhantomData)

@@ -244,7 +244,6 @@ impl<A: Hosted> Actors<A> {
             }),
             None => Ok(()),
         };
-        // A host of release 0.1.2 does not check this.
         check_not_failed()?;
         if let Err(error) = self.router.call(actor.id(), ActorCall::Create, &[]).await {
             return check_not_failed().and(Err(error));

@@ -264,7 +264,7 @@ impl Committer {
             visible = None;
         }
         let mut record = Record::parse(stored.as_deref());
-        if stored.is_none() && !store.has_peer_without_causality() {
+        if stored.is_none() {
             let [salt @ .., _, _, _] = match_hash(&services.unique_token());
             record.salt = salt;
         }
@@ -294,9 +294,6 @@ impl Committer {
         }
         let (new, evicted) = record.extended(total, &added);
         receipts.add(evicted)?;
-        if !evicted.is_empty() {
-            store.replicate_for_older_homes().await;
-        }
         let is_committed = store
             .compare_and_set(&self.key, stored.as_deref(), Some(&new))
             .await;

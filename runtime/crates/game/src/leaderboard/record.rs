@@ -5,9 +5,7 @@
 //! an integer is rounded in the first word, and follows as a double. Last comes a trailer of 7 bytes:
 //! the format's version, flags and a salt.
 //!
-//! Releases up to 0.1.4 take the time for a match, and clear its flag when they write the record.
-//! Release 0.1.2 reads records of any length and ignores the trailer. It writes records without a
-//! trailer, and cuts them to 64 matches.
+//! The records that releases up to 0.1.4 have stored lack the time, and those of 0.1.2 also the trailer.
 
 use headcount_cluster::WallMs;
 use headcount_presence::internal::Score;
@@ -27,7 +25,7 @@ const HAS_TIME: u8 = 8;
 pub(super) type MatchHash = [u8; 8];
 
 /// Distinguishes a record's receipts from those of the player's deleted records. All zeros in
-/// records that release 0.1.2 may write.
+/// records of release 0.1.2.
 pub(super) type Salt = [u8; 5];
 
 pub(super) fn match_hash(for_match: &str) -> MatchHash {

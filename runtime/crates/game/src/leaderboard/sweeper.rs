@@ -54,8 +54,6 @@ fn is_of_ended_season(view: View<'_>, leaderboard: &str, record: Record<'_>) -> 
 }
 
 /// Whether a record belongs to a player who was deleted, as far as the local replica shows.
-///
-/// Never true next to a node of release 0.1.2, which does not mark a record as not yet copied.
 pub(super) fn seems_deleted(
     view: View<'_>,
     (leaderboard, player): (&str, &str),
@@ -65,9 +63,7 @@ pub(super) fn seems_deleted(
         view.hexists(leaderboard.as_bytes(), player.as_bytes()),
         Ok(false) | Err(Error::WrongType { .. } | Error::ForeignType { .. })
     );
-    record.is_copied
-        && (is_missing || is_of_ended_season(view, leaderboard, record))
-        && !view.has_older_member()
+    record.is_copied && (is_missing || is_of_ended_season(view, leaderboard, record))
 }
 
 /// Deletes a record if it still has this value and its player was deleted. Returns whether it did.
@@ -267,6 +263,5 @@ fn is_unused_receipts(view: View<'_>, key: &[u8]) -> bool {
             .is_ok_and(|players| players > 0)
             && view.is_home(key)
             && !view.is_incomplete()
-            && !view.has_older_member()
     })
 }

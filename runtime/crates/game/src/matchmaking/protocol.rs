@@ -58,8 +58,9 @@ pub(super) struct Reserve {
 pub(super) enum Reservation {
     /// The id of a match that has reserved a seat for the player.
     Match(String),
-    /// Release 0.1.2 cannot read this, and retries until its timeout.
-    Refused { reason: String },
+    Refused {
+        reason: String,
+    },
 }
 
 /// Puts a ticket in the queue, or keeps it there.
@@ -99,7 +100,6 @@ pub(super) enum Offer {
     Match(Found),
     NotYet,
     Replaced,
-    /// Release 0.1.2 cannot read this, and keeps resubmitting its ticket.
     Refused(String),
     /// Like `NotYet`, while the party must accept a match.
     ReadyCheck {

@@ -126,11 +126,6 @@ impl NodeServices {
         self.side.lock().update(&self.store);
     }
 
-    /// Whether a member runs a release that knows no copies, sleep or alarms.
-    pub(crate) fn has_older_peer(&self) -> bool {
-        self.store.has_peer_before_0_1_4()
-    }
-
     /// Whether the node runs in a simulation.
     pub fn is_simulated(&self) -> bool {
         self.threads.is_simulated()

@@ -282,7 +282,6 @@ impl Leases {
 
     /// Deletes the lease of a term that has ended. If that fails, the lease expires.
     async fn delete_lease(&self, term: &str) {
-        self.store.replicate_for_older_homes().await;
         // Retry, because a renewal may be in flight.
         while self.revoke_lease(term, self.lease_value(term)).await == Ok(false) {
             sleep(RETRY_INTERVAL / 10).await;

@@ -185,7 +185,7 @@ impl Lock {
     #[doc(hidden)]
     pub fn release_locally(self) {
         let store = &self.leases.store;
-        if !self.leases.requires_majority() && !store.has_peer_without_causality() {
+        if !self.leases.requires_majority() {
             // After a failure, the drop tries again.
             drop(store.write(|it| it.del_if_equal(self.key.as_bytes(), self.value.as_bytes())));
         }
@@ -231,7 +231,6 @@ impl Drop for Lock {
 
 async fn release(leases: &Leases, key: &str, value: &str) {
     let store = &leases.store;
-    store.replicate_for_older_homes().await;
     let mut backoff = RETRY_BACKOFF;
     while has_value(leases, key, value) {
         let on_home = store.compare_and_set(key, Some(value.as_bytes()), None);

@@ -82,10 +82,8 @@ impl Store {
         may_be_cut_off() -> bool;
         is_outnumbered() -> bool;
         has_room() -> bool;
-        has_peer_before_0_1_4() -> bool;
         merged_peers() -> BTreeSet<Origin>;
         has_merged_all_peers() -> bool;
-        has_peer_without_causality() -> bool;
         lagging_nodes() -> Vec<NodeId>;
         has_persistence() -> bool;
         is_missing_files() -> bool;
@@ -200,14 +198,6 @@ impl Store {
     /// Waits for all reachable peers, and returns whether the writes would survive this node.
     pub async fn confirm_replication(&self) -> bool {
         self.0.shared().confirm_replication().await
-    }
-
-    /// Makes the next user of a key see this node's writes. Home nodes since 0.1.3 ensure that
-    /// themselves, so it waits only beside an older peer.
-    pub async fn replicate_for_older_homes(&self) {
-        if self.has_peer_without_causality() {
-            self.wait_for_full_replication().await;
-        }
     }
 
     /// Asks the peers to confirm what this node has written, or home nodes have for it. A peer that

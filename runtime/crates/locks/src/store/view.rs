@@ -75,7 +75,6 @@ impl<'a> View<'a> {
         is_incomplete() -> bool;
 
         // Membership and partitions
-        has_peer_before_0_1_4() -> bool;
         running_nodes() -> BTreeSet<NodeId>;
         lagging_nodes() -> Vec<NodeId>;
         linked_peers() -> Vec<Origin>;
@@ -88,10 +87,6 @@ impl<'a> View<'a> {
         is_outnumbered() -> bool;
         merged_peers() -> BTreeSet<Origin>;
         has_merged_all_peers() -> bool;
-
-        // Older releases
-        has_older_member() -> bool;
-        has_peer_without_causality() -> bool;
 
         // Data files
         has_persistence() -> bool;

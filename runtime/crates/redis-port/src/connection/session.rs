@@ -538,10 +538,8 @@ impl Session {
             tracing::warn!(node = %self.server.node.me().node, "{} was sent by the Redis client {} user={user} db={}",
                 command.name.to_uppercase(), self.client.describe(), self.database.number());
         }
-        if self.needs_primary(command)
-            && let Some(done) = self.execute_on_primary(command, parser)
-        {
-            return done;
+        if self.needs_primary(command) {
+            return self.execute_on_primary(command, parser);
         }
         let mark = self.out.mark();
         let done = match command.handler {

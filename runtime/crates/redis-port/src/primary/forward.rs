@@ -38,10 +38,6 @@ pub(super) const READ_INTERRUPTED: ErrorReply = ErrorReply::new(
      changes nothing, so send it again",
 );
 
-const SCRIPT_NEEDS_UPGRADE: ErrorReply = ErrorReply::new(
-    "ERR a user with ACL rules can run scripts only when all nodes run 0.1.4 or later; upgrade them",
-);
-
 /// The header of a request to the primary.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Request {
@@ -56,7 +52,7 @@ pub(super) enum Request {
     Unwatch {
         token: u64,
     },
-    /// An `Execute` follows, whose scripts must obey these ACL rules. Since 0.1.4.
+    /// An `Execute` follows, whose scripts must obey these ACL rules.
     Restrict {
         user: String,
         rules: String,
@@ -98,11 +94,6 @@ impl Session {
         if let Some(permissions) = &self.permissions
             && self.has_script(first)
         {
-            if server.leader_inbox.is_none()
-                && server.store.read(|store| store.has_peer_before_0_1_4())
-            {
-                return self.fail_next(first, &SCRIPT_NEEDS_UPGRADE);
-            }
             let header = Request::Restrict {
                 user: permissions.user().to_owned(),
                 rules: permissions.rules().to_owned(),

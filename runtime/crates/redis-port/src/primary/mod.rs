@@ -131,13 +131,12 @@ impl Session {
             }
     }
 
-    /// Executes the next requests on the primary, or starts to. Returns how many have finished, or
-    /// `None` if this node should execute the first one as in local mode.
+    /// Executes the next requests on the primary, or starts to. Returns how many have finished.
     pub(super) fn execute_on_primary(
         &mut self,
         first: &'static CommandSpec,
         parser: &mut RequestParser,
-    ) -> Option<u64> {
+    ) -> u64 {
         let mark = self.out.mark();
         let status = match self.attempt(first, parser) {
             Ok(done) => {
@@ -145,7 +144,7 @@ impl Session {
                 if done > 0 {
                     self.apply_reply_mode(Some(mark));
                 }
-                return Some(done);
+                return done;
             }
             Err(status) => status,
         };
@@ -155,30 +154,8 @@ impl Session {
             PrimaryStatus::Elsewhere(node) => self.forward(node, first, parser),
             PrimaryStatus::Serving | PrimaryStatus::Pending => self.await_primary(first, None),
             PrimaryStatus::Unavailable(error) => self.fail_unavailable(first, &error.into()),
-            PrimaryStatus::PreventedBy(node) if self.requires_primary(first) => {
-                let message = format!(
-                    "ERR '{}' needs a primary, and there is none while {node} runs a release \
-                     before 0.1.3; upgrade all nodes",
-                    first.name
-                );
-                self.fail_next(first, &message.into());
-            }
-            PrimaryStatus::PreventedBy(_) => return None,
         }
-        Some(0)
-    }
-
-    fn requires_primary(&self, command: &CommandSpec) -> bool {
-        let is_primary_only = |command: &CommandSpec| command.has(PRIMARY_ONLY);
-        match &self.transaction {
-            None => is_primary_only(command),
-            Some(transaction) => {
-                self.watch.is_some()
-                    || transaction
-                        .commands()
-                        .any(|(command, _)| is_primary_only(command))
-            }
-        }
+        0
     }
 
     /// Executes one batch if this node is the primary. Returns the number of its commands.

@@ -102,11 +102,11 @@ export class Cluster {
     while (this.#spares.length < count) this.#spares.push(start(this.stack.script, {}));
   }
 
-  /** Resolves once the new server and all others know each other as hosts of durable rooms. `script` is another release's server. */
-  async start({ script, ...options } = {}) {
+  /** Resolves once the new server and all others know each other as hosts of durable rooms. */
+  async start(options = {}) {
     const name = options.name ?? `server-${this.#started++}`;
-    this.prepare(script ? 0 : 1);
-    const server = await (script ? start(script, {}) : this.#spares.shift());
+    this.prepare(1);
+    const server = await this.#spares.shift();
     Object.assign(
       server,
       { name },
@@ -123,7 +123,7 @@ export class Cluster {
     server.ask = (...args) => (queue = queue.catch(() => {}).then(() => ask(...args)));
     this.#all.push(server);
     this.servers.push(server);
-    const hosts = this.servers.map(({ name, processId }) => ({ name, processId }));
+    const hosts = this.servers.map(({ name }) => name);
     await Promise.all(this.servers.map((each) => each.ask("hosting", hosts)));
     return server;
   }

@@ -5,15 +5,12 @@ import { inspect } from "node:util";
 
 import { Room, Server, matchMaker } from "@colyseus/core";
 import { WebSocketTransport } from "@colyseus/ws-transport";
-import * as headcount from "headcount/colyseus";
+import { HeadcountDriver, HeadcountPresence, drainRooms, durable, forwardWebSockets } from "headcount/colyseus";
 
 import { serveCommands } from "../../harness/child.mjs";
 import { nodeOptions } from "../../harness/nodes.mjs";
 import { until } from "../../harness/until.mjs";
 import { defineGame } from "./game.mjs";
-
-// The upgrade test also runs this file with release 0.1.3, which has no `drainRooms`.
-const { HeadcountDriver, HeadcountPresence, drainRooms, durable, forwardWebSockets } = headcount;
 
 /** A room that throws where no hook of Colyseus can catch that. */
 class Bomb extends Room {
@@ -101,15 +98,7 @@ async function start({ roundType, newFields, settings, publicAddress, gracefully
   Object.assign(commands, {
     /** Resolves once this process knows that all these adopt rooms. */
     hosting: async (hosts) => {
-      for (const { name, processId } of hosts) {
-        const isOldHost = async () =>
-          Object.values(await node.presence.hgetall("headcount:colyseus:durable:1:hosts")).some(
-            (info) => info.includes(processId) && info.includes("game"),
-          );
-        await until(
-          async () => (await node.presence.hexists("headcount:hosts:1", `colyseus/game:${name}`)) || isOldHost(),
-        );
-      }
+      for (const name of hosts) await until(() => node.presence.hexists("headcount:hosts:1", `colyseus/game:${name}`));
     },
     /** Creates a room in this process. */
     create: async (name, options = {}) => (await matchMaker.handleCreateRoom(name, options)).roomId,

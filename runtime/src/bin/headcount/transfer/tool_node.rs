@@ -67,11 +67,8 @@ pub(crate) async fn with_writer<T>(
     work: impl AsyncFnOnce(&Node) -> T,
 ) -> Result<Option<T>, CliError> {
     let checked = async |node: &Node, outage| {
-        // The name is no lock against a tool before 0.1.5, or one with a port range.
-        let is_writer = |name: &NodeId| {
-            matches!(name.as_str(), "restore" | "import")
-                || name.as_str().starts_with(&writer_name())
-        };
+        // The name is no lock against a tool with a port range.
+        let is_writer = |name: &NodeId| name.as_str().starts_with(&writer_name());
         if (node.presence().shared()).read(|state, _| state.running_tools().any(is_writer)) {
             return Err(failure(OTHER_WRITER));
         }

@@ -3,8 +3,7 @@
 /** How long a refused connection is reported. A refused node retries within this time. */
 const RECENT_REFUSAL_SECONDS = 30;
 
-/** Releases before 0.1.4 report no conditions, so two of them are derived. */
-const conditionsOf = (answer) => answer?.conditions ?? [answer?.lacks_majority && "no_majority", answer?.stats.presence.disk_behind_seconds > 5 && "disk_failing"];
+const conditionsOf = (answer) => answer?.conditions ?? [];
 
 export const hasFailingDisk = (answer) => conditionsOf(answer).includes("disk_failing");
 

@@ -1,4 +1,4 @@
-//! A host of counters. `./test --long releases` also builds this file against releases 0.1.3 and 0.1.5.
+//! A host of counters. `./test --long releases` also builds this file against release 0.1.5.
 //!
 //! For each number on standard input, it adds that number to all counters, and logs their distinct
 //! totals. It leaves when the input ends.

@@ -87,7 +87,7 @@ impl Hosts {
 }
 
 #[test]
-#[ignore = "needs HEADCOUNT_RELEASED_HOST, host.rs built against 0.1.3 or 0.1.5"]
+#[ignore = "needs HEADCOUNT_RELEASED_HOST, host.rs built against 0.1.5"]
 fn no_count_is_lost_in_an_upgrade_two_crashes_and_a_downgrade() {
     if std::env::var_os(HOST_ENV).is_some() {
         return host::main();

@@ -167,7 +167,7 @@ impl Sender {
     fn select_nodes(&self) -> Vec<BackupNode> {
         let services = &self.kind.services;
         let topology = services.topology();
-        if topology.peers.len() < MAX_NODES_WITHOUT_COPIES || services.has_older_peer() {
+        if topology.peers.len() < MAX_NODES_WITHOUT_COPIES {
             return Vec::new();
         }
         let accepting = services.dispatcher.other_nodes(PUT_COPY_REQUEST);

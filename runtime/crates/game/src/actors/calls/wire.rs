@@ -16,9 +16,9 @@ pub(crate) enum ActorCall<'a> {
     Create,
     /// An operation on this player's seat.
     Seat(SeatCall, &'a str),
-    /// Reserves seats for a backfill ticket, which follows. Release 0.1.2 rejects it.
+    /// Reserves seats for a backfill ticket, which follows.
     Admit,
-    /// Starts the actor if it is asleep. It has no reply. Releases before 0.1.4 reject it.
+    /// Starts the actor if it is asleep. It has no reply.
     Wake,
 }
 
@@ -56,15 +56,14 @@ pub(crate) enum EventHeader {
     },
     /// Marks the start of a player's updates. The player's name follows.
     Seated,
-    /// An event for these players only. Release 0.1.2 reports it as a gap.
+    /// An event for these players only.
     EventFor(Vec<String>),
-    /// The actor has removed a player, whose name follows. Releases before 0.1.4 report it as a
-    /// gap, and then check the seat.
+    /// The actor has removed a player, whose name follows.
     Removed,
 }
 
 /// The digits of an event's sequence number, which follows its JSON in base 4. They are whitespace,
-/// so release 0.1.2 ignores them.
+/// so a JSON parser ignores them.
 const SEQUENCE_DIGITS: [u8; 4] = *b" \t\n\r";
 
 pub(in crate::actors) fn append_sequence_number(json: &mut Vec<u8>, number: u16) {
@@ -72,7 +71,7 @@ pub(in crate::actors) fn append_sequence_number(json: &mut Vec<u8>, number: u16)
     json.extend((0..8).rev().map(digit));
 }
 
-/// Returns `None` for an event of release 0.1.2.
+/// Returns `None` if the event has none.
 pub(in crate::actors) fn sequence_number(json: &[u8]) -> Option<u16> {
     json.last_chunk::<8>()?.iter().try_fold(0, |number, byte| {
         let digit = SEQUENCE_DIGITS.iter().position(|digit| digit == byte)?;

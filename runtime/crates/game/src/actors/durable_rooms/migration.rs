@@ -1,9 +1,8 @@
-//! Migration of the durable rooms of release 0.1.3, which have claims and snapshots under keys of
-//! their own (*old* ones here). A room becomes an actor as soon as it has no host of that release.
-//! If the last newer host stops while one of 0.1.3 is running, it hands its rooms back.
+//! Migration of the durable rooms that release 0.1.3 stored, with claims and snapshots under keys of
+//! their own (*old* ones here). A room becomes an actor once the lease in its old claim has ended.
 //!
-//! Invariant: while a room is in both formats, its old claim is *marked* with a name that no
-//! process of 0.1.3 defines, so none adopts it. Any host completes a migration whose node crashed.
+//! Invariant: while a room is in both formats, its old claim is *marked* with the term of the node that
+//! migrates it. Any host completes a migration whose node crashed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,28 +13,21 @@ use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::platform::executor::sleep;
 use headcount_presence::types::reserved_keys::{
-    CLAIM_PREFIX, MIGRATING_PREFIX, OLD_CLAIM_PREFIX, OLD_HOSTS_KEY, OLD_INDEX_KEY,
-    OLD_SNAPSHOTS_PREFIX, SAVED_PREFIX,
+    CLAIM_PREFIX, MIGRATING_PREFIX, OLD_CLAIM_PREFIX, OLD_INDEX_KEY, OLD_SNAPSHOTS_PREFIX,
 };
 use headcount_presence::{Error, Watch, WatchEvent};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::room::{self, Room};
-use crate::actors::backups::pointer::Pointer;
+use super::room;
 use crate::actors::host::{MAX_CONCURRENT_CLAIMS, MAX_QUEUED_CHANGES, TICK_INTERVAL};
-use crate::actors::instance::cell::TypedCells;
 use crate::actors::instance::failed::FailureRecord;
 use crate::actors::placement::cold_start::ColdStart;
 use crate::actors::placement::host_status::Hosts;
 use crate::actors::placement::kind::ActorKind;
 use crate::actors::placement::placement_record::{PlacementClaim, RELEASED_TERM};
 use crate::services::NodeServices;
-
-/// How often rooms that run on hosts of release 0.1.3 are checked for a second instance, and how
-/// long such a host gets to notice that it has lost one.
-const CONFLICT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The time between two sweeps for old snapshots without a claim.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
@@ -63,11 +55,6 @@ pub(super) struct OldClaim {
     pub(super) text: Bytes,
 }
 
-#[derive(Deserialize)]
-struct OldHost {
-    names: Vec<String>,
-}
-
 impl Migration {
     /// Migrates rooms until `stop` is cancelled. It never abandons one halfway.
     pub(super) async fn run(&self, stop: &CancellationToken) {
@@ -75,17 +62,12 @@ impl Migration {
         let mut watch = None;
         let mut claims = BTreeMap::new();
         let mut unclaimed = BTreeSet::new();
-        let mut resolved_at = Instant::now();
         let mut swept_at = Instant::now();
         let mut has_warned = false;
         while !stop.is_cancelled() {
             self.cold_start.update(services);
             self.read_changes(&mut watch, &mut claims);
-            let resolves_conflicts = resolved_at.elapsed() >= CONFLICT_INTERVAL;
-            if resolves_conflicts {
-                resolved_at = Instant::now();
-            }
-            if let Err(error) = self.migrate_due(&claims, resolves_conflicts).await
+            if let Err(error) = self.migrate_due(&claims).await
                 && !matches!(error, Error::TryAgain(_) | Error::OutcomeUnknown)
                 && !std::mem::replace(&mut has_warned, true)
             {
@@ -133,11 +115,7 @@ impl Migration {
         }
     }
 
-    async fn migrate_due(
-        &self,
-        claims: &BTreeMap<Bytes, OldClaim>,
-        resolves_conflicts: bool,
-    ) -> Result<(), Error> {
+    async fn migrate_due(&self, claims: &BTreeMap<Bytes, OldClaim>) -> Result<(), Error> {
         let services = &self.kind.services;
         let Some(own) = services.term() else {
             return Ok(());
@@ -150,17 +128,11 @@ impl Migration {
             let has_host = term.is_some_and(|term| {
                 *(is_live.entry(term)).or_insert_with(|| services.is_lease_visible(term))
             });
-            let is_due = if has_host {
-                resolves_conflicts && self.runs_twice(old)
-            } else {
-                self.cold_start.time_left(services, &old.text).is_none()
-            };
-            due.extend(is_due.then_some((old, term, has_host)));
-        }
-        let process = async |(old, term, has_host): (&OldClaim, Option<&str>, bool)| {
-            if has_host {
-                return self.resolve_conflict(old, &own.name).await;
+            if !has_host && self.cold_start.time_left(services, &old.text).is_none() {
+                due.push((old, term));
             }
+        }
+        let process = async |(old, term): (&OldClaim, Option<&str>)| {
             if let Some(term) = term
                 && !services.has_term_ended(term).await?
             {
@@ -175,7 +147,7 @@ impl Migration {
         join_all(batch.map(process)).await.into_iter().collect()
     }
 
-    /// Takes an old claim. Its next epoch makes a host that still runs the room stop.
+    /// Takes an old claim.
     async fn mark(&self, old: &OldClaim, term: &str) -> Result<Option<OldClaim>, Error> {
         let marked = OldClaim {
             name: format!("{MIGRATING_PREFIX}{}", self.name),
@@ -185,7 +157,7 @@ impl Migration {
             ..old.clone()
         }
         .encoded();
-        let is_marked = self.swap(&old.room_id, Some(old), Some(&marked)).await?;
+        let is_marked = self.swap(old, Some(&marked)).await?;
         Ok(is_marked.then_some(marked))
     }
 
@@ -232,32 +204,8 @@ impl Migration {
     async fn delete_old(&self, marked: &OldClaim) -> Result<(), Error> {
         let store = &self.kind.services.store;
         store.del(snapshots_key(&marked.member()))?;
-        if self.swap(&marked.room_id, Some(marked), None).await? {
+        if self.swap(marked, None).await? {
             store.srem(OLD_INDEX_KEY, marked.member())?;
-        }
-        Ok(())
-    }
-
-    /// Whether a room of an old host also runs on this node, as it may after a partition.
-    fn runs_twice(&self, old: &OldClaim) -> bool {
-        let cell = TypedCells::<Room>::for_kind(&self.kind).get(&old.room_id);
-        old.host_term().is_some() && cell.is_some_and(|cell| cell.can_act())
-    }
-
-    /// Stops one of a room's two instances. The old one survives unless only it was in a minority.
-    async fn resolve_conflict(&self, old: &OldClaim, term: &str) -> Result<(), Error> {
-        let id = &old.room_id;
-        let Some(cell) = TypedCells::<Room>::for_kind(&self.kind).get(id) else {
-            return Ok(());
-        };
-        if old.is_doubtful && !cell.claim().is_minority {
-            if let Some(marked) = self.mark(old, term).await? {
-                // Its host would take a claim that is missing for its own again.
-                sleep(CONFLICT_INTERVAL).await;
-                self.delete_old(&marked).await?;
-            }
-        } else if self.swap(id, Some(old), Some(old)).await? && cell.can_act() {
-            room::end(&cell);
         }
         Ok(())
     }
@@ -286,87 +234,10 @@ impl Migration {
         Ok(unclaimed)
     }
 
-    /// Hands the released rooms to the hosts of release 0.1.3, if there are no others.
-    pub(super) async fn hand_back(&self) {
-        let kind = &self.kind;
-        let services = &kind.services;
-        let old_hosts = services.store.hgetall(OLD_HOSTS_KEY).unwrap_or_default();
-        let has_old_host = old_hosts.into_iter().any(|(_, json)| {
-            serde_json::from_slice::<OldHost>(&json).is_ok_and(|it| it.names.contains(&self.name))
-        });
-        let has_new_host = kind.has_other_host();
-        let Some(term) = services.term().filter(|_| has_old_host && !has_new_host) else {
-            return;
-        };
-        let released: Vec<_> = (kind.claims())
-            .filter(|(_, claim)| &*claim.term == RELEASED_TERM)
-            .filter(|(_, claim)| kind.restore_obstacle(claim).is_none() && !kind.has_ended(claim))
-            .filter(|(_, it)| {
-                kind.latest_snapshot(it)
-                    .is_none_or(|it| Pointer::parse(&it).is_none())
-            })
-            .collect();
-        for batch in released.chunks(MAX_CONCURRENT_CLAIMS) {
-            let moves =
-                (batch.iter()).map(|(id, claim)| self.hand_back_room(id, claim, &term.name));
-            if let Some(error) = join_all(moves).await.into_iter().find_map(Result::err) {
-                tracing::warn!(node = %services.me, "a durable room could not be handed back to release 0.1.3, \
-                    and waits for a process of a later release: {error}");
-            }
-        }
-    }
-
-    async fn hand_back_room(
-        &self,
-        id: &str,
-        claim: &PlacementClaim,
-        term: &str,
-    ) -> Result<(), Error> {
-        let kind = &self.kind;
-        let store = &kind.services.store;
-        let released = OldClaim {
-            room_id: id.to_owned(),
-            name: self.name.clone(),
-            birth: claim.creation_id.to_string(),
-            epoch: claim.epoch,
-            term: None,
-            is_doubtful: claim.is_minority,
-            failed_on: Vec::new(),
-            text: Bytes::new(),
-        }
-        .encoded();
-        let marked = OldClaim {
-            name: format!("{MIGRATING_PREFIX}{}", self.name),
-            term: Some(term.to_owned()),
-            ..released.clone()
-        }
-        .encoded();
-        store.sadd(OLD_INDEX_KEY, marked.member())?;
-        if !self.swap(id, None, Some(&marked)).await? {
-            return Ok(());
-        }
-        let Some(snapshot) = kind.latest_snapshot(claim) else {
-            return self.delete_old(&marked).await;
-        };
-        let key = snapshots_key(&marked.member());
-        store.hset(key, claim.epoch, room::without_header(&snapshot))?;
-        if !kind.swap_claim(id, Some(claim), None).await? {
-            return self.delete_old(&marked).await;
-        }
-        store.del(kind.key(SAVED_PREFIX, &claim.creation_id))?;
-        self.swap(id, Some(&marked), Some(&released)).await?;
-        Ok(())
-    }
-
-    async fn swap(
-        &self,
-        id: &str,
-        old: Option<&OldClaim>,
-        new: Option<&OldClaim>,
-    ) -> Result<bool, Error> {
-        let [old, new] = [old, new].map(|claim| claim.map(|claim| &claim.text[..]));
+    async fn swap(&self, old: &OldClaim, new: Option<&OldClaim>) -> Result<bool, Error> {
+        let (key, new) = (claim_key(&old.room_id), new.map(|claim| &claim.text[..]));
         let store = &self.kind.services.store;
-        store.compare_and_set(claim_key(id), old, new).await
+        store.compare_and_set(key, Some(&old.text), new).await
     }
 }
 

@@ -161,7 +161,6 @@ impl DurableRooms {
         services.threads.node.spawn(async move || {
             migration.run(&stop).await;
             has_stopped.cancelled().await;
-            migration.hand_back().await;
             drop((hosting, sender));
         });
         Ok(events)

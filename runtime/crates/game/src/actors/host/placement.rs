@@ -621,7 +621,6 @@ impl ActorHost {
         self.failed_at.set(Some(Instant::now()));
         let hosts = self.hosts();
         let next = hosts.for_actor(kind, id, claim, Some(&claim.node));
-        // A host of release 0.1.2 has no status, and would restart the actor without end.
         if let Some(next) =
             next.filter(|_| hosts.all_have_status() && !FailureRecord::is_final(kind, id, claim))
         {

@@ -120,7 +120,6 @@ impl ActorHost {
     }
 }
 
-/// A host of release 0.1.2 may take any released actor, and stop it if it cannot read it.
 fn may_move(own: HostStatus, hosts: &Hosts) -> bool {
     !own.is_draining && !own.is_stalled && hosts.all_have_status()
 }

@@ -126,7 +126,7 @@ impl ActorHost {
         if may_be_partitioned {
             *partitioned_at = Some(Instant::now());
         }
-        partitioned_at.is_none_or(|at| at.elapsed() >= HEAL_WINDOW) && !services.has_older_peer()
+        partitioned_at.is_none_or(|at| at.elapsed() >= HEAL_WINDOW)
     }
 
     /// Marks the sleeping actors that have been called or whose alarm is due.

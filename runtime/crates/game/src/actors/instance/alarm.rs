@@ -102,14 +102,6 @@ impl<A: Hosted> Here<A> {
     #[doc(alias("reminder", "register_reminder"))]
     pub fn set_alarm(&self, delay: Duration) {
         let services = &self.0.cell.kind.services;
-        if services.has_older_peer() {
-            let reason = "a host of that release would drop it".to_owned();
-            self.warn_once(
-                &self.0.has_warned_of_alarm,
-                "an alarm was set although a node runs a release before 0.1.4,",
-                Err(reason),
-            );
-        }
         let delay = delay.min(MAX_DELAY);
         let at = services.store.now().plus_ms(delay.as_millis() as u64);
         let alarm = self.0.alarm.get();

@@ -1,7 +1,7 @@
 //! Host status: the load that each host publishes, and the choice of a host from it.
 //!
-//! A status is an ephemeral entry, so it disappears with its host. Hosts of release 0.1.2 publish
-//! none. They are given new actors, and there is no rebalancing while they run.
+//! A status is an ephemeral entry, so it disappears with its host. A host whose status has not
+//! arrived yet is given new actors, and there is no rebalancing meanwhile.
 
 use std::sync::Arc;
 

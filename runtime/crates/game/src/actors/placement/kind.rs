@@ -37,7 +37,6 @@ use headcount_rpc::{RequestError, Requests, Responder};
 pub(in crate::actors) const ENDED_TOMBSTONE: &[u8] = b"ended";
 
 /// A field beside an actor's snapshots that exists while saving fails, and holds the reason.
-/// Releases before 0.1.4 ignore it.
 const OUTDATED_FIELD: &str = "outdated";
 
 /// A field beside a durable room's snapshots that holds how many processes it has ended, a space,

@@ -28,16 +28,14 @@ pub(crate) struct Seating {
     /// Whether the players were chosen by a matchmaking queue.
     is_group: bool,
     players: BTreeMap<String, SeatedPlayer>,
-    /// The criteria of the queue that created the match. Release 0.1.2 drops this field and the
-    /// next two.
+    /// The criteria of the queue that created the match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) criteria: Option<Criteria>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) tickets: Vec<Ticket>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     wants_backfill: bool,
-    /// The match's value of each compared attribute. Releases before 0.1.4 drop this field and the
-    /// next.
+    /// The match's value of each compared attribute.
     #[serde(skip_serializing_if = "Value::is_null")]
     attributes: Value,
     /// The last `MAX_SEATS` players who have left or were refused. Backfill passes them over.

@@ -27,7 +27,7 @@ use crate::leaderboard::award::award;
 /// The minimum interval between snapshots. Seat changes, alarms, awards and awaited saves bypass it.
 pub(in crate::actors) const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the first line of a snapshot holds besides the seats. Release 0.1.2 ignores these fields.
+/// What the first line of a snapshot holds besides the seats.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Header {
@@ -40,8 +40,7 @@ pub(crate) struct Header {
     /// Whether the next host only has to complete the awards.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(in crate::actors) has_stopped: bool,
-    /// The time of the next alarm, in Unix milliseconds. Releases before 0.1.4 drop this field and
-    /// the next.
+    /// The time of the next alarm, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::actors) alarm: Option<u64>,
     /// Whether the next host must repeat the delivery of an alarm.

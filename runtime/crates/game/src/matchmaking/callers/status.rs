@@ -117,7 +117,7 @@ struct LatestMatch {
     is_conditional: bool,
 }
 
-/// What a player's latest ticket has got. Release 0.1.4 does not write it.
+/// What a player's latest ticket has got.
 #[derive(Default, Serialize, Deserialize)]
 struct LatestTicket {
     found: Option<LatestMatch>,

@@ -125,10 +125,6 @@ impl Submission {
                 .matchmaker
                 .ask(attempt.message_name(), attempt.clone())
                 .await;
-            if attempt.is_tentative && matches!(reply, Err(ActorError::Invalid { .. })) {
-                // A matchmaker of release 0.1.4 takes only registered tickets.
-                return Ok(None);
-            }
             let check = match reply? {
                 Some(Offer::Admitted) => return Ok(None),
                 Some(Offer::Match(found)) => {

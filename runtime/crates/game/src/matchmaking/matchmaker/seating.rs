@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use headcount_presence::types::reserved_keys::{CLAIM_PREFIX, OPEN_PREFIX};
+use headcount_presence::types::reserved_keys::OPEN_PREFIX;
 
 use super::backfill::Admission;
 use super::formation::MatchPlan;
 use crate::actors::calls::router::ActorRouter;
 use crate::actors::calls::wire::{ActorCall, SeatCall};
-use crate::actors::placement::host_status::{HostStatus, Hosts};
-use crate::actors::placement::kind::ActorKind;
+use crate::actors::placement::host_status::Hosts;
 use crate::actors::seats::seat_assignment::Seating;
 use crate::actors::{ActorError, json};
 use crate::matchmaking::grouping::{Criteria, Ticket};
@@ -17,9 +16,6 @@ use crate::matchmaking::protocol::{Reservation, disagreement};
 
 /// The timeout for reserving a seat in a match. Other joins are blocked in the meantime.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How many ids are tried for a match that must not start on a host of release 0.1.2.
-const MAX_ID_ATTEMPTS: usize = 64;
 
 /// Reserves a group's seats in a new or a running actor, and returns its id.
 pub(super) async fn seat(matches: &ActorRouter, plan: &MatchPlan) -> Result<String, ActorError> {
@@ -33,11 +29,7 @@ pub(super) async fn seat(matches: &ActorRouter, plan: &MatchPlan) -> Result<Stri
             .await?;
         return Ok(open.id.clone());
     }
-    let needs_tickets = plan.criteria != Criteria::new(plan.criteria.seats)
-        || plan.tickets.iter().any(|it| !it.attributes.is_null());
-    let id = new_match_id(&matches.kind, needs_tickets).ok_or_else(|| {
-        ActorError::invalid("no host of release 0.1.3 or later has room for the match")
-    })?;
+    let id = matches.kind.services.unique_token();
     matches
         .call(&id, ActorCall::Create, &plan.seating().encode())
         .await?;
@@ -50,20 +42,6 @@ pub(super) async fn free_seats(matches: ActorRouter, id: String, tickets: Vec<Ti
         let leave = ActorCall::Seat(SeatCall::Leave, player);
         drop(matches.call(&id, leave, &[]).await);
     }
-}
-
-/// Returns an id, which determines the match's host. A host of release 0.1.2 would discard the
-/// tickets. It is recognized by publishing no status.
-fn new_match_id(kind: &ActorKind, needs_tickets: bool) -> Option<String> {
-    let mut ids = std::iter::repeat_with(|| kind.services.unique_token()).take(MAX_ID_ATTEMPTS);
-    if !needs_tickets {
-        return ids.next();
-    }
-    let hosts = Hosts::read(kind);
-    ids.find(|id| {
-        let host = hosts.for_new(&kind.key(CLAIM_PREFIX, id));
-        host.is_some_and(|host| HostStatus::read(kind, host).is_some())
-    })
 }
 
 /// Reserves a seat in the fullest open match on a reachable host, or else in a new match.

@@ -108,7 +108,10 @@ fn execute(
         return Ok(get_all(&old, operations));
     };
     let len = old.len().max(end.div_ceil(8) as usize);
-    call.store.check_value_bytes(len).map_err(explain_limit)?;
+    call.store
+        .limits()
+        .check_value_bytes(len)
+        .map_err(explain_limit)?;
     call.store.check_value_is_shared(key, None)?;
     let has_grown = len > old.len();
     let mut is_changed = false;
