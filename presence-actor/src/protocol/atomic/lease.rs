@@ -23,7 +23,7 @@
 //! A home node that has served under its present view *resumes* on the same terms. A node that has
 //! served under another view since then includes its writes in its vector. One that has granted a lease
 //! for another view reports a higher timestamp bound, and the home node then needs all grants again. So
-//! that it can resume, an idle home node acquires the lease once in each view.
+//! that it can resume, an idle home node acquires the lease once in each view, and after each pause.
 //!
 //! Otherwise, a node that does not respond in time is not waited for. On a saturated link, however, grants queue
 //! behind the very operations that the home node lacks. So the timeout applies only once most of the
@@ -152,6 +152,7 @@ pub(crate) struct ViewLease {
     /// The gossip round from which this node acquires the lease without a command, unless it may resume.
     /// `None` until some node has requested a lease.
     idle_request_round: Option<u64>,
+    last_tick_at: Option<WallMs>,
     /// The requests that may still get a response.
     requests: BTreeMap<u64, SentRequest>,
     last_request: u64,
@@ -197,6 +198,17 @@ impl ViewLease {
     fn record_use(&mut self, now: LeaseTime) {
         self.idle_request_round
             .get_or_insert(now.round + STABLE_VIEW_ROUNDS);
+    }
+
+    /// Detects a pause of this process. Its peers may have had another view meanwhile, and it would
+    /// otherwise learn only at its next command that it cannot resume.
+    fn record_tick(&mut self, now: LeaseTime) {
+        let previous = self.last_tick_at.replace(now.at);
+        if previous.is_some_and(|at| now.at.since_ms(at) > LEASE_PERIOD.ms) {
+            self.may_resume = false;
+            let stable_round = now.round + STABLE_VIEW_ROUNDS;
+            self.idle_request_round = self.idle_request_round.map(|_| stable_round);
+        }
     }
 
     /// Removes peers that have granted the latest request, which lasts beyond the next renewal. The
@@ -500,6 +512,8 @@ impl State {
     /// Renews leases while commands keep arriving. It runs at every tick, because a gossip round may be
     /// longer than a lease.
     pub(crate) fn renew_lease(&mut self, now: WallMs) {
+        let time = self.lease_time(now);
+        self.atomic.lease.record_tick(time);
         if !self.should_renew_lease() {
             self.acquire_lease_while_idle(now);
         } else if !self.peers.is_empty() && self.is_renewal_due(now) {

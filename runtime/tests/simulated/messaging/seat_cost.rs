@@ -106,8 +106,16 @@ fn idle_nodes_write_nothing_and_their_next_seat_waits_for_no_timer() {
 #[test]
 fn a_paused_server_delays_only_the_seats_whose_home_it_is() {
     const TABLES: u32 = 30;
-    for (seed, idle) in seeds(0..1).flat_map(|it| [(it, secs(2)), (it, IDLE)]) {
+    let cases = [(false, secs(2)), (false, IDLE), (true, IDLE)];
+    for (seed, (was_replaced, idle)) in seeds(0..1).flat_map(|it| cases.map(|case| (it, case))) {
         run(seed, Any, |world| {
+            if was_replaced {
+                world.run_for(IDLE);
+                world.pause("n1");
+                visit(world, "n0", 0..TABLES);
+                world.run_for(secs(5));
+                world.resume("n1");
+            }
             world.run_for(idle);
             let nodes = NODES.map(|it| NodeId::new(it).unwrap());
             let is_on_n2 = |table: u32| {

@@ -280,6 +280,8 @@ fn idle_nodes_request_a_lease_once_and_only_if_atomic_commands_are_in_use() {
     assert_eq!(count_requests(&mut world), 0);
     world.run_until_serving(1, &[0, 1]);
     assert_eq!(count_requests(&mut world), 1);
+    world.advance(8_000);
+    assert_eq!(count_requests(&mut world), 1, "after a pause");
 }
 
 /// Runs two nodes for 10 s. `check` is called at each of their ticks, with the elapsed time.
