@@ -336,11 +336,15 @@ select_release() {
     has_release "$1" || return
     mkdir -p "$target/released/$1" && git archive "$1" | tar xm -C "$target/released/$1"
     step "build release $1" build_release "$1" headcount
-    export HEADCOUNT_RELEASED=$target/released/$1/headcount
+    HEADCOUNT_RELEASED=$target/released/$1/headcount
 }
 
 test_release() {
     cargo test "${workspace_flags[@]}" --test cluster_process -- --ignored "$@"
+}
+
+test_old_release() {
+    HEADCOUNT_0_1_8=$target/released/acbdcd80/headcount test_release old_releases:: "$@"
 }
 
 upgrade_actors() {
@@ -351,14 +355,14 @@ upgrade_actors() {
 
 long_releases() {
     local released
+    local -x HEADCOUNT_RELEASED
     for released in "${releases[@]}"; do
         select_release "$released" || continue
         step "release $released is upgraded node by node" test_release operations::upgrade::
         [ "$released" != d810fc1e ] || upgrade_actors "$released"
     done
-    local -x HEADCOUNT_0_1_8=$target/released/acbdcd80/headcount
-    select_release 913a2d2 && step "0.1.0 is upgraded through 0.1.8" test_release old_releases:: --skip a_sorted_set
-    select_release c76576fe && step "0.1.4 is upgraded through 0.1.8" test_release old_releases::
+    select_release 913a2d2 && step "0.1.0 is upgraded through 0.1.8" test_old_release --skip a_sorted_set
+    select_release c76576fe && step "0.1.4 is upgraded through 0.1.8" test_old_release
     select_release 28a0c01b || return
     step "the sorted sets of 0.1.3 keep their type" test_release old_releases::a_sorted_set
     ! has_namespaces || step "the checker finds the anomalies of 0.1.3" test_release linearizable::the_checker
