@@ -7,7 +7,7 @@
 //! before it acts.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -66,6 +66,8 @@ pub(super) struct Handler {
     /// The value of the lease while this stream has it. No other stream of any process has the same.
     name: String,
     term: Mutex<Option<Term>>,
+    /// It is also set while an acquisition or a release is in flight, which the task's end may cancel.
+    may_have_lease: AtomicBool,
     last_ticket: AtomicU64,
     has_changed: Notify,
     /// No event is delivered once this is cancelled.
@@ -112,6 +114,7 @@ impl Handler {
             after,
             name: format!("{process} {number}{DELAY_LABEL}{}", after.as_millis()),
             term: Mutex::default(),
+            may_have_lease: AtomicBool::default(),
             last_ticket: AtomicU64::default(),
             has_changed: Notify::new(),
             stopping: services.leaving.child_token(),
@@ -232,12 +235,19 @@ impl Handler {
         match self.presence.get(&key).await? {
             _ if !self.presence.can_judge_absence() => Ok(false),
             None => {
-                self.presence
+                self.may_have_lease.store(true, Ordering::Relaxed);
+                let is_acquired = self
+                    .presence
                     .set_nx_ex(key, &self.name, LEASE_SECONDS)
-                    .await
+                    .await?;
+                self.may_have_lease.store(is_acquired, Ordering::Relaxed);
+                Ok(is_acquired)
             }
             // The outcome of an earlier attempt was unknown.
-            Some(holder) if holder == self.name => self.renew().await,
+            Some(holder) if holder == self.name => {
+                self.may_have_lease.store(true, Ordering::Relaxed);
+                self.renew().await
+            }
             Some(holder) => {
                 self.warn_of_other_delay(&holder, waiting);
                 Ok(false)
@@ -322,9 +332,11 @@ impl Handler {
 
     /// Without an answer, the lease expires by itself.
     async fn resign(&self) {
-        if self.term.lock().take().is_some() {
+        *self.term.lock() = None;
+        if self.may_have_lease.load(Ordering::Relaxed) {
             let (key, name) = (lease_key(&self.roster), self.name.as_bytes());
             drop(self.presence.compare_and_set(key, Some(name), None).await);
+            self.may_have_lease.store(false, Ordering::Relaxed);
         }
     }
 

@@ -92,6 +92,7 @@ fn a_seat_takes_under_five_operations_on_three_nodes() {
 fn idle_nodes_write_nothing_and_their_next_seat_waits_for_no_timer() {
     for requires in [Any, Majority] {
         run(0, requires, |world| {
+            world.run_for(ROUND_TRIP);
             assert_eq!(leases(world), 3);
             world.run_for(IDLE);
             let before = operations(world);
