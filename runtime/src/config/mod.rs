@@ -459,8 +459,12 @@ impl Config {
             Some(url) => Err(ConfigError::bad_value(
                 "backend",
                 passwords::redact_url(url),
-                "unset for a cluster node; use `NodeBuilder::redis` to start a node on the Redis \
-                 backend",
+                if cfg!(feature = "redis") {
+                    "unset for a cluster node; use `NodeBuilder::redis` to start a node on the Redis \
+                     backend"
+                } else {
+                    "unset without the cargo feature `redis`; build with `--features headcount/redis`"
+                },
             )),
         }
     }
