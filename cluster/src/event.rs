@@ -100,6 +100,9 @@ pub enum ClusterEvent {
     /// The wall clock has advanced further than the monotonic clock: it was set, or the machine was
     /// suspended. Cluster time does not follow the jump.
     ClockJumped,
+    /// This node cannot continue, because it has started alone beside a cluster whose release it cannot
+    /// link to.
+    Incompatible,
     /// This node cannot continue, because another live process has taken its name.
     Superseded {
         /// The process that now has the name.

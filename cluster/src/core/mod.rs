@@ -14,7 +14,8 @@
 //! # Layout
 //! - [`membership`]: Up, Down and Gone; `fence`: the incarnations that may not return
 //! - `seeds`: joining and merging through seeds; `seed_addrs`: which of their addresses are probed
-//! - `introductions`: which nodes belong to this cluster
+//! - `introductions`: which nodes belong to this cluster; `incompatible_nodes`: those of a release that
+//!   is too old or too new
 //! - `dialing`: outbound connections, and which node of a pair dials; `accepting`: inbound
 //!   handshakes
 //! - `links`: link registration, heartbeats and closing
@@ -35,6 +36,7 @@ mod dialing;
 mod fence;
 #[cfg(test)]
 mod fixtures;
+mod incompatible_nodes;
 mod introductions;
 mod isolation;
 mod keep_majority;

@@ -201,14 +201,11 @@ async fn handshake(
             hub.drive(|core, _| core.record_refusal(&from.to_string(), &refusal));
             return refuse(stream, &HelloReply::Refused(refusal)).await;
         }
-        let incompatible = |Versions { min, max }| Refusal::IncompatibleVersion { min, max };
-        // An older dialer cannot know which release to upgrade to, so this node tells the operator.
-        let reason = incompatible(versions);
-        hub.update_stats(|stats| stats.refused.count(&reason));
-        if hub.should_log_once(format!("refused {}: {reason:?}", from.ip())) {
-            warn!(node = %hub.config.node, addr = %from, "refused a node at {}: {reason}", from.ip());
-        }
-        return refuse(stream, &HelloReply::Refused(incompatible(Versions::OURS))).await;
+        let hello = decode_hello(&body).ok();
+        hub.drive(|core, now| core.handle_incompatible_hello(now, from, versions, hello.as_ref()));
+        let Versions { min, max } = Versions::OURS;
+        let refusal = Refusal::IncompatibleVersion { min, max };
+        return refuse(stream, &HelloReply::Refused(refusal)).await;
     };
     let hello = decode_hello(&body).map_err(|error| error.to_string())?;
     match hub.drive(|core, _| core.handle_hello(&hello, version)) {

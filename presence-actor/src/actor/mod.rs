@@ -85,6 +85,8 @@ pub enum PresenceEvent {
     Reincarnated(Member),
     /// Another running process has this node's name. No further events follow.
     Superseded(Member),
+    /// This node cannot join its cluster, whose release is incompatible, and must stop.
+    Incompatible,
 }
 
 /// Polls the core for the next frame to send to a peer.
@@ -390,6 +392,7 @@ impl PresenceActor {
                 self.notify(PresenceEvent::Reincarnated(new));
             }
             ClusterEvent::Superseded { by } => self.notify(PresenceEvent::Superseded(by)),
+            ClusterEvent::Incompatible => self.notify(PresenceEvent::Incompatible),
             // The core has handled these, and the wake-up after every event resumes sending.
             ClusterEvent::LinkWritable { .. }
             | ClusterEvent::Frame { .. }

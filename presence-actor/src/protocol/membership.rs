@@ -58,6 +58,7 @@ impl State {
             ClusterEvent::Alone { tried } => self.handle_alone(tried.clone()),
             ClusterEvent::Frame { .. }
             | ClusterEvent::LinkWritable { .. }
+            | ClusterEvent::Incompatible
             | ClusterEvent::Superseded { .. } => {}
         }
     }

@@ -78,7 +78,7 @@ pub enum StopReason {
         /// The process that now has the name.
         by: Member,
     },
-    /// The node's thread exited for an unknown reason.
+    /// The node's thread exited for another reason, which is in its log.
     Failed,
     /// A backup was restored while this node was not running, and its data file would undo that.
     ObsoleteFile {

@@ -126,6 +126,7 @@ impl Runner {
                 self.node.member_cache.update_me(me);
             }
             PresenceEvent::Superseded(by) => return Some(StopReason::Superseded { by }),
+            PresenceEvent::Incompatible => return Some(StopReason::Failed),
         }
         None
     }

@@ -53,13 +53,34 @@ fn a_cluster_is_refused_and_then_upgraded_through_0_1_8() {
 }
 
 #[test]
+#[ignore = "needs HEADCOUNT_RELEASED, a program before 0.1.5, and HEADCOUNT_0_1_8"]
+fn a_deploy_ends_at_a_first_node_that_has_no_seeds() {
+    let first = new_plan("first");
+    let mut old_first = first.clone().binary(released_binary()).start();
+    let second = new_plan("second").seeds([&first]);
+    let mut second = second.binary(released_binary()).start();
+    second.ask("SADD lobby alice");
+    old_first.signal(Signal::TERM);
+    assert!(old_first.exit().success());
+
+    let mut refused = first.spawn();
+    assert!(!refused.exit().success());
+    refused.logs(ADVICE);
+
+    let mut intermediate = first.binary(binary_of_0_1_8()).start();
+    intermediate.eventually_shows("SMEMBERS lobby", &["\"alice\""]);
+}
+
+#[test]
 #[ignore = "needs HEADCOUNT_RELEASED, a program before 0.1.5"]
-fn a_node_that_an_old_one_dials_says_what_to_do() {
-    let plan = new_plan("new");
-    let new = plan.start();
+fn an_old_node_does_not_stop_an_upgraded_cluster() {
+    let plan = new_plan("a");
+    let mut a = plan.start();
+    let _b = new_plan("b").seeds([&plan]).start();
     let old = new_plan("old").seeds([&plan]).binary(released_binary());
     assert!(!old.spawn().exit().success());
-    new.logs(ADVICE);
+    a.logs(ADVICE);
+    assert_eq!(a.ask("MEMBERS").len(), 2);
 }
 
 #[cfg(feature = "resp")]
