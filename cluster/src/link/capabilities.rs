@@ -41,6 +41,8 @@ pub enum Capability {
     Positions,
     /// A home node executes the edit of a rate limiter.
     RateLimitEdits,
+    /// The frame `Verdict`.
+    Verdicts,
 }
 
 impl Capability {
@@ -53,7 +55,7 @@ impl Capability {
             }
             Self::OpsUnavailable | Self::HeldPackets => 10,
             Self::Positions => 11,
-            Self::RateLimitEdits => 12,
+            Self::RateLimitEdits | Self::Verdicts => 12,
         }
     }
 }

@@ -330,6 +330,9 @@ pub(crate) enum Frame {
     Position {
         seq: u64,
     },
+    /// The sender has found the receiver slow while a `Probe` is unanswered. It goes only to nodes that
+    /// have `Capability::Verdicts`.
+    Verdict(SlowCause),
 }
 
 /// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
@@ -539,6 +542,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::Probe { .. }
         | Frame::ProbeReply(_)
         | Frame::Slow(_)
+        | Frame::Verdict(_)
         | Frame::OpsUnavailable { .. }
         | Frame::EarlierPublishes
         | Frame::PublishQuery { .. }

@@ -3,7 +3,7 @@
 //!
 //! There is one rule for all causes. A `Probe` takes the path of a command: the link, the peer's
 //! process and, with `majority`, its disk. Each node compares its peers' response times, and sends
-//! its verdict with the next probe. Only the slow node itself counts the verdicts and announces the
+//! its verdict with each probe. Only the slow node itself counts the verdicts and announces the
 //! result. All nodes therefore agree on it, and it can hand over without losing a write.
 //!
 //! Invariant: a node remains slow only on the verdict of one that is not, so some node always serves.
@@ -131,8 +131,22 @@ impl State {
         averages.sort_unstable();
         // For any peer above it, this is the lower median of the others.
         let typical_ms = (averages.len().checked_sub(2)).map(|others| averages[others / 2]);
+        let mut verdicts = Vec::new();
         for peer in self.peers.select_mut(compared) {
+            let was_slow = peer.response_times.verdict().is_some();
             peer.response_times.compare(typical_ms);
+            // The next probe must wait for the reply to this one, which is many seconds away if the
+            // peer is saturated.
+            if let Some(cause) = peer.response_times.verdict()
+                && !was_slow
+                && peer.link.probed_at.is_some()
+                && peer.link.has(Capability::Verdicts)
+            {
+                verdicts.push((peer.member.origin(), cause));
+            }
+        }
+        for (to, cause) in verdicts {
+            self.peers.send(to, &Frame::Verdict(cause));
         }
     }
 
@@ -222,10 +236,14 @@ impl State {
             .then_some(cause)
     }
 
-    pub(crate) fn handle_probe(&mut self, from: Origin, verdict: Option<SlowCause>, now: WallMs) {
+    pub(crate) fn handle_verdict(&mut self, from: Origin, verdict: Option<SlowCause>) {
         if let Some(peer) = self.peers.get_mut(from) {
             peer.verdict_on_me = verdict;
         }
+    }
+
+    pub(crate) fn handle_probe(&mut self, from: Origin, verdict: Option<SlowCause>, now: WallMs) {
+        self.handle_verdict(from, verdict);
         match self.log_position_if_saving() {
             Some(saved) => drop(self.slow_nodes.held.insert(from, (now, saved))),
             None => self.answer_probe(from, 0, now),

@@ -140,6 +140,7 @@ impl State {
             } => return self.handle_vector(from, &known, ready, resync),
             Frame::Applied { seq } => return self.handle_applied(from, seq),
             Frame::Probe { verdict } => return self.handle_probe(from, verdict, now),
+            Frame::Verdict(cause) => return self.handle_verdict(from, Some(cause)),
             Frame::ProbeReply(reply) => return self.handle_probe_reply(from, reply, now),
             Frame::AckRequest { seq } => return self.peers.handle_ack_request(from, seq),
             Frame::Position { seq } => return self.peers.record_position(from, seq),

@@ -122,6 +122,28 @@ fn a_flapping_leader_loses_the_lead_once() {
     }
 }
 
+/// On a saturated link, each further trip takes longer than the one before.
+#[test]
+fn a_verdict_does_not_wait_for_the_reply_to_a_probe() {
+    let version = Capability::Verdicts.first_version();
+    for (version, expected) in [(version, 1), (version - 1, 0)] {
+        let mut world = cluster(3, any);
+        for peer in [1, 2] {
+            world.cut(0, peer);
+            world.link_with_version(version, 0, peer);
+        }
+        world.settle();
+        world.flap(&[0], 1);
+        for _ in 0..3 * FLAP_ROUNDS {
+            world.run_round_without(&[0]);
+            for peer in [1, 2] {
+                while world.deliver(peer, 0, false) {}
+            }
+        }
+        assert_eq!(world.nodes[0].slow_nodes().len(), expected, "{version}");
+    }
+}
+
 #[test]
 fn the_lead_stays_if_all_voters_are_equally_slow() {
     let mut world = cluster(3, majority);

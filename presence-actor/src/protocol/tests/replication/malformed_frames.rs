@@ -178,6 +178,7 @@ fn rare_frames() -> Vec<Frame> {
         Frame::OpsUnavailable { origin: Origin(1) },
         Frame::ProbeReply(wire::ProbeReply::default()),
         Frame::Slow(Some(crate::telemetry::health::SlowCause::Network)),
+        Frame::Verdict(crate::telemetry::health::SlowCause::Network),
         Frame::LeaseReply {
             number: 1,
             vector: Some(vector),
@@ -284,6 +285,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::PublishQuery { .. } => 53,
         Frame::PublishReport { .. } => 54,
         Frame::Position { .. } => 55,
+        Frame::Verdict(_) => 56,
     }
 }
 
@@ -295,7 +297,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=55).collect());
+    assert_eq!(kinds, (0..=56).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.

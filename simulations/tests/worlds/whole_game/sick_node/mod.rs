@@ -30,7 +30,7 @@ use self::report::DelayTable;
 use crate::seeds::{Failures, seeds_with};
 
 /// Most of them come closest to a bound, or have exceeded one.
-const EXTRA_SEEDS: [(u64, &str); 8] = [
+const EXTRA_SEEDS: [(u64, &str); 9] = [
     (13, "a waiter that loses large packets gets the lock"),
     (24, "a pause, with five nodes and `majority`"),
     (52, "logins and joins wait for a leader with a broken link"),
@@ -39,6 +39,7 @@ const EXTRA_SEEDS: [(u64, &str); 8] = [
     (60, "as 52, with five nodes"),
     (62, "as 54, with five nodes"),
     (153, "calls meet only the ends of a starved node's stalls"),
+    (170, "verdicts queue behind a saturated node's backlog"),
 ];
 
 /// `HEADCOUNT_SIMULATION_SEEDS=0..64` runs every case once with a third of the calls, and `64..192`
