@@ -297,7 +297,7 @@ impl State {
 
     /// Does one bounded slice of background work. Returns whether more remains.
     pub fn work(&mut self, now: WallMs) -> bool {
-        self.slow_nodes.record_work(now);
+        self.detect_stall(now);
         self.update_overdue(now);
         self.work_on_backlog(now);
         self.replica.sweep_presences(self.batch_sizes.slice_entries);

@@ -35,6 +35,7 @@ use crate::format::dot::{OriginIx, Owner};
 use crate::format::journal::{Journal, JournalRecord};
 use crate::format::wire::WireVector;
 use crate::telemetry::hot_names::HotNames;
+use crate::telemetry::stalls::Stalls;
 use crate::telemetry::uptime::UptimeClock;
 use crate::types::database::Database;
 use crate::types::limits::Limits;
@@ -75,6 +76,7 @@ pub struct Replica {
     pub(crate) limits: Limits,
     pub(crate) clock: HlcClock,
     pub(crate) uptime: UptimeClock,
+    pub(crate) stalls: Stalls,
     pub(crate) origins: Origins,
     pub(crate) keyspace: Keyspace,
     /// Local operations that erased entries that the version vector does not cover yet.
@@ -143,6 +145,7 @@ impl Replica {
             clock: HlcClock::new(limits.max_clock_skew.as_millis() as u64),
             limits,
             uptime,
+            stalls: Stalls::default(),
             origins,
             keyspace: Keyspace::new(seed),
             early_erasures: Vec::new(),

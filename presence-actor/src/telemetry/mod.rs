@@ -3,5 +3,6 @@
 pub(crate) mod health;
 pub(crate) mod histogram;
 pub(crate) mod hot_names;
+pub(crate) mod stalls;
 pub mod stats;
 pub(crate) mod uptime;

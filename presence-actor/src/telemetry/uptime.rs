@@ -15,10 +15,6 @@ use headcount_cluster::WallMs;
 /// they hide expired keys immediately.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Any time beyond this between two calls of `State::work` is a stall of the process.
-pub(crate) const MAX_WORK_INTERVAL: Duration =
-    TICK_INTERVAL.saturating_add(Duration::from_millis(10));
-
 /// The most that one round can add to the uptime, in gossip intervals. It allows for late rounds.
 const MAX_ROUND_INTERVALS: u32 = 2;
 

@@ -41,6 +41,7 @@
 //! both. A clock adjustment or a paused process distorts only one of the two measures.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use headcount_cluster::link::Capability;
 use headcount_cluster::{Hlc, NodeId, Origin, WallMs};
@@ -152,7 +153,6 @@ pub(crate) struct ViewLease {
     /// The gossip round from which this node acquires the lease without a command, unless it may resume.
     /// `None` until some node has requested a lease.
     idle_request_round: Option<u64>,
-    last_tick_at: Option<WallMs>,
     /// The requests that may still get a response.
     requests: BTreeMap<u64, SentRequest>,
     last_request: u64,
@@ -200,13 +200,12 @@ impl ViewLease {
             .get_or_insert(now.round + STABLE_VIEW_ROUNDS);
     }
 
-    /// Detects a pause of this process. Its peers may have had another view meanwhile, and it would
+    /// Handles a stall of this process. After a long one its peers may have had another view, and it would
     /// otherwise learn only at its next command that it cannot resume.
-    fn record_tick(&mut self, now: LeaseTime) {
-        let previous = self.last_tick_at.replace(now.at);
-        if previous.is_some_and(|at| now.at.since_ms(at) > LEASE_PERIOD.ms) {
+    pub(crate) fn handle_stall(&mut self, stall: Duration, round: u64) {
+        if stall > Duration::from_millis(LEASE_PERIOD.ms) {
             self.may_resume = false;
-            let stable_round = now.round + STABLE_VIEW_ROUNDS;
+            let stable_round = round + STABLE_VIEW_ROUNDS;
             self.idle_request_round = self.idle_request_round.map(|_| stable_round);
         }
     }
@@ -512,8 +511,6 @@ impl State {
     /// Renews leases while commands keep arriving. It runs at every tick, because a gossip round may be
     /// longer than a lease.
     pub(crate) fn renew_lease(&mut self, now: WallMs) {
-        let time = self.lease_time(now);
-        self.atomic.lease.record_tick(time);
         if !self.should_renew_lease() {
             self.acquire_lease_while_idle(now);
         } else if !self.peers.is_empty() && self.is_renewal_due(now) {

@@ -72,6 +72,14 @@ impl State {
         self.replica.keyspace.deadlines.recheck_overdue();
     }
 
+    /// Notes that the process is running, which ends any stall.
+    pub(in crate::protocol) fn detect_stall(&mut self, now: WallMs) {
+        let stall = self.replica.stalls.record_work(now);
+        self.atomic
+            .lease
+            .handle_stall(stall, self.replica.uptime.round());
+    }
+
     /// Runs the periodic work of one gossip round.
     pub fn handle_gossip(&mut self, now: WallMs) {
         // If a command has panicked, peers must not wait for the end of its transaction forever.

@@ -9,7 +9,6 @@
 //! Invariant: a node remains slow only on the verdict of one that is not, so some node always serves.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use headcount_cluster::link::Capability;
 use headcount_cluster::{NodeId, Origin, WallMs};
@@ -18,7 +17,6 @@ use crate::format::wire::{Frame, ProbeReply};
 use crate::protocol::peers::{MAX_WAIT_MS, Peer};
 use crate::protocol::{State, StateEvent};
 use crate::telemetry::health::SlowCause;
-use crate::telemetry::uptime::MAX_WORK_INTERVAL;
 
 /// A link that delivers this much in a gossip round is busy, not slow.
 const BUSY_LINK_BYTES: usize = 256 * 1024;
@@ -35,8 +33,6 @@ pub(crate) struct SlowNodes {
     held: BTreeMap<Origin, (WallMs, u64)>,
     /// The gossip round in which a peer last announced that it is starved.
     starved_peer_round: Option<u64>,
-    last_work_at: Option<WallMs>,
-    stalled_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -58,12 +54,6 @@ enum OwnState {
 }
 
 impl SlowNodes {
-    pub(in crate::protocol) fn record_work(&mut self, now: WallMs) {
-        let interval_ms = (self.last_work_at.replace(now)).map_or(0, |at| now.since_ms(at));
-        let stall_ms = interval_ms.saturating_sub(MAX_WORK_INTERVAL.as_millis() as u64);
-        self.stalled_ms = self.stalled_ms.saturating_add(stall_ms);
-    }
-
     /// Whether this node is slow.
     pub(in crate::protocol) fn is_slow(&self) -> bool {
         matches!(self.own, OwnState::HandingOver { .. } | OwnState::Slow(_))
@@ -263,10 +253,10 @@ impl State {
     }
 
     fn answer_probe(&mut self, to: Origin, disk_ms: u64, now: WallMs) {
-        self.slow_nodes.record_work(now);
+        self.detect_stall(now);
         let reply = ProbeReply {
             disk_ms,
-            stalled_ms: self.slow_nodes.stalled_ms,
+            stalled_ms: self.stalls.total().as_millis() as u64,
         };
         self.peers.send_direct(to, &Frame::ProbeReply(reply));
     }
@@ -276,8 +266,8 @@ impl State {
             && let Some(at) = peer.link.probed_at.take()
         {
             peer.response_times.record_reply(now.since_ms(at), reply);
-            self.slow_nodes.record_work(now);
-            let own_stalls = Duration::from_millis(self.slow_nodes.stalled_ms);
+            self.detect_stall(now);
+            let own_stalls = self.stalls.total();
             self.peers.record_reported_stall(from, own_stalls);
         }
     }

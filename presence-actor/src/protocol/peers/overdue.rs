@@ -15,7 +15,7 @@ use headcount_cluster::{Origin, WallMs};
 
 use super::{Peer, Peers};
 use crate::protocol::Replica;
-use crate::telemetry::uptime::MAX_WORK_INTERVAL;
+use crate::telemetry::stalls::MAX_WORK_INTERVAL;
 
 /// How long a peer may owe an acknowledgement. It exceeds a round trip between most regions.
 pub const PATIENCE: Duration = Duration::from_millis(450);

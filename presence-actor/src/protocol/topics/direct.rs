@@ -11,6 +11,7 @@ use crate::protocol::peers::{Peer, Peers};
 use crate::pubsub::direct::{DirectEvent, DirectMessage, Reach, Route, SendOutcome};
 use crate::pubsub::{Delivery, message};
 use crate::replica::store::authors::OriginStatus;
+use crate::telemetry::stalls::StallLength;
 use crate::telemetry::stats::Stats;
 use crate::types::error::Result;
 use crate::types::limits::MAX_REASSEMBLED_BYTES;
@@ -72,7 +73,7 @@ impl PubSub {
         now: WallMs,
     ) -> Vec<Route> {
         self.publish_times.record(topic);
-        let has_stalled = self.short_stalls.is_recent(replica, now);
+        let has_stalled = replica.stalls.is_recent(StallLength::Short, now);
         let route = |(node, origin): (&NodeId, Origin)| {
             let peer = peers.get(&origin)?;
             Some(Route {

@@ -4,8 +4,7 @@
 //! their publisher's writes, and `gaps` notifies subscribers of lost messages. `interest`
 //! exchanges subscriptions with the peers, `late_interest` finds out whether a delay in that has
 //! cost a message, and `resumption` handles broken links. `catch_up` makes confirmations and gaps
-//! follow their publisher's writes. `early_messages` holds those that precede readiness, and `stalls`
-//! notices pauses of this process.
+//! follow their publisher's writes. `early_messages` holds those that precede readiness.
 
 mod catch_up;
 mod causal_buffer;
@@ -15,7 +14,6 @@ mod gaps;
 mod interest;
 mod late_interest;
 mod resumption;
-mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +26,6 @@ use self::causal_buffer::CausalBuffer;
 use self::early_messages::EarlyMessages;
 use self::gaps::Gaps;
 use self::late_interest::LateNames;
-use self::stalls::{LONG_STALL, SHORT_STALL, Stalls};
 use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::protocol::Replica;
@@ -58,8 +55,6 @@ pub(crate) struct PubSub {
     direct_gaps: Gaps,
     repeated_gaps: Gaps,
     targets: Targets,
-    short_stalls: Stalls,
-    long_stalls: Stalls,
     publish_times: PublishTimes,
     late_names: BTreeMap<Origin, LateNames>,
     early: Option<EarlyMessages>,
@@ -82,8 +77,6 @@ impl PubSub {
             direct_gaps: Gaps::default(),
             repeated_gaps: Gaps::default(),
             targets: Targets::default(),
-            short_stalls: Stalls::new(SHORT_STALL),
-            long_stalls: Stalls::new(LONG_STALL),
             publish_times: PublishTimes::new(seed),
             late_names: BTreeMap::new(),
             early: None,
@@ -108,8 +101,6 @@ impl PubSub {
     /// Periodic work of a gossip round.
     pub(crate) fn tick(&mut self, replica: &Replica, peers: &mut Peers, stats: &mut Stats) {
         self.hot_topics.end_round();
-        self.short_stalls.handle_round(replica);
-        self.long_stalls.handle_round(replica);
         self.publish_times.handle_round(&replica.uptime);
         self.resumption_round(replica, peers, stats);
         self.end_early_messages(peers);

@@ -13,6 +13,7 @@ use super::PubSub;
 use crate::protocol::Replica;
 use crate::protocol::peers::{Peer, Peers};
 use crate::pubsub::message::Delivery;
+use crate::telemetry::stalls::StallLength;
 use crate::telemetry::stats::Stats;
 use crate::types::limits::MAX_INTERRUPTION;
 
@@ -131,7 +132,10 @@ impl PubSub {
             self.record_gap(replica, Delivery::Transient);
         }
         // The peer has ended during a pause of this node, probably with a backlog for it.
-        if self.long_stalls.is_recent(replica, now) && peer.is_resumable() && !peer.is_tool() {
+        if replica.stalls.is_recent(StallLength::Long, now)
+            && peer.is_resumable()
+            && !peer.is_tool()
+        {
             self.topics.notify_all_listeners_of_loss();
         }
         peer.gap_due_at = None;
