@@ -109,7 +109,7 @@ pub(super) fn with_header(version: u32, snapshot: &[u8]) -> Vec<u8> {
     [&header.encode(&Seating::default())[..], b"\n", snapshot].concat()
 }
 
-pub(super) fn without_header(snapshot: &Bytes) -> Bytes {
+fn without_header(snapshot: &Bytes) -> Bytes {
     let end = snapshot.iter().position(|byte| *byte == b'\n');
     snapshot.slice(end.map_or(0, |end| end + 1)..)
 }
@@ -280,7 +280,7 @@ impl Run {
 }
 
 /// Ends a room that runs on this node.
-pub(super) fn end(cell: &ActorCell) {
+fn end(cell: &ActorCell) {
     // This may fail: the removal of the claim also signals the end.
     drop(cell.save(ENDED_TOMBSTONE.to_vec(), Reach::Final));
     cell.is_stopping.store(true, Ordering::Release);
