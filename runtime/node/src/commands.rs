@@ -207,9 +207,7 @@ fn expect_ready<R>(result: impl Future<Output = Result<R, Error>>) -> Result<R, 
 }
 
 fn text_value(value: Option<Bytes>) -> ReturnValue {
-    value.map_or(ReturnValue::Null, |value| {
-        ReturnValue::from_bytes(&value, false)
-    })
+    value.map_or(ReturnValue::Null, ReturnValue::LossyText)
 }
 
 fn count_value(count: usize) -> ReturnValue {
