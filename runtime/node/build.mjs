@@ -8,22 +8,19 @@ import { copy, manifest, npm, remove, root, run, tarball, target } from "./tools
 const USAGE = `Builds the npm package headcount for this platform. It needs a Rust toolchain, Node and npm.
 
   runtime/node/build              the release build, for servers
-  runtime/node/build --full-lto   the same, with the CLI as optimised as the native module; it takes longer
+  runtime/node/build --full-lto   the same, with link-time optimisation; it takes much longer
   runtime/node/build --debug      a build that is ready sooner and runs slower
   runtime/node/build --test       the package of the binaries that ./test --full has built
   runtime/node/build --for-git    the release build, copied to the top of the repository; npm runs this for a git URL`;
 
 const PACKAGES = ["-p", "headcount", "-p", "headcount-node"];
-const FULL_LTO = { directory: "release", flags: ["--release", ...PACKAGES] };
-// The wrapper shortens the CLI's link-time optimisation. It is a shell script, which cargo cannot run on Windows.
-const WRAPPER = process.platform === "win32" ? {} : { RUSTC_WORKSPACE_WRAPPER: path.join(root, "runtime/node/rustc-wrapper") };
-const RELEASE = { ...FULL_LTO, env: WRAPPER };
+const RELEASE = { directory: "npm-release", flags: ["--profile", "npm-release", ...PACKAGES] };
 
 /** The cargo build for each command-line argument. */
 const BUILDS = new Map([
   [undefined, RELEASE],
   ["--for-git", RELEASE],
-  ["--full-lto", FULL_LTO],
+  ["--full-lto", { directory: "release", flags: ["--release", ...PACKAGES] }],
   ["--debug", { directory: "debug", flags: PACKAGES }],
   // ./test --full compiles the Rust tests meanwhile, so cargo would wait for its lock.
   ["--test", { directory: "full" }],
@@ -40,8 +37,8 @@ function main([mode, ...others]) {
     console.error(USAGE);
     process.exit(2);
   }
-  const { directory, flags, env } = BUILDS.get(mode);
-  if (flags) run(root, "cargo", ["build", "--locked", ...flags], { env: { ...process.env, ...env } });
+  const { directory, flags } = BUILDS.get(mode);
+  if (flags) run(root, "cargo", ["build", "--locked", ...flags]);
   stageSources();
   stageManual();
   npm(staging, "install --include=dev --ignore-scripts");
