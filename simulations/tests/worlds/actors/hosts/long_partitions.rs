@@ -16,6 +16,7 @@ use crate::actors::guild::{
     persistent,
 };
 use crate::inspect::{run_command, secs};
+use crate::seeds::seeds_with;
 use crate::tasks::spawn;
 
 const GRACE_SECONDS: u64 = 10;
@@ -298,16 +299,19 @@ fn the_larger_side_wins_after_the_sides_have_forgotten_each_other() {
 #[test]
 #[ignore = "slow"]
 fn sleepers_of_the_larger_side_survive_a_later_writer_in_the_same_epoch() {
-    run(cluster::<true>(1, 4), 4, |world| {
-        wait_for_sleep(world, &NODES[..4]);
-        world.partition(&["n3"], &NODES[..3]);
-        world.run_for(secs(GRACE_SECONDS + 8));
-        expect_gold(world, "n0", &Order::AddAndWait(100), 101);
-        wait_for_sleep(world, &NODES[..3]);
-        expect_gold(world, "n3", &Order::AddAndWait(7), 8);
-        heal(world);
-        expect_gold(world, "n3", &Order::Read, 101);
-    });
+    let reason = "the writer saves when it has received only an earlier snapshot of the sleeper";
+    for seed in seeds_with(1..2, &[(420_008, reason), (224_854_077, reason)]) {
+        run(cluster::<true>(seed, 4), 4, |world| {
+            wait_for_sleep(world, &NODES[..4]);
+            world.partition(&["n3"], &NODES[..3]);
+            world.run_for(secs(GRACE_SECONDS + 8));
+            expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+            wait_for_sleep(world, &NODES[..3]);
+            expect_gold(world, "n3", &Order::AddAndWait(7), 8);
+            heal(world);
+            expect_gold(world, "n3", &Order::Read, 101);
+        });
+    }
 }
 
 #[test]

@@ -159,21 +159,19 @@ impl Conflict {
         claim: &PlacementClaim,
     ) -> Option<Bytes> {
         let epoch = self.snapshot_epoch(kind, claim);
-        let earlier = self.claims.iter().take_while(|it| *it != claim);
-        let position = earlier
-            .filter(|it| {
-                it.creation_id == claim.creation_id && self.snapshot_epoch(kind, it) == epoch
-            })
-            .count();
+        let sharers = self.claims.iter().filter(|it| {
+            it.creation_id == claim.creation_id && self.snapshot_epoch(kind, it) == epoch
+        });
+        let position = sharers.clone().take_while(|it| *it != claim).count();
+        let concurrent = kind.concurrent_snapshots(claim, epoch);
+        // A snapshot can be moved while its side's later ones are still on their way. If every side has
+        // one in place again, the moved one is therefore outdated.
+        let is_in_place = concurrent.len() == sharers.count();
         // Only a running instance writes snapshots, so it is the other that has moved one.
         let is_running = claim.has_host() && epoch == claim.epoch;
         kind.moved_snapshot(claim, epoch)
-            .filter(|_| !is_running)
-            .or_else(|| {
-                kind.concurrent_snapshots(claim, epoch)
-                    .get(position)
-                    .cloned()
-            })
+            .filter(|_| !is_running && !is_in_place)
+            .or_else(|| concurrent.get(position).cloned())
             .or_else(|| {
                 kind.nearest_snapshot(&PlacementClaim {
                     epoch,
