@@ -300,7 +300,7 @@ fn the_larger_side_wins_after_the_sides_have_forgotten_each_other() {
 #[ignore = "slow"]
 fn sleepers_of_the_larger_side_survive_a_later_writer_in_the_same_epoch() {
     let reason = "the writer saves when it has received only an earlier snapshot of the sleeper";
-    for seed in seeds_with(1..2, &[(420_008, reason), (224_854_077, reason)]) {
+    for seed in seeds_with(0..2, &[(420_008, reason), (224_854_077, reason)]) {
         run(cluster::<true>(seed, 4), 4, |world| {
             wait_for_sleep(world, &NODES[..4]);
             world.partition(&["n3"], &NODES[..3]);
