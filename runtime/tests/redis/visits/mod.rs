@@ -204,6 +204,10 @@ async fn logins_on_their_way_do_not_make_a_copy_load_its_roster_again() {
     let (online, mut guards) = (busy.roster::<u32>("online"), Vec::new());
     guards.push(online.track("first", &0).await.unwrap());
     until_away(&reader.roster("online"), "first", &[false]).await;
+    until("the roster and the kick orders are loaded", async || {
+        server.call_count("hscan").await >= 2
+    })
+    .await;
     let (loads, checks) = (
         server.call_count("hscan").await,
         server.call_count("hlen").await,
