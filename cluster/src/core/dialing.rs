@@ -220,6 +220,9 @@ impl Core {
                     dialer.found_instead = Some(actual.clone());
                 }
                 self.handle_refusal(node, identity, &refusal);
+                if matches!(refusal, Refusal::IncompatibleVersion { .. }) {
+                    self.stop_if_alone_beside(node, &refusal);
+                }
                 // A restarted seed refuses a link like this, and without UDP nothing else.
                 let has_lost_link =
                     |(member, _): (&Member, _)| self.lost_links.contains(&member.origin());

@@ -116,7 +116,7 @@ impl Seeds {
         &self.all[seed].name
     }
 
-    fn accepted_count(&self) -> usize {
+    pub(super) fn accepted_count(&self) -> usize {
         self.all
             .iter()
             .filter(|seed| matches!(seed.outcome, Some(ProbeOutcome::Accepted(_))))
