@@ -455,9 +455,11 @@ impl Node {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap()).into_owned()
     }
 
-    /// The log lines that contain `text`.
+    /// The log lines that contain `text`, without one that the process is still writing.
     pub fn log_lines(&self, text: &str) -> Vec<String> {
-        self.log()
+        let log = self.log();
+        let complete = log.rfind('\n').map_or(0, |at| at + 1);
+        log[..complete]
             .lines()
             .filter(|line| line.contains(text))
             .map(str::to_owned)
