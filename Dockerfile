@@ -1,6 +1,6 @@
 # The image of a standalone node. docs/guides/deploy/standalone-nodes.md explains how to run it.
 #
-#   docker build --tag headcount:0.1.9 .
+#   docker build --tag headcount:0.2.0 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .

@@ -68,9 +68,8 @@ pub struct ClusterConfig {
     /// Whether `start` fails when no seed is reached within `join_timeout`. Default false: the node
     /// continues alone.
     pub require_join: bool,
-    /// The former name of [`cluster_size`](Self::cluster_size).
-    #[doc(hidden)]
-    pub fleet_size: usize,
+    /// The expected number of nodes. Default 0: unknown.
+    pub cluster_size: usize,
     /// The nodes of which more than half must stay usable as home nodes when links break. Default:
     /// none.
     pub voters: BTreeSet<NodeId>,
@@ -120,7 +119,7 @@ impl ClusterConfig {
             grace: DEFAULT_GRACE,
             join_timeout: Duration::from_secs(10),
             require_join: false,
-            fleet_size: 0,
+            cluster_size: 0,
             voters: BTreeSet::new(),
             zone: None,
             heartbeat_interval: Duration::from_secs(1),
@@ -133,17 +132,6 @@ impl ClusterConfig {
             outbox_stream_bytes: DEFAULT_STREAM_BYTES,
             outbox_bulk_bytes: DEFAULT_BULK_BYTES,
         }
-    }
-
-    /// The expected number of nodes. Default 0: unknown.
-    #[doc(alias = "fleet_size")]
-    pub fn cluster_size(&self) -> usize {
-        self.fleet_size
-    }
-
-    /// Sets [`cluster_size`](Self::cluster_size).
-    pub fn set_cluster_size(&mut self, nodes: usize) {
-        self.fleet_size = nodes;
     }
 
     /// How long a member can be silent before it is Down. Phi grows by one for each mean heartbeat

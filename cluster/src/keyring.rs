@@ -18,7 +18,6 @@ const KEY_BYTES: usize = 32;
 /// A cluster key: a shared secret of 32 random bytes that authenticates nodes and encrypts their
 /// traffic. Its text form is base64.
 #[derive(Clone, PartialEq, Eq)]
-#[doc(alias = "Key")]
 pub struct ClusterKey([u8; KEY_BYTES]);
 
 impl ClusterKey {

@@ -1,7 +1,7 @@
 # Three nodes that find each other by the name of a service. Build the image from the Dockerfile at the top of the
 # repository, and load it into your cluster, or push it to your registry and change `image` below.
 #
-#   docker build --tag headcount:0.1.9 .
+#   docker build --tag headcount:0.2.0 .
 #   kubectl create secret generic headcount --from-literal=keys="$(headcount keygen)" \
 #     --from-literal=http-token="$(headcount keygen)" --from-literal=resp-password="$(headcount keygen)" \
 #     --from-literal=users.acl="$(sed "s|local-game-password|$(headcount keygen)|" examples/deploy/users.acl)" \
@@ -11,7 +11,7 @@
 # The ConfigMap names a new cluster after its namespace. Never add it to a deployment that has already run, or change it
 # there. In a copy of a namespace, create it anew.
 #
-# Without a local CLI, `docker run --rm headcount:0.1.9 keygen` makes the secrets. prometheus.yaml has the scrape settings.
+# Without a local CLI, `docker run --rm headcount:0.2.0 keygen` makes the secrets. prometheus.yaml has the scrape settings.
 apiVersion: v1
 kind: Service
 metadata:
@@ -80,7 +80,7 @@ spec:
         fsGroup: 7946
       containers:
         - name: node
-          image: headcount:0.1.9
+          image: headcount:0.2.0
           command: ["/usr/local/bin/headcount", "node", "--no-console"]
           securityContext:
             allowPrivilegeEscalation: false
@@ -194,7 +194,7 @@ spec:
             fsGroup: 7946
           containers:
             - name: backup
-              image: headcount:0.1.9
+              image: headcount:0.2.0
               command: ["/bin/sh", "-c", "exec /usr/local/bin/headcount backup --replace /backups/`date +%A`.backup"]
               securityContext:
                 allowPrivilegeEscalation: false

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::ws::{Message, WebSocket};
-use headcount::{Diff, Error, Event, Node, Presence as _, Presences, Tracking as _, Watching as _};
+use headcount::tracking::Presences;
+use headcount::{Diff, Error, Event, Node, Presence as _, Tracking as _, Watching as _};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;

@@ -76,8 +76,6 @@ pub mod backend {
         };
 
         pub use crate::redis_node::{RedisNode, RedisNodeBuilder};
-        #[doc(hidden)] // former names
-        pub use crate::{Refusal, Refused};
     }
 }
 
@@ -100,68 +98,29 @@ pub use headcount_cluster::VERSION;
 pub use headcount_game::actors;
 #[doc(inline)]
 pub use headcount_locks::Lock;
-pub use node::{AnyNode, Node};
-pub use presence::{ClusterPresence, Error, LocalPresence, Presence, Watching};
-pub use rooms::SocketEvent;
+pub use node::{AnyNode, ClientError, Node, NodeBuilder, NodeError, RemoteConsole};
+pub use players::Leaderboard;
+pub use presence::{
+    Ack, AnyPresence, ChangeKind, ClusterPresence, Command, Error, ImmediatePresence,
+    LocalPresence, Presence, Reply, Values, WatchEvent, Watching,
+};
+pub use pubsub::{Event, HistoryEvent, MessageId};
+pub use requests::Asked;
+pub use rooms::{DisconnectReason, Emitter, Rooms, RoomsError, SocketEvent};
 pub use roster::Roster;
-pub use tracking::Tracking;
+pub use tracking::{Diff, PresenceRef, Tracked, Tracking};
 
-// These names are documented in the modules, and released programs import them from here.
-#[doc(hidden)]
-pub use self::{
-    config::{ClusterKey, ConfigError, KeyError, KeyMode, Limits, RespMode},
-    membership::{
-        GoneReason, Incarnation, Member, MemberDetails, MemberEvent, MemberState, Members, NodeId,
-        Origin,
-    },
-    node::{
-        ClientError, ClusterStats, DiskError, ForgetError, LeaveReport, NodeBuilder, NodeError,
-        NodeStats, Ready, ReadyBy, RemoteConsole, SaveError, Stats, StopReason,
-    },
-    players::{Leaderboard, LeaderboardEntry, PlayerSession, Players, StatusChange, StatusChanges},
-    presence::{
-        Ack, AnyPresence, Arg, ArgBytes, Args, Author, Change, ChangeKind, Command,
-        ImmediatePresence, Reply, TryAgain, Ttl, Type, Values, Watch, WatchEvent,
-    },
-    pubsub::{
-        Event, History, HistoryEvent, HistoryMessage, HistorySubscription, MessageId, Subscription,
-    },
-    requests::{Asked, Replies, RequestError, Requests, ServeError, Serving},
-    rooms::{
-        Acks, DisconnectReason, Emitter, Names, Packet, RoomChange, RoomChanges, Rooms, RoomsError,
-        Selection, Socket, SocketInfo,
-    },
-    tracking::{
-        CountUpdate, CountUpdates, Diff, PresenceCount, PresenceDiffs, PresencePage, PresenceRef,
-        Presences, Present, Tracked,
-    },
-};
 #[cfg(feature = "redis")]
-#[doc(hidden)]
-pub use backend::redis::{
-    Import, ImportError, ImportRefusal, ImportRefusedKeys, ImportReport, RedisBuilder,
-    RedisClients, RedisMember, RedisMemberEvent, RedisMembers, RedisNode, RedisNodeBuilder,
-    RedisPresence, RedisStats,
-};
+pub use backend::redis::{Import, RedisPresence};
+#[cfg(feature = "http")]
+pub use node::LastWarnings;
+#[cfg(feature = "socketioxide")]
+pub use rooms::HeadcountAdapter;
+
 #[doc(hidden)] // for the npm package
 pub use headcount_presence::api::track::Ending as SessionEnding;
 #[cfg(feature = "redis")]
 #[doc(hidden)] // for the npm package
 pub use headcount_redis::CallKind as RedisCallKind;
-#[cfg(feature = "http")]
-#[doc(hidden)]
-pub use node::LastWarnings;
-#[cfg(feature = "socketioxide")]
-#[doc(hidden)]
-pub use rooms::{Acknowledgements, HeadcountAdapter, SocketIoError, SocketIoState};
 #[doc(hidden)] // for the CLI
 pub use server::admin::console;
-
-// Former names, which released programs use.
-#[doc(hidden)]
-pub use headcount_cluster::ClusterKey as Key;
-#[doc(hidden)]
-pub use headcount_game::{Leaderboard as Ranking, LeaderboardEntry as Ranked};
-#[cfg(feature = "redis")]
-#[doc(hidden)]
-pub use headcount_redis::{ImportRefusal as Refusal, ImportRefusedKeys as Refused};

@@ -1,4 +1,4 @@
-//! Platform services for the crates above: threads, timers, listeners and process limits.
+//! Platform services for the crates above: threads, timers, listeners, process limits and text files.
 //!
 //! Unlike the rest of this crate, they are not confined to the node's thread.
 
@@ -7,3 +7,4 @@ pub mod open_files;
 pub mod spawner;
 pub mod sync_stream;
 pub mod tcp;
+pub mod text;

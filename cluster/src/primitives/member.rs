@@ -52,18 +52,8 @@ pub enum GoneReason {
     Superseded,
     /// Another node reported it as Gone, without a reason.
     Reported,
-    /// The former name of [`Forgotten`](Self::Forgotten).
-    #[doc(hidden)]
-    WrittenOff,
-}
-
-impl GoneReason {
     /// An operator removed it with `FORGET`. Other nodes may report it as `Left`.
-    ///
-    /// Use it like a variant. To match a reference, write `&` before it.
-    #[doc(alias = "WrittenOff")]
-    #[allow(non_upper_case_globals)] // used as a variant
-    pub const Forgotten: Self = Self::WrittenOff;
+    Forgotten,
 }
 
 /// A node's information about another member: its state and the health of the connection to it.

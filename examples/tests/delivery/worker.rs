@@ -10,10 +10,8 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use headcount::{
-    Emitter, Event, HeadcountAdapter, Node, Presence as _, Rooms, Socket, SocketEvent,
-    SocketIoState,
-};
+use headcount::rooms::{Socket, SocketIoState};
+use headcount::{Emitter, Event, HeadcountAdapter, Node, Presence as _, Rooms, SocketEvent};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use socketioxide::SocketIo;

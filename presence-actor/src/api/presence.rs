@@ -545,21 +545,8 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// skipped: if a home node becomes unreachable after applying an increment but before
     /// replicating it, the next home node applies it too, and both increments count once the first
     /// node is reachable again.
-    ///
-    /// To implement `Presence` for your own type, provide this behaviour in the required method
-    /// `fn homed(&self) -> Self`, which is the former name of this one and is hidden from the
-    /// documentation.
-    #[doc(alias = "homed")]
     #[must_use]
-    fn atomic(&self) -> Self {
-        self.homed()
-    }
-
-    /// The former name of [`atomic`](Self::atomic). It remains the required method, because
-    /// released implementations of this trait define it.
-    #[doc(hidden)]
-    #[must_use]
-    fn homed(&self) -> Self;
+    fn atomic(&self) -> Self;
 
     /// Returns a handle whose writes wait until other nodes have applied them, or fail with
     /// [`Error::NotConfirmed`] after `timeout`. The write is kept in either case. For a single

@@ -75,7 +75,7 @@ impl State {
         } else {
             BTreeSet::from_iter(self.peers.absent_nodes())
         };
-        let known = self.limits.cluster_size().max(reached + missing.len());
+        let known = self.limits.cluster_size.max(reached + missing.len());
         let is_minority = match access {
             Access::Read => 2 * reached <= known,
             Access::Write => reached < missing.len(),

@@ -90,7 +90,7 @@ pub enum Error {
         name: &'static str,
     },
     /// There are more arguments, subscriptions, watches or calls than their limit allows.
-    #[error("ERR {count} {what} are over the limit of {limit} ({})", setting_name(.name))]
+    #[error("ERR {count} {what} are over the limit of {limit} ({name})")]
     TooMany {
         /// A description of what was counted.
         what: &'static str,
@@ -164,11 +164,10 @@ pub enum Error {
     TryAgain(TryAgain),
     /// The key's home node stopped responding, was partitioned away or lags far behind, or this node
     /// left before the reply arrived. The command may have been executed, or may still be.
-    // The changelog promises that the text contains "may have been carried out".
     #[error(
         "ERR the outcome is unknown: the key's home node stopped responding or was partitioned \
          from other nodes, or its link is saturated, or this node left first; the command may have been \
-         carried out, or may still be"
+         executed, or may still be"
     )]
     OutcomeUnknown,
     /// The key's home node rejected a command that this node allows, because the two nodes have
@@ -180,14 +179,14 @@ pub enum Error {
         /// The reason reported by the home node.
         reason: String,
     },
-    /// The former name of [`AtomicOwned`](Self::AtomicOwned).
-    #[doc(hidden)]
+    /// An atomic write was attempted through an owned or session handle. The key's home node
+    /// performs the write, so its entries cannot be owned by this node or session.
     #[error(
         "ERR this command writes on the key's home node, so its entries cannot be owned by a node \
          or a session; use a handle for shared entries, or `Node::lock` for a lock that is \
          released when its node stops"
     )]
-    HomedOwned,
+    AtomicOwned,
     /// An increment or append was refused because the value is ephemeral, and the result would
     /// outlive it.
     #[error(
@@ -203,6 +202,8 @@ pub enum Error {
         backend: &'static str,
         /// What happened, and what to do.
         message: String,
+        /// Whether the backend may have executed the command, or may still do so.
+        is_outcome_unknown: bool,
     },
     /// The node of this handle has left or stopped. A node stops when its last clone is dropped.
     #[error(
@@ -254,31 +255,37 @@ pub enum Error {
     },
 }
 
-/// How a backend's message begins if the outcome is unknown. [`Error::Backend`] is released, so it
-/// cannot get a field for that.
-const UNKNOWN_OUTCOME: &str = "the outcome is unknown: ";
-
 impl Error {
-    /// An atomic write was attempted through an owned or session handle. The key's home node
-    /// performs the write, so its entries cannot be owned by this node or session.
-    ///
-    /// Use it like a variant. To match a reference, write `&` before it.
-    #[doc(alias = "HomedOwned")]
-    #[allow(non_upper_case_globals)] // used as a variant
-    pub const AtomicOwned: Self = Self::HomedOwned;
-
     /// Whether the command may have taken effect, or may still do so, although it failed. Check the
     /// data before you retry such a command, unless it is idempotent.
     pub fn may_have_been_executed(&self) -> bool {
-        matches!(self, Self::OutcomeUnknown | Self::NotConfirmed { .. })
-            || matches!(self, Self::Backend { message, .. } if message.starts_with(UNKNOWN_OUTCOME))
+        matches!(
+            self,
+            Self::OutcomeUnknown
+                | Self::NotConfirmed { .. }
+                | Self::Backend {
+                    is_outcome_unknown: true,
+                    ..
+                }
+        )
+    }
+
+    /// A backend's error for a command that it has not executed.
+    pub fn backend(backend: &'static str, message: impl Into<String>) -> Self {
+        Self::Backend {
+            backend,
+            message: message.into(),
+            is_outcome_unknown: false,
+        }
     }
 
     /// A backend's error for a command that it may have executed.
-    #[doc(hidden)]
     pub fn unknown_outcome(backend: &'static str, message: &str) -> Self {
-        let message = format!("{UNKNOWN_OUTCOME}{message}");
-        Self::Backend { backend, message }
+        Self::Backend {
+            backend,
+            message: format!("the outcome is unknown: {message}"),
+            is_outcome_unknown: true,
+        }
     }
 
     /// The error of a command that needs another type than the stream at `key`.
@@ -360,30 +367,12 @@ pub enum TryAgain {
         /// The number of voters, or before the first election of known nodes.
         known: usize,
     },
-    /// No longer returned, because a node cannot join a cluster with such a release.
-    #[error(
-        "a release before 0.1.4 runs on {older} of the nodes, and home_requires is majority; atomic commands \
-         resume when all nodes are upgraded"
-    )]
-    Upgrading {
-        /// The number of such nodes that are Up.
-        older: usize,
-    },
     /// The turn of a caller of `try_track` did not come within `home_wait`.
     #[error(
         "the request for a seat was not decided in time, and took no seat; a node that admits \
          players to this roster, or its home node, is paused, overloaded or unreachable; try again"
     )]
     SeatNotDecided,
-}
-
-/// The name that the manual uses for a limit. [`Error::TooMany`] keeps a former name, because
-/// programs compare it.
-fn setting_name(limit: &str) -> &str {
-    match limit {
-        "max_homed_calls" => "max_atomic_calls",
-        other => other,
-    }
 }
 
 /// Formats a key for an error message: non-printable bytes are escaped, and it is truncated to 64

@@ -223,9 +223,8 @@ pub struct Limits {
     /// holds their subject. A higher value makes them wait for every reachable peer, except that
     /// `subscribe` still skips one that sends nothing.
     pub subscribe_wait: Duration,
-    /// The former name of [`max_atomic_calls`](Self::max_atomic_calls).
-    #[doc(hidden)]
-    pub max_homed_calls: usize,
+    /// Most pending atomic commands from this node. Default 10,000.
+    pub max_atomic_calls: usize,
     /// Most blocked pops (`brpop`, `blpop`) of this node at once. Default 10,000.
     pub max_blocked_pops: usize,
     /// Most pending requests from this node to others. Default 100,000.
@@ -242,9 +241,9 @@ pub struct Limits {
     /// The nodes that count towards a majority when `home_requires` is [`HomeRequires::Majority`],
     /// at most [`MAX_VOTERS`]. Default: empty, so the cluster chooses up to five nodes.
     pub voters: BTreeSet<NodeId>,
-    /// The former name of [`cluster_size`](Self::cluster_size).
-    #[doc(hidden)]
-    pub fleet_size: usize,
+    /// The expected cluster size. A node is ready once more than half of that many nodes have met.
+    /// Default 0: no wait.
+    pub cluster_size: usize,
     /// How long entries whose owner is not in the membership stay hidden before they are removed.
     /// Default 10 min.
     pub grace: Duration,
@@ -267,27 +266,24 @@ impl Limits {
         self.subscribe_wait <= Self::DEFAULT_SUBSCRIBE_WAIT
     }
 
-    /// Most pending atomic commands from this node. Default 10,000.
-    #[doc(alias = "max_homed_calls")]
+    /// Returns the field [`max_atomic_calls`](field@Self::max_atomic_calls).
     pub fn max_atomic_calls(&self) -> usize {
-        self.max_homed_calls
+        self.max_atomic_calls
     }
 
-    /// Sets [`max_atomic_calls`](Self::max_atomic_calls).
+    /// Sets the field [`max_atomic_calls`](field@Self::max_atomic_calls).
     pub fn set_max_atomic_calls(&mut self, calls: usize) {
-        self.max_homed_calls = calls;
+        self.max_atomic_calls = calls;
     }
 
-    /// The expected cluster size. A node is ready once more than half of that many nodes have met.
-    /// Default 0: no wait.
-    #[doc(alias = "fleet_size")]
+    /// Returns the field [`cluster_size`](field@Self::cluster_size).
     pub fn cluster_size(&self) -> usize {
-        self.fleet_size
+        self.cluster_size
     }
 
-    /// Sets [`cluster_size`](Self::cluster_size).
+    /// Sets the field [`cluster_size`](field@Self::cluster_size).
     pub fn set_cluster_size(&mut self, nodes: usize) {
-        self.fleet_size = nodes;
+        self.cluster_size = nodes;
     }
 }
 
@@ -312,14 +308,14 @@ impl Default for Limits {
             snapshot_bytes: 4 * 1024 * 1024 * 1024,
             max_clock_skew: Duration::from_mins(1),
             subscribe_wait: Self::DEFAULT_SUBSCRIBE_WAIT,
-            max_homed_calls: 10_000,
+            max_atomic_calls: 10_000,
             max_blocked_pops: 10_000,
             max_open_requests: 100_000,
             max_handled_requests: 10_000,
             home_wait: Duration::from_secs(10),
             home_requires: HomeRequires::Any,
             voters: BTreeSet::new(),
-            fleet_size: 0,
+            cluster_size: 0,
             grace: DEFAULT_GRACE,
             client_grace: Duration::from_secs(5),
             gossip_interval: Duration::from_millis(200),

@@ -8,7 +8,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use headcount::{Node, RedisPresence, Rooms, Socket};
+use headcount::rooms::Socket;
+use headcount::{Node, RedisPresence, Rooms};
 
 use crate::harness::measure::{ROUNDS, median, start};
 use crate::redis_server::Server;

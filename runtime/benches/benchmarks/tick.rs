@@ -12,7 +12,8 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdout, Stdio};
 use std::time::{Duration, Instant};
 
-use headcount::{ImmediatePresence, LocalPresence, Node, NodeBuilder, Subscription, block_on};
+use headcount::pubsub::Subscription;
+use headcount::{ImmediatePresence, LocalPresence, Node, NodeBuilder, block_on};
 
 use crate::harness::measure::subprocess;
 

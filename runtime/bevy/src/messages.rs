@@ -3,7 +3,8 @@
 use std::error::Error;
 
 use bevy_ecs::prelude::*;
-use headcount::{Bytes, MemberEvent};
+use headcount::Bytes;
+use headcount::membership::MemberEvent;
 
 /// A player's first session has joined a watched topic, on any node.
 #[derive(Message, Debug, Clone, PartialEq, Eq)]

@@ -6,7 +6,9 @@ use bevy_ecs::schedule::ScheduleLabel;
 // Unlike `headcount::block_on`, it also works in an app that runs below `#[tokio::main]`. That is
 // safe here, because these futures only wait for the node's thread.
 use futures::executor::block_on;
-use headcount::{Call, Members, Node, NodeBuilder, NodeError, StopReason, call};
+use headcount::membership::Members;
+use headcount::node::StopReason;
+use headcount::{Call, Node, NodeBuilder, NodeError, call};
 
 use crate::calls;
 use crate::messages::{

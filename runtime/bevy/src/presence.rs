@@ -3,9 +3,10 @@
 use std::ops::Deref;
 
 use bevy_ecs::prelude::*;
-use headcount::{
-    Arg, Bytes, Error, Event, ImmediatePresence, Node, PresenceDiffs, Subscription, Tracked,
-};
+use headcount::presence::Arg;
+use headcount::pubsub::Subscription;
+use headcount::tracking::PresenceDiffs;
+use headcount::{Bytes, Error, Event, ImmediatePresence, Node, Tracked};
 
 use crate::messages::{PlayerJoined, PlayerLeft, PlayerUpdated, TopicGap, TopicMessage};
 

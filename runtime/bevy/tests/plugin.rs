@@ -5,7 +5,8 @@
 use bevy_app::{App, AppExit, Last, Update};
 use bevy_ecs::prelude::*;
 use cluster_harness::wait;
-use headcount::{Config, Error, GoneReason, Lock, Node, Presence, call};
+use headcount::membership::GoneReason;
+use headcount::{Config, Error, Lock, Node, Presence, call};
 use headcount_bevy::{
     CallFinished, Headcount, HeadcountPlugin, MemberChanged, Output, Pending, PlayerJoined,
     PlayerLeft, PlayerUpdated, TopicGap, TopicMessage, TrackedPlayer,

@@ -3,7 +3,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use headcount::{ClientError, ClusterKey, Emitter, Selection};
+use headcount::config::ClusterKey;
+use headcount::rooms::Selection;
+use headcount::{ClientError, Emitter};
 use napi_derive::napi;
 
 use crate::RUNTIME;
@@ -42,7 +44,7 @@ pub fn open_emitter(
     let key: Option<ClusterKey> =
         key.map(|key| key.parse())
             .transpose()
-            .map_err(|error: headcount::KeyError| {
+            .map_err(|error: headcount::config::KeyError| {
                 CodedError::new("BADOPTION".to_owned(), error.to_string())
             })?;
     let (queue, emitter) = (EventQueue::new(wake), Arc::new(OnceLock::new()));

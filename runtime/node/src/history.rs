@@ -1,7 +1,8 @@
 //! Topic history.
 
 use bytes::Bytes;
-use headcount::{History, HistoryEvent, HistoryMessage, MessageId};
+use headcount::pubsub::{History, HistoryMessage};
+use headcount::{HistoryEvent, MessageId};
 use napi_derive::napi;
 
 use crate::bridge::event_queue::{CallId, QueuedEvent};

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, future};
-use headcount::{AnyNode, Member, MemberState, RedisMember, RedisNode};
+use headcount::AnyNode;
+use headcount::backend::redis::{RedisMember, RedisNode};
+use headcount::membership::{Member, MemberState};
 use napi_derive::napi;
 use serde_json::{Value, json};
 

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use headcount::backend::redis::RedisNode;
 use headcount::config::{ConfigError, Layers};
-use headcount::{AnyNode, Config, Error, Node, RedisCallKind, RedisNode, SaveError};
+use headcount::node::SaveError;
+use headcount::{AnyNode, Config, Error, Node, RedisCallKind};
 use napi_derive::napi;
 use serde_json::json;
 use tokio::task::AbortHandle;
@@ -202,7 +204,7 @@ pub fn held_nodes(node_index: u32) -> Result<Vec<String>, CodedError> {
 #[napi]
 pub fn patience_for(node_index: u32, peer: String) -> Result<Option<f64>, CodedError> {
     with_cluster(node_index, |node| {
-        let peer = headcount::NodeId::new(&peer).ok()?;
+        let peer = headcount::membership::NodeId::new(&peer).ok()?;
         let patience = (node.presence().shared()).read(|state, _| state.patience_for(&peer))?;
         Some(patience.as_secs_f64() * 1000.0)
     })

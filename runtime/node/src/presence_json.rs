@@ -5,7 +5,9 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use headcount::{Diff, NodeId, PresenceRef, Presences, Present};
+use headcount::membership::NodeId;
+use headcount::tracking::{Presences, Present};
+use headcount::{Diff, PresenceRef};
 use serde::{Serialize, Serializer};
 
 #[derive(Serialize)]

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::panic::resume_unwind;
 
 use bytes::Bytes;
-use headcount::{Asked, RequestError, ServeError};
+use headcount::Asked;
+use headcount::requests::{RequestError, ServeError};
 use napi_derive::napi;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;

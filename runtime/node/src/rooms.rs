@@ -10,8 +10,9 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _};
-use headcount::rooms::Move;
-use headcount::{NodeId, Rooms, RoomsError, Selection, Socket, SocketEvent, SocketInfo};
+use headcount::membership::NodeId;
+use headcount::rooms::{Move, Selection, Socket, SocketInfo};
+use headcount::{Rooms, RoomsError, SocketEvent};
 use napi_derive::napi;
 use parking_lot::Mutex;
 use serde_json::{Value, json};

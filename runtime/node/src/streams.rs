@@ -7,7 +7,9 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use headcount::{Change, ChangeKind, Error, NodeId, WatchEvent, Watching as _};
+use headcount::membership::NodeId;
+use headcount::presence::Change;
+use headcount::{ChangeKind, Error, WatchEvent, Watching as _};
 use napi_derive::napi;
 use parking_lot::Mutex;
 use serde_json::{Value, json};

@@ -10,7 +10,8 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::task::AtomicWaker;
-use headcount::{Event, Presence as _, Subscription};
+use headcount::pubsub::Subscription;
+use headcount::{Event, Presence as _};
 use napi_derive::napi;
 use parking_lot::Mutex;
 

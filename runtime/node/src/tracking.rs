@@ -9,9 +9,10 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures::future::{BoxFuture, poll_fn};
 use futures::{FutureExt as _, StreamExt as _};
+use headcount::tracking::PresenceDiffs;
 use headcount::{
-    AnyPresence, DisconnectReason, Error, PresenceDiffs, RedisCallKind, RedisPresence,
-    SessionEnding, Tracked, roster,
+    AnyPresence, DisconnectReason, Error, RedisCallKind, RedisPresence, SessionEnding, Tracked,
+    roster,
 };
 use napi_derive::napi;
 use parking_lot::Mutex;

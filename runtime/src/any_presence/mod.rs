@@ -301,7 +301,7 @@ impl Presence for AnyPresence {
     }
 
     derive_handles! {
-        fn homed();
+        fn atomic();
         fn acknowledged(ack: Ack, timeout: Duration);
         fn owned();
         fn session();

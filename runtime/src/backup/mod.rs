@@ -23,8 +23,11 @@ use headcount_presence::protocol::{Checkpoint, Restore};
 use headcount_presence::types::reserved_keys::HISTORY_PREFIX;
 
 pub use self::restore::{RestoreOptions, RestoreReport};
+use crate::Node;
+use crate::config::Limits;
+use crate::membership::NodeId;
+use crate::node::DiskError;
 use crate::persistence::{self, format};
-use crate::{DiskError, Limits, Node, NodeId};
 
 /// The node name in a backup's header.
 const NODE_NAME: &str = "backup";

@@ -25,9 +25,6 @@ const CLI_VARIABLES: [&str; 4] = [
 
 /// Builds a configuration from layers, each of which overrides the previous ones.
 ///
-/// A renamed setting is also accepted under its former name. If one layer has both names, the
-/// former one is ignored.
-///
 /// ```
 /// use headcount::config::Layers;
 ///
@@ -103,17 +100,12 @@ impl Layers {
                 message: pasted.unwrap_or_else(|| error.message().to_owned()),
             }
         })?;
-        let entries = entries(table.get_ref());
-        for entry in &entries {
+        for entry in entries(table.get_ref()) {
             let source = at(entry.offset);
             let Some(setting) = Setting::find(|key| key == entry.key) else {
-                return Err(unknown_key(entry.key.clone(), source));
+                return Err(unknown_key(entry.key, source));
             };
-            let is_superseded =
-                entry.key != setting.key && entries.iter().any(|other| other.key == setting.key);
-            if !is_superseded {
-                self.apply(setting, &entry.value, source)?;
-            }
+            self.apply(setting, &entry.value, source)?;
         }
         Ok(self)
     }
@@ -131,8 +123,7 @@ impl Layers {
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, ConfigError> {
         self.config.has_read_environment.0 = true;
-        let variables: Vec<_> = variables.into_iter().collect();
-        for (name, value) in &variables {
+        for (name, value) in variables {
             let Some(name) = name
                 .to_str()
                 .filter(|name| name.starts_with(VARIABLE_PREFIX))
@@ -153,10 +144,6 @@ impl Layers {
                     advice: Advice::for_name(name, names),
                 });
             };
-            let current = setting.variable();
-            if name != current && variables.iter().any(|(other, _)| *other == *current) {
-                continue;
-            }
             let value = match value.to_str() {
                 Some(text) => Value::Untyped(text.to_owned()),
                 None => Value::Other("not UTF-8".to_owned()),
@@ -365,58 +352,22 @@ mod tests {
     }
 
     #[test]
-    fn a_renamed_setting_is_accepted_under_both_names() {
-        for (size, calls) in [
-            ("cluster_size", "max_atomic_calls"),
-            ("fleet_size", "max_homed_calls"),
-        ] {
-            let file = from_text(&format!("{size} = 3\nlimits.{calls} = 7"));
-            let environment = from_environment(&[
-                (&variable_for(size), "3"),
-                (&variable_for(&format!("limits.{calls}")), "7"),
-            ]);
-            let flags = Layers::new()
-                .flag(&format!("--{size}").replace('_', "-"), Some("3"))
-                .and_then(|it| it.flag(&format!("--limits-{calls}").replace('_', "-"), Some("7")))
-                .and_then(Layers::finish);
-            for config in [file, environment, flags].map(Result::unwrap) {
-                assert_eq!(
-                    (config.cluster_size(), config.limits.max_atomic_calls()),
-                    (3, 7)
-                );
-            }
-        }
-    }
-
-    #[test]
-    fn the_current_name_wins_within_a_layer_and_a_later_layer_wins_under_either_name() {
-        for text in [
-            "cluster_size = 3\nfleet_size = 5",
-            "fleet_size = 5\ncluster_size = 3",
-        ] {
-            assert_eq!(from_text(text).unwrap().cluster_size(), 3, "{text}");
-        }
-        let (current, former) = (
+    fn a_setting_has_the_same_name_in_each_layer() {
+        let file = from_text("cluster_size = 3\nlimits.max_atomic_calls = 7");
+        let environment = from_environment(&[
             ("HEADCOUNT_CLUSTER_SIZE", "3"),
-            ("HEADCOUNT_FLEET_SIZE", "5"),
-        );
-        for variables in [[current, former], [former, current]] {
-            assert_eq!(from_environment(&variables).unwrap().cluster_size(), 3);
-        }
-        let config = Layers::new()
-            .text("h.toml", "cluster_size = 3")
-            .and_then(|it| it.environment([(former.0.into(), former.1.into())]))
+            ("HEADCOUNT_LIMITS_MAX_ATOMIC_CALLS", "7"),
+        ]);
+        let flags = Layers::new()
+            .flag("--cluster-size", Some("3"))
+            .and_then(|it| it.flag("--limits-max-atomic-calls", Some("7")))
             .and_then(Layers::finish);
-        assert_eq!(config.unwrap().cluster_size(), 5);
-    }
-
-    #[test]
-    fn an_error_under_a_former_name_has_the_source_and_the_current_name() {
-        let error = from_environment(&[("HEADCOUNT_FLEET_SIZE", "501")]).unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "HEADCOUNT_FLEET_SIZE: setting `cluster_size` is 501, but must be 0 to 500"
-        );
+        for config in [file, environment, flags].map(Result::unwrap) {
+            assert_eq!(
+                (config.cluster_size, config.limits.max_atomic_calls),
+                (3, 7)
+            );
+        }
     }
 
     #[test]

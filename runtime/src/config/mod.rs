@@ -129,9 +129,10 @@ pub struct Config {
     pub join_timeout: Duration,
     /// Whether startup fails if no seed responds, instead of continuing alone. Default false.
     pub require_join: bool,
-    /// The former name of [`cluster_size`](Self::cluster_size).
-    #[doc(hidden)]
-    pub fleet_size: usize,
+    /// The expected number of nodes, at most 500. A node is ready once more than half of them have
+    /// joined. The value may differ between nodes while the cluster is being resized. Default 0: no
+    /// minimum.
+    pub cluster_size: usize,
     /// The node's failure domain, such as `a`, or `eu/a` with a region. A host's backup nodes are in
     /// other zones, and actors prefer their region. Default, also if empty: the advertised IP address.
     pub zone: Option<String>,
@@ -186,7 +187,7 @@ impl Default for Config {
             seeds: Vec::new(),
             join_timeout: Duration::from_secs(10),
             require_join: false,
-            fleet_size: 0,
+            cluster_size: 0,
             zone: None,
             data_dir: None,
             gossip_interval: Duration::from_millis(200),
@@ -204,17 +205,14 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The expected number of nodes, at most 500. A node is ready once more than half of them have
-    /// joined. The value may differ between nodes while the cluster is being resized. Default 0: no
-    /// minimum.
-    #[doc(alias = "fleet_size")]
+    /// Returns the field [`cluster_size`](field@Self::cluster_size).
     pub fn cluster_size(&self) -> usize {
-        self.fleet_size
+        self.cluster_size
     }
 
-    /// Sets [`cluster_size`](Self::cluster_size).
+    /// Sets the field [`cluster_size`](field@Self::cluster_size).
     pub fn set_cluster_size(&mut self, nodes: usize) {
-        self.fleet_size = nodes;
+        self.cluster_size = nodes;
     }
 
     /// Validates every setting and returns the configuration of the cluster layer. If
@@ -278,7 +276,7 @@ impl Config {
         cluster.seeds.clone_from(&self.seeds);
         cluster.join_timeout = self.join_timeout;
         cluster.require_join = self.require_join;
-        cluster.set_cluster_size(self.cluster_size());
+        cluster.cluster_size = self.cluster_size;
         cluster.voters = voters;
         cluster.zone = self.zone.clone().filter(|zone| !zone.is_empty());
         cluster.grace = self.grace;
@@ -417,7 +415,7 @@ impl Config {
     /// Returns the limits of the presence layer.
     pub fn presence_limits(&self) -> Limits {
         let mut limits = self.limits.clone();
-        limits.set_cluster_size(self.cluster_size());
+        limits.cluster_size = self.cluster_size;
         limits.grace = self.grace;
         limits.client_grace = self.client_grace;
         limits.gossip_interval = self.gossip_interval;
@@ -486,10 +484,7 @@ impl Config {
             ("seeds", self.seeds != defaults.seeds),
             ("join_timeout", self.join_timeout != defaults.join_timeout),
             ("require_join", self.require_join != defaults.require_join),
-            (
-                "cluster_size",
-                self.cluster_size() != defaults.cluster_size(),
-            ),
+            ("cluster_size", self.cluster_size != defaults.cluster_size),
             ("zone", self.zone != defaults.zone),
             ("data_dir", self.data_dir != defaults.data_dir),
             (
@@ -522,7 +517,9 @@ impl Config {
     /// # Errors
     /// [`ConfigError::BadValue`] for an invalid setting.
     #[cfg(feature = "redis")]
-    pub fn redis_options(&self) -> Result<Option<crate::RedisBuilder>, ConfigError> {
+    pub fn redis_options(
+        &self,
+    ) -> Result<Option<crate::backend::redis::RedisBuilder>, ConfigError> {
         setting::check_ranges(self)?;
         let Some(url) = &self.redis.url else {
             return Ok(None);
@@ -560,8 +557,12 @@ impl Config {
             self.redis_options_at(url)?
         };
         if !url.contains('@') {
-            options = user.iter().fold(options, crate::RedisBuilder::user);
-            options = password.iter().fold(options, crate::RedisBuilder::password);
+            options = user
+                .iter()
+                .fold(options, crate::backend::redis::RedisBuilder::user);
+            options = password
+                .iter()
+                .fold(options, crate::backend::redis::RedisBuilder::password);
         }
         if !self.redis.sentinels.is_empty() {
             options = options.sentinel(&self.redis.primary_name, &self.redis.sentinels);
@@ -610,7 +611,10 @@ impl Config {
     /// # Errors
     /// [`ConfigError::BadValue`] for an invalid setting.
     #[cfg(feature = "redis")]
-    pub fn redis_options_at(&self, url: &str) -> Result<crate::RedisBuilder, ConfigError> {
+    pub fn redis_options_at(
+        &self,
+        url: &str,
+    ) -> Result<crate::backend::redis::RedisBuilder, ConfigError> {
         setting::check_ranges(self)?;
         let options = crate::RedisPresence::builder()
             .url(url)

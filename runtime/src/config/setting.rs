@@ -88,7 +88,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
     Setting {
         key: "cluster_size",
-        field: Field::Count(|c| &mut c.fleet_size, (0, MAX_INCARNATIONS)),
+        field: Field::Count(|c| &mut c.cluster_size, (0, MAX_INCARNATIONS)),
     },
     Setting {
         key: "zone",
@@ -336,7 +336,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
     Setting {
         key: "limits.max_atomic_calls",
-        field: Field::Count(|c| &mut c.limits.max_homed_calls, (1, 10_000_000)),
+        field: Field::Count(|c| &mut c.limits.max_atomic_calls, (1, 10_000_000)),
     },
     Setting {
         key: "limits.max_blocked_pops",
@@ -362,12 +362,6 @@ pub(super) const SETTINGS: &[Setting] = &[
         key: "limits.subscribe_wait",
         field: Field::Duration(|c| &mut c.limits.subscribe_wait, Some((0, 600_000))),
     },
-];
-
-/// Released keys that are still accepted, each with the key that has replaced it.
-const FORMER_KEYS: [(&str, &str); 2] = [
-    ("fleet_size", "cluster_size"),
-    ("limits.max_homed_calls", "limits.max_atomic_calls"),
 ];
 
 /// One setting.
@@ -438,13 +432,9 @@ impl Value {
 }
 
 impl Setting {
-    /// Finds the setting whose current or former key satisfies `is_key`.
+    /// Finds the setting whose key satisfies `is_key`.
     pub(super) fn find(is_key: impl Fn(&str) -> bool) -> Option<&'static Self> {
-        let renamed = FORMER_KEYS.iter().find(|(former, _)| is_key(former));
-        SETTINGS.iter().find(|setting| match renamed {
-            Some((_, current)) => setting.key == *current,
-            None => is_key(setting.key),
-        })
+        SETTINGS.iter().find(|setting| is_key(setting.key))
     }
 
     /// The variable that sets it.

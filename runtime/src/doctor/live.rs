@@ -5,7 +5,8 @@ use std::time::Duration;
 use headcount_presence::internal::{Condition, SlowCause};
 
 use super::Finding;
-use crate::{MemberDetails, MemberState, Node, NodeId};
+use crate::Node;
+use crate::membership::{MemberDetails, MemberState, NodeId};
 
 const MAX_CLOCK_SKEW_MS: u64 = 1000;
 
@@ -124,7 +125,7 @@ fn describe(node: &Node, condition: Condition) -> Vec<Finding> {
         Condition::MixedModes => Some(list(state.nodes_bypassing_primary())),
         Condition::NodesMissing if state.missing_nodes().is_empty() => Some(format!(
             "fewer than `cluster_size` ({}) are up",
-            state.limits().cluster_size()
+            state.limits().cluster_size
         )),
         Condition::NodesMissing => Some(list(state.missing_nodes().iter().collect())),
         Condition::LinkSaturated | Condition::Lagging => {

@@ -13,7 +13,9 @@ use tracing::warn;
 
 use super::{Diagnosis, Finding, live, settings};
 use crate::config::seed_routes::is_remote_address;
-use crate::{Config, MemberState, Node, NodeId, RequestError, VERSION};
+use crate::membership::{MemberState, NodeId};
+use crate::requests::RequestError;
+use crate::{Config, Node, VERSION};
 
 /// The body of a request that needs no findings. Nodes before 0.1.6 ignore it.
 const ONLY_SETTINGS: &[u8] = b"settings";

@@ -7,7 +7,8 @@ use headcount_cluster::primitives::addr::canonical;
 
 use super::{Diagnosis, Finding};
 use crate::config::seed_routes::is_remote;
-use crate::{Config, ConfigError, HomeRequires, KeyMode, NodeError, RespMode};
+use crate::config::{ConfigError, KeyMode, RespMode};
+use crate::{Config, HomeRequires, NodeError};
 
 /// Checks the settings of a node that need not be running. It opens no port, and writes no file.
 pub fn check_config(subject: String, config: Result<Config, ConfigError>) -> Diagnosis {
@@ -108,7 +109,7 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
     let is_primary_mode = config.resp.mode == RespMode::Primary;
     let is_majority = config.home_requires == HomeRequires::Majority;
     let votes = if config.voters.is_empty() {
-        config.cluster_size()
+        config.cluster_size
     } else {
         config.voters.len()
     };
@@ -137,7 +138,7 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
             ),
         ),
         (
-            config.seeds.is_empty() && config.cluster_size() != 1,
+            config.seeds.is_empty() && config.cluster_size != 1,
             Finding::new(
                 is_exposed,
                 "`seeds` is empty, so a restarted node may start a cluster of its own",
@@ -145,7 +146,7 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
             ),
         ),
         (
-            config.cluster_size() == 0 && !config.require_join,
+            config.cluster_size == 0 && !config.require_join,
             Finding::new(
                 is_exposed,
                 "`cluster_size` is not set, so a node that reaches no other is ready without the cluster's data",
@@ -160,14 +161,14 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
             ),
         ),
         (
-            config.resp.is_enabled() && !is_primary_mode && config.cluster_size() != 1,
+            config.resp.is_enabled() && !is_primary_mode && config.cluster_size != 1,
             Finding::note(
                 "the Redis port is in local mode, so a client can miss the latest writes at other nodes",
                 "For programs that were written for Redis, set resp.mode = \"primary\" on all nodes.",
             ),
         ),
         (
-            is_primary_mode && !is_majority && config.cluster_size() != 1,
+            is_primary_mode && !is_majority && config.cluster_size != 1,
             Finding::note(
                 "with home_requires = \"any\", a crash can lose acknowledged writes, and each side of a partition has a primary",
                 "For job queues and locks, use \"majority\". Changing it takes a full cluster shutdown.",
@@ -216,7 +217,11 @@ pub(super) fn no_persistence() -> Finding {
 /// The settings that should be equal on all nodes, although nodes accept a difference.
 pub(super) fn comparable(config: &Config) -> BTreeMap<String, String> {
     let limits = config.presence_limits();
-    let voters: Vec<&str> = limits.voters.iter().map(crate::NodeId::whole).collect();
+    let voters: Vec<&str> = limits
+        .voters
+        .iter()
+        .map(crate::membership::NodeId::whole)
+        .collect();
     [
         ("voters", format!("[{}]", voters.join(", "))),
         ("detection_time", format!("{:?}", config.detection_time)),

@@ -1,12 +1,12 @@
 //! The names of a node's counters and gauges. Each has a name in `STATS`, and some also have a
 //! Prometheus metric name.
 //!
-//! To add one, add a field to [`Stats`](crate::Stats) or [`ClusterStats`](crate::ClusterStats) and
+//! To add one, add a field to [`Stats`](crate::node::Stats) or [`ClusterStats`](crate::node::ClusterStats) and
 //! an entry at the end of this table, because programs depend on the order of the released entries.
 //! Metric names follow the Prometheus conventions: they include the unit, and counters end in
 //! `_total`. Released names never change.
 
-use crate::NodeStats;
+use crate::node::NodeStats;
 
 /// The name in `STATS`, the value, and the metric's name and help text if it is exported.
 pub(crate) type StatEntry = (&'static str, u64, Option<(&'static str, &'static str)>);

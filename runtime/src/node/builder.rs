@@ -122,16 +122,9 @@ impl NodeBuilder {
     /// Sets the expected number of nodes in the cluster. The node is [ready](crate::Node::ready)
     /// only once more than half of them have joined, so a rolling update stops at the first node
     /// that cannot reach the others.
-    #[doc(alias = "fleet_size")]
     pub fn cluster_size(mut self, nodes: usize) -> Self {
-        self.config.set_cluster_size(nodes);
+        self.config.cluster_size = nodes;
         self
-    }
-
-    /// The former name of [`cluster_size`](Self::cluster_size).
-    #[doc(hidden)]
-    pub fn fleet_size(self, nodes: usize) -> Self {
-        self.cluster_size(nodes)
     }
 
     /// Sets the node's failure domain, such as `a`, or `eu/a` with a region. A host's backup nodes
@@ -207,16 +200,5 @@ pub(crate) fn warn_of_lost_settings(message: &str) {
         let _ = writeln!(io::stderr(), "headcount: warning: {message}");
     } else {
         warn!("{message}");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::Node;
-
-    #[test]
-    fn fleet_size_is_the_former_name_of_cluster_size() {
-        assert_eq!(Node::builder("a").cluster_size(3).config.cluster_size(), 3);
-        assert_eq!(Node::builder("a").fleet_size(3).config.cluster_size(), 3);
     }
 }

@@ -74,9 +74,7 @@ pub use crate::server::admin::console::remote::RemoteConsole;
 #[cfg(feature = "http")]
 pub use crate::server::http::LastWarnings;
 
-// Released programs import it from here.
-#[doc(hidden)]
-pub use headcount_presence::ClusterPresence;
+use headcount_presence::ClusterPresence;
 
 /// The time limit of a graceful leave: half for flushing unacknowledged writes, half for notifying
 /// the peers.
@@ -317,8 +315,8 @@ impl Node {
     /// Returns the adapter state that `socketioxide` servers need to reach each other's clients.
     /// See [`HeadcountAdapter`](crate::HeadcountAdapter).
     #[cfg(feature = "socketioxide")]
-    pub fn socketio(&self) -> crate::SocketIoState {
-        crate::SocketIoState::new(&self.dispatcher)
+    pub fn socketio(&self) -> crate::rooms::SocketIoState {
+        crate::rooms::SocketIoState::new(&self.dispatcher)
     }
 
     /// Returns this node as a member, with its current incarnation.
@@ -528,12 +526,6 @@ impl Node {
         self.with_own_tasks(Box::pin(opening)).await
     }
 
-    /// The former name of [`leaderboard`](Self::leaderboard).
-    #[doc(hidden)]
-    pub async fn ranking(&self, key: impl AsRef<str>) -> Result<Leaderboard, Error> {
-        self.leaderboard(key).await
-    }
-
     /// Acquires a cluster-wide lock, waiting until it is available. The lock is released when it is
     /// dropped or when this node is gone. Waiters on all nodes acquire it in the order of their
     /// calls. Dropping the future gives up the caller's place in the queue.
@@ -595,15 +587,8 @@ impl Node {
 
     /// Returns the voters that have timed out. They count towards the majority until they return,
     /// another node takes their place, or [`forget`](Self::forget) removes them.
-    #[doc(alias = "given_up")]
     pub fn timed_out(&self) -> Vec<NodeId> {
         self.shared.read(|state, _| state.timed_out_nodes())
-    }
-
-    /// The former name of [`timed_out`](Self::timed_out).
-    #[doc(hidden)]
-    pub fn given_up(&self) -> Vec<NodeId> {
-        self.timed_out()
     }
 
     /// Returns the nodes with a `data_dir` that stopped without handing over their data and have

@@ -24,8 +24,9 @@ use proptest::sample::{Index, select};
 use super::format::{self, CONSENSUS, COPIES, DATA, ParsedFile, Signature};
 use super::free_space::SharedBudget;
 use super::{ConsensusFile, CopiesFile, DiskError, DiskStorage, StorageOp};
+use crate::HomeRequires;
 use crate::backup::Backup;
-use crate::{HomeRequires, Limits};
+use crate::config::Limits;
 
 /// No sample exceeds 32 KiB, but serde reserves up to 1 MiB for each level of nested lists.
 const MAX_ALLOCATED_BYTES: u64 = 8 << 20;

@@ -179,8 +179,7 @@ fn outage_error(is_executed: bool) -> crate::Error {
     if is_executed {
         crate::Error::unknown_outcome(backend, message)
     } else {
-        let message = message.to_owned();
-        crate::Error::Backend { backend, message }
+        crate::Error::backend(backend, message)
     }
 }
 

@@ -42,7 +42,7 @@ impl ExternalListeners {
         Ok(Self {
             #[cfg(feature = "resp")]
             resp: (config.resp.is_enabled()
-                || config.resp.mode == crate::RespMode::Primary
+                || config.resp.mode == crate::config::RespMode::Primary
                 || config.home_requires == crate::HomeRequires::Majority)
                 .then(|| {
                     headcount_resp::RespServer::start_simulated(

@@ -55,7 +55,7 @@ impl Runner {
         if self
             .node
             .shared
-            .read(|state, _| state.limits().cluster_size())
+            .read(|state, _| state.limits().cluster_size)
             > 0
         {
             self.serve_clients();

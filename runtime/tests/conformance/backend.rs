@@ -1,6 +1,7 @@
 //! The interface between the suite and a backend.
 
-use headcount::{AnyPresence, Limits, Presence};
+use headcount::config::Limits;
+use headcount::{AnyPresence, Presence};
 
 use crate::behaviour::Behaviour;
 

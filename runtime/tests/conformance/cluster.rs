@@ -1,6 +1,7 @@
 //! Three nodes on loopback.
 
-use headcount::{Ack, ClusterPresence, Limits, Node, Presence};
+use headcount::config::Limits;
+use headcount::{Ack, ClusterPresence, Node, Presence};
 use runtime_harness::nodes::{config_with, join};
 
 use crate::backend::Backend;

@@ -148,8 +148,6 @@ fn methods(source: &str) -> BTreeSet<&str> {
 
 fn trait_methods() -> BTreeSet<&'static str> {
     let mut methods = methods(include_str!("../../../presence-actor/src/api/presence.rs"));
-    // The former name of `atomic`, which calls it.
-    assert!(methods.remove("homed"));
     // Hidden, and no command.
     assert!(methods.remove("as_replica"));
     assert!(
@@ -197,8 +195,7 @@ fn every_error_is_in_a_case_or_tested_elsewhere() {
         "{variants:?}"
     );
     for variant in variants {
-        // The cases use the current name, which is a constant.
-        let name = format!("Error::{variant}").replace("HomedOwned", "AtomicOwned");
+        let name = format!("Error::{variant}");
         let named = |text: &str| {
             text.match_indices(&name)
                 .any(|(at, _)| !text[at + name.len()..].starts_with(char::is_alphanumeric))

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
-use headcount::{Event, Limits, Subscription};
+use headcount::Event;
+use headcount::config::Limits;
+use headcount::pubsub::Subscription;
 use headcount_cluster::platform::executor;
 use parking_lot::Mutex;
 use rand::SeedableRng;

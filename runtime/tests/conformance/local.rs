@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use headcount::{Limits, LocalPresence};
+use headcount::LocalPresence;
+use headcount::config::Limits;
 use headcount_cluster::SystemClock;
 
 use crate::backend::Backend;

@@ -1,6 +1,8 @@
 //! Three nodes on one real Redis, with only the ACL permissions that the manual lists.
 
-use headcount::{Limits, RedisBuilder, RedisPresence};
+use headcount::RedisPresence;
+use headcount::backend::redis::RedisBuilder;
+use headcount::config::Limits;
 use headcount_cluster::platform::executor::with_runtime;
 
 use crate::backend::Backend;

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use headcount::{Command, Limits, LocalPresence};
+use headcount::config::Limits;
+use headcount::{Command, LocalPresence};
 use headcount_cluster::{WallClock, WallMs};
 use tokio::runtime::Runtime;
 

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use cluster_harness::wait::until;
 use futures::future::{BoxFuture, FutureExt as _};
-use headcount::{
-    Config, Limits, MemberState, Node, NodeBuilder, NodeId, Replies, RequestError, Requests,
-};
+use headcount::config::Limits;
+use headcount::membership::{MemberState, NodeId};
+use headcount::requests::{Replies, RequestError, Requests};
+use headcount::{Config, Node, NodeBuilder};
 
 /// A timeout that only a failing test reaches.
 pub const TIMEOUT: Duration = Duration::from_mins(1);

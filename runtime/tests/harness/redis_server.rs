@@ -10,7 +10,9 @@ use std::time::Duration;
 use cluster_harness::ports::free_port;
 pub use cluster_harness::wait::until;
 use futures::future::{BoxFuture, FutureExt as _};
-use headcount::{Event, RedisBuilder, RedisPresence, Subscription};
+use headcount::backend::redis::RedisBuilder;
+use headcount::pubsub::Subscription;
+use headcount::{Event, RedisPresence};
 use redis::aio::MultiplexedConnection;
 use tempfile::TempDir;
 

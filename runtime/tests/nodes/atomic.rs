@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use headcount::{Error, HomeRequires, LocalPresence, Node, NodeBuilder, Presence, TryAgain};
+use headcount::presence::TryAgain;
+use headcount::{Error, HomeRequires, LocalPresence, Node, NodeBuilder, Presence};
 
 use crate::nodes::{TIMEOUT, builder, config, join};
 use crate::wait::until;

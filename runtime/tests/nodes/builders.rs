@@ -3,8 +3,8 @@
 
 use std::process::Command;
 
-use headcount::config::Layers;
-use headcount::{ClusterKey, Config, Node, NodeBuilder, block_on};
+use headcount::config::{ClusterKey, Layers};
+use headcount::{Config, Node, NodeBuilder, block_on};
 use headcount_simulations::Simulation;
 
 const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use headcount::{ClusterKey, MemberState, Node, Presence as _};
+use headcount::config::ClusterKey;
+use headcount::membership::MemberState;
+use headcount::{Node, Presence as _};
 
 use crate::nodes::{config, join};
 use crate::wait::until;

@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use headcount::{DiskError, Error, NodeBuilder, NodeError, Presence as _, SaveError, Ttl};
+use headcount::node::{DiskError, SaveError};
+use headcount::presence::Ttl;
+use headcount::{Error, NodeBuilder, NodeError, Presence as _};
 
 use crate::nodes::{self, TIMEOUT, config, start};
 

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Wake, Waker};
 
 use futures::StreamExt as _;
-use headcount::{Error, Limits, Node, block_on, call};
+use headcount::config::Limits;
+use headcount::{Error, Node, block_on, call};
 use runtime_harness::nodes::nodes;
 
 async fn alone(configure: impl FnOnce(&mut Limits)) -> Node {

@@ -7,9 +7,11 @@ use std::time::Duration;
 use actix::{Actor, Context, Handler, Message};
 use futures::Stream;
 use headcount::actors::{Calls, Here, Hosted, Update};
+use headcount::requests::RequestError;
+use headcount::rooms::RoomChange;
 use headcount::{
     Asked, Call, Emitter, Error, HistoryEvent, LocalPresence, Node, Presence, RemoteConsole,
-    RequestError, RoomChange, SocketEvent, actors, block_on, call,
+    SocketEvent, actors, block_on, call,
 };
 
 use crate::nodes::{TIMEOUT, builder};
@@ -78,16 +80,16 @@ fn cluster() -> [Node; 3] {
 fn handles_are_sync_and_receivers_are_streams() {
     fn handle<T: Send + Sync + 'static>() {}
     fn receiver<T: Stream + Unpin + Send + Sync>(_: fn(&mut T) -> Result<T::Item, TryRecvError>) {}
-    receiver(headcount::Subscription::try_recv);
-    receiver(headcount::Watch::try_recv);
-    receiver(headcount::PresenceDiffs::try_recv);
-    receiver(headcount::HistorySubscription::try_recv);
-    receiver(headcount::StatusChanges::try_recv);
-    receiver(headcount::Members::try_recv);
-    receiver(headcount::Socket::try_recv);
-    receiver(headcount::RoomChanges::try_recv);
-    receiver(headcount::Acks::try_recv);
-    receiver(headcount::Replies::<u32>::try_recv);
+    receiver(headcount::pubsub::Subscription::try_recv);
+    receiver(headcount::presence::Watch::try_recv);
+    receiver(headcount::tracking::PresenceDiffs::try_recv);
+    receiver(headcount::pubsub::HistorySubscription::try_recv);
+    receiver(headcount::players::StatusChanges::try_recv);
+    receiver(headcount::membership::Members::try_recv);
+    receiver(headcount::rooms::Socket::try_recv);
+    receiver(headcount::rooms::RoomChanges::try_recv);
+    receiver(headcount::rooms::Acks::try_recv);
+    receiver(headcount::requests::Replies::<u32>::try_recv);
     receiver(actors::Seat::<Game>::try_recv);
     receiver(actors::Updates::<u32>::try_recv);
     handle::<(
@@ -97,18 +99,29 @@ fn handles_are_sync_and_receivers_are_streams() {
         Emitter,
         RemoteConsole,
     )>();
-    handle::<(headcount::Tracked, headcount::History, headcount::Lock)>();
     handle::<(
-        headcount::Players,
-        headcount::PlayerSession,
+        headcount::Tracked,
+        headcount::pubsub::History,
+        headcount::Lock,
+    )>();
+    handle::<(
+        headcount::players::Players,
+        headcount::players::PlayerSession,
         headcount::Leaderboard,
     )>();
-    handle::<(headcount::Rooms, headcount::Requests, headcount::Serving)>();
+    handle::<(
+        headcount::Rooms,
+        headcount::requests::Requests,
+        headcount::requests::Serving,
+    )>();
     handle::<(actors::Actors<Game>, actors::Pool<Game>, actors::Hosting)>();
     #[cfg(feature = "redis")]
     {
-        receiver(headcount::RedisMembers::try_recv);
-        handle::<(headcount::RedisNode, headcount::RedisPresence)>();
+        receiver(headcount::backend::redis::RedisMembers::try_recv);
+        handle::<(
+            headcount::backend::redis::RedisNode,
+            headcount::RedisPresence,
+        )>();
     }
 }
 

@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount::{ClusterKey, Emitter, Event, Node, Presence, Subscription};
+use headcount::config::ClusterKey;
+use headcount::pubsub::Subscription;
+use headcount::{Emitter, Event, Node, Presence};
 use tokio::sync::Semaphore;
 
 use crate::nodes::{TIMEOUT, config, join};

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount::{Asked, ClusterKey, Emitter, Event, Limits, Node, Presence as _, SocketEvent};
+use headcount::config::{ClusterKey, Limits};
+use headcount::{Asked, Emitter, Event, Node, Presence as _, SocketEvent};
 
 use crate::nodes::{builder, join};
 use crate::wait::until;

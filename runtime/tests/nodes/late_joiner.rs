@@ -81,7 +81,7 @@ async fn a_late_joiner_gets_an_exact_copy_of_200_000_entries_while_peers_serve()
         .expect("the joiner catches up")
         .unwrap();
     assert!(
-        matches!(ready.how, headcount::ReadyBy::Synchronised { .. }),
+        matches!(ready.how, headcount::node::ReadyBy::Synchronised { .. }),
         "{ready}"
     );
     assert!(answered > 0);

@@ -11,7 +11,6 @@ mod drops_during_leave;
 mod early_drop;
 mod files;
 mod followers;
-mod former_names;
 mod game_loop;
 mod keys;
 mod kicks;

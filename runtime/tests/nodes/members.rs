@@ -1,6 +1,6 @@
 //! Membership events.
 
-use headcount::{MemberState, Members};
+use headcount::membership::{MemberState, Members};
 
 use crate::nodes::{TIMEOUT, builder};
 

@@ -7,8 +7,10 @@ use std::time::Duration;
 use actix::{Actor, Addr, Context, Handler, MailboxError, Message, Recipient};
 use futures::StreamExt as _;
 use futures::channel::mpsc;
+use headcount::config::Limits;
+use headcount::membership::MemberState;
 use headcount::service::{PresenceActor, Subscribe, Track, WatchPresenceCounts, WatchPresences};
-use headcount::{Bytes, Command, Error, Event, Limits, MemberState, Node, Presence as _, Reply};
+use headcount::{Bytes, Command, Error, Event, Node, Presence as _, Reply};
 use tokio::time::timeout;
 
 use crate::nodes::{builder, join, nodes, start};

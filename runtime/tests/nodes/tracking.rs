@@ -1,8 +1,8 @@
 //! Presence tracking and watches across two real nodes.
 
-use headcount::{
-    ChangeKind, Diff, NodeId, Presence, PresenceDiffs, Tracking, WatchEvent, Watching,
-};
+use headcount::membership::NodeId;
+use headcount::tracking::PresenceDiffs;
+use headcount::{ChangeKind, Diff, Presence, Tracking, WatchEvent, Watching};
 
 use crate::nodes::{TIMEOUT, builder, join};
 

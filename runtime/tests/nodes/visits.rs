@@ -200,7 +200,7 @@ async fn an_event_has_the_time_the_cause_and_the_metadata_of_the_last_session(
     );
     let other_tab = track("dropped").await;
     // The largest value that a session can have, so that its mark is larger.
-    let longest = "x".repeat(headcount::Limits::default().max_value_bytes - 2);
+    let longest = "x".repeat(headcount::config::Limits::default().max_value_bytes - 2);
     dropped.update(&longest).await.unwrap();
     let from = SystemTime::now() - SECOND;
     drop((other_tab, dropped));
@@ -280,7 +280,7 @@ async fn a_player_has_one_mark_and_a_refused_one_has_none(a: AnyNode, _: AnyNode
             .unwrap()
             .is_none()
     );
-    let too_large = "x".repeat(headcount::Limits::default().max_value_bytes);
+    let too_large = "x".repeat(headcount::config::Limits::default().max_value_bytes);
     assert!(matches!(
         table.track("di", &too_large).await,
         Err(Error::TooLarge { .. })

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use actix::Actor as _;
 use futures::future::join_all;
+use headcount::backend::redis::RedisNode;
+use headcount::pubsub::Subscription;
 use headcount::service::PresenceService;
-use headcount::{
-    Command, Event, Node, Presence as _, RedisNode, RedisPresence, Subscription, Tracked,
-};
+use headcount::{Command, Event, Node, Presence as _, RedisPresence, Tracked};
 use redis::Value;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::Instant;

@@ -2,7 +2,8 @@
 //! guard, a session or a socket.
 
 use futures::future::try_join_all;
-use headcount::{Node, Presence as _, RedisBuilder, RedisNode, SocketEvent};
+use headcount::backend::redis::{RedisBuilder, RedisNode};
+use headcount::{Node, Presence as _, SocketEvent};
 
 use crate::clock::{fast_forward, skip};
 use crate::proxy::Proxy;

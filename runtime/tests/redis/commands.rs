@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use headcount::{Ack, Error, Event, Import, LocalPresence, Presence, RedisClients, Type};
+use headcount::backend::redis::RedisClients;
+use headcount::presence::Type;
+use headcount::{Ack, Error, Event, Import, LocalPresence, Presence};
 
 use crate::redis_server::{DEADLINE, Server, builder, next};
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use headcount::{Error, Node, Presence, Ttl};
+use headcount::presence::Ttl;
+use headcount::{Error, Node, Presence};
 
 use crate::clock::skip;
 use crate::ownership::{restore, skip_two_heartbeats, sorted_members, wait_for_sweep};

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
+use headcount::backend::redis::{RedisBuilder, RedisClients};
 use headcount::config::Layers;
-use headcount::{Event, Presence as _, RedisBuilder, RedisClients, Subscription};
+use headcount::pubsub::Subscription;
+use headcount::{Event, Presence as _};
 
 use crate::proxy::Proxy;
 use crate::redis_server::{SHORT_LEASE, Server, builder, next, until, with_long_timers};

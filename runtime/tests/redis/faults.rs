@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use headcount::backend::redis::RedisClients;
 use headcount::config::Layers;
-use headcount::{Error, Event, Presence, RedisClients};
+use headcount::{Error, Event, Presence};
 use tokio::time::Instant;
 
 use crate::clock::{fast_forward, fast_forward_until};
@@ -21,6 +22,7 @@ fn message(error: Error) -> String {
     let Error::Backend {
         backend: "redis",
         message,
+        ..
     } = error
     else {
         panic!("{error:?}")

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use headcount::{Event, Limits, Node, Presence as _, RedisBuilder, RedisNode, SocketEvent};
+use headcount::backend::redis::{RedisBuilder, RedisNode};
+use headcount::config::Limits;
+use headcount::{Event, Node, Presence as _, SocketEvent};
 use tokio::time::timeout;
 
 use crate::clock::skip;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use headcount::{
-    Bytes, Error, Import, ImportRefusal, ImportReport, Limits, LocalPresence, Presence, Ttl, Type,
-};
+use headcount::backend::redis::{ImportRefusal, ImportReport};
+use headcount::config::Limits;
+use headcount::presence::{Ttl, Type};
+use headcount::{Bytes, Error, Import, LocalPresence, Presence};
 
 use crate::redis_server::Server;
 

@@ -9,7 +9,8 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
-use headcount::{Event, Presence, Ttl};
+use headcount::presence::Ttl;
+use headcount::{Event, Presence};
 
 use crate::redis_server::{DEADLINE, Server, next, until};
 

@@ -1,7 +1,9 @@
 //! A roster is read in pages, so that no reply is large.
 
 use futures::future::try_join_all;
-use headcount::{Error, Limits, Node, RedisNode, RedisPresence, Tracked};
+use headcount::backend::redis::RedisNode;
+use headcount::config::Limits;
+use headcount::{Error, Node, RedisPresence, Tracked};
 
 use crate::redis_server::{Server, until};
 

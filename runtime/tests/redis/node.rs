@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use headcount::backend::redis::{RedisMembers, RedisNode};
 use headcount::config::Config;
-use headcount::{
-    Error, MemberState, Node, NodeBuilder, NodeError, Presence, RedisMembers, RedisNode,
-};
+use headcount::membership::MemberState;
+use headcount::{Error, Node, NodeBuilder, NodeError, Presence};
 
 use crate::clock::skip;
 use crate::redis_server::{DEADLINE, LEASE, SHORT_LEASE, Server, next, until};

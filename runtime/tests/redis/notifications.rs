@@ -1,6 +1,7 @@
 //! A roster's copies follow the descriptions in notifications, and read the fields that have none.
 
-use headcount::{Node, RedisBuilder, RedisNode};
+use headcount::Node;
+use headcount::backend::redis::{RedisBuilder, RedisNode};
 
 use crate::redis_server::{DEADLINE, Server, until};
 

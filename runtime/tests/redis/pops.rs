@@ -6,7 +6,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use futures::FutureExt;
-use headcount::{Limits, Presence, RedisPresence};
+use headcount::config::Limits;
+use headcount::{Presence, RedisPresence};
 use tokio::sync::Notify;
 
 use crate::clock::skip;

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use headcount::backend::redis::RedisBuilder;
 use headcount::tracking::CountUpdates;
-use headcount::{AnyPresence, Bytes, Error, LocalPresence, Presence as _, RedisBuilder};
+use headcount::{AnyPresence, Bytes, Error, LocalPresence, Presence as _};
 use redis::Value;
 
 use crate::clock::fast_forward_until;

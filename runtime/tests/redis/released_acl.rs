@@ -5,7 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use headcount::{Asked, Bytes, Command, Event, Node, Presence as _, RedisNode, RedisPresence};
+use headcount::backend::redis::RedisNode;
+use headcount::{Asked, Bytes, Command, Event, Node, Presence as _, RedisPresence};
 use redis::Value;
 
 use crate::redis_server::{LEASE, SHORT_LEASE, Server, next, until};

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use headcount::{Asked, Node, RedisNode, RequestError};
+use headcount::backend::redis::RedisNode;
+use headcount::requests::RequestError;
+use headcount::{Asked, Node};
 
 use crate::redis_server::{DEADLINE, SHORT_LEASE, Server, until};
 

@@ -1,7 +1,9 @@
 //! What rosters do only on Redis: their local copy, and seats in batches and after a loss of data.
 
 use futures::future::{join_all, try_join_all};
-use headcount::{Error, Limits, Node, Presence as _, RedisBuilder, RedisNode};
+use headcount::backend::redis::{RedisBuilder, RedisNode};
+use headcount::config::Limits;
+use headcount::{Error, Node, Presence as _};
 
 use crate::clock::{fast_forward, fast_forward_until};
 use crate::redis_server::{DEADLINE, Server, until};

@@ -87,6 +87,7 @@ fn message(error: &Error) -> &str {
     let Error::Backend {
         backend: "redis",
         message,
+        ..
     } = error
     else {
         panic!("{error:?}")

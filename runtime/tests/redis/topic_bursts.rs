@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use headcount::{Event, Presence as _, RedisPresence, Subscription};
+use headcount::pubsub::Subscription;
+use headcount::{Event, Presence as _, RedisPresence};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};

@@ -1,6 +1,7 @@
 //! Pub/sub on the Redis backend.
 
-use headcount::{Event, Limits, Presence};
+use headcount::config::Limits;
+use headcount::{Event, Presence};
 
 use crate::redis_server::{Server, next};
 

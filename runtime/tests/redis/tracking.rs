@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use headcount::config::Layers;
-use headcount::{AnyNode, Bytes, Presence as _, PresenceDiffs};
+use headcount::tracking::PresenceDiffs;
+use headcount::{AnyNode, Bytes, Presence as _};
 
 use crate::redis_server::{DEADLINE, Server, until, with_long_timers};
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use headcount::{Asked, Limits, RequestError, ServeError};
+use headcount::Asked;
+use headcount::config::Limits;
+use headcount::requests::{RequestError, ServeError};
 use serde::Serialize;
 
 use crate::nodes::{TIMEOUT, collect_replies, name, nodes, requests};

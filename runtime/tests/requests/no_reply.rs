@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use headcount::{Asked, Limits, RequestError};
+use headcount::Asked;
+use headcount::config::Limits;
+use headcount::requests::RequestError;
 use tokio::time::Instant;
 
 use crate::nodes::{TIMEOUT, collect_replies, name, nodes, requests};

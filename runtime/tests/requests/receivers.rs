@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use headcount::Limits;
+use headcount::config::Limits;
 use headcount_rpc::transport::Recipients;
 use headcount_rpc::{IncomingRequest, ReceiverEvent};
 

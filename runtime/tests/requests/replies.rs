@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headcount::{Asked, Limits, Node, Presence};
+use headcount::config::Limits;
+use headcount::{Asked, Node, Presence};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
 //! Requests are invisible to pub/sub.
 
 use futures::FutureExt;
-use headcount::{Asked, Limits, Presence};
+use headcount::config::Limits;
+use headcount::{Asked, Presence};
 
 use crate::nodes::{nodes, requests};
 

@@ -52,7 +52,7 @@ fn the_tables_have_every_command_in_its_column() {
         };
         assert_eq!(
             flags.get(*name).map(String::as_str),
-            Some(["*[+readonly]", "*[+write]", "*[+write +homed]"][column - 1]),
+            Some(["*[+readonly]", "*[+write]", "*[+write +atomic]"][column - 1]),
             "{name}"
         );
     }

@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-use headcount::{HomeRequires, Presence as _, RespMode};
+use headcount::config::RespMode;
+use headcount::{HomeRequires, Presence as _};
 
 use super::*;
 

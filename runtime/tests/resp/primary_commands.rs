@@ -1,7 +1,8 @@
 //! The commands of primary mode, where a comparison with Redis does not reach: blocking, limits,
 //! replication and the number of operations.
 
-use headcount::{Presence as _, RespMode};
+use headcount::Presence as _;
+use headcount::config::RespMode;
 
 use super::*;
 
@@ -61,8 +62,8 @@ fn a_move_that_a_limit_refuses_leaves_its_source_unchanged() {
     let node = start_primary("a", |_| {});
     let mut client = connect(&node);
     assert_replies(&mut client, "RPUSH list x -> :1\nSADD set x -> :1");
-    let key = "k".repeat(headcount::Limits::default().max_key_bytes + 1);
-    let value = "v".repeat(headcount::Limits::default().max_value_bytes + 1);
+    let key = "k".repeat(headcount::config::Limits::default().max_key_bytes + 1);
+    let value = "v".repeat(headcount::config::Limits::default().max_value_bytes + 1);
     for (command, limit) in [
         (format!("LMOVE list {key} LEFT LEFT"), "max_key_bytes"),
         (format!("SMOVE set {key} x"), "max_key_bytes"),

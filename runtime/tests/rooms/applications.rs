@@ -1,6 +1,6 @@
 //! Applications, which have separate sockets and rooms in one cluster.
 
-use headcount::Limits;
+use headcount::config::Limits;
 
 use crate::clients::{client, emitter, next};
 use crate::nodes::nodes;

@@ -1,6 +1,7 @@
 //! Three nodes, `n0` to `n2`, in a cluster or over a Redis.
 
-use headcount::{Limits, Node, Rooms, RoomsError};
+use headcount::config::Limits;
+use headcount::{Node, Rooms, RoomsError};
 
 use crate::nodes::nodes;
 
@@ -44,7 +45,9 @@ pub(crate) use self::over_redis::OverRedis;
 mod over_redis {
     use std::time::Duration;
 
-    use headcount::{Limits, Node, RedisNode, Rooms, RoomsError};
+    use headcount::backend::redis::RedisNode;
+    use headcount::config::Limits;
+    use headcount::{Node, Rooms, RoomsError};
 
     use super::Backend;
     use crate::redis_server::{LEASE, SHORT_LEASE, Server};

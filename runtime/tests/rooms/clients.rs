@@ -1,7 +1,9 @@
 //! Helpers for connecting clients to several nodes and reading their packets.
 
 use futures::FutureExt as _;
-use headcount::{Emitter, Limits, Node, Rooms, Socket, SocketEvent};
+use headcount::config::Limits;
+use headcount::rooms::Socket;
+use headcount::{Emitter, Node, Rooms, SocketEvent};
 
 use crate::backend::Backend;
 use crate::nodes::TIMEOUT;

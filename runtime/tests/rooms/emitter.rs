@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::join_all;
-use headcount::{ClientError, Emitter, Limits, Node};
+use headcount::config::Limits;
+use headcount::{ClientError, Emitter, Node};
 use headcount_cluster::link::handshake::{HelloReply, Refusal, Versions, encode_as};
 use headcount_cluster::platform::open_files;
 use headcount_cluster::primitives::limits::MAX_CLIENTS;

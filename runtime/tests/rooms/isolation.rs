@@ -3,7 +3,8 @@
 use std::pin::pin;
 
 use futures::future::maybe_done;
-use headcount::{Limits, Node};
+use headcount::Node;
+use headcount::config::Limits;
 use tokio::time::timeout;
 
 use crate::backend::Backend;
@@ -46,7 +47,8 @@ async fn rooms_open_while_another_thread_drops_their_last_handle() {
 mod beside_a_crashed_server_on_redis {
     use std::time::Duration;
 
-    use headcount::{Limits, RoomsError, SocketEvent};
+    use headcount::config::Limits;
+    use headcount::{RoomsError, SocketEvent};
     use runtime_harness::wire::Client;
 
     use crate::backend::OverRedis;
@@ -71,7 +73,7 @@ mod beside_a_crashed_server_on_redis {
         assert!(bob.disconnect_reason().is_some());
 
         let kicks = [here.to("carol"), here.to("user:carol"), here.all()]
-            .map(<headcount::Selection>::disconnect);
+            .map(<headcount::rooms::Selection>::disconnect);
         for kick in futures::future::join_all(kicks).await {
             assert!(matches!(kick, Err(RoomsError::NotAll { .. })), "{kick:?}");
         }

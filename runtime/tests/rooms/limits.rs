@@ -1,7 +1,9 @@
 //! Invalid input, and very many sockets and rooms.
 
 use futures::StreamExt as _;
-use headcount::{Asked, ClientError, Error, Limits, RoomsError, Socket};
+use headcount::config::Limits;
+use headcount::rooms::Socket;
+use headcount::{Asked, ClientError, Error, RoomsError};
 
 use crate::backend::{Backend, Cluster};
 use crate::clients::{client, emitter, next, servers};

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use headcount::{Limits, Rooms, Selection, SocketEvent};
+use headcount::config::Limits;
+use headcount::rooms::Selection;
+use headcount::{Rooms, SocketEvent};
 
 use crate::backend::Backend;
 use crate::clients::{client, has_no_event, next, servers};

@@ -1,6 +1,7 @@
 //! Cluster-wide queries about sockets and rooms, and change events.
 
-use headcount::{Asked, Bytes, RoomChange};
+use headcount::rooms::RoomChange;
+use headcount::{Asked, Bytes};
 
 use crate::backend::{Backend, Cluster};
 use crate::clients::{client, next, servers};

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use headcount::{Limits, Node, Presence, SocketEvent};
+use headcount::config::Limits;
+use headcount::{Node, Presence, SocketEvent};
 
 use crate::backend::{Backend, OverRedis};
 use crate::clients::{client, next, servers};

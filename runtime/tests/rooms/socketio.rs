@@ -8,7 +8,10 @@ use bytes::Bytes;
 use engineioxide::Packet;
 use futures::StreamExt as _;
 use futures::stream::FusedStream as _;
-use headcount::{HeadcountAdapter, Limits, Node, Serving, SocketIoState};
+use headcount::config::Limits;
+use headcount::requests::Serving;
+use headcount::rooms::SocketIoState;
+use headcount::{HeadcountAdapter, Node};
 use socketioxide::adapter::Emitter;
 use socketioxide::{AckError, SocketIo};
 

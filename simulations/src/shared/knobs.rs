@@ -132,7 +132,8 @@ mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
 
-    use headcount::{Error, TryAgain};
+    use headcount::Error;
+    use headcount::presence::TryAgain;
     use headcount_cluster::primitives::knobs::KnobGuard;
 
     use super::*;

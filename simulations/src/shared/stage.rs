@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use futures::future::LocalBoxFuture;
-use headcount::{ClusterPresence, Member, MemberState};
+use headcount::ClusterPresence;
+use headcount::membership::{Member, MemberState};
 use headcount_cluster::Origin;
 
 use crate::shared::plan::{Fault, FaultKind};

@@ -10,7 +10,9 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headcount::{Error, Event, MemberState, Reply, Stats};
+use headcount::membership::MemberState;
+use headcount::node::Stats;
+use headcount::{Error, Event, Reply};
 use headcount_cluster::Origin;
 
 use crate::shared::plan::{ClientRequest, FaultKind, Plan};

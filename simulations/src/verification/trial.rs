@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use headcount::ClusterKey;
+use headcount::config::ClusterKey;
 use serde::{Deserialize, Serialize};
 
 use crate::shared::knobs::base_name;

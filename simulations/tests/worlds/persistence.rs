@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount::{Error, HomeRequires, Presence as _, SaveError, TryAgain};
+use headcount::node::SaveError;
+use headcount::presence::TryAgain;
+use headcount::{Error, HomeRequires, Presence as _};
 use headcount_simulations::{Simulation, World, seeds};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use headcount::{DisconnectReason, Error, PlayerSession, StatusChanges};
+use headcount::players::{PlayerSession, StatusChanges};
+use headcount::{DisconnectReason, Error};
 use headcount_simulations::{Simulation, World, seeds};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -50,7 +51,7 @@ fn login(world: &mut World, node: &'static str, account: &str) -> PlayerSession 
 fn changes(world: &mut World, following: &mut StatusChanges) -> Vec<String> {
     world.run_for(secs(1));
     let changes = std::iter::from_fn(|| following.recv().now_or_never().flatten());
-    let describe = |change: headcount::StatusChange| {
+    let describe = |change: headcount::players::StatusChange| {
         let status = change.status.unwrap_or("offline".into());
         format!("{} {}", change.account, String::from_utf8_lossy(&status))
     };

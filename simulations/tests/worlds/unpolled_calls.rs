@@ -3,7 +3,8 @@
 use std::pin::Pin;
 
 use futures::FutureExt as _;
-use headcount::{Bytes, Presence as _, RequestError};
+use headcount::requests::RequestError;
+use headcount::{Bytes, Presence as _};
 use headcount_simulations::Simulation;
 use tokio::task::unconstrained;
 use tokio::time::sleep;

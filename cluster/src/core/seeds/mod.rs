@@ -216,7 +216,7 @@ impl Core {
             .members()
             .filter(|(member, state)| *state == MemberState::Up && !member.node.is_tool())
             .count()
-            < self.config.cluster_size()
+            < self.config.cluster_size
     }
 
     /// Detects an existing cluster with different keys or settings. Its nodes keep probing their
@@ -579,7 +579,7 @@ mod tests {
         };
         let mut config = ClusterConfig::new(name("a"), ([127, 0, 0, 1], 1).into());
         config.seeds = vec![seed.addr.to_string()];
-        config.set_cluster_size(2);
+        config.cluster_size = 2;
         let mut core = Core::new(Rc::new(config), Duration::ZERO, WallMs(0), 1);
         core.start();
         core.handle_dial_result(

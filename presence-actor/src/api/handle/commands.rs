@@ -442,7 +442,7 @@ impl<T: HasHandle> Presence for T {
         })
     }
 
-    fn homed(&self) -> Self {
+    fn atomic(&self) -> Self {
         self.with_handle(ClusterPresence {
             is_atomic: true,
             ..self.handle().clone()

@@ -130,13 +130,6 @@ impl Stream for PresenceDiffs {
     }
 }
 
-// The released API has this implementation.
-impl Drop for PresenceDiffs {
-    fn drop(&mut self) {
-        self.source = None;
-    }
-}
-
 impl fmt::Debug for PresenceDiffs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PresenceDiffs")

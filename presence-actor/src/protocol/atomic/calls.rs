@@ -242,7 +242,7 @@ impl State {
                 what: "pending atomic commands",
                 count: open + 1,
                 limit,
-                name: "max_homed_calls",
+                name: "max_atomic_calls",
             });
         }
         let home = self.home_of(command.key());

@@ -143,7 +143,7 @@ impl State {
     pub(super) fn lacks_first_nodes(&self, present: usize) -> bool {
         !self.consensus.known.exists()
             && self.limits.voters.is_empty()
-            && (present < self.limits.cluster_size()
+            && (present < self.limits.cluster_size
                 || !self.peers.is_majority_of_known(present)
                 || !self.absent_persistent_nodes().is_empty())
     }

@@ -213,7 +213,7 @@ impl State {
             let mut missing = BTreeSet::from_iter(self.peers.absent_nodes());
             missing.extend(self.absent_persistent_nodes());
             absent.extend(missing);
-            let known = self.limits.cluster_size().max(up + absent.len());
+            let known = self.limits.cluster_size.max(up + absent.len());
             let caught_up = 0;
             TryAgain::NotCaughtUp { caught_up, known }
         } else {

@@ -39,7 +39,7 @@ impl State {
             Condition::MixedModes => !self.nodes_bypassing_primary().is_empty(),
             Condition::NodesMissing => {
                 let up = self.peers.up_count();
-                up < self.limits.cluster_size() || !self.missing_nodes().is_empty()
+                up < self.limits.cluster_size || !self.missing_nodes().is_empty()
             }
             Condition::LinkSaturated => self.reported_lag().is_some_and(|it| it.is_growing),
             Condition::Lagging => self.reported_lag().is_some(),
@@ -57,7 +57,7 @@ impl State {
             conditions: Condition::ALL.into_iter().filter(holds).collect(),
             is_primary_mode: self.limits.is_primary_candidate,
             // With a startup quorum, no deployment can be starting its nodes one by one.
-            may_block_startup: !self.consensus.has_had_leader || self.limits.cluster_size() <= 1,
+            may_block_startup: !self.consensus.has_had_leader || self.limits.cluster_size <= 1,
         }
     }
 

@@ -193,7 +193,6 @@ fn log_shortfall(node: &str, shortfall: &Shortfall) {
         | TryAgain::PopNotConfirmed { .. }
         | TryAgain::Overloaded
         | TryAgain::SeatNotDecided
-        | TryAgain::Upgrading { .. }
         | TryAgain::NotReady => {}
     }
 }

@@ -326,7 +326,7 @@ impl State {
         let all_contacted = up > 0 && established().filter(|peer| peer.up).count() == up;
         let is_caught_up = || established().all(|peer| peer.is_covered_by(&self.replica));
         let has_waited =
-            self.readiness.alone.is_some() && (was_found || self.limits.cluster_size() == 0);
+            self.readiness.alone.is_some() && (was_found || self.limits.cluster_size == 0);
         let may_begin = all_contacted && was_found && self.has_contacted_all() || has_waited;
         (may_begin && is_caught_up()).then_some(ReadyBy::First)
     }

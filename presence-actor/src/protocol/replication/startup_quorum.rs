@@ -59,7 +59,7 @@ impl fmt::Display for QuorumShortfall {
 impl State {
     /// How far this node is from its startup quorum, or `None` if it is not waiting for one.
     pub fn quorum_shortfall(&self) -> Option<QuorumShortfall> {
-        let size = self.limits.cluster_size();
+        let size = self.limits.cluster_size;
         if size == 0
             || self.is_tool()
             || self.readiness.is_ready()

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use actix::{Actor, AsyncContext as _, Context};
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
+use headcount::Node;
 use headcount::actors::{Calls, Here, Hosted, Hosting};
-use headcount::{MemberState, Node};
+use headcount::membership::MemberState;
 use tokio::time::sleep;
 
 use crate::harness::measure;

@@ -2,7 +2,8 @@
 
 use std::hint::black_box;
 
-use headcount::{Presence, Subscription};
+use headcount::Presence;
+use headcount::pubsub::Subscription;
 
 /// The number of player names, which are used round-robin; a power of two.
 const PLAYERS: usize = 1024;

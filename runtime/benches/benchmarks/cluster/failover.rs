@@ -14,7 +14,8 @@ use actix::{Actor, Context, Handler, Message, ResponseFuture};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use headcount::actors::{Actors, Calls, Here, Hosted, Hosting};
-use headcount::{HomeRequires, MemberState, Node, Presence as _, Watching as _};
+use headcount::membership::MemberState;
+use headcount::{HomeRequires, Node, Presence as _, Watching as _};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 

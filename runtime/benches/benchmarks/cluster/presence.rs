@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use headcount::{ClusterKey, Event, Node, Presence};
+use headcount::config::ClusterKey;
+use headcount::{Event, Node, Presence};
 use headcount_cluster::link::handshake::PROTOCOL_MAX;
 use headcount_cluster::{Incarnation, Member, NodeId, WallMs};
 use headcount_presence::protocol::State;

@@ -6,7 +6,8 @@
 
 use std::time::{Duration, Instant};
 
-use headcount::{Asked, Bytes, Node, Presence as _, Requests};
+use headcount::requests::Requests;
+use headcount::{Asked, Bytes, Node, Presence as _};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -11,7 +11,8 @@ use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
-use headcount::{LocalPresence, Presence, Subscription};
+use headcount::pubsub::Subscription;
+use headcount::{LocalPresence, Presence};
 use parking_lot::Mutex;
 
 use super::colyseus::Colyseus;

@@ -6,7 +6,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use futures::FutureExt;
-use headcount::{ClusterKey, Config, Node};
+use headcount::config::ClusterKey;
+use headcount::{Config, Node};
 
 use crate::watchdog::Watched as _;
 

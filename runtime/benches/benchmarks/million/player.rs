@@ -8,8 +8,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use headcount::pubsub::Subscription;
 use headcount::roster::{Follower, Guard, Update};
-use headcount::{Error, Event, Node, Presence as _, Subscription};
+use headcount::{Error, Event, Node, Presence as _};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};

@@ -1071,7 +1071,7 @@ impl Presence for RedisPresence {
         }
     }
 
-    fn homed(&self) -> Self {
+    fn atomic(&self) -> Self {
         self.clone()
     }
 

@@ -149,10 +149,7 @@ fn parse_script_error(message: &str) -> Option<(&str, &str)> {
 
 /// Creates an error of this backend.
 pub(super) fn backend_error(message: impl Into<String>) -> Error {
-    Error::Backend {
-        backend: BACKEND,
-        message: message.into(),
-    }
+    Error::backend(BACKEND, message)
 }
 
 /// A failure to connect whose message already has the remedy.

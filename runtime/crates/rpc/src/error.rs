@@ -167,7 +167,6 @@ pub enum RequestError {
 impl RequestError {
     /// Whether a handler may have run, or may still run. If false, a retry cannot execute the
     /// request twice.
-    #[doc(alias = "may_have_been_carried_out")]
     pub fn may_have_been_executed(&self) -> bool {
         match self {
             Self::UnknownNode { .. }
@@ -187,12 +186,6 @@ impl RequestError {
             | Self::ReplyTooLarge { .. }
             | Self::ReplyNotUnderstood { .. } => true,
         }
-    }
-
-    /// The former name of [`may_have_been_executed`](Self::may_have_been_executed).
-    #[doc(hidden)]
-    pub fn may_have_been_carried_out(&self) -> bool {
-        self.may_have_been_executed()
     }
 }
 

@@ -144,19 +144,11 @@ impl Requests {
 
     /// Returns a handle with a different reply timeout. The default is 5 seconds.
     #[must_use]
-    #[doc(alias = "within")]
     pub fn timeout(&self, timeout: Duration) -> Self {
         Self {
             within: timeout,
             ..self.clone()
         }
-    }
-
-    /// The former name of [`timeout`](Self::timeout).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn within(&self, deadline: Duration) -> Self {
-        self.timeout(deadline)
     }
 
     /// Returns the nodes that serve `name`, sorted by node name. This node is included if it serves

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
-use headcount::{DisconnectReason, Lock, PlayerSession};
+use headcount::players::PlayerSession;
+use headcount::{DisconnectReason, Lock};
 use napi_derive::napi;
 
 use crate::bridge::event_queue::{CallId, QueuedEvent};

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use headcount::{Leaderboard, LeaderboardEntry};
+use headcount::Leaderboard;
+use headcount::players::LeaderboardEntry;
 use napi_derive::napi;
 use tokio::runtime::Handle as Runtime;
 

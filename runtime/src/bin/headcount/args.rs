@@ -122,7 +122,7 @@ pub(crate) struct NodeArgs {
     pub(crate) require_join: Option<String>,
     /// The expected number of nodes; this node is ready once more than half of them have connected
     /// [default: do not wait for a quorum]
-    #[arg(long, alias = "fleet-size", value_name = "NODES")]
+    #[arg(long, value_name = "NODES")]
     pub(crate) cluster_size: Option<String>,
     /// This node's failure domain, such as a, or eu/a with a region [default: its IP address]
     #[arg(long, value_name = "[REGION/]ZONE")]
@@ -487,14 +487,6 @@ mod tests {
             Some("127.0.0.1:7947,127.0.0.1:7948")
         );
         assert_eq!(args.require_join, None);
-    }
-
-    #[test]
-    fn fleet_size_is_the_former_name_of_cluster_size() {
-        for flag in ["--cluster-size", "--fleet-size"] {
-            let args = node(&format!("headcount node {flag} 3"));
-            assert_eq!(args.cluster_size.as_deref(), Some("3"), "{flag}");
-        }
     }
 
     #[test]

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use headcount::config::Layers;
-use headcount::{ClusterKey, ConfigError, Emitter};
+use headcount::Emitter;
+use headcount::config::{ClusterKey, ConfigError, Layers};
 use serde::de::IgnoredAny;
 
 use crate::args::EmitArgs;

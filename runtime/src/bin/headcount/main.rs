@@ -34,7 +34,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::Parser as _;
-use headcount::ClusterKey;
+use headcount::config::ClusterKey;
 use headcount::config::hide_passwords;
 
 use args::{Cli, CliCommand};

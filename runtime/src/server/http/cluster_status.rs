@@ -14,7 +14,9 @@ use serde_json::value::RawValue;
 use tokio::task::JoinSet;
 
 use super::status::StatusQuery;
-use crate::{MemberState, Node, RequestError};
+use crate::Node;
+use crate::membership::MemberState;
+use crate::requests::RequestError;
 use headcount_rpc::ReceiverEvent;
 
 /// The timeout for each node's reply. It is shorter than the lifetime of an HTTP connection.

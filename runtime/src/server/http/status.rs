@@ -11,8 +11,9 @@ use serde::Serialize;
 
 use super::key_preview::{self, KeyPreview};
 use super::{members, warnings};
+use crate::Node;
 use crate::metrics::latency::Latency;
-use crate::{Node, NodeStats};
+use crate::node::NodeStats;
 use headcount_game::actors::instance::failed::{self, FailedActor};
 use headcount_game::actors::stats::{self, KindStats, ServerStats};
 
@@ -46,9 +47,7 @@ struct Overview {
     conditions: Vec<&'static str>,
     primary: Option<String>,
     /// Zero if not set.
-    #[serde(rename = "fleet_size")] // the released key
     cluster_size: usize,
-    #[serde(rename = "waits_for_fleet")] // the released key
     waits_for_quorum: bool,
     /// Whether the node refuses atomic commands because no majority votes.
     lacks_majority: bool,
@@ -142,7 +141,7 @@ fn overview(node: &Node) -> Bytes {
         can_serve: health.outage().is_none(),
         conditions: health.conditions.iter().map(|it| it.name()).collect(),
         primary: node.primary().map(|it| it.whole().to_owned()),
-        cluster_size: node.dispatcher.limits().cluster_size(),
+        cluster_size: node.dispatcher.limits().cluster_size,
         waits_for_quorum: node.quorum_shortfall().is_some(),
         lacks_majority: node.shared.read(|state, _| state.lacks_majority()),
         refused_seconds_ago: node

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};
 
-use headcount::{Incarnation, Member, NodeId};
+use headcount::membership::{Incarnation, Member, NodeId};
 use headcount_cluster::link::handshake::{Hello, Intent, PROTOCOL_MIN, Versions, encode_as};
 
 use crate::process::{Node, Plan, cluster, plans, program, state_of};

@@ -41,7 +41,7 @@ pub(super) fn assert_healthy(nodes: &mut [Node], entries: &[String], ticket: &mu
         node.eventually_shows("SMEMBERS rows", &entries);
         *ticket += 1;
         assert_eq!(
-            node.ask("HOMED INCR ticket"),
+            node.ask("ATOMIC INCR ticket"),
             [format!("(integer) {ticket}")],
             "each result is unique"
         );
@@ -213,7 +213,7 @@ fn a_released_node_replicates_all_data_of_primary_mode() {
         let digest = new.ask("DIGEST");
         old.eventually("DIGEST", "both have the same data", |it| *it == digest);
     }
-    assert_eq!(old.ask("HOMED INCR n"), ["(integer) 3"]);
+    assert_eq!(old.ask("ATOMIC INCR n"), ["(integer) 3"]);
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn a_crash_is_detected_beside_a_released_node() {
         nodes.remove(1).kill();
         nodes[0].logs(&format!("{name} is not responding"));
         ticket += 1;
-        let next = nodes[0].ask("HOMED INCR ticket");
+        let next = nodes[0].ask("ATOMIC INCR ticket");
         assert_eq!(next, [format!("(integer) {ticket}")]);
     }
     nodes[0].logs(CRASH_DETECTED);

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use headcount::{Error, Presence, Type};
+use headcount::presence::Type;
+use headcount::{Error, Presence};
 use headcount_cluster::platform::executor;
 
 use crate::backend::Backend;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use headcount::{Error, Presence, Ttl};
+use headcount::presence::Ttl;
+use headcount::{Error, Presence};
 use headcount_cluster::platform::executor;
 
 use crate::backend::Backend;

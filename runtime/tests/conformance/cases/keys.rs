@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use headcount::{Error, Presence, Ttl};
+use headcount::presence::Ttl;
+use headcount::{Error, Presence};
 
 use crate::backend::Backend;
 use crate::behaviour::Writes;

@@ -1,6 +1,7 @@
 //! Limits: at each bound and one beyond it, and empty argument lists.
 
-use headcount::{Error, Limits, Presence};
+use headcount::config::Limits;
+use headcount::{Error, Presence};
 
 use crate::backend::Backend;
 use crate::fixture::{Fixture, TIMEOUT, some};

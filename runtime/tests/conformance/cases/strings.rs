@@ -1,7 +1,8 @@
 //! `set`, `setex`, `get`, and the atomic commands `set_nx`, `set_nx_ex`, `getset`,
 //! `compare_and_set` and `compare_and_set_ex`.
 
-use headcount::{Error, Presence, Ttl};
+use headcount::presence::Ttl;
+use headcount::{Error, Presence};
 use headcount_cluster::platform::executor;
 
 use crate::backend::Backend;

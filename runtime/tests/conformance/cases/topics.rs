@@ -1,7 +1,8 @@
 //! `subscribe`, `psubscribe`, `unsubscribe`, `publish`, `channels`.
 
 use bytes::Bytes;
-use headcount::{Error, Event, Limits, Presence};
+use headcount::config::Limits;
+use headcount::{Error, Event, Presence};
 
 use crate::backend::Backend;
 use crate::behaviour::PublishCount;

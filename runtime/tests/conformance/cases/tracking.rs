@@ -1,6 +1,8 @@
 //! Presence tracking, through `AnyPresence`.
 
-use headcount::{AnyPresence, Diff, Error, Limits, Presence as _, PresenceDiffs};
+use headcount::config::Limits;
+use headcount::tracking::PresenceDiffs;
+use headcount::{AnyPresence, Diff, Error, Presence as _};
 use headcount_cluster::platform::executor;
 
 use crate::backend::Backend;

@@ -1,6 +1,7 @@
 //! Commands on keys of the wrong type.
 
-use headcount::{Error, Presence, Type};
+use headcount::presence::Type;
+use headcount::{Error, Presence};
 
 use crate::backend::Backend;
 use crate::fixture::{Fixture, TIMEOUT, some};

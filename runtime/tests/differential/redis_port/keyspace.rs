@@ -56,7 +56,7 @@ fn commands_of_primary_mode_cause_the_events_of_redis() {
 fn primary() -> Node {
     let mut config = nodes::config("one");
     config.resp.listen = Some("127.0.0.1:0".to_owned());
-    config.resp.mode = headcount::RespMode::Primary;
+    config.resp.mode = headcount::config::RespMode::Primary;
     let node = block_on(headcount::NodeBuilder::from(config).start()).unwrap();
     block_on(node.ready()).unwrap();
     node

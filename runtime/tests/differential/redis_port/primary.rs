@@ -6,7 +6,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use cluster_harness::wait::blocking_until;
 use futures::executor::block_on;
-use headcount::{Node, NodeBuilder, RespMode};
+use headcount::config::RespMode;
+use headcount::{Node, NodeBuilder};
 use proptest::prelude::*;
 use runtime_harness::nodes;
 use runtime_harness::wire::{Client, Frame};

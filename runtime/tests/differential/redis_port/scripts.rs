@@ -3,7 +3,8 @@
 use std::cell::RefCell;
 
 use futures::executor::block_on;
-use headcount::{Node, NodeBuilder, RespMode};
+use headcount::config::RespMode;
+use headcount::{Node, NodeBuilder};
 use proptest::prelude::*;
 use proptest::sample::select;
 use runtime_harness::nodes;

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use headcount::console::request::ConsoleRequest;
-use headcount::{Bytes, Event, Origin, Presence, Subscription, console};
+use headcount::membership::Origin;
+use headcount::pubsub::Subscription;
+use headcount::{Bytes, Event, Presence, console};
 use headcount_simulations::World;
 
 /// A timeout in virtual time that only a failing test reaches.

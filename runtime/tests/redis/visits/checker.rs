@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
-use headcount::{AnyNode, Node, RedisBuilder, RedisNode};
+use headcount::backend::redis::{RedisBuilder, RedisNode};
+use headcount::{AnyNode, Node};
 use runtime_harness::visits::{
     Backend, Bounds, Clock, Fault, Incident, IncidentKind, Log, Plan, ROSTER,
     admits_its_full_limit, judge, serve,

@@ -5,8 +5,9 @@ mod npm;
 
 use std::time::Duration;
 
+use headcount::backend::redis::{RedisBuilder, RedisNode};
 use headcount::roster::{Cause, OfflineEvents};
-use headcount::{DisconnectReason, Node, Presence as _, RedisBuilder, RedisNode, Roster};
+use headcount::{DisconnectReason, Node, Presence as _, Roster};
 
 use crate::proxy::Proxy;
 use crate::redis_server::{DEADLINE, SHORT_LEASE, Server, until};

@@ -6,7 +6,7 @@ use super::*;
 
 fn primary_node() -> Node {
     start_with("a", |config| {
-        config.resp.mode = headcount::RespMode::Primary;
+        config.resp.mode = headcount::config::RespMode::Primary;
     })
 }
 
@@ -129,7 +129,7 @@ fn a_large_sorted_set_gets_its_index_in_its_database() {
 fn select_inside_multi_applies_to_the_later_commands_and_stays() {
     let first = primary_node();
     let second = start_with("b", |config| {
-        config.resp.mode = headcount::RespMode::Primary;
+        config.resp.mode = headcount::config::RespMode::Primary;
         config.seeds = vec![first.me().addr.to_string()];
     });
     for node in [&single_node(), &first, &second] {

@@ -1,6 +1,7 @@
 //! The stored type that distinguishes a sorted set from a hash of numbers.
 
-use headcount::{Presence as _, RespMode};
+use headcount::Presence as _;
+use headcount::config::RespMode;
 
 use super::*;
 

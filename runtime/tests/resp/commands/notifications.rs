@@ -19,7 +19,10 @@ fn next_event(listener: &mut Client) -> String {
 
 #[test]
 fn the_setting_applies_to_all_nodes_and_each_event_is_published_once() {
-    for mode in [headcount::RespMode::Local, headcount::RespMode::Primary] {
+    for mode in [
+        headcount::config::RespMode::Local,
+        headcount::config::RespMode::Primary,
+    ] {
         let first = start_with("a", |config| config.resp.mode = mode);
         let second = start_with("b", |config| {
             config.resp.mode = mode;

@@ -1,6 +1,6 @@
 //! No limit cuts a script or transaction in half, and the default limits are above common uses.
 
-use headcount::RespMode;
+use headcount::config::RespMode;
 
 use super::*;
 use crate::wire::encode_command;

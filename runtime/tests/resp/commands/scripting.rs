@@ -1,7 +1,7 @@
 //! Lua scripts: the script cache, the sandbox and the limits. `differential` compares the results
 //! of ordinary scripts with those of a Redis.
 
-use headcount::RespMode;
+use headcount::config::RespMode;
 
 use super::*;
 use crate::wire::encode_command;

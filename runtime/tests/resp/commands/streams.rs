@@ -1,6 +1,7 @@
 //! Streams: limits, blocking reads, and readers at other nodes. `differential` covers the replies.
 
-use headcount::{Error, Presence as _, RespMode};
+use headcount::config::RespMode;
+use headcount::{Error, Presence as _};
 use headcount_presence::InspectLimits;
 
 use super::*;

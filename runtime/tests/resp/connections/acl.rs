@@ -1,6 +1,6 @@
 //! Users with fewer permissions. `differential` compares the rules with those of Redis.
 
-use headcount::RespMode;
+use headcount::config::RespMode;
 use tempfile::NamedTempFile;
 
 use super::*;

@@ -127,7 +127,8 @@ fn owned_writes_reply_like_plain_ones_and_refuse_what_cannot_be_owned() {
 
 #[test]
 fn in_primary_mode_a_client_of_any_node_reads_its_own_writes() {
-    let nodes: [Node; 2] = cluster(|config| config.resp.mode = headcount::RespMode::Primary);
+    let nodes: [Node; 2] =
+        cluster(|config| config.resp.mode = headcount::config::RespMode::Primary);
     for node in &nodes {
         until_reply(node, COUNT_KEYS, ":0");
         assert_replies(
@@ -320,7 +321,7 @@ fn a_paused_node_does_not_execute_the_writes_of_a_client_that_gave_up() {
 /// Gives the presence actor the cluster's event for this member's next incarnation.
 #[derive(actix::Message)]
 #[rtype(result = "()")]
-struct Reincarnate(headcount::Member);
+struct Reincarnate(headcount::membership::Member);
 
 impl actix::Handler<Reincarnate> for PresenceActor {
     type Result = ();

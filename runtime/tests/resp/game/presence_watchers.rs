@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use headcount::{Diff, LocalPresence, PresenceDiffs, Presences, Tracking as _};
+use headcount::tracking::{PresenceDiffs, Presences};
+use headcount::{Diff, LocalPresence, Tracking as _};
 use proptest::prelude::*;
 use serde_json::json;
 

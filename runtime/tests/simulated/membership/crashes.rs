@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use headcount::{MemberState, Presence};
+use headcount::Presence;
+use headcount::membership::MemberState;
 use headcount_simulations::{Simulation, World, seeds};
 
 use crate::inspect::{TIMEOUT, members, owned_entries, secs, set, value};

@@ -1,7 +1,8 @@
 //! Nodes that join late, and nodes that start together.
 
 use futures::FutureExt;
-use headcount::{Presence, ReadyBy};
+use headcount::Presence;
+use headcount::node::ReadyBy;
 use headcount_simulations::{Simulation, seeds};
 
 use crate::inspect::{TIMEOUT, members, set, value};

@@ -1,7 +1,8 @@
 //! Nodes that leave gracefully.
 
 use futures::{FutureExt, StreamExt};
-use headcount::{GoneReason, MemberState, Presence};
+use headcount::Presence;
+use headcount::membership::{GoneReason, MemberState};
 use headcount_simulations::Simulation;
 
 use crate::inspect::{members, owned_entries, secs, set};

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use headcount::{Presence as _, SocketEvent, Subscription};
+use headcount::pubsub::Subscription;
+use headcount::{Presence as _, SocketEvent};
 use headcount_simulations::{Simulation, World, seeds};
 use tempfile::NamedTempFile;
 use tracing::subscriber::DefaultGuard;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use headcount::HomeRequires::{self, Any, Majority};
-use headcount::{NodeId, Presence as _};
+use headcount::Presence as _;
+use headcount::membership::NodeId;
 use headcount_cluster::primitives::rendezvous;
 use headcount_simulations::{Simulation, World, seeds};
 use tokio::time::Instant;

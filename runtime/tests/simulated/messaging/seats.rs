@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use headcount::HomeRequires::{self, Any, Majority};
+use headcount::presence::TryAgain;
 use headcount::roster::Guard;
-use headcount::{Error, Lock, Node, TryAgain};
+use headcount::{Error, Lock, Node};
 use headcount_simulations::{Simulation, World, seeds, with_state};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -378,7 +379,7 @@ fn twenty_thousand_players_are_seated_over_links_of_2_ms_and_100_mbit() {
         world.run_for(secs(3));
         let traffic = |world: &World| {
             let stats = NODES.map(|node| world.node(node).stats().cluster);
-            let sum = |(frames, bytes), it: &headcount::ClusterStats| {
+            let sum = |(frames, bytes), it: &headcount::node::ClusterStats| {
                 (frames + it.frames_out, bytes + it.bytes_out)
             };
             stats.iter().fold((0, 0), sum)

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use headcount::{Presence, Subscription};
+use headcount::Presence;
+use headcount::pubsub::Subscription;
 use headcount_simulations::{Simulation, World, seeds};
 
 use crate::inspect::{TIMEOUT, drain_messages, secs};

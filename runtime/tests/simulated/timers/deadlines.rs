@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use headcount::{Asked, RequestError};
+use headcount::Asked;
+use headcount::requests::RequestError;
 use headcount_simulations::Simulation;
 use runtime_harness::nodes::{collect_replies, name};
 use tokio::time::Instant;

@@ -1,6 +1,7 @@
 //! The expiry of a key, as a watcher on another node sees it.
 
-use headcount::{ChangeKind, Presence as _, Ttl, WatchEvent, Watching as _};
+use headcount::presence::Ttl;
+use headcount::{ChangeKind, Presence as _, WatchEvent, Watching as _};
 use headcount_simulations::Simulation;
 use runtime_harness::nodes::name;
 

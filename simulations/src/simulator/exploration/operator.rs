@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use headcount::{HomeRequires, Member, MemberState, Node};
+use headcount::membership::{Member, MemberState};
+use headcount::{HomeRequires, Node};
 
 use super::outages::{self, Outage, Outages};
 use crate::shared::plan::{Disruption, Fault};

@@ -23,7 +23,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use headcount::{ClusterPresence, LeaveReport, Member, MemberState, Node, NodeId};
+use headcount::membership::{Member, MemberState, NodeId};
+use headcount::node::LeaveReport;
+use headcount::{ClusterPresence, Node};
 
 use super::context::Context;
 use super::diagnostics::failure::{FailedRun, with_remedy};

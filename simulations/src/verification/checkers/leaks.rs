@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use headcount::MemberState;
+use headcount::membership::MemberState;
 use headcount_cluster::Origin;
 
 use super::Verdict;
@@ -173,7 +173,7 @@ fn check_invisible_keys(history: &History, last: &Sample, verdict: &mut Verdict)
 /// Whether a command was refused for lack of a majority after the faults had ended.
 fn is_refused_when_calm(history: &History) -> bool {
     use headcount::Error;
-    use headcount::TryAgain::{NoMajority, NoVoters, NotCaughtUp};
+    use headcount::presence::TryAgain::{NoMajority, NoVoters, NotCaughtUp};
     let mut answers = history.asked.iter().filter_map(|it| it.answer.as_ref());
     answers.any(|(at, answer)| {
         *at >= history.calm_at

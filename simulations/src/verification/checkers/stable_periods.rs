@@ -10,7 +10,7 @@
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 
-use headcount::MemberState;
+use headcount::membership::MemberState;
 use headcount::node::LEAVE_DEADLINE;
 use headcount_cluster::Origin;
 

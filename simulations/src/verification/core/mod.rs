@@ -36,7 +36,8 @@ use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use headcount::{Config, Limits};
+use headcount::Config;
+use headcount::config::Limits;
 use headcount_cluster::ClusterConfig;
 use headcount_cluster::primitives::knobs::KnobGuard;
 

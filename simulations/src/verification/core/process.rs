@@ -13,8 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount::ClusterPresence;
+use headcount::config::Limits;
+use headcount::membership::{Member, MemberState};
 use headcount::node::{FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE};
-use headcount::{ClusterPresence, Limits, Member, MemberState};
 use headcount_cluster::core::tcp_fallback::{GossipRoute, TcpFallback};
 use headcount_cluster::core::{Core, DialResult, Output, Phase};
 use headcount_cluster::link::frame::ControlFrame;

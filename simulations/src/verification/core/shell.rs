@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount::{ClusterPresence, Limits, Member};
+use headcount::ClusterPresence;
+use headcount::config::Limits;
+use headcount::membership::Member;
 use headcount_cluster::{Class, ClusterEvent, GoneReason, Link, Origin, WallClock};
 use headcount_presence::actor::{Driver, READ_QUORUM_LIFETIME};
 use headcount_presence::api::handle::Shared;

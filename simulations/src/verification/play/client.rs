@@ -15,9 +15,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{AbortHandle, Abortable, LocalBoxFuture};
 use futures::{FutureExt, StreamExt};
+use headcount::membership::MemberState;
+use headcount::pubsub::Subscription;
 use headcount::{
-    Ack, ClusterPresence, Command, Error, Event, MemberState, Presence, Reply, Subscription,
-    Tracked, Tracking, Watching,
+    Ack, ClusterPresence, Command, Error, Event, Presence, Reply, Tracked, Tracking, Watching,
 };
 use headcount_cluster::Origin;
 use headcount_presence::api::handle::Shared;

@@ -5,7 +5,9 @@
 use std::collections::BTreeSet;
 
 use futures::FutureExt;
-use headcount::{ClusterPresence, Error, Presence, Stats, Type};
+use headcount::node::Stats;
+use headcount::presence::Type;
+use headcount::{ClusterPresence, Error, Presence};
 use headcount_cluster::WallMs;
 use headcount_presence::protocol::State;
 use headcount_presence::types::reserved_keys::PERSISTENT_NODES_KEY;
@@ -103,7 +105,11 @@ pub(super) fn sample_node(
     keys: &BTreeSet<String>,
     before: Option<&NodeSample>,
 ) -> NodeSample {
-    let mut linked: Vec<_> = probe.linked.iter().map(headcount::Member::origin).collect();
+    let mut linked: Vec<_> = probe
+        .linked
+        .iter()
+        .map(headcount::membership::Member::origin)
+        .collect();
     linked.sort_unstable();
     let keys = read_keys(&probe.presence, keys, before.map(|before| &before.keys));
     let topics = poll_ready(probe.presence.channels(None)).unwrap_or_default();

@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use headcount::{Change, ChangeKind, Diff, PresenceDiffs, PresenceRef, Type, Watch, WatchEvent};
+use headcount::presence::{Change, Type, Watch};
+use headcount::tracking::PresenceDiffs;
+use headcount::{ChangeKind, Diff, PresenceRef, WatchEvent};
 
 use super::client::{Clock, ReadGate, Recorder};
 use crate::verification::history::{KeyContents, WatchedCopy};

@@ -208,7 +208,8 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::time::Duration;
 
-    use headcount::{Origin, Stats};
+    use headcount::membership::Origin;
+    use headcount::node::Stats;
 
     use super::*;
     use crate::shared::plan::{FaultKind, Plan};

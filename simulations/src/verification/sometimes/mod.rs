@@ -11,7 +11,8 @@ mod situations;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use headcount::{Error, Event, MemberState, Origin, Reply};
+use headcount::membership::{MemberState, Origin};
+use headcount::{Error, Event, Reply};
 
 use self::partitions::Partition;
 pub use self::situations::Situation;

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use headcount::{Error, TryAgain};
+use headcount::Error;
+use headcount::presence::TryAgain;
 
 use super::restarts;
 use crate::shared::knobs;

@@ -268,7 +268,7 @@ fn keys_with(world: &World, node: &str, prefix: &str) -> Vec<String> {
     let entries = world.read(node, async |presence| {
         presence.watch_prefix(prefix).await.unwrap().current()
     });
-    let key = |entry: headcount::Change| String::from_utf8(entry.key.into()).unwrap();
+    let key = |entry: headcount::presence::Change| String::from_utf8(entry.key.into()).unwrap();
     entries.unwrap().into_iter().map(key).collect()
 }
 

@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use futures::future::join_all;
 use headcount::HomeRequires::{Any, Majority};
-use headcount::{Error, LeaderboardEntry, Node, Presence as _, Watching as _};
+use headcount::players::LeaderboardEntry;
+use headcount::{Error, Node, Presence as _, Watching as _};
 use headcount_simulations::{Simulation, World};
 use rand::RngExt as _;
 use tokio::time::{sleep, timeout};

@@ -103,7 +103,7 @@ fn the_clocks_of_std_are_virtual_only_inside_a_process() {
 fn the_shipped_configuration_file_forms_one_cluster() {
     let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../examples/deploy");
     let keys = concat!(env!("CARGO_TARGET_TMPDIR"), "/simulated.key");
-    std::fs::write(keys, headcount::ClusterKey::generate().to_base64()).unwrap();
+    std::fs::write(keys, headcount::config::ClusterKey::generate().to_base64()).unwrap();
     let mut real = Layers::new()
         .file(format!("{deploy}/headcount.toml"))
         .unwrap()

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use headcount::{MemberState, Presence as _};
+use headcount::Presence as _;
+use headcount::membership::MemberState;
 use headcount_simulations::plan::{Disruption, FaultPlan};
 use headcount_simulations::{FaultType, Simulation, World, with_state};
 

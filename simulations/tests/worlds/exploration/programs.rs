@@ -212,7 +212,10 @@ fn a_shutdown_signal_kills_a_program_unless_it_is_handled() {
         );
         assert_eq!(world.running(), ["n3"]);
         let states = ["n0", "n1", "n2"].map(|it| world.state_of(it, "n3"));
-        assert_eq!(states, [None, None, Some(headcount::MemberState::Down)]);
+        assert_eq!(
+            states,
+            [None, None, Some(headcount::membership::MemberState::Down)]
+        );
     });
     assert!(headcount::block_on(signals::ctrl_c()).is_err());
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use headcount::{Presence as _, Ttl};
+use headcount::Presence as _;
+use headcount::presence::Ttl;
 use headcount_simulations::{Simulation, World, seeds};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use headcount::HomeRequires::{Any, Majority};
-use headcount::{MemberState, Presence};
+use headcount::Presence;
+use headcount::membership::MemberState;
 use headcount_simulations::{Simulation, World, seeds};
 
 use crate::inspect::{members, secs, set, value};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use headcount::HomeRequires::{Any, Majority};
-use headcount::{MemberState, Presence as _};
+use headcount::Presence as _;
+use headcount::membership::MemberState;
 use headcount_simulations::{Simulation, World, seeds};
 
 use crate::inspect::{members, run_command, secs, set};

@@ -1,6 +1,7 @@
 //! Network partitions and their healing.
 
-use headcount::{MemberState, Presence};
+use headcount::Presence;
+use headcount::membership::MemberState;
 use headcount_simulations::{Simulation, World, seeds};
 
 use crate::inspect::{TIMEOUT, field, members, owned_entries, secs, set, value};

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount::{Error, History, HistoryEvent, HistoryMessage, HomeRequires, MessageId};
+use headcount::pubsub::{History, HistoryMessage};
+use headcount::{Error, HistoryEvent, HomeRequires, MessageId};
 use headcount_simulations::{Server, ServerResult, Simulation, World, seeds};
 use parking_lot::Mutex;
 use tokio::time::sleep;

@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use actix::prelude::*;
 use headcount::roster::{Follower, List, Update, Updates};
 use headcount::service::{PresenceService, Subscribe, Track, WatchPresenceCounts, WatchPresences};
-use headcount::{
-    Bytes, Command, CountUpdate, CountUpdates, Diff, Event, ImmediatePresence, Presence as _,
-    PresenceCount, PresenceDiffs, Reply, Tracked,
-};
+use headcount::tracking::{CountUpdate, CountUpdates, PresenceCount, PresenceDiffs};
+use headcount::{Bytes, Command, Diff, Event, ImmediatePresence, Presence as _, Reply, Tracked};
 use headcount_simulations::{Simulation, World, seeds};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use headcount::{Asked, RequestError};
+use headcount::Asked;
+use headcount::requests::RequestError;
 use headcount_simulations::{Server, ServerResult, Simulation, World};
 use tokio::time::Instant;
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::join;
-use headcount::{HomeRequires, Limits, Rooms, RoomsError, SocketEvent};
+use headcount::config::Limits;
+use headcount::{HomeRequires, Rooms, RoomsError, SocketEvent};
 use headcount_simulations::{Simulation, World, seeds};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};

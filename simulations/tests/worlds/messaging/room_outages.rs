@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use headcount::{HomeRequires, Presence as _, Rooms, RoomsError, Socket, SocketEvent};
+use headcount::rooms::Socket;
+use headcount::{HomeRequires, Presence as _, Rooms, RoomsError, SocketEvent};
 use headcount_simulations::{Simulation, World, seeds};
 use tokio::task::spawn_local;
 

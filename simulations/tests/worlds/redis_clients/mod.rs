@@ -12,7 +12,8 @@ mod timers;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount::{Config, HomeRequires, RespMode};
+use headcount::config::RespMode;
+use headcount::{Config, HomeRequires};
 use headcount_simulations::{Simulation, World, seeds};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;

@@ -6,7 +6,8 @@
 
 use std::process::Command;
 
-use headcount::{MemberState, Presence};
+use headcount::Presence;
+use headcount::membership::MemberState;
 use headcount_simulations::{Kind, Simulation, Trace, World};
 
 use crate::inspect::{TIMEOUT, drain_messages, field, members, owned_entries, set, value};

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use headcount::{MemberState, Presence};
+use headcount::Presence;
+use headcount::membership::MemberState;
 use headcount_simulations::plan::{Fault, FaultKind, Plan, Settings};
 use headcount_simulations::scenarios::by_name;
 use headcount_simulations::stage::Stage;

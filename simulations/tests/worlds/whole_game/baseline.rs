@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use headcount::{Presence as _, Ttl, Watching as _};
+use headcount::presence::Ttl;
+use headcount::{Presence as _, Watching as _};
 use headcount_simulations::World;
 
 use super::awards::LEADERBOARD;

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use headcount::actors::ActorError;
-use headcount::{Bytes, History, HistoryEvent, MessageId, Node};
+use headcount::pubsub::History;
+use headcount::{Bytes, HistoryEvent, MessageId, Node};
 use headcount_simulations::{Client, World};
 use tokio::time::{Instant, timeout_at};
 

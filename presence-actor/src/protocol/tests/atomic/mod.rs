@@ -739,7 +739,7 @@ fn a_blocked_pop_of_another_type_fails_at_once() {
 #[test]
 fn calls_and_blocked_pops_have_a_cap() {
     let limits = Limits {
-        max_homed_calls: 2,
+        max_atomic_calls: 2,
         max_blocked_pops: 1,
         ..Limits::default()
     };
@@ -751,7 +751,7 @@ fn calls_and_blocked_pops_have_a_cap() {
         what: "pending atomic commands",
         count: 3,
         limit: 2,
-        name: "max_homed_calls",
+        name: "max_atomic_calls",
     };
     assert_eq!(calls[2].outcome(), Some(Err(over)));
     let _first = world.blpop(1, &["empty"]);

@@ -523,7 +523,7 @@ fn a_new_cluster_names_the_voter_that_it_waits_for_and_does_not_block_its_start(
     let names = [0, 1, 2].map(|node| member(node, 1).node);
     let limits = Limits {
         voters: names.clone().into(),
-        fleet_size: 3,
+        cluster_size: 3,
         is_primary_candidate: true,
         ..limits()
     };

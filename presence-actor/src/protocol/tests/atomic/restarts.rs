@@ -10,7 +10,7 @@ fn cluster(nodes: usize, cluster_size: usize) -> World {
         nodes,
         &Limits {
             home_requires: HomeRequires::Majority,
-            fleet_size: cluster_size,
+            cluster_size,
             ..Limits::default()
         },
     );

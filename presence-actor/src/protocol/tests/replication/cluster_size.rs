@@ -6,7 +6,7 @@ use crate::types::limits::Limits;
 /// The first node has already waited a long time when the second starts.
 fn two_of_three() -> World {
     let limits = Limits {
-        fleet_size: 3,
+        cluster_size: 3,
         ..Limits::default()
     };
     let mut world = World::with_limits(1, &limits);

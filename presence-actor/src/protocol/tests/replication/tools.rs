@@ -10,7 +10,7 @@ use crate::{Ack, HomeRequires};
 
 fn of_three(running: usize) -> World {
     let limits = Limits {
-        fleet_size: 3,
+        cluster_size: 3,
         ..Limits::default()
     };
     let mut world = World::with_limits(running, &limits);

@@ -135,7 +135,6 @@ impl<A: Hosted> Actors<A> {
     /// Returns a handle with a different timeout for each call. The default of 15 seconds is long
     /// enough for a failover.
     #[must_use]
-    #[doc(alias = "within")]
     pub fn timeout(&self, timeout: Duration) -> Self {
         Self {
             router: self.router.timeout(timeout),
@@ -175,13 +174,6 @@ impl<A: Hosted> Actors<A> {
         let mut handle = self.clone();
         handle.options.handover_timeout = timeout.min(Duration::from_hours(24 * 365));
         handle
-    }
-
-    /// The former name of [`timeout`](Self::timeout).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn within(&self, deadline: Duration) -> Self {
-        self.timeout(deadline)
     }
 
     /// Makes this node a host for this kind, so that it runs new actors and takes over those of

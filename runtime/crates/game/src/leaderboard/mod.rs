@@ -76,7 +76,6 @@ pub struct Leaderboard {
 /// A player in a [`Leaderboard`].
 #[derive(Debug, Clone, PartialEq, serde::Serialize)]
 #[non_exhaustive]
-#[doc(alias = "Ranked")]
 pub struct LeaderboardEntry {
     /// The rank, starting at 1. Players with equal scores share a rank and are listed by name.
     #[doc(alias = "rank")]

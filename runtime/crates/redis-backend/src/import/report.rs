@@ -36,7 +36,6 @@ pub struct ImportReport {
 /// The keys that could not be imported for one reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(alias = "Refused")]
 pub struct ImportRefusedKeys {
     /// The number of keys.
     pub count: u64,
@@ -47,7 +46,6 @@ pub struct ImportRefusedKeys {
 /// The reason why a key could not be imported.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[non_exhaustive]
-#[doc(alias = "Refusal")]
 pub enum ImportRefusal {
     /// The key has a type that headcount does not support. Contains the type's Redis name.
     #[error("type {0}, which this import does not copy")]

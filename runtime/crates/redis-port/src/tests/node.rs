@@ -6,7 +6,10 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use futures::stream::BoxStream;
-use headcount::{ClusterPresence, Config, Member, MemberDetails, NodeBuilder, Requests, RespMode};
+use headcount::config::RespMode;
+use headcount::membership::{Member, MemberDetails};
+use headcount::requests::Requests;
+use headcount::{ClusterPresence, Config, NodeBuilder};
 use headcount_rpc::client::budget::ClientBudget;
 use serde_json::Value;
 

@@ -142,19 +142,11 @@ impl Emitter {
 
     /// Returns an emitter with a different timeout for each call. The default is 5 seconds.
     #[must_use]
-    #[doc(alias = "within")]
     pub fn timeout(&self, timeout: Duration) -> Self {
         Self {
             within: timeout,
             ..self.clone()
         }
-    }
-
-    /// The former name of [`timeout`](Self::timeout).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn within(&self, deadline: Duration) -> Self {
-        self.timeout(deadline)
     }
 
     /// Returns an emitter whose commands omit the nodes with these short names, and count as made

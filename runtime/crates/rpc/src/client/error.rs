@@ -91,7 +91,6 @@ pub enum ClientError {
 impl ClientError {
     /// Whether a node may have executed all or part of the request, or may still do so. If false, a
     /// retry cannot execute it twice.
-    #[doc(alias = "may_have_been_carried_out")]
     pub fn may_have_been_executed(&self) -> bool {
         match self {
             Self::NoNode { .. }
@@ -105,12 +104,6 @@ impl ClientError {
             | Self::NotUnderstood { .. }
             | Self::Closed => true,
         }
-    }
-
-    /// The former name of [`may_have_been_executed`](Self::may_have_been_executed).
-    #[doc(hidden)]
-    pub fn may_have_been_carried_out(&self) -> bool {
-        self.may_have_been_executed()
     }
 }
 

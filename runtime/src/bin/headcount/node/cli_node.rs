@@ -7,9 +7,11 @@
 use std::fmt::Display;
 
 #[cfg(feature = "redis")]
-use headcount::RedisNode;
+use headcount::backend::redis::RedisNode;
 use headcount::console::ConsoleNode;
-use headcount::{MemberState, Node, NodeError, ReadyBy};
+use headcount::membership::MemberState;
+use headcount::node::ReadyBy;
+use headcount::{Node, NodeError};
 
 /// A node that the CLI runs and the console controls.
 pub(crate) trait CliNode {

@@ -7,7 +7,9 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use headcount::{Ack, Import, ImportReport, Node, Presence as _, Type};
+use headcount::backend::redis::ImportReport;
+use headcount::presence::Type;
+use headcount::{Ack, Import, Node, Presence as _};
 use headcount_presence::protocol::Access;
 use indicatif::HumanCount;
 
@@ -75,7 +77,9 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
             print(&summary(&report, args.dry_run));
             if report
                 .refused
-                .contains_key(&headcount::ImportRefusal::ForeignType("zset".into()))
+                .contains_key(&headcount::backend::redis::ImportRefusal::ForeignType(
+                    "zset".into(),
+                ))
             {
                 tracing::warn!("to copy the sorted sets, run the same command with --sorted-sets");
             }
@@ -147,7 +151,7 @@ fn summary(report: &ImportReport, dry_run: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use headcount::ImportRefusal;
+    use headcount::backend::redis::ImportRefusal;
 
     use super::*;
 

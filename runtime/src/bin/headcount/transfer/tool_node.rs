@@ -7,7 +7,8 @@ use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::process::ExitCode;
 
 use headcount::config::{Config, RespConfig};
-use headcount::{Node, NodeBuilder, NodeError, NodeId};
+use headcount::membership::NodeId;
+use headcount::{Node, NodeBuilder, NodeError};
 use headcount_cluster::StartError;
 use headcount_cluster::primitives::id::TOOL_PREFIX;
 use headcount_cluster::primitives::ports;

@@ -29,9 +29,13 @@ use headcount_presence::{Error, Presence, Reply};
 use self::actors::ActorsCommand;
 use self::request::ConsoleRequest;
 pub(crate) use self::session::AdminSession;
-use crate::{ClusterPresence, Node};
 #[cfg(feature = "redis")]
-use crate::{MemberState, RedisNode, RedisPresence};
+use crate::RedisPresence;
+#[cfg(feature = "redis")]
+use crate::backend::redis::RedisNode;
+#[cfg(feature = "redis")]
+use crate::membership::MemberState;
+use crate::{ClusterPresence, Node};
 
 /// How long `SAVE` waits.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -158,10 +162,7 @@ impl ConsoleNode for RedisNode {
     fn digest(&self) -> Result<u64, Error> {
         let message = "a digest compares replicas, and the Redis backend has none; use DBSIZE on \
                        Redis to count its keys";
-        Err(Error::Backend {
-            backend: "redis",
-            message: message.to_owned(),
-        })
+        Err(Error::backend("redis", message))
     }
 }
 

@@ -7,8 +7,8 @@ use headcount_cluster::ClusterKey;
 
 use super::request::ConsoleRequest;
 use super::tokenizer::split;
-use crate::Names;
 use crate::doctor::Diagnosis;
+use crate::rooms::Names;
 use headcount_rpc::client::{ClientError, FailoverPolicy, RpcClient};
 
 /// The name of the console request. Its payload is a command line, and its reply is the text that

@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use headcount_presence::internal::Voters;
 
-use crate::{Member, MemberDetails, MemberState, NodeId, NodeStats, VERSION};
+use crate::VERSION;
 #[cfg(feature = "redis")]
-use crate::{RedisMember, RedisStats};
+use crate::backend::redis::{RedisMember, RedisStats};
+use crate::membership::{Member, MemberDetails, MemberState, NodeId};
+use crate::node::NodeStats;
 
 pub const HELP: &str = "\
 Strings    SET key value [EX seconds], SETEX key seconds value, GET key, INCR key, DECR key, \
@@ -212,7 +214,7 @@ pub fn stats(stats: &NodeStats) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Incarnation, NodeId};
+    use crate::membership::{Incarnation, NodeId};
 
     use super::*;
 

@@ -125,8 +125,7 @@ impl ConsoleRequest {
             ("owned", 1..) => Command::parse(args).map(Self::RunOwned).or_else(|error| {
                 wrong_prefix(error, "OWNED", "the data commands that HELP lists")
             })?,
-            // `HOMED` is the former name.
-            ("atomic" | "homed", 1..) => parse_atomic(args)
+            ("atomic", 1..) => parse_atomic(args)
                 .or_else(|error| wrong_prefix(error, "ATOMIC", "counter commands such as INCR"))?,
             ("subscribe", 1..) => Self::Subscribe(SubscriptionType::Topic, args.to_vec()),
             ("psubscribe", 1..) => Self::Subscribe(SubscriptionType::Pattern, args.to_vec()),
@@ -152,9 +151,8 @@ impl ConsoleRequest {
             ("help", _) => Self::Help,
             ("quit" | "exit", 0) => Self::Quit,
             (
-                "owned" | "atomic" | "homed" | "subscribe" | "psubscribe" | "members" | "forget"
-                | "stats" | "digest" | "proceed" | "save" | "ping" | "quit" | "exit" | "track"
-                | "untrack",
+                "owned" | "atomic" | "subscribe" | "psubscribe" | "members" | "forget" | "stats"
+                | "digest" | "proceed" | "save" | "ping" | "quit" | "exit" | "track" | "untrack",
                 _,
             ) => {
                 return Err(Error::WrongArity { command: name });
@@ -278,10 +276,9 @@ mod tests {
     }
 
     #[test]
-    fn homed_is_the_former_name_of_atomic() {
+    fn the_prefix_atomic_makes_a_command_atomic() {
         let request = parse("ATOMIC INCR tickets");
         assert!(matches!(request, Ok(ConsoleRequest::RunAtomic(_))));
-        assert_eq!(parse("HOMED INCR tickets"), request);
     }
 
     #[test]

@@ -151,17 +151,17 @@ async fn subscribe(presence: &impl Presence, name: Bytes) -> Result<Events, Erro
         return Ok(updates.map(move |it| json_message(&name, &it)).boxed());
     }
     if name.starts_with(DIFFS_CHANNEL_PREFIX) || name.starts_with(COUNTS_CHANNEL_PREFIX) {
-        return Err(Error::Backend {
-            backend: "redis",
-            message: "only a cluster node has presence channels; use `watch_presences`".into(),
-        });
+        return Err(Error::backend(
+            "redis",
+            "only a cluster node has presence channels; use `watch_presences`",
+        ));
     }
     #[cfg(feature = "resp")]
     if name.starts_with(STATUS_CHANNEL_PREFIX) {
-        return Err(Error::Backend {
-            backend: "console",
-            message: "only the Redis port has status channels; use MATCH STATUS".into(),
-        });
+        return Err(Error::backend(
+            "console",
+            "only the Redis port has status channels; use MATCH STATUS",
+        ));
     }
     Ok(presence.subscribe(name).await?.boxed())
 }

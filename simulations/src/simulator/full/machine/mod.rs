@@ -21,7 +21,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use headcount::{ClusterPresence, Config, LeaveReport, Node, NodeBuilder};
+use headcount::node::LeaveReport;
+use headcount::{ClusterPresence, Config, Node, NodeBuilder};
 use headcount_cluster::World as Outside;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;

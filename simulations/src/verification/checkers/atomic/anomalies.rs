@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headcount::MemberState;
+use headcount::membership::MemberState;
 use headcount_cluster::Origin;
 
 use super::majority_loss::Majority;

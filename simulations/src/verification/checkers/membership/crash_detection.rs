@@ -5,7 +5,7 @@
 //! third node is connected with both the observer and the process, and while nothing but TCP is
 //! blocked, unless their own link has been blocked for long enough to time out.
 
-use headcount::MemberState;
+use headcount::membership::MemberState;
 
 use super::unreachable::blocks_link;
 use crate::shared::plan::Fault;

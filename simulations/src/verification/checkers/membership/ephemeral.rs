@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use headcount::{Command, MemberState};
+use headcount::Command;
+use headcount::membership::MemberState;
 use headcount_cluster::Origin;
 
 use crate::shared::plan::commands;

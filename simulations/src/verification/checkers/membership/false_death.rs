@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use headcount::MemberState;
+use headcount::membership::MemberState;
 use headcount_cluster::Origin;
 
 use super::ephemeral::{self, EphemeralEntry, VisibilityCache};

@@ -8,7 +8,7 @@
 //! majority is lost, because the leave waits for the pop's outcome. It may take longer if the node
 //! holds a message for one that has lost power, because that looks like a partition.
 
-use headcount::MemberState;
+use headcount::membership::MemberState;
 use headcount_cluster::Origin;
 
 use crate::shared::plan::{Fault, commands};

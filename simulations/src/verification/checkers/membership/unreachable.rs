@@ -8,7 +8,8 @@
 //!
 //! If all its links are blocked, the others must also mark it Down, even though its gossip arrives.
 
-use headcount::{Command, MemberState};
+use headcount::Command;
+use headcount::membership::MemberState;
 
 use crate::shared::plan::commands;
 use crate::shared::plan::{ClientRequest, Fault, HandleKind, HomeRequires};

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use headcount::MemberState;
+use headcount::membership::MemberState;
 use headcount_cluster::Origin;
 
 use crate::shared::plan::{ClientRequest, HandleKind};

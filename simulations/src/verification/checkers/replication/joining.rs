@@ -6,7 +6,7 @@
 //! that. The checker for G5 checks the replies. Writes of dead origins are left to the other
 //! checkers, because dead origins are forgotten.
 
-use headcount::MemberState;
+use headcount::membership::MemberState;
 use headcount_cluster::Origin;
 use headcount_cluster::primitives::timing::MAX_PROBE_DELAY;
 

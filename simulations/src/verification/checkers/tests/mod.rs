@@ -19,7 +19,8 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use headcount::Error::{Closed, OutcomeUnknown};
-use headcount::{Event, MemberState, Reply};
+use headcount::membership::MemberState;
+use headcount::{Event, Reply};
 use headcount_cluster::Origin;
 
 use self::plans::{StepList, leave_plan, plan};

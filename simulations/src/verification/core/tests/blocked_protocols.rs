@@ -57,7 +57,7 @@ fn a_host_with_blocked_datagrams_stays_up_through_its_links() {
     world.until("its failure is detected", 5_000, |world| {
         OTHERS
             .iter()
-            .all(|node| world.state_of(*node, HOST) != Some(headcount::MemberState::Up))
+            .all(|node| world.state_of(*node, HOST) != Some(headcount::membership::MemberState::Up))
     });
 }
 

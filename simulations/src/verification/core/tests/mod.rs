@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use headcount::{ClusterPresence, MemberState, Presence};
+use headcount::membership::MemberState;
+use headcount::{ClusterPresence, Presence};
 
 use super::CoreWorld;
 use crate::shared::plan::{Fault, FaultKind, Settings};

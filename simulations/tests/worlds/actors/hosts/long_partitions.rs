@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use futures::future::join_all;
-use headcount::{Presence as _, Ttl, Watching as _};
+use headcount::presence::Ttl;
+use headcount::{Presence as _, Watching as _};
 use headcount_cluster::primitives::knobs::{Knob, KnobGuard};
 use headcount_simulations::{Simulation, World, seeds};
 use rand::RngExt as _;

@@ -10,7 +10,8 @@ use std::any::Any;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use headcount::{HomeRequires, Presence as _, RespMode, Watching as _};
+use headcount::config::RespMode;
+use headcount::{HomeRequires, Presence as _, Watching as _};
 use headcount_presence::internal::visited_entries;
 use headcount_simulations::{Simulation, World};
 use tokio::time::sleep;

@@ -1,6 +1,8 @@
 //! Calls that ask every node. They may wait or fail, but never pass over a node that is Up.
 
-use headcount::{Ack, MemberState, Presence as _, RequestError};
+use headcount::membership::MemberState;
+use headcount::requests::RequestError;
+use headcount::{Ack, Presence as _};
 
 use super::bounds::Needs::SickNode;
 use super::host::{Host, spawn_on};

@@ -1,7 +1,8 @@
 //! Calls that run on a key's home node. Healthy nodes keep their locks and get free ones, and each
 //! holder reads what its predecessor wrote.
 
-use headcount::{HomeRequires, NodeId, Presence as _};
+use headcount::membership::NodeId;
+use headcount::{HomeRequires, Presence as _};
 use headcount_presence::internal::award_record;
 use tokio::time::{sleep, timeout};
 

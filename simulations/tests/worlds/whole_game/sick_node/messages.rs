@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use headcount::{Asked, Event, Presence as _, Socket, SocketEvent};
+use headcount::rooms::Socket;
+use headcount::{Asked, Event, Presence as _, SocketEvent};
 
 use super::bounds::Needs::{HealthyNodes, PromptPeers};
 use super::bounds::ms;

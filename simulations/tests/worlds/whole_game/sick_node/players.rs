@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use headcount::players::PlayerSession;
+use headcount::rooms::Socket;
 use headcount::roster::Guard;
-use headcount::{PlayerSession, Socket};
 use headcount_simulations::World;
 
 use super::bounds::Needs::{self, PromptPeers, SickNode};

@@ -295,10 +295,9 @@ impl<A: Hosted> Here<A> {
     ) -> Result<i64, Error> {
         let not_saved = |error| match error {
             ActorError::Node(error) => error,
-            ActorError::Invalid { reason } => Error::Backend {
-                backend: "the actor's snapshot could not be saved",
-                message: reason,
-            },
+            ActorError::Invalid { reason } => {
+                Error::backend("the actor's snapshot could not be saved", reason)
+            }
             _ => Error::OutcomeUnknown,
         };
         written.map_err(not_saved)?;

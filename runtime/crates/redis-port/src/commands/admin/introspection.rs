@@ -55,7 +55,7 @@ impl ToResp for &CommandSpec {
         let flags = [
             ("readonly", self.is_read_only() && self.takes_lock()),
             ("write", is_write || (self.is_atomic)(&[])),
-            ("homed", (self.is_atomic)(&[])), // the released flag of atomic commands
+            ("atomic", (self.is_atomic)(&[])),
             ("loading", self.has(WHILE_LOADING)),
             ("no_auth", self.has(BEFORE_AUTH)),
         ];
