@@ -31,6 +31,7 @@ mod manual {
     }
     pages! {
         Readme: "../README.md",
+        Changelog: "../CHANGELOG.md",
         Embedding: "../docs/start/embedding.md",
         Online: "../docs/start/online.md",
         Data: "../docs/start/data.md",
@@ -41,7 +42,6 @@ mod manual {
         GameLoop: "../docs/guides/setup/game-loop.md",
         Presence: "../docs/guides/players/presence.md",
         PresenceQueries: "../docs/guides/players/presence-queries.md",
-        Players: "../docs/guides/players/player-sessions.md",
         Rooms: "../docs/guides/players/rooms.md",
         History: "../docs/guides/players/topic-history.md",
         SocketIo: "../docs/guides/players/socketioxide.md",
