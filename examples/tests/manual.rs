@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The only page for users that may name earlier releases.
-const UPGRADE_PAGE: &str = "guides/operate/upgrading.md";
+/// The pages with upgrade steps, which may name earlier releases.
+const UPGRADE_PAGES: [&str; 2] = ["CHANGELOG.md", "docs/guides/operate/upgrading.md"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -46,14 +46,6 @@ fn pages() -> Vec<PathBuf> {
     top.into_iter()
         .chain(files(&root.join("docs"), ".md"))
         .collect()
-}
-
-/// The pages of `docs/` outside `docs/internals/`.
-fn pages_for_users() -> Vec<PathBuf> {
-    let docs = root().join("docs");
-    let mut pages = files(&docs, ".md");
-    pages.retain(|page| !page.starts_with(docs.join("internals")));
-    pages
 }
 
 /// A page without its code blocks.
@@ -163,15 +155,18 @@ fn earlier_releases_are_told_apart_from_addresses_and_other_versions() {
 }
 
 #[test]
-fn notes_on_earlier_releases_stay_on_the_upgrade_page() {
-    let mut pages = pages_for_users();
-    pages.retain(|page| !page.ends_with(UPGRADE_PAGE));
+fn only_upgrade_steps_and_internals_name_earlier_releases() {
+    // The internals explain stored formats, and say which release wrote each.
+    let internals = root().join("docs/internals");
+    let mut pages = pages();
+    pages.retain(|page| !page.starts_with(&internals));
+    pages.retain(|page| !UPGRADE_PAGES.iter().any(|name| page.ends_with(name)));
     for page in pages {
         let text = fs::read_to_string(&page).unwrap();
         let named = earlier_releases(&text);
         assert!(
             named.is_empty(),
-            "{} names {named:?}; move that to docs/guides/operate/upgrading.md",
+            "{} names {named:?}; move that to the upgrade steps in CHANGELOG.md",
             page.display()
         );
     }
