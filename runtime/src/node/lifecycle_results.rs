@@ -85,6 +85,11 @@ pub enum StopReason {
         /// The data file.
         path: std::path::PathBuf,
     },
+    /// Before it was ready, this node met a node of its cluster that runs an incompatible release.
+    Incompatible {
+        /// Which node it met, and what to do.
+        reason: String,
+    },
 }
 
 impl fmt::Display for StopReason {
@@ -102,6 +107,7 @@ impl fmt::Display for StopReason {
                  its directory away and start the node again. It then loads the data from its peers",
                 path.display()
             ),
+            Self::Incompatible { reason } => f.write_str(reason),
             Self::Failed => f.write_str("the node's thread exited; see its log for the reason"),
         }
     }

@@ -188,7 +188,6 @@ fn dispatch(
     let (console, line) = (Arc::clone(console), value.clone());
     match name {
         Relay::COMMAND => relay.execute(value, time_limit),
-        Relay::LATE_COMMAND => relay.execute_late(value, time_limit),
         Relay::SOCKETS => relay.sockets(value),
         Relay::PUBLISH => relay.publish(value),
         Relay::ASK => relay.forward_request(value, time_limit),

@@ -82,7 +82,7 @@ pub(super) async fn query_all(
                 .map(NodeResult::Answer)
                 .map_err(|_| "it does not support this request".to_owned()),
             Err(RequestError::NotServed { .. }) => {
-                Err("it is older than this node, or built without `http`".to_owned())
+                Err("it was built without `http`".to_owned())
             }
             Err(error) => Err(error.to_string()),
         };
