@@ -8,6 +8,7 @@ import { fileURLToPath } from "node:url";
 import { Node } from "headcount";
 
 const ROOM_SIZE = 6;
+const RECONNECT_WINDOW_MS = 15_000;
 
 const room = (player) => `room:${Math.floor(player / ROOM_SIZE)}`;
 const ignore = () => {};
@@ -41,10 +42,15 @@ const CASES = {
       return socket;
     };
   },
-  login:
-    ({ players }) =>
-    (player) =>
-      players.login(`player${player}`),
+  "exclusive login, with a reconnect window": (node) => {
+    const online = node.roster("online", { exclusive: true, reconnectWindow: RECONNECT_WINDOW_MS });
+    return async (player) => {
+      const session = await online.track(`player${player}`, null);
+      // A server waits for this to close the connection, which costs a task.
+      void session.ended;
+      return session;
+    };
+  },
 };
 
 if (process.send) await measure(Number(process.argv[2]), process.argv[3]);

@@ -25,7 +25,6 @@ export {
   type ServerOptions,
   type Ticket,
 } from "./game/game-server.js";
-export { Players, PlayerSession } from "./game/players.js";
 export type { Bytes, NodeOptions, Time } from "./options.js";
 export {
   type Change,

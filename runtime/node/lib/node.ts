@@ -12,7 +12,6 @@ import { native, modulePath } from "./native/index.js";
 import { type NodeOptions, checkRedisOptions, environment, selectsRedis, toOptionError, toToml } from "./options.js";
 import { Lock } from "./data/lock.js";
 import { Matchmaking } from "./game/matchmaking.js";
-import { Players } from "./game/players.js";
 import { type Ending, Presence } from "./data/presence.js";
 import { type ClusterFeature, unsupportedError } from "./native/redis-backend.js";
 import { RoomHost } from "./native/room-host.js";
@@ -111,8 +110,6 @@ export interface NodeEvents {
  */
 export class Node extends EventEmitter<NodeEvents> {
   readonly presence: Presence;
-  /** The sessions and the online status of the cluster's players. */
-  readonly players: Players;
   /** @internal */
   readonly modulePath = modulePath;
   /** @internal Callbacks that send buffered messages before the node leaves. */
@@ -135,7 +132,6 @@ export class Node extends EventEmitter<NodeEvents> {
     dispatcher.isOnRedis = native.isOnRedis(id);
     dispatcher.handle = native.presence(id);
     this.presence = new Presence(dispatcher.handle, dispatcher, !dispatcher.isOnRedis);
-    this.players = new Players(id, dispatcher);
     dispatcher.listen(0, {
       item: (member) => this.emit("member", JSON.parse(member as string) as Member),
       end: () => this.#end("it had stopped before"),

@@ -75,7 +75,7 @@ pub fn begin(env: Env) -> napi::Result<u32> {
             game::actors::drop_all();
             streams::abort_all();
             game::durable_rooms::drop_all();
-            game::guards::drop_all();
+            game::locks::drop_all();
             game::matchmaking::drop_all();
             rooms::drop_all();
             emitters::drop_all();

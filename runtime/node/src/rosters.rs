@@ -8,22 +8,18 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use headcount::roster::{Follower, List, Session, Update, Updates};
+use headcount::roster::{List, Session, Update, Updates};
 use headcount::{Error, RedisCallKind, Roster};
 use napi_derive::napi;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::bridge::event_queue::{CallId, QueuedEvent};
-use crate::bridge::js_values::{
-    CodedError, ReturnValue, command_error, timeout_from_millis, to_json,
-};
+use crate::bridge::event_queue::CallId;
+use crate::bridge::js_values::{CodedError, ReturnValue, to_json};
 use crate::commands::return_or_queue;
 use crate::nodes::with_node;
 use crate::presence_handles::with_handle;
 use crate::shared_watches::{self, Changes};
-use crate::steered_stream::Steered;
-use crate::streams::{spawn_steered, steered};
 use crate::tracking::{self, Guard};
 
 /// Any JSON value.
@@ -35,22 +31,16 @@ pub struct RosterName {
     pub node: u32,
     pub handle: u32,
     pub name: String,
-    pub linger_ms: u32,
-    /// Whether `linger_ms` is a reconnect window.
-    pub survives_crash: bool,
+    pub reconnect_window_ms: u32,
     pub reports_offline: bool,
     pub is_exclusive: bool,
 }
 
 impl RosterName {
     pub(crate) fn open(&self) -> Result<Roster<Meta>, CodedError> {
-        let mut roster = with_node(self.node, |node| node.roster(&self.name))?;
-        let linger = Duration::from_millis(self.linger_ms.into());
-        if self.survives_crash {
-            roster = roster.reconnect_window(linger);
-        } else {
-            roster = roster.linger(linger);
-        }
+        let window = Duration::from_millis(self.reconnect_window_ms.into());
+        let mut roster =
+            with_node(self.node, |node| node.roster(&self.name))?.reconnect_window(window);
         if self.reports_offline {
             roster = roster.report_offline();
         }
@@ -231,29 +221,25 @@ pub fn roster_page(
     })
 }
 
-/// Starts a [shared watch](shared_watches) of all players. With a delay, no listener may join it.
+/// Starts a [shared watch](shared_watches) of all players.
 #[napi]
 pub fn watch_roster(
     roster: RosterName,
-    delay_ms: f64,
     stream: CallId,
     listener: CallId,
 ) -> Result<(), CodedError> {
     let opened = roster.open()?;
     shared_watches::open(roster.handle, stream, listener, async move {
-        let mut updates = opened.watch().await?;
-        if delay_ms > 0.0 {
-            updates = updates.delay_leaves(timeout_from_millis(delay_ms));
-        }
-        let players = (delay_ms <= 0.0).then(List::new);
+        let updates = opened.watch().await?;
+        let players = List::new();
         Ok(RosterChanges { updates, players })
     })
 }
 
 struct RosterChanges {
     updates: Updates<Meta>,
-    /// Kept only for listeners that may join.
-    players: Option<List<Meta>>,
+    /// For the snapshots of listeners that join.
+    players: List<Meta>,
 }
 
 impl Changes for RosterChanges {
@@ -261,25 +247,21 @@ impl Changes for RosterChanges {
         let update = ready!(self.updates.poll_next_unpin(context));
         Poll::Ready(update.map(|update| {
             let text = update_to_json(&update);
-            if let Some(players) = &mut self.players {
-                players.extend(update.players);
-                for key in &update.gone {
-                    players.remove(key);
-                }
+            self.players.extend(update.players);
+            for key in &update.gone {
+                self.players.remove(key);
             }
             text
         }))
     }
 
     fn snapshot(&self) -> String {
-        let empty = List::new();
-        let players = self.players.as_ref().unwrap_or(&empty);
         to_json(&UpdateJson {
             snapshot: true,
-            players: players.iter().collect(),
-            arrived: players.keys().collect(),
+            players: self.players.iter().collect(),
+            arrived: self.players.keys().collect(),
             gone: &[],
-            count: players.len(),
+            count: self.players.len(),
         })
     }
 }
@@ -302,57 +284,4 @@ fn update_to_json(update: &Update<Meta>) -> String {
         gone: &update.gone,
         count: update.count,
     })
-}
-
-/// `None` while it opens, which may wait for the index.
-type Following = Option<Follower<Meta>>;
-
-/// Streams the updates of some players. The stream has no result but its items.
-#[napi]
-pub fn follow_roster(
-    roster: RosterName,
-    keys: Vec<String>,
-    delay_ms: f64,
-    stream: CallId,
-) -> Result<(), CodedError> {
-    let opened = roster.open()?;
-    with_handle(roster.handle, |handle| {
-        let (following, queue) = (Steered::new(None), Arc::clone(&handle.queue));
-        spawn_steered(stream, handle, &Arc::clone(&following), async move {
-            // Boxed, so that its memory is freed when it completes.
-            let mut follower = Box::pin(async move { opened.follow(keys).await }).await?;
-            if delay_ms > 0.0 {
-                follower = follower.delay_leaves(timeout_from_millis(delay_ms));
-            }
-            following.steer(|it| *it = Some(follower));
-            let push = |update: Update<Meta>| {
-                let item = ReturnValue::Text(update_to_json(&update));
-                queue.push(stream, QueuedEvent::Item(item));
-            };
-            let forward = |follower: &mut Following, context: &mut Context<'_>| match follower {
-                Some(it) => it.poll_next_unpin(context).map(|update| update.map(push)),
-                None => Poll::Ready(None),
-            };
-            following.run(&queue, forward).await;
-            Ok(())
-        });
-        Ok(())
-    })
-}
-
-/// Follows one more player. Returns `false` if the stream has ended.
-#[napi]
-pub fn add_followed(stream: CallId, key: String) -> Result<bool, CodedError> {
-    let added = with_follower(stream, |follower| follower.add(key)).transpose();
-    Ok(added.map_err(|error| command_error(&error))?.is_some())
-}
-
-/// Stops following a player.
-#[napi]
-pub fn remove_followed(stream: CallId, key: String) {
-    with_follower(stream, |follower| follower.remove(key));
-}
-
-fn with_follower<R>(stream: CallId, change: impl FnOnce(&mut Follower<Meta>) -> R) -> Option<R> {
-    steered::<Following>(stream)?.steer(|follower| follower.as_mut().map(change))
 }

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
-use crate::bridge::js_values::{CodedError, Data, ReturnValue, timeout_from_millis, to_json};
+use crate::bridge::js_values::{CodedError, Data, ReturnValue, to_json};
 use crate::bridge::thread_tables::Table;
 use crate::commands::{error_event, return_or_queue};
 use crate::presence_handles::{Handle, end_deferred, with_handle};
@@ -306,23 +306,17 @@ pub fn presence_counts(
     })
 }
 
-/// Starts a [shared watch](shared_watches) of the joins and leaves in a topic. With a delay, no
-/// listener may join it.
+/// Starts a [shared watch](shared_watches) of the joins and leaves in a topic.
 #[napi]
 pub fn watch_presences(
     handle_id: u32,
     topic: Data,
-    delay_ms: f64,
     stream: CallId,
     listener: CallId,
 ) -> Result<(), CodedError> {
     let presence = with_handle(handle_id, |handle| Ok(handle.presence.clone()))?;
     shared_watches::open(handle_id, stream, listener, async move {
-        let mut diffs = presence.watch_presences(&*topic).await?;
-        if delay_ms > 0.0 {
-            diffs = diffs.delay_leaves(timeout_from_millis(delay_ms));
-        }
-        Ok(diffs)
+        presence.watch_presences(&*topic).await
     })
 }
 
@@ -342,7 +336,6 @@ impl Changes for PresenceDiffs {
 pub fn watch_presence_counts(
     handle_id: u32,
     prefix: Data,
-    delay_ms: f64,
     stream: CallId,
 ) -> Result<(), CodedError> {
     let prefix = Bytes::from(prefix);
@@ -350,9 +343,6 @@ pub fn watch_presence_counts(
         let (presence, queue) = (handle.without_session(), Arc::clone(&handle.queue));
         spawn_stream(stream, handle, async move {
             let mut updates = presence.watch_presence_counts(prefix).await?;
-            if delay_ms > 0.0 {
-                updates = updates.delay_leaves(timeout_from_millis(delay_ms));
-            }
             queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
             while let Some(update) = updates.next().await {
                 queue.wait_for_capacity().await;

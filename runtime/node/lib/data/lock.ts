@@ -1,32 +1,48 @@
 // Cluster-wide locks.
-import type { Dispatcher } from "../native/dispatcher.js";
+import { type Dispatcher, nextCallId } from "../native/dispatcher.js";
 import { native } from "../native/index.js";
-import { Guard } from "../native/streams.js";
 
 /** A cluster-wide lock, held until `release` is called or the node is gone. */
 export class Lock {
   /** Resolves when this node has lost the lock. It does not resolve after `release`. */
   readonly lost: Promise<void>;
-  readonly #guard: Guard;
+  readonly #dispatcher: Dispatcher;
+  /** The native stream that owns the lock. It has no items, and ends when the lock is lost. */
+  readonly #stream = nextCallId();
 
-  private constructor(guard: Guard) {
-    this.#guard = guard;
-    this.lost = guard.ended.then(() => undefined);
+  private constructor(dispatcher: Dispatcher) {
+    this.#dispatcher = dispatcher;
+    this.lost = new Promise((resolve) => {
+      dispatcher.listen(this.#stream, {
+        item: () => undefined,
+        end: () => {
+          this.release();
+          resolve();
+        },
+      });
+    });
   }
 
   /** @internal Resolves with `null` only if `waits` is false. */
   static async acquire(node: number, dispatcher: Dispatcher, name: string, waits: boolean): Promise<Lock | null> {
     dispatcher.requireCluster("node.lock");
-    const guard = new Guard(dispatcher);
-    return (await guard.acquire((stream) => native.lock(node, name, waits, stream))) ? new Lock(guard) : null;
+    const lock = new Lock(dispatcher);
+    try {
+      native.lock(node, name, waits, lock.#stream);
+      return (await dispatcher.waitFor(lock.#stream)) === 1 ? lock : null;
+    } catch (error) {
+      lock.release();
+      throw error;
+    }
   }
 
   /** Whether this node still holds the lock. It is lost when the lease expires, so check before each step. */
   get isHeld(): boolean {
-    return this.#guard.isValid;
+    return native.isLockHeld(this.#stream);
   }
 
   release(): void {
-    this.#guard.release();
+    this.#dispatcher.remove(this.#stream);
+    native.releaseLock(this.#stream);
   }
 }

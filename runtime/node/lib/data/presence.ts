@@ -5,7 +5,7 @@ import { type HeadcountError, createError } from "../errors.js";
 import { History, type HistoryOptions } from "./history.js";
 import { type Data, type NativeValue, fastPaths, native } from "../native/index.js";
 import { type StartedStream, openStream, reportGap, startStream, whenActive } from "../native/streams.js";
-import { checkDelay, checkInteger } from "../native/json-arguments.js";
+import { checkInteger, checkOptions } from "../native/json-arguments.js";
 import { type Scope, endAll, withSignal } from "../native/scope.js";
 import { startWatch } from "../native/shared-watches.js";
 import { type Tracked, track } from "./tracked.js";
@@ -704,38 +704,32 @@ export class Presence<Value extends string | Buffer = string> {
     return this.#query((call) => native.presenceCounts(this.#handle, prefix, call));
   }
 
-  /**
-   * Calls `listener` with the joins and leaves in a topic, starting with the sessions that are already present. With
-   * `delayLeaves`, a player who returns within that many milliseconds is neither `gone` nor `arrived`.
-   */
+  /** Calls `listener` with the joins and leaves in a topic, starting with the sessions that are already present. */
   async watchPresences(
     topic: Data,
     listener: (diff: PresenceDiff) => void,
-    callbacks: Pick<Others, "end"> & { delayLeaves?: number } = {},
+    callbacks: Pick<Others, "end"> = {},
   ): Promise<Ending> {
     checkListener(listener);
-    const delay = checkDelay(callbacks.delayLeaves);
+    checkOptions("watchPresences", callbacks, { end: "function" });
     const source = {
-      // A new watch must not inherit the delayed leaves of another. Topics that are not text are rare.
-      shared: delay === 0 && typeof topic === "string" ? { kind: "diffs", topic } : undefined,
-      open: (stream: number, id: number) => native.watchPresences(this.#handle, topic, delay, stream, id),
+      // Topics that are not text are rare, so their watches are not shared.
+      shared: typeof topic === "string" ? { kind: "diffs", topic } : undefined,
+      open: (stream: number, id: number) => native.watchPresences(this.#handle, topic, stream, id),
     };
     const item = (json: string): void => listener(JSON.parse(json) as PresenceDiff);
     return whenActive(startWatch(this.#dispatcher, source, { item, end: (error) => callbacks.end?.(error) }));
   }
 
-  /**
-   * Calls `listener` with the counts of the topics that begin with `prefix`, starting with all that are occupied. With
-   * `delayLeaves`, a count falls only if no player has joined within that many milliseconds.
-   */
+  /** Calls `listener` with the counts of the topics that begin with `prefix`, starting with all that are occupied. */
   async watchPresenceCounts(
     prefix: Data,
     listener: (update: CountUpdate) => void,
-    options: Pick<Others, "end"> & { delayLeaves?: number; signal?: AbortSignal } = {},
+    options: Pick<Others, "end"> & { signal?: AbortSignal } = {},
   ): Promise<Ending> {
     checkListener(listener);
-    const delay = checkDelay(options.delayLeaves);
-    const start = (stream: number): void => native.watchPresenceCounts(this.#handle, prefix, delay, stream);
+    checkOptions("watchPresenceCounts", options, { signal: "object", end: "function" });
+    const start = (stream: number): void => native.watchPresenceCounts(this.#handle, prefix, stream);
     const receive = (item: NativeValue): void => listener(JSON.parse(item as string) as CountUpdate);
     return withSignal(options.signal, (scope) =>
       whenActive(startStream(this.#dispatcher, start, options, receive), scope),

@@ -2,20 +2,19 @@
 import type { Dispatcher } from "../native/dispatcher.js";
 import { type HeadcountError, createError } from "../errors.js";
 import {
-  type FollowerListener,
   type NativeUpdate,
   type PlayerEntries,
   type StartedFollower,
   joinFollowerGroup,
 } from "../native/follower-groups.js";
 import { type NativeValue, type RosterName, native } from "../native/index.js";
-import { checkDelay, checkFunction, checkInteger, checkOptions, checkString } from "../native/json-arguments.js";
+import { checkFunction, checkInteger, checkOptions, checkString } from "../native/json-arguments.js";
 import { LazyPromise } from "../native/lazy-promise.js";
 import { type ValueOptions, encode, warnOfUndecodable } from "./json-values.js";
 import type { Ending } from "./presence.js";
 import { type Scope, withSignal } from "../native/scope.js";
 import { startWatch } from "../native/shared-watches.js";
-import { startStream, whenActive } from "../native/streams.js";
+import { whenActive } from "../native/streams.js";
 import { type RosterOfflineEvent, type RosterOfflineOptions, handleOfflineEvents } from "./offline-events.js";
 import { type RosterGuard, track } from "./tracked.js";
 
@@ -25,7 +24,7 @@ export interface RosterSession<Meta> {
   reference: string;
   /** `null` if the stored value is not valid JSON or `parse` rejects it. The player is listed and counted all the same. */
   meta: Meta | null;
-  /** Set if it has lost its connection or its server, and is kept for `reconnectWindow` or `linger`. It gets no messages. */
+  /** Set if it has lost its connection or its server, and is kept for `reconnectWindow`. It gets no messages. */
   away?: true;
 }
 
@@ -71,8 +70,6 @@ export interface RosterOptions<Meta> extends ValueOptions<Meta> {
    * its seat, and all servers list it. It ends early at `end()`, at a `kick`, or when its player logs in again.
    */
   reconnectWindow?: number | undefined;
-  /** Like `reconnectWindow`, but the sessions of a server that crashes or is unreachable end at once. */
-  linger?: number | undefined;
   /** Makes each session of this object cause an event for `onOffline` once its player has gone. */
   reportOffline?: boolean | undefined;
   /**
@@ -90,8 +87,6 @@ export interface RosterTrackOptions {
 export interface RosterWatchOptions {
   /** Ends the updates when it aborts. */
   signal?: AbortSignal | undefined;
-  /** A player who returns within this many milliseconds is neither `gone` nor `arrived`, and stays in `count`. */
-  delayLeaves?: number | undefined;
   /** Called when the node stops. */
   end?: (error?: HeadcountError) => void;
 }
@@ -100,16 +95,15 @@ export interface RosterWatchOptions {
 export interface RosterFollower extends Ending {
   /** Follows one more player. If they are there, an update has them in `arrived`. */
   add(key: string): void;
-  /** Stops following a player. If they are listed, an update has them in `gone`, without a delay. */
+  /** Stops following a player. If they are listed, an update has them in `gone`. */
   remove(key: string): void;
 }
 
-const MAX_LINGER_MS = 600_000;
+const MAX_RECONNECT_WINDOW_MS = 600_000;
 
 const OPTION_TYPES = {
   parse: "function",
   reconnectWindow: "number",
-  linger: "number",
   reportOffline: "boolean",
   exclusive: "boolean",
 } as const;
@@ -143,20 +137,20 @@ export class Roster<Meta = unknown> {
   ) {
     checkOptions("roster", options, OPTION_TYPES);
     this.name = checkString("a roster's name", roster.name);
-    const survivesCrash = options.reconnectWindow !== undefined;
-    if (survivesCrash && options.linger !== undefined)
-      throw createError("BADOPTION", "a roster has either `reconnectWindow` or `linger`; remove `linger`");
-    const what = survivesCrash ? "reconnectWindow, in milliseconds," : "linger, in milliseconds,";
     // A shorter window was probably meant as seconds.
     const minMs = options.reconnectWindow ? 1000 : 0;
-    const lingerMs = checkInteger(what, options.reconnectWindow ?? options.linger ?? 0, minMs, MAX_LINGER_MS);
+    const reconnectWindowMs = checkInteger(
+      "reconnectWindow, in milliseconds,",
+      options.reconnectWindow ?? 0,
+      minMs,
+      MAX_RECONNECT_WINDOW_MS,
+    );
     // A spread with further properties takes a slow path in V8.
     this.#roster = {
       node: roster.node,
       handle: roster.handle,
       name: roster.name,
-      lingerMs,
-      survivesCrash,
+      reconnectWindowMs,
       reportsOffline: options.reportOffline ?? false,
       isExclusive: options.exclusive ?? false,
     };
@@ -166,9 +160,9 @@ export class Roster<Meta = unknown> {
 
   /** Adds a session for the player `key`, until it is ended or this node stops. */
   async track(key: string, meta: Meta, options: RosterTrackOptions = {}): Promise<RosterGuard<Meta>> {
-    const { node, handle, lingerMs, reportsOffline, isExclusive } = this.#roster;
+    const { node, handle, reconnectWindowMs, reportsOffline, isExclusive } = this.#roster;
     const start = (call: number) =>
-      lingerMs > 0 || reportsOffline || isExclusive
+      reconnectWindowMs > 0 || reportsOffline || isExclusive
         ? native.tryTrack(this.#roster, checkKey(key), encode(meta), undefined, call)
         : native.trackInRoster(node, handle, this.name, checkKey(key), encode(meta), call);
     return (await this.#track(key, options, start)) as RosterGuard<Meta>;
@@ -281,18 +275,16 @@ export class Roster<Meta = unknown> {
   /**
    * Calls `listener` with the players who are there, before it resolves, and then with each change.
    *
-   * A process's watches of one roster share their work, except those with `delayLeaves`, and each listener gets its own
-   * copy of an update. For a large lobby, prefer one watch that sends each update to all sockets, or give each player a
-   * follower.
+   * A process's watches of one roster share their work, and each listener gets its own copy of an update. For a large
+   * lobby, prefer one watch that sends each update to all sockets, or give each player a follower.
    */
   async watch(listener: (update: RosterUpdate<Meta>) => void, options: RosterWatchOptions = {}): Promise<Ending> {
-    const delay = checkWatch("watch", listener, options);
+    checkWatch("watch", listener, options);
     const source = {
-      // A new watch must not inherit the delayed leaves of another.
-      shared: delay === 0 ? { kind: "roster", topic: this.name } : undefined,
-      open: (stream: number, id: number) => native.watchRoster(this.#roster, delay, stream, id),
+      shared: { kind: "roster", topic: this.name },
+      open: (stream: number, id: number) => native.watchRoster(this.#roster, stream, id),
     };
-    const item = (json: string): void => listener(this.#decodeUpdate(parseUpdate(json)));
+    const item = (json: string): void => listener(this.#decodeUpdate(JSON.parse(json) as NativeUpdate));
     return withSignal(options.signal, (scope) =>
       whenActive(startWatch(this.#dispatcher, source, { item, end: options.end }), scope),
     );
@@ -300,38 +292,23 @@ export class Roster<Meta = unknown> {
 
   /**
    * Like `watch`, but only for some players, such as a friends list. A change costs only its followers. A process's
-   * followers of one roster share that work and count as one of `maxWatches`, except those with `delayLeaves`. It
-   * rejects if a key is too long for `track`.
+   * followers of one roster share that work and count as one of `maxWatches`. It rejects if a key is too long for
+   * `track`.
    */
   async follow(
     keys: Iterable<string>,
     listener: (update: RosterUpdate<Meta>) => void,
     options: RosterWatchOptions = {},
   ): Promise<RosterFollower> {
-    const delay = checkWatch("follow", listener, options);
+    checkWatch("follow", listener, options);
     if (typeof keys !== "object" || !(Symbol.iterator in Object(keys)))
       throw createError("BADOPTION", "the first argument of follow must be an array or a set of keys");
     const item = (update: NativeUpdate): void => listener(this.#decodeUpdate(update));
     const callbacks = { item, end: options.end?.bind(options) };
     return withSignal(options.signal, (scope) => {
-      const checked = Array.from(keys, checkKey);
-      const follower =
-        delay === 0
-          ? joinFollowerGroup(this.#dispatcher, this.#roster, checked, callbacks)
-          : this.#startDelayedFollower(checked, delay, callbacks);
+      const follower = joinFollowerGroup(this.#dispatcher, this.#roster, Array.from(keys, checkKey), callbacks);
       return whenFollowing(follower, scope);
     });
-  }
-
-  /** It has a stream of its own, because it must not inherit the delayed leaves of others. */
-  #startDelayedFollower(keys: string[], delay: number, listener: FollowerListener): StartedFollower {
-    let id = 0;
-    const start = (stream: number): void => native.followRoster(this.#roster, keys, delay, (id = stream));
-    const stream = startStream(this.#dispatcher, start, listener, (json) => {
-      this.#dispatcher.resolve(id);
-      listener.item(parseUpdate(json as string));
-    });
-    return { ...stream, add: (key) => native.addFollowed(id, key), remove: (key) => native.removeFollowed(id, key) };
   }
 
   async #query<Result>(start: (call: number) => string | undefined): Promise<Result> {
@@ -369,14 +346,10 @@ export class Roster<Meta = unknown> {
   }
 }
 
-/** Returns the delay of leaves. */
-function checkWatch(method: string, listener: unknown, options: RosterWatchOptions): number {
+function checkWatch(method: string, listener: unknown, options: RosterWatchOptions): void {
   checkFunction(`the listener of ${method}`, listener);
-  checkOptions(method, options, { signal: "object", delayLeaves: "number", end: "function" });
-  return checkDelay(options.delayLeaves);
+  checkOptions(method, options, { signal: "object", end: "function" });
 }
-
-const parseUpdate = (json: string): NativeUpdate => JSON.parse(json) as NativeUpdate;
 
 async function whenFollowing(follower: StartedFollower, scope: Scope | undefined): Promise<RosterFollower> {
   const following = await whenActive(follower, scope);

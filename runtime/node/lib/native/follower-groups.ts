@@ -12,7 +12,7 @@ export interface NativeUpdate extends Omit<RosterUpdate<unknown>, "players"> {
   players: PlayerEntries;
 }
 
-export interface FollowerListener {
+interface FollowerListener {
   item: (update: NativeUpdate) => void;
   end?: ((error?: HeadcountError) => void) | undefined;
 }

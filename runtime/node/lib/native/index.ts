@@ -19,8 +19,7 @@ export interface RosterName {
   node: number;
   handle: number;
   name: string;
-  lingerMs: number;
-  survivesCrash: boolean;
+  reconnectWindowMs: number;
   reportsOffline: boolean;
   isExclusive: boolean;
 }
@@ -102,9 +101,9 @@ export interface Native {
   presencePage(handle: number, topic: Data, after: Data | undefined, size: number, call: number): string | undefined;
   topicsOf(handle: number, key: Data, call: number): string | undefined;
   presenceCounts(handle: number, prefix: Data, call: number): string | undefined;
-  watchPresences(handle: number, topic: Data, delayMs: number, stream: number, listener: number): void;
+  watchPresences(handle: number, topic: Data, stream: number, listener: number): void;
   joinWatch(handle: number, stream: number, listener: number): void;
-  watchPresenceCounts(handle: number, prefix: Data, delayMs: number, stream: number): void;
+  watchPresenceCounts(handle: number, prefix: Data, stream: number): void;
   endStream(stream: number): void;
   unsubscribe(handle: number, stream: number): void;
   /** Sends the frames of `untrack` and `unsubscribe`, unless another call has. */
@@ -129,14 +128,11 @@ export interface Native {
   catchUp(handle: number, topic: string, call: number): NativeValue;
   rosterCount(roster: RosterName, call: number): string | undefined;
   rosterPage(roster: RosterName, after: string | undefined, size: number, call: number): string | undefined;
-  watchRoster(roster: RosterName, delayMs: number, stream: number, listener: number): void;
-  followRoster(roster: RosterName, keys: string[], delayMs: number, stream: number): void;
+  watchRoster(roster: RosterName, stream: number, listener: number): void;
   openFollowerGroup(roster: RosterName, stream: number): void;
   followInGroup(stream: number, member: number, keys: string[]): void;
   unfollowInGroup(stream: number, member: number, key: string): void;
   leaveGroup(stream: number, member: number): void;
-  addFollowed(stream: number, key: string): boolean;
-  removeFollowed(stream: number, key: string): void;
 
   historyPublish(
     handle: number,
@@ -151,12 +147,8 @@ export interface Native {
   historySubscribe(handle: number, topic: Data, after: string | null | undefined, stream: number): void;
 
   lock(node: number, name: string, waits: boolean, stream: number): void;
-  login(node: number, account: string, status: Data, stream: number): void;
-  setStatus(stream: number, status: Data): void;
-  isGuardValid(stream: number): boolean;
-  releaseGuard(stream: number): void;
-  online(node: number, accounts: string[]): [string, string][];
-  followPlayers(node: number, accounts: string[], stream: number): void;
+  isLockHeld(stream: number): boolean;
+  releaseLock(stream: number): void;
 
   openRooms(node: number, namespace: string, call: number, application: string | undefined): number;
   connectSocket(rooms: number, id: string, data: Data, stream: number, wantsGaps: boolean, connectedAt?: number): void;

@@ -91,11 +91,3 @@ export function checkOptions(method: string, options: unknown, types: Record<str
   const expected = Object.entries(types).map(([name, type]) => `${name}: ${type}`);
   throw createError("BADOPTION", `the options of ${method} are { ${expected.join(", ")} }${found}`);
 }
-
-export function checkDelay(delayLeaves = 0): number {
-  if (Number.isFinite(delayLeaves) && delayLeaves >= 0) return delayLeaves;
-  throw createError(
-    "BADOPTION",
-    `delayLeaves must be a non-negative number of milliseconds, not ${String(delayLeaves)}`,
-  );
-}

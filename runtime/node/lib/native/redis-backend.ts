@@ -12,7 +12,6 @@ const ALTERNATIVES = {
   "node.leaderboard": "Redis' sorted sets",
   "node.lock": "`presence.setNx` with an expiry, if a lock that a failover can lose is acceptable",
   "node.matchmaking": "a roster's `tryTrack` to fill rooms",
-  "node.players": "an `exclusive` roster",
   "node.rooms": "rosters and channels",
   "node.save": "Redis' own persistence",
   HeadcountPresence: "@colyseus/redis-presence and @colyseus/redis-driver",

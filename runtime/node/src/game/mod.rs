@@ -1,8 +1,7 @@
-//! Game features: actors, players, locks, leaderboards and matchmaking.
+//! Game features: actors, durable rooms, leaderboards, locks and matchmaking.
 
 pub(crate) mod actors;
 pub(crate) mod durable_rooms;
-mod friends;
-pub(crate) mod guards;
 pub(crate) mod leaderboards;
+pub(crate) mod locks;
 pub(crate) mod matchmaking;

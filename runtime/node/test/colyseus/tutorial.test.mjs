@@ -202,7 +202,7 @@ describe("the tutorial", { concurrency: 2 }, () => {
     reader.assertFinished();
   });
 
-  test("steps 1 and 2: players on two servers chat, and have one session each", TIMEOUT, async (t) => {
+  test("steps 1 and 2: players on two servers chat, have one session each, and can be away", TIMEOUT, async (t) => {
     const reader = await Reader.at(1, t);
     await reader.startAll();
     await reader.replay();
@@ -214,6 +214,8 @@ describe("the tutorial", { concurrency: 2 }, () => {
     await reader.startAll();
     await ann.expect("* you have logged in elsewhere");
     assert.deepEqual(await exited(ann.child), [0, null]);
+    reader.terminal("cat").child.kill("SIGINT");
+    await reader.replay();
     reader.assertFinished();
   });
 

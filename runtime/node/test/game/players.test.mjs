@@ -1,4 +1,4 @@
-// Topic history, sessions, friends, disconnect reasons and locks.
+// Topic history, disconnect reasons and locks.
 import assert from "node:assert/strict";
 import fs from "node:fs";
 import { after, before, test } from "node:test";
@@ -60,30 +60,6 @@ test("a history refuses bad limits and ids", async () => {
   );
 });
 
-test("a later login ends the earlier one, and friends see the status", async () => {
-  const changes = [];
-  const first = await a.players.login("ann", "lobby");
-  const following = await a.players.follow(["ann", "bob"], (...change) => changes.push(change));
-  await until(() => changes.length === 1);
-  const second = await b.players.login("ann", "match");
-  assert.equal(await first.ended, "replaced");
-  assert.deepEqual([first.isCurrent, second.isCurrent], [false, true]);
-  assert.deepEqual(a.players.online(["ann", "bob"]), new Map([["ann", "match"]]));
-  await until(() => changes.length === 2);
-  second.setStatus("away");
-  await until(() => changes.length === 3);
-  second.end();
-  await until(() => changes.length === 4);
-  assert.deepEqual(changes, [
-    ["ann", "lobby"],
-    ["ann", "match"],
-    ["ann", "away"],
-    ["ann", null],
-  ]);
-  following.end();
-  await assert.rejects(a.players.login("x".repeat(5000)), /max_key_bytes/);
-});
-
 test("a lock has one holder, and the next one waits for its release", async () => {
   const held = await a.lock("boss");
   assert.equal(await b.tryLock("boss"), null);
@@ -108,7 +84,7 @@ test("sockets, sessions and locks can tell that their node has left", async () =
   const [kicked, stranded] = [connect("kicked"), connect("stranded")];
   await rooms.to("kicked").disconnect();
   assert.equal(await kicked, "requested");
-  const [session, lock] = [await c.players.login("cat"), await c.lock("gate")];
+  const [session, lock] = [await c.roster("online", { exclusive: true }).track("cat", null), await c.lock("gate")];
   await c.leave();
   assert.deepEqual([await stranded, await session.ended], ["nodeStopped", "nodeStopped"]);
   await lock.lost;
@@ -116,19 +92,13 @@ test("sockets, sessions and locks can tell that their node has left", async () =
   await assert.rejects(c.lock("gate"), { code: "CLOSED" });
 });
 
-test("the manual's examples run", async () => {
-  for (const [page, expected] of [
-    ["topic-history.md", "bob: I'm in"],
-    ["player-sessions.md", "in the lobby"],
-  ]) {
-    const [, script] = /```js\n(.*?)```/s.exec(
-      fs.readFileSync(new URL(`../../docs/guides/players/${page}`, import.meta.url), "utf8"),
-    );
-    const example = await import(
-      `data:text/javascript,${encodeURIComponent(`export default async (node, console) => {${script}}`)}`
-    );
-    const printed = [];
-    await example.default(a, { log: (...values) => printed.push(inspect(values)) });
-    assert.match(printed.join(), new RegExp(expected));
-  }
+test("the manual's example of a history runs", async () => {
+  const page = fs.readFileSync(new URL("../../docs/guides/players/topic-history.md", import.meta.url), "utf8");
+  const [, script] = /```js\n(.*?)```/s.exec(page);
+  const example = await import(
+    `data:text/javascript,${encodeURIComponent(`export default async (node, console) => {${script}}`)}`
+  );
+  const printed = [];
+  await example.default(a, { log: (...values) => printed.push(inspect(values)) });
+  assert.match(printed.join(), /bob: I'm in/);
 });

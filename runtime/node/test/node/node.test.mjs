@@ -192,27 +192,6 @@ test("presence queries count, page and look up players, and a stream follows the
   counting.end();
 });
 
-test("a watcher that delays leaves reports no player who returns in time", async () => {
-  const [prompt, delayed] = [[], []];
-  let seat = await a.presence.track("porch", "ann");
-  const watch = (diffs, delayLeaves) => a.presence.watchPresences("porch", (diff) => diffs.push(diff), { delayLeaves });
-  const watches = [await watch(prompt, 1), await watch(delayed, 3_600_000)];
-  await until(() => [prompt, delayed].map((diffs) => diffs[0]?.snapshot), [true, true]);
-  seat.end();
-  await until(() => prompt[1]?.gone, ["ann"]);
-  seat = await a.presence.track("porch", "ann", "back");
-  await until(() => delayed.at(-1).joins.ann?.[0].meta, "back");
-  assert.deepEqual(
-    delayed.flatMap(({ arrived, gone }) => [...arrived, ...gone]),
-    ["ann"],
-  );
-  await assert.rejects(
-    a.presence.watchPresences("porch", () => {}, { delayLeaves: "5s" }),
-    { code: "BADOPTION" },
-  );
-  for (const ending of [seat, ...watches]) ending.end();
-});
-
 test("nodes send requests to each other", async () => {
   const ends = [];
   for (const node of [a, b]) ends.push(await node.serve("size", (value, from) => ({ from, length: value.length })));

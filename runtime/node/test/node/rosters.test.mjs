@@ -12,7 +12,7 @@ import { metasOf, mirror } from "../harness/rosters.mjs";
 import { until } from "../harness/until.mjs";
 import { nextWarning } from "../harness/warnings.mjs";
 
-const HOUR_MS = 3_600_000;
+const MAX_WINDOW_MS = 600_000;
 
 let a, b;
 before(async () => {
@@ -43,7 +43,7 @@ test("a follower gets only its players, which can be added and removed", async (
   const online = a.roster("friends");
   const [bob] = await Promise.all(["bob", "carol", "dave"].map((name) => online.track(name, "online")));
   const seen = mirror();
-  const friends = await a.roster("friends").follow(new Set(["bob", "carol", "erin"]), seen, { delayLeaves: HOUR_MS });
+  const friends = await a.roster("friends").follow(new Set(["bob", "carol", "erin"]), seen);
   assert.deepEqual(seen.metas(), { bob: ["online"], carol: ["online"] });
 
   friends.add("dave");
@@ -59,30 +59,38 @@ test("a follower gets only its players, which can be added and removed", async (
   assert.throws(() => friends.add("carol"), { code: "CLOSED" });
 });
 
-test("with delayed leaves, a reload shows in no list and no count, and a leave shows later", async () => {
-  const room = a.roster("reload:1");
-  const page = await room.track("alice", 1);
-  const [watched, followed, prompt, soon] = [mirror(), mirror(), mirror(), mirror()];
-  const counts = [];
-  await room.watch(prompt);
-  await room.watch(watched, { delayLeaves: HOUR_MS });
-  await room.watch(soon, { delayLeaves: 1 });
-  await room.follow(["alice"], followed, { delayLeaves: HOUR_MS });
-  const onCounts = (update) => counts.push(...update.counts.map(({ players }) => players));
-  await a.presence.watchPresenceCounts("reload:", onCounts, { delayLeaves: HOUR_MS });
+test("with a reconnect window, a reload shows as no leave in any stream, and a leave shows later", async () => {
+  const [room, brief] = [MAX_WINDOW_MS, 1000].map((reconnectWindow) => a.roster("reload:1", { reconnectWindow }));
+  const [page, reloaded] = [new AbortController(), new AbortController()];
+  await room.track("alice", 1, { signal: page.signal });
+  const [watched, followed, late] = [mirror(), mirror(), mirror()];
+  const [counts, diffs] = [[], []];
+  await room.watch(watched);
+  await room.follow(["alice"], followed);
+  await a.presence.watchPresences("reload:1", (diff) => diffs.push(diff));
+  await a.presence.watchPresenceCounts("reload:", (update) => counts.push(...update.counts));
+  const playerCounts = () => counts.map(({ players }) => players).filter((it, index, all) => it !== all[index - 1]);
 
-  page.end();
-  await until(() => [prompt.metas(), soon.metas()], [{}, {}]);
-  const late = mirror();
-  await room.watch(late, { delayLeaves: HOUR_MS });
-  assert.deepEqual(late.metas(), {});
-  await room.track("alice", 2);
-  for (const seen of [watched, followed]) {
+  page.abort();
+  await until(() => watched.updates.at(-1).players.alice[0].away, true);
+  await room.watch(late);
+  assert.deepEqual(late.metas(), { alice: [1] });
+  await brief.track("alice", 2, { signal: reloaded.signal });
+  for (const seen of [watched, followed, late]) {
     await until(seen.metas, { alice: [2] });
     assert.ok(seen.updates.every(({ count }) => count === 1));
   }
+  await until(() => diffs.some(({ joins }) => joins.alice?.[0].meta === "2"));
+  assert.deepEqual(
+    diffs.flatMap(({ arrived, gone }) => [...arrived, ...gone]),
+    ["alice"],
+  );
   await room.track("bob", 1);
-  await until(() => counts, [1, 2]);
+  await until(playerCounts, [1, 2]);
+
+  reloaded.abort();
+  await until(() => [watched.metas(), followed.metas(), playerCounts()], [{ bob: [1] }, {}, [1, 2, 1]]);
+  await until(() => diffs.flatMap(({ gone }) => gone), ["alice"]);
 });
 
 for (const [name, watch, keysOf] of [
@@ -246,8 +254,7 @@ test("invalid arguments are refused, and leave nothing behind", async () => {
     () => room.tryTrack("alice", null, { signal }),
     () => room.page({ size: 0 }),
     () => room.watch(),
-    () => room.watch(ignore, { delayleaves: 1 }),
-    () => room.watch(ignore, { delayLeaves: -1 }),
+    () => room.watch(ignore, { end: true }),
     () => room.follow("bob", ignore),
     () => room.follow([7], ignore),
     () => chat.publish(ignore),
@@ -261,6 +268,18 @@ test("invalid arguments are refused, and leave nothing behind", async () => {
   // On Redis, other servers may track with other limits.
   if (!isOnRedis) await assert.rejects(room.follow(["x".repeat(20 << 20)], ignore), { code: "ERR" });
   assert.equal(await room.count(), 0);
+});
+
+test("rosters and the watches of players refuse an unknown option, and name it", async () => {
+  assert.throws(() => a.roster("unknown", { linger: 5000 }), { code: "BADOPTION", message: /but it got linger/ });
+  const [room, ignore, options] = [a.roster("unknown"), () => {}, { delayLeaves: 5000 }];
+  for (const call of [
+    () => room.watch(ignore, options),
+    () => room.follow(["ann"], ignore, options),
+    () => a.presence.watchPresences("unknown", ignore, options),
+    () => a.presence.watchPresenceCounts("unknown", ignore, options),
+  ])
+    await assert.rejects(call, { code: "BADOPTION", message: /but it got delayLeaves/ }, String(call));
 });
 
 test("a crash removes a node's players, and ends its own streams and calls", async (context) => {

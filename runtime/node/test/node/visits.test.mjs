@@ -4,6 +4,7 @@ import { after, before, test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 
 import { startNode, waitForReplication } from "../harness/nodes.mjs";
+import { mirror } from "../harness/rosters.mjs";
 import { until } from "../harness/until.mjs";
 import { nextWarning } from "../harness/warnings.mjs";
 
@@ -19,7 +20,7 @@ after(() => [a, b].forEach((node) => node.kill()));
 const metasOf = async (roster, key) => (await roster.get(key)).map(({ meta }) => meta);
 
 test("an aborted session keeps its seat until its player returns, and end frees it", async () => {
-  const [here, there] = [a, b].map((node) => node.roster("duel", { linger: LONG_MS }));
+  const [here, there] = [a, b].map((node) => node.roster("duel", { reconnectWindow: LONG_MS }));
   const connection = new AbortController();
   await here.tryTrack("ann", 1, 1, { signal: connection.signal });
   connection.abort();
@@ -31,8 +32,8 @@ test("an aborted session keeps its seat until its player returns, and end frees 
   assert.ok(await here.tryTrack("bob", 0, 1));
 });
 
-test("a session lingers only for its time, and a cancelled call not at all", async () => {
-  const [brief, long] = [50, LONG_MS].map((linger) => a.roster("online", { linger }));
+test("a session is away only for its window, and a cancelled call not at all", async () => {
+  const [brief, long] = [1000, LONG_MS].map((reconnectWindow) => a.roster("online", { reconnectWindow }));
   const [first, second] = [new AbortController(), new AbortController()];
   await brief.track("ann", 1, { signal: first.signal });
   first.abort();
@@ -43,14 +44,14 @@ test("a session lingers only for its time, and a cancelled call not at all", asy
   await until(async () => (await long.count()) === 0);
 });
 
-test("a leaving node's sessions linger, and its offline events go to another node", async () => {
+test("a leaving node's sessions are away, and its offline events go to another node", async () => {
   const c = await startNode({ name: "c" }, [a]);
   const reported = [];
   const connection = new AbortController();
   await c.roster("deploy").onOffline(({ key }) => reported.push(key), { after: 1000 });
   await until(() => a.presence.exists("headcount:offline-handler:1:deploy"));
   await a.roster("deploy").onOffline(({ key }) => reported.push(key), { after: 1000, signal: connection.signal });
-  await c.roster("deploy", { linger: LONG_MS, reportOffline: true }).track("ann", 1);
+  await c.roster("deploy", { reconnectWindow: LONG_MS, reportOffline: true }).track("ann", 1);
   await c.roster("deploy", { reportOffline: true }).track("bob", 2);
   await c.leave();
   await until(() => reported.length > 0);
@@ -129,6 +130,27 @@ test("a kick and a later exclusive login end a session, also in a roster without
   assert.equal(await Promise.race([stillWaiting, setImmediate("pending")]), "pending");
 });
 
+test("a friend follows an exclusive login to another node without seeing the player leave", async () => {
+  const [here, there] = [a, b].map((node) => node.roster("friends", { exclusive: true, reconnectWindow: LONG_MS }));
+  const first = await here.track("ann", "lobby");
+  const seen = mirror();
+  const following = await here.follow(["ann", "bob"], seen);
+  assert.deepEqual(seen.metas(), { ann: ["lobby"] });
+  const second = await there.track("ann", "match");
+  assert.equal(await first.ended, "replaced");
+  await until(seen.metas, { ann: ["match"] });
+  await second.update("idle");
+  await until(seen.metas, { ann: ["idle"] });
+  second.end();
+  await until(seen.metas, {});
+  assert.deepEqual(
+    seen.updates.flatMap(({ gone }) => gone),
+    ["ann"],
+  );
+  following.end();
+  await assert.rejects(here.track("x".repeat(5000), null), /max_key_bytes/);
+});
+
 test("ended resolves when the node leaves or is killed", async () => {
   for (const stop of ["leave", "kill"]) {
     const c = await startNode({ name: stop }, [a]);
@@ -183,13 +205,10 @@ test("a second handler with another delay causes a warning", async () => {
 
 test("bad options are refused", async () => {
   for (const options of [
-    { linger: LONG_MS + 1 },
-    { linger: -1 },
-    { linger: "5s" },
+    { reconnectWindow: -1 },
     { reportOffline: 1 },
     { reconnectWindow: LONG_MS + 1 },
     { reconnectWindow: 999 },
-    { reconnectWindow: 1000, linger: 1 },
     { exclusive: "yes" },
   ])
     assert.throws(() => a.roster("bad", options), { code: "BADOPTION" });

@@ -23,7 +23,7 @@ describe("a node on Redis", { skip }, () => {
   after(() => [node.kill(), redis.end()]);
 
   test("refuses what needs a cluster, and names the alternative", async () => {
-    const { presence, players } = node;
+    const { presence } = node;
     const calls = [
       () => presence.acknowledged(1, 1000),
       () => presence.history("chat"),
@@ -37,9 +37,6 @@ describe("a node on Redis", { skip }, () => {
       () => node.tryLock("lock"),
       () => node.rooms("/"),
       () => node.save(),
-      () => players.login("ann"),
-      () => players.online(["ann"]),
-      () => players.follow(["ann"], ignore),
     ];
     for (const call of calls)
       await assert.rejects(async () => call(), { code: "UNSUPPORTED", message: /; use / }, String(call));

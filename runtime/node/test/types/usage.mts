@@ -22,9 +22,7 @@ const me = await lobby.track("alice", { level: 7 }, { signal: new AbortControlle
 await me.update({ level: "8" });
 // @ts-expect-error -- the metadata may be undecodable
 (await lobby.get("alice")).map(({ meta }) => meta.level);
-(await lobby.follow(new Set(["bob"]), ({ players }) => players.bob?.[0]?.meta?.level, { delayLeaves: 4000 })).add(
-  "cat",
-);
+(await lobby.follow(new Set(["bob"]), ({ players }) => players.bob?.[0]?.meta?.level)).add("cat");
 await node.channel("chat", { parse: String }).subscribe((line) => line.toUpperCase());
 
 const rooms = await node.rooms("/");
