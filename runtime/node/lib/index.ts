@@ -57,7 +57,6 @@ export type { RosterOfflineEvent, RosterOfflineOptions } from "./data/offline-ev
 export type { RosterGuard, Tracked } from "./data/tracked.js";
 export {
   Chosen,
-  type Hears,
   type RoomNames,
   Rooms,
   type RoomsOptions,

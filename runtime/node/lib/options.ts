@@ -46,8 +46,6 @@ export interface NodeOptions {
   requireJoin?: boolean;
   /** The expected cluster size. `ready()` waits until more than half of that many nodes have found each other. */
   clusterSize?: number;
-  /** The former name of `clusterSize`. */
-  fleetSize?: number;
   /** The failure domain, such as `"a"`, or `"eu/a"` with a region. Default: the advertised IP address. */
   zone?: string;
   /** Persists the data in a subdirectory of this directory, named after the node. */
@@ -131,8 +129,6 @@ export interface NodeOptions {
     maxMemoryBytes?: Bytes;
     snapshotBytes?: Bytes;
     maxAtomicCalls?: number;
-    /** The former name of `maxAtomicCalls`. */
-    maxHomedCalls?: number;
     maxBlockedPops?: number;
     maxOpenRequests?: number;
     maxHandledRequests?: number;

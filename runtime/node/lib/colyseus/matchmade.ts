@@ -40,7 +40,7 @@ interface Tracked {
   players: Map<string, string | undefined>;
   /** Returns the auth data of each session that has a seat according to the room. */
   seats: () => Map<string, unknown>;
-  /** A room that release 0.1.4 has created has none. */
+  /** A room that is restored from a snapshot of release 0.1.4 has none. */
   seatSecret: string | undefined;
 }
 

@@ -16,7 +16,7 @@ export interface RosterOfflineEvent<Meta> {
   since: number;
   /**
    * Why: its `signal` aborted, `end` or `kick` was called, or its server left or was lost. It is `"unknown"` for a session
-   * without `reportOffline`, and for one of a release before 0.1.9.
+   * without `reportOffline`, and for an event that a release before 0.1.9 has stored.
    */
   cause: "dropped" | "ended" | "serverGone" | "unknown";
   /** That session's last metadata. `null` if the cause is unknown, at the memory limit, and after a crash without `reconnectWindow`. */

@@ -303,11 +303,6 @@ export class Presence<Value extends string | Buffer = string> {
     return (this.#atomic ??= this.#derive<Value>(native.derive(this.#handle, "atomic"), "atomic"));
   }
 
-  /** The former name of {@link atomic}. */
-  homed(): Presence<Value> {
-    return this.atomic();
-  }
-
   /** Returns a handle that reads values as `Buffer`s instead of strings. */
   raw(): Presence<Buffer> {
     return (this.#raw ??= this.#derive<Buffer>(native.derive(this.#handle, "raw")));

@@ -46,11 +46,6 @@ export class Actors {
     return new Actors({ ...this.kind, milliseconds }, this.#dispatcher, this.#presence);
   }
 
-  /** The former name of {@link timeout}. */
-  within(milliseconds: number): Actors {
-    return this.timeout(milliseconds);
-  }
-
   /** Starts an actor on one of the hosts, unless one with this id already exists. */
   async create(id: string): Promise<ActorRef> {
     return this.get(await this.call((stream) => native.createActor(this.kind, id, stream)));

@@ -21,9 +21,6 @@ export interface SocketCallbacks {
   end?(): void;
 }
 
-/** The former name of {@link SocketCallbacks}. */
-export type Hears = SocketCallbacks;
-
 export interface RoomsOptions {
   /** The application, which has its own sockets and rooms. It is the Socket.IO adapter's option `key`. Default: `"socket.io"`. */
   application?: string;

@@ -14,7 +14,7 @@ export function toJson(root: unknown): string {
   });
 }
 
-/** The same for calls that have always accepted them. */
+/** The same for requests and the messages of actors, which warn of such values instead. */
 export function toJsonOrWarn(root: unknown): string {
   return stringify(root, warnOfLoss);
 }

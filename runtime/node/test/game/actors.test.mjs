@@ -114,6 +114,5 @@ test("each invalid call fails with a code and a helpful message", async () => {
     code: "NOTSENT",
     message: /no reachable node hosts/,
   });
-  assert.equal(node.actors("chess").within(1).kind.milliseconds, 1, "the former name");
   assert.throws(() => duels.pool("rated", -1), { code: "BADOPTION" });
 });

@@ -23,17 +23,10 @@ const acknowledgedHandles = (nodes) => (isOnRedis ? [] : [a.presence.acknowledge
 const countSubscriptions = () => a.stats().presence[isOnRedis ? "topics" : "subscriptions"];
 const code = (expected) => (error) => error.code === expected && error instanceof Error;
 
-test("homed is the former name of atomic", () => {
-  assert.equal(a.presence.homed(), a.presence.atomic());
-});
-
-test("fleetSize and maxHomedCalls are the former names of clusterSize and maxAtomicCalls", async () => {
-  for (const name of ["clusterSize", "fleetSize"]) {
-    await assert.rejects(Node.start({ listen: "127.0.0.1:0", [name]: 501 }), /`clusterSize` is 501/);
-  }
-  for (const name of ["maxAtomicCalls", "maxHomedCalls"]) {
-    await assert.rejects(Node.start({ listen: "127.0.0.1:0", limits: { [name]: 0 } }), /`limits.maxAtomicCalls` is 0/);
-  }
+test("an option that is out of range is refused under its JavaScript name", async () => {
+  const start = (options) => Node.start({ listen: "127.0.0.1:0", ...options });
+  await assert.rejects(start({ clusterSize: 501 }), /`clusterSize` is 501/);
+  await assert.rejects(start({ limits: { maxAtomicCalls: 0 } }), /`limits.maxAtomicCalls` is 0/);
 });
 
 test("writes on one node are readable on another", async () => {

@@ -18,7 +18,7 @@ export async function claim(node: Node, roomId: string): Promise<boolean> {
   const me = holderName(node.me());
   if (await presence.setNx(key, me, CLAIM_TTL_SECONDS)) return true;
 
-  // The holder is unknown if the claim has not been replicated here yet, or was written by version 0.1.2 or older.
+  // The holder is unknown if the claim has not been replicated here yet.
   const holder = await presence.get(key);
   if (!holder || node.members().some((member) => member.state === "up" && holderName(member) === holder)) return false;
   if (!(await presence.compareAndSet(key, holder, me))) return false;

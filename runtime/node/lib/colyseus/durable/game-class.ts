@@ -8,7 +8,7 @@ const OPTIONAL_FIELDS = ["state", "presence", "messages", "inputs"];
 const TESTING_FIELDS = ["_waitingForMessage", "_waitingForPatch", "_waitingForTimestep"];
 
 export interface GameClass {
-  /** Whether it names `allowReconnection`. Released programs rely on this as the default of `leaveOnDrop`. */
+  /** Whether it names `allowReconnection`. This is the default of `leaveOnDrop`. */
   namesAllowReconnection: boolean;
   /** Whether `onRestoreRoom` stops a timer. */
   stopsTimersOnRestore: boolean;

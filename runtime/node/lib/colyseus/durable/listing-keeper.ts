@@ -87,7 +87,7 @@ export class ListingKeeper {
           `no process ${name}`,
           `no process can run the room ${roomId}; it waits for one that defines "${name}" as durable and can restore it`,
         );
-      // This also hides it from queries, and from older releases. Its host writes the listing again.
+      // This also hides it from queries. Its host writes the listing again.
       await driver.update({ ...listing }, { $set: { locked: true } });
     }
   }

@@ -1,7 +1,7 @@
 // One subscription for the replies to all of this process's Colyseus requests.
 //
 // Colyseus subscribes to `ipc:ID` for each request, which would involve every node. Requests are therefore sent with
-// the id `PREFIX/ID`, and one pattern matches their replies. A responder treats the id as opaque, whatever its release.
+// the id `PREFIX/ID`, and one pattern matches their replies. A responder treats the id as opaque.
 import { randomBytes } from "node:crypto";
 
 import type { Ending } from "../../data/presence.js";

@@ -19,7 +19,7 @@ import { type SavedTimer, restoreTimers, saveTimers } from "../room-timers.js";
 import { type RestoredState, type SavedState, restoreState, saveState } from "./state.js";
 import { type Json, decodeValue, encodeValue } from "./values.js";
 
-/** Later releases have only added optional members, so 0.1.3 can read a room that is handed back to it. */
+/** The format of a snapshot. Members that were added later are optional, because stored snapshots may lack them. */
 const VERSION = 1;
 
 /**
