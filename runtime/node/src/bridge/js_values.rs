@@ -1,9 +1,11 @@
 //! Conversion of values to and from JavaScript: strings, numbers, bytes and lists.
 
+use std::borrow::Cow;
 use std::ops::Deref;
 use std::time::Duration;
 
 use bytes::Bytes;
+use encoding_rs::UTF_8;
 use headcount::Error;
 use napi::bindgen_prelude::{
     Buffer, FromNapiValue, Null, ToNapiValue, TypeName, Uint8Array, ValidateNapiValue,
@@ -145,7 +147,7 @@ impl ReturnValue {
         if is_raw {
             Self::Buffer(Bytes::copy_from_slice(bytes))
         } else {
-            Self::Text(String::from_utf8_lossy(bytes).into_owned())
+            Self::Text(decode_lossily(bytes).into_owned())
         }
     }
 
@@ -181,16 +183,17 @@ impl ToNapiValue for ReturnValue {
                 Self::Bool(flag) => bool::to_napi_value(env, flag),
                 Self::Number(number) => f64::to_napi_value(env, number),
                 Self::Text(text) => String::to_napi_value(env, text),
-                // Validation alone is several times as fast as the lossy conversion.
-                Self::LossyText(bytes) => match str::from_utf8(&bytes) {
-                    Ok(text) => <&str>::to_napi_value(env, text),
-                    Err(_) => <&str>::to_napi_value(env, &String::from_utf8_lossy(&bytes)),
-                },
+                Self::LossyText(bytes) => <&str>::to_napi_value(env, &decode_lossily(&bytes)),
                 Self::Buffer(bytes) => Buffer::to_napi_value(env, Vec::from(bytes).into()),
                 Self::List(values) => Vec::to_napi_value(env, values),
             }
         }
     }
+}
+
+/// Like `String::from_utf8_lossy`, which takes several times as long for a kilobyte of valid text.
+fn decode_lossily(bytes: &[u8]) -> Cow<'_, str> {
+    UTF_8.decode_without_bom_handling(bytes).0
 }
 
 /// Serializes a result. That cannot fail, because all its maps have strings as keys.
